@@ -4,6 +4,7 @@
 #
 #   scripts/test-ansible.sh          on up to 9 test hosts that boot systemd: 20 minutes on two cores
 #   scripts/test-ansible.sh -k test_1 -k test_40    only some of them; all need test_12
+#   scripts/test-ansible.sh virtual  packages on two virtual machines with cgroup v2
 #   scripts/test-ansible.sh short    lint, syntax, modules and one host; part of `make test`
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -32,21 +33,29 @@ if [ "${1:-}" = short ]; then
     tests=(test_modules test_one_host)
 else
     # Debian's programs for test hosts and packages. On other systems, the tests print what is missing.
+    tests=(test_modules test_playbooks)
+    programs=(systemd-nspawn debootstrap ssh rpmbuild)
+    packages=(systemd-container debootstrap openssh-client rpm)
+    if [ "${1:-}" = virtual ]; then
+        shift
+        tests=(test_virtual_machines)
+        programs+=(qemu-system-x86_64)
+        packages+=(qemu-system-x86)
+    fi
     missing=0
-    for program in systemd-nspawn debootstrap ssh rpmbuild; do
+    for program in "${programs[@]}"; do
         command -v "$program" >/dev/null || missing=1
     done
     if [ "$missing" -eq 1 ] && [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; then
-        echo "ansible: installing systemd-container, debootstrap, openssh-client and rpm (apt)" >&2
+        echo "ansible: installing ${packages[*]} (apt)" >&2
         apt() { DEBIAN_FRONTEND=noninteractive apt-get -qq -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=300 "$@"; }
-        install=(install -y --no-install-recommends systemd-container debootstrap openssh-client rpm)
+        install=(install -y --no-install-recommends "${packages[@]}")
         { apt "${install[@]}" || { apt update && apt "${install[@]}"; }; } >/dev/null || true
     fi
     # The tests run in a network of their own, so their downloads come first: promtool, and the crates
     # that the bill of materials reads. `make build` does not download the crates of tests.
     scripts/promtool.sh >/dev/null || true
     packaging/sbom.py "$(uname -m)-unknown-linux-gnu" 0 >/dev/null || true
-    tests=(test_modules test_playbooks)
 fi
 cd ansible/tests
 failed=0

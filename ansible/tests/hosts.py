@@ -26,7 +26,6 @@ NETWORK = "10.77.0"
 USER = "admin"
 PACKAGES = "systemd,systemd-sysv,dbus,openssh-server,python3,python3-apt,iproute2,procps,sudo"
 CLONE_NEWNS, CLONE_NEWNET = 0x0002_0000, 0x4000_0000
-BOOT_SECONDS = 60
 # Trees in which a container creates groups: cgroup v2, or v1 with its two trees for systemd. Only v2 can kill a
 # group at once.
 CGROUPS = [Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/systemd"), Path("/sys/fs/cgroup/unified")]
@@ -124,6 +123,8 @@ def remove_leftovers() -> None:
 class Host:
     """One machine. Its disk survives a power failure."""
 
+    boot_seconds, connect_seconds = 60, 2
+
     def __init__(self, hosts: Hosts, name: str, number: int) -> None:
         self.hosts, self.name, self.address = hosts, name, f"{NETWORK}.{number}"
         self.dir = hosts.dir / name
@@ -172,16 +173,17 @@ class Host:
             (group / "cgroup.procs").write_text(str(os.getpid()), encoding="utf-8")
 
     def await_boot(self) -> None:
-        until = time.monotonic() + BOOT_SECONDS
+        until = time.monotonic() + self.boot_seconds
         while time.monotonic() < until:
             if self.ssh("systemctl is-system-running --wait").stdout.strip() in ("running", "degraded"):
                 return
             time.sleep(0.2)
-        raise HostsError(f"{self.name} did not boot within {BOOT_SECONDS} s, see {self.dir}/console.log")
+        raise HostsError(f"{self.name} did not boot within {self.boot_seconds} s, see {self.dir}/console.log")
 
     def ssh(self, command: str, **options) -> subprocess.CompletedProcess:
         return subprocess.run(
-            ["ssh", *self.hosts.ssh_options, "-o", "ConnectTimeout=2", f"{USER}@{self.address}", f"sudo sh -c {quoted(command)}"],
+            ["ssh", *self.hosts.ssh_options, "-o", f"ConnectTimeout={self.connect_seconds}", f"{USER}@{self.address}",
+             f"sudo sh -c {quoted(command)}"],
             capture_output=True, text=True, check=False, **options,
         )  # fmt: skip
 
@@ -211,9 +213,9 @@ def quoted(text: str) -> str:
 class Hosts:
     """All hosts of a test, with a directory that they share as /srv/muster."""
 
-    def __init__(self) -> None:
+    def __init__(self, files: Path | None = None, kind: type[Host] = Host) -> None:
         remove_leftovers()
-        self.base = base()
+        self.base, self.kind = files or base(), kind
         isolate()
         self.dir = Path(tempfile.mkdtemp(prefix=f"muster-hosts-{os.getpid()}-", dir=CACHE))
         self.shared = self.dir / "shared"
@@ -241,7 +243,7 @@ class Hosts:
 
     def start(self, *names: str) -> None:
         """Boots new hosts at the same time."""
-        new = [Host(self, name, 10 + len(self.all) + index) for index, name in enumerate(names)]
+        new = [self.kind(self, name, 10 + len(self.all) + index) for index, name in enumerate(names)]
         for host in new:
             self.all[host.name] = host
             host.prepare()

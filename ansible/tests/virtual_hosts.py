@@ -1,0 +1,83 @@
+"""Test hosts that are virtual machines, for what containers cannot show: cgroup v2 and a clock of their own.
+
+They boot Debian's kernel with QEMU, and are in the same closed network as the other test hosts. They have no shared
+directory.
+"""
+
+from __future__ import annotations
+
+import os
+import platform
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import hosts as test_hosts
+from hosts import Host, Hosts, run
+
+QEMU = "qemu-system-x86_64"
+# `kvm` is many times faster, but not every machine with /dev/kvm can boot a guest.
+ACCELERATOR = os.environ.get("MUSTER_QEMU_ACCEL", "tcg")
+
+
+def missing() -> str | None:
+    """Why this machine cannot run virtual test hosts. `None` if it can."""
+    if platform.machine() != "x86_64":
+        return "virtual test hosts need an x86-64 machine"
+    if not shutil.which(QEMU):
+        return f"{QEMU} is not installed (apt-get install qemu-system-x86)"
+    return test_hosts.missing()
+
+
+def base() -> Path:
+    """Creates the file system of the other test hosts with a kernel, if it does not exist."""
+    without_kernel = test_hosts.base()
+    root = without_kernel.with_name(f"{without_kernel.name}-kernel")
+    if root.exists():
+        return root
+    print(f"hosts: installing a kernel into {root} (2 minutes, once)", file=sys.stderr, flush=True)
+    partial = root.with_suffix(".partial")
+    shutil.rmtree(partial, ignore_errors=True)
+    run("cp", "--archive", without_kernel, partial)
+    apt = ["chroot", partial, "env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "--yes"]
+    run(*apt, "update")
+    run(*apt, "install", "--no-install-recommends", "linux-image-cloud-amd64", "udev")
+    run(*apt, "clean")
+    partial.rename(root)
+    return root
+
+
+class VirtualHost(Host):
+    """One virtual machine with 2 GiB of memory."""
+
+    boot_seconds, connect_seconds = 600, 60
+
+    def prepare(self) -> None:
+        super().prepare()
+        network = self.dir / "root/etc/systemd/network/10-host0.network"
+        network.write_text(network.read_text(encoding="utf-8").replace("host0", "eth0"), encoding="utf-8")
+        run("mkfs.ext4", "-q", "-d", self.dir / "root", self.dir / "disk", "40G")
+
+    def start(self) -> None:
+        tap, number = f"vb-{self.machine}", int(self.address.rpartition(".")[2])
+        run("ip", "tuntap", "add", tap, "mode", "tap")
+        run("ip", "link", "set", tap, "master", "br0", "up")
+        (kernel,), (initrd,) = (self.hosts.base.glob(f"boot/{name}-*") for name in ("vmlinuz", "initrd.img"))
+        self.process = subprocess.Popen(
+            [
+                QEMU, "-accel", ACCELERATOR, "-m", "2G",
+                "-nodefaults", "-display", "none", "-serial", f"file:{self.dir}/console.log",
+                "-kernel", kernel, "-initrd", initrd, "-append", "root=/dev/vda rw console=ttyS0 net.ifnames=0 quiet",
+                "-drive", f"file={self.dir}/disk,format=raw,if=virtio,cache=unsafe",
+                "-netdev", f"tap,id=net,ifname={tap},script=no,downscript=no",
+                "-device", f"virtio-net-pci,netdev=net,romfile=,mac=52:54:00:00:00:{number:02x}",
+                "-device", "virtio-rng-pci",
+            ],
+            stdin=subprocess.DEVNULL, preexec_fn=self.enter_cgroups,
+        )  # fmt: skip
+
+
+def virtual_hosts() -> Hosts:
+    """A network without hosts, in which `start` boots virtual machines."""
+    return Hosts(base(), VirtualHost)
