@@ -1,8 +1,8 @@
 """The demo: runs a DAG on three members and two workers, and kills the leader meanwhile.
 
-It starts the processes on the loopback interface, with TLS as between machines. It reads `--output json`, and waits
-for states, never for a fixed time. It ends every process that it started, even after an error. It uses only the standard
-library. scripts/demo.sh runs it.
+It starts the processes on the loopback interface, with TLS as between machines, and with the highest isolation of
+tasks that the machine allows. It reads `--output json`, and waits for states, never for a fixed time. It ends every
+process that it started, even after an error. It uses only the standard library. scripts/demo.sh runs it.
 
   MUSTER_BIN        the binary (default target/release/muster)
   MUSTER_DEMO_DIR   parent of the demo's directory (default: the system's temporary directory)
@@ -10,9 +10,11 @@ library. scripts/demo.sh runs it.
 """
 
 import contextlib
+import hashlib
 import json
 import os
 import pathlib
+import secrets
 import shutil
 import signal
 import socket
@@ -21,6 +23,8 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
+
+import demo_programs
 
 REPOSITORY = pathlib.Path(__file__).resolve().parent.parent
 JOB_FILE = REPOSITORY / "examples" / "digits" / "job.yaml"
@@ -50,7 +54,11 @@ class Cluster:
         self.root = root
         self.processes = {}
         self.logs = root / "logs"
-        self.logs.mkdir()
+        self.logs.mkdir(mode=0o700)
+        self.results = root / "results"
+        self.results.mkdir()
+        self.binary = BINARY
+        self.worker_env = {}
         self.addresses = free_addresses(MEMBERS)
         # The daemons would read the demo's own variables as configuration, so these are removed.
         self.env = {key: value for key, value in os.environ.items() if not key.startswith("MUSTER_")}
@@ -58,11 +66,24 @@ class Cluster:
 
     # --- processes
 
-    def start(self, name, *arguments):
+    def share_programs(self):
+        """Lets the users of jobs reach their directories and programs. Only root can give jobs their own users."""
+        if os.geteuid() != 0:
+            return
+        self.root.chmod(0o711)
+        self.results.chmod(0o1733)
+        top = self.root / "programs"
+        programs = demo_programs.share(pathlib.Path(BINARY), top)
+        self.binary = str(programs / "muster")
+        # A sandbox has its own /tmp, and shows the directories of this setting. Only root can write to `top`.
+        shown = f"{top},{self.results}"
+        self.worker_env = {"PATH": f"{programs}:/usr/local/bin:/usr/bin:/bin", "MUSTER_ISOLATION_WRITABLE": shown}
+
+    def start(self, name, *arguments, env=None):
         arguments += ("--tls-on-loopback",)
         with open(self.logs / f"{name}.log", "wb") as log:
             self.processes[name] = subprocess.Popen(
-                [BINARY, *map(str, arguments)], cwd=self.root, env=self.env,
+                [self.binary, *map(str, arguments)], cwd=self.root, env=self.env | (env or {}),
                 stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT, start_new_session=True,
             )
 
@@ -75,7 +96,8 @@ class Cluster:
     def start_worker(self, number):
         name = f"w{number}"
         self.start(name, "worker", "--data-dir", self.root / name, "--name", name,
-                   "--gpus", "2xH100-80GB", *self.join(self.addresses))
+                   "--gpus", "2xH100-80GB", "--isolation", "sandbox", "--notice-sources", "",
+                   *self.join(self.addresses), env=self.worker_env)
 
     def join(self, addresses):
         return ("--join", ",".join(addresses), "--join-token-file", self.root / "c1" / "join-token")
@@ -200,15 +222,17 @@ def play(cluster):
         status = cluster.wait_for(f"member {number} to vote", lambda: cluster.members(number))
     name, member = cluster.leader(status)
     info(f"demo: {MEMBERS} members vote, member {member} leads in term {status['term']}")
+    cluster.share_programs()
     for number in range(1, WORKERS + 1):
         cluster.start_worker(number)
     cluster.wait_for("the workers to be ready", lambda: sum(
         worker["state"] == "ready" for worker in cluster.json("workers")["workers"]) == WORKERS)
     info(f"demo: {WORKERS} workers are ready, with 2 simulated GPUs each")
+    show_protections(cluster)
 
     report = cluster.root / "report.html"
     started = time.monotonic()
-    job = cluster.json("submit", JOB_FILE, "--param", f"report_path={report}")["job"]
+    job = cluster.json("submit", JOB_FILE, "--param", f"report_path={cluster.results / report.name}")["job"]
     info(f"demo: submitted {JOB_FILE.relative_to(REPOSITORY)} as job {job}")
 
     killed = follow(cluster, job, started)
@@ -227,11 +251,30 @@ def play(cluster):
     lost = sum(attempt["state"] == "lost" for _, _, attempt in tried)
     if run != shown["counts"]["total"]:
         raise Failed(f"{run} of {shown['counts']['total']} tasks succeeded")
-    if "<svg" not in report.read_text():
+    (cluster.results / report.name).replace(report)
+    if report.is_symlink() or "<svg" not in report.read_text():
         raise Failed(f"{report} is not the report")
     verified = cluster.json("audit", "verify")["members"]
     info(f"demo: the audit log is verified on {len(verified)} members")
     return report, f"tasks {run} run, {retried} retried, {lost} lost, leader killed once, time {seconds:.1f} s"
+
+
+def show_protections(cluster):
+    """Prints the isolation of tasks, and gives a secret to a task."""
+    worker = cluster.json("workers")["workers"][0]
+    level, reason = worker["task_isolation"], worker["task_isolation_reason"]
+    info(f"demo: tasks have the isolation `{level}`" + (f", the highest here: {reason}" if reason else ""))
+    value, file = secrets.token_hex(16), cluster.logs / "secret"
+    file.write_text(value)
+    cluster.muster("secret", "set", "DEMO_TOKEN", "--from-file", file)
+    file.unlink()
+    script = 'id -u; sha256sum <"$MUSTER_SECRETS_DIR/DEMO_TOKEN"'
+    user, digest, _ = cluster.muster("run", "--secret", "DEMO_TOKEN", "--", "sh", "-c", script).split()
+    if digest != hashlib.sha256(value.encode()).hexdigest():
+        raise Failed("a task did not get the value of its secret")
+    if level != "none" and int(user) == os.geteuid():
+        raise Failed("an isolated task ran as the user of its worker")
+    info(f"demo: a task with the user ID {user} read its secret, which the cluster stores encrypted")
 
 
 def follow(cluster, job, started):
