@@ -9,6 +9,7 @@ use crate::channel::{HANDSHAKE, Tls};
 use crate::connections::{Connections, Occupied};
 use std::collections::HashMap;
 use std::io;
+use std::mem::{Discriminant, discriminant};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -121,18 +122,44 @@ async fn linger(mut stream: TcpStream) -> io::Result<()> {
 
 /// Limits the log lines about rejected clients, which usually try again at once.
 #[derive(Debug, Default)]
-struct Reports(Mutex<HashMap<IpAddr, (Fault, Instant)>>);
+struct Reports(Mutex<HashMap<(IpAddr, Discriminant<Fault>), Instant>>);
 
 impl Reports {
     fn add(&self, from: IpAddr, fault: &Fault) {
+        if self.is_news(from, fault, Instant::now()) {
+            tracing::warn!(%from, hint = fault.hint(), "a client cannot connect: {fault}");
+        }
+    }
+
+    /// Whether this fault needs a line. Several clients with different faults can have the same address.
+    fn is_news(&self, from: IpAddr, fault: &Fault, now: Instant) -> bool {
+        let key = (from, discriminant(fault));
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.get(&from).is_some_and(|(last, at)| last == fault && at.elapsed() < REPORT_EVERY) {
-            return;
+        if known.get(&key).is_some_and(|at| now.duration_since(*at) < REPORT_EVERY) {
+            return false;
         }
         if known.len() >= REPORTED_MAX {
             known.clear();
         }
-        known.insert(from, (fault.clone(), Instant::now()));
-        tracing::warn!(%from, hint = fault.hint(), "a client cannot connect: {fault}");
+        known.insert(key, now);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refused_handshake_is_logged_once_a_minute_for_each_address_and_kind() {
+        let (reports, start) = (Reports::default(), Instant::now());
+        let (one, other) = (IpAddr::from([192, 0, 2, 1]), IpAddr::from([192, 0, 2, 2]));
+        let faults = [Fault::Expired(1), Fault::NoTls, Fault::Expired(1), Fault::NoTls, Fault::Expired(2)];
+        assert_eq!(
+            faults.map(|fault| reports.is_news(one, &fault, start)),
+            [true, true, false, false, false]
+        );
+        assert!(reports.is_news(other, &Fault::NoTls, start));
+        assert!(reports.is_news(one, &Fault::NoTls, start + REPORT_EVERY));
     }
 }

@@ -112,9 +112,11 @@ impl Fault {
     #[must_use]
     pub fn hint(&self) -> &'static str {
         match self {
-            Self::Expired(_) | Self::NotYetValid(_) => {
-                "renew the certificate on that machine; a running daemon reads new files by itself"
+            Self::Expired(_) => {
+                "renew the certificate on that machine; a running daemon reads new files by itself, and a \
+                 worker that was off for more than 30 days has to join again"
             }
+            Self::NotYetValid(_) => "set the clocks of both machines, for example with NTP",
             Self::UnknownAuthority(_) => "set tls.ca to the CA that issued the certificates of the cluster",
             Self::WrongName(_) => {
                 "connect to an address that the certificate names, or issue it again with this address as \

@@ -12,6 +12,8 @@ mod accept;
 mod certificates;
 mod choose;
 mod connect;
+#[cfg(test)]
+mod dates_test;
 mod fault;
 mod machine;
 mod server_stream;

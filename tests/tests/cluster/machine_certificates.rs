@@ -4,6 +4,8 @@
 
 use crate::tls::{get, get_as};
 use muster_proto::channel::{Bearer, Tls, dial};
+use muster_proto::member::StandingRequest;
+use muster_proto::member::member_api_client::MemberApiClient;
 use muster_proto::tls::{Certificates, WORKER_NAME};
 use muster_proto::worker::WorkerMessage;
 use muster_proto::worker::worker_api_client::WorkerApiClient;
@@ -95,6 +97,34 @@ fn machine_certificate_is_needed_beside_the_token_of_a_worker() {
         let error = session_error(&cluster, &tls);
         assert!(error.contains(message), "{error}");
     }
+}
+
+#[test]
+fn machine_certificate_of_the_wrong_role_is_refused_and_logged_once() {
+    let cluster = secured(1, "");
+    let machine = Some(Path::new(&cluster.member_dir(0)).join("tls/machine.pem"));
+    let of_member = Tls { machine, on_loopback: true, ..Tls::default() };
+    let [member, worker] =
+        ["member", "worker"].map(|role| format!("the certificate is that of a {role}, which may not make"));
+    for _ in 0..3 {
+        let error = session_error(&cluster, &of_member);
+        assert!(error.contains(&member) && error.contains("muster worker token"), "{error}");
+    }
+    let answer = tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let channel = dial(&cluster.member_address(0), Some(&of_worker(&cluster))).await.unwrap();
+        MemberApiClient::new(channel).standing(StandingRequest { member: 1 }).await
+    });
+    let error = answer.expect_err("rejected");
+    assert!(error.message().contains(&worker), "{error}");
+
+    // The lines about the earlier calls are before that of the last one.
+    let log = until("the line about the worker", SOON, || {
+        let log = std::fs::read_to_string(cluster.dir.path().join("c1.log")).unwrap();
+        if log.contains(&worker) { Ok(log) } else { Err(log) }
+    });
+    assert_eq!(log.matches(&format!("a call was rejected: {member}")).count(), 1, "{log}");
+    let job = cluster.file("job.yaml", "tasks: {a: {run: \"true\"}}\n");
+    assert_eq!(cluster.finished(cluster.submit(&job), SOON)["state"], "succeeded");
 }
 
 #[test]
