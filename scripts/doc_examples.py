@@ -336,6 +336,8 @@ class Page:
             # Workers must not ask the metadata service of the machine that runs this script.
             "MUSTER_NOTICE_SOURCES": "",
             "AWS_EC2_METADATA_DISABLED": "true",
+            # The tasks of the examples use this Python and this home directory, which may be private.
+            "MUSTER_WORKER_ISOLATION": "none",
             # Where pyenv finds Python; without the variable it looks in the home directory.
             **{name: os.environ[name] for name in ("PYENV_ROOT",) if name in os.environ},
         }

@@ -406,7 +406,8 @@ impl Cluster {
     fn worker(&self, number: usize, cpus: u32, more: &[&str]) -> Result<Daemon> {
         let name = format!("w{number}");
         let mut command = self.daemon_command("worker", &name);
-        command.args(["--name", &name]);
+        // Figures must not depend on the isolation that a machine allows. A flag in `more` overrides this.
+        command.args(["--name", &name]).env("MUSTER_WORKER_ISOLATION", "none");
         command
             .args(["--join", &self.target.addresses.join(",")])
             .arg("--join-token-file")

@@ -46,8 +46,7 @@ pub struct WorkerConfig {
     pub disk: Option<Size>,
     /// Whether the provider can reclaim the machine.
     pub spot: bool,
-    /// How far tasks are isolated. Default: not at all, so that they keep the rights of the worker, which they
-    /// may need.
+    /// How far tasks are isolated. Default: see [`crate::isolation::default`].
     pub isolation: Option<Level>,
     #[serde(skip)]
     pub isolation_settings: IsolationConfig,
@@ -114,7 +113,7 @@ impl Default for WorkerConfig {
             disk: None,
             spot: false,
             env: Vec::new(),
-            isolation: Some(Level::None),
+            isolation: None,
             isolation_settings: IsolationConfig::default(),
             tls: None,
             store: StoreConfig::default(),

@@ -137,6 +137,12 @@ pub async fn identity(config: &WorkerConfig) -> Result<Identity, JoinError> {
     }
 }
 
+/// Whether the worker with this data directory has joined a cluster.
+#[must_use]
+pub fn has_joined(dir: &Path) -> bool {
+    dir.join(FILE).exists()
+}
+
 /// Writes the identity again after the members have changed.
 ///
 /// # Errors
@@ -211,6 +217,8 @@ async fn ask(member: &str, config: &WorkerConfig, name: &str, token: &str) -> Re
             tracing::warn!(hint = error.hint(), "cannot use the certificate of this worker yet: {error}");
         }
     }
+    crate::isolation::default::record(&config.data_dir, reply.isolates)
+        .map_err(failed("write to", &config.data_dir))?;
     if reply.store_marked {
         muster_store::expect_marker(&config.data_dir).map_err(failed("write to", &config.data_dir))?;
     }

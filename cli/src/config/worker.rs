@@ -93,7 +93,7 @@ const WORKER: Section = Section {
             .help("Environment variables to pass to tasks, besides `PATH`, `HOME`, `USER`, `LANG` and `TZ`"),
         text("worker.isolation", "--isolation LEVEL")
             .example("sandbox")
-            .default("none")
+            .default_is("the highest level that the machine allows; `none` in a cluster created by 0.1.0")
             .help("Isolation of tasks: `none`, `user` (a Unix user for each job) or `sandbox`"),
         text("worker.cache", "--cache SIZE")
             .default("20GiB")

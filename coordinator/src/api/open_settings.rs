@@ -85,7 +85,7 @@ fn in_state(state: &State, unreadable: usize, now: Wall) -> Vec<SecuritySettingD
             "{} all tasks as one user, so they can read each other's secrets",
             count(shared, "worker runs", "workers run")
         );
-        found.push(open("isolation", about, "set worker.isolation = \"sandbox\" on the workers"));
+        found.push(open("isolation", about, "run the workers as root, with worker.isolation = \"sandbox\""));
     }
     if unreadable > 0 {
         let about = format!("{} lost with the recovery key", count(unreadable, "secret was", "secrets were"));

@@ -349,6 +349,7 @@ impl WorkerApi for Workers {
             members: self.members(),
             store_url: self.store.url().to_owned(),
             store_marked: self.store.is_marked(),
+            isolates: self.authority.get().is_some_and(|authority| authority.record().isolates),
         }))
     }
 

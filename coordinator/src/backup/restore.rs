@@ -292,7 +292,7 @@ fn own_authority(
     dir: &Path,
 ) -> Result<Authority, SecretError> {
     let files = Files::new(dir);
-    let Some(recovery) = recovery else { return files.create(secrets, old.is_required) };
+    let Some(recovery) = recovery else { return files.create(secrets, old.is_required, old.isolates) };
     let recovered = Authority::recover(old, recovery, &secrets.cluster_id, &secrets.cluster);
     let recovered = recovered.map_err(|error| SecretError::Authority { path: files.ca(), error })?;
     files.store(&recovered)?;

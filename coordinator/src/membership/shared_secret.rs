@@ -177,7 +177,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("dir");
         let (old, next) = (Secrets::generate(), ClusterSecret::generate());
         old.store(dir.path()).expect("stored");
-        Files::new(dir.path()).create(&old, true).expect("a CA");
+        Files::new(dir.path()).create(&old, true, true).expect("a CA");
         let keeper = SecretKeeper::new(dir.path(), old.clone());
         keeper.prepare(next.clone()).expect("prepared");
         keeper.follow(&named(&next, true), None);

@@ -95,7 +95,7 @@ pub(super) async fn identify(
         write_private(&dir.join("store-url"), store.url())?;
         // With certificates of the operator, their CA decides which machines belong to the cluster.
         let is_required = config.tls.as_ref().is_none_or(|tls| !tls.has_ca());
-        let authority = Some(Files::new(dir).create(&secrets, is_required)?);
+        let authority = Some(Files::new(dir).create(&secrets, is_required, true)?);
         MemberFile::claim(dir, &secrets.cluster_id, 1)?;
         return Ok(Identity { secrets, member: 1, store, authority });
     }

@@ -16,6 +16,7 @@ fn authority() -> Authority {
         by_secret: vec![5, 6],
         by_recovery: vec![7, 8],
         is_required: true,
+        isolates: true,
     }
 }
 

@@ -20,6 +20,9 @@ pub struct Authority {
     pub by_recovery: Vec<u8>,
     /// Whether members and workers beyond loopback need a certificate of this CA with their role.
     pub is_required: bool,
+    /// Whether workers that join isolate their tasks by default. Only for a cluster that was created with
+    /// its CA: the jobs of an upgraded one may need the rights of their workers.
+    pub isolates: bool,
 }
 
 impl fmt::Debug for Authority {

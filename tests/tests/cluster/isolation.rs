@@ -6,6 +6,7 @@ use muster_tests::Cluster;
 use nix::unistd::geteuid;
 use serde_json::Value;
 use std::os::unix::fs::PermissionsExt;
+use std::process::Stdio;
 
 /// A cluster with one worker of this level. `None` if this machine does not allow the level.
 fn isolated(level: &str, env: &[(&str, &str)]) -> Option<Cluster> {
@@ -37,6 +38,44 @@ fn isolation_is_shown_with_its_reason() {
     assert!(["cgroup2", "cgroup1", "none"].contains(&worker["isolation"].as_str().unwrap()), "{worker}");
     let listed = cluster.cli.run(&["workers"]).ok();
     assert!(listed.contains("none: as configured"), "{listed}");
+}
+
+#[test]
+fn isolation_is_the_default_of_a_new_cluster() {
+    let cluster = Cluster::start(1, 0, &[]);
+    std::fs::set_permissions(cluster.dir.path(), PermissionsExt::from_mode(0o711)).unwrap();
+    let [data, token] =
+        ["w1", "c1/join-token"].map(|name| cluster.dir.path().join(name).display().to_string());
+    let address = cluster.member_address(0);
+    let args =
+        ["worker", "--data-dir", &data, "--name", "w1", "--join", &address, "--join-token-file", &token];
+    let mut command = cluster.cli.command(&args);
+    // Other tests have this variable, with the level `none`.
+    command.args(["--notice-sources", ""]).env_remove("MUSTER_WORKER_ISOLATION");
+    let mut agent = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    cluster.wait_workers(1);
+    let worker = cluster.cli.json(&["worker", "show", "w1"]).unwrap();
+    let user = cluster.cli.run(&["run", "--", "/usr/bin/id", "-u"]).ok();
+    agent.kill().unwrap();
+    agent.wait().unwrap();
+    // Only the machine limits the level.
+    let reason = worker["task_isolation_reason"].as_str().unwrap_or_default();
+    assert!(!reason.ends_with("configured"), "{worker}");
+    assert_eq!(user.trim() == geteuid().to_string(), worker["task_isolation"] == "none", "{user}: {worker}");
+}
+
+#[test]
+fn isolated_task_with_a_private_program_gets_the_next_step() {
+    let Some(cluster) = isolated("user", &[]) else { return };
+    let private = cluster.dir.path().join("private");
+    std::fs::create_dir(&private).unwrap();
+    std::fs::set_permissions(&private, PermissionsExt::from_mode(0o700)).unwrap();
+    let program = private.join("train").display().to_string();
+    std::fs::copy("/bin/true", &program).unwrap();
+    for shell in [&[][..], &["/bin/sh", "-c"][..]] {
+        let ran = cluster.cli.run(&[&["run", "--"][..], shell, &[program.as_str()][..]].concat());
+        assert!(ran.code != Some(0) && ran.stderr.contains("set worker.isolation = \"none\""), "{ran:?}");
+    }
 }
 
 #[test]

@@ -125,7 +125,7 @@ fn released_dev_directory_still_works() {
 
 #[test]
 fn released_cluster_is_secured_step_by_step() {
-    let copy = start_dev();
+    let mut copy = start_dev();
     let open = |command: &[&str]| {
         let known = copy.cli.json(command)?;
         let steps = known["steps"].as_array().cloned().unwrap_or_default();
@@ -150,6 +150,22 @@ fn released_cluster_is_secured_step_by_step() {
     assert!(open(&["cluster", "secure", "certificates"]).unwrap().is_empty());
     // Connections on loopback need no certificate.
     check_dev_data(&copy);
+
+    // The steps do not change how tasks run, not even on a worker that joins afterwards.
+    let (data, token) = (copy.path("w3"), copy.path("token"));
+    let _ = copy.cli.run(&["worker", "token", "--token-file", &token]).ok();
+    let status = copy.cli.json(&["cluster", "status"]).unwrap();
+    let address = status["members"][0]["address"].as_str().unwrap().trim_start_matches("http://");
+    let args =
+        ["worker", "--data-dir", &data, "--name", "w3", "--join", address, "--join-token-file", &token];
+    let mut command = copy.cli.command(&args);
+    command.args(["--notice-sources", ""]).env_remove("MUSTER_WORKER_ISOLATION");
+    let log = std::fs::File::create(copy.path("w3.log")).unwrap();
+    copy.processes.push(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap());
+    let worker = until("the new worker", WITHIN, || {
+        copy.cli.json(&["worker", "show", "w3"]).map_err(|error| error + &copy.logs())
+    });
+    assert_eq!(worker["task_isolation_reason"], "not configured", "{worker}");
 }
 
 #[test]

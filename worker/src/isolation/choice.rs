@@ -28,7 +28,7 @@ pub struct Choice {
 /// What the choice depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct Wish<'a> {
-    /// The configured level. Without one, tasks keep the rights of the worker, which they may need.
+    /// The configured level, or the default of the cluster. Without one, tasks keep the rights of the worker, which they may need.
     pub level: Option<Level>,
     pub config: &'a IsolationConfig,
     /// The data directory of the worker.
@@ -63,7 +63,8 @@ pub fn choose(wish: &Wish<'_>) -> Choice {
 fn level(wish: &Wish<'_>) -> (Level, String) {
     let configured = || "as configured".to_owned();
     match wish.level {
-        None | Some(Level::None) => return (Level::None, configured()),
+        None => return (Level::None, "not configured".to_owned()),
+        Some(Level::None) => return (Level::None, configured()),
         _ => {}
     }
     if let Some(obstacle) = against_users(wish) {
@@ -122,7 +123,8 @@ fn has_users(map: &str, users: Range) -> bool {
 }
 
 /// The outermost directory on the way to `dir` that other users cannot enter.
-fn closed(dir: &Path) -> Option<std::path::PathBuf> {
+#[must_use]
+pub fn closed(dir: &Path) -> Option<std::path::PathBuf> {
     use std::os::unix::fs::PermissionsExt;
     let real = dir.canonicalize().ok()?;
     let is_closed = |at: &&Path| std::fs::metadata(at).is_ok_and(|found| found.permissions().mode() & 1 == 0);
@@ -135,7 +137,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn isolation_is_off_unless_it_is_configured() {
+    fn isolation_is_off_unless_it_is_wanted() {
         let top = tempfile::tempdir().unwrap();
         let config = IsolationConfig::default();
         let wish = |level| Wish {
@@ -146,10 +148,10 @@ mod tests {
             cgroup: Kind::V1,
             is_old_shim: false,
         };
-        for level in [None, Some(Level::None)] {
+        for (level, why) in [(None, "not configured"), (Some(Level::None), "as configured")] {
             let chosen = choose(&wish(level));
             assert_eq!((chosen.level, chosen.open.as_str()), (Level::None, ""));
-            assert_eq!(chosen.registered(Kind::V1), "cgroup1 none as configured");
+            assert_eq!(chosen.registered(Kind::V1), format!("cgroup1 none {why}"));
         }
         std::fs::set_permissions(top.path(), PermissionsExt::from_mode(0o700)).unwrap();
         let forced = choose(&wish(Some(Level::Sandbox)));

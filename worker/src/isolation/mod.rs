@@ -15,6 +15,7 @@
 mod account;
 pub mod choice;
 mod config;
+pub mod default;
 pub mod disk;
 mod enter;
 mod files;

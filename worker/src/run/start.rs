@@ -8,7 +8,8 @@ use crate::container::leftovers::Names;
 use crate::container::pulled::Retention;
 use crate::container::tools::{self, Later};
 use crate::container::{Containers, Engine, Images};
-use crate::isolation::{Isolator, Level, ROOM, Wish, choose};
+use crate::isolation::choice::closed;
+use crate::isolation::{Isolator, Level, ROOM, Wish, choose, default};
 use crate::journal::{Journal, JournalError};
 use crate::machine::memory;
 use crate::shim::client::{Dirs, ShimClient};
@@ -81,8 +82,9 @@ pub fn isolator(
     is_old_shim: bool,
 ) -> (Isolator, String) {
     let cgroup = client.backend().kind;
+    let wanted = default::wanted(config.isolation, &config.data_dir);
     let choice = choose(&Wish {
-        level: config.isolation,
+        level: wanted,
         config: &config.isolation_settings,
         dir: &config.data_dir,
         socket: place,
@@ -92,19 +94,37 @@ pub fn isolator(
     let (level, why) = (choice.level, choice.reason.as_str());
     if config.isolation.is_some_and(|wanted| wanted > level) {
         tracing::warn!(why, "tasks have the isolation `{level}`, which is lower than configured");
+    } else if level == Level::None && wanted > Some(Level::None) {
+        tracing::warn!(why, "tasks have the isolation `none`, because this machine allows no other");
     } else {
         tracing::info!(why, "tasks have the isolation `{level}`");
     }
     if !choice.open.is_empty() {
         tracing::warn!(why = choice.open, "tasks can use the metadata service of a cloud");
     }
+    let program = std::env::current_exe().ok().and_then(|program| program.parent().map(Path::to_owned));
     if level > Level::None {
         std::thread::spawn(create_cuda_files);
+        report_closed_programs(program.clone());
     }
-    let program = std::env::current_exe().ok().and_then(|program| program.parent().map(Path::to_owned));
     let settings = config.isolation_settings.clone();
     let registered = choice.registered(cgroup);
     (Isolator::new(level, settings, &config.data_dir, program, choice.open.is_empty()), registered)
+}
+
+/// Warns about directories in the `PATH` of tasks that their users cannot enter. A task would start another
+/// program of the same name without any error. `own`: the directory of the worker's program.
+fn report_closed_programs(own: Option<PathBuf>) {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let dirs: BTreeSet<PathBuf> =
+        std::env::split_paths(&path).chain(own).filter_map(|dir| closed(&dir)).collect();
+    if !dirs.is_empty() {
+        tracing::warn!(
+            ?dirs,
+            hint = "install the programs of tasks where all users can read them, as in /opt",
+            "isolated tasks cannot use the programs in PATH that are below these directories"
+        );
+    }
 }
 
 /// What the worker needs to run containers with these engines, and its socket for their tasks. `None`

@@ -3,6 +3,7 @@
 muster_worker_name: "{{ inventory_hostname }}"
 
 # More keys of [worker], for example {pool: h100, spot: true}. CPUs, memory and GPUs are detected.
+# In a new cluster, tasks are isolated as far as the host allows; {isolation: none} turns that off.
 muster_worker_options: {}
 
 # Labels for the constraints of tasks, for example {rack: r1}.

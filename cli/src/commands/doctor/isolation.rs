@@ -4,7 +4,7 @@ use super::finding::Finding;
 use muster_worker::WorkerConfig;
 use muster_worker::cgroup::Kind;
 use muster_worker::isolation::choice::ALLOWED;
-use muster_worker::isolation::{Choice, Level, Wish, choose};
+use muster_worker::isolation::{Choice, Level, Wish, choose, default};
 use std::path::Path;
 
 const CHECK: &str = "isolation";
@@ -14,8 +14,10 @@ pub fn check(config: &WorkerConfig) -> Finding {
     let dir = std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone());
     // A worker that was never started has no directory yet.
     let existing = dir.ancestors().find(|at| at.is_dir()).unwrap_or(Path::new("/"));
+    // A worker that has not joined yet learns the default from its cluster. This is that of a new one.
+    let new = (!muster_worker::join::has_joined(&dir)).then_some(Level::Sandbox);
     let choice = choose(&Wish {
-        level: config.isolation,
+        level: default::wanted(config.isolation, &dir).or(new),
         config: &config.isolation_settings,
         dir: existing,
         socket: existing,

@@ -74,17 +74,24 @@ impl Files {
     }
 
     /// Creates the CA of a new cluster and its recovery key, or reads the one of an interrupted
-    /// start. `is_required`: whether machines need a certificate of it.
+    /// start. `is_required`: whether machines need a certificate of it. `isolates`: whether workers
+    /// isolate their tasks by default.
     ///
     /// # Errors
     /// Disk errors.
-    pub fn create(&self, secrets: &Secrets, is_required: bool) -> Result<Authority, SecretError> {
+    pub fn create(
+        &self,
+        secrets: &Secrets,
+        is_required: bool,
+        isolates: bool,
+    ) -> Result<Authority, SecretError> {
         if let Some(known) = self.read(secrets)? {
             return Ok(known);
         }
         let recovery = Key::generate();
         let created = Authority::create(&secrets.cluster_id, &secrets.cluster, &recovery, is_required);
         let created = created.map_err(|error| SecretError::Authority { path: self.authority(), error })?;
+        let created = created.isolating(isolates);
         write_private(&self.0.join(RECOVERY_KEY), &recovery.to_hex())?;
         self.store(&created)?;
         Ok(created)
@@ -119,10 +126,11 @@ mod tests {
         let (files, secrets) = (Files::new(dir.path()), Secrets::generate());
         secrets.store(dir.path()).expect("stored");
         assert!(files.read(&secrets).expect("missing").is_none());
-        let created = files.create(&secrets, true).expect("created");
+        let created = files.create(&secrets, true, true).expect("created");
+        assert!(files.read(&secrets).expect("read").expect("a CA").record().isolates);
         let recovery = std::fs::read_to_string(dir.path().join(RECOVERY_KEY)).expect("recovery key");
         // An interrupted start does not change the CA.
-        assert_eq!(files.create(&secrets, true).expect("again").hash(), created.hash());
+        assert_eq!(files.create(&secrets, true, true).expect("again").hash(), created.hash());
         assert_eq!(std::fs::read_to_string(dir.path().join(RECOVERY_KEY)).ok(), Some(recovery));
         assert!(matches!(files.read(&Secrets::generate()), Err(SecretError::Authority { .. })));
         std::fs::write(files.authority(), "1 x").expect("written");

@@ -112,8 +112,16 @@ impl Authority {
             by_secret: Key::of_cluster(secret).wrap(&data)?,
             by_recovery: recovery.wrap(&data)?,
             is_required,
+            isolates: false,
         };
         Ok(Self { cluster: cluster.to_owned(), record, issuer: Issuer::new(params, pair) })
+    }
+
+    /// Sets whether workers that join isolate their tasks by default.
+    #[must_use]
+    pub fn isolating(mut self, isolates: bool) -> Self {
+        self.record.isolates = isolates;
+        self
     }
 
     /// The CA in the replicated state.
@@ -258,6 +266,8 @@ mod tests {
         let created = Authority::create("c0ffee", &secret, &Key::generate(), true).expect("created");
         let authority = Authority::open(created.record().clone(), "c0ffee", &secret).expect("opened");
         assert_eq!(authority.hash(), created.hash());
+        // `muster cluster secure` creates a CA like this one, which must not change how tasks run.
+        assert!(!authority.record().isolates);
         let dir = tempfile::tempdir().expect("dir");
         let file = dir.path().join("tls/machine.pem");
         for (role, renewed_within) in [
@@ -274,6 +284,9 @@ mod tests {
             let accepted = [Usage::Client, Usage::Member].map(|usage| read.check(usage).is_ok());
             assert_eq!(accepted, [true, true], "{role:?}");
             assert_eq!(read.validity.not_after - read.validity.not_before, 25 * 3_600);
+            // A machine whose clock is an hour behind accepts it at once.
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
+            assert!(read.validity.not_before <= now - 3_600);
             assert_eq!(read.end().map(|end| end - read.validity.not_after), renewed_within, "{role:?}");
         }
     }

@@ -3,6 +3,7 @@
 mod checkpoint;
 mod contained;
 mod disk_use;
+mod isolated;
 mod journaling;
 mod leases;
 mod reading;
@@ -385,7 +386,8 @@ impl ActionRunner {
 
     /// Handles an attempt that the shim could not start.
     pub fn launch_failed(&mut self, token: u64, reason: &LaunchFailure) -> Option<Input> {
-        let reason = unstarted::reason(reason, &self.preparer.dirs.of(token));
+        let dirs = self.preparer.dirs.of(token);
+        let reason = isolated::reason(reason, &dirs).unwrap_or_else(|| unstarted::reason(reason, &dirs));
         self.ended(token, Outcome::Launch(reason))
     }
 
@@ -408,6 +410,9 @@ impl ActionRunner {
         let (exit, unstarted) = contained::recorded(&self.preparer, exit);
         let ended = unstarted.unwrap_or_else(|| outcome(&exit, &local.more, self.stopping));
         let ended = leases::outcome_after_timeout(local, ended);
+        if local.remark.is_none() && !exit.stopped && matches!(ended, Outcome::Exit(code) if code != 0) {
+            local.remark = isolated::remark(&self.preparer.dirs.of(token), self.preparer.log_cap);
+        }
         self.finish(&exit, ended)
     }
 

@@ -37,7 +37,7 @@ pub fn reason(failure: &LaunchFailure, dirs: &AttemptDirs) -> String {
 }
 
 /// The beginning of a file up to its first line feed.
-fn first_line(path: &Path) -> std::io::Result<Vec<u8>> {
+pub(super) fn first_line(path: &Path) -> std::io::Result<Vec<u8>> {
     // Opening a pipe would block.
     if !path.metadata()?.is_file() {
         return Ok(Vec::new());
