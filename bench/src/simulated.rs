@@ -239,6 +239,7 @@ impl Session {
                 | Instruction::NoticeHeard
                 | Instruction::Notice(_)
                 | Instruction::Probe { .. }
+                | Instruction::Signal { .. }
                 | Instruction::Drill(_) => {}
             }
         }

@@ -99,6 +99,8 @@ impl CoreMachine {
     /// it. A delta is read from the state when it is sent, so it never contains outdated values.
     pub fn start_leading(&mut self, term: u64) {
         self.leading = true;
+        // An earlier leader may have sent these signals.
+        self.changes.signals.clear();
         let unrenewed = self.unrenewed.ages(boot_ms());
         let state = Box::new(Delta { unrenewed, ..self.state.full_delta() });
         self.leader.send(ToLeader::Elected { term, state });

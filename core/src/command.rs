@@ -18,6 +18,7 @@ use crate::model::fleet::{Fleet, PoolLease, PoolScale};
 use crate::model::identity::{IdentityChange, JoinRole};
 use crate::model::idle::IdleAction;
 use crate::model::ids::{IndexRef, JobId, MemberId, TaskNo, Token, WorkerId};
+use crate::model::job_change::JobChange;
 use crate::model::notice::Notice;
 use crate::model::placement::Seat;
 use crate::model::queue::QueueChange;
@@ -397,5 +398,11 @@ pub enum Command {
         event: Happened,
         pool: String,
         ms: u64,
+    },
+    /// Updates, requeues or signals a job, a task or an index.
+    ChangeJob {
+        request: Request,
+        target: Target,
+        change: Box<JobChange>,
     },
 }

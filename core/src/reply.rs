@@ -106,6 +106,9 @@ pub enum Rejection {
     Secret(SecretFault),
     #[error("{0}")]
     Queue(QueueFault),
+    /// An update, a requeue or a signal that the job does not allow now.
+    #[error("{why}")]
+    Unchangeable { why: String, hint: String },
 }
 
 /// The user who did something, as the end of a sentence. Empty if unknown.
@@ -143,7 +146,7 @@ impl Rejection {
             Self::NoWorker(_) => "WORKER_NOT_FOUND",
             Self::NoDevice(_) => "DEVICE_NOT_FOUND",
             Self::RequestIdReused { .. } => "REQUEST_ID_REUSED",
-            Self::WrongState { .. } => "WRONG_STATE",
+            Self::WrongState { .. } | Self::Unchangeable { .. } => "WRONG_STATE",
             Self::BadSpec(_) => "BAD_SPEC",
             Self::MissingParts { .. } => "SUBMISSION_INCOMPLETE",
             Self::OldIncarnation { .. } => "OLD_INCARNATION",

@@ -95,6 +95,8 @@ pub const QUEUES: ClusterVersion = ClusterVersion(2);
 pub const POOL_OFFERS: ClusterVersion = ClusterVersion(2);
 /// From this version on, machines that never joined have a cost.
 pub const UNJOINED_MACHINES_COST: ClusterVersion = ClusterVersion(2);
+/// From this version on, jobs can be updated, requeued and signalled.
+pub const JOB_CHANGES: ClusterVersion = ClusterVersion(2);
 /// The newest version that this program supports.
 pub const CURRENT: ClusterVersion = ClusterVersion(2);
 
@@ -138,6 +140,7 @@ pub fn needed_by(command: &Command) -> ClusterVersion {
         Command::SetWorkerShim { .. } => HANGING_SHIMS_ARE_KNOWN,
         Command::ChangeIdentity { .. } | Command::UseJoinToken { .. } => MACHINE_IDENTITIES,
         Command::ChangeAccess { .. } | Command::Audit(_) => USERS_AND_AUDIT,
+        Command::ChangeJob { .. } => JOB_CHANGES,
         Command::ChangeSecret { .. } => SECRETS,
         Command::ChangeQueue { .. } | Command::Preempt { .. } => QUEUES,
         Command::ChargeMachine { .. } => UNJOINED_MACHINES_COST,

@@ -7,6 +7,7 @@ use muster_core::command::{Command, Target, UNDECIDED};
 use muster_core::model::attempt::Cause;
 use muster_core::model::ids::{IndexRef, JobId, TaskNo};
 use muster_core::model::job::IndexState;
+use muster_core::model::job_change::JobChange;
 use muster_core::model::job_spec::{JobSpec, Need, NeedWhen, TriggerRule};
 use muster_core::reply::Reply;
 use std::collections::{BTreeMap, BTreeSet};
@@ -375,6 +376,7 @@ impl Reference {
             Command::Submit { request, .. }
             | Command::SubmitHeld { request, .. }
             | Command::Cancel { request, .. }
+            | Command::ChangeJob { request, .. }
             | Command::Rerun { request, .. } => request,
             Command::ResolveWhen { job, task, run, reason } => {
                 if let Some(job) = self.jobs.get_mut(job) {
@@ -396,6 +398,12 @@ impl Reference {
             (Command::Cancel { target, .. }, _) => {
                 if let Some(job) = self.jobs.get_mut(&target.job) {
                     job.cancel(target);
+                }
+            }
+            (Command::ChangeJob { target, change, .. }, _) => {
+                // The workload updates only priorities.
+                if let (JobChange::Update(update), Some(job)) = (&**change, self.jobs.get_mut(&target.job)) {
+                    job.spec.priority = update.priority.unwrap_or(job.spec.priority);
                 }
             }
             (Command::Rerun { target, .. }, _) => {

@@ -259,6 +259,8 @@ impl World {
                     self.send_up(session, Up::Preemption(notice));
                 }
             }
+            // The workload sends no signals.
+            Action::Signal { .. } => {}
             Action::Probe { uuids } => {
                 let well = uuids.into_iter().filter(|uuid| !machine.sick.contains(uuid)).collect();
                 self.see(w, well, &DeviceEventKind::Recovered);

@@ -11,6 +11,7 @@ use muster_core::command::{Command, Request, Target};
 use muster_core::job_file::SpecBytes;
 use muster_core::model::gang::Gang;
 use muster_core::model::ids::{JobId, TaskNo, WorkerId};
+use muster_core::model::job_change::{JobChange, JobUpdate};
 use muster_core::model::job_spec::{
     ArraySpec, IndexRange, Indices, InputSpec, JobSpec, LEASE_VARIABLE, Need, NeedWhen, OutputSpec, Run,
     StopSpec, TaskCommon, TaskExtra, TaskSpec, TriggerRule,
@@ -147,10 +148,24 @@ impl World {
             let delay = self.clients.rng.range(1, 30_000);
             self.plan_cancel_list(delay, job);
         }
+        if job.0.is_multiple_of(3) {
+            self.plan_changes(job);
+        }
         // An acknowledged request id is reused for another job.
         if let Some(position) = self.oracle.reuses.iter().position(|(_, c)| self.is_answered(c)) {
             let (_, command) = self.oracle.reuses.remove(position);
             self.plan_op(10, command, true);
+        }
+    }
+
+    /// Plans another priority for a job, and a requeue.
+    fn plan_changes(&mut self, job: JobId) {
+        let priority = Some(self.clients.rng.range(0, 100) as u8);
+        for change in [JobChange::Update(JobUpdate { priority, ..JobUpdate::default() }), JobChange::Requeue]
+        {
+            let delay = self.clients.rng.range(1, 10_000);
+            let (request, target) = (self.clients.request(), Target { job, task: None, index: None });
+            self.plan_op(delay, Command::ChangeJob { request, target, change: Box::new(change) }, false);
         }
     }
 

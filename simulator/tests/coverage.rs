@@ -14,6 +14,7 @@ fn workload_reaches_every_command_and_cause() {
         "Hold",
         "Release",
         "Rerun",
+        "ChangeJob",
         "ResolveWhen",
         "ApplyPlan",
         "Reports",

@@ -270,7 +270,7 @@ impl<'a> Machine<'a> {
                 // The worker has no devices.
                 Action::DeviceEvents(_) | Action::Probe { .. } => {}
                 // Its tasks save nothing, and its machine is never reclaimed.
-                Action::Notice(_) | Action::Verdict { .. } => {}
+                Action::Notice(_) | Action::Verdict { .. } | Action::Signal { .. } => {}
             }
         }
         inputs

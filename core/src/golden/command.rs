@@ -10,6 +10,8 @@ use crate::job_file::SpecBytes;
 use crate::model::attempt::{Outcome, StopReason};
 use crate::model::idle::IdleAction;
 use crate::model::ids::{JobId, MemberId, TaskNo, Token, WorkerId};
+use crate::model::job_change::{JobChange, JobUpdate};
+use crate::model::resources::GpuRequest;
 use crate::model::time::Tick;
 use crate::model::worker::Incarnation;
 use muster_golden::variants;
@@ -54,6 +56,7 @@ fn of_jobs() -> Vec<Command> {
         Command::Hold { request: request(), target: target() },
         Command::Release { request: request(), target: target() },
         Command::Rerun { request: request(), target: target() },
+        Command::ChangeJob { request: request(), target: target(), change: Box::new(JobChange::Requeue) },
         Command::ResolveWhen {
             job: JobId(1_024),
             task: TaskNo(1_025),
@@ -160,6 +163,18 @@ fn of_users() -> Vec<Command> {
     changes.chain(audit).collect()
 }
 
+fn job_changes() -> Vec<(&'static str, JobChange)> {
+    let update = JobUpdate {
+        priority: Some(71),
+        queue: Some("night".to_owned()),
+        timeout_ms: Some(1_071),
+        memory: Some(1_072),
+        gpus: Some(Some(GpuRequest::default())),
+    };
+    let samples = [JobChange::Update(update), JobChange::Requeue, JobChange::Signal(10)];
+    variants!(JobChange { Update, Requeue, Signal }, samples)
+}
+
 fn commands() -> Vec<(&'static str, Command)> {
     variants!(
         Command {
@@ -210,7 +225,8 @@ fn commands() -> Vec<(&'static str, Command)> {
             ChangeSecret,
             ChangeQueue,
             Preempt,
-            ChargeMachine
+            ChargeMachine,
+            ChangeJob
         },
         [
             of_jobs(),
@@ -230,6 +246,7 @@ fn commands() -> Vec<(&'static str, Command)> {
 fn command_encoding_is_stable() {
     let mut golden = super::open("command");
     golden.variants("command", &commands());
+    golden.variants("job_change", &job_changes());
     let actions = [IdleAction::Warn, IdleAction::Requeue, IdleAction::Kill];
     golden.variants("idle_action", &variants!(IdleAction { Warn, Requeue, Kill }, actions));
     golden.value("batch", &Batch { stamp: stamp(1_061), commands: vec![Command::Settle, Command::Restored] });

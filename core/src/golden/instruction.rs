@@ -72,6 +72,7 @@ fn instructions() -> Vec<(&'static str, Instruction)> {
         Instruction::Renewed { seq: 1_138, term: 1_139 },
         Instruction::Drill(device::event()),
         Instruction::StopNow { token: Token(1_142), signal: 15, grace_ms: 1_143, within_ms: Some(1_144) },
+        Instruction::Signal { token: Token(1_145), signal: 10, number: 1_146 },
     ];
     let verdicts = checkpoint::verdicts().into_iter();
     samples.extend(verdicts.map(|(_, verdict)| Instruction::Checkpoint {
@@ -93,7 +94,8 @@ fn instructions() -> Vec<(&'static str, Instruction)> {
             Probe,
             Renewed,
             Drill,
-            StopNow
+            StopNow,
+            Signal
         },
         samples
     )

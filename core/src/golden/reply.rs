@@ -56,6 +56,7 @@ fn rejections() -> Vec<(&'static str, Rejection)> {
         Rejection::TooManyTokens { limit: 10_000 },
         Rejection::Secret(SecretFault::Outdated),
         Rejection::Queue(QueueFault::TooDeep { limit: 646 }),
+        Rejection::Unchangeable { why: text("it runs"), hint: text("stop it") },
     ];
     variants!(
         Rejection {
@@ -84,7 +85,8 @@ fn rejections() -> Vec<(&'static str, Rejection)> {
             LastAdmin,
             TooManyTokens,
             Secret,
-            Queue
+            Queue,
+            Unchangeable
         },
         samples
     )

@@ -6,6 +6,7 @@ use crate::job_file::SpecBytes;
 use crate::model::breaker::{Breaker, Failure};
 use crate::model::identity::IdentityRow;
 use crate::model::ids::{IndexRef, JobId, TaskNo, Token};
+use crate::model::job_change::JobNote;
 use crate::model::time::{Tick, Wall};
 use crate::model::worker::RemovedWorker;
 use crate::state::Row;
@@ -84,6 +85,10 @@ fn rows() -> Vec<(&'static str, Row)> {
         Row::Queue(queue::settings().into_iter().take(2).map(|(_, setting)| setting).collect()),
         Row::PastUse(queue::past_use()),
         Row::FleetOffers(Box::new(pool::fleet()), pool::leases(), pool::offers()),
+        Row::ChangedJob(
+            Box::new(job_row::job_row()),
+            vec![JobNote { number: 931, at: stamp(932), verb: "requeue".to_owned(), text: "ada".to_owned() }],
+        ),
     ];
     variants!(
         Row {
@@ -127,7 +132,8 @@ fn rows() -> Vec<(&'static str, Row)> {
             Login,
             Queue,
             PastUse,
-            FleetOffers
+            FleetOffers,
+            ChangedJob
         },
         samples
     )

@@ -82,6 +82,7 @@ pub use gang::{ElasticFile, TopologyFile};
 pub use options::RunOptions;
 pub use param_file::ParamFile;
 pub use parse::{Format, parse};
+pub use policy::signal_number;
 pub use policy::{
     BackoffFile, CheckpointFile, ExitZeroFile, LogActionFile, LogRuleFile, RetryFile, RetryOnFile, RuleFile,
     SpotFile,

@@ -235,7 +235,7 @@ pub(super) fn merge_checkpoint(
 
 /// The number of a signal on Linux, from its name with or without `SIG`, or from its number.
 #[must_use]
-pub(super) fn signal_number(name: &str) -> Option<i32> {
+pub fn signal_number(name: &str) -> Option<i32> {
     const NAMES: [(&str, i32); 14] = [
         ("HUP", 1),
         ("INT", 2),

@@ -1,9 +1,12 @@
 //! State changes: the leader's view learns them, and every part reacts to what has changed.
 
+use super::instruction::Instruction;
 use super::preemption;
 use super::step::Leader;
 use crate::model::ids::{Token, WorkerId};
 use crate::state::Delta;
+use crate::state::rows::SignalOrder;
+use crate::version::{JOB_CHANGES, understood_by};
 use std::collections::BTreeSet;
 
 /// What changed about live attempts.
@@ -34,6 +37,7 @@ impl Leader {
         let noticed = self.compare_workers(now, &delta);
         let live: Vec<Token> = delta.live.iter().filter(|(_, l)| l.is_some()).map(|(t, _)| *t).collect();
         let workers: Vec<WorkerId> = delta.workers.iter().map(|(id, _)| *id).collect();
+        let signals = std::mem::take(&mut delta.signals);
         // 2. Learn the new state.
         self.view.learn(delta);
         self.must_plan = true;
@@ -57,6 +61,18 @@ impl Leader {
             self.timeouts.on_changed(&self.view, token);
             if !attempts.same.contains(&token) {
                 self.instruct(token);
+            }
+        }
+        signals.into_iter().for_each(|order| self.send_signal(order));
+    }
+
+    /// Sends a user's signal to the connected workers of an attempt. Others never get it.
+    fn send_signal(&mut self, SignalOrder { token, signal, number }: SignalOrder) {
+        let Some(live) = self.view.live.get(&token) else { return };
+        for worker in live.attempt.seats.iter().map(|seat| seat.worker) {
+            let row = self.view.workers.get(&worker);
+            if row.is_some_and(|row| understood_by(&row.worker.spec.version) >= JOB_CHANGES) {
+                self.sessions.send_to(worker, Instruction::Signal { token, signal, number });
             }
         }
     }

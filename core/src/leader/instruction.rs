@@ -44,6 +44,10 @@ pub enum Instruction {
     /// its last save is committed. Workers before [`crate::version::SAVES_ARE_AWAITED`] never wait,
     /// and get `Stop`.
     StopNow { token: Token, signal: i32, grace_ms: u64, within_ms: Option<u64> },
+    /// Send a user's signal to the processes of the attempt. The leader never repeats it, and the worker
+    /// ignores a `number` that is not higher than the last one. Only for workers from
+    /// [`crate::version::JOB_CHANGES`] on.
+    Signal { token: Token, signal: i32, number: u64 },
 }
 
 /// Everything that an attempt needs, with rendered templates.

@@ -22,6 +22,7 @@ pub mod identity;
 pub mod idle;
 pub mod ids;
 pub mod job;
+pub mod job_change;
 pub mod job_spec;
 pub mod json_text;
 pub mod lease;

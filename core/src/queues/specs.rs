@@ -40,8 +40,8 @@ impl Specs {
         own.or_else(|| of(self.0.get(ALL_QUEUES)?))
     }
 
-    /// Whether tasks of the queue can be preempted. Not before an admin allows it, because they may have no
-    /// checkpoints, and preemption comes before the start of a new machine.
+    /// Whether tasks of the queue can be preempted. Not without the setting, which a new cluster gets at its
+    /// start: the tasks of an upgraded one may have no checkpoints.
     #[must_use]
     pub fn is_preemptible(&self, queue: &str) -> bool {
         self.inherited(queue, |spec| spec.preemption).unwrap_or(false)

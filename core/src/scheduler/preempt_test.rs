@@ -6,11 +6,12 @@ use super::{Policy, View, plan};
 use crate::command::{Command, Request};
 use crate::model::attempt::StopReason;
 use crate::model::ids::{JobId, Token, WorkerId};
+use crate::model::job_change::{JobChange, JobUpdate};
 use crate::model::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting};
 use crate::model::resources::{GpuAmount, GpuRequest, Resources};
 use crate::model::time::Tick;
 use crate::reply::Reply;
-use crate::state::test_state::{TestJob, TestState, at, stored};
+use crate::state::test_state::{TestJob, TestState, at, stored, whole};
 use crate::version::CURRENT;
 
 /// A cluster with preemption, and this number of GPUs on worker 1.
@@ -85,6 +86,27 @@ fn preemption_takes_the_task_that_loses_the_least_work() {
     let stopped = test.state.attempt(Token(other)).and_then(|attempt| attempt.stop);
     assert_eq!(stopped, Some(StopReason::Preemption(JobId(waiting))));
     assert_eq!(planned(&test), (vec![], vec![]), "one is enough");
+}
+
+#[test]
+fn preemption_follows_updated_priorities() {
+    let mut test = cluster(2);
+    run(&mut test, &gpu(50), 1, &[0]);
+    let lowered = run(&mut test, &gpu(70), 1, &[1]);
+    let raised = test.submit(&gpu(10));
+    test.tick = 60_000;
+    // The view knows the old priorities, and learns the new ones from deltas.
+    let mut view = view_of(&test);
+    for (job, priority) in [(2, 20), (raised, 30)] {
+        let change =
+            Box::new(JobChange::Update(JobUpdate { priority: Some(priority), ..JobUpdate::default() }));
+        let request = test.request();
+        let applied = test.apply(Command::ChangeJob { request, target: whole(job), change });
+        view.learn(test.state.delta(&applied.changes));
+    }
+    let preemptions = plan(&mut view, Tick(test.tick), &Policy::default()).preemptions;
+    let found: Vec<(u64, Vec<Token>)> = preemptions.into_iter().map(|p| (p.at.job.0, p.tokens)).collect();
+    assert_eq!(found, [(raised, vec![Token(lowered)])]);
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! The leader's view of the state: its own copy for planning and instructions. Deltas update it, so
 //! planning needs no lock that would block apply.
 
+mod updated_job;
+
 use super::avoided::Avoided;
 use super::capacity_index::CapacityIndex;
 use super::lanes::Lanes;
@@ -136,6 +138,7 @@ impl View {
         }
         for job in &delta.jobs {
             if let Some(spec) = &job.spec {
+                self.learn_update(job.id, spec);
                 if !self.jobs.contains_key(&job.id) {
                     self.board.mix().observe_job(spec);
                 }

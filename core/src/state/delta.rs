@@ -2,7 +2,7 @@
 //! the state is locked only briefly.
 
 use super::job::Phase;
-use super::rows::Changes;
+use super::rows::{Changes, SignalOrder};
 use super::store::State;
 use crate::job_file::{TaskFacts, WhenFacts};
 use crate::model::artifact::InputOrder;
@@ -36,6 +36,8 @@ pub struct Delta {
     pub live: Vec<(Token, Option<LiveDelta>)>,
     pub workers: Vec<(WorkerId, Option<Worker>)>,
     pub whens: Vec<WhenDelta>,
+    /// Signals to send now. The delta of the whole state has none.
+    pub signals: Vec<SignalOrder>,
     /// Run time that the newest checkpoint preserves, ms. Only for indices with a deadline.
     pub worked: Vec<(IndexRef, u64)>,
     /// Devices by UUID that were quarantined or returned to service.
@@ -104,7 +106,7 @@ impl State {
     /// may be newer: applying the same change to the view twice has no effect.
     #[must_use]
     pub fn delta(&self, changes: &Changes) -> Delta {
-        let mut delta = Delta { tick: self.tick(), ..Delta::default() };
+        let mut delta = Delta { tick: self.tick(), signals: changes.signals.clone(), ..Delta::default() };
         for key in &changes.keys {
             match key {
                 Key::Job(id) | Key::Spec(id) if delta.jobs.last().is_none_or(|j| j.id != *id) => {

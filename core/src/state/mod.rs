@@ -32,6 +32,8 @@ mod gang_test;
 mod identity;
 pub mod job;
 #[cfg(test)]
+mod job_change_test;
+#[cfg(test)]
 mod lease_test;
 #[cfg(test)]
 mod ledger_test;
@@ -42,6 +44,8 @@ mod notice_test;
 #[cfg(test)]
 mod queue_test;
 mod queues;
+#[cfg(test)]
+mod quota_test;
 #[cfg(test)]
 mod rerun_test;
 mod restore;

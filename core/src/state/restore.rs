@@ -13,6 +13,7 @@ use crate::model::checkpoint::Checkpoint;
 use crate::model::fleet::Fleet;
 use crate::model::ids::{IndexRef, JobId, TaskNo, WorkerId};
 use crate::model::job::IndexState;
+use crate::model::job_change::JobNote;
 use crate::model::job_spec::{CheckpointSpec, JobSpec};
 use crate::model::placement::WHOLE;
 use crate::model::queue::QueueSpec;
@@ -45,7 +46,10 @@ impl State {
         match key {
             Key::Meta => Some(Row::Meta(*self.meta)),
             Key::Spec(id) => self.jobs.get(id).map(|job| Row::Spec(SpecBytes::encode(&job.spec))),
-            Key::Job(id) => self.jobs.get(id).map(|job| Row::Job(Box::new(job_row(job)))),
+            Key::Job(id) => self.jobs.get(id).map(|job| {
+                let row = Box::new(job_row(job));
+                if job.notes.is_empty() { Row::Job(row) } else { Row::ChangedJob(row, job.notes.clone()) }
+            }),
             Key::Task(id, no) => {
                 let job = self.jobs.get(id).filter(|job| (no.0 as usize) < job.tasks().len())?;
                 task_row(job, *no).map(|r| Row::Task(Box::new(r)))
@@ -118,7 +122,12 @@ impl State {
                 (Key::Job(id), Row::Job(row)) => {
                     let spec =
                         specs.remove(&id).ok_or(RestoreError::NoJob { key: Key::Spec(id), job: id })?;
-                    state.jobs.insert(job_of(id, spec, *row));
+                    state.jobs.insert(job_of(id, spec, *row, Vec::new()));
+                }
+                (Key::Job(id), Row::ChangedJob(row, notes)) => {
+                    let spec =
+                        specs.remove(&id).ok_or(RestoreError::NoJob { key: Key::Spec(id), job: id })?;
+                    state.jobs.insert(job_of(id, spec, *row, notes));
                 }
                 (key, row) => state.restore_row(key, row)?,
             }
@@ -401,12 +410,23 @@ fn job_row(job: &Job) -> JobRow {
     }
 }
 
-fn job_of(id: JobId, spec: JobSpec, row: JobRow) -> Job {
+fn job_of(id: JobId, spec: JobSpec, row: JobRow, notes: Vec<JobNote>) -> Job {
     let JobRow { request, user, submitted, started, ended, held, cancelled, first_failure, retried, lost } =
         row;
     let mut job = Job::new(id, Arc::new(spec), request.clone(), user.clone(), submitted);
-    *job.facts_mut() =
-        JobFacts { request, user, submitted, started, ended, held, cancelled, first_failure, retried, lost };
+    *job.facts_mut() = JobFacts {
+        request,
+        user,
+        submitted,
+        started,
+        ended,
+        held,
+        cancelled,
+        first_failure,
+        retried,
+        lost,
+        notes,
+    };
     job
 }
 

@@ -21,6 +21,7 @@ use crate::model::fleet::{Fleet, PoolLease, PoolScale};
 use crate::model::identity::IdentityRow;
 use crate::model::ids::{IndexRef, JobId, MemberId, TaskNo, Token};
 use crate::model::job::IndexState;
+use crate::model::job_change::JobNote;
 use crate::model::lease::LEASE_MS;
 use crate::model::offer::Offer;
 use crate::model::placement::Seat;
@@ -88,6 +89,8 @@ pub enum Row {
     /// The configuration of the pools with the leases of their attempts, and what their workers
     /// offer.
     FleetOffers(Box<Fleet>, BTreeMap<String, PoolLease>, BTreeMap<String, Offer>),
+    /// A job that was updated, requeued or signalled. Other jobs are a [`Row::Job`].
+    ChangedJob(Box<JobRow>, Vec<JobNote>),
 }
 
 impl Row {
@@ -249,6 +252,15 @@ fn or_end<'de, D: Deserializer<'de>>(row: D) -> Result<Option<u32>, D::Error> {
     Ok(Option::deserialize(row).unwrap_or_default())
 }
 
+/// A signal of a user for the processes of an attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SignalOrder {
+    pub token: Token,
+    pub signal: i32,
+    /// Increases with each change of the job.
+    pub number: u64,
+}
+
 /// Rows and indices that a command changed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Changes {
@@ -264,6 +276,8 @@ pub struct Changes {
     pub reread: BTreeMap<JobId, Ranges>,
     /// Single indices that may be placed again, for the leader's view.
     pub returned: Vec<IndexRef>,
+    /// Signals for the leader to send. They are never stored, so a later leader does not repeat them.
+    pub signals: Vec<SignalOrder>,
 }
 
 impl Changes {
@@ -288,5 +302,6 @@ impl Changes {
             tasks.iter().for_each(|no| self.reread(job, TaskNo(no)));
         }
         self.returned.append(&mut later.returned);
+        self.signals.append(&mut later.signals);
     }
 }

@@ -15,8 +15,14 @@ impl Unfinished {
         let (user, queue) = (&job.user, &job.spec.queue);
         if job.ended.is_none() {
             self.0.entry(user.clone()).or_default().entry(queue.clone()).or_default().insert(job.id);
-            return;
+        } else {
+            self.forget(job);
         }
+    }
+
+    /// Removes a job that has ended or leaves its queue.
+    pub fn forget(&mut self, job: &Job) {
+        let (user, queue) = (&job.user, &job.spec.queue);
         let Some(queues) = self.0.get_mut(user) else { return };
         let Some(jobs) = queues.get_mut(queue) else { return };
         jobs.remove(&job.id);

@@ -51,6 +51,8 @@ struct Held {
     killed: bool,
     /// The last stored checkpoint, until the log has decided on it.
     saving: Option<Saving>,
+    /// Number of the last signal of a user.
+    signalled: u64,
 }
 
 #[derive(Debug, Clone)]
@@ -163,6 +165,12 @@ impl Agent {
             Instruction::Heard { tokens } => tokens.iter().for_each(|token| self.heard(*token)),
             Instruction::EventsSettled { seq } => self.events.settle(seq),
             Instruction::Probe { uuids } => out.push(Action::Probe { uuids }),
+            Instruction::Signal { token, signal, number } => {
+                if let Some(held) = self.held.get_mut(&token).filter(|held| held.signalled < number) {
+                    held.signalled = number;
+                    out.push(Action::Signal { token, signal });
+                }
+            }
             Instruction::Drill(event) => self.saw(now, vec![event], out),
             Instruction::Renewed { seq, term } => self.renewed(now, seq, term, out),
         }
@@ -415,7 +423,7 @@ impl Agent {
 
 impl Held {
     fn new(at: IndexRef, number: u32, rank: u32, phase: Phase) -> Self {
-        Self { at, number, rank, phase, killed: false, saving: None }
+        Self { at, number, rank, phase, killed: false, saving: None, signalled: 0 }
     }
 
     fn is_live(&self) -> bool {

@@ -125,6 +125,11 @@ pub enum Action {
         step: u64,
         verdict: Verdict,
     },
+    /// Send a user's signal to the processes of the attempt.
+    Signal {
+        token: Token,
+        signal: i32,
+    },
     /// Check these devices again. The healthy ones are reported as [`Input::DeviceEvents`].
     Probe {
         uuids: Vec<String>,

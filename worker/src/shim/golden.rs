@@ -87,8 +87,12 @@ fn requests() -> Vec<(&'static str, Request)> {
         Request::Release { tokens: vec![319, 320] },
         Request::List,
         Request::LaunchIsolated(Box::new(launch()), Box::new(isolation())),
+        Request::Deliver { token: 321, signal: 10 },
     ];
-    variants!(Request { Hello, Launch, Renew, Stop, Kill, Signal, Release, List, LaunchIsolated }, samples)
+    variants!(
+        Request { Hello, Launch, Renew, Stop, Kill, Signal, Release, List, LaunchIsolated, Deliver },
+        samples
+    )
 }
 
 fn exit(token: u64, status: ExitStatus) -> Exit {

@@ -17,8 +17,8 @@ use crate::isolation::Isolation;
 /// The fencing token of an attempt, which identifies the attempt in all messages.
 pub type Token = u64;
 
-/// The newest version that this code supports. Version 2 adds [`Request::LaunchIsolated`]
-/// and attempts in containers.
+/// The newest version that this code supports. Version 2 adds [`Request::LaunchIsolated`],
+/// [`Request::Deliver`] and attempts in containers.
 pub const NEWEST: u16 = 2;
 /// The oldest version that this code supports: `NEWEST - 1` from version 2 on.
 pub const OLDEST: u16 = 1;
@@ -78,6 +78,12 @@ pub enum Request {
     List,
     /// As `Launch`, for an attempt that is isolated.
     LaunchIsolated(Box<Launch>, Box<Isolation>),
+    /// As `Signal`, but if no process handles the signal, all of them get it.
+    Deliver {
+        /// The attempt whose processes get the signal.
+        token: Token,
+        signal: i32,
+    },
 }
 
 /// An attempt to start. All strings are used unchanged: nothing is expanded or added.
@@ -107,6 +113,15 @@ pub struct Launch {
 }
 
 impl Request {
+    /// The nearest request to a user's signal that a shim of version 1 can read. Other requests stay.
+    #[must_use]
+    pub fn for_old_shim(self) -> Self {
+        match self {
+            Self::Deliver { token, signal } => Self::Signal { token, signal },
+            other => other,
+        }
+    }
+
     /// The request to start an attempt.
     #[must_use]
     pub fn launch(mut launch: Launch) -> Self {

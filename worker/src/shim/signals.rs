@@ -63,6 +63,12 @@ pub fn ask(pids: &[i32], signal: i32) {
     send(&asked(pids, &Tree::read(pids, signal)), signal);
 }
 
+/// Whether [`ask`] would reach a program.
+#[must_use]
+pub fn any_is_asked(pids: &[i32], signal: i32) -> bool {
+    !asked(pids, &Tree::read(pids, signal)).is_empty()
+}
+
 /// Sends a signal to the programs that handle it, and ends the shells around them. Otherwise, these
 /// would continue with the next line of their script when the program has saved and ended, and publish
 /// an unfinished result. Returns false if no program handles the signal.

@@ -30,7 +30,7 @@ impl Apply<'_> {
         self.state.live_of_job(target.job).filter(|a| covers(target, a.at)).map(|a| a.token).collect()
     }
 
-    fn refuse_finished(&self, target: &Target, verb: &str) -> Result<(), Rejection> {
+    pub(super) fn refuse_finished(&self, target: &Target, verb: &str) -> Result<(), Rejection> {
         let job = &self.state.jobs[&target.job];
         if !job.state().is_terminal() {
             return Ok(());

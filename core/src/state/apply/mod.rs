@@ -15,6 +15,7 @@ mod identity;
 mod idle;
 mod inventory;
 mod job_actions;
+mod job_change;
 mod ledger;
 mod member;
 mod notice;
@@ -148,6 +149,9 @@ impl Apply<'_> {
             Command::Hold { request, target } => self.once(request, command, |a| a.hold(target)),
             Command::Release { request, target } => self.once(request, command, |a| a.release(target)),
             Command::Rerun { request, target } => self.once(request, command, |a| a.rerun(target)),
+            Command::ChangeJob { request, target, change } => {
+                self.once(request, command, |a| a.change_job(target, change, &request.user))
+            }
             Command::ResolveWhen { job, task, run, reason } => self.resolve_when(*job, *task, *run, reason),
             Command::ApplyPlan { placements } => self.apply_plan(placements),
             Command::Reports { worker, incarnation, reports } => self.reports(*worker, incarnation, reports),

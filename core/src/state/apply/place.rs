@@ -58,6 +58,7 @@ impl Apply<'_> {
             && run.indices.memory(at.index).is_none_or(|m| m.not_before <= self.stamp.tick)
             && task.max_running().is_none_or(|max| run.indices.count(IndexState::Live) < max)
             && common.takes_seats(placement.seats.len())
+            && (job.notes.is_empty() || self.has_wanted_gpus(placement, &common.resources))
             && self.may_meet(placement, common.gang.is_some())
             && placement.seats.iter().all(|seat| self.has_room(seat, &common.resources))
     }

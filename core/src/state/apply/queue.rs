@@ -30,7 +30,7 @@ impl Apply<'_> {
         self.queue_fault(job, user).map_or(Ok(()), |fault| Err(Rejection::Queue(fault)))
     }
 
-    fn queue_fault(&self, job: &JobSpec, user: &str) -> Option<QueueFault> {
+    pub(super) fn queue_fault(&self, job: &JobSpec, user: &str) -> Option<QueueFault> {
         let specs = self.state.queues.specs();
         let queue = job.queue.clone();
         let is_known = || {
@@ -46,11 +46,8 @@ impl Apply<'_> {
         if specs.inherited(&queue, allowed) == Some(false) {
             return Some(QueueFault::Submitter { queue, user: user.to_owned() });
         }
-        let priority = job.priority;
-        if let Some((low, high)) = specs.inherited(&queue, |spec| spec.priorities)
-            && !(low..=high).contains(&priority)
-        {
-            return Some(QueueFault::Priority { queue, priority, low, high });
+        if let Some(fault) = self.wrong_priority(job) {
+            return Some(fault);
         }
         let leases = job.commons.iter().filter_map(|common| common.lease_ms());
         if let Some(max_ms) = specs.inherited(&queue, |spec| spec.lease_max_ms)
@@ -73,8 +70,16 @@ impl Apply<'_> {
         self.too_large(job)
     }
 
+    /// A priority outside the range of the queue.
+    pub(super) fn wrong_priority(&self, job: &JobSpec) -> Option<QueueFault> {
+        let (low, high) = self.state.queues.specs().inherited(&job.queue, |spec| spec.priorities)?;
+        let priority = job.priority;
+        let is_wrong = !(low..=high).contains(&priority);
+        is_wrong.then(|| QueueFault::Priority { queue: job.queue.clone(), priority, low, high })
+    }
+
     /// A task that the limits of its queue would never let start.
-    fn too_large(&self, job: &JobSpec) -> Option<QueueFault> {
+    pub(super) fn too_large(&self, job: &JobSpec) -> Option<QueueFault> {
         for (queue, spec) in self.state.queues.specs().above(&job.queue) {
             let of_queue = spec.quota.iter().map(|(counted, quota)| (counted, quota.limit(), ""));
             let of_user = spec.user_limits.iter().map(|(counted, limit)| (counted, *limit, " of each user"));

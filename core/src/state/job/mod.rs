@@ -9,6 +9,7 @@ use crate::model::artifact::Artifact;
 use crate::model::attempt::Cause;
 use crate::model::ids::{JobId, TaskNo};
 use crate::model::job::{Counts, IndexState, JobState, TaskOutcome};
+use crate::model::job_change::JobNote;
 use crate::model::job_spec::{JobSpec, TaskCommon, TaskSpec};
 use crate::model::row_key::Key;
 use crate::model::time::Stamp;
@@ -90,6 +91,8 @@ pub struct JobFacts {
     /// Number of retries, and number of attempts that ended as `lost`.
     pub retried: u64,
     pub lost: u64,
+    /// The last updates, requeues and signals, oldest first.
+    pub notes: Vec<JobNote>,
 }
 
 /// A job in memory.
@@ -181,6 +184,7 @@ impl Job {
             first_failure: None,
             retried: 0,
             lost: 0,
+            notes: Vec::new(),
         };
         Self {
             id,
@@ -429,13 +433,27 @@ impl Jobs {
     /// Removes a job with all its rows.
     pub(in crate::state) fn remove(&mut self, id: JobId) {
         let Some(job) = self.rows.remove(&id) else { return };
-        if let Some(count) = self.queues.get_mut(&job.spec.queue) {
+        self.leave(&job.spec.queue);
+        self.removed.extend(job.keys());
+    }
+
+    /// Replaces the specification of a job by one with the same tasks and edges.
+    pub(in crate::state) fn set_spec(&mut self, id: JobId, spec: Arc<JobSpec>) {
+        let queue = spec.queue.clone();
+        let Some(job) = self.get_mut(id) else { return };
+        job.record(Key::Spec(id));
+        let old = std::mem::replace(&mut job.spec, spec);
+        self.leave(&old.queue);
+        *self.queues.entry(queue).or_default() += 1;
+    }
+
+    fn leave(&mut self, queue: &str) {
+        if let Some(count) = self.queues.get_mut(queue) {
             *count -= 1;
             if *count == 0 {
-                self.queues.remove(&job.spec.queue);
+                self.queues.remove(queue);
             }
         }
-        self.removed.extend(job.keys());
     }
 
     /// Number of jobs in each queue that has any.

@@ -270,6 +270,11 @@ impl ShimClient {
         self.to(token, Request::Signal { token, signal });
     }
 
+    /// Sends a user's signal to the processes that handle it, or to all if there is none.
+    pub fn deliver(&self, token: Token, signal: i32) {
+        self.to(token, Request::Deliver { token, signal });
+    }
+
     /// Drops exit records. Call it after the coordinator has acknowledged them.
     pub fn release(&self, tokens: Vec<Token>) {
         match &mut *self.links() {

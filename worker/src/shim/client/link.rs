@@ -106,12 +106,15 @@ struct Known {
     hangs: bool,
     /// The resident shim is of an earlier version, and was kept because it had attempts.
     is_outdated: bool,
+    /// The shim, resident or not, is of an earlier version.
+    is_old: bool,
 }
 
 impl Known {
     /// An old shim without attempts does not count: [`connect`] has already tried to replace it.
     fn connected(&mut self, held: &Held) {
         let has_attempts = !held.running.is_empty() || !held.exited.is_empty();
+        self.is_old = held.is_old;
         self.is_outdated = held.is_old && has_attempts && self.single.is_none();
     }
 
@@ -372,6 +375,7 @@ async fn exchange(
                     }
                 }
                 for request in batch.drain(..) {
+                    let request = if known.is_old { request.for_old_shim() } else { request };
                     known.asked(&request);
                     if let Err(error) = write_frame(&mut wire.out, &request) {
                         refuse_oversized(&request, &error, events, known);

@@ -118,6 +118,7 @@ impl Server {
             Request::Stop { token, signal, grace_ms } => self.stop(token, signal, grace_ms, now),
             Request::Kill { token } => self.plan(token, |plan| plan.kill(now)),
             Request::Signal { token, signal } => self.ask(token, signal),
+            Request::Deliver { token, signal } => self.deliver(token, signal),
             Request::Release { tokens } => self.exits.release(&tokens),
             Request::List => self.list(),
         }

@@ -36,6 +36,7 @@ impl Cluster {
             | Action::Renew { .. }
             | Action::DeviceEvents(_)
             | Action::Notice(_)
+            | Action::Signal { .. }
             | Action::Probe { .. } => {}
         }
     }

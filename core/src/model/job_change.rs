@@ -1,0 +1,141 @@
+//! Changes of a job after its submission: other settings, a requeue, or a signal. Out of scope: whether
+//! the state allows them (`state/apply/job_change.rs`).
+
+use super::duration::Millis;
+use super::ids::TaskNo;
+use super::job_spec::{JobSpec, TaskCommon};
+use super::resources::{GpuAmount, GpuRequest};
+use super::size::Size;
+use super::time::Stamp;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Number of changes that the timeline of a job keeps. The oldest ones are removed.
+pub const NOTES_MAX: usize = 20;
+
+/// A change of a job, a task or an index.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum JobChange {
+    Update(JobUpdate),
+    /// Evicts the live attempts, so that their indices wait again.
+    Requeue,
+    /// Sends the signal with this number to the running attempts, at most once.
+    Signal(i32),
+}
+
+impl JobChange {
+    /// The name on the command line.
+    #[must_use]
+    pub fn verb(&self) -> &'static str {
+        match self {
+            Self::Update(_) => "update",
+            Self::Requeue => "requeue",
+            Self::Signal(_) => "signal",
+        }
+    }
+}
+
+/// New settings. `None` keeps one.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct JobUpdate {
+    pub priority: Option<u8>,
+    pub queue: Option<String>,
+    pub timeout_ms: Option<u64>,
+    /// In bytes.
+    pub memory: Option<u64>,
+    /// `Some(None)` for no GPUs. A plain number keeps the model and the other conditions of a task.
+    pub gpus: Option<Option<GpuRequest>>,
+}
+
+impl JobUpdate {
+    /// Whether it has settings of tasks, and not only those of the whole job.
+    #[must_use]
+    pub fn changes_tasks(&self) -> bool {
+        self.timeout_ms.is_some() || self.memory.is_some() || self.gpus.is_some()
+    }
+
+    /// The specification after the update of `tasks`, which are in order.
+    #[must_use]
+    pub fn applied_to(&self, old: &JobSpec, tasks: &[TaskNo]) -> JobSpec {
+        let mut spec = old.clone();
+        spec.priority = self.priority.unwrap_or(old.priority);
+        if let Some(queue) = &self.queue {
+            spec.queue.clone_from(queue);
+        }
+        if !self.changes_tasks() {
+            return spec;
+        }
+        // Tasks share settings. The list is built again, so that it has no unused or equal entries.
+        let mut commons: Vec<TaskCommon> = Vec::new();
+        let mut by_value: BTreeMap<TaskCommon, u32> = BTreeMap::new();
+        let mut by_origin: BTreeMap<(u32, bool), u32> = BTreeMap::new();
+        for (no, task) in (0..).zip(&mut spec.tasks) {
+            let (origin, is_changed) = (task.common, tasks.binary_search(&TaskNo(no)).is_ok());
+            task.common = *by_origin.entry((origin, is_changed)).or_insert_with(|| {
+                let mut common = old.commons[origin as usize].clone();
+                if is_changed {
+                    self.change(&mut common);
+                }
+                *by_value.entry(common.clone()).or_insert_with(|| {
+                    commons.push(common);
+                    commons.len() as u32 - 1
+                })
+            });
+        }
+        spec.commons = commons;
+        spec
+    }
+
+    fn change(&self, common: &mut TaskCommon) {
+        common.timeout_ms = self.timeout_ms.or(common.timeout_ms);
+        let resources = &mut common.resources;
+        resources.memory = self.memory.unwrap_or(resources.memory);
+        let is_whole = |request: &GpuRequest| matches!(request.amount, GpuAmount::Whole(_));
+        let is_plain = |request: &GpuRequest| {
+            *request == GpuRequest { amount: request.amount.clone(), ..GpuRequest::default() }
+        };
+        match (&self.gpus, &mut resources.gpus) {
+            (None, _) => {}
+            (Some(Some(new)), Some(old)) if is_whole(new) && is_whole(old) && is_plain(new) => {
+                old.amount = new.amount.clone();
+            }
+            (Some(new), old) => old.clone_from(new),
+        }
+    }
+
+    /// The new settings, as in `priority 70, memory 8GiB`.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let parts = [
+            self.priority.map(|priority| format!("priority {priority}")),
+            self.queue.as_ref().map(|queue| format!("queue {queue}")),
+            self.timeout_ms.map(|ms| format!("time {}", Millis(ms))),
+            self.memory.map(|bytes| format!("memory {}", Size(bytes))),
+            self.gpus
+                .as_ref()
+                .map(|gpus| format!("GPUs {}", gpus.as_ref().map_or("0".to_owned(), gpus_text))),
+        ];
+        parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+    }
+}
+
+fn gpus_text(request: &GpuRequest) -> String {
+    let amount = match &request.amount {
+        GpuAmount::Whole(count) => count.to_string(),
+        GpuAmount::Fraction(milli) => format!("0.{milli:03}"),
+        GpuAmount::Mig(profile, count) => format!("{count} of {profile}"),
+    };
+    if request.model.is_empty() { amount } else { format!("{amount} ({})", request.model.join(" or ")) }
+}
+
+/// An entry of the timeline about a change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobNote {
+    /// Consecutive in the job, from 1.
+    pub number: u64,
+    pub at: Stamp,
+    /// The [`JobChange::verb`].
+    pub verb: String,
+    /// For people, as in `ann set priority 70`.
+    pub text: String,
+}

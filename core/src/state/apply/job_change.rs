@@ -1,0 +1,207 @@
+//! Update, requeue and signal of a job, a task or an index.
+
+use super::job_actions::covers;
+use super::{Answer, Apply};
+use crate::command::{Placement, Target};
+use crate::model::attempt::{Attempt, AttemptState, StopReason};
+use crate::model::ids::{JobId, TaskNo, Token};
+use crate::model::job_change::{JobChange, JobNote, JobUpdate, NOTES_MAX};
+use crate::model::job_spec::JobSpec;
+use crate::model::queue::QueueFault;
+use crate::model::resources::{Resources, model_matches};
+use crate::model::worker::Device;
+use crate::reply::{Rejection, Reply};
+use crate::state::job::Job;
+use crate::state::rows::SignalOrder;
+use std::sync::Arc;
+
+impl Apply<'_> {
+    pub(super) fn change_job(&mut self, target: &Target, change: &JobChange, user: &str) -> Answer {
+        let tasks = self.tasks_of(target)?;
+        self.refuse_finished(target, change.verb())?;
+        let job = &self.state.jobs[&target.job];
+        let (name, number) = (name_of(job, target), job.notes.last().map_or(1, |note| note.number + 1));
+        let (indices, text) = match change {
+            JobChange::Update(update) => (
+                self.update(target, tasks, update, user)?,
+                format!("{user} updated {name}: {}", update.text()),
+            ),
+            JobChange::Requeue => {
+                let can_stop = |attempt: &Attempt| attempt.stop.is_none() && !attempt.is_storing();
+                let tokens = self.running(target, change, can_stop)?;
+                for token in &tokens {
+                    self.stop_attempt(*token, StopReason::Hold);
+                }
+                (tokens.len() as u64, format!("{user} requeued {name}"))
+            }
+            JobChange::Signal(signal) => {
+                let runs = |attempt: &Attempt| {
+                    attempt.started.is_some()
+                        && matches!(attempt.state, AttemptState::Running | AttemptState::Stopping)
+                };
+                let tokens = self.running(target, change, runs)?;
+                let orders =
+                    tokens.iter().map(|token| SignalOrder { token: *token, signal: *signal, number });
+                self.changes.signals.extend(orders);
+                (tokens.len() as u64, format!("{user} sent signal {signal} to {name}"))
+            }
+        };
+        let note = JobNote { number, at: self.stamp, verb: change.verb().to_owned(), text };
+        let notes = &mut self.job_mut(target.job).facts_mut().notes;
+        if notes.len() >= NOTES_MAX {
+            notes.remove(0);
+        }
+        notes.push(note);
+        Ok(Reply::Changed { indices })
+    }
+
+    /// The live attempts of the target that `accepts` accepts. A change without any is rejected.
+    fn running(
+        &self,
+        target: &Target,
+        change: &JobChange,
+        accepts: impl Fn(&Attempt) -> bool,
+    ) -> Result<Vec<Token>, Rejection> {
+        let live = self.state.live_of_job(target.job).filter(|a| covers(target, a.at) && accepts(a));
+        let tokens: Vec<Token> = live.map(|attempt| attempt.token).collect();
+        if !tokens.is_empty() {
+            return Ok(tokens);
+        }
+        let name = name_of(&self.state.jobs[&target.job], target);
+        Err(Rejection::Unchangeable {
+            why: format!("{name} has no running attempt; nothing to {}", change.verb()),
+            hint: format!("`muster show {}` lists its attempts", target.job),
+        })
+    }
+
+    /// Replaces the specification of the job. Returns the number of unfinished indices that it affects.
+    fn update(
+        &mut self,
+        target: &Target,
+        mut tasks: Vec<TaskNo>,
+        update: &JobUpdate,
+        user: &str,
+    ) -> Result<u64, Rejection> {
+        let id = target.job;
+        let job = &self.state.jobs[&id];
+        tasks.retain(|no| job.task(*no).outcome().is_none());
+        let moves = update.queue.as_ref().is_some_and(|queue| *queue != job.spec.queue);
+        self.check_target(job, target, &tasks, update, moves)?;
+        let spec = update.applied_to(&job.spec, &tasks);
+        let counts = tasks.iter().map(|no| job.task_counts(*no));
+        let indices: u64 = counts.map(|c| c.waiting + c.ready + c.held + c.running).sum();
+        // The job must not count against the limit of its own user.
+        self.state.unfinished.forget(&self.state.jobs[&id]);
+        let checked = self.check_update(id, &spec, user, moves);
+        if checked.is_ok() {
+            self.state.jobs.set_spec(id, Arc::new(spec));
+        }
+        self.state.unfinished.learn(&self.state.jobs[&id]);
+        checked?;
+        if moves {
+            // The forecast cost is now reserved in the budget of the new queue.
+            self.look_at_budgets()?;
+        }
+        Ok(indices)
+    }
+
+    /// Checks that the update can apply to the target, whose unfinished `tasks` are in order. Capacity
+    /// and quotas count a live attempt by the specification, so its resources and its queue must stay.
+    fn check_target(
+        &self,
+        job: &Job,
+        target: &Target,
+        tasks: &[TaskNo],
+        update: &JobUpdate,
+        moves: bool,
+    ) -> Result<(), Rejection> {
+        let refuse = |why: String, hint: String| Err(Rejection::Unchangeable { why, hint });
+        let id = job.id;
+        if target.task.is_some() && (update.priority.is_some() || update.queue.is_some()) {
+            let why = "priority and queue belong to the whole job";
+            return refuse(why.to_owned(), format!("name the job: muster update {id}"));
+        }
+        if target.index.is_some() {
+            let task = name_of(job, &Target { index: None, ..target.clone() });
+            let why = "all indices of a task have the same time and resources";
+            return refuse(why.to_owned(), format!("update {task} without an index"));
+        }
+        if tasks.is_empty() {
+            let why = format!("{} has already ended; nothing to update", name_of(job, target));
+            return refuse(why, format!("`muster show {id}` lists the tasks"));
+        }
+        let is_affected = |attempt: &&Attempt| {
+            moves || (update.changes_tasks() && tasks.binary_search(&attempt.at.task).is_ok())
+        };
+        let Some(attempt) = self.state.live_of_job(id).find(is_affected) else { return Ok(()) };
+        let task = name_of(job, &Target { job: id, task: Some(attempt.at.task), index: None });
+        let kept = if moves { "queue" } else { "time and resources" };
+        refuse(
+            format!("{task} is running, and a running attempt keeps its {kept}"),
+            format!(
+                "stop it first: `muster hold {id}` and `muster requeue {id}`; after the update, run `muster \
+                 release {id}`"
+            ),
+        )
+    }
+
+    /// Checks that the queue and its budget take the job with this specification. `user` asks for it.
+    fn check_update(&self, id: JobId, spec: &JobSpec, user: &str, moves: bool) -> Result<(), Rejection> {
+        let job = &self.state.jobs[&id];
+        let access = &self.state.access;
+        let (from, to) = (access.namespace_of(&job.spec.queue), access.namespace_of(&spec.queue));
+        if from != to {
+            // Its secrets, logs and results would become visible to other users.
+            return Err(Rejection::Unchangeable {
+                why: format!("queue {:?} is in namespace {to}, and job {id} is in {from}", spec.queue),
+                hint: "a job stays in its namespace; submit a new job to that queue".to_owned(),
+            });
+        }
+        let is_entry = |fault: &QueueFault| {
+            matches!(
+                fault,
+                QueueFault::UserJobs { .. } | QueueFault::NotCreated(_) | QueueFault::Submitter { .. }
+            )
+        };
+        let fault = self.queue_fault(spec, &job.user).or_else(|| {
+            self.queue_fault(spec, user).filter(|fault| matches!(fault, QueueFault::Submitter { .. }))
+        });
+        // A job that stays in its queue need not be admitted again, but its new values must be valid.
+        let fault = match fault {
+            Some(fault) if !moves && is_entry(&fault) => {
+                self.wrong_priority(spec).or_else(|| self.too_large(spec))
+            }
+            fault => fault,
+        };
+        if let Some(fault) = fault {
+            return Err(Rejection::Queue(fault));
+        }
+        if moves {
+            self.admit(spec, self.state.ledger.jobs.get(&id).and_then(|books| books.forecast))?;
+        }
+        Ok(())
+    }
+
+    /// Whether the devices of a placement match the request. A plan from before an update may have others.
+    pub(super) fn has_wanted_gpus(&self, placement: &Placement, resources: &Resources) -> bool {
+        let Some(request) = &resources.gpus else { return true };
+        let is_wanted = |device: &Device| {
+            device.memory >= request.memory
+                && device.mig.as_deref() == request.amount.profile()
+                && (request.model.is_empty() || request.model.iter().any(|m| model_matches(m, &device.model)))
+        };
+        placement.seats.iter().all(|seat| {
+            let Some(worker) = self.state.workers.get(&seat.worker) else { return false };
+            let mut devices =
+                seat.devices.iter().map(|share| worker.spec.devices.get(usize::from(share.device)));
+            devices.all(|device| device.is_some_and(is_wanted))
+        })
+    }
+}
+
+/// The target as in `job 42`, `task 42.train` or `task 42.train[7]`.
+fn name_of(job: &Job, target: &Target) -> String {
+    let Some(task) = target.task.and_then(|no| job.spec.task(no)) else { return format!("job {}", job.id) };
+    let index = target.index.and_then(|position| task.array()?.index(position));
+    format!("task {}.{}{}", job.id, task.name, index.map_or_else(String::new, |index| format!("[{index}]")))
+}
