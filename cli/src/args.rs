@@ -2,7 +2,8 @@
 
 use crate::commands::{
     audit, auth, autoscale, bench, budget, checkpoint, cluster, context, cost, daemon, doctor, drill, events,
-    gpus, job, login, logout, meta, pool, queue, role, secret, store, support_bundle, token, user, worker,
+    gpus, job, login, logout, meta, pool, queue, quota, role, secret, store, support_bundle, token, user,
+    worker,
 };
 use crate::failure::Failure;
 use crate::usage_errors::{self, context_text};
@@ -57,10 +58,14 @@ pub enum Command {
     Hold(job::hold::Args),
     Release(job::release::Args),
     Rerun(job::rerun::Args),
+    Update(job::update::Args),
+    Requeue(job::requeue::Args),
+    Signal(job::signal::Args),
     Workers(worker::list::Args),
     Checkpoint(checkpoint::Args),
     Gpus(gpus::Args),
     Queue(queue::Args),
+    Quota(quota::Args),
     Pool(pool::Args),
     Autoscale(autoscale::Args),
     Cost(cost::Args),

@@ -68,7 +68,7 @@ fn of_others(verb: &Verb<'_>, command: &str) -> Option<Failure> {
         "sinfo" | "nodes" | "hosts" => "muster workers",
         "scancel" | "qdel" | "kill" | "stop" | "delete" | "abort" | "terminate" | "rm" => "muster cancel ID",
         "info" | "describe" | "inspect" | "get" => "muster show ID",
-        "retry" | "restart" | "requeue" => "muster rerun ID --failed",
+        "retry" | "restart" => "muster rerun ID --failed",
         "suspend" | "pause" => "muster hold ID",
         "resume" | "unhold" => "muster release ID",
         "output" | "tail" => "muster logs ID --follow",

@@ -90,6 +90,9 @@ pub struct CoordinatorConfig {
     /// value for all members.
     #[serde(skip)]
     pub staging: bool,
+    /// Whether a job can create its queue. Use the same value for all members.
+    #[serde(skip)]
+    pub creates_queues: bool,
     /// Certificates of the operator. Without them, the member uses those that the cluster issues.
     #[serde(skip)]
     pub tls: Option<Tls>,
@@ -141,6 +144,7 @@ impl Default for CoordinatorConfig {
             audit_reads: false,
             cors_origins: Vec::new(),
             staging: false,
+            creates_queues: true,
             tls: None,
             certificate_life: Millis(DAY_MS),
             health: XidPolicy::default(),

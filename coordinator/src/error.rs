@@ -397,6 +397,7 @@ impl ApiError {
                 "revoke tokens that are not used: `muster token list` shows when each was used last"
             }
             Self::Rejected(Rejection::NoUser(_)) => "`muster user list` lists the users",
+            Self::Rejected(Rejection::Unchangeable { hint, .. }) => return Some(hint.clone()),
             Self::Rejected(Rejection::Queue(fault)) => return fault.hint(),
             Self::Rejected(Rejection::Secret(SecretFault::Outdated)) => "repeat the command",
             Self::Rejected(Rejection::Secret(_)) => "`muster secret list` lists the secrets",

@@ -22,6 +22,7 @@ pub mod logout;
 pub mod meta;
 pub mod pool;
 pub mod queue;
+pub mod quota;
 pub mod rejected_token;
 pub mod role;
 pub mod secret;
@@ -74,10 +75,14 @@ fn perform(command: Command, global: &Global) -> Done {
         Command::Hold(args) => block_on(args.run(global)),
         Command::Release(args) => block_on(args.run(global)),
         Command::Rerun(args) => block_on(args.run(global)),
+        Command::Update(args) => block_on(args.run(global)),
+        Command::Requeue(args) => block_on(args.run(global)),
+        Command::Signal(args) => block_on(args.run(global)),
         Command::Workers(args) => block_on(args.run(global)),
         Command::Checkpoint(args) => args.run(global),
         Command::Gpus(args) => block_on(args.run(global)),
         Command::Queue(args) => block_on(args.run(global)),
+        Command::Quota(args) => block_on(args.run(global)),
         Command::Pool(args) => block_on(args.run(global)),
         Command::Autoscale(args) => block_on(args.run(global)),
         Command::Cost(args) => block_on(args.run(global)),

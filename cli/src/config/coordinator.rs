@@ -27,6 +27,7 @@ use std::path::{Path, PathBuf};
 pub struct CoordinatorFile {
     pub coordinator: CoordinatorConfig,
     pub cluster: ClusterSection,
+    pub queues: QueuesSection,
     pub audit: AuditSection,
     pub store: StoreConfig,
     pub tls: Option<Tls>,
@@ -51,6 +52,19 @@ pub struct CoordinatorFile {
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterSection {
     pub staging: bool,
+}
+
+/// Defaults of queues. Their other settings are in the replicated state.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct QueuesSection {
+    pub create: bool,
+}
+
+impl Default for QueuesSection {
+    fn default() -> Self {
+        Self { create: true }
+    }
 }
 
 /// What the audit log has besides changes.
@@ -102,8 +116,21 @@ const IDLE_AFTER_MIN_MS: u64 = 60_000;
 
 impl Settings for CoordinatorFile {
     const COMMAND: &'static str = "coordinator";
-    const SECTIONS: &'static [Section] =
-        &[COORDINATOR, CLUSTER, AUDIT, LIMITS, HEALTH, IDLE, AUTOSCALE, TRACES, SECRETS, STORE, TLS, LOG];
+    const SECTIONS: &'static [Section] = &[
+        COORDINATOR,
+        CLUSTER,
+        QUEUES,
+        AUDIT,
+        LIMITS,
+        HEALTH,
+        IDLE,
+        AUTOSCALE,
+        TRACES,
+        SECRETS,
+        STORE,
+        TLS,
+        LOG,
+    ];
     const TABLES: &'static str = TABLES;
 }
 
@@ -185,6 +212,13 @@ const CLUSTER: Section = Section {
     heading: None,
     settings: &[switch("cluster.staging", "--staging")
         .help("Mark the cluster as a staging cluster: `muster drill` needs no confirmation")],
+};
+
+const QUEUES: Section = Section {
+    heading: None,
+    settings: &[switch("queues.create", NO_FLAG)
+        .default("true")
+        .help("Whether a job creates a queue that does not exist, unless `muster queue set` decides it")],
 };
 
 const AUDIT: Section = Section {
@@ -275,6 +309,7 @@ impl CoordinatorFile {
         let mut config = CoordinatorConfig {
             store: self.store.clone(),
             staging: self.cluster.staging,
+            creates_queues: self.queues.create,
             audit_reads: self.audit.reads,
             tls: self.tls.clone().filter(|tls| *tls != Tls::default()),
             health,

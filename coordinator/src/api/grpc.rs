@@ -6,6 +6,7 @@ mod blobs;
 mod change;
 pub mod health;
 mod identities;
+mod job_change;
 mod job_events;
 mod logs;
 mod page;
@@ -33,8 +34,9 @@ use muster_proto::api::{
     DrillReply, DrillRequest, GetRequest, JobPage, JobPageRequest, ListEventsRequest, ListJobsRequest,
     ListRequest, LogsRequest, Mutation, MutationReply, NoticeRequest, Page, PageRequest, PrepareMemberReply,
     PrepareMemberRequest, PruneStoreRequest, RemoveMemberReply, RemoveMemberRequest, RestartMemberReply,
-    RestartMemberRequest, RevokeRequest, SecureRequest, SetBudgetRequest, SignalsRequest, SubmitPart,
-    SubmitReply, TransferLeaderReply, TransferLeaderRequest, WatchEvent, WatchRequest, WorkerRequest,
+    RestartMemberRequest, RevokeRequest, SecureRequest, SetBudgetRequest, SignalJobRequest, SignalsRequest,
+    SubmitPart, SubmitReply, TransferLeaderReply, TransferLeaderRequest, UpdateRequest, WatchEvent,
+    WatchRequest, WorkerRequest,
 };
 use muster_proto::channel::MESSAGE_BYTES_MAX;
 use std::pin::Pin;
@@ -151,6 +153,18 @@ impl Api for Grpc {
 
     async fn rerun(&self, call: Request<Mutation>) -> Result<Response<MutationReply>, Status> {
         self.mutate(Verb::Rerun, call).await
+    }
+
+    async fn update(&self, call: Request<UpdateRequest>) -> Result<Response<MutationReply>, Status> {
+        job_change::update(&self.0, call).await
+    }
+
+    async fn requeue(&self, call: Request<Mutation>) -> Result<Response<MutationReply>, Status> {
+        job_change::requeue(&self.0, call).await
+    }
+
+    async fn signal(&self, call: Request<SignalJobRequest>) -> Result<Response<MutationReply>, Status> {
+        job_change::signal(&self.0, call).await
     }
 
     async fn change(&self, call: Request<ChangeRequest>) -> Result<Response<ChangeReply>, Status> {

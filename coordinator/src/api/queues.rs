@@ -4,7 +4,7 @@ use super::service::Service;
 use crate::error::ApiError;
 use muster_core::api_types::{BorrowedDoc, QueueChangeDoc};
 use muster_core::command::{Command, Request};
-use muster_core::model::queue::{Counted, QueueChange, QueueFault};
+use muster_core::model::queue::{ALL_QUEUES, Counted, QueueChange, QueueFault};
 use muster_core::queues::{InUse, QueueTree, Specs, after_change};
 use muster_core::reply::Rejection;
 use muster_core::state::State;
@@ -15,6 +15,21 @@ use std::collections::{BTreeMap, BTreeSet};
 const JOBS_NAMED: usize = 20;
 
 impl Service {
+    /// With `queues.create = false`, rejects a queue that no admin has created. The replicated setting
+    /// replaces that of the configuration, and the state checks it.
+    pub(super) fn check_created(&self, queue: &str) -> Result<(), ApiError> {
+        let is_allowed = |state: &State| {
+            let specs = state.queue_settings().specs();
+            specs.get(ALL_QUEUES).is_some_and(|all| all.create.is_some())
+                || specs.contains_key(queue)
+                || state.access().namespaces().contains_key(queue)
+        };
+        if self.creates_queues || queue == "default" || self.forward.read(is_allowed) {
+            return Ok(());
+        }
+        Err(Rejection::Queue(QueueFault::NotCreated(queue.to_owned())).into())
+    }
+
     /// `muster queue set` and `delete`. With `dry_run`, only returns the effect on running tasks.
     ///
     /// # Errors

@@ -62,6 +62,8 @@ pub struct Service {
     pub shared_secret: SecretKeeper,
     /// Origins of pages that may call the REST API from a browser.
     pub cors_origins: Arc<[String]>,
+    /// `queues.create` of the configuration.
+    pub creates_queues: bool,
     /// The identity providers with which users log in.
     pub providers: Providers,
 }

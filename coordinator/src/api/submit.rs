@@ -103,6 +103,7 @@ impl Service {
             .await
             .map_err(|error| ApiError::Stopped(error.to_string()))??;
         self.forward.read(|state| check_queue(state, &resolved.queue))?;
+        self.check_created(&resolved.queue)?;
         self.check_secrets(&resolved).await?;
         // 2. Reject a job that could never run.
         if let Some(workdir) = resolved.workdir {
@@ -177,7 +178,7 @@ impl Service {
     }
 
     /// Rejects a job with a task that fits no registered worker and no machine of a pool.
-    fn refuse_impossible(&self, spec: &JobSpec) -> Result<(), ApiError> {
+    pub(super) fn refuse_impossible(&self, spec: &JobSpec) -> Result<(), ApiError> {
         for (number, common) in spec.commons.iter().enumerate() {
             let ranks = common.gang.as_ref().map_or(1, |gang| gang.min);
             // Read under the lock without a copy of the workers. Even among ten thousand of them, one

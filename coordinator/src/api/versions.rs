@@ -4,6 +4,7 @@
 use crate::error::ApiError;
 use crate::forward::Forward;
 use crate::raft::{Member, Role};
+use crate::util::clock::wall_ms;
 use muster_core::command::Command;
 use muster_core::model::worker::WorkerState;
 use muster_core::version::{CURRENT, ClusterVersion, needed_by, understood_by};
@@ -42,6 +43,7 @@ impl std::fmt::Display for Outdated {
 pub async fn run(forward: Forward) {
     // The first check follows the election at once, so that a new cluster has the newest version
     // before its first job.
+    let started_ms = wall_ms();
     let mut status = forward.node().status();
     let mut pause = Duration::ZERO;
     if status.wait_for(|status| matches!(status.role, Role::Leader | Role::Stopped)).await.is_err() {
@@ -51,6 +53,10 @@ pub async fn run(forward: Forward) {
         tokio::time::sleep(std::mem::replace(&mut pause, CHECK_EVERY)).await;
         let role = forward.node().status().borrow().role;
         let known = forward.read(|state| state.version());
+        if role == Role::Leader && known >= CURRENT {
+            // The member that raised the version may have stopped before it could do this.
+            super::new_cluster::allow_preemption(&forward, started_ms).await;
+        }
         if role == Role::Stopped || known >= CURRENT {
             return;
         }
@@ -60,7 +66,10 @@ pub async fn run(forward: Forward) {
             continue;
         }
         match forward.propose_here(vec![Command::SetVersion { version: CURRENT }]).await {
-            Ok(_) => tracing::info!(from = known.0, to = CURRENT.0, "cluster version raised"),
+            Ok(_) => {
+                tracing::info!(from = known.0, to = CURRENT.0, "cluster version raised");
+                super::new_cluster::allow_preemption(&forward, started_ms).await;
+            }
             Err(error) => {
                 tracing::debug!(%error, "cannot raise the cluster version yet");
                 pause = AGAIN_AFTER;

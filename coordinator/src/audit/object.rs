@@ -4,6 +4,7 @@ use muster_core::command::{Command, Target};
 use muster_core::model::access::AccessChange;
 use muster_core::model::identity::IdentityChange;
 use muster_core::model::ids::WorkerId;
+use muster_core::model::job_change::JobChange;
 use muster_core::model::queue::ALL_QUEUES;
 use muster_core::model::secret::SecretChange;
 use muster_core::state::State;
@@ -28,6 +29,11 @@ fn object(state: &State, command: &Command) -> Option<String> {
         | Command::Hold { target, .. }
         | Command::Release { target, .. }
         | Command::Rerun { target, .. } => target_name(state, target),
+        Command::ChangeJob { target, change, .. } => match &**change {
+            JobChange::Update(update) => format!("{}, {}", target_name(state, target), update.text()),
+            JobChange::Requeue => target_name(state, target),
+            JobChange::Signal(signal) => format!("{}, signal {signal}", target_name(state, target)),
+        },
         Command::Drain { worker, .. }
         | Command::Undrain { worker, .. }
         | Command::Notice { worker, .. }

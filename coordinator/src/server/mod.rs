@@ -439,6 +439,7 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
         audit_heads,
         shared_secret: shared_secret.clone(),
         cors_origins: config.cors_origins.as_slice().into(),
+        creates_queues: config.creates_queues,
         providers,
     };
     let workers = Workers {

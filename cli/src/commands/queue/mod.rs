@@ -40,7 +40,7 @@ impl Args {
 }
 
 /// What a change means for running tasks. `done` is what was done, unless the change was only calculated.
-fn effect(change: &QueueChangeDoc, done: &str) -> String {
+pub(super) fn effect(change: &QueueChangeDoc, done: &str) -> String {
     let subject = if change.queue.is_empty() { "all queues" } else { change.queue.as_str() };
     let done = if change.dry_run { "the change is possible" } else { done };
     let mut text = format!("{subject}: {done}");

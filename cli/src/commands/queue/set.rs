@@ -62,7 +62,7 @@ pub struct Args {
     /// Users who may submit jobs. Default: all with the role.
     #[arg(long, value_name = "USER,…")]
     submitters: Option<String>,
-    /// Whether running tasks can be preempted: `on` or `off`. Default: off.
+    /// Whether running tasks can be preempted: `on` or `off`. A new cluster has `on` for all queues.
     #[arg(long, value_name = "ON")]
     preemption: Option<String>,
     /// How long a task runs before it can be preempted. Default: 30s.

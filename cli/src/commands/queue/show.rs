@@ -41,7 +41,7 @@ impl Args {
 }
 
 /// An amount of a resource, as users write it.
-fn amount(limit: &QueueLimitDoc, amount: f64) -> String {
+pub(in crate::commands) fn amount(limit: &QueueLimitDoc, amount: f64) -> String {
     if limit.resource == "memory" { Size(amount as u64).to_string() } else { amount.to_string() }
 }
 

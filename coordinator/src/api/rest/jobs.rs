@@ -158,7 +158,7 @@ pub(super) fn id_schema() -> Value {
 
 /// The schema of a job, a task or an index in a path. It has no type, so that generated clients
 /// accept both the number of a job and a text.
-fn target_schema() -> Value {
+pub(super) fn target_schema() -> Value {
     json!({ "pattern": "^[0-9]{1,19}(\\.[a-zA-Z0-9_-]{1,128}(\\[[0-9]{1,9}\\])?)?$", "examples": [42, "42.train", "42.train[7]"] })
 }
 

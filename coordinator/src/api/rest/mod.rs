@@ -29,6 +29,7 @@ mod health;
 mod hints;
 mod indices;
 mod invalid;
+mod job_change;
 mod jobs;
 mod log_events;
 mod log_text;
@@ -83,6 +84,7 @@ fn api() -> Api {
         jobs::routes,
         indices::routes,
         changes::routes,
+        job_change::routes,
         logs::routes,
         outputs::routes,
         publish::routes,

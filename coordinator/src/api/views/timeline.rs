@@ -28,6 +28,7 @@ pub(super) fn timeline(state: &State, job: &Job, numbers: &[TaskNo], tasks: &[Ta
             of_attempt(&mut all, task, attempt, stop, &saved);
         }
     }
+    all.extend(job.notes.iter().map(|note| entry(&time(note.at), &note.verb, note.text.clone())));
     of_checkpoints(&mut all, state, job);
     of_budget(&mut all, state, job);
     of_idle(&mut all, state, job);

@@ -33,6 +33,9 @@ pub(super) static RULES: &[Rule] = &[
     change(&["hold"], SUBMIT, &["Api/Hold", "POST /v1/jobs/{id}/hold", "POST /v1/jobs/hold"]),
     change(&["release"], SUBMIT, &["Api/Release", "POST /v1/jobs/{id}/release", "POST /v1/jobs/release"]),
     change(&["rerun"], SUBMIT, &["Api/Rerun", "POST /v1/jobs/{id}/rerun", "POST /v1/jobs/rerun"]),
+    change(&["update"], SUBMIT, &["Api/Update", "POST /v1/jobs/{id}/update"]),
+    change(&["requeue"], SUBMIT, &["Api/Requeue", "POST /v1/jobs/{id}/requeue"]),
+    change(&["signal"], SUBMIT, &["Api/Signal", "POST /v1/jobs/{id}/signal"]),
     change(&[], SUBMIT, &["Api/Change"]),
     read(&["ps"], VIEW, &["Api/ListJobs", "GET /v1/jobs"]),
     read(
@@ -58,7 +61,7 @@ pub(super) static RULES: &[Rule] = &[
     change(&["secret set", "secret delete"], SUBMIT, &["Secrets/Set", "Secrets/Delete"]),
     change(&["secret rotate-key"], ADMINISTER, &["Secrets/RotateKey"]),
     // Queues, costs and budgets.
-    read(&["queue list", "queue show"], VIEW, &["Api/ListQueues", "GET /v1/queues"]),
+    read(&["queue list", "queue show", "quota list"], VIEW, &["Api/ListQueues", "GET /v1/queues"]),
     read(&["cost report"], VIEW, &["Api/GetCost", "GET /v1/cost"]),
     read(&["budget show"], VIEW, &["Api/ListBudgets", "GET /v1/budgets"]),
     change(&["budget set"], Needs::InNamespace(&[Role::Operator]), &["Api/SetBudget"]),
@@ -162,7 +165,7 @@ pub(super) static RULES: &[Rule] = &[
     read(&["user list"], GOVERN, &["Access/ListUsers"]),
     change(&["role grant", "role revoke"], GOVERN, &["Access/GrantRole", "Access/RevokeRole"]),
     change(&["user remove"], ADMINISTER, &["Access/RemoveUser"]),
-    change(&["queue set"], ADMINISTER, &["Access/SetNamespace", "Queues/Set"]),
+    change(&["queue set", "quota set", "quota delete"], ADMINISTER, &["Access/SetNamespace", "Queues/Set"]),
     change(&["queue delete"], ADMINISTER, &["Queues/Delete"]),
     read(
         &["audit list", "audit export", "audit verify"],

@@ -1,0 +1,30 @@
+//! `muster requeue ID`: evicts running attempts, so that they wait again.
+
+use super::one_target::OneTarget;
+use super::plural;
+use crate::args::Global;
+use crate::client::Client;
+use crate::failure::Done;
+
+/// Stops running tasks and queues them again.
+///
+/// They get their grace period to save, and resume from their newest checkpoint. This does not count as a
+/// retry. After `muster hold`, they wait until `muster release`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Example:\n  muster requeue 42")]
+pub struct Args {
+    #[command(flatten)]
+    target: OneTarget,
+}
+
+impl Args {
+    /// # Errors
+    /// Nothing of the target runs, or no coordinator is reachable.
+    pub async fn run(self, global: &Global) -> Done {
+        let request = self.target.request(global).await?;
+        let mut client = Client::new(global)?;
+        let changed = client.change(async |api| api.requeue(request.clone()).await).await?.indices;
+        let text = format!("requeuing {} of {}", plural(changed, "attempt"), request.target);
+        self.target.report(&request.target, changed, &text)
+    }
+}
