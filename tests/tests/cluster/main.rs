@@ -42,6 +42,7 @@ mod grpc;
 mod hanging;
 mod interfaces;
 mod isolation;
+mod job_changes;
 mod job_control;
 mod jobs;
 mod join_tokens;
