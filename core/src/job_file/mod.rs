@@ -57,6 +57,7 @@ pub mod srun;
 mod syntax;
 mod tables;
 mod template;
+mod template_numbers;
 mod template_use;
 #[cfg(test)]
 mod tests;

@@ -12,6 +12,7 @@ use super::expr::{self, ExprError, Names, Scope};
 use super::file::{JobFile, TaskFile};
 use super::parse::{Format, parse};
 use super::template::{Checker, TemplateError};
+use super::template_numbers::NEEDS_NUMBER;
 use super::text::{explain_lookalikes, read_text};
 use super::value::{RunFile, WhenEnd};
 use super::{
@@ -448,6 +449,9 @@ impl<'a> Resolver<'a> {
                 }
                 TemplateError::Evaluate { reason, .. } if reason.starts_with("unknown method") => {
                     fault.hint("use a filter, as in `{{ job.name | upper }}`")
+                }
+                TemplateError::Evaluate { reason, .. } if reason.contains(NEEDS_NUMBER) => {
+                    fault.hint("set the value to a number, or remove the filter to insert the text")
                 }
                 TemplateError::Evaluate { .. } => {
                     fault.hint("correct the expression, or calculate the value in the command")

@@ -16,6 +16,7 @@ use super::error::nearest;
 use super::limits;
 use super::names;
 use super::param_file::ParamFile;
+use super::template_numbers::{add_number_filters, number_reason};
 use super::template_use::{add_filters, read_as_used};
 use super::written_values::{
     ROOTS, number, with_numbers, with_usable_written_values, with_written_values, written,
@@ -124,6 +125,7 @@ impl Renderer {
         engine.set_recursion_limit(64);
         engine.add_filter("quote", quote);
         add_filters(&mut engine);
+        add_number_filters(&mut engine);
         for global in ["range", "dict", "debug", "namespace"] {
             engine.remove_global(global);
         }
@@ -166,7 +168,10 @@ impl Renderer {
     }
 
     fn text(&self, place: &str, text: &str, context: &Value) -> Result<String, TemplateError> {
-        let fault = |e: &Error| TemplateError::Evaluate { place: place.to_owned(), reason: reason(e) };
+        let fault = |e: &Error| TemplateError::Evaluate {
+            place: place.to_owned(),
+            reason: number_reason(e, text, context).unwrap_or_else(|| reason(e)),
+        };
         let render = |text: &str, context: Value| self.engine.render_str(text, context);
         let converted = read_as_used(text);
         let text = converted.as_deref().unwrap_or(text);
@@ -488,6 +493,27 @@ mod tests {
             let error = check(text, array.as_ref()).expect_err(text);
             assert!(error.contains(part), "{text}: {error}");
         }
+    }
+
+    #[test]
+    fn template_int_and_float_name_the_value_and_its_parameter() {
+        let params = BTreeMap::from([
+            ("label".to_owned(), json!("10k").into()),
+            ("steps".to_owned(), json!("10k").into()),
+        ]);
+        let checker = Checker::new("x", &params);
+        let check = |text: &str| checker.check("run", text, None).map_err(|e| e.to_string());
+        for (text, reason) in [
+            ("{{ params.steps | int }}", "params.steps is \"10k\", but `| int` needs a number such as 10000"),
+            (
+                "{{ params.steps | float }}",
+                "params.steps is \"10k\", but `| float` needs a number such as 0.5",
+            ),
+            ("{{ job.name | int }}", "the value is \"x\", but `| int` needs a number such as 10000"),
+        ] {
+            assert_eq!(check(text), Err(format!("template run: {reason}")));
+        }
+        assert_eq!(check("{{ params.steps | int(7) }} {{ '12' | int }} {{ '0.5' | float }}"), Ok(()));
     }
 
     #[test]
