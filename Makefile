@@ -6,7 +6,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
 
-.PHONY: help setup build package demo test test-gpu test-real test-clients test-ansible sim sim-plants model fuzz chaos soak check fix bench docs clean
+.PHONY: help setup build package demo test test-gpu test-real test-docs test-clients test-ansible sim sim-plants model fuzz chaos soak check fix bench docs clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 14
@@ -32,7 +32,10 @@ test-gpu: build ## run the GPU tests with this machine's driver; skipped without
 test-real: build ## run torchrun, Lightning, Ray, Jupyter and others as jobs; installs 6 GB once
 	@scripts/test-real.sh
 
-test-clients: build ## generate clients in TypeScript, Go, Java and Python, and run a job with them
+test-docs: build ## run all examples of the documentation, also the long ones; installs 6 GB once
+	@scripts/test-docs.sh --long
+
+test-clients: build ## generate clients in Go, Java and Python, and run a job with them
 	@scripts/test-clients.sh
 
 test-ansible: build ## install, upgrade and repair clusters on test hosts with the Ansible collection; needs root

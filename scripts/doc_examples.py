@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the examples of README.md and docs/src, so that a page that no longer works fails.
 
-  scripts/doc_examples.py [--muster BINARY] [PAGE…]     without pages, all of them
+  scripts/doc_examples.py [--muster BINARY] [--long] [PAGE…]     without pages, all of them
 
 Each page becomes one shell script in which every command has the line number of the page. The pages
 run in parallel, each with its own directory, loopback addresses and cluster:
@@ -13,19 +13,26 @@ run in parallel, each with its own directory, loopback addresses and cluster:
   spaces may differ, and `...` stands for any text.
 - An example whose first line is `# NAME.yaml` or `// NAME.ts` becomes a file with this name. Job files
   must pass `muster validate`.
-- `127.0.0.1` and `10.0.0.N` become loopback addresses that only this page uses.
-- `/etc/muster`, `/srv/muster` and `/var/lib/muster` in shell examples become directories of the page.
-- In all other examples, the binary must accept the verbs and options of each `muster` command, and
-  submitted files of `examples/` must pass `muster validate`.
+- A job file that no shell example names must succeed on a second cluster with simulated GPUs. There,
+  tests/docs/stand_in.py replaces the programs in STAND_INS.
+- In a CI file, the commands of `run:` and `script:` run with its `MUSTER_` variables. An expression
+  `${{ a.b }}` becomes the variable `$a_b`.
+- `127.0.0.1`, `10.0.0.N` and `muster.example` become loopback addresses that only this page uses.
+- `/etc/muster`, `/srv/muster`, `/run/muster` and `/var/lib/muster` in shell examples become paths of
+  the page.
+- A page fails if it has a `muster` command or a job file in an example that does not run, or a
+  script with a `muster` command that no example starts.
 
 HTML comments in a page control this:
 
 - `<!-- not run: REASON -->` directly above an example excludes it.
+- `<!-- long: REASON -->` directly above an example runs it only with `--long` (`make test-docs`).
 - `<!-- output varies: REASON -->` directly above an example runs it without comparing its output.
   Exit code 4 of `muster` (only warnings) counts as success there.
-- `<!-- needs PROGRAM -->` skips the page if the program is neither installed nor next to the binary.
+- `<!-- needs PROGRAM -->` skips the examples below it if the program is neither installed nor next
+  to the binary, and `<!-- needs root -->` for other users.
 - An example inside a comment is invisible to readers and runs like the others. It prepares what the
-  page assumes.
+  page assumes. `$REPOSITORY` is the directory of the source code.
 """
 
 import argparse
@@ -34,7 +41,6 @@ import dataclasses
 import os
 import random
 import re
-import shlex
 import shutil
 import signal
 import subprocess
@@ -48,14 +54,18 @@ from pathlib import Path
 from demo import processes_of
 
 ROOT = Path(__file__).resolve().parent.parent
-LIMIT_SECONDS = 95  # for all pages together
+LIMIT_SECONDS = 155  # for all pages together
+LONG_LIMIT_SECONDS = 3600
 PARALLEL = 8
 SHELLS = ("bash", "sh")
 PROGRAMS = ("python", "ts")  # they may contain a job file, but are none
 DEFAULT_CLUSTER = "muster dev --data-dir ~/cluster --workers 3 --cpus 16 --memory 64GiB --gpus 8xH100-80GB"
+# Programs of the reader, and tools that need other machines or users.
+STAND_INS = ("train.py", "train.sh", "prepare.py", "report.py", "eval.py", "torchrun", "mpirun", "chown", "setpriv")
 
 FENCE = re.compile(r"( *)```(\S*)\s*$")
 NOT_RUN = re.compile(r"<!-- not run: \S.* -->")
+LONG = re.compile(r"<!-- long: \S.* -->")
 VARIES = re.compile(r"<!-- output varies: \S.* -->")
 NEEDS = re.compile(r"<!-- needs (\S+) -->")
 FILE_NAME = re.compile(r"(?:#|//) ([\w-][\w.-]*\.\w+)$")
@@ -63,10 +73,13 @@ JOB_FILE = re.compile(r'^(tasks:|\[tasks\b|#MUSTER )|"tasks":', re.MULTILINE)
 COMMAND = re.compile(r"\bmuster [a-z-]|:7070/")
 DAEMON = re.compile(r"\bmuster (dev|coordinator)\b")
 ADDRESS = re.compile(r"\b(?:127|10)\.0\.0\.(?=[\d$])")
-DIRECTORY = re.compile(r"(?:(?<=\s)|(?<==)|(?<=file://))(?=/(?:etc|srv|var/lib)/muster\b)")
+DIRECTORY = re.compile(r"(?:(?<=\s)|(?<==)|(?<=file://))(?=/(?:etc|srv|run|var/lib)/muster\b)")
 # `muster` is a name and no program behind an option (`--tag muster`) and in rules of nft.
 CALL = re.compile(r"(?P<name>(?:\s--?\w[\w-]*|\binet) +)?(?<![\w/.`-])muster +(?=[a-z-])")
-SUBSTITUTION = re.compile(r"\$\{\{.*?\}\}|\$\((?!.*\bmuster ).*?\)")
+CI_FILE = re.compile(r"^(steps|  script):$", re.MULTILINE)
+CI_EXPRESSION = re.compile(r"\$\{\{ (\w+)\.(\w+) \}\}")
+CI_VARIABLE = re.compile(r"\b(MUSTER_\w+): ([^\s{}]+)")
+CI_COMMAND = re.compile(r" +- (?:run: (?!\|)|(?![\w-]+:))(.*)| {6}(.*)")
 
 # Begins the script of each page. HOST is the page's address.
 PREAMBLE = r"""
@@ -121,6 +134,20 @@ muster() {
         done
     fi
 }
+run_job() (
+    cp "$2" ~/programs/job && cd ~/programs || exit
+    unset MUSTER_ADDRESS MUSTER_TOKEN MUSTER_CONTEXT
+    export MUSTER_CONFIG_DIR=~/jobs-context PATH=$PWD:$PATH
+    if mkdir ~/jobs 2>/dev/null; then
+        command muster dev --data-dir ~/jobs --listen HOST:7171 --workers 2 --cpus 32 --memory 256GiB \
+            --gpus 8xH100-80GB &
+        until command muster workers 2>/dev/null | grep -q w2; do
+            kill -0 $! || exit
+            sleep 0.1
+        done
+    fi
+    command muster submit --format "$1" job --wait
+)
 """
 
 
@@ -133,15 +160,20 @@ class Block:
     text: str
     not_run: bool = False
     varies: bool = False
+    long: bool = False
 
     @property
     def is_script(self) -> bool:
         return self.text.startswith("#!")
 
     @property
+    def is_ci(self) -> bool:
+        return self.language == "yaml" and bool(CI_FILE.search(self.text))
+
+    @property
     def is_shell(self) -> bool:
         """Whether the page runs this example, instead of showing a file."""
-        return self.language == "console" or (self.language in SHELLS and not self.is_script)
+        return self.language == "console" or self.is_ci or (self.language in SHELLS and not self.is_script)
 
     @property
     def is_job(self) -> bool:
@@ -159,6 +191,8 @@ class Block:
     def script(self) -> list[str]:
         """The commands, each on its line of the example."""
         lines = self.text.splitlines()
+        if self.is_ci:
+            return [ci_command(line) for line in lines]
         if self.language != "console":
             return lines
         commands, continued = [], False
@@ -172,20 +206,13 @@ class Block:
     def runs(self) -> bool:
         return not self.not_run and (self.is_shell or self.is_job or bool(self.file))
 
-    def calls(self) -> Iterator[tuple[int, list[str]]]:
-        """The line and the arguments of each `muster` command, also behind `sudo` or in a CI file."""
-        if self.language not in (*SHELLS, "console", "yaml"):
-            return
-        text = ""
-        for number, line in enumerate(self.script, self.line + 1):
-            text += " " + line.removesuffix("\\")
-            if line.endswith("\\"):
-                continue
-            text = SUBSTITUTION.sub("1", text.partition(" #")[0])
-            for call in CALL.finditer(text):
-                if not call["name"]:
-                    yield number, shlex.split(re.split(r"[;&|<>)]| -- ", text[call.end() :])[0])
-            text = ""
+    @property
+    def has_command(self) -> bool:
+        """Whether the example has a `muster` command, also behind `sudo` or in a CI file."""
+        if self.language not in (*SHELLS, "console", "yaml", ""):
+            return False
+        lines = (f" {line}".partition(" #")[0] for line in self.script)
+        return any(not call["name"] for line in lines for call in CALL.finditer(line))
 
     @property
     def output(self) -> re.Pattern[str]:
@@ -194,6 +221,14 @@ class Block:
         text = re.escape(" ".join(" ".join(shown).split()))
         text = re.sub(r"\d+(\\\.\d+)*", r"[\\d.]+", text)
         return re.compile(text.replace(r"\.\.\.", ".*").replace("…", ".*").replace(r"\ ", r"\s+"), re.DOTALL)
+
+
+def ci_command(line: str) -> str:
+    """The shell command for a line of a CI file; empty if the line has no command or variable."""
+    line = CI_EXPRESSION.sub(r"$\1_\2", line)
+    if command := CI_COMMAND.fullmatch(line):
+        return command[1] or command[2] or ""
+    return "; ".join(f"export {name}={value}" for name, value in CI_VARIABLE.findall(line))
 
 
 def blocks(page: str) -> Iterator[Block]:
@@ -209,7 +244,7 @@ def blocks(page: str) -> Iterator[Block]:
         elif fence and not fence[2]:
             first, opening, comment = start
             text = "".join(row.removeprefix(opening[1]) + "\n" for row in lines[first : number - 1])
-            yield Block(first, opening[2], text, bool(NOT_RUN.search(comment)), bool(VARIES.search(comment)))
+            yield Block(first, opening[2], text, *(bool(mark.search(comment)) for mark in (NOT_RUN, VARIES, LONG)))
             start, above = None, ""
 
 
@@ -220,6 +255,7 @@ def page_script(examples: list[Block]) -> str:
     uses = [block for block in examples if block.is_shell and COMMAND.search(block.text)]
     if uses and not DAEMON.search(uses[0].text):
         script[0] += DEFAULT_CLUSTER + "; "
+    commands = "".join(block.text for block in examples if block.is_shell)
     for block in examples:
         script[block.line - 1] += f'exec >"$HOME/output-{block.line}" 2>&1; varies={"1" * block.varies}; '
         if block.is_shell:
@@ -231,6 +267,8 @@ def page_script(examples: list[Block]) -> str:
             name = block.file or f'"$HOME/example-{block.line}"'
             kind = "script" if block.is_script else block.language
             script[block.line - 1] += f"muster validate --format {kind} {name}"
+            if not block.file or block.file not in commands:
+                script[block.line - 1] += f"; run_job {kind} {name}"
     return "\n".join(script) + "\n"
 
 
@@ -247,27 +285,44 @@ class Failure:
         return f"{self.line}: {self.command}\n  expected: {self.expected}\n  actual: {self.actual}"
 
 
+def untested(examples: list[Block]) -> Failure | None:
+    """The first example with a `muster` command or a job file that the page does not run."""
+    commands = "".join(block.text for block in examples if block.is_shell and block.runs)
+    for block in examples:
+        is_started = not block.is_script or block.is_job or (block.file is not None and block.file in commands)
+        if (block.has_command or block.is_job) and not (block.runs and is_started):
+            expected = "every `muster` command and job file runs"
+            hint = "prepare what it needs in a hidden example, or move the other commands to their own example"
+            return Failure(block.line, block.text.split("\n")[0], expected, f"it does not run\n  hint: {hint}")
+    return None
+
+
 class Page:
     """A page with its directory and its addresses."""
 
-    def __init__(self, path: Path, home: Path, host: str, muster: Path):
+    def __init__(self, path: Path, home: Path, host: str, muster: Path, long: bool):
         self.path = path
         self.home = home
         text = path.read_text()
-        program = NEEDS.search(text)
-        self.programs = f"{os.environ['PATH']}:{muster.parent}"
-        self.missing = program[1] if program and not shutil.which(program[1], path=self.programs) else None
-        text = ADDRESS.sub(host.removesuffix("1"), text)
+        self.programs = f"{os.environ['PATH']}:{muster.parent}:/usr/sbin"
+        text = ADDRESS.sub(host.removesuffix("1"), text).replace("muster.example", host)
         self.host = host
-        self.examples = [block for block in blocks(text) if block.runs]
-        self.calls = [call for block in blocks(text) if not block.runs for call in block.calls()]
+        self.untested = untested(list(blocks(text)))
+        missing = next((need for need in NEEDS.finditer(text) if not self.has(need[1])), None)
+        self.missing = missing[1] if missing else None
+        examples = [block for block in blocks(text[: missing.start()] if missing else text) if block.runs]
+        self.examples = [block for block in examples if long or not block.long]
+        self.left_out = len(examples) - len(self.examples)
+
+    def has(self, need: str) -> bool:
+        return os.geteuid() == 0 if need == "root" else bool(shutil.which(need, path=self.programs))
 
     def run(self, muster: Path, until: float) -> Failure | None:
         """Runs the examples, and ends all processes that they started."""
         directory = self.home / "work"
         directory.mkdir(parents=True)
-        if rejected := self.check_calls(muster):
-            return rejected
+        if self.untested:
+            return self.untested
         if any(re.search(r"\b(examples|scripts)/", block.text) for block in self.examples if block.is_shell):
             for entry in ROOT.iterdir():
                 if not entry.name.startswith(".") and entry.name != "target":
@@ -275,6 +330,9 @@ class Page:
         (self.home / "bin").mkdir()
         (self.home / "bin/muster").symlink_to(muster)
         (self.home / "tmp").mkdir()
+        (self.home / "programs").mkdir()
+        for program in STAND_INS:
+            shutil.copy(ROOT / "tests/docs/stand_in.py", self.home / "programs" / program)
         (self.home / "preamble").write_text(PREAMBLE.replace("HOST", self.host))
         (self.home / "script").write_text(page_script(self.examples))
         for block in self.examples:
@@ -297,32 +355,6 @@ class Page:
             stop(self.home)
         return self.failure(code)
 
-    def check_calls(self, muster: Path) -> Failure | None:
-        """The first command that does not run and that the binary rejects.
-
-        The binary reads its arguments from left to right, so it prints the help only if all are valid.
-        """
-        for line, arguments in self.calls:
-            # NAME stands for any verb, as in `muster bench NAME`.
-            checks = [[*(word for word in arguments if word != "NAME"), "--help"]]
-            if arguments[0] == "submit":
-                checks += [["validate", str(ROOT / file)] for file in arguments if file.startswith("examples/")]
-            for check in checks:
-                result = subprocess.run(
-                    [muster, *check],
-                    cwd=self.home,
-                    env=self.environment(),
-                    stdin=subprocess.DEVNULL,
-                    capture_output=True,
-                    text=True,
-                    timeout=LIMIT_SECONDS,
-                    check=False,
-                )
-                if result.returncode != 0:
-                    actual = f"exit code {result.returncode}\n{result.stderr}"
-                    return Failure(line, shlex.join(["muster", *check]), "exit code 0", actual)
-        return None
-
     def environment(self) -> dict[str, str]:
         """Only what the examples need, so that no setting or account of the user has an effect."""
         path = [str(self.home / "bin"), str(Path(sys.executable).parent), self.programs]
@@ -333,6 +365,7 @@ class Page:
             "TMPDIR": str(self.home / "tmp"),
             "LANG": "C.UTF-8",
             "MUSTER_CACHE": cache,
+            "REPOSITORY": str(ROOT),
             # Workers must not ask the metadata service of the machine that runs this script.
             "MUSTER_NOTICE_SOURCES": "",
             "AWS_EC2_METADATA_DISABLED": "true",
@@ -354,11 +387,11 @@ class Page:
         return None
 
     def command(self, line: int) -> str:
-        """The command in this line. Only `muster validate` runs in the line of an opening fence."""
+        """The command in this line. A job file is validated and run in the line of its opening fence."""
         block = next((b for b in reversed(self.examples) if b.line <= line), None)
         if block is None:
             return DEFAULT_CLUSTER
-        return block.script[line - block.line - 1] if line > block.line else f"muster validate {block.file or ''}"
+        return block.script[line - block.line - 1] if line > block.line else f"job file {block.file or ''}"
 
     def stopped(self, expected: str, actual: str) -> Failure:
         """The failure of the last example that has started."""
@@ -384,23 +417,24 @@ def stop(directory: Path) -> None:
         time.sleep(0.02)
 
 
-def run_pages(muster: Path, paths: list[Path]) -> int:
+def run_pages(muster: Path, paths: list[Path], long: bool = False) -> int:
     """Runs the pages, prints the failures, and returns their number."""
     started = time.monotonic()
     network = random.randint(1, 250)
     # The path is short because it contains the workers' sockets, whose paths are limited to 108 bytes.
     with tempfile.TemporaryDirectory(prefix="mu", ignore_cleanup_errors=True) as name:
         home = Path(name).resolve()
-        pages = [Page(path, home / f"{n:02}", f"127.{network}.{n}.1", muster) for n, path in enumerate(paths, 1)]
+        pages = [Page(path, home / f"{n:02}", f"127.{network}.{n}.1", muster, long) for n, path in enumerate(paths, 1)]
         for page in pages:
             if page.missing:
-                print(f"{relative(page.path)}: skipped, {page.missing} is not installed")
-        pages = [page for page in pages if (page.examples or page.calls) and not page.missing]
+                print(f"{relative(page.path)}: examples are skipped, they need {page.missing}")
+        left_out = sum(page.left_out for page in pages)
+        pages = [page for page in pages if page.examples or page.untested]
         # The longest pages start first.
         pages.sort(key=lambda page: -sum(len(block.script) for block in page.examples if block.is_shell))
         pool = ThreadPoolExecutor(PARALLEL)
         try:
-            until = started + LIMIT_SECONDS
+            until = started + (LONG_LIMIT_SECONDS if long else LIMIT_SECONDS)
             results = list(pool.map(lambda page: page.run(muster, until), pages))
         finally:
             pool.shutdown(wait=False, cancel_futures=True)
@@ -411,9 +445,8 @@ def run_pages(muster: Path, paths: list[Path]) -> int:
         print(f"{relative(page.path)}:{failure}")
     count = sum(len(page.examples) for page in pages)
     seconds = time.monotonic() - started
-    calls = sum(len(page.calls) for page in pages)
     print(
-        f"doc examples: {count} on {len(pages)} pages, {calls} more commands only parsed, "
+        f"doc examples: {count} on {len(pages)} pages, {left_out} more in `make test-docs`, "
         f"{len(failures)} pages failed, {seconds:.0f} s"
     )
     return len(failures)
@@ -427,6 +460,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description="Runs the examples of the documentation.")
     default = os.environ.get("MUSTER_BIN", ROOT / "target/release/muster")
     parser.add_argument("--muster", type=Path, default=default, help="the binary")
+    parser.add_argument("--long", action="store_true", help="also run the examples that are marked as long")
     parser.add_argument("pages", type=Path, nargs="*", help="default: README.md and all pages of docs/src")
     options = parser.parse_args()
     if not os.access(options.muster, os.X_OK):
@@ -435,7 +469,7 @@ def main() -> int:
     paths = options.pages or [ROOT / "README.md", *sorted((ROOT / "docs/src").rglob("*.md"))]
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: sys.exit(1))
-    return 1 if run_pages(options.muster.resolve(), [path.resolve() for path in paths]) else 0
+    return 1 if run_pages(options.muster.resolve(), [path.resolve() for path in paths], options.long) else 0
 
 
 if __name__ == "__main__":

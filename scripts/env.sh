@@ -12,8 +12,9 @@
 #     venv-moto/     the AWS emulator for tests of the store and the drivers
 #     venv-api/      tools that test the REST API against its OpenAPI document
 #     venv-clients/  the generator of the Python client
-#     venv-generator/, venv-airflow/, clients-node/, clients-conda/  tools of `make test-clients`
+#     venv-generator/, venv-airflow/, clients-conda/  tools of `make test-clients`
 #     node-oidc/     an identity provider for tests of logins
+#     node-typescript/  the packages of the guide to a client in TypeScript
 #     prometheus/    promtool, which checks metrics
 #     venv-package-*/, zig/, cargo-zigbuild/, target-package/  the program of `make package`
 #     deny-conda/    cargo-deny, which checks dependencies

@@ -2,7 +2,8 @@
 # Installs the Node.js packages of a test into the cache and prints their folder. They are installed again
 # only if their package.json or the version of Node.js changes.
 #
-#   scripts/node-env.sh oidc     an identity provider, for tests of logins
+#   scripts/node-env.sh oidc         an identity provider, for tests of logins
+#   scripts/node-env.sh typescript   the packages of the guide to a client in TypeScript
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
@@ -12,9 +13,13 @@ oidc)
     package=tests/oidc/package.json
     what="oidc-provider for tests of logins"
     ;;
+typescript)
+    package=tests/clients/typescript/package.json
+    what="openapi-typescript, openapi-fetch and tsx"
+    ;;
 *)
     echo "error: unknown packages \"${1:-}\"" >&2
-    echo "hint: scripts/node-env.sh [oidc]" >&2
+    echo "hint: scripts/node-env.sh [oidc|typescript]" >&2
     exit 2
     ;;
 esac
@@ -29,7 +34,7 @@ flock 9
 
 stamp="$(cat "$package" <(node --version) | sha256sum | cut -d' ' -f1)"
 if [ "$(cat "$folder/.stamp" 2>/dev/null)" != "$stamp" ]; then
-    echo "node: installing $what into $folder (about 10 MB, once)" >&2
+    echo "node: installing $what into $folder (up to 60 MB, once)" >&2
     rm -rf "$folder"
     mkdir -p "$folder"
     cp "$package" "$folder"

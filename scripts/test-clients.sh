@@ -1,11 +1,10 @@
 #!/usr/bin/env bash
 # Generates clients from coordinator/openapi.json with the usual generators, and runs a job with
 # them. Also runs examples/airflow with Airflow. Needs the binary of `make build`. `make test` tests
-# the client of openapi-python-client.
+# the clients in TypeScript and of openapi-python-client.
 #
 # Missing tools are installed into the cache: grpcurl, Go and Java from conda-forge, if there is a
-# micromamba, and the packages for TypeScript with npm. Clients without their tools are skipped with
-# the reason.
+# micromamba. Clients without their tools are skipped with the reason.
 #
 #   MUSTER_MAVEN=1     also compiles the Java client, whose packages Maven downloads
 set -euo pipefail
@@ -14,25 +13,6 @@ cd "$(dirname "$0")/.."
 
 export MUSTER_BIN="${MUSTER_BIN:-$PWD/target/release/muster}" PYTHONDONTWRITEBYTECODE=1
 failed=0
-
-# --- TypeScript: the guide, as written ---
-node="$MUSTER_CACHE/clients-node"
-if ! command -v npm >/dev/null 2>&1; then
-    echo "typescript: skipped, npm is not installed (apt-get install npm)" >&2
-else
-    if ! cmp -s tests/clients/typescript/package.json "$node/package.json"; then
-        echo "typescript: installing openapi-typescript, openapi-fetch and tsx into $node (about 60 MB, once)" >&2
-        rm -rf "$node"
-        mkdir -p "$node"
-        cp tests/clients/typescript/package.json "$node"
-        npm install --prefix "$node" --silent --no-audit --no-fund --no-package-lock || {
-            rm -rf "$node"
-            echo "error: npm could not install the packages of tests/clients/typescript/package.json" >&2
-            exit 1
-        }
-    fi
-    PATH="$node/node_modules/.bin:$PATH" scripts/doc_examples.py docs/src/guides/typescript-client.md || failed=1
-fi
 
 # --- The Airflow operator ---
 if airflow=$(scripts/python-env.sh airflow); then

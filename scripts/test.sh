@@ -68,7 +68,7 @@ fi
 
 # A page that fails does not prevent the other tests.
 pages=0
-[ "$#" -gt 0 ] || scripts/doc_examples.py || pages=$?
+[ "$#" -gt 0 ] || scripts/test-docs.sh || pages=$?
 
 # Real programs that need no large packages. `make test-real` runs the others.
 real=0

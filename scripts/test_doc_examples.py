@@ -13,16 +13,17 @@ MUSTER = """#!/bin/sh
 case $1 in
 dev) echo "address: here"; exec sleep 60 ;;
 worker) touch "$HOME/joined"; exec sleep 60 ;;
-workers) printf 'NAME\\nw1  ready\\n'; [ ! -e "$HOME/joined" ] || echo "w2  ready" ;;
+workers) printf 'NAME\\nw1  ready\\nw20  ready\\n'; [ ! -e "$HOME/joined" ] || echo "w2  ready" ;;
 doctor) echo "warning: clock"; exit 4 ;;
 fail) echo "error: no"; exit 3 ;;
 validate) for file; do :; done; [ -e "$file" ] && ! grep -q invalid "$file" ;;
+submit) [ "$2" != --format ] || ! grep -q failing "$4" && echo "$@" ;;
 *) echo "$@" ;;
 esac
 """
 
 
-def run(page: str) -> tuple[int, str]:
+def run(page: str, long: bool = False) -> tuple[int, str]:
     """Number of failures and output for a page with this text."""
     with tempfile.TemporaryDirectory() as name:
         muster, file = Path(name) / "muster", Path(name) / "page.md"
@@ -31,7 +32,7 @@ def run(page: str) -> tuple[int, str]:
         file.write_text(page)
         output = io.StringIO()
         with contextlib.redirect_stdout(output):
-            failures = doc_examples.run_pages(muster, [file])
+            failures = doc_examples.run_pages(muster, [file], long)
         return failures, output.getvalue().replace(name, "")
 
 
@@ -63,19 +64,34 @@ class DocExamples(unittest.TestCase):
         self.assert_fails(example("bash", "x=$(muster fail)"), "/page.md:2:")
 
     def test_excluded_example_does_not_run(self) -> None:
-        self.assert_passes("<!-- not run: needs a reason -->\n" + example("bash", "muster ps", "false"))
+        self.assert_passes("<!-- not run: needs a reason -->\n" + example("bash", "false"))
 
-    def test_excluded_command_must_be_accepted_by_the_binary(self) -> None:
+    def test_excluded_command_or_job_file_fails(self) -> None:
         page = "<!-- not run: needs a reason -->\n"
-        self.assert_fails(page + example("bash", "x=$(ssh a -- muster fail \\", "  --now)"), "muster fail --now --help")
-        self.assert_fails(page + example("console", "$ sudo A=b muster fail | cat"), "/page.md:3: muster fail --help")
-        self.assert_fails(example("yaml", "- run: muster fail ${{ id }}"), "muster fail 1 --help")
+        self.assert_fails(page + example("bash", "x=$(ssh a -- muster ps)"), "/page.md:2:", "it does not run")
+        self.assert_fails(page + example("console", "$ sudo A=b muster ps | cat"), "it does not run")
+        self.assert_fails(page + example("yaml", "tasks: {}"), "it does not run")
         self.assert_passes(page + example("bash", "podman build --tag muster fail   # muster fail"))
 
-    def test_excluded_submission_validates_its_example_file(self) -> None:
-        page = "<!-- not run: needs a reason -->\n"
-        self.assert_passes(page + example("bash", "muster submit examples/digits/job.yaml"))
-        self.assert_fails(page + example("bash", "muster submit examples/missing.yaml"), "muster validate")
+    def test_script_with_a_command_must_be_started(self) -> None:
+        page = example("bash", "#!/bin/sh", "# start.sh", "muster ps")
+        self.assert_fails(page, "it does not run")
+        self.assert_passes(page + example("bash", "sh start.sh"))
+
+    def test_ci_file_runs_with_its_variables(self) -> None:
+        page = example("yaml", "env: {MUSTER_A: ${{ a.b }}}", "steps:", "  - uses: x", "  - run: muster $MUSTER_A")
+        self.assert_passes(example("bash", "a_b=ps") + page)
+        self.assert_fails(example("bash", "a_b=fail") + page, "error: no")
+        self.assert_fails(example("yaml", "steps:", "  - run: |", "      muster fail"), "error: no")
+        self.assert_fails(example("yaml", "train:", "  script:", "    - muster fail"), "error: no")
+
+    def test_long_example_runs_only_on_request(self) -> None:
+        page = "<!-- long: a reason -->\n" + example("bash", "muster fail")
+        self.assert_passes(page)
+        self.assertEqual(run(page, long=True)[0], 1)
+
+    def test_job_file_that_no_example_submits_must_succeed(self) -> None:
+        self.assert_fails(example("yaml", "tasks: failing"), "/page.md:1: job file")
 
     def test_varying_output_allows_warnings_but_no_errors(self) -> None:
         page = "<!-- output varies: a reason -->\n"
@@ -94,7 +110,7 @@ class DocExamples(unittest.TestCase):
 
     def test_job_file_is_validated(self) -> None:
         self.assert_passes(example("yaml", "tasks: {}"))
-        self.assert_fails(example("yaml", "# bad.yaml", "tasks: invalid"), "/page.md:1: muster validate")
+        self.assert_fails(example("yaml", "# bad.yaml", "tasks: invalid"), "/page.md:1: job file bad.yaml")
 
     def test_console_output_is_compared_without_numbers(self) -> None:
         self.assert_passes(example("console", "$ muster 12 workers", "7   workers"))
@@ -103,6 +119,7 @@ class DocExamples(unittest.TestCase):
 
     def test_page_is_skipped_without_its_program(self) -> None:
         self.assert_passes("<!-- needs no-such-program -->\n" + example("bash", "muster fail"))
+        self.assert_fails(example("bash", "muster fail") + "<!-- needs no-such-program -->\n", "error: no")
 
 
 if __name__ == "__main__":

@@ -4,6 +4,7 @@
 //   node provider.mjs NODE_MODULES
 //
 // GET /ci-token?aud=…&repository=… returns an identity token as CI systems create them for a job.
+// GET /github-token?audience=…&repository=… returns it in the JSON document of GitHub Actions.
 import { generateKeyPairSync, randomUUID, sign } from 'node:crypto';
 import { createServer } from 'node:http';
 import { pathToFileURL } from 'node:url';
@@ -58,15 +59,18 @@ const provider = new Provider(issuer, {
 const answer = provider.callback();
 server.on('request', (request, response) => {
   const url = new URL(request.url, issuer);
-  if (url.pathname !== '/ci-token') {
+  const isGitHub = url.pathname === '/github-token';
+  if (url.pathname !== '/ci-token' && !isGitHub) {
     answer(request, response);
     return;
   }
-  const claims = Object.fromEntries(url.searchParams);
+  const { audience, ...claims } = Object.fromEntries(url.searchParams);
+  if (isGitHub) claims.aud = audience;
   const now = Math.floor(Date.now() / 1000);
   const payload = { ...claims, iss: issuer, sub: `repo:${claims.repository}`, iat: now, exp: now + 300 };
   const parts = [{ alg: 'RS256', kid }, payload];
   const signed = parts.map((part) => Buffer.from(JSON.stringify(part)).toString('base64url')).join('.');
-  response.end(`${signed}.${sign('RSA-SHA256', Buffer.from(signed), privateKey).toString('base64url')}`);
+  const token = `${signed}.${sign('RSA-SHA256', Buffer.from(signed), privateKey).toString('base64url')}`;
+  response.end(isGitHub ? JSON.stringify({ value: token }) : token);
 });
 console.log(issuer);

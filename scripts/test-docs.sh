@@ -1,0 +1,30 @@
+#!/usr/bin/env bash
+# Installs the tools that the examples of the documentation need, and runs the examples. Needs the
+# binary of `make build`. Examples whose tool cannot be installed are skipped with a reason.
+# Arguments are passed to scripts/doc_examples.py.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+. scripts/env.sh
+
+# With systemd, the package would start nginx on port 80.
+if ! PATH="$PATH:/usr/sbin" command -v nginx >/dev/null 2>&1 &&
+    [ "$(id -u)" -eq 0 ] && [ ! -d /run/systemd/system ] && command -v apt-get >/dev/null 2>&1; then
+    echo "docs: installing nginx (apt)" >&2
+    apt() { DEBIAN_FRONTEND=noninteractive apt-get -qq -o DPkg::Lock::Timeout=300 "$@" >/dev/null 2>&1; }
+    # At run level 1, the package does not start its daemon.
+    RUNLEVEL=1 apt install -y --no-install-recommends nginx ||
+        { apt update && RUNLEVEL=1 apt install -y --no-install-recommends nginx; } || true
+fi
+scripts/container-tools.sh
+
+# The pages call these scripts too, but without the user's settings for pip and npm.
+PATH="$(scripts/python-env.sh):$PATH"
+scripts/python-env.sh moto >/dev/null
+scripts/node-env.sh oidc >/dev/null || true
+[ "${1:-}" != --long ] || scripts/python-env.sh torch >/dev/null
+if tools=$(scripts/python-env.sh clients); then PATH+=:$tools; fi
+if tools=$(scripts/node-env.sh typescript); then PATH+=:$tools/.bin; fi
+# `make test-clients` installs grpcurl there.
+PATH+=:$MUSTER_CACHE/clients-conda/bin
+
+exec scripts/doc_examples.py "$@"
