@@ -1,5 +1,5 @@
 //! The protocol of `$MUSTER_SOCKET`: each request and each answer is one line of JSON. Both sides
-//! use these types, and a program in any language can use the protocol (`docs/src/concepts/checkpoints.md`).
+//! use these types, and a program in any language can use the protocol (`docs/src/reference/checkpoints.md`).
 
 use super::CommitError;
 use serde::{Deserialize, Serialize};
