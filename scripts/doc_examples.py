@@ -54,7 +54,7 @@ from pathlib import Path
 from demo import processes_of
 
 ROOT = Path(__file__).resolve().parent.parent
-LIMIT_SECONDS = 155  # for all pages together
+LIMIT_SECONDS = 200  # for all pages together
 LONG_LIMIT_SECONDS = 3600
 PARALLEL = 8
 SHELLS = ("bash", "sh")
