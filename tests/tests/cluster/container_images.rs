@@ -48,6 +48,18 @@ fn container_image_is_pulled_with_a_login() {
 }
 
 #[test]
+fn container_image_that_is_built_again_is_used_by_the_next_job() {
+    let Some(cluster) = contained("none") else { return };
+    let run = || cluster.cli.run(&["run", "--container", IMAGE, "--", "sh", "-c", "echo $OF_IMAGE"]).ok();
+    // After two jobs, the worker asks podman only if its images have changed.
+    assert_eq!([run(), run()], ["yes\n", "yes\n"]);
+    let file = cluster.dir.path().join("image.tar").display().to_string();
+    let built = podman(&cluster, &["import", "--quiet", "--change", "ENV=OF_IMAGE=new", &file, IMAGE]);
+    assert!(built.status.success(), "{built:?}");
+    assert_eq!(run(), "new\n");
+}
+
+#[test]
 fn container_that_cannot_start_has_a_cause_and_leaves_nothing() {
     let Some(cluster) = contained("none") else { return };
     let path = |name: &str| cluster.dir.path().join(name).display().to_string();

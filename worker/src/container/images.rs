@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::process::Command;
 
+use super::catalog::{Catalog, Stamp};
 use super::detect::one_line;
 use super::engine::{ANSWER_WITHIN, Engine, EngineError};
 use super::login::{Login, registry};
@@ -63,6 +64,9 @@ pub struct Images {
     /// The last job that has used each name, and its version, so that its next attempt starts without a
     /// question. Another job asks again, because a build or a pull on this machine can move a tag.
     known: Mutex<BTreeMap<(Runtime, String), (u64, Version)>>,
+    catalog: Catalog,
+    /// The version that each name had in a state of the catalog. The engine is asked only in another state.
+    inspected: Mutex<BTreeMap<String, (Stamp, Version)>>,
     pulled: Pulled,
     /// Attempts that wait for an image share it, and a removal has it alone. Which image an attempt waits
     /// for is known only afterwards.
@@ -79,7 +83,8 @@ impl Images {
     #[must_use]
     pub fn new(engines: Vec<Engine>, store: Store, files: PathBuf) -> Self {
         let (pulled, gate) = (Pulled::open(files.join(RECORD)), tokio::sync::RwLock::new(()));
-        Self { engines, store, files, turns: Mutex::default(), known: Mutex::default(), pulled, gate }
+        let (turns, known, inspected) = (Mutex::default(), Mutex::default(), Mutex::default());
+        Self { engines, store, files, turns, known, catalog: Catalog::default(), inspected, pulled, gate }
     }
 
     /// Gets the image of an attempt of this job. `login`: the credentials for its registry.
@@ -151,6 +156,7 @@ impl Images {
     /// Forgets which images the engines have, because one of them could not start a container.
     pub fn forget(&self) {
         self.known.lock().clear();
+        self.inspected.lock().clear();
     }
 
     /// The engines that keep containers until they are removed.
@@ -204,8 +210,25 @@ impl Images {
         let known = self.known.lock().get(&(engine.runtime, image.to_owned())).cloned();
         match known {
             Some((last, version)) if last == job => Ok(Some(version)),
-            _ => inspect(engine, image).await,
+            Some(_) => self.current(engine, image).await,
+            // The first job does not wait until the catalog is located.
+            None => inspect(engine, image).await,
         }
+    }
+
+    /// The version that a name means now.
+    async fn current(&self, engine: &Engine, image: &str) -> Result<Option<Version>, String> {
+        // The state is read first, so that a change during the call makes the next job ask again.
+        let Some(stamp) = self.catalog.stamp(engine).await else { return inspect(engine, image).await };
+        let inspected = self.inspected.lock().get(image).cloned();
+        if let Some((_, version)) = inspected.filter(|(then, _)| *then == stamp) {
+            return Ok(Some(version));
+        }
+        let found = inspect(engine, image).await?;
+        if let Some(version) = &found {
+            self.inspected.lock().insert(image.to_owned(), (stamp, version.clone()));
+        }
+        Ok(found)
     }
 
     async fn pull(
@@ -412,158 +435,5 @@ async fn pull_patiently(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    fn version(id: &str, digests: &[&str]) -> Version {
-        Version { id: id.into(), digests: digests.iter().map(|digest| (*digest).to_owned()).collect() }
-    }
-
-    #[test]
-    fn image_version_is_its_id_and_the_digests_of_registries() {
-        let answer = json!([{"Id": "077c", "Architecture": "amd64", "Digest": "sha256:55",
-            "RepoDigests": ["docker.io/library/python@sha256:55", "localhost/x@sha256:66"]}]);
-        let found = Version::of(&answer).unwrap();
-        assert_eq!(found, (version("sha256:077c", &["sha256:55"]), "amd64".to_owned()));
-        assert_eq!(Version::read(found.0.write().as_bytes()), found.0);
-        assert!(found.0.is(&version("sha256:077c", &[])) && found.0.is(&version("x", &["sha256:55"])));
-        assert!(!found.0.is(&version("x", &["sha256:77"])));
-        assert_eq!(Version::of(&json!([])), None);
-    }
-
-    #[test]
-    fn image_of_a_job_is_pulled_by_its_digest() {
-        let pin = version("sha256:077c", &["sha256:55"]);
-        for (image, without, with) in [
-            ("python:3.12", "docker.io/library/python:3.12", "docker.io/library/python@sha256:55"),
-            ("team/x", "docker.io/team/x", "docker.io/team/x@sha256:55"),
-            ("host:5000/x", "host:5000/x", "host:5000/x@sha256:55"),
-            ("host:5000/x:1", "host:5000/x:1", "host:5000/x@sha256:55"),
-        ] {
-            assert_eq!(wanted(image, None).as_deref(), Some(without));
-            assert_eq!(wanted(image, Some(&pin)).as_deref(), Some(with));
-        }
-        assert_eq!(wanted("localhost/x", Some(&version("sha256:077c", &[]))), None);
-    }
-
-    /// An engine that has no image at first. `pull` takes a moment and is counted.
-    fn engine(dir: &std::path::Path) -> Engine {
-        let program = dir.join("engine");
-        let arch = if cfg!(target_arch = "x86_64") { "amd64" } else { "arm64" };
-        let image = json!([{"Id": "7", "Architecture": arch, "RepoDigests": ["a/b@sha256:5"]}]);
-        let script = format!(
-            "cd {dir}\ncase $1 in\n\
-             pull) echo x >> pulls; touch there;;\n\
-             images) [ ! -e there ] || echo sha256:7;;\n\
-             rmi) echo $* >> removals; rm there;;\n\
-             image) [ -e there ] || {{ echo 'Error: image not known' >&2; exit 125; }}\n\
-             echo '{image}';;\n\
-             esac\n",
-            dir = dir.display()
-        );
-        std::fs::write(&program, script).unwrap();
-        let options = vec![program.display().to_string()];
-        Engine { options, ..Engine::new(Runtime::Podman, "/bin/sh".into()) }
-    }
-
-    #[tokio::test]
-    async fn image_that_the_engine_rejects_has_a_reason_of_one_line() {
-        let options = vec!["-c".into(), "echo invalid reference format >&2; exit 125".into()];
-        let engine = Engine { options, ..Engine::new(Runtime::Podman, "/bin/sh".into()) };
-        let reason = inspect(&engine, "x").await.err();
-        assert_eq!(reason.as_deref(), Some("cannot use image \"x\": invalid reference format"));
-    }
-
-    #[tokio::test]
-    async fn image_is_pulled_once_for_all_attempts_that_wait_for_it() {
-        let top = tempfile::tempdir().unwrap();
-        let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
-        let images = Images::new(vec![engine(top.path())], store.clone(), top.path().into());
-        let container = Container { image: "python".into(), ..Container::default() };
-        let never = Container { pull: Pull::Never, ..container.clone() };
-        let refused = images.get(never, 7, None).await.unwrap_err();
-        assert!(
-            matches!(&refused, Outcome::Launch(reason) if reason.contains("`pull: never`")),
-            "{refused:?}"
-        );
-        let all = (1..=5).map(|_| images.get(container.clone(), 7, None));
-        for image in futures::future::join_all(all).await {
-            assert_eq!(image.unwrap().id, "sha256:7");
-        }
-        assert_eq!(std::fs::read_to_string(top.path().join("pulls")).unwrap(), "x\n");
-        // The next attempt of the job must not get another version.
-        let key = pin_key(8, Runtime::Podman, "python");
-        store.put_at(&key, Bytes::from("sha256:6\n")).await.unwrap();
-        let refused = images.get(container.clone(), 8, None).await.unwrap_err();
-        assert!(
-            matches!(&refused, Outcome::Launch(reason) if reason.contains("another version")),
-            "{refused:?}"
-        );
-        let docker = Container { runtime: Some(Runtime::Docker), ..container };
-        let refused = images.get(docker, 7, None).await.unwrap_err();
-        assert_eq!(refused, Outcome::Launch("this worker cannot run containers with docker".into()));
-    }
-
-    #[tokio::test]
-    async fn image_that_is_built_again_is_used_by_new_jobs_only() {
-        let top = tempfile::tempdir().unwrap();
-        let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
-        // It is called with `image inspect NAME`. `$0` is a file with the ID that the tag means.
-        let script = r#"case $3 in sha256:*) id=$3;; *) id=$(cat "$0");; esac; echo "[{\"Id\": \"$id\"}]""#;
-        let tag = top.path().join("tag");
-        let options = vec!["-c".to_owned(), script.to_owned(), tag.display().to_string()];
-        let engine = Engine { options, ..Engine::new(Runtime::Podman, "/bin/sh".into()) };
-        let images = Images::new(vec![engine], store, top.path().into());
-        let container = Container { image: "localhost/x".into(), ..Container::default() };
-        for (built, job, used) in [("1", 7, "1"), ("2", 7, "1"), ("2", 8, "2"), ("2", 7, "1"), ("3", 9, "3")]
-        {
-            std::fs::write(&tag, built).unwrap();
-            let image = images.get(container.clone(), job, None).await.unwrap();
-            assert_eq!(image.id, format!("sha256:{used}"), "job {job} after build {built}");
-        }
-    }
-
-    #[tokio::test]
-    async fn image_is_removed_only_if_the_worker_brought_it_and_nothing_holds_it() {
-        let top = tempfile::tempdir().unwrap();
-        let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
-        let images = Images::new(vec![engine(top.path())], store, top.path().into());
-        let container = Container { image: "python".into(), pull: Pull::Always, ..Container::default() };
-        let nothing = Retention { bytes: 0, unused_ms: 0 };
-        let removals = || std::fs::read_to_string(top.path().join("removals")).unwrap_or_default();
-        let image = images.get(container.clone(), 7, None).await.unwrap();
-        images.tidy(nothing, wall_ms()).await;
-        assert_eq!(removals(), "");
-        drop(image);
-        images.tidy(nothing, wall_ms()).await;
-        assert_eq!(removals(), "rmi --no-prune sha256:7\n");
-        // An operator brings the image, and the worker pulls it again.
-        std::fs::write(top.path().join("there"), "").unwrap();
-        images.get(container, 8, None).await.unwrap();
-        assert_eq!(std::fs::read_to_string(top.path().join("pulls")).unwrap(), "x\nx\n");
-        images.tidy(nothing, wall_ms()).await;
-        assert_eq!(removals().lines().count(), 1);
-    }
-
-    #[tokio::test]
-    async fn apptainer_has_an_image_in_a_file() {
-        let top = tempfile::tempdir().unwrap();
-        let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
-        // It is called with `pull --force --disable-cache FILE docker://IMAGE`.
-        let options = vec!["-c".to_owned(), "echo $5 >> $4".to_owned(), "apptainer".to_owned()];
-        let engine = Engine { options, ..Engine::new(Runtime::Apptainer, "/bin/sh".into()) };
-        let images = Images::new(vec![engine], store, top.path().into());
-        let of = |image: &str, pull| {
-            images.get(Container { image: image.into(), pull, ..Container::default() }, 7, None)
-        };
-        assert_eq!(of("/data/x.sif", Pull::Missing).await.unwrap().id, "/data/x.sif");
-        assert!(of("python", Pull::Never).await.is_err());
-        for pull in [Pull::Missing, Pull::Missing, Pull::Never, Pull::Always] {
-            let image = of("python", pull).await.unwrap();
-            assert_eq!(std::fs::read_to_string(image.id).unwrap(), "docker://docker.io/library/python\n");
-        }
-        images.tidy(Retention { bytes: 0, unused_ms: 0 }, wall_ms()).await;
-        assert!(of("python", Pull::Never).await.is_err());
-    }
-}
+#[path = "images_test.rs"]
+mod tests;

@@ -13,6 +13,7 @@
 //! Out of scope: signals and limits (`shim`, `cgroup`), and the choice of a worker (the scheduler).
 
 pub mod arguments;
+mod catalog;
 pub mod detect;
 pub mod engine;
 pub mod gpus;
