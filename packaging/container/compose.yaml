@@ -29,6 +29,7 @@ services:
       - --name=worker
       - --join=member:7070
       - --join-token-file=member/join-token
+      - --metrics-listen=127.0.0.1:9464
     volumes: ["muster:/var/lib/muster"]
     depends_on:
       member: {condition: service_healthy}

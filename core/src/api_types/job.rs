@@ -108,6 +108,13 @@ pub struct TaskDoc {
     /// The command as in the job file.
     #[serde(default)]
     pub run: String,
+    /// The image of its container, as in the job file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+    /// The version of the image that the attempts use: its digest, or its ID if no registry has it.
+    /// Absent until an attempt has the image, and if the name is a template or a file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_digest: Option<String>,
     /// Whether the task is an array. Its attempts have an index.
     #[serde(default)]
     pub array: bool,

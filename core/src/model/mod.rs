@@ -21,6 +21,7 @@ pub mod gpu_spec;
 pub mod identity;
 pub mod idle;
 pub mod ids;
+pub mod image_version;
 pub mod job;
 pub mod job_spec;
 pub mod json_text;

@@ -43,6 +43,8 @@ fn container_image_is_pulled_with_a_login() {
     let job = submit(&cluster, &json!({"image": image("private"), "login": "registry"}));
     let doc = cluster.finished(job, SOON);
     assert_eq!(doc["state"], "succeeded", "{doc:#}{}", cluster.logs());
+    let digest = podman(&cluster, &["image", "inspect", "--format={{.Digest}}", &image("private")]).stdout;
+    assert_eq!(doc["tasks"][0]["image_digest"], String::from_utf8_lossy(&digest).trim(), "{doc:#}");
     registry.kill().unwrap();
     registry.wait().unwrap();
 }
@@ -57,6 +59,19 @@ fn container_image_that_is_built_again_is_used_by_the_next_job() {
     let built = podman(&cluster, &["import", "--quiet", "--change", "ENV=OF_IMAGE=new", &file, IMAGE]);
     assert!(built.status.success(), "{built:?}");
     assert_eq!(run(), "new\n");
+    // Each job has the version that it has used.
+    let id = String::from_utf8_lossy(&built.stdout).trim().to_owned();
+    let shown = |job: &str| cluster.cli.run(&["show", job]).ok();
+    assert!(shown("3").contains(&format!("\nimage {IMAGE} ({id})\n")), "{id}: {}", shown("3"));
+    assert!(shown("2.main").contains(&format!("\nimage {IMAGE} (sha256:")) && !shown("2").contains(&id));
+}
+
+#[test]
+fn container_mount_that_isolation_does_not_allow_has_a_cause() {
+    let Some(cluster) = contained("user") else { return };
+    let mount = cluster.dir.path().join("image").display().to_string();
+    assert_refused(&cluster, &json!({"image": IMAGE, "mounts": [mount]}), "`isolation.writable`");
+    wait_no_container(&cluster);
 }
 
 #[test]

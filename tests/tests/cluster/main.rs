@@ -15,6 +15,7 @@ mod checkpoints;
 mod client_limits;
 mod clients;
 mod cluster_secret;
+mod container_engines;
 mod container_evictions;
 mod container_images;
 mod container_kills;

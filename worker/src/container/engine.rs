@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use muster_core::model::container::Runtime;
@@ -59,8 +60,23 @@ impl Engine {
     ///
     /// # Errors
     /// The engine cannot be executed, does not answer in time, or refuses.
-    pub async fn ask(&self, mut call: Command, within: Duration) -> Result<String, EngineError> {
-        let output = match tokio::time::timeout(within, call.output()).await {
+    pub async fn ask(&self, call: Command, within: Duration) -> Result<String, EngineError> {
+        self.ask_as(call, within, &AtomicU32::new(0)).await
+    }
+
+    /// The same, and writes the process ID of the call to `pid`.
+    pub(super) async fn ask_as(
+        &self,
+        mut call: Command,
+        within: Duration,
+        pid: &AtomicU32,
+    ) -> Result<String, EngineError> {
+        let running = async {
+            let child = call.spawn()?;
+            pid.store(child.id().unwrap_or(0), Ordering::Relaxed);
+            child.wait_with_output().await
+        };
+        let output = match tokio::time::timeout(within, running).await {
             Ok(Ok(output)) => output,
             Ok(Err(error)) => {
                 let program = self.program.display().to_string();

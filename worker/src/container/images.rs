@@ -5,14 +5,17 @@
 //! is pruned with the logs of the job. A name with a digest needs no such object.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use bytes::Bytes;
 use muster_core::model::attempt::Outcome;
 use muster_core::model::container::{Container, Pull, Runtime};
+use muster_core::model::image_version::pin_key;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::process::Command;
@@ -21,6 +24,7 @@ use super::catalog::{Catalog, Stamp};
 use super::detect::one_line;
 use super::engine::{ANSWER_WITHIN, Engine, EngineError};
 use super::login::{Login, registry};
+use super::progress::Pulls;
 use super::pulled::{Hold, Pulled, Retention};
 use super::refusal::Refusal;
 use super::removal::{self, is_missing};
@@ -67,6 +71,7 @@ pub struct Images {
     catalog: Catalog,
     /// The version that each name had in a state of the catalog. The engine is asked only in another state.
     inspected: Mutex<BTreeMap<String, (Stamp, Version)>>,
+    pulls: Pulls,
     pulled: Pulled,
     /// Attempts that wait for an image share it, and a removal has it alone. Which image an attempt waits
     /// for is known only afterwards.
@@ -84,7 +89,8 @@ impl Images {
     pub fn new(engines: Vec<Engine>, store: Store, files: PathBuf) -> Self {
         let (pulled, gate) = (Pulled::open(files.join(RECORD)), tokio::sync::RwLock::new(()));
         let (turns, known, inspected) = (Mutex::default(), Mutex::default(), Mutex::default());
-        Self { engines, store, files, turns, known, catalog: Catalog::default(), inspected, pulled, gate }
+        let (catalog, pulls) = (Catalog::default(), Pulls::default());
+        Self { engines, store, files, turns, known, catalog, inspected, pulls, pulled, gate }
     }
 
     /// Gets the image of an attempt of this job. `login`: the credentials for its registry.
@@ -122,6 +128,11 @@ impl Images {
         }
         self.known.lock().insert((engine.runtime, image), (job, version.clone()));
         Ok(self.held(engine, container, version.id))
+    }
+
+    /// Writes the progress of a pull of this image to `key` in the store, until the future is dropped.
+    pub async fn report_pull(&self, image: &str, key: &str) -> Infallible {
+        self.pulls.report(image, &self.store, key).await
     }
 
     fn held(&self, engine: Engine, container: Container, id: String) -> Image {
@@ -198,7 +209,7 @@ impl Images {
         }
         // Running containers keep the file that is replaced.
         let new = file.with_extension("new");
-        pull_patiently(engine, image, &name, Some(&new), login).await?;
+        pull_patiently(engine, image, &name, Some(&new), login, &self.pulls.begin(image)).await?;
         std::fs::rename(&new, &file).map_err(|error| format!("cannot store image \"{image}\": {error}"))?;
         let bytes = std::fs::metadata(&file).map_or(0, |file| file.len());
         self.pulled.add(engine.runtime, &file.display().to_string(), bytes, wall_ms());
@@ -266,7 +277,8 @@ impl Images {
         }
         tracing::info!(image = wanted, engine = engine.runtime.as_str(), "pulling an image");
         let before = removal::list(engine).await;
-        pull_patiently(engine, image, &wanted, None, login).await.map_err(Outcome::Launch)?;
+        let pid = self.pulls.begin(image);
+        pull_patiently(engine, image, &wanted, None, login, &pid).await.map_err(Outcome::Launch)?;
         let version = inspect(engine, &wanted).await.map_err(Outcome::Launch)?;
         let version = version
             .ok_or_else(|| Outcome::Launch(format!("image \"{image}\" disappeared after it was pulled")))?;
@@ -340,13 +352,6 @@ impl Version {
     }
 }
 
-/// The key of the object with the version of an image.
-fn pin_key(job: u64, runtime: Runtime, image: &str) -> String {
-    // Podman and docker may have the same image with other IDs.
-    let name = blake3::hash(format!("{} {image}", runtime.as_str()).as_bytes()).to_hex();
-    format!("logs/{job}/image-{}", &name[..16])
-}
-
 /// The name of an image with its registry.
 fn full_name(image: &str) -> String {
     match image.split_once('/') {
@@ -412,6 +417,7 @@ async fn pull_patiently(
     wanted: &str,
     file: Option<&Path>,
     login: Option<&Login>,
+    pid: &AtomicU32,
 ) -> Result<(), String> {
     let mut pause = PAUSE;
     for attempt in 1.. {
@@ -419,7 +425,7 @@ async fn pull_patiently(
         if let Some(login) = login {
             login.add(engine, &mut call);
         }
-        let text = match engine.ask(call, PULL_WITHIN).await {
+        let text = match engine.ask_as(call, PULL_WITHIN, pid).await {
             Ok(_) => break,
             Err(error) => error.to_string(),
         };

@@ -22,6 +22,7 @@ pub mod init;
 pub mod leftovers;
 pub mod login;
 pub mod program;
+mod progress;
 pub mod pulled;
 mod refusal;
 mod removal;

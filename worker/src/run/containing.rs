@@ -20,6 +20,7 @@ use crate::shim::open_files;
 use muster_agent::StartOrder;
 use muster_core::model::attempt::Outcome;
 use muster_core::model::container::{CONTAINER_VARIABLE, Container, Mount, Runtime};
+use muster_core::model::image_version::progress_key;
 use muster_core::model::secret::{SECRETS_VARIABLE, SecretUse, read_uses};
 use nix::sys::resource::{Resource, getrlimit};
 use std::collections::BTreeSet;
@@ -65,7 +66,14 @@ impl Preparer {
             Some(secret) => Some(self.login(order, secret, &container.image).await?),
             None => None,
         };
-        containers.images.get(container, order.at.job.0, login.as_ref()).await.map(Some)
+        let (job, name) = (order.at.job.0, container.image.clone());
+        let key = progress_key(job, order.token.0);
+        // One report is enough for the indices of an array, and for the ranks of a gang.
+        let reports = order.at.index == 0 && order.rank == 0;
+        tokio::select! {
+            image = containers.images.get(container, job, login.as_ref()) => image.map(Some),
+            never = containers.images.report_pull(&name, &key), if reports => match never {},
+        }
     }
 
     async fn login(&self, order: &StartOrder, secret: &str, image: &str) -> Result<Login, Outcome> {

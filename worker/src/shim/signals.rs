@@ -323,6 +323,12 @@ pub fn in_container(pids: &[i32]) -> Vec<i32> {
     found.split_off(1)
 }
 
+/// Whether one of these processes is the first one of a container, and has started its program.
+#[must_use]
+pub fn has_contained_program(pids: &[i32]) -> bool {
+    (1..pids.len()).contains(&in_container(pids).len())
+}
+
 /// The process whose parent is not among `pids`. `None` if there are several.
 #[must_use]
 pub fn first(pids: &[i32]) -> Option<i32> {

@@ -235,6 +235,10 @@ fn job_text(job: &JobDoc, now_ms: i64) -> String {
     if let Some(line) = failed_line(job) {
         let _ = writeln!(out, "{line}");
     }
+    let images: std::collections::BTreeSet<String> = job.tasks.iter().filter_map(image_text).collect();
+    for image in images.iter().take(NAMES_MAX) {
+        let _ = writeln!(out, "image {image}");
+    }
     for task in &job.tasks {
         for note in &task.notes {
             let _ = writeln!(out, "note: {}: {}", task.name, localized(note));
@@ -255,6 +259,14 @@ fn job_text(job: &JobDoc, now_ms: i64) -> String {
         let _ = writeln!(out, "{}", lines.join("\n"));
     }
     out
+}
+
+/// The image of a task with its digest. `None` without a container.
+fn image_text(task: &TaskDoc) -> Option<String> {
+    let image = task.image.as_deref()?;
+    let digest = task.image_digest.as_deref().filter(|digest| !image.ends_with(*digest));
+    let text = digest.map_or_else(|| image.to_owned(), |digest| format!("{image} ({digest})"));
+    Some(visible(&text))
 }
 
 /// The attempt that explains the state of a task: the last failed one of a failed task, else the
@@ -315,6 +327,9 @@ fn task_text(heading: &str, job: &JobDoc, task: &TaskDoc, devices: &Devices, now
     }
     let run = task.selected.as_ref().map_or(&task.run, |selected| &selected.run);
     out.push_str(&command(run));
+    if let Some(image) = image_text(task) {
+        let _ = writeln!(out, "image {image}");
+    }
     if let Some(selected) = &task.selected {
         for (name, values) in [("matrix", &selected.matrix), ("params", &selected.params)] {
             let values: Vec<String> = values.iter().map(|(name, value)| format!("{name}={value}")).collect();

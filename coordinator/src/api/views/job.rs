@@ -11,7 +11,7 @@ use super::jobs::summary;
 use super::saving;
 use super::task_page::{Part, TaskPage, parts, unread};
 use super::timeline::timeline;
-use super::transfer::transfers;
+use super::transfer::{image, transfers};
 use crate::error::ApiError;
 use muster_core::api_types::{JobDoc, NeedDoc, TaskDoc};
 use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token};
@@ -95,6 +95,7 @@ impl Service {
             reads += 1;
             if let Some(mut read) = self.read_job_doc(found, page, reads == READS_MAX).await? {
                 self.note_left_saves(found, &mut read.0).await;
+                self.describe_images(&mut read.0).await;
                 return Ok(read);
             }
         }
@@ -256,6 +257,7 @@ fn task_doc<'a>(
             .or_else(|| reasons.of_task(job, no))
             .or_else(|| why_skipped(job, no)),
         run: command(&spec.tasks[no.0 as usize].run),
+        image: image(job, no).map(str::to_owned),
         failed: failed_indices(job, no),
         selected: wanted.filter(|at| at.task == no).and_then(|at| selected(job, at)),
         notes: advice(state, job, no, state.tick()),

@@ -5,6 +5,7 @@ mod checkpoints;
 mod convert;
 mod cost;
 mod fit;
+mod images;
 mod index;
 mod indices;
 mod job;

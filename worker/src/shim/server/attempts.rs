@@ -57,6 +57,8 @@ pub(super) struct Attempt {
     pub is_cut: bool,
     /// Its programs run in a container.
     pub is_contained: bool,
+    /// An ordered stop has found no program in the container, so nothing has to save.
+    pub is_stopped_idle: bool,
     /// Exists until the last process has ended.
     pub sandbox: Option<Sandbox>,
     pub shared_memory: SharedMemory,
@@ -168,6 +170,7 @@ impl Server {
                 .any(|(name, value)| name == EXIT_ZERO_VARIABLE && value == EXIT_ZERO_DONE),
             is_cut: false,
             is_contained: contained.is_some(),
+            is_stopped_idle: false,
             sandbox: isolated.sandbox,
             shared_memory: SharedMemory::default(),
             written: WrittenFiles::new(&launch.env),
@@ -252,6 +255,10 @@ impl Server {
         };
         if is_left {
             attempt.plan.end_rest(now);
+            // The engine has given up its container, whose first process ignores SIGTERM.
+            if attempt.is_stopped_idle {
+                attempt.plan.kill(now);
+            }
             self.timers.insert((attempt.plan.due(), slot));
         }
         // Since Linux 6.19, a group can still contain a process that was reaped, for a short time.

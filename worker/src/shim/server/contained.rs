@@ -13,6 +13,9 @@ use crate::shim::engine::{CGROUP, runtime_of};
 use crate::shim::protocol::{Launch, LaunchFailure};
 use crate::shim::signals;
 
+/// Maximum grace period of a container without a program, ms. The engine uses it to remove the container.
+const IDLE_GRACE_MS: u64 = 1_000;
+
 /// How the engine of an attempt is started.
 pub(super) struct Contained {
     pub launch: Launch,
@@ -55,6 +58,15 @@ impl Server {
 }
 
 impl Attempt {
+    /// The grace period of an ordered stop, ms. A container that is still starting has nothing to save, and
+    /// its program would miss the signal.
+    pub(super) fn grace(&mut self, ordered_ms: u64) -> u64 {
+        if self.is_contained && self.ended.is_none() && !self.plan.stopped() {
+            self.is_stopped_idle = !signals::has_contained_program(&self.group.members.list());
+        }
+        if self.is_stopped_idle { ordered_ms.min(IDLE_GRACE_MS) } else { ordered_ms }
+    }
+
     /// The processes that get signals.
     pub(super) fn programs(&self) -> Vec<i32> {
         let members = self.group.members.list();

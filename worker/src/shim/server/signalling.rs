@@ -42,6 +42,7 @@ impl Server {
             // What ended before the stop does not count.
             sandbox.adopted();
         }
+        let grace_ms = attempt.grace(grace_ms);
         attempt.plan.stop(now, grace_ms);
         let members = attempt.note_members(now);
         attempt.note_cut(&members, signal);
