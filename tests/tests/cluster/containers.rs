@@ -209,6 +209,10 @@ fn container_ends_with_its_task() {
     // 1. The exit codes of engines are also those of programs.
     let ran = cluster.cli.run(&["run", "--container", IMAGE, "--", "sh", "-c", "echo $OF_IMAGE; exit 127"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (Some(127), "yes\n"), "{ran:?}{}", cluster.logs());
+    // A process that the program leaves does not keep the container.
+    let leaves = "trap '' TERM; sleep 1000 &";
+    let _ = cluster.cli.run(&["run", "--container", IMAGE, "--", "sh", "-c", leaves]).ok();
+    wait_no_container(&cluster);
     let task =
         |fields: &str| format!("name: x\ntasks: {{t: {{container: {{image: '{IMAGE}'}}, {fields}}}}}\n");
     let job = cluster.submit(&cluster.file("missing.yaml", &task("run: [python3]")));
@@ -252,9 +256,9 @@ fn container_of_docker_has_exit_code_logs_and_signals() {
     let socket = cluster.dir.path().join("engine.sock");
     let host = format!("unix://{}", socket.display());
     // If the test fails, the cluster kills the service: its command line has the directory.
-    let mut service = podman_command(&cluster);
-    service.args(["system", "service", "--time=0", &host]).stdout(Stdio::null()).stderr(Stdio::null());
-    let mut service = service.spawn().unwrap();
+    let mut serve = podman_command(&cluster);
+    serve.args(["system", "service", "--time=0", &host]).stdout(Stdio::null()).stderr(Stdio::null());
+    let mut service = serve.spawn().unwrap();
     until("the service", SOON, || std::os::unix::net::UnixStream::connect(&socket));
     let args = [&["--label", "containers=docker"][..], &WORKER].concat();
     cluster.add_worker_with("w2", &args, &[("DOCKER_HOST", &host)]);
@@ -276,6 +280,20 @@ fn container_of_docker_has_exit_code_logs_and_signals() {
     assert_eq!(cluster.finished(saving, SOON)["state"], "cancelled");
     wait_output(&cluster, saving, "saved");
     wait_no_container(&cluster);
+
+    // The service restarts under a program that exits with 0 when it is stopped, which is no success.
+    let cut = submit("trap 'exit 0' TERM; echo ready; while :; do sleep 0.1; done");
+    wait_output(&cluster, cut, "ready");
+    service.kill().unwrap();
+    service.wait().unwrap();
+    std::fs::remove_file(&socket).unwrap();
+    let mut service = serve.spawn().unwrap();
+    let doc = cluster.finished(cut, SOON);
+    assert_eq!(doc["tasks"][0]["attempts"][0]["cause"], "exit(125)", "{doc:#}{}", cluster.logs());
+    until("no running container", SOON, || {
+        let left = containers(&cluster, &[]);
+        if left.is_empty() { Ok(()) } else { Err(left) }
+    });
     service.kill().unwrap();
     service.wait().unwrap();
 }

@@ -11,7 +11,8 @@ use std::io::{Read, Seek, SeekFrom};
 /// The part of the log of an engine that is searched for the reason of its failure.
 const TEXT_MAX: i64 = 4_096;
 /// Exit codes of engines for their own failures. Podman exits with 127 if its `conmon` was killed.
-const ENGINE_CODES: [i32; 3] = [125, 126, 127];
+const ENGINE_CODES: [i32; 3] = [ENGINE_FAILED, 126, 127];
+const ENGINE_FAILED: i32 = 125;
 
 /// The exit of the program instead of that of its engine. Also returns the outcome if the engine did not
 /// start the program, which is not charged.
@@ -45,7 +46,10 @@ fn is_engine_done(engine: ExitStatus, program: Option<ExitStatus>) -> bool {
 }
 
 fn merged(exit: Exit, record: &Record) -> Exit {
-    let is_engine_killed = matches!(exit.status, ExitStatus::Signal(_)) && !exit.stopped && !exit.fenced;
+    // Docker exits with its own code if it loses its service, while the container still runs.
+    let is_cut_off = exit.status == ExitStatus::Code(ENGINE_FAILED);
+    let is_engine_killed =
+        (is_cut_off || matches!(exit.status, ExitStatus::Signal(_))) && !exit.stopped && !exit.fenced;
     let status = match record.status {
         // The shim has then sent SIGTERM to the program, which may exit with 0 before its work is done.
         _ if is_engine_killed => exit.status,
@@ -106,6 +110,8 @@ mod tests {
         for (engine, program, expected) in [
             (Code(3), Some(Code(3)), Code(3)),
             (Code(125), Some(Code(125)), Code(125)),
+            (Code(125), Some(Code(0)), Code(125)),
+            (Code(127), Some(Code(0)), Code(0)),
             (Code(143), Some(Signal(15)), Signal(15)),
             (Code(143), Some(Code(143)), Code(143)),
             (Code(EXIT_SAVED), Some(Code(0)), Code(EXIT_SAVED)),
