@@ -8,7 +8,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
-[ "$#" -gt 0 ] || set -- cargo torchrun lightning trainer ray jupyter tensorboard
+[ "$#" -gt 0 ] || set -- cargo torchrun torchrun_containers lightning trainer ray jupyter tensorboard
 small=() large=() # the large environment is installed only if a program needs it
 for program in "$@"; do
     [ -e "tests/real/test_$program.py" ] || {

@@ -3,6 +3,7 @@
 import argparse
 import pathlib
 import signal
+import subprocess
 import sys
 import time
 
@@ -23,6 +24,7 @@ parser = argparse.ArgumentParser()
 parser.add_argument("--steps", type=int, default=400)
 parser.add_argument("--checkpoints", type=pathlib.Path, required=True)
 parser.add_argument("--resume")
+parser.add_argument("--single", action="store_true", help="rank 0 saves for all: a gang shares no directory")
 args = parser.parse_args()
 
 torch.set_num_threads(1)
@@ -51,9 +53,13 @@ for step in range(start + 1, args.steps + 1):
         print(f"step {step}", flush=True)
     if stopping:
         part = args.checkpoints / f"part-{step}"
-        dcp.save({"model": model.module.state_dict(), "step": torch.tensor(step)}, checkpoint_id=part)
+        if rank == 0 or not args.single:
+            state = {"model": model.module.state_dict(), "step": torch.tensor(step)}
+            dcp.save(state, checkpoint_id=part, no_dist=args.single)
         if rank == 0:
-            part.rename(args.checkpoints / f"step-{step}")
+            saved = part.rename(args.checkpoints / f"step-{step}")
+            if args.single:
+                subprocess.run(["muster", "checkpoint", "commit", saved, "--step", str(step), "--single"], check=True)
             print(f"saved step {step}", flush=True)
         dist.barrier()
         sys.exit(1)
