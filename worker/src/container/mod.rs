@@ -13,6 +13,7 @@
 //! Out of scope: signals and limits (`shim`, `cgroup`), and the choice of a worker (the scheduler).
 
 pub mod arguments;
+mod catalog;
 pub mod detect;
 pub mod engine;
 pub mod gpus;
@@ -21,6 +22,7 @@ pub mod init;
 pub mod leftovers;
 pub mod login;
 pub mod program;
+mod progress;
 pub mod pulled;
 mod refusal;
 mod removal;
