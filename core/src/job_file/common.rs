@@ -15,10 +15,12 @@ use super::policy::{self, BackoffFile, CheckpointFile, ExitZeroFile, LogActionFi
 use super::request;
 use super::resources::resources;
 use super::secrets;
+use super::timeout::TimeoutFile;
 use crate::model::container::CONTAINER_VARIABLE;
 use crate::model::duration::Millis;
 use crate::model::job_spec::{
-    CPUS_VARIABLE, CheckpointSpec, EXIT_ZERO_VARIABLE, LEASE_VARIABLE, StopSpec, TaskCommon,
+    CPUS_VARIABLE, CheckpointSpec, EXIT_ZERO_VARIABLE, FOREVER, LEASE_VARIABLE, NO_END_VARIABLE, StopSpec,
+    TaskCommon,
 };
 use crate::model::resources::Resources;
 use crate::model::retry::{Backoff, LogAction, LogRule, RetryOn, RetryPolicy};
@@ -87,12 +89,15 @@ impl<'a> Commons<'a> {
             SpotFile::Avoid => constraints.push("!worker.spot".to_owned()),
         }
         let timeout = task.timeout.or(defaults.timeout);
-        if timeout.is_some_and(|t| t.get() == 0) {
+        if timeout.is_some_and(|t| t.ms() == Some(0)) {
             faults.push(
                 SpecCode::InvalidValue,
                 "timeout",
                 "timeout is 0, so the task would be stopped immediately".into(),
             );
+        }
+        if timeout == Some(TimeoutFile::Forever) {
+            env.insert(NO_END_VARIABLE.to_owned(), FOREVER.to_owned());
         }
         let mut uses = secrets::resolve(task, defaults, &env, faults);
         if let Some(container) = container::resolve(task, defaults, &mut uses, faults) {
@@ -130,7 +135,7 @@ impl<'a> Commons<'a> {
             resources,
             env,
             retry: retry(&policy::merge_retry(task.retry.as_deref(), defaults.retry.as_ref()), faults),
-            timeout_ms: timeout.map(|t| t.get()),
+            timeout_ms: timeout.and_then(TimeoutFile::ms),
             stop: stop(&checkpoint_file, faults),
             checkpoint: checkpoint(&checkpoint_file, faults),
             deadline: deadline::resolve(task, spot, gang.is_some(), faults),

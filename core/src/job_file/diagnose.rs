@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::error::{SpecCode, SpecError, nearest_field};
 use super::request::{Fraction, GpusFile};
+use super::timeout::TimeoutFile;
 use super::tree::{Entry, Kind, Node};
 use super::value::{Cpus, duration};
 use super::{limits, unsupported};
@@ -244,6 +245,9 @@ impl Walk {
                 (text.starts_with('-')).then(|| format!("invalid size `{text}`: it is negative"))
             }
             Some("muster-size") => Size::parse(&text).err().map(|e| e.to_string()),
+            Some("muster-duration") if schema.get("x-muster-forever").is_some() => {
+                TimeoutFile::parse(&text).err()
+            }
             Some("muster-duration") => duration(&text).err(),
             Some("muster-cpus") => Cpus::parse(&text).err(),
             Some("muster-fraction") => Fraction::parse(&text).err(),

@@ -17,6 +17,7 @@ use super::policy::{CheckpointFile, RetryFile, RuleFile, SpotFile};
 use super::request::ResourcesFile;
 use super::schema::{OutputMap, ParamMap, TextMap};
 use super::secrets::SecretsFile;
+use super::timeout::TimeoutFile;
 use super::value::{NeedsFile, Ordered, RunFile, Texts, WorkdirFile, null_is_absent};
 use crate::model::duration::Millis;
 
@@ -130,9 +131,9 @@ pub struct TaskFile {
     /// When a failed attempt is tried again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry: Option<Box<RetryFile>>,
-    /// Maximum run time of an attempt.
+    /// Maximum run time of an attempt, or `forever` for a task without an end, such as a server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub timeout: Option<Millis>,
+    pub timeout: Option<TimeoutFile>,
     /// How long the task continues without a connection to the coordinators, from 10s to 24h. If
     /// its worker is lost, it starts again after this time. Default: that of the pool, else 60s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -195,7 +196,7 @@ pub struct DefaultsFile {
     pub retry: Option<RetryFile>,
     /// Default timeout of tasks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub timeout: Option<Millis>,
+    pub timeout: Option<TimeoutFile>,
     /// Default lease of tasks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<Millis>,

@@ -61,6 +61,7 @@ mod template_use;
 #[cfg(test)]
 mod tests;
 mod text;
+mod timeout;
 mod tree;
 mod unquoted;
 mod unsupported;
@@ -93,4 +94,5 @@ pub use script::is_script;
 pub use secrets::SecretsFile;
 pub use template::{Rendered, Renderer, TemplateError};
 pub use text::read_text;
+pub use timeout::TimeoutFile;
 pub use value::{Cpus, NeedFile, NeedsFile, Ordered, RunFile, Texts, WhenEnd, WorkdirFile, null_is_absent};

@@ -8,6 +8,7 @@ use super::file::{CompatFile, JobFile, TaskFile};
 use super::policy::{CheckpointFile, RetryFile, SpotFile};
 use super::request::{GpusFile, ResourcesFile};
 use super::secrets::SecretsFile;
+use super::timeout::TimeoutFile;
 use super::value::{Cpus, Ordered, RunFile, Texts, WorkdirFile, duration};
 use crate::model::plain_text::escape;
 use crate::model::size::Size;
@@ -198,7 +199,7 @@ impl RunOptions {
             constraints: (!self.constraint.is_empty()).then(|| Texts(self.constraint.clone())),
             retry: attempts
                 .map(|attempts| Box::new(RetryFile { attempts: Some(attempts), ..RetryFile::default() })),
-            timeout: read.option("time", self.time.as_deref(), duration),
+            timeout: read.option("time", self.time.as_deref(), TimeoutFile::parse),
             lease: read.option("lease", self.lease.as_deref(), duration),
             spot: read.option("spot", self.spot.as_deref(), spot),
             workers: read.option("workers", self.workers.as_deref(), number),

@@ -11,6 +11,7 @@ use super::file::{JobFile, OutputFile};
 use super::param_file::ParamFile;
 use super::request::{Fraction, GpuTable, GpusFile};
 use super::secrets::SecretsFile;
+use super::timeout::TimeoutFile;
 use super::value::{
     Cpus, NeedFile, NeedTable, NeedsFile, Ordered, RunFile, Texts, WorkdirFile, WorkdirTable,
 };
@@ -59,6 +60,10 @@ schema!(Size, "Size", false, |_g| json_schema!({
 schema!(Millis, "Duration", false, |_g| json_schema!({
     "description": "A duration: a number with ms, s, m, h or d.",
     "type": "string", "format": "muster-duration", "examples": ["30s", "2h", "1h30m"]
+}));
+schema!(TimeoutFile, "Timeout", false, |_g| json_schema!({
+    "description": "A duration, or `forever` for a task without an end.",
+    "type": "string", "format": "muster-duration", "x-muster-forever": true, "examples": ["2h", "forever"]
 }));
 schema!(Cpus, "Cpus", false, |_g| json_schema!({
     "description": "A number of CPUs. Fractions are allowed.",

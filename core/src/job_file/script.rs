@@ -312,7 +312,7 @@ mod tests {
         assert_eq!((script.job.name.as_deref(), name.as_str()), (Some("eval"), "main"));
         assert_eq!(task.run, Some(RunFile::Shell(text.to_owned())));
         assert_eq!(task.env["A"], "b c");
-        assert_eq!(task.timeout, Some(Millis(1_800_000)));
+        assert_eq!(task.timeout, Some(crate::job_file::TimeoutFile::After(Millis(1_800_000))));
         assert_eq!(script.ignored, ["line 6: `#MUSTER --gpus 2` comes after the first command"]);
     }
 

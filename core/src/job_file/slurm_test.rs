@@ -76,7 +76,7 @@ fn sbatch_options_are_read_in_every_notation() {
         }
     }
     let joined = parse_script(b"#!/bin/sh\n#SBATCH--time=5\ntrue\n", "x", true, &RunOptions::default());
-    assert_eq!(joined.expect("a script").job.tasks.0[0].1.timeout.map(|time| time.get()), Some(300_000));
+    assert_eq!(joined.expect("a script").job.tasks.0[0].1.timeout.and_then(|time| time.ms()), Some(300_000));
 }
 
 #[test]

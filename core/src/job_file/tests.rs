@@ -505,3 +505,12 @@ fn job_file_with_100_000_tasks() {
     let bytes = SpecBytes::encode(&checked.spec);
     assert_eq!(bytes.decode().as_ref(), Ok(&checked.spec));
 }
+
+#[test]
+fn timeout_forever_marks_a_task_without_an_end() {
+    let text = "defaults: {timeout: forever}\ntasks:\n  a: {run: x}\n  b: {run: x, timeout: 1s}\n";
+    let spec = yaml(text).expect("a job");
+    let of = |no: usize| spec.common(&spec.tasks[no]);
+    assert_eq!((of(0).has_no_end(), of(0).timeout_ms), (true, None));
+    assert_eq!((of(1).has_no_end(), of(1).timeout_ms), (false, Some(1_000)));
+}

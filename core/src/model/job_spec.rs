@@ -34,6 +34,11 @@ pub const EXIT_ZERO_DONE: &str = "done";
 /// formats have no field for it. The leader replaces it in a start order by the variable for the
 /// granted lease.
 pub const LEASE_VARIABLE: &str = "MUSTER_LEASE";
+/// The environment variable that marks a task with `timeout: forever`, because released formats have no
+/// field for it.
+pub const NO_END_VARIABLE: &str = "MUSTER_RUNS";
+/// Its value, and the `timeout` of such a task.
+pub const FOREVER: &str = "forever";
 /// The environment variable with the user who submitted the job. The leader adds it to each start order,
 /// and jobs cannot set it.
 pub const SUBMITTER_VARIABLE: &str = "MUSTER_SUBMITTER";
@@ -209,6 +214,12 @@ impl TaskCommon {
     #[must_use]
     pub fn exit_zero_is_done(&self) -> bool {
         self.env.get(EXIT_ZERO_VARIABLE).is_some_and(|value| value == EXIT_ZERO_DONE)
+    }
+
+    /// Whether the task runs until a user stops it. No reservation waits for its end.
+    #[must_use]
+    pub fn has_no_end(&self) -> bool {
+        self.env.contains_key(NO_END_VARIABLE)
     }
 
     /// The lease that the task asks for, ms.

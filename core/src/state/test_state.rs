@@ -158,6 +158,13 @@ impl TestJob {
         self
     }
 
+    /// Makes the last task one without an end.
+    pub(crate) fn forever(mut self) -> Self {
+        use crate::model::job_spec::{FOREVER, NO_END_VARIABLE};
+        self.last().env.insert(NO_END_VARIABLE.to_owned(), FOREVER.to_owned());
+        self
+    }
+
     pub(crate) fn lease(mut self, ms: u64) -> Self {
         self.last().env.insert(LEASE_VARIABLE.to_owned(), ms.to_string());
         self

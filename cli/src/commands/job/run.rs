@@ -65,7 +65,7 @@ pub struct Args {
     /// Number of workers on which the command runs at the same time; it starts on all or none.
     #[arg(long, value_name = "N")]
     workers: Option<String>,
-    /// Maximum run time, e.g. 2h.
+    /// Maximum run time, e.g. 2h, or `forever` for a command without an end.
     #[arg(long, value_name = "DURATION")]
     time: Option<String>,
     /// How long the command continues without the coordinators, e.g. 10m [default: 60s].

@@ -101,7 +101,11 @@ fn summary(job: &Loaded) -> String {
             (common.resources.cpu_milli as f64 / 1_000.0).to_string(),
             if memory == 0 { "no limit".to_owned() } else { Size(memory).to_string() },
             common.resources.gpus.as_ref().map(gpus).unwrap_or_default(),
-            common.timeout_ms.map_or_else(|| "none".to_owned(), |ms| Millis(ms).to_string()),
+            match common.timeout_ms {
+                Some(ms) => Millis(ms).to_string(),
+                None if common.has_no_end() => "forever".to_owned(),
+                None => "none".to_owned(),
+            },
             task.count().to_string(),
             common.gang.as_ref().map_or(1, |gang| gang.max).to_string(),
             spec.queue.clone(),
