@@ -4,7 +4,7 @@ use crate::client::Target;
 use crate::measurement::{Finished, Measurement};
 use crate::options::Options;
 use crate::{
-    apply, container, dag, dispatch, evict, failover, gangs, herd, latency, plan, queue, raft, readopt,
+    apply, container, dag, dispatch, estimate, evict, failover, gangs, herd, latency, plan, queue, raft, readopt,
     recover, rolling, store, submit,
 };
 use anyhow::{Result, bail};
@@ -45,6 +45,8 @@ pub enum Verb {
     Evict(evict::EvictArgs),
     /// Rate of scheduling decisions with 10,000 workers of 8 GPUs and 100,000 ready tasks.
     Plan(plan::PlanArgs),
+    /// Time to estimate starts with 10,000 full workers and 100,000 waiting tasks.
+    Estimate(estimate::EstimateArgs),
     /// Cost of a submission with an empty queue, and behind 100,000 waiting jobs.
     Queue(queue::QueueArgs),
     /// Transfer of files to the store and back, compared with cp or one plain stream.
@@ -85,6 +87,7 @@ pub fn run(verb: Verb, options: &Options, target: Option<Target>) -> Result<Fini
         Verb::Readopt(args) => runtime.block_on(readopt::run(args, &env, record)),
         Verb::Evict(args) => runtime.block_on(evict::run(args, &env, record)),
         Verb::Plan(args) => plan::run(&args, options.seed, record),
+        Verb::Estimate(args) => estimate::run(&args, record),
         Verb::Queue(args) => runtime.block_on(queue::run(args, &env, record)),
         Verb::Store(args) => runtime.block_on(store::run(args, &env, record)),
         Verb::Container(args) => runtime.block_on(container::run(args, &env, record)),
@@ -118,6 +121,7 @@ impl Verb {
             Self::Readopt(_) => "readopt",
             Self::Evict(_) => "evict",
             Self::Plan(_) => "plan",
+            Self::Estimate(_) => "estimate",
             Self::Queue(_) => "queue",
             Self::Store(_) => "store",
             Self::Container(_) => "container",

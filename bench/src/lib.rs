@@ -9,8 +9,8 @@
 //! `simulated` a worker without programs · `procfs` CPU, memory and bytes written · `drive`
 //! closed-loop callers · `bare` the bare loop · `etcd` the other store · `pace` open-loop writes ·
 //! `tls` a test CA · `dispatch`, `latency`, `dag`, `submit`, `apply`, `gangs`, `raft`, `failover`,
-//! `rolling`, `recover`, `readopt`, `evict`, `plan`, `queue`, `store`, `container` one file for each
-//! verb, `herd` a folder.
+//! `rolling`, `recover`, `readopt`, `evict`, `plan`, `queue`, `store`, `container`, `estimate` one
+//! file for each verb, `herd` a folder.
 //!
 //! Shared with `bench/research`: `options` · `measurement`, `report`, `ranges`, `machine` figures
 //! and their expected ranges · `shapes` the requests of typical tasks · `research` descriptions of
@@ -27,6 +27,7 @@ mod container;
 mod dag;
 mod dispatch;
 mod drive;
+mod estimate;
 mod etcd;
 mod evict;
 mod failover;

@@ -123,7 +123,7 @@ fn measure(workers: u64, tasks: u64, seed: u64) -> Result<Measured> {
     Ok(Measured { us: total * 1e6 / placed.max(1) as f64, cycle_p99_ms: p99 * 1e3, first_ms, placed })
 }
 
-fn worker(number: u64) -> WorkerSpec {
+pub(crate) fn worker(number: u64) -> WorkerSpec {
     let name = format!("w{number:06}");
     let device = |n: u32| Device {
         uuid: format!("{name}-{n}"),

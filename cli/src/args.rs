@@ -47,6 +47,7 @@ pub enum Command {
     Submit(job::submit::Args),
     Run(Box<job::run::Args>),
     Validate(job::validate::Args),
+    Plan(job::plan::Args),
     Ps(job::ps::Args),
     Show(job::show::Args),
     Explain(job::explain::Args),

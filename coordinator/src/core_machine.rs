@@ -2,6 +2,7 @@
 //! are stored, its changes are published to the leader's thread and to watchers, in log order.
 
 use crate::leader::thread::{LeaderHandle, ToLeader};
+use crate::learnt::Learnt;
 use crate::raft::{Applied, Machine, RestoreError, Rows};
 use crate::storage::{keys, rows};
 use crate::traces::Tracker;
@@ -42,6 +43,7 @@ pub struct CoreMachine {
     changes: Changes,
     /// Finds what belongs to the traces of jobs.
     traces: Tracker,
+    learnt: Learnt,
 }
 
 impl CoreMachine {
@@ -60,6 +62,7 @@ impl CoreMachine {
             events: Vec::new(),
             changes: Changes::default(),
             traces: Tracker::default(),
+            learnt: Learnt::default(),
         }
     }
 
@@ -73,6 +76,12 @@ impl CoreMachine {
     #[must_use]
     pub fn state(&self) -> &State {
         &self.state
+    }
+
+    /// What this member has learnt for start estimates.
+    #[must_use]
+    pub fn learnt(&self) -> &Learnt {
+        &self.learnt
     }
 
     /// Index of the last entry that the state contains. Its rows may not be stored yet.
@@ -165,6 +174,7 @@ impl Machine for CoreMachine {
                 counters.happened(&applied.changes.cluster_events);
             }
             self.traces.applied(&self.state, batch.stamp, command, &applied, self.leading);
+            self.learnt.on_applied(&self.state, &applied, batch.stamp.tick);
             replies.push(applied.reply);
             self.warn(&applied.events);
             self.events.extend(applied.events);
@@ -232,6 +242,7 @@ impl Machine for CoreMachine {
             .map_err(|error| RestoreError::BadRow { key: Vec::new(), reason: error.to_string() })?;
         (self.applied_at, self.applied) = (None, applied);
         self.unrenewed = Unrenewed::of(&self.state, boot_ms());
+        self.learnt.restore(&self.state, stored);
         self.traces.restored();
         self.events.clear();
         self.changes = Changes::default();

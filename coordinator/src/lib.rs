@@ -34,6 +34,7 @@ pub mod forward;
 mod golden;
 pub mod history;
 pub mod leader;
+pub mod learnt;
 pub mod limits;
 pub mod membership;
 #[cfg(test)]

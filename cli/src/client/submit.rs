@@ -94,6 +94,12 @@ pub async fn send(
     })
 }
 
+/// The messages with the JSON text of a job.
+pub fn parts(job: &str) -> Vec<SubmitPart> {
+    let chunks = job.as_bytes().chunks(PART_BYTES);
+    chunks.map(|chunk| SubmitPart { job: chunk.to_vec().into(), ..SubmitPart::default() }).collect()
+}
+
 async fn call(
     client: &mut Client,
     job: &str,
@@ -105,11 +111,7 @@ async fn call(
     let user = user();
     client
         .call(async |api| {
-            let mut parts: Vec<SubmitPart> = job
-                .as_bytes()
-                .chunks(PART_BYTES)
-                .map(|chunk| SubmitPart { job: chunk.to_vec().into(), ..SubmitPart::default() })
-                .collect();
+            let mut parts = parts(job);
             if let Some(first) = parts.first_mut() {
                 first.request_id = request_id.to_owned();
                 first.params = HashMap::new();

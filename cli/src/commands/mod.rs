@@ -64,6 +64,7 @@ fn perform(command: Command, global: &Global) -> Done {
         Command::Submit(args) => block_on(args.run(global)),
         Command::Run(args) => block_on(args.run(global)),
         Command::Validate(args) => args.run(),
+        Command::Plan(args) => block_on(args.run(global)),
         Command::Ps(args) => block_on(args.run(global)),
         Command::Show(args) => block_on(args.run(global)),
         Command::Explain(args) => block_on(args.run(global)),

@@ -26,6 +26,7 @@ const VERBS: &[&str] = &[
     "login",
     "logout",
     "logs",
+    "plan",
     "pool",
     "ps",
     "queue",

@@ -89,15 +89,17 @@ impl Service {
                 running: running(state, job, target),
                 blockers: first.blockers,
                 position: first.position,
-                estimated_start: None,
                 smallest_change: first.smallest_change,
                 tasks,
-                ends: Vec::new(),
+                ..ExplainDoc::default()
             };
             Ok::<_, ApiError>((doc, job.counts().failed > 0))
         })?;
         let blockers = doc.tasks.iter_mut().flat_map(|task| &mut task.blockers).chain(&mut doc.blockers);
         self.add_pool_states(blockers.map(|blocker| &mut blocker.reason).collect()).await;
+        if known.has_majority {
+            self.add_estimates(&mut doc, target).await?;
+        }
         if !has_failed {
             return Ok(doc);
         }
@@ -231,8 +233,14 @@ fn task(state: &State, job: &Job, no: TaskNo, index: Option<u32>, known: &Known)
         workers,
         smallest_change,
         notes,
+        ..TaskExplainDoc::default()
     };
     if known.has_majority { explained } else { without_majority(explained) }
+}
+
+/// The explanation of a task of a job that is not submitted.
+pub(super) fn task_of_plan(state: &State, job: &Job, no: TaskNo) -> TaskExplainDoc {
+    task(state, job, no, None, &Known { has_majority: stale::current().is_none(), ..Known::default() })
 }
 
 /// Without a majority, no change of a ready task would start it.

@@ -20,6 +20,7 @@ use super::stale;
 use super::submit::Submission;
 use super::views::{JobFilter, TaskPage, fit_jobs};
 use crate::error::ApiError;
+use crate::limits::JobFile;
 use crate::security::Caller;
 use crate::security::access::call;
 use crate::util::clock::wall_ms;
@@ -98,9 +99,9 @@ fn job_warning(warning: muster_core::job_file::SpecWarning) -> muster_proto::api
     muster_proto::api::JobWarning { field: warning.field, message: warning.message }
 }
 
-#[tonic::async_trait]
-impl Api for Grpc {
-    async fn submit(&self, call: Request<Streaming<SubmitPart>>) -> Result<Response<SubmitReply>, Status> {
+impl Grpc {
+    /// Receives a job file. Its memory counts as long as the second value exists.
+    async fn submission(&self, call: Request<Streaming<SubmitPart>>) -> Result<(Submission, JobFile), Status> {
         let user = user_of(&call);
         let mut parts = call.into_inner();
         let first = parts
@@ -115,7 +116,6 @@ impl Api for Grpc {
             format: Format::Json,
             hold: first.hold,
         };
-        // Its memory counts until the job is submitted.
         let file = self.0.guard.job_file();
         file.add(submission.job.len()).map_err(ApiError::from)?;
         while let Some(part) = parts.message().await? {
@@ -125,6 +125,14 @@ impl Api for Grpc {
                 return Err(ApiError::TooLarge(limits::FILE_BYTES).into());
             }
         }
+        Ok((submission, file))
+    }
+}
+
+#[tonic::async_trait]
+impl Api for Grpc {
+    async fn submit(&self, call: Request<Streaming<SubmitPart>>) -> Result<Response<SubmitReply>, Status> {
+        let (submission, file) = self.submission(call).await?;
         let done = self.0.submit(submission).await?;
         drop(file);
         Ok(Response::new(SubmitReply {
@@ -135,6 +143,12 @@ impl Api for Grpc {
             file_warnings: done.file_warnings.into_iter().map(job_warning).collect(),
             warnings: done.warnings.into_iter().map(job_warning).collect(),
         }))
+    }
+
+    async fn plan(&self, call: Request<Streaming<SubmitPart>>) -> Result<Response<Document>, Status> {
+        let accepts_stale = accepts_stale(&call);
+        let (submission, _file) = self.submission(call).await?;
+        read(accepts_stale, self.0.plan(submission)).await
     }
 
     async fn cancel(&self, call: Request<Mutation>) -> Result<Response<MutationReply>, Status> {

@@ -3,6 +3,7 @@
 
 use super::archived::missing;
 use super::drill::Drills;
+use super::estimates::Forecasts;
 use super::guard::Guard;
 use super::heartbeats::LastHeard;
 use super::secrets::Secrets;
@@ -50,6 +51,7 @@ pub struct Service {
     pub telemetries: Telemetries,
     pub last_heard: LastHeard,
     pub drills: Drills,
+    pub forecasts: Forecasts,
     pub restarts: Restarts,
     pub signals: Signals,
     pub counters: Counters,

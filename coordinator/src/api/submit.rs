@@ -74,21 +74,7 @@ impl Service {
             ApiError::BadRequest("the first message of a submission must contain the request".to_owned())
         })?;
         // 1. Validate the job file on a blocking thread, because a large file takes a while.
-        let forward = self.forward.clone();
-        let check = move || -> Result<Checked, ApiError> {
-            let mut file = job_file::parse(&job, format, "job").map_err(ApiError::Spec)?;
-            let has_priority = file.priority.is_some();
-            if workdir.is_none() && file.workdir_path().is_some() {
-                return Err(ApiError::WorkdirNotSent);
-            }
-            let texts: Vec<String> = params.iter().map(|(name, value)| format!("{name}={value}")).collect();
-            file.set_params(&texts).map_err(ApiError::Spec)?;
-            let mut checked = job_file::check(&file, workdir).map_err(ApiError::Spec)?;
-            if !has_priority {
-                forward.read(|state| fit_priority(state, &mut checked.spec));
-            }
-            Ok(checked)
-        };
+        let check = self.checker(job, format, params, workdir);
         let forward = self.forward.clone();
         let (Checked { spec: resolved, warnings: file_warnings }, bytes) =
             tokio::task::spawn_blocking(move || {
@@ -138,6 +124,31 @@ impl Service {
         Ok(Submitted { job, tasks, indices, name: resolved.name, warnings, file_warnings })
     }
 
+    /// The check of a job file, for a blocking thread.
+    pub(super) fn checker(
+        &self,
+        job: Vec<u8>,
+        format: Format,
+        params: BTreeMap<String, String>,
+        workdir: Option<BlobId>,
+    ) -> impl FnOnce() -> Result<Checked, ApiError> + Send + use<> {
+        let forward = self.forward.clone();
+        move || -> Result<Checked, ApiError> {
+            let mut file = job_file::parse(&job, format, "job").map_err(ApiError::Spec)?;
+            let has_priority = file.priority.is_some();
+            if workdir.is_none() && file.workdir_path().is_some() {
+                return Err(ApiError::WorkdirNotSent);
+            }
+            let texts: Vec<String> = params.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            file.set_params(&texts).map_err(ApiError::Spec)?;
+            let mut checked = job_file::check(&file, workdir).map_err(ApiError::Spec)?;
+            if !has_priority {
+                forward.read(|state| fit_priority(state, &mut checked.spec));
+            }
+            Ok(checked)
+        }
+    }
+
     async fn propose_job(
         &self,
         request: &Request,
@@ -177,7 +188,7 @@ impl Service {
     }
 
     /// Rejects a job with a task that fits no registered worker and no machine of a pool.
-    fn refuse_impossible(&self, spec: &JobSpec) -> Result<(), ApiError> {
+    pub(super) fn refuse_impossible(&self, spec: &JobSpec) -> Result<(), ApiError> {
         for (number, common) in spec.commons.iter().enumerate() {
             let ranks = common.gang.as_ref().map_or(1, |gang| gang.min);
             // Read under the lock without a copy of the workers. Even among ten thousand of them, one

@@ -13,6 +13,7 @@ mod server_test;
 mod signals_test;
 
 use crate::api::drill::Drills;
+use crate::api::estimates::Forecasts;
 use crate::api::grpc::access::AccessCalls;
 use crate::api::grpc::health::Probes;
 use crate::api::grpc::queues::QueueCalls;
@@ -431,6 +432,7 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
         requests: answered.clone(),
         telemetries: leader.telemetries().clone(),
         last_heard: last_heard.clone(),
+        forecasts: Forecasts::default(),
         drills: drills.clone(),
         restarts: restarts.clone(),
         signals: leader.signals().clone(),

@@ -21,9 +21,25 @@ pub struct ExplainDoc {
     /// Position among the ready tasks, from 1. `null` if the task is not ready.
     #[serde(default)]
     pub position: Option<u64>,
-    /// RFC 3339, UTC. Always `null`, because run times are not predicted yet.
+    /// When the task is expected to start. RFC 3339, UTC. `null` without an estimate.
     #[schemars(extend("format" = "date-time"))]
     pub estimated_start: Option<String>,
+    /// The range in which the task probably starts. RFC 3339, UTC. Absent without an estimate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "date-time"))]
+    pub earliest_start: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "date-time"))]
+    pub latest_start: Option<String>,
+    /// Why there is no estimate, or why its range begins early.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub estimate_note: Option<String>,
+    /// Absent if no task has started for which this member gave an estimate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub past_estimates: Option<PastEstimatesDoc>,
+    /// The tasks that have to end before the requested one, at most 50, the most distant first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub chain: Vec<ChainDoc>,
     /// The smallest change by a user or an operator that would start the task now.
     pub smallest_change: Option<String>,
     #[serde(default)]
@@ -31,6 +47,27 @@ pub struct ExplainDoc {
     /// How the failed tasks ended, at most 20 of them, with one entry for each cause.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ends: Vec<EndDoc>,
+}
+
+/// How good the estimates of the answering member were.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct PastEstimatesDoc {
+    /// Number of the newest starts of tasks that had an estimate, at most 200.
+    pub starts: u64,
+    /// Number of those within the first range that was stated.
+    pub within_range: u64,
+}
+
+/// A task that has to end before another one.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ChainDoc {
+    pub task: String,
+    pub state: String,
+    /// The tasks that it still needs.
+    pub needs: Vec<String>,
+    /// RFC 3339, UTC. `null` if it has started or has no estimate.
+    #[schemars(extend("format" = "date-time"))]
+    pub estimated_start: Option<String>,
 }
 
 /// An attempt that runs now.
@@ -82,6 +119,23 @@ pub struct TaskExplainDoc {
     #[serde(default)]
     pub workers: u64,
     pub smallest_change: Option<String>,
+    /// The part of the cluster that the task's queue uses now, for the resource with the largest part.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue_share_percent: Option<u64>,
+    /// When the task, or its next index, is expected to start. RFC 3339, UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "date-time"))]
+    pub estimated_start: Option<String>,
+    /// The range in which the task probably starts. RFC 3339, UTC. Absent without an estimate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "date-time"))]
+    pub earliest_start: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "date-time"))]
+    pub latest_start: Option<String>,
+    /// Why there is no estimate, or why its range begins early.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub estimate_note: Option<String>,
     /// Findings about the task's checkpoints, also while it runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,

@@ -9,6 +9,7 @@ pub mod cost_forecast;
 mod demand_profile;
 mod explain;
 mod feasible;
+pub mod forecast;
 mod gang;
 mod lanes;
 mod links;

@@ -30,6 +30,7 @@ mod devices;
 mod disk;
 mod doctor;
 mod drills;
+mod estimates;
 mod evictions;
 mod failover;
 mod fencing;

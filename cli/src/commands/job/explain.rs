@@ -1,6 +1,7 @@
 //! `muster explain ID`: why a job, a task or an index waits, or why it failed.
 
 use super::cause::continuing;
+use super::estimate;
 use super::failed::{failed_line, keep_part};
 use super::plural;
 use crate::args::Global;
@@ -22,8 +23,8 @@ const RANGES_MAX: usize = 10;
 
 /// Explains why a job, a task or an index waits or failed.
 ///
-/// Shows what it waits for, which jobs hold the resources, and the smallest change with which it
-/// would start now.
+/// Shows what it waits for, which jobs hold the resources, when it is expected to start, and the smallest
+/// change with which it would start now.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  muster explain 42\n  muster explain 42.train[7] --output json")]
 pub struct Args {
@@ -115,9 +116,11 @@ fn text(doc: &ExplainDoc) -> String {
             Some(why) => {
                 let _ = writeln!(out, "{job}.{} was skipped: {}", task.task, visible(&why.reason));
             }
-            None => of_task(&mut out, task),
+            None => of_task(&mut out, task, "is"),
         }
     }
+    estimate::chain(&mut out, &doc.chain);
+    estimate::past(&mut out, doc.past_estimates.as_ref());
     out
 }
 
@@ -182,10 +185,14 @@ fn next_step(end: &EndDoc) -> String {
     }
 }
 
-fn of_task(out: &mut String, task: &TaskExplainDoc) {
-    let _ = write!(out, "\ntask {} is {}", task.task, task.state);
+/// The lines of a waiting task. `verb` stands before its state.
+pub(super) fn of_task(out: &mut String, task: &TaskExplainDoc, verb: &str) {
+    let _ = write!(out, "\ntask {} {verb} {}", task.task, task.state);
     if let Some(position) = task.position {
         let _ = write!(out, ", position {position} in the queue");
+    }
+    if let Some(percent) = task.queue_share_percent {
+        let _ = write!(out, ", which uses {percent} % of the cluster");
     }
     out.push('\n');
     for blocker in &task.blockers {
@@ -200,9 +207,7 @@ fn of_task(out: &mut String, task: &TaskExplainDoc) {
     if let Some(change) = &task.smallest_change {
         let _ = writeln!(out, "hint: {change}");
     }
-    if task.position.is_some() {
-        out.push_str("no estimated start time\n");
-    }
+    estimate::start(out, task);
 }
 
 /// One reason, with the number of workers that it excludes.

@@ -2,6 +2,7 @@
 
 pub mod cancel;
 pub mod cause;
+mod estimate;
 pub mod explain;
 pub mod failed;
 pub mod graph;
@@ -11,6 +12,7 @@ pub mod logs;
 mod missing_file;
 pub mod option_names;
 pub mod overrides;
+pub mod plan;
 pub mod ps;
 pub mod release;
 pub mod rerun;

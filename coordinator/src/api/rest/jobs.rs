@@ -17,7 +17,7 @@ use axum::http::header::LOCATION;
 use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
-use muster_core::api_types::{ExplainDoc, JobDoc, JobStateWord, JobsDoc, TaskDoc};
+use muster_core::api_types::{ExplainDoc, JobDoc, JobStateWord, JobsDoc, PlanDoc, TaskDoc};
 use muster_core::job_file::{Format, JobFile, SpecWarning, limits};
 use muster_core::model::blob::BlobId;
 use muster_core::model::ids::JobId;
@@ -81,6 +81,16 @@ struct How {
     workdir: Option<String>,
     /// Use the working directory of this job.
     workdir_of: Option<u64>,
+}
+
+/// The query of a plan.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Planned {
+    /// Values for parameters of the job file, each as `name=value`.
+    #[serde(default)]
+    #[schemars(inner(regex(pattern = "^[^=]+=")))]
+    param: Vec<String>,
 }
 
 /// The query of a list of tasks.
@@ -184,6 +194,13 @@ pub(super) fn routes(api: Api) -> Api {
         .link("cancel", "job")
         .link("rerun", "job")
         .refuses(&[404, 422]);
+    let plan = "Plan a job without submitting it.\nThe body is a job file as JSON or YAML. The answer states \
+        whether, where and when the job would start, what it would preempt and what it would cost.";
+    let plan = Operation::new("jobs", "planJob", plan)
+        .query::<Planned>()
+        .bodies::<JobFile>(&types)
+        .answers::<PlanDoc>("The plan")
+        .refuses(&[409, 422]);
     let a_job = "ID of the job";
     let get_job = "A job with its tasks, attempts and timeline.\nWith `wait`, returns when the job is final. \
         For polling, `fields=summary` is much smaller. Of a long array, only 1,000 attempts are listed, \
@@ -204,6 +221,7 @@ pub(super) fn routes(api: Api) -> Api {
             post(submit_job).layer(DefaultBodyLimit::max(limits::FILE_BYTES)),
             &submit,
         )
+        .private("post", "/v1/plan", post(plan_job).layer(DefaultBodyLimit::max(limits::FILE_BYTES)), &plan)
         .get(
             "/v1/jobs/{id}",
             get,
@@ -298,29 +316,59 @@ async fn list_jobs(
     Ok(page::linked(Doc(doc), &uri, last.map(|last| ("before", last))))
 }
 
-async fn submit_job(
-    State(service): State<Service>,
-    Query(how): Query<How>,
-    Mutation(call): Mutation,
-    request: Request,
-) -> Result<Response, Problem> {
+/// The format of the job file in the body.
+fn format_of(request: &Request) -> Result<Format, Problem> {
     let media = media_type(request.headers());
     let media =
         media.map(|media| if YAML.contains(&media.as_str()) { JOB_FILES[1].0.to_owned() } else { media });
     let format =
         JOB_FILES.iter().find(|(known, _)| Some(*known) == media.as_deref()).map(|(_, format)| *format);
-    let format = format.ok_or_else(|| {
+    format.ok_or_else(|| {
         let problem = unsupported(media.as_deref(), "application/json or application/yaml");
         not_a_job::explain_type(problem, media.as_deref())
-    })?;
+    })
+}
+
+/// The values of the query parameter `param`.
+fn params_of(texts: &[String]) -> Result<BTreeMap<String, String>, Problem> {
     let mut params = BTreeMap::new();
-    for text in &how.param {
+    for text in texts {
         let (name, value) = text.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or_else(|| {
             Problem::bad_request(format!("param: {text:?} has no name or no value; write NAME=VALUE"))
                 .hint("write param=NAME%3DVALUE")
         })?;
         params.insert(name.to_owned(), value.to_owned());
     }
+    Ok(params)
+}
+
+async fn plan_job(
+    State(service): State<Service>,
+    Query(how): Query<Planned>,
+    Mutation(call): Mutation,
+    request: Request,
+) -> Result<Doc<PlanDoc>, Problem> {
+    let (format, params) = (format_of(&request)?, params_of(&how.param)?);
+    // Its memory counts until the job is planned.
+    let file = service.guard.job_file();
+    let job: Vec<u8> = read_body(file.count(request), &()).await?.into();
+    let sent = Sent::of(&job, format)?;
+    let submission = Submission { request: Some(call), params, job, format, ..Submission::default() };
+    let doc = service.plan(submission).await.map_err(|error| match error {
+        ApiError::Spec(errors) => sent.explain(Problem::from(ApiError::Spec(errors.clone())), &errors),
+        error => error.into(),
+    })?;
+    drop(file);
+    Ok(Doc(doc))
+}
+
+async fn submit_job(
+    State(service): State<Service>,
+    Query(how): Query<How>,
+    Mutation(call): Mutation,
+    request: Request,
+) -> Result<Response, Problem> {
+    let (format, params) = (format_of(&request)?, params_of(&how.param)?);
     let workdir = workdir(&service, &how).await?;
     // Its memory counts until the job is submitted.
     let file = service.guard.job_file();

@@ -34,6 +34,7 @@ pub(super) static RULES: &[Rule] = &[
     change(&["release"], SUBMIT, &["Api/Release", "POST /v1/jobs/{id}/release", "POST /v1/jobs/release"]),
     change(&["rerun"], SUBMIT, &["Api/Rerun", "POST /v1/jobs/{id}/rerun", "POST /v1/jobs/rerun"]),
     change(&[], SUBMIT, &["Api/Change"]),
+    read(&["plan"], SUBMIT, &["Api/Plan", "POST /v1/plan"]),
     read(&["ps"], VIEW, &["Api/ListJobs", "GET /v1/jobs"]),
     read(
         &["show", "graph"],

@@ -1,7 +1,6 @@
 //! Explains why a task waits: all blockers with their counts and the jobs that hold the resources,
 //! the position in the queue, and the smallest change that would start the task now. Based on the
-//! state, so that every member can answer. Out of scope: the start time, because run times are not
-//! predicted yet.
+//! state, so that every member can answer. Out of scope: the start time (`forecast`).
 
 mod avoided_worker;
 mod away;
@@ -16,6 +15,8 @@ mod queue;
 pub(super) mod reason;
 pub(super) mod request;
 pub(super) mod suggestion;
+#[cfg(test)]
+mod suggestion_test;
 
 use super::avoided::WORKERS_MAX;
 use super::spot::{standing, would_wait};

@@ -155,6 +155,11 @@ pub fn awaited_pool(reason: &str) -> Option<&str> {
     reason.strip_prefix(ORDERED).or_else(|| reason.strip_prefix(NOT_ORDERED))
 }
 
+/// Whether a pool has ordered a machine that could run the task.
+pub(in crate::scheduler) fn awaits_machine(state: &State, common: &TaskCommon) -> bool {
+    candidate(state, common).is_some_and(|pool| pool.is_ordered)
+}
+
 /// Adds the state of a pool to the reason that names it. `states`: by pool, such as `the provider
 /// failed: no answer within 5 s`.
 pub fn add_pool_state(reason: &mut String, states: &BTreeMap<String, String>) {

@@ -1,0 +1,89 @@
+//! `muster plan FILE`: whether, where and when a job would start, what it would preempt and what it would
+//! cost. Nothing is submitted or uploaded.
+
+use super::overrides::Overrides;
+use super::{estimate, explain};
+use crate::args::Global;
+use crate::client::submit::parts;
+use crate::client::{Client, user};
+use crate::failure::{DONE, Done};
+use crate::job_input::{self, InputArgs};
+use crate::output::money::usd;
+use crate::output::{self, OutputArgs};
+use muster_core::api_types::{PlanDoc, PlannedTaskDoc};
+use std::fmt::Write;
+
+/// Shows whether, where and when a job would start, without submitting it.
+///
+/// Also shows which jobs it would preempt and what it would cost.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  muster plan job.yaml\n  muster plan job.yaml --param epochs=3 --queue research")]
+pub struct Args {
+    /// Job file or script; `-` reads stdin.
+    #[arg(value_name = "FILE")]
+    file: String,
+    #[command(flatten)]
+    input: InputArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+    #[command(flatten)]
+    overrides: Overrides,
+}
+
+impl Args {
+    /// # Errors
+    /// The file is unreadable or invalid, the server would reject the job, or no coordinator is reachable.
+    pub async fn run(self, global: &Global) -> Done {
+        let mut loaded = job_input::load(&self.file, &self.input)?;
+        self.overrides.apply(&mut loaded)?;
+        loaded.compare_with_here()?;
+        loaded.print_warnings();
+        let mut parts = parts(&loaded.json);
+        if let Some(first) = parts.first_mut() {
+            first.user = user();
+        }
+        let mut client = Client::new(global)?;
+        let (json, doc) =
+            client.document::<PlanDoc>(async |api| api.plan(tokio_stream::iter(parts.clone())).await).await?;
+        if self.output.is_json() {
+            output::document(&json)?;
+        } else {
+            for warning in &doc.warnings {
+                output::talk(&format!("warning: {warning}"));
+            }
+            output::data(&text(&doc))?;
+        }
+        Ok(DONE)
+    }
+}
+
+fn text(doc: &PlanDoc) -> String {
+    let verdict = if doc.starts_now { "start now" } else { "wait" };
+    let mut out = format!("job {} would {verdict} in queue {}\n", doc.name, doc.queue);
+    let mut victims: Vec<String> = doc.preempts.iter().map(|id| format!("job {id}")).collect();
+    if doc.preempts_hidden > 0 {
+        victims.push(format!("{} of other namespaces", super::plural(doc.preempts_hidden, "job")));
+    }
+    let victims = if victims.is_empty() { "nothing".to_owned() } else { victims.join(", ") };
+    let _ = writeln!(out, "preempts: {victims}");
+    let _ = match doc.cost_usd {
+        Some(cost) => writeln!(out, "cost: {} USD if each task uses all of its time", usd(cost)),
+        None => writeln!(out, "cost: unknown; it needs a `timeout` and a known worker for each task"),
+    };
+    for PlannedTaskDoc { explanation, starts_now, workers } in &doc.tasks {
+        let workers = workers.join(", ");
+        if *starts_now {
+            let _ = writeln!(out, "\ntask {} would start now on {workers}", explanation.task);
+            continue;
+        }
+        explain::of_task(&mut out, explanation, "would be");
+        if !workers.is_empty() {
+            let _ = writeln!(out, "it could start on {workers}");
+        }
+    }
+    if doc.tasks_omitted > 0 {
+        let _ = writeln!(out, "\n{} not shown", super::plural(doc.tasks_omitted, "further task"));
+    }
+    estimate::past(&mut out, doc.past_estimates.as_ref().filter(|_| !doc.starts_now));
+    out
+}

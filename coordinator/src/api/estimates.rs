@@ -1,0 +1,221 @@
+//! Start estimates for `muster explain` and `muster plan`. The member that answers makes the forecast on a
+//! blocking thread, one at a time, and all callers that wait meanwhile share the next one.
+
+use super::service::Service;
+use super::visible::sees_queue;
+use crate::error::ApiError;
+use crate::forward::Forward;
+use crate::util::clock::wall_ms;
+use muster_core::api_types::{ChainDoc, ExplainDoc, PastEstimatesDoc, TaskExplainDoc, rfc3339};
+use muster_core::command::Target;
+use muster_core::model::ids::TaskNo;
+use muster_core::model::job::IndexState;
+use muster_core::model::time::Tick;
+use muster_core::scheduler::forecast::{Estimate, Forecast, Holder, NoEstimate, Snapshot};
+use muster_core::state::{Job, State};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
+
+/// A forecast that took longer than this is used again.
+const COSTLY: Duration = Duration::from_millis(100);
+/// It is used until it is this many times as old as it took, so forecasts use at most a tenth of a core.
+const REUSE: u32 = 10;
+/// Maximum number of tasks in the chain of a task.
+const CHAIN_MAX: usize = 50;
+
+/// The newest forecast of this member.
+#[derive(Clone, Default)]
+pub struct Forecasts(Arc<Mutex<Option<Made>>>);
+
+struct Made {
+    snapshot: Snapshot,
+    estimates: Estimates,
+    began: Instant,
+    took: Duration,
+}
+
+impl Made {
+    fn new(forward: &Forward) -> Self {
+        let began = Instant::now();
+        let (mut snapshot, wall) = {
+            let machine = forward.node().machine().read();
+            let (now, wall) = (machine.tick_now(), wall_ms());
+            (Snapshot::of(machine.state(), &machine.learnt().run_times, now), wall)
+        };
+        let estimates = Estimates { forecast: Arc::new(Forecast::of(&mut snapshot)), wall };
+        Self { snapshot, estimates, began, took: began.elapsed() }
+    }
+
+    /// Whether it answers a call that arrived at this time.
+    fn serves(&self, asked: Instant) -> bool {
+        self.began >= asked || (self.took > COSTLY && asked < self.began + self.took * REUSE)
+    }
+}
+
+/// A forecast, and the time of its snapshot in ms since 1970.
+#[derive(Clone)]
+pub(super) struct Estimates {
+    pub forecast: Arc<Forecast>,
+    wall: i64,
+}
+
+impl Service {
+    /// The shared forecast. With `planned`, a forecast of the same snapshot with this job.
+    ///
+    /// # Errors
+    /// This member stops.
+    pub(super) async fn estimates(&self, planned: Option<Arc<Job>>) -> Result<Estimates, ApiError> {
+        let asked = Instant::now();
+        // The thread keeps the lock, so a caller that gives up does not lead to a second forecast.
+        let mut newest = self.forecasts.0.clone().lock_owned().await;
+        let forward = self.forward.clone();
+        let make = move || {
+            let made = newest.take().filter(|made| made.serves(asked)).unwrap_or_else(|| Made::new(&forward));
+            let mut estimates = made.estimates.clone();
+            if let Some(job) = planned {
+                estimates.forecast = Arc::new(Forecast::of(&mut made.snapshot.with_job(&job)));
+            }
+            *newest = Some(made);
+            estimates
+        };
+        tokio::task::spawn_blocking(make).await.map_err(|error| ApiError::Stopped(error.to_string()))
+    }
+
+    /// Adds estimates to the explanation of a target, and remembers them for [`Service::past_estimates`].
+    ///
+    /// # Errors
+    /// This member stops.
+    pub(super) async fn add_estimates(&self, doc: &mut ExplainDoc, target: &Target) -> Result<(), ApiError> {
+        let waiting: Vec<(usize, TaskNo)> = self.forward.read(|state| {
+            let Some(job) = state.job(target.job) else { return Vec::new() };
+            let numbers = doc.tasks.iter().enumerate();
+            let numbers = numbers.filter_map(|(at, task)| Some((at, job.spec.find(&task.task)?)));
+            numbers.filter(|(_, no)| may_start(job, *no, target.index)).collect()
+        });
+        let Some(&(first, _)) = waiting.first() else { return Ok(()) };
+        let estimates = self.estimates(None).await?;
+        doc.past_estimates = self.past_estimates();
+        let machine = self.forward.node().machine().read();
+        let state = machine.state();
+        let Some(job) = state.job(target.job) else { return Ok(()) };
+        for (at, no) in waiting {
+            let estimate = estimates.describe(state, job, (no, target.index), &mut doc.tasks[at]);
+            // A task that starts at once is no test of an estimate.
+            let waits = |estimate: &Estimate| estimate.expected > estimates.forecast.now();
+            if let Some(estimate) = estimate.filter(waits)
+                && target.index.is_none()
+                && may_start(job, no, None)
+            {
+                machine.learnt().accuracy.lock().on_stated(job.id, no, &estimate);
+            }
+        }
+        // As for the other fields at the top, a task that can run next is the most informative.
+        let next = &doc.tasks[doc.tasks.iter().position(|task| task.position.is_some()).unwrap_or(first)];
+        doc.estimated_start.clone_from(&next.estimated_start);
+        doc.earliest_start.clone_from(&next.earliest_start);
+        doc.latest_start.clone_from(&next.latest_start);
+        doc.estimate_note.clone_from(&next.estimate_note);
+        doc.chain = target.task.map(|no| estimates.chain(state, job, no)).unwrap_or_default();
+        Ok(())
+    }
+
+    /// How good the estimates of this member were. `None` if no task with an estimate has started.
+    pub(super) fn past_estimates(&self) -> Option<PastEstimatesDoc> {
+        let (within_range, starts) = self.forward.node().machine().read().learnt().accuracy.lock().within();
+        (starts > 0).then_some(PastEstimatesDoc { starts, within_range })
+    }
+}
+
+/// Whether the task or the index waits, and needs no user to start.
+fn may_start(job: &Job, no: TaskNo, index: Option<u32>) -> bool {
+    let run = job.task(no);
+    let is_pending = match index {
+        Some(index) => run.indices.state(index) == Some(IndexState::Pending),
+        None => run.indices.count(IndexState::Pending) > 0,
+    };
+    is_pending && !job.held && !run.held && run.outcome().is_none()
+}
+
+impl Estimates {
+    /// Writes the estimate of a task or an index into its document, or why it has none.
+    pub fn describe(
+        &self,
+        state: &State,
+        job: &Job,
+        (no, index): (TaskNo, Option<u32>),
+        doc: &mut TaskExplainDoc,
+    ) -> Option<Estimate> {
+        doc.queue_share_percent = doc.position.map(|_| self.forecast.share_percent(state, &job.spec.queue));
+        match self.forecast.estimate(state, job, no, index) {
+            Ok(estimate) => {
+                doc.estimated_start = Some(self.time(estimate.expected));
+                doc.earliest_start = Some(self.time(estimate.earliest));
+                doc.latest_start = Some(self.time(estimate.latest));
+                doc.estimate_note = estimate.earlier_after.map(|holder| {
+                    format!("the task may start earlier because of {}", described(state, job, &holder))
+                });
+                Some(estimate)
+            }
+            Err(why) => {
+                doc.estimate_note = Some(why_none(state, job, why));
+                None
+            }
+        }
+    }
+
+    /// The tasks that have to end before this one, the most distant first.
+    fn chain(&self, state: &State, job: &Job, no: TaskNo) -> Vec<ChainDoc> {
+        let open = |no: TaskNo| {
+            let needs = job.spec.tasks[no.0 as usize].needs.iter().map(|need| need.task);
+            needs.filter(move |parent| job.task(*parent).outcome().is_none())
+        };
+        let (mut found, mut seen, mut next) = (vec![no], BTreeSet::new(), 0);
+        while let Some(child) = found.get(next).copied() {
+            let room = CHAIN_MAX + 1 - found.len();
+            found.extend(open(child).filter(|parent| seen.insert(*parent)).take(room));
+            next += 1;
+        }
+        let name = |no: TaskNo| job.spec.tasks[no.0 as usize].name.to_string();
+        let doc = |no: TaskNo| {
+            let estimate = self.forecast.estimate(state, job, no, None).ok();
+            ChainDoc {
+                task: name(no),
+                state: job.task_state(no).to_owned(),
+                needs: open(no).take(CHAIN_MAX).map(name).collect(),
+                estimated_start: estimate
+                    .filter(|_| may_start(job, no, None))
+                    .map(|estimate| self.time(estimate.expected)),
+            }
+        };
+        found.into_iter().skip(1).rev().map(doc).collect()
+    }
+
+    fn time(&self, tick: Tick) -> String {
+        rfc3339(self.wall.saturating_add_unsigned(tick.since(self.forecast.now())))
+    }
+}
+
+fn why_none(state: &State, job: &Job, why: NoEstimate) -> String {
+    let text = match why {
+        NoEstimate::Holder(holder) => return format!("the task waits for {}", described(state, job, &holder)),
+        NoEstimate::Bound => "more tasks start before this one than a forecast can follow",
+        NoEstimate::TooNew => "the job is newer than the last forecast; ask again in some seconds",
+        NoEstimate::Machine => "the task waits for a new machine of a pool",
+        NoEstimate::Never => "the task would not start even after all tasks with a known end have ended",
+    };
+    text.to_owned()
+}
+
+/// The task with an unknown end, for a user of `job`.
+fn described(state: &State, job: &Job, holder: &Holder) -> String {
+    let task = |job: &Job| job.spec.task(holder.task).map_or_else(String::new, |task| task.name.to_string());
+    let name = match state.job(holder.job).filter(|other| sees_queue(state, &other.spec.queue)) {
+        _ if holder.job == job.id => format!("task {} of this job", task(job)),
+        Some(other) => format!("task {} of job {}", task(other), other.id),
+        None => "a task of another namespace".to_owned(),
+    };
+    let why = if holder.has_no_end { "has no end" } else { "has no time limit and no comparable earlier runs" };
+    format!("{name}, which {why}")
+}

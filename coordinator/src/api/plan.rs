@@ -1,0 +1,78 @@
+//! `muster plan`: what would happen to a job if it were submitted now. Nothing is written.
+
+use super::explain::task_of_plan;
+use super::service::Service;
+use super::submit::Submission;
+use super::visible::{check_queue, sees_queue};
+use crate::error::ApiError;
+use muster_core::api_types::{PlanDoc, PlannedTaskDoc};
+use muster_core::model::blob::BlobId;
+use muster_core::model::ids::{JobId, TaskNo, WorkerId};
+use muster_core::model::time::Stamp;
+use muster_core::reply::Rejection;
+use muster_core::scheduler::cost_forecast::forecast;
+use muster_core::scheduler::request_warnings;
+use muster_core::state::Job;
+use std::sync::Arc;
+
+/// The ID of a planned job. No real job reaches it, so it is the newest one.
+const PLANNED: JobId = JobId(1 << 62);
+/// Maximum number of described tasks.
+const TASKS_MAX: usize = 50;
+
+impl Service {
+    /// Plans a job without submitting it. Its working directory is not needed.
+    ///
+    /// # Errors
+    /// The job file is invalid, its queue would refuse it, no worker could ever run it, or there is no
+    /// leader.
+    pub async fn plan(&self, submission: Submission) -> Result<PlanDoc, ApiError> {
+        let Submission { request, params, job, format, .. } = submission;
+        let user = request.map(|request| request.user).unwrap_or_default();
+        self.forward.catch_up().await?;
+        let check = self.checker(job, format, params, Some(BlobId([0; 32])));
+        let checked = tokio::task::spawn_blocking(check).await;
+        let spec = checked.map_err(|error| ApiError::Stopped(error.to_string()))??.spec;
+        self.forward.read(|state| check_queue(state, &spec.queue))?;
+        self.refuse_impossible(&spec)?;
+        if let Some(fault) = self.forward.read(|state| state.refusal_of_queue(&spec, &user)) {
+            return Err(Rejection::Queue(fault).into());
+        }
+        let submitted = Stamp { tick: self.forward.read_now(|_, now| now), ..Stamp::default() };
+        let job = Arc::new(Job::new(PLANNED, Arc::new(spec), String::new(), user, submitted));
+        let estimates = self.estimates(Some(job.clone())).await?;
+        let past_estimates = self.past_estimates();
+        Ok(self.forward.read(|state| {
+            let name = |id: &WorkerId| state.worker(*id).map(|worker| worker.spec.name.clone());
+            let planned = |no: TaskNo| {
+                let mut explanation = task_of_plan(state, &job, no);
+                let estimate = estimates.describe(state, &job, (no, None), &mut explanation);
+                PlannedTaskDoc {
+                    explanation,
+                    starts_now: estimate.is_some_and(|start| start.expected == estimates.forecast.now()),
+                    workers: estimates.forecast.planned_workers(no).iter().filter_map(name).collect(),
+                }
+            };
+            let tasks: Vec<PlannedTaskDoc> =
+                (0..job.tasks().len().min(TASKS_MAX) as u32).map(TaskNo).map(planned).collect();
+            let is_seen = |id: &JobId| state.job(*id).is_some_and(|job| sees_queue(state, &job.spec.queue));
+            let (seen, hidden): (Vec<JobId>, Vec<JobId>) = estimates.forecast.preempted().partition(is_seen);
+            let workers: Vec<_> = state.workers().map(|worker| &worker.spec).collect();
+            let warnings = request_warnings(state, &job.spec, |queue| sees_queue(state, queue));
+            PlanDoc {
+                name: job.spec.name.clone(),
+                queue: job.spec.queue.clone(),
+                starts_now: tasks.iter().any(|task| task.starts_now),
+                // These texts have the same length, so their order is that of the times.
+                estimated_start: tasks.iter().filter_map(|task| task.explanation.estimated_start.clone()).min(),
+                preempts: seen.into_iter().map(|id| id.0).collect(),
+                preempts_hidden: hidden.len() as u64,
+                cost_usd: forecast(&job.spec, &workers, state.fleet()).map(|micro| micro as f64 / 1e6),
+                tasks_omitted: (job.tasks().len() - tasks.len()) as u64,
+                tasks,
+                past_estimates,
+                warnings: warnings.into_iter().map(|warning| warning.message).collect(),
+            }
+        }))
+    }
+}

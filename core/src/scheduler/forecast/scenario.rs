@@ -1,0 +1,241 @@
+//! One possible future: the scheduler plans on a copy of the view, each attempt ends after a run time that
+//! is drawn for it, and the clock advances from one end to the next.
+
+use super::Holder;
+use super::progress::Progress;
+use super::snapshot::Snapshot;
+use crate::command::Placement;
+use crate::model::attempt::{Attempt, AttemptState, RankState, StopReason};
+use crate::model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
+use crate::model::lease::LEASE_MS;
+use crate::model::placement::{Seat, Share};
+use crate::model::retry::mix;
+use crate::model::time::{Stamp, Tick};
+use crate::queues::PastUse;
+use crate::scheduler::plan::{Policy, plan};
+use crate::scheduler::preempt::Preemption;
+use crate::scheduler::view::View;
+use crate::state::{Delta, LiveDelta};
+use crate::version::QUEUES;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The end of an attempt is rounded by at most this part of its remaining time. Ends that are close to
+/// each other then need one cycle.
+const ROUNDING: u64 = 128;
+/// Number of edges of a DAG that are one unit of work.
+const EDGES_PER_UNIT: u64 = 2_000;
+/// Time that an attempt takes to store its results, ms.
+const STORING_MS: u64 = 1_000;
+
+/// What happened in a scenario.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Outcome {
+    /// The first start of each index.
+    pub starts: BTreeMap<IndexRef, Tick>,
+    /// Whether the scenario ended at the bound of its work.
+    pub is_cut: bool,
+    /// The first attempt with an unknown end on each worker, among those with and without GPUs.
+    pub unknown_on: BTreeMap<(WorkerId, bool), Holder>,
+    /// The same for each job.
+    pub unknown_of: BTreeMap<JobId, Holder>,
+    /// The workers of the first index of each task of the planned job.
+    pub workers: BTreeMap<TaskNo, Vec<WorkerId>>,
+    /// The jobs that the planned job preempts.
+    pub preempted: BTreeSet<JobId>,
+}
+
+struct Scenario<'a> {
+    snapshot: &'a Snapshot,
+    seed: u64,
+    view: View,
+    now: Tick,
+    last_token: Token,
+    /// When attempts end. One that is preempted has a second entry.
+    ends: BTreeSet<(Tick, Token)>,
+    progress: Progress<'a>,
+    /// One unit for each start and end, and some for each cycle.
+    work: u64,
+    outcome: Outcome,
+}
+
+/// Runs a scenario until no task waits, nothing happens any more, or `work_max` is reached.
+pub(super) fn run(snapshot: &Snapshot, seed: u64, work_max: u64) -> Outcome {
+    let mut scenario = Scenario {
+        snapshot,
+        seed,
+        view: snapshot.view.clone(),
+        now: snapshot.now,
+        last_token: snapshot.last_token,
+        ends: BTreeSet::new(),
+        progress: Progress::new(&snapshot.dags),
+        work: 0,
+        outcome: Outcome::default(),
+    };
+    let tasks = scenario.progress.asking();
+    scenario.view.learn(Delta { tick: snapshot.now, tasks, ..Delta::default() });
+    snapshot.view.live.values().for_each(|live| scenario.expect_end(&live.attempt));
+    loop {
+        let is_full = scenario.cycle();
+        let Some(next) = is_full.then_some(scenario.now).or_else(|| scenario.next()) else { break };
+        if scenario.work >= work_max {
+            scenario.outcome.is_cut = true;
+            break;
+        }
+        scenario.advance(next);
+    }
+    scenario.outcome
+}
+
+impl Scenario<'_> {
+    /// Plans, and applies the plan to the view. Returns whether the plan had its maximum size.
+    fn cycle(&mut self) -> bool {
+        let policy = Policy::default();
+        self.view.wake(self.now);
+        let planned = plan(&mut self.view, self.now, &policy);
+        // A gang looks at each worker.
+        let looks = self.snapshot.gangs.min(4) * self.view.workers.len() as u64 / 8;
+        let seats: usize = planned.placements.iter().map(|placement| placement.seats.len()).sum();
+        self.work += 2 + looks + (self.view.lanes.requests() / 4 + seats) as u64;
+        let mut delta = Delta { tick: self.now, ..Delta::default() };
+        for placement in &planned.placements {
+            let attempt = self.start(placement);
+            let live = LiveDelta { attempt, inputs: Vec::new(), kept: Vec::new() };
+            delta.live.push((live.attempt.token, Some(live)));
+        }
+        planned.preemptions.iter().for_each(|preemption| self.preempt(preemption, &mut delta));
+        self.view.learn(delta);
+        seats >= policy.placements_max
+    }
+
+    /// When the next plan can differ. `None` if it cannot, or if no task waits.
+    fn next(&self) -> Option<Tick> {
+        let view = &self.view;
+        let waits = view.lanes.requests() > 0 || view.next_wake().is_some() || self.progress.has_waiting();
+        let end = self.ends.first().map(|(tick, _)| *tick);
+        let next = [end, view.next_wake(), view.look_at].into_iter().flatten().min();
+        next.filter(|_| waits).map(|tick| tick.max(self.now.plus(1)))
+    }
+
+    /// Sets the clock, and ends the attempts that are due.
+    fn advance(&mut self, now: Tick) {
+        self.now = now;
+        let mut delta = Delta { tick: now, ..Delta::default() };
+        let later = self.ends.split_off(&(now.plus(1), Token(0)));
+        let due = std::mem::replace(&mut self.ends, later);
+        for token in due.into_iter().map(|(_, token)| token).collect::<BTreeSet<Token>>() {
+            let Some(attempt) = self.view.live.get(&token).map(|live| &live.attempt) else { continue };
+            let (at, stop, has_failed) = (attempt.at, attempt.stop, attempt.failed.is_some());
+            match stop {
+                None if has_failed => {}
+                None => {
+                    let edges = self.progress.on_success(at.job, at.task, &mut delta.tasks);
+                    self.work += edges as u64 / EDGES_PER_UNIT;
+                }
+                Some(StopReason::Cancel | StopReason::Timeout | StopReason::IdleTooLong) => {}
+                Some(_) => delta.returned.push((at, now)),
+            }
+            self.book(at.job);
+            self.work += 1;
+            delta.live.push((token, None));
+        }
+        self.view.learn(delta);
+    }
+
+    /// The attempt of a placement, which runs at once.
+    fn start(&mut self, placement: &Placement) -> Attempt {
+        let (at, stamp) = (placement.at, Stamp { tick: self.now, ..Stamp::default() });
+        self.book(at.job);
+        self.last_token = Token(self.last_token.0 + 1);
+        self.outcome.starts.entry(at).or_insert(self.now);
+        if self.snapshot.planned == Some(at.job) {
+            let workers = || placement.seats.iter().map(|seat| seat.worker).collect();
+            self.outcome.workers.entry(at.task).or_insert_with(workers);
+        }
+        let ranks = if placement.port > 0 { placement.seats.len() } else { 0 };
+        let attempt = Attempt {
+            at,
+            number: 1,
+            token: self.last_token,
+            seats: placement.seats.iter().map(|seat| self.granted(seat)).collect(),
+            port: placement.port,
+            ranks: vec![RankState::Running; ranks],
+            failed: None,
+            artifacts: Vec::new(),
+            state: AttemptState::Running,
+            stop: None,
+            asked: None,
+            placed: stamp,
+            started: Some(stamp),
+            progress: crate::model::checkpoint::Progress::default(),
+            lease_ms: LEASE_MS,
+        };
+        self.expect_end(&attempt);
+        attempt
+    }
+
+    /// The seat with the memory of its shares in bytes, as apply grants it.
+    fn granted(&self, seat: &Seat) -> Seat {
+        let devices = self.view.workers.get(&seat.worker).map(|view| &view.worker.spec.devices);
+        let total = |s: &Share| devices.and_then(|d| d.get(usize::from(s.device))).map_or(0, |d| d.memory);
+        Seat { worker: seat.worker, devices: seat.devices.iter().map(|s| s.of(total(s))).collect() }
+    }
+
+    /// Asks the victims to stop.
+    fn preempt(&mut self, preemption: &Preemption, delta: &mut Delta) {
+        for token in &preemption.tokens {
+            let Some(mut live) = self.view.live.get(token).cloned() else { continue };
+            live.attempt.stop = Some(StopReason::Preemption(preemption.at.job));
+            live.attempt.asked = Some(Stamp { tick: self.now, ..Stamp::default() });
+            live.attempt.state = AttemptState::Stopping;
+            if self.snapshot.planned == Some(preemption.at.job) {
+                self.outcome.preempted.insert(live.attempt.at.job);
+            }
+            self.expect_end(&live.attempt);
+            delta.live.push((*token, Some(live)));
+        }
+    }
+
+    /// Draws the end of an attempt, or records that it is unknown. The draw depends on the index and not on
+    /// the time, so an estimate only changes if the cluster does.
+    fn expect_end(&mut self, attempt: &Attempt) {
+        let at = attempt.at;
+        let Some(spec) = self.view.jobs.get(&at.job).map(|job| &job.spec) else { return };
+        let common = spec.common(&spec.tasks[at.task.0 as usize]);
+        let place = (u64::from(at.task.0) << 32) | u64::from(at.index);
+        let chance = mix(mix(mix(self.seed) ^ at.job.0) ^ place);
+        let left_ms = if attempt.is_storing() {
+            Some(STORING_MS)
+        } else if attempt.is_cut() {
+            let stopping_ms = attempt.asked.map_or(0, |asked| self.now.since(asked.tick));
+            Some(chance % common.stop.grace_ms.saturating_sub(stopping_ms).max(1))
+        } else {
+            let ran_ms = attempt.started.map_or(0, |started| self.now.since(started.tick));
+            self.snapshot.run_times.draw(spec, at.task, ran_ms, chance).map(|ms| ms.saturating_sub(ran_ms))
+        };
+        let Some(left_ms) = left_ms else {
+            let holder = Holder { job: at.job, task: at.task, has_no_end: common.has_no_end(), since: self.now };
+            self.outcome.unknown_of.entry(at.job).or_insert(holder);
+            for seat in &attempt.seats {
+                self.outcome.unknown_on.entry((seat.worker, !seat.devices.is_empty())).or_insert(holder);
+            }
+            return;
+        };
+        let step = (left_ms / ROUNDING).next_power_of_two();
+        self.ends.insert((Tick(self.now.plus(left_ms).plus(step / 2).0 / step * step), attempt.token));
+    }
+
+    /// Brings the past use of the job's queue up to date before its use changes, as apply does.
+    fn book(&mut self, job: JobId) {
+        let (view, now) = (&mut self.view, self.now);
+        let Some(queue) = view.jobs.get(&job).map(|job| &job.spec.queue) else { return };
+        let past = view.past_use.get(queue);
+        if view.version < QUEUES || past.is_some_and(|past| past.at == now) {
+            return;
+        }
+        let past = match past {
+            Some(past) => past.after(&view.uses.of(queue), now, view.specs.half_life_ms()),
+            None => PastUse { at: now, ..PastUse::default() },
+        };
+        view.past_use.insert(queue.clone(), past);
+    }
+}
