@@ -4,8 +4,8 @@ use crate::client::Target;
 use crate::measurement::{Finished, Measurement};
 use crate::options::Options;
 use crate::{
-    apply, container, dag, dispatch, estimate, evict, failover, gangs, herd, latency, plan, queue, raft, readopt,
-    recover, rolling, store, submit,
+    apply, container, dag, dispatch, estimate, evict, failover, gangs, herd, latency, plan, queue, raft,
+    readopt, recover, rolling, store, submit,
 };
 use anyhow::{Result, bail};
 use clap::Subcommand;

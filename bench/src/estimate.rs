@@ -52,7 +52,8 @@ pub fn run(args: &EstimateArgs, record: &mut Recorder) -> Result<()> {
         slowest = slowest.max(ms(began));
     }
     record.figure("answer", slowest, "ms");
-    let estimated = waiting.iter().filter(|job| forecast.estimate(&state, job, TaskNo(0), None).is_ok()).count();
+    let estimated =
+        waiting.iter().filter(|job| forecast.estimate(&state, job, TaskNo(0), None).is_ok()).count();
     record.note(format!("{estimated} of {} waiting jobs of {JOB} tasks have an estimate", waiting.len()));
     Ok(())
 }
@@ -78,7 +79,8 @@ fn full_cluster(workers: u64, tasks: u64) -> Result<State> {
             "name: bench\ntasks:\n  t:\n    run: 'true'\n    array: '0-{last}'\n    timeout: {hours}h\n    \
              resources:\n      gpus: 1\n"
         );
-        let (_, checked) = load(file.as_bytes(), Format::Yaml, "bench", &[] as &[&str]).ok().context("invalid job")?;
+        let (_, checked) =
+            load(file.as_bytes(), Format::Yaml, "bench", &[] as &[&str]).ok().context("invalid job")?;
         let request = Request { id: format!("bench-{number}"), user: "bench".to_owned() };
         let spec = SpecBytes::encode(&checked.spec);
         apply(&mut state, Command::Submit { request, spec, parts: 0, forecast_micro_usd: None })?;

@@ -24,7 +24,8 @@ impl Learnt {
     /// Learns from the ended attempts on disk. Unreadable ones are left out: `muster show` reports them.
     pub fn restore(&mut self, state: &State, stored: &dyn Rows) {
         self.run_times = RunTimes::default();
-        let newest: Vec<&Job> = state.jobs().rev().filter(|job| job.started.is_some()).take(JOBS_MAX).collect();
+        let newest: Vec<&Job> =
+            state.jobs().rev().filter(|job| job.started.is_some()).take(JOBS_MAX).collect();
         for job in newest.into_iter().rev() {
             let (from, to) = keys::history_range(job.id, None, None);
             let mut read = 0;

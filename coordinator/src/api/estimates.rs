@@ -199,7 +199,9 @@ impl Estimates {
 
 fn why_none(state: &State, job: &Job, why: NoEstimate) -> String {
     let text = match why {
-        NoEstimate::Holder(holder) => return format!("the task waits for {}", described(state, job, &holder)),
+        NoEstimate::Holder(holder) => {
+            return format!("the task waits for {}", described(state, job, &holder));
+        }
         NoEstimate::Bound => "more tasks start before this one than a forecast can follow",
         NoEstimate::TooNew => "the job is newer than the last forecast; ask again in some seconds",
         NoEstimate::Machine => "the task waits for a new machine of a pool",
@@ -216,6 +218,7 @@ fn described(state: &State, job: &Job, holder: &Holder) -> String {
         Some(other) => format!("task {} of job {}", task(other), other.id),
         None => "a task of another namespace".to_owned(),
     };
-    let why = if holder.has_no_end { "has no end" } else { "has no time limit and no comparable earlier runs" };
+    let why =
+        if holder.has_no_end { "has no end" } else { "has no time limit and no comparable earlier runs" };
     format!("{name}, which {why}")
 }

@@ -101,7 +101,10 @@ fn job_warning(warning: muster_core::job_file::SpecWarning) -> muster_proto::api
 
 impl Grpc {
     /// Receives a job file. Its memory counts as long as the second value exists.
-    async fn submission(&self, call: Request<Streaming<SubmitPart>>) -> Result<(Submission, JobFile), Status> {
+    async fn submission(
+        &self,
+        call: Request<Streaming<SubmitPart>>,
+    ) -> Result<(Submission, JobFile), Status> {
         let user = user_of(&call);
         let mut parts = call.into_inner();
         let first = parts

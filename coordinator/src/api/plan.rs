@@ -5,14 +5,17 @@ use super::service::Service;
 use super::submit::Submission;
 use super::visible::{check_queue, sees_queue};
 use crate::error::ApiError;
+use crate::util::clock::wall_ms;
 use muster_core::api_types::{PlanDoc, PlannedTaskDoc};
+use muster_core::command::Command;
+use muster_core::job_file::SpecBytes;
 use muster_core::model::blob::BlobId;
 use muster_core::model::ids::{JobId, TaskNo, WorkerId};
-use muster_core::model::time::Stamp;
-use muster_core::reply::Rejection;
+use muster_core::model::time::{Stamp, Wall};
+use muster_core::reply::Reply;
 use muster_core::scheduler::cost_forecast::forecast;
 use muster_core::scheduler::request_warnings;
-use muster_core::state::Job;
+use muster_core::state::{Entry, Job};
 use std::sync::Arc;
 
 /// The ID of a planned job. No real job reaches it, so it is the newest one.
@@ -24,22 +27,32 @@ impl Service {
     /// Plans a job without submitting it. Its working directory is not needed.
     ///
     /// # Errors
-    /// The job file is invalid, its queue would refuse it, no worker could ever run it, or there is no
+    /// The job file is invalid, its queue or a budget would refuse it, no worker could ever run it, or there is no
     /// leader.
     pub async fn plan(&self, submission: Submission) -> Result<PlanDoc, ApiError> {
         let Submission { request, params, job, format, .. } = submission;
-        let user = request.map(|request| request.user).unwrap_or_default();
+        let request = request.ok_or_else(|| ApiError::BadRequest("a plan needs a request".to_owned()))?;
         self.forward.catch_up().await?;
         let check = self.checker(job, format, params, Some(BlobId([0; 32])));
         let checked = tokio::task::spawn_blocking(check).await;
         let spec = checked.map_err(|error| ApiError::Stopped(error.to_string()))??.spec;
         self.forward.read(|state| check_queue(state, &spec.queue))?;
         self.refuse_impossible(&spec)?;
-        if let Some(fault) = self.forward.read(|state| state.refusal_of_queue(&spec, &user)) {
-            return Err(Rejection::Queue(fault).into());
-        }
-        let submitted = Stamp { tick: self.forward.read_now(|_, now| now), ..Stamp::default() };
-        let job = Arc::new(Job::new(PLANNED, Arc::new(spec), String::new(), user, submitted));
+        let forecast_micro_usd = self.forecast(&spec);
+        let (mut copy, tick) = self.forward.read_now(|state, now| (state.for_admission(), now));
+        // The copy refuses what the queue and the budgets would refuse.
+        let admit = move || {
+            let (user, stamp) = (request.user.clone(), Stamp { wall: Wall(wall_ms()), tick });
+            let command =
+                Command::Submit { request, spec: SpecBytes::encode(&spec), parts: 0, forecast_micro_usd };
+            match copy.apply(Entry { index: 1, stamp, command: &command }).reply {
+                Reply::Rejected(rejection) => Err(ApiError::from(rejection)),
+                _ => Ok(Arc::new(Job::new(PLANNED, Arc::new(spec), String::new(), user, stamp))),
+            }
+        };
+        let job = tokio::task::spawn_blocking(admit)
+            .await
+            .map_err(|error| ApiError::Stopped(error.to_string()))??;
         let estimates = self.estimates(Some(job.clone())).await?;
         let past_estimates = self.past_estimates();
         Ok(self.forward.read(|state| {
@@ -64,7 +77,10 @@ impl Service {
                 queue: job.spec.queue.clone(),
                 starts_now: tasks.iter().any(|task| task.starts_now),
                 // These texts have the same length, so their order is that of the times.
-                estimated_start: tasks.iter().filter_map(|task| task.explanation.estimated_start.clone()).min(),
+                estimated_start: tasks
+                    .iter()
+                    .filter_map(|task| task.explanation.estimated_start.clone())
+                    .min(),
                 preempts: seen.into_iter().map(|id| id.0).collect(),
                 preempts_hidden: hidden.len() as u64,
                 cost_usd: forecast(&job.spec, &workers, state.fleet()).map(|micro| micro as f64 / 1e6),

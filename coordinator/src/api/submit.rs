@@ -178,7 +178,7 @@ impl Service {
     }
 
     /// The expected cost of the job. `None` if no budget needs it.
-    fn forecast(&self, spec: &JobSpec) -> Option<u64> {
+    pub(super) fn forecast(&self, spec: &JobSpec) -> Option<u64> {
         self.forward.read(|state| {
             let queue = Scope::Queue(spec.queue.clone());
             let asked = spec.budget.is_some() || state.ledger().budgets().contains_key(&queue);

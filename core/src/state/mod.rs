@@ -5,6 +5,7 @@ mod access;
 #[cfg(test)]
 mod access_test;
 mod accounting;
+mod admission;
 mod apply;
 pub mod archive;
 #[cfg(test)]

@@ -21,7 +21,8 @@ impl Dev {
         let cli = Cli { config_dir: dir.path().join("config") };
         let data = dir.path().join("d").display().to_string();
         let listen = format!("127.0.0.1:{}", free_port());
-        let args = ["dev", "--data-dir", &data, "--listen", &listen, "--gpus", "8xA100-40GB", "--workers", "2"];
+        let args =
+            ["dev", "--data-dir", &data, "--listen", &listen, "--gpus", "8xA100-40GB", "--workers", "2"];
         let args = args.map(str::to_owned).to_vec();
         let process = cli.daemon(&args, &dir.path().join("dev.log"));
         let dev = Self { dir, cli, process };
@@ -83,8 +84,8 @@ fn explain_names_the_holders_and_the_expected_start_of_a_gang() {
     assert!(blockers.iter().any(|blocker| blocker["holders"] == json!(holders)), "{why}");
     let time = |value: &Value| parse_rfc3339(value.as_str().unwrap()).unwrap();
     let since = time(&dev.cli.json(&["explain", &holders[1].to_string()]).unwrap()["running"][0]["since"]);
-    let [earliest, expected, latest] =
-        ["earliest_start", "estimated_start", "latest_start"].map(|field| (time(&why[field]) - since) / 60_000);
+    let [earliest, expected, latest] = ["earliest_start", "estimated_start", "latest_start"]
+        .map(|field| (time(&why[field]) - since) / 60_000);
     assert!(earliest < expected && expected < latest, "{why}");
     assert!((55..=610).contains(&expected), "the holders end within their limit of 600 minutes: {why}");
     let text = dev.cli.run(&["explain", &id]).ok();
@@ -114,7 +115,10 @@ fn plan_says_where_and_when_a_job_would_start_and_submits_nothing() {
     assert_eq!(holder, 1, "a plan takes no ID");
     let doc = dev.answer(&["plan", &file], |doc| doc["starts_now"] == false);
     let note = doc["tasks"][0]["explanation"]["estimate_note"].as_str().unwrap_or_default();
-    assert!(doc["estimated_start"].is_null() && note.contains("task t of job 1, which has no time limit"), "{doc}");
+    assert!(
+        doc["estimated_start"].is_null() && note.contains("task t of job 1, which has no time limit"),
+        "{doc}"
+    );
     dev.answer(&["plan", &file, "--priority", "90"], |doc| doc["preempts"] == json!([1]));
     assert_eq!(dev.cli.json(&["show", "1"]).unwrap()["tasks"][0]["attempts"][0]["state"], "running");
 

@@ -17,7 +17,9 @@ use std::fmt::Write;
 ///
 /// Also shows which jobs it would preempt and what it would cost.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Examples:\n  muster plan job.yaml\n  muster plan job.yaml --param epochs=3 --queue research")]
+#[command(
+    after_help = "Examples:\n  muster plan job.yaml\n  muster plan job.yaml --param epochs=3 --queue research"
+)]
 pub struct Args {
     /// Job file or script; `-` reads stdin.
     #[arg(value_name = "FILE")]

@@ -52,7 +52,12 @@ fn smallest_change_starts_the_job() {
         }
         if below(3) == 0 {
             let request = test.request();
-            test.apply(Command::Drain { request, worker: WorkerId(2), deadline_ms: None, reason: String::new() });
+            test.apply(Command::Drain {
+                request,
+                worker: WorkerId(2),
+                deadline_ms: None,
+                reason: String::new(),
+            });
         }
         let (gpus, cpus) = (1 + below(4) as u32, 1 + below(8));
         let constraint = (below(4) == 0).then_some("worker.name == 'w1'");

@@ -116,7 +116,12 @@ fn planned_job_has_its_workers_and_its_victims() {
 
 #[test]
 fn accuracy_counts_the_first_range_of_each_task() {
-    let range = |from, to| Estimate { earliest: Tick(from), expected: Tick(to), latest: Tick(to), earlier_after: None };
+    let range = |from, to| Estimate {
+        earliest: Tick(from),
+        expected: Tick(to),
+        latest: Tick(to),
+        earlier_after: None,
+    };
     let mut accuracy = Accuracy::default();
     for (job, from, to) in [(1, 10, 20), (2, 10, 12), (2, 14, 16)] {
         accuracy.on_stated(JobId(job), TaskNo(0), &range(from, to));
@@ -167,7 +172,8 @@ impl Cluster {
 
     fn submit(&mut self, job: &TestJob) -> JobId {
         let request = self.test.request();
-        let reply = self.apply(&Command::Submit { request, spec: job.bytes(), parts: 0, forecast_micro_usd: None });
+        let reply =
+            self.apply(&Command::Submit { request, spec: job.bytes(), parts: 0, forecast_micro_usd: None });
         let Reply::Submitted { job, .. } = reply else { panic!("{reply:?}") };
         self.schedule();
         job
@@ -178,11 +184,15 @@ impl Cluster {
         let attempt = self.test.state.attempt(token).expect("live").clone();
         for (rank, seat) in (0..).zip(&attempt.seats) {
             let reports = vec![Report { token, rank, at: attempt.at, kind: kind.clone() }];
-            self.apply(&Command::Reports { worker: seat.worker, incarnation: Incarnation("a".to_owned()), reports });
+            self.apply(&Command::Reports {
+                worker: seat.worker,
+                incarnation: Incarnation("a".to_owned()),
+                reports,
+            });
         }
     }
 
-    /// Starts what fits. Each attempt runs for LOW to 100 % of its limit.
+    /// Starts what fits. Each attempt runs for 50 to 100 % of its limit.
     fn schedule(&mut self) {
         let now = self.test.tick;
         self.view.wake(Tick(now));
@@ -197,6 +207,9 @@ impl Cluster {
             self.ends.insert((now + ms, token));
             self.starts.insert(job, now);
         }
+        if self.view.wake(Tick(now)) {
+            self.schedule();
+        }
     }
 
     /// Ends the attempts that are due until this tick.
@@ -204,14 +217,17 @@ impl Cluster {
         while let Some((end, token)) = self.ends.first().copied().filter(|(end, _)| *end <= tick) {
             self.ends.pop_first();
             self.test.tick = end;
-            self.report(token, &ReportKind::Ended { outcome: Outcome::Exit(0), artifacts: Vec::new(), ran_ms: 1 });
+            self.report(
+                token,
+                &ReportKind::Ended { outcome: Outcome::Exit(0), artifacts: Vec::new(), ran_ms: 1 },
+            );
             self.schedule();
         }
     }
 
     fn random_job(&mut self) -> TestJob {
         // GPUs on each worker, and workers.
-        const SIZES: [(u32, u32); 6] = [(4, 1), (4, 1), (8, 1), (8, 1), (4, 2), (8, 2)];
+        const SIZES: [(u32, u32); 7] = [(2, 1), (4, 1), (4, 1), (8, 1), (8, 1), (4, 2), (8, 2)];
         let (count, workers) = SIZES[self.below(SIZES.len() as u64) as usize];
         let job = gpus(count).timeout((1 + self.below(4)) * 30 * MINUTE);
         if workers > 1 { job.workers(workers, workers) } else { job }
@@ -228,19 +244,20 @@ fn estimates_of_200_jobs_contain_their_starts_and_are_narrow() {
         cluster.submit(&job);
     }
     cluster.run_until(u64::MAX);
-    for _ in 0..BACKLOG {
+    for _ in 0..60 {
         let job = cluster.random_job();
         cluster.submit(&job);
     }
     let mut stated: Vec<(JobId, u64, Estimate)> = Vec::new();
     for _ in 0..200 {
-        let now = cluster.test.tick + cluster.below(GAP * MINUTE);
+        let now = cluster.test.tick + cluster.below(30 * MINUTE);
         cluster.run_until(now);
         cluster.test.tick = now;
         let job = cluster.random_job();
         let id = cluster.submit(&job);
         if !cluster.starts.contains_key(&id) {
-            let forecast = Forecast::of(&mut Snapshot::of(&cluster.test.state, &cluster.run_times, Tick(now)));
+            let forecast =
+                Forecast::of(&mut Snapshot::of(&cluster.test.state, &cluster.run_times, Tick(now)));
             stated.push((id, now, estimate(&cluster.test, &forecast, id.0, 0).expect("an estimate")));
         }
     }
@@ -253,7 +270,9 @@ fn estimates_of_200_jobs_contain_their_starts_and_are_narrow() {
     }
     widths.sort_unstable();
     let (waited, width) = (stated.len(), widths[widths.len() / 2]);
-    println!("{within} of {waited} waiting jobs started within their range; median width: {width} % of the wait");
+    println!(
+        "{within} of {waited} waiting jobs started within their range; median width: {width} % of the wait"
+    );
     assert!(waited >= 150, "the cluster is not loaded: {waited} jobs waited");
     assert!(100 * within >= 80 * waited && width <= 50, "{within} of {waited} within, width {width} %");
 }

@@ -99,7 +99,9 @@ impl Forecast {
             now: snapshot.now,
             last_job: snapshot.last_job,
             capacity: view.capacity.clone(),
-            outcomes: (0..scenarios).map(|seed| scenario::run(snapshot, seed, work_max / scenarios)).collect(),
+            outcomes: (0..scenarios)
+                .map(|seed| scenario::run(snapshot, seed, work_max / scenarios))
+                .collect(),
         }
     }
 
@@ -141,8 +143,11 @@ impl Forecast {
         }
         let earliest = self.now.plus(early.since(self.now).saturating_sub(wait_ms / 100 * EARLY_PERCENT));
         let may_end = |holder: &Holder| !holder.has_no_end && holder.since < earliest;
-        let earlier_after =
-            if is_ready && wait_ms > 0 { holder(&self.outcomes[0], state, job, no, true, may_end) } else { None };
+        let earlier_after = if is_ready && wait_ms > 0 {
+            holder(&self.outcomes[0], state, job, no, true, may_end)
+        } else {
+            None
+        };
         Ok(Estimate {
             earliest: earlier_after.map_or(earliest, |holder| holder.since),
             expected,

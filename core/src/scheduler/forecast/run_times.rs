@@ -114,7 +114,8 @@ fn keep(values: &mut VecDeque<u64>, value: u64, max: usize) {
 fn key(spec: &JobSpec, task: &str) -> u64 {
     let names = [spec.name.as_str(), task, spec.queue.as_str()];
     let bytes = names.into_iter().flat_map(|name| name.bytes().chain([0]));
-    bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+    bytes
+        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 #[cfg(test)]

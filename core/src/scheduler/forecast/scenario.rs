@@ -213,7 +213,8 @@ impl Scenario<'_> {
             self.snapshot.run_times.draw(spec, at.task, ran_ms, chance).map(|ms| ms.saturating_sub(ran_ms))
         };
         let Some(left_ms) = left_ms else {
-            let holder = Holder { job: at.job, task: at.task, has_no_end: common.has_no_end(), since: self.now };
+            let holder =
+                Holder { job: at.job, task: at.task, has_no_end: common.has_no_end(), since: self.now };
             self.outcome.unknown_of.entry(at.job).or_insert(holder);
             for seat in &attempt.seats {
                 self.outcome.unknown_on.entry((seat.worker, !seat.devices.is_empty())).or_insert(holder);
