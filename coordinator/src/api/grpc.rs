@@ -149,9 +149,8 @@ impl Api for Grpc {
     }
 
     async fn plan(&self, call: Request<Streaming<SubmitPart>>) -> Result<Response<Document>, Status> {
-        let accepts_stale = accepts_stale(&call);
         let (submission, _file) = self.submission(call).await?;
-        read(accepts_stale, self.0.plan(submission)).await
+        document(&self.0.plan(submission).await?)
     }
 
     async fn cancel(&self, call: Request<Mutation>) -> Result<Response<MutationReply>, Status> {

@@ -27,8 +27,8 @@ impl Service {
     /// Plans a job without submitting it. Its working directory is not needed.
     ///
     /// # Errors
-    /// The job file is invalid, its queue or a budget would refuse it, no worker could ever run it, or there is no
-    /// leader.
+    /// The job file is invalid, its queue or a budget would refuse it, no worker could ever run it, or
+    /// there is no leader.
     pub async fn plan(&self, submission: Submission) -> Result<PlanDoc, ApiError> {
         let Submission { request, params, job, format, .. } = submission;
         let request = request.ok_or_else(|| ApiError::BadRequest("a plan needs a request".to_owned()))?;

@@ -119,6 +119,7 @@ fn plan_says_where_and_when_a_job_would_start_and_submits_nothing() {
         doc["estimated_start"].is_null() && note.contains("task t of job 1, which has no time limit"),
         "{doc}"
     );
+    dev.cli.run(&["queue", "set", "--all", "--preemption", "on"]).ok();
     dev.answer(&["plan", &file, "--priority", "90"], |doc| doc["preempts"] == json!([1]));
     assert_eq!(dev.cli.json(&["show", "1"]).unwrap()["tasks"][0]["attempts"][0]["state"], "running");
 

@@ -200,7 +200,7 @@ pub(super) fn routes(api: Api) -> Api {
         .query::<Planned>()
         .bodies::<JobFile>(&types)
         .answers::<PlanDoc>("The plan")
-        .refuses(&[409, 422]);
+        .refuses(&[404, 409, 422]);
     let a_job = "ID of the job";
     let get_job = "A job with its tasks, attempts and timeline.\nWith `wait`, returns when the job is final. \
         For polling, `fields=summary` is much smaller. Of a long array, only 1,000 attempts are listed, \
