@@ -2,7 +2,8 @@
 
 use crate::commands::{
     audit, auth, autoscale, bench, budget, checkpoint, cluster, context, cost, daemon, doctor, drill, events,
-    gpus, job, login, logout, meta, pool, queue, role, secret, store, support_bundle, token, user, worker,
+    gpus, job, login, logout, meta, pool, queue, reservation, role, secret, store, support_bundle, token,
+    user, worker,
 };
 use crate::failure::Failure;
 use crate::usage_errors::{self, context_text};
@@ -61,6 +62,7 @@ pub enum Command {
     Checkpoint(checkpoint::Args),
     Gpus(gpus::Args),
     Queue(queue::Args),
+    Reservation(reservation::Args),
     Pool(pool::Args),
     Autoscale(autoscale::Args),
     Cost(cost::Args),

@@ -9,6 +9,7 @@ use crate::store::StoreError;
 use muster_core::api_types::NoMajority;
 use muster_core::job_file::SpecErrors;
 use muster_core::model::queue::QueueFault;
+use muster_core::model::reservation::ReservationFault;
 use muster_core::model::secret::SecretFault;
 use muster_core::reply::Rejection;
 use muster_core::version::ClusterVersion;
@@ -398,6 +399,7 @@ impl ApiError {
             }
             Self::Rejected(Rejection::NoUser(_)) => "`muster user list` lists the users",
             Self::Rejected(Rejection::Queue(fault)) => return fault.hint(),
+            Self::Rejected(Rejection::Reservation(fault)) => return Some(fault.hint()),
             Self::Rejected(Rejection::Secret(SecretFault::Outdated)) => "repeat the command",
             Self::Rejected(Rejection::Secret(_)) => "`muster secret list` lists the secrets",
             Self::Rejected(Rejection::NoUserToken(_)) => "`muster token list` lists the tokens",
@@ -427,6 +429,7 @@ impl ApiError {
                 | Rejection::NoUser(_)
                 | Rejection::NoUserToken(_)
                 | Rejection::Secret(SecretFault::Unknown(_))
+                | Rejection::Reservation(ReservationFault::Unknown(_))
                 | Rejection::Queue(QueueFault::Unknown(_) | QueueFault::NotCreated(_)),
             )
             | Self::NoJob(_)

@@ -67,6 +67,10 @@ pub fn weight(commands: &[Command]) -> usize {
             | Command::EndLeases { tokens, .. }
             | Command::Preempt { tokens, .. } => 128 + tokens.len() * 10,
             Command::ChangeQueue { change, .. } => 512 + settings(change),
+            Command::ChangeReservation { new: Some(new), .. } => {
+                let texts = new.workers.iter().chain(new.labels.keys()).chain(new.labels.values());
+                512 + new.reason.len() + texts.map(|text| text.len() + 4).sum::<usize>()
+            }
             Command::SetPoolLeases { leases } => 64 + leases.len() * 96,
             Command::ChangeSecret { change, .. } => 512 + secrets(change),
             _ => 512,

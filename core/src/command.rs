@@ -21,6 +21,7 @@ use crate::model::ids::{IndexRef, JobId, MemberId, TaskNo, Token, WorkerId};
 use crate::model::notice::Notice;
 use crate::model::placement::Seat;
 use crate::model::queue::QueueChange;
+use crate::model::reservation::NewReservation;
 use crate::model::secret::SecretChange;
 use crate::model::time::{Stamp, Tick};
 use crate::model::worker::{Incarnation, WorkerSpec};
@@ -397,5 +398,11 @@ pub enum Command {
         event: Happened,
         pool: String,
         ms: u64,
+    },
+    /// Creates a reservation, or deletes it if `new` is `None`.
+    ChangeReservation {
+        request: Request,
+        name: String,
+        new: Option<Box<NewReservation>>,
     },
 }

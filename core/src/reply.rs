@@ -4,6 +4,7 @@ use crate::model::budget::usd;
 use crate::model::identity::JoinTokenFault;
 use crate::model::ids::{JobId, MemberId, Token, WorkerId};
 use crate::model::queue::QueueFault;
+use crate::model::reservation::ReservationFault;
 use crate::model::secret::SecretFault;
 use serde::{Deserialize, Serialize};
 
@@ -106,6 +107,8 @@ pub enum Rejection {
     Secret(SecretFault),
     #[error("{0}")]
     Queue(QueueFault),
+    #[error("{0}")]
+    Reservation(ReservationFault),
 }
 
 /// The user who did something, as the end of a sentence. Empty if unknown.
@@ -171,6 +174,9 @@ impl Rejection {
             Self::Queue(QueueFault::UserJobs { .. } | QueueFault::TooLarge { .. }) => "QUOTA_EXCEEDED",
             Self::Queue(QueueFault::Priority { .. } | QueueFault::Lease { .. }) => "QUEUE_REFUSES",
             Self::Queue(_) => "BAD_QUEUE",
+            Self::Reservation(ReservationFault::Unknown(_)) => "RESERVATION_NOT_FOUND",
+            Self::Reservation(ReservationFault::Overlaps { .. }) => "RESERVATION_OVERLAPS",
+            Self::Reservation(_) => "BAD_RESERVATION",
         }
     }
 }

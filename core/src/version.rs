@@ -91,6 +91,8 @@ pub const USERS_AND_AUDIT: ClusterVersion = ClusterVersion(2);
 pub const SECRETS: ClusterVersion = ClusterVersion(2);
 /// From this version on, queues have settings and past use, and tasks can be preempted.
 pub const QUEUES: ClusterVersion = ClusterVersion(2);
+/// From this version on, operators and waiting tasks can reserve workers.
+pub const RESERVATIONS: ClusterVersion = ClusterVersion(2);
 /// From this version on, the log records what the workers of a pool offer compared with its template.
 pub const POOL_OFFERS: ClusterVersion = ClusterVersion(2);
 /// From this version on, machines that never joined have a cost.
@@ -140,6 +142,7 @@ pub fn needed_by(command: &Command) -> ClusterVersion {
         Command::ChangeAccess { .. } | Command::Audit(_) => USERS_AND_AUDIT,
         Command::ChangeSecret { .. } => SECRETS,
         Command::ChangeQueue { .. } | Command::Preempt { .. } => QUEUES,
+        Command::ChangeReservation { .. } => RESERVATIONS,
         Command::ChargeMachine { .. } => UNJOINED_MACHINES_COST,
         _ => FIRST,
     }

@@ -5,6 +5,7 @@
 use crate::api::access_client::AccessClient;
 use crate::api::api_client::ApiClient;
 use crate::api::queues_client::QueuesClient;
+use crate::api::reservations_client::ReservationsClient;
 use crate::api::secrets_client::SecretsClient;
 use crate::channel::{Bearer, ChannelError, MESSAGE_BYTES_MAX, Tls, dial};
 use crate::hanging::{self, Check};
@@ -31,6 +32,7 @@ pub struct Api {
     /// Users, roles, tokens, and the audit log.
     pub access: AccessClient<Connection>,
     pub queues: QueuesClient<Connection>,
+    pub reservations: ReservationsClient<Connection>,
     pub secrets: SecretsClient<Connection>,
 }
 
@@ -225,6 +227,8 @@ impl Caller {
             api: api.max_decoding_message_size(MESSAGE_BYTES_MAX),
             access: access.max_decoding_message_size(MESSAGE_BYTES_MAX),
             queues: QueuesClient::with_interceptor(channel.clone(), headers.clone())
+                .max_decoding_message_size(MESSAGE_BYTES_MAX),
+            reservations: ReservationsClient::with_interceptor(channel.clone(), headers.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
             secrets: SecretsClient::with_interceptor(channel, headers)
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),

@@ -98,6 +98,7 @@ impl World {
             self.plant_answer(leader, op, via);
             let mut entry = self.accounts.entry(&[op], vec![command], &self.oracle.audited.rows);
             entry.extend(self.queue_admins.change());
+            entry.extend(self.reservers.change(&self.members[leader].state));
             entry.extend(self.secret_admins.change(&self.members[leader].state));
             self.propose(leader, entry, Origin::Client { op, via });
         }

@@ -29,6 +29,7 @@ mod reads;
 mod reference;
 pub mod register;
 mod replicas;
+mod reservations;
 mod rng;
 mod saver;
 mod secrets;

@@ -54,6 +54,8 @@ pub struct Oracle {
     /// Attempts that were granted and have not ended.
     pub live: BTreeMap<Token, (IndexRef, Vec<Seat>)>,
     pub quotas: invariants::i6_quotas::Quotas,
+    /// Reservations of operators.
+    pub reserved: invariants::i6_reservations::Reserved,
     pub health: invariants::i4_devices::Health,
     pub saves: invariants::i7_resume::Saves,
     pub going: invariants::i11_preemptions::Going,
@@ -154,6 +156,7 @@ impl World {
                     invariants::i9_gangs::on_granted(self, *at, *token, &seats);
                     invariants::i22_blame::on_granted(self, m, *at, &seats);
                     invariants::i5_parents::on_placed(self, *at);
+                    invariants::i6_reservations::on_placed(self, m, *at, *token);
                     invariants::i10_final::on_placed(self, *at);
                     self.oracle.reference.placed(*at);
                     let workers = seats.iter().map(|s| s.worker).collect();
@@ -242,6 +245,7 @@ impl World {
         }
         invariants::i4_devices::on_applied(self, command, &applied.reply);
         invariants::i6_quotas::on_applied(self, m, command, &applied.reply);
+        invariants::i6_reservations::on_applied(self, m, command, &applied.reply);
         invariants::i11_preemptions::on_applied(self, command, applied);
         invariants::i13_scale_in::on_applied(self, command, applied);
         let repeated = self.oracle.reference.applied(command, &applied.reply);

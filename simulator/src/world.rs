@@ -16,6 +16,7 @@ use crate::oracle::Oracle;
 use crate::queues::QueueAdmins;
 use crate::reads::Reads;
 use crate::replicas::{Cluster, Member};
+use crate::reservations::Reservers;
 use crate::secrets::SecretAdmins;
 use crate::store::Store;
 use crate::trace::Trace;
@@ -61,6 +62,7 @@ pub struct World {
     pub(crate) clients: Clients,
     pub(crate) accounts: Accounts,
     pub(crate) queue_admins: QueueAdmins,
+    pub(crate) reservers: Reservers,
     pub(crate) secret_admins: SecretAdmins,
     pub(crate) reads: Reads,
     pub(crate) faults: Faults,
@@ -95,6 +97,7 @@ impl World {
             clients: Clients::new(&options),
             accounts: Accounts::new(options.seed),
             queue_admins: QueueAdmins::new(options.seed),
+            reservers: Reservers::new(options.seed),
             secret_admins: SecretAdmins::new(options.seed),
             reads: Reads::default(),
             faults: Faults::new(&options),

@@ -38,6 +38,7 @@ fn workload_reaches_every_command_and_cause() {
         "Audit",
         "ChangeSecret",
         "ChangeQueue",
+        "ChangeReservation",
         "Preempt",
         "SetWorkerDisk",
     ];

@@ -23,6 +23,7 @@ pub mod meta;
 pub mod pool;
 pub mod queue;
 pub mod rejected_token;
+pub mod reservation;
 pub mod role;
 pub mod secret;
 pub mod shim;
@@ -78,6 +79,7 @@ fn perform(command: Command, global: &Global) -> Done {
         Command::Checkpoint(args) => args.run(global),
         Command::Gpus(args) => block_on(args.run(global)),
         Command::Queue(args) => block_on(args.run(global)),
+        Command::Reservation(args) => block_on(args.run(global)),
         Command::Pool(args) => block_on(args.run(global)),
         Command::Autoscale(args) => block_on(args.run(global)),
         Command::Cost(args) => block_on(args.run(global)),

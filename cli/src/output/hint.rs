@@ -31,6 +31,7 @@ const VERBS: &[&str] = &[
     "queue",
     "release",
     "rerun",
+    "reservation",
     "role",
     "run",
     "secret",

@@ -11,6 +11,7 @@ mod logs;
 mod page;
 pub mod queues;
 pub mod reflection;
+pub mod reservations;
 pub mod secrets;
 pub mod timeout;
 

@@ -31,6 +31,7 @@ mod open_settings;
 pub mod outputs;
 mod queues;
 pub mod requests;
+mod reservations;
 pub mod rest;
 mod restart;
 mod revoked;

@@ -41,6 +41,7 @@ fn object(state: &State, command: &Command) -> Option<String> {
         Command::ChangeSecret { change, .. } => changed_secret(change),
         Command::ChangeQueue { change, .. } if change.queue() == ALL_QUEUES => "all queues".to_owned(),
         Command::ChangeQueue { change, .. } => format!("queue {}", change.queue()),
+        Command::ChangeReservation { name, .. } => format!("reservation {name}"),
         _ => return None,
     })
 }

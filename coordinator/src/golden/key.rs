@@ -51,6 +51,7 @@ fn samples() -> Vec<Key> {
         Key::Login(text("l4f9a2c1")),
         Key::Queue(text("research")),
         Key::PastUse(text("night")),
+        Key::Reservation(text("fans")),
     ]
 }
 
@@ -95,7 +96,8 @@ fn golden_encoding_of_row_keys() {
             Secret,
             Login,
             Queue,
-            PastUse
+            PastUse,
+            Reservation
         },
         samples()
     );

@@ -51,6 +51,7 @@ const SHARED_SECRET: u8 = 0x3b;
 const USED_PROOF: u8 = 0x3c;
 const QUEUE: u8 = 0x3d;
 const PAST_USE: u8 = 0x3e;
+const RESERVATION: u8 = 0x3f;
 /// Ended attempts. Restoring the state stops here: this kind and those above it are history.
 pub const HISTORY: u8 = 0x40;
 /// Events of the cluster.
@@ -126,6 +127,7 @@ pub fn encode(key: &Key) -> Vec<u8> {
         Key::Login(id) => Bytes::of(LOGIN).text(id),
         Key::Queue(name) => Bytes::of(QUEUE).text(name),
         Key::PastUse(name) => Bytes::of(PAST_USE).text(name),
+        Key::Reservation(name) => Bytes::of(RESERVATION).text(name),
         Key::Checkpoints(at) => Bytes::of(CHECKPOINTS).long(at.job.0).short(at.task.0).short(at.index),
     }
     .0
@@ -183,6 +185,7 @@ pub fn decode(bytes: &[u8]) -> Option<Key> {
         LOGIN => Key::Login(text(rest)?),
         QUEUE => Key::Queue(text(rest)?),
         PAST_USE => Key::PastUse(text(rest)?),
+        RESERVATION => Key::Reservation(text(rest)?),
         NAMESPACE => Key::Namespace(text(rest)?),
         SCALE => Key::Scale(text(rest)?),
         LEDGER => Key::Ledger,
@@ -325,6 +328,7 @@ mod tests {
             Key::Queue(String::new()),
             Key::Queue("research".into()),
             Key::PastUse("research".into()),
+            Key::Reservation("fans".into()),
         ];
         let bytes: Vec<_> = keys.iter().map(encode).collect();
         assert!(bytes.is_sorted());

@@ -210,7 +210,8 @@ fn commands() -> Vec<(&'static str, Command)> {
             ChangeSecret,
             ChangeQueue,
             Preempt,
-            ChargeMachine
+            ChargeMachine,
+            ChangeReservation
         },
         [
             of_jobs(),
@@ -219,6 +220,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             identity::commands(),
             of_users(),
             secret::commands(),
+            super::reservation::commands(),
             queue::commands()
         ]
         .into_iter()

@@ -50,6 +50,7 @@ pub fn keys() -> Vec<(&'static str, Key)> {
         Key::Login(text("l4f9a2c1")),
         Key::Queue(text("research")),
         Key::PastUse(text("night")),
+        Key::Reservation(text("fans")),
     ];
     samples.extend(breaker_keys().into_iter().map(|(_, key)| Key::Breaker(key)));
     samples.extend(scopes().into_iter().map(|(_, scope)| Key::Budget(scope)));
@@ -91,7 +92,8 @@ pub fn keys() -> Vec<(&'static str, Key)> {
             Secret,
             Login,
             Queue,
-            PastUse
+            PastUse,
+            Reservation
         },
         samples
     )

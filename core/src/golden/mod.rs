@@ -24,6 +24,7 @@ mod notice;
 mod pool;
 mod queue;
 mod reply;
+mod reservation;
 mod row;
 mod secret;
 mod task_common;

@@ -3,6 +3,7 @@
 use crate::model::identity::JoinTokenFault;
 use crate::model::ids::{JobId, MemberId, Token, WorkerId};
 use crate::model::queue::QueueFault;
+use crate::model::reservation::ReservationFault;
 use crate::model::secret::SecretFault;
 use crate::reply::{Rejection, Reply};
 use muster_golden::variants;
@@ -56,6 +57,7 @@ fn rejections() -> Vec<(&'static str, Rejection)> {
         Rejection::TooManyTokens { limit: 10_000 },
         Rejection::Secret(SecretFault::Outdated),
         Rejection::Queue(QueueFault::TooDeep { limit: 646 }),
+        Rejection::Reservation(ReservationFault::TooMany { limit: 647 }),
     ];
     variants!(
         Rejection {
@@ -84,7 +86,8 @@ fn rejections() -> Vec<(&'static str, Rejection)> {
             LastAdmin,
             TooManyTokens,
             Secret,
-            Queue
+            Queue,
+            Reservation
         },
         samples
     )

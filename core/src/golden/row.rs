@@ -84,6 +84,7 @@ fn rows() -> Vec<(&'static str, Row)> {
         Row::Queue(queue::settings().into_iter().take(2).map(|(_, setting)| setting).collect()),
         Row::PastUse(queue::past_use()),
         Row::FleetOffers(Box::new(pool::fleet()), pool::leases(), pool::offers()),
+        Row::Reservation(Box::new(super::reservation::reservation())),
     ];
     variants!(
         Row {
@@ -127,7 +128,8 @@ fn rows() -> Vec<(&'static str, Row)> {
             Login,
             Queue,
             PastUse,
-            FleetOffers
+            FleetOffers,
+            Reservation
         },
         samples
     )

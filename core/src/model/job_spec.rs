@@ -222,6 +222,12 @@ impl TaskCommon {
         self.env.contains_key(NO_END_VARIABLE)
     }
 
+    /// The time limit with the grace period that follows it, ms. `None` without a time limit.
+    #[must_use]
+    pub fn longest_ms(&self) -> Option<u64> {
+        self.timeout_ms.map(|ms| ms.saturating_add(self.stop.grace_ms))
+    }
+
     /// The lease that the task asks for, ms.
     #[must_use]
     pub fn lease_ms(&self) -> Option<u64> {

@@ -36,6 +36,7 @@ pub mod plain_text;
 pub mod pool;
 pub mod queue;
 pub mod ranges;
+pub mod reservation;
 pub mod resources;
 pub mod retry;
 pub mod row_key;

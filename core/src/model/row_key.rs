@@ -77,4 +77,6 @@ pub enum Key {
     Queue(String),
     /// Past use of a queue. Absent until an attempt starts, and when nothing of it counts any more.
     PastUse(String),
+    /// A reservation of an operator, by its name.
+    Reservation(String),
 }

@@ -14,7 +14,8 @@ use std::iter::Peekable;
 /// What decides whether a class fits. A gang also depends on its other settings.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Request {
-    Single(Ask),
+    /// With whether it has a time limit, which may open reserved workers to it.
+    Single(Ask, bool),
     Gang(Box<TaskCommon>),
 }
 
@@ -23,7 +24,8 @@ impl Request {
         if common.gang.is_some() {
             return Self::Gang(Box::new(common.clone()));
         }
-        Self::Single(Ask { resources: common.resources.clone(), constraints: common.constraints.clone() })
+        let ask = Ask { resources: common.resources.clone(), constraints: common.constraints.clone() };
+        Self::Single(ask, common.timeout_ms.is_some())
     }
 }
 

@@ -2,6 +2,9 @@
 //! checks capacity, leases and states again.
 
 mod avoided;
+mod backfill;
+#[cfg(test)]
+mod backfill_test;
 mod capacity_index;
 #[cfg(test)]
 mod capacity_index_test;
@@ -22,6 +25,9 @@ mod preempt;
 mod preempt_test;
 mod quotas;
 mod ranking;
+mod reservations;
+#[cfg(test)]
+mod reservations_test;
 mod reserve;
 #[cfg(test)]
 mod reserve_test;
@@ -46,6 +52,7 @@ pub use explain::checkpoint::advice;
 pub use explain::pool_order::{add_pool_state, awaited_pool};
 pub use explain::reason::Reasons;
 pub use explain::request::request_warnings;
+pub use explain::reserved::task_reservations;
 pub use explain::suggestion::nearest;
 pub use explain::{Blocker, Explanation, explain, explain_to};
 pub use feasible::{Shortfall, could_ever_fit, fits_empty};
@@ -54,6 +61,7 @@ pub(crate) use plan::Facts;
 pub use plan::{Plan, Policy, plan};
 pub use preempt::Preemption;
 pub use ranking::Ask;
+pub use reservations::TaskReservation;
 pub use silence::Silence;
 pub use spared::Spared;
 pub use view::{View, WorkerView};

@@ -1,12 +1,14 @@
 //! A scheduling cycle: places ready indices in the order of their queues (`turns`), each on the worker with
 //! the best score.
 
+use super::backfill::Searches;
 use super::capacity_index::CapacityIndex;
 use super::gang::placement::Gangs;
 use super::opened::{ClassFacts, Opened};
 use super::preempt::{ASKED_MS, Preemption, Preemptions};
 use super::quotas::within_quotas;
 use super::ranking::Ask;
+use super::reservations::{Asker, Need, Reservations};
 use super::spot::{DEADLINES_MAX, Outlook};
 use super::turns::{Turn, Turns};
 use super::view::{Class, View};
@@ -49,7 +51,7 @@ pub struct Plan {
 
 /// Computes the plan for a view: in the order of the queues (`turns`), each index at the placement with the
 /// lowest cost (`score`). Gangs have their own rules (`gang`). An index that does not fit may preempt others
-/// (`preempt`).
+/// (`preempt`), or else reserve workers (`backfill`).
 #[must_use]
 pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
     // 1. Update the free capacity of the workers that are connected and accept tasks.
@@ -74,8 +76,14 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
         in_time: 0,
         outlooks: BTreeMap::new(),
         able: BTreeMap::new(),
+        reservations: Reservations::new(view, &mut board, now),
+        searches: Searches::default(),
+        refused: 0,
     };
     let placements = cycle.run(view, &mut board, policy);
+    cycle.show_reserved(view, &mut board);
+    let is_cut = cycle.placed >= policy.placements_max;
+    cycle.keep_reservations(view, is_cut);
     // 2. Planned placements are not applied yet, so their workers are updated again from the view
     //    in the next cycle.
     view.touched.extend(cycle.used.into_keys());
@@ -92,6 +100,11 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
 /// constraints that name a worker. Further tasks wait for the next cycle. The leader renews leases
 /// on the same thread, and with one or two microseconds per worker this takes well below a second.
 pub(super) const LOOKS_MAX: usize = 200_000;
+
+/// Maximum number of classes that a cycle passes in search of tasks that are short enough for reserved
+/// workers. A class that looks at each worker counts once more for every [`LOOKS_PER_CLASS`] of them.
+const REFUSED_MAX: usize = 1_000;
+const LOOKS_PER_CLASS: usize = 50;
 
 /// Whether the constraints may distinguish workers that are otherwise equal.
 fn names_workers(ask: &Ask) -> bool {
@@ -133,6 +146,10 @@ pub(super) struct Cycle {
     pub(super) outlooks: BTreeMap<Ask, Outlook>,
     /// Some workers that could run a request, for indices that avoid a worker.
     pub(super) able: BTreeMap<Ask, Vec<WorkerId>>,
+    pub(super) reservations: Reservations,
+    pub(super) searches: Searches,
+    /// Number of classes that reservations have kept from a worker, see [`REFUSED_MAX`].
+    refused: usize,
 }
 
 impl Cycle {
@@ -141,6 +158,7 @@ impl Cycle {
         let mut evicting = view.evicting.range::<Class, _>(..).peekable();
         let mut full: BTreeSet<u64> = BTreeSet::new();
         let mut turns = Turns::new(view, self.now);
+        self.restore_reservations(view, board, &mut turns.tree);
         while full.len() < view.lanes.requests()
             && let Some(mut turn) = turns.take()
         {
@@ -218,10 +236,13 @@ impl Cycle {
         }
         let mut hidden = board.hide(avoided);
         hidden.extend(board.hide(&facts.spared));
-        let placement = match (&facts.candidates, &facts.outlook, common.deadline.as_deref()) {
-            (Some(candidates), ..) => self.place_gang(view, board, candidates, &common, at),
-            (None, Some(outlook), Some(deadline)) => self.place_in_time(view, board, (outlook, deadline), at),
-            _ => self.place(view, board, &ask, at),
+        self.reservations.has_refused = false;
+        let asker = (!self.reservations.is_empty()).then(|| Asker::of(opened, tree, queue));
+        let placement = match &asker {
+            Some(asker) => {
+                self.place_with_reserved(view, board, (facts, &common, &ask), (asker, avoided), at)
+            }
+            None => self.place_index(view, board, (facts, &common, &ask), at),
         };
         for worker in hidden {
             board.show(worker, self.used_of(view, worker.0));
@@ -240,7 +261,23 @@ impl Cycle {
             // A machine of a cheaper pool is expected, so no other task has to stop.
             let may_preempt = avoided.is_empty() && facts.spared.is_empty();
             if may_preempt && self.preempt(view, board, (tree, queue), (opened, &common), at) {
+                self.release(view, board, opened.class);
                 return Then::NextIndex;
+            }
+            if may_preempt {
+                let need = Need { at, asker: Asker::of(opened, tree, queue), ask: ask.into_owned() };
+                self.reserve_ahead(view, board, (&need, opened.request), placements);
+            }
+            // An equal request with a shorter time limit, or in another queue, may get a reserved worker.
+            if self.reservations.has_refused {
+                self.refused += 1 + facts.looks / LOOKS_PER_CLASS;
+                let has_time = self.refused <= REFUSED_MAX;
+                if has_time && common.gang.is_none() && common.timeout_ms.is_some() {
+                    return Then::NextClass;
+                }
+                if has_time || facts.looks == 0 {
+                    return Then::NextLane;
+                }
             }
             // An equal request does not fit later in this cycle either.
             return if is_limited { Then::NextLane } else { Then::Full };
@@ -256,9 +293,60 @@ impl Cycle {
         }
         tree.take(queue, &opened.job.user, &taken);
         self.preemptions.on_placed(&common, &placement.seats);
+        if let Some(asker) = &asker {
+            self.count_in_reservations(view, board, asker, &placement.seats);
+        }
         self.placed += placement.seats.len();
         placements.push(placement);
         Then::NextIndex
+    }
+
+    /// Places an index on the best workers.
+    fn place_index(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        (facts, common, ask): (&ClassFacts, &TaskCommon, &Ask),
+        at: IndexRef,
+    ) -> Option<Placement> {
+        match (&facts.candidates, &facts.outlook, common.deadline.as_deref()) {
+            (Some(candidates), ..) => self.place_gang(view, board, candidates, common, at),
+            (None, Some(outlook), Some(deadline)) => self.place_in_time(view, board, (outlook, deadline), at),
+            _ => self.place(view, board, ask, at),
+        }
+    }
+
+    /// The same while workers are reserved. A single task prefers those that are reserved for its queue, and
+    /// takes other reserved ones last.
+    fn place_with_reserved(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        (facts, common, ask): (&ClassFacts, &TaskCommon, &Ask),
+        (asker, avoided): (&Asker, &[WorkerId]),
+        at: IndexRef,
+    ) -> Option<Placement> {
+        if let Some(candidates) = &facts.candidates {
+            let candidates = self.unreserved(view, (asker, ask), candidates);
+            return self.place_gang(view, board, &candidates, common, at);
+        }
+        let skips = |worker: &WorkerId| avoided.contains(worker) || facts.spared.contains(worker);
+        let mut seat = self.reserved_seat(view, (asker, ask), true, &skips);
+        if seat.is_none() {
+            if let Some(placement) = self.place_index(view, board, (facts, common, ask), at) {
+                return Some(placement);
+            }
+            seat = self.reserved_seat(view, (asker, ask), false, &skips);
+        }
+        let seat = seat?;
+        if facts.outlook.is_some() {
+            // The deadline decides between spot and on-demand workers.
+            return self.with_reserved(view, board, seat.worker, |cycle, board| {
+                cycle.place_index(view, board, (facts, common, ask), at)
+            });
+        }
+        self.used_of(view, seat.worker).take(&ask.resources, &seat.devices);
+        Some(Placement::single(at, seat))
     }
 
     /// What is equal for all indices of a class.

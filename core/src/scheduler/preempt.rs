@@ -8,6 +8,7 @@ use super::capacity_index::CapacityIndex;
 use super::feasible::fit;
 use super::opened::{ClassFacts, Opened};
 use super::plan::{Cycle, LOOKS_MAX};
+use super::reservations::Asker;
 use super::victims::{Victim, cheapest};
 use super::view::View;
 use crate::command::Placement;
@@ -90,6 +91,7 @@ impl Cycle {
             return false;
         }
         self.preemptions.searches += 1;
+        self.reservations.bar(&Asker::of(opened, tree, queue), self.now);
         // The quotas count attempts until they have stopped.
         let mut stopping: Vec<Victim> = Vec::new();
         if view.specs.has_limits() {
@@ -223,7 +225,9 @@ impl Cycle {
         for worker in workers.into_iter().filter(|worker| view.workers.contains_key(worker)) {
             used.insert(worker, self.without(view, worker, victims));
         }
-        let placement: Placement = self.gangs.place(view, &mut used, candidates, common, at)?;
+        let mut candidates = candidates.to_vec();
+        candidates.retain(|worker| !self.reservations.barred.contains(worker));
+        let placement: Placement = self.gangs.place(view, &mut used, &candidates, common, at)?;
         Some(placement.seats)
     }
 
@@ -264,7 +268,9 @@ impl Cycle {
             return false;
         };
         // A task with a deadline also waits for the right kind of worker, which this does not decide.
-        common.deadline.is_none() && self.facts.hold(&facts.ask, id, &worker.worker.spec)
+        common.deadline.is_none()
+            && !self.reservations.barred.contains(&id)
+            && self.facts.hold(&facts.ask, id, &worker.worker.spec)
     }
 
     /// The seats of the index if it fits once all stopping attempts have stopped.

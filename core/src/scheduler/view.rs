@@ -2,6 +2,7 @@
 //! planning needs no lock that would block apply.
 
 use super::avoided::Avoided;
+use super::backfill::Backfill;
 use super::capacity_index::CapacityIndex;
 use super::lanes::Lanes;
 use super::spared::Spared;
@@ -16,6 +17,7 @@ use crate::model::job_spec::JobSpec;
 use crate::model::placement::Share;
 use crate::model::pool::PoolRecord;
 use crate::model::ranges::Ranges;
+use crate::model::reservation::Reservation;
 use crate::model::time::Tick;
 use crate::model::used_resources::Used;
 use crate::model::worker::Worker;
@@ -125,6 +127,9 @@ pub struct View {
     pub(super) look_at: Option<Tick>,
     /// Resources of all workers, and the models of their GPUs.
     pub(super) capacity: InUse,
+    /// Reservations of operators by name, and those of waiting tasks.
+    pub(super) reservations: BTreeMap<String, Arc<Reservation>>,
+    pub(super) backfill: Backfill,
 }
 
 impl View {
@@ -166,6 +171,12 @@ impl View {
             match past {
                 Some(past) => self.past_use.insert(queue, past),
                 None => self.past_use.remove(&queue),
+            };
+        }
+        for (name, reservation) in delta.reservations {
+            match reservation {
+                Some(reservation) => self.reservations.insert(name, Arc::new(reservation)),
+                None => self.reservations.remove(&name),
             };
         }
         self.learn_devices(delta.devices);

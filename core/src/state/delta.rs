@@ -16,6 +16,7 @@ use crate::model::job::IndexState;
 use crate::model::job_spec::JobSpec;
 use crate::model::pool::PoolRecord;
 use crate::model::queue::QueueSpec;
+use crate::model::reservation::Reservation;
 use crate::model::row_key::Key;
 use crate::model::time::Tick;
 use crate::model::worker::Worker;
@@ -51,6 +52,8 @@ pub struct Delta {
     pub queues: Vec<(String, Option<Arc<QueueSpec>>)>,
     /// Past use of queues.
     pub past_use: Vec<(String, Option<PastUse>)>,
+    /// Reservations of operators by name. `None` if one was removed.
+    pub reservations: Vec<(String, Option<Reservation>)>,
     /// The cluster version, if it changed.
     pub version: Option<ClusterVersion>,
     /// For how long at least a new leader has known that leases are not renewed any more, ms, see
@@ -131,6 +134,9 @@ impl State {
                 Key::PastUse(name) => {
                     delta.past_use.push((name.clone(), self.queues.past().get(name).copied()));
                 }
+                Key::Reservation(name) => {
+                    delta.reservations.push((name.clone(), self.reservations.get(name).cloned()));
+                }
                 Key::Scale(name) => {
                     delta.scales.extend(self.scales().get(name).map(|scale| (name.clone(), scale.clone())));
                 }
@@ -177,6 +183,8 @@ impl State {
         let specs = self.queues.specs().iter();
         delta.queues = specs.map(|(name, spec)| (name.clone(), Some(spec.clone()))).collect();
         delta.past_use = self.queues.past().iter().map(|(name, past)| (name.clone(), Some(*past))).collect();
+        delta.reservations =
+            self.reservations.iter().map(|(name, r)| (name.clone(), Some(r.clone()))).collect();
         delta.scales = self.scales().iter().map(|(name, scale)| (name.clone(), scale.clone())).collect();
         delta
     }

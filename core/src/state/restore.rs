@@ -97,6 +97,9 @@ impl State {
             Key::Login(id) => self.access.logins.get(id).cloned().map(Row::Login),
             Key::Queue(name) => self.queues.row(name).map(Row::Queue),
             Key::PastUse(name) => self.queues.past.get(name).copied().map(Row::PastUse),
+            Key::Reservation(name) => {
+                self.reservations.get(name).map(|found| Row::Reservation(Box::new(found.clone())))
+            }
         }
     }
 
@@ -241,6 +244,9 @@ impl State {
             }
             (Key::Queue(name), Row::Queue(settings)) => {
                 self.queues.put(name, Some(Arc::new(QueueSpec::of(&settings))));
+            }
+            (Key::Reservation(name), Row::Reservation(reservation)) => {
+                self.reservations.insert(name, *reservation);
             }
             (Key::PastUse(name), Row::PastUse(past)) => {
                 self.queues.past.insert(name, past);

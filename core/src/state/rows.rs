@@ -27,6 +27,7 @@ use crate::model::placement::Seat;
 use crate::model::pool::PoolRecord;
 use crate::model::queue::QueueSetting;
 use crate::model::ranges::Ranges;
+use crate::model::reservation::Reservation;
 use crate::model::row_key::Key;
 use crate::model::secret::{Secret, SecretsKey};
 use crate::model::time::{Stamp, Tick, Wall};
@@ -88,6 +89,7 @@ pub enum Row {
     /// The configuration of the pools with the leases of their attempts, and what their workers
     /// offer.
     FleetOffers(Box<Fleet>, BTreeMap<String, PoolLease>, BTreeMap<String, Offer>),
+    Reservation(Box<Reservation>),
 }
 
 impl Row {

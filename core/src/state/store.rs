@@ -20,6 +20,7 @@ use crate::model::device_record::DeviceRecord;
 use crate::model::fleet::{Fleet, PoolScale};
 use crate::model::ids::{IndexRef, JobId, MemberId, TaskNo, Token, WorkerId};
 use crate::model::pool::PoolRecord;
+use crate::model::reservation::Reservation;
 use crate::model::row_key::Key;
 use crate::model::time::Tick;
 use crate::model::used_resources::Used;
@@ -60,6 +61,7 @@ pub struct State {
     pub(super) audit: Audit,
     pub(super) secrets: Secrets,
     pub(super) queues: Queues,
+    pub(super) reservations: Table<String, Reservation>,
     // Derived maps, never stored.
     pub(super) names: BTreeMap<String, WorkerId>,
     pub(super) by_index: BTreeMap<IndexRef, Token>,
@@ -369,6 +371,7 @@ impl State {
         keys.extend((*self.audit.head != AuditHead::default()).then_some(Key::Audit));
         keys.extend(self.secrets.keys());
         keys.extend(self.queues.keys());
+        keys.extend(self.reservations.keys().cloned().map(Key::Reservation));
         keys
     }
 
@@ -406,6 +409,7 @@ impl State {
         keys.extend(self.audit.head.take_changed().then_some(Key::Audit));
         keys.extend(self.secrets.take_changed());
         keys.extend(self.queues.take_changed());
+        keys.extend(self.reservations.take_changed().map(Key::Reservation));
         keys.into_iter().collect()
     }
 

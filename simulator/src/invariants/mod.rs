@@ -19,6 +19,7 @@ pub mod i3_one_process;
 pub mod i4_devices;
 pub mod i5_parents;
 pub mod i6_quotas;
+pub mod i6_reservations;
 pub mod i7_resume;
 pub mod i8_whole;
 pub mod i9_gangs;

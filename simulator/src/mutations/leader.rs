@@ -30,6 +30,10 @@ impl World {
                 delta.queues.clear();
                 Input::Delta(delta)
             }
+            Input::Delta(mut delta) if self.planted.is(Plant::ForgetsReservations) => {
+                delta.reservations.clear();
+                Input::Delta(delta)
+            }
             Input::Delta(delta) if self.planted.is(Plant::StepsGoBack) => {
                 Input::Delta(super::checkpoint::without_progress(delta))
             }

@@ -92,6 +92,8 @@ pub enum Plant {
     KeepsRevoked,
     KeepsOldKey,
     ForgetsQuotas,
+    ForgetsReservations,
+    InvertsPriorities,
 }
 
 /// Plant, name, invariant that must catch it, description.
@@ -294,6 +296,13 @@ const TABLE: &[(Plant, &str, &str, &str)] = &[
     (Plant::KeepsRevoked, "keeps-revoked", "I23", "a token of a user still exists after it was revoked"),
     (Plant::KeepsOldKey, "keeps-old-key", "I23", "secrets are still encrypted with a key that was replaced"),
     (Plant::ForgetsQuotas, "forgets-quotas", "I6", "leader and state forget the settings of queues"),
+    (
+        Plant::ForgetsReservations,
+        "forgets-reservations",
+        "I6",
+        "leader and state keep no worker for a reservation",
+    ),
+    (Plant::InvertsPriorities, "inverts-priorities", "I6", "tasks preempt those with a higher priority"),
 ];
 
 impl Plant {

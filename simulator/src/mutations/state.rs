@@ -41,6 +41,14 @@ impl World {
                     });
                 }
                 Command::Submit { request, spec, parts, forecast_micro_usd }
+                    if parts == 0 && self.planted.is(Plant::InvertsPriorities) =>
+                {
+                    let mut job = spec.decode().expect("the workload's own");
+                    job.priority = 100 - job.priority;
+                    let spec = SpecBytes::encode(&job);
+                    changed.push(Command::Submit { request, spec, parts, forecast_micro_usd });
+                }
+                Command::Submit { request, spec, parts, forecast_micro_usd }
                     if parts == 0 && self.planted.is(Plant::RetriesMore) =>
                 {
                     changed.push(Command::Submit {
@@ -179,6 +187,16 @@ impl World {
                     self.members[m].state = rebuilt(state, None, |row| {
                         if let Row::Queue(settings) = row {
                             settings.clear();
+                        }
+                    });
+                }
+            }
+            Command::ApplyPlan { .. } if self.planted.is(Plant::ForgetsReservations) => {
+                let state = &self.members[m].state;
+                if state.reservations().values().any(|reservation| !reservation.workers.is_empty()) {
+                    self.members[m].state = rebuilt(state, None, |row| {
+                        if let Row::Reservation(reservation) = row {
+                            reservation.workers.clear();
                         }
                     });
                 }

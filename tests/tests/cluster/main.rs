@@ -61,6 +61,7 @@ mod prometheus;
 mod queues;
 mod reads;
 mod released;
+mod reservations;
 mod rest;
 mod results;
 mod secrets;

@@ -1,4 +1,4 @@
-//! `/v1/cluster` and `/v1/queues`: the members, and the queues.
+//! `/v1/cluster`, `/v1/queues` and `/v1/reservations`: the members, the queues, and reserved workers.
 
 use super::super::service::Service;
 use super::doc::Doc;
@@ -8,12 +8,13 @@ use super::problem::Problem;
 use super::transfer::live;
 use axum::extract::State;
 use axum::response::Response;
-use muster_core::api_types::{ClusterDoc, QueuesDoc};
+use muster_core::api_types::{ClusterDoc, QueuesDoc, ReservationsDoc};
 
 pub(super) fn routes(api: Api) -> Api {
     let cluster = "Members of the cluster, with the leader and the last applied log entry of each.\nAlso \
         works without a leader.";
     let queues = "Queues by name, with the number of tasks in each state.";
+    let reservations = "Reservations of operators, of drains with a deadline, and of waiting tasks.";
     api.get(
         "/v1/cluster",
         get_cluster,
@@ -24,6 +25,12 @@ pub(super) fn routes(api: Api) -> Api {
         list_queues,
         Operation::new("cluster", "listQueues", queues).answers::<QueuesDoc>("The queues"),
     )
+    .get(
+        "/v1/reservations",
+        list_reservations,
+        Operation::new("cluster", "listReservations", reservations)
+            .answers::<ReservationsDoc>("The reservations"),
+    )
 }
 
 async fn get_cluster(State(service): State<Service>) -> Response {
@@ -32,4 +39,8 @@ async fn get_cluster(State(service): State<Service>) -> Response {
 
 async fn list_queues(State(service): State<Service>) -> Result<Doc<QueuesDoc>, Problem> {
     Ok(Doc(service.list_queues().await?))
+}
+
+async fn list_reservations(State(service): State<Service>) -> Result<Doc<ReservationsDoc>, Problem> {
+    Ok(Doc(service.list_reservations().await?))
 }

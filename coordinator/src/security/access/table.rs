@@ -62,6 +62,17 @@ pub(super) static RULES: &[Rule] = &[
     read(&["cost report"], VIEW, &["Api/GetCost", "GET /v1/cost"]),
     read(&["budget show"], VIEW, &["Api/ListBudgets", "GET /v1/budgets"]),
     change(&["budget set"], Needs::InNamespace(&[Role::Operator]), &["Api/SetBudget"]),
+    // Reservations.
+    read(
+        &["reservation list", "reservation show"],
+        SEE_MACHINES,
+        &["Reservations/List", "GET /v1/reservations"],
+    ),
+    change(
+        &["reservation create", "reservation delete"],
+        OPERATE,
+        &["Reservations/Create", "Reservations/Delete"],
+    ),
     // Workers, GPUs and pools.
     read(
         &["workers", "worker show"],

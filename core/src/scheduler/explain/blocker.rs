@@ -41,6 +41,8 @@ pub(in crate::scheduler) enum Obstacle {
     DiskFull,
     /// The shim of the worker does not answer.
     ShimHangs,
+    /// A reservation, as this text describes it, does not admit the task.
+    Reserved(String),
     /// Other attempts use the resources.
     Busy,
     /// The worker has room, but its breaker is open, or its probe is running.
@@ -76,7 +78,7 @@ impl Obstacle {
             Self::Constraints(texts) => {
                 texts.iter().map(|text| unsatisfied(text)).collect::<Vec<_>>().join("; ")
             }
-            Self::Never(what) => what.clone(),
+            Self::Never(what) | Self::Reserved(what) => what.clone(),
             Self::Quarantined => {
                 "too few GPUs of the worker are in service; the others are quarantined".to_owned()
             }

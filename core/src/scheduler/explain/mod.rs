@@ -15,6 +15,7 @@ pub(super) mod pool_order;
 mod queue;
 pub(super) mod reason;
 pub(super) mod request;
+pub(super) mod reserved;
 pub(super) mod suggestion;
 
 use super::avoided::WORKERS_MAX;
@@ -35,6 +36,7 @@ use avoided_worker::{has_failed, is_avoided};
 use blocker::{Obstacle, obstacle};
 use checkpoint::advice;
 use queue::{of_queue, preempted};
+use reserved::Reserved;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use suggestion::smallest;
@@ -107,11 +109,18 @@ pub fn explain_to(
         blockers.extend(of_queue(&mut state.queue_tree(), job, no));
     }
     blockers.extend(preempted(state, job));
-    let found = of_cluster(state, job, no, index, now);
+    let reserved = Reserved::new(state, now);
+    let found = of_cluster(state, job, no, index, now, &reserved);
     blockers.extend(found.blockers);
     notes.extend(found.note);
     let is_short = found.fitting < needed(common);
-    let smallest_change = if is_short { smallest(state, common, now, sees) } else { None };
+    let smallest_change = if !is_short {
+        None
+    } else if found.may_end && reserved.restricts(job, no) {
+        found.shorter
+    } else {
+        smallest(state, common, now, sees)
+    };
     Explanation {
         blockers,
         // 3. Position in the queue.
@@ -145,12 +154,22 @@ struct Found {
     blockers: Vec<Blocker>,
     /// Why a pool that could run the task does not grow.
     note: Option<String>,
+    /// Whether a worker could take the task later, and the time limit that would open a reserved one now.
+    may_end: bool,
+    shorter: Option<String>,
     /// Number of workers that could take an index now, and number of all workers.
     fitting: u64,
     workers: u64,
 }
 
-fn of_cluster(state: &State, job: &Job, no: TaskNo, index: Option<u32>, now: Tick) -> Found {
+fn of_cluster(
+    state: &State,
+    job: &Job,
+    no: TaskNo,
+    index: Option<u32>,
+    now: Tick,
+    reserved: &Reserved<'_>,
+) -> Found {
     let common = job.common(no);
     let mut expressions = Expressions::new();
     let mut found: BTreeMap<Obstacle, Vec<WorkerId>> = BTreeMap::new();
@@ -159,12 +178,15 @@ fn of_cluster(state: &State, job: &Job, no: TaskNo, index: Option<u32>, now: Tic
     let has_failed = common.gang.is_none() && has_failed(job, no, index);
     let mut avoided: Vec<&str> = Vec::new();
     let mut away: Vec<&Worker> = Vec::new();
+    let mut with_room: Vec<&Worker> = Vec::new();
     // The lowest price of the workers that could take the task, if all of them have GPUs.
     let mut gpu_price = (common.resources.gpus.is_none() && common.gang.is_none()).then_some(u64::MAX);
     for worker in state.workers() {
         workers += 1;
         any_spot |= worker.spec.spot;
-        match obstacle(state, worker, common, now, &mut expressions) {
+        let unreserved = obstacle(state, worker, common, now, &mut expressions);
+        with_room.extend(unreserved.is_none().then_some(worker));
+        match reserved.obstacle(job, no, worker, unreserved) {
             // Each constraint has its own number of workers.
             Some(Obstacle::Constraints(broken)) => {
                 for text in broken {
@@ -247,9 +269,10 @@ fn of_cluster(state: &State, job: &Job, no: TaskNo, index: Option<u32>, now: Tic
         // satisfies all of them.
         let has_candidate = found.keys().any(Obstacle::is_of_candidate);
         let rank = |obstacle: &Obstacle| match obstacle {
-            Obstacle::Constraints(_) if has_candidate => 2,
-            obstacle if obstacle.may_end() => 0,
-            _ => 1,
+            Obstacle::Constraints(_) if has_candidate => 3,
+            Obstacle::Reserved(_) => 0,
+            obstacle if obstacle.may_end() => 1,
+            _ => 2,
         };
         let mut of_each: Vec<(u8, Blocker)> = found
             .into_iter()
@@ -258,7 +281,8 @@ fn of_cluster(state: &State, job: &Job, no: TaskNo, index: Option<u32>, now: Tic
         of_each.sort_by_key(|(rank, blocker)| (*rank, Reverse(blocker.count)));
         blockers.extend(of_each.into_iter().map(|(_, blocker)| blocker));
     }
-    Found { blockers, note, fitting, workers }
+    let shorter = if fitting == 0 { reserved.change(job, no, &with_room) } else { None };
+    Found { blockers, note, may_end, shorter, fitting, workers }
 }
 
 /// What a gang lacks on all workers together, apart from the obstacles of each worker.

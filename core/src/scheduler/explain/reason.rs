@@ -3,6 +3,7 @@
 
 use super::avoided_worker::has_failed;
 use super::queue::of_queue;
+use super::reserved::Reserved;
 use super::{Blocker, of_cluster, of_command, of_job};
 use crate::api_types::{EndFacts, rfc3339};
 use crate::model::attempt::{Attempt, AttemptState, StopReason};
@@ -29,13 +30,21 @@ pub struct Reasons<'a> {
     checks: usize,
     /// What the queues use, if they have limits.
     queues: Option<QueueTree>,
+    reserved: Reserved<'a>,
 }
 
 impl<'a> Reasons<'a> {
     #[must_use]
     pub fn new(state: &'a State, now: Tick) -> Self {
         let queues = state.queue_settings().specs().has_limits().then(|| state.queue_tree());
-        Self { state, now, known: BTreeMap::new(), checks: CHECKS_MAX, queues }
+        Self {
+            state,
+            now,
+            known: BTreeMap::new(),
+            checks: CHECKS_MAX,
+            queues,
+            reserved: Reserved::new(state, now),
+        }
     }
 
     /// Why nothing of the job runs or responds, or why it failed. `None` if nothing failed, or if
@@ -81,7 +90,9 @@ impl<'a> Reasons<'a> {
         let common = job.common(no);
         // With a deadline, the reason also depends on the progress of the job, and after a failure
         // on the worker where it happened.
-        let is_shared = common.deadline.is_none() && !has_failed(job, no, None);
+        let is_shared = common.deadline.is_none() && !has_failed(job, no, None)
+            // A reservation may admit only one queue.
+            && self.state.reservations().values().all(|reservation| reservation.queue.is_none());
         if is_shared && let Some(known) = self.known.get(common) {
             return known.clone();
         }
@@ -90,7 +101,7 @@ impl<'a> Reasons<'a> {
             return Some("waits for resources".to_owned());
         }
         self.checks -= workers;
-        let reason = most_important(of_cluster(self.state, job, no, None, self.now).blockers);
+        let reason = most_important(of_cluster(self.state, job, no, None, self.now, &self.reserved).blockers);
         if is_shared {
             self.known.insert(common, reason.clone());
         }

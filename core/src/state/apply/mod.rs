@@ -25,6 +25,7 @@ mod queue;
 mod removed_worker;
 mod report;
 mod rerun;
+mod reservation;
 mod restored;
 mod retire;
 mod secret;
@@ -245,6 +246,10 @@ impl Apply<'_> {
             Command::ChangeQueue { request, change } => {
                 self.once(request, command, |a| a.change_queue(change))
             }
+            Command::ChangeReservation { request, name, new } => self.once(request, command, |a| match new {
+                Some(new) => a.create_reservation(name, new, &request.user),
+                None => a.delete_reservation(name),
+            }),
             Command::Preempt { at, tokens } => self.preempt(*at, tokens),
             Command::ChargeMachine { request, event, pool, ms } => self.once(request, command, |a| {
                 a.recorded = Some(event.clone());

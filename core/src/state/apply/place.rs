@@ -27,6 +27,7 @@ impl Apply<'_> {
         for placement in placements {
             if self.fits(placement)
                 && self.in_service(placement)
+                && self.reservations_admit(placement)
                 && self.breakers_let_pass(placement)
                 && self.takes_quota(&mut queues, placement)
             {

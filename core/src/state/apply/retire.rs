@@ -58,6 +58,7 @@ impl Apply<'_> {
         self.forget_breakers();
         self.state.ledger.drop_old();
         self.forget_past_use();
+        self.forget_reservations();
         Ok(Reply::Changed { indices: gone.len() as u64 })
     }
 

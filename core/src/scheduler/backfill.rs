@@ -1,0 +1,381 @@
+//! Reservations of waiting tasks. A task that does not fit reserves what it needs on the workers that become
+//! free first, so that smaller tasks cannot pass it forever. Out of scope: which tasks may use a reserved
+//! worker in the meantime (`reservations`).
+//!
+//! Each cycle calculates the reservations again, but starts from the workers of the last one. A reservation
+//! therefore only moves to workers that are free earlier, and a large cluster is rarely searched.
+
+use super::capacity_index::CapacityIndex;
+use super::feasible::{fit, fits_empty};
+use super::plan::Cycle;
+use super::reservations::{Asker, Need, TaskReservation};
+use super::view::{Class, View};
+use crate::command::Placement;
+use crate::model::ids::{IndexRef, WorkerId};
+use crate::model::job_spec::TaskCommon;
+use crate::model::placement::Share;
+use crate::model::resources::Resources;
+use crate::model::time::Tick;
+use crate::model::used_resources::Used;
+use crate::queues::{InUse, QueueTree};
+use crate::version::RESERVATIONS;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of waiting tasks with a reservation.
+pub(super) const HOLDERS_MAX: usize = 8;
+/// Age of a job from which its tasks with at most one GPU reserve too, ms. Others rarely pass them.
+pub(super) const PATIENCE_MS: u64 = 60_000;
+/// A search chooses among this many suitable workers more than it needs.
+const CHOICES: usize = 256;
+/// Number of workers and attempts after which a cycle begins no new search. The next searches then wait a
+/// millisecond for each [`LOOKS_PER_MS`] of them.
+const LOOKS_MAX: usize = 1_024;
+const LOOKS_PER_MS: usize = 4;
+/// Time for which a search in vain is not repeated if there are too many, ms.
+const IN_VAIN_MS: u64 = 60_000;
+/// Up to this number of workers and attempts, each cycle looks for better workers for a reservation.
+const SMALL_CLUSTER: usize = 256;
+/// Maximum number of waiting requests that a new reservation is compared with.
+const AHEAD_MAX: usize = 64;
+
+/// What the view keeps from one cycle to the next.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Backfill {
+    held: Vec<TaskReservation>,
+    searches_from: Tick,
+    /// Classes for which no workers were found, and when they are searched again.
+    in_vain: BTreeMap<Class, Tick>,
+}
+
+/// The searches of one cycle.
+#[derive(Debug, Default)]
+pub(super) struct Searches {
+    looks: usize,
+    /// Numbers of the requests that have had their chance.
+    tried: BTreeSet<u64>,
+    /// Requests that wait for room and have had their turn.
+    ahead: Vec<Resources>,
+    in_vain: Vec<Class>,
+}
+
+/// When an attempt frees its resources.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum End {
+    At(Tick),
+    Unknown,
+}
+
+/// What an attempt with an end uses on one worker.
+#[derive(Clone, Copy)]
+struct Holding<'a> {
+    end: End,
+    resources: &'a Resources,
+    devices: &'a [Share],
+}
+
+/// How a worker becomes free for a request.
+struct Free<'a> {
+    worker: WorkerId,
+    /// Number of awaited attempts, of those without a time limit, and the last end of the others.
+    awaited: usize,
+    unlimited: usize,
+    end: Tick,
+    /// What is in use without the awaited attempts, and the other attempts.
+    used: Used,
+    others: Vec<Holding<'a>>,
+}
+
+impl View {
+    /// The reservations of waiting tasks in the last plan.
+    #[must_use]
+    pub fn task_reservations(&self) -> &[TaskReservation] {
+        &self.backfill.held
+    }
+
+    fn common_at(&self, at: IndexRef) -> Option<&TaskCommon> {
+        let spec = &self.jobs.get(&at.job)?.spec;
+        Some(spec.common(spec.task(at.task)?))
+    }
+
+    /// The live attempts of a worker that will end.
+    fn holdings(&self, worker: WorkerId) -> Vec<Holding<'_>> {
+        let all = self.tokens_of(worker).filter_map(|token| {
+            let attempt = &self.live.get(&token).filter(|live| !live.attempt.is_storing())?.attempt;
+            let common = self.common_at(attempt.at)?;
+            let end = match attempt.asked {
+                Some(asked) => End::At(asked.tick.plus(common.stop.grace_ms)),
+                None => end_of(common, attempt.started.unwrap_or(attempt.placed).tick)?,
+            };
+            Some(Holding { end, resources: &common.resources, devices: &attempt.seat_on(worker)?.1.devices })
+        });
+        all.collect()
+    }
+}
+
+/// The end of an attempt that began at this time. `None` for a task without an end.
+fn end_of(common: &TaskCommon, began: Tick) -> Option<End> {
+    let end = common.longest_ms().map_or(End::Unknown, |ms| End::At(began.plus(ms)));
+    (!common.has_no_end()).then_some(end)
+}
+
+fn ranks(common: &TaskCommon) -> u32 {
+    common.gang.as_ref().map_or(1, |gang| gang.min)
+}
+
+impl Cycle {
+    /// Sets the firm reservations of the last cycle before any task has its turn.
+    pub(super) fn restore_reservations(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        tree: &mut QueueTree,
+    ) {
+        for old in view.backfill.held.iter().filter(|held| held.is_firm) {
+            let Asker { class, spec, .. } = &old.need.asker;
+            let waits = view.queue.contains_key(class);
+            let Some(job) = view.jobs.get(&class.1).filter(|job| waits && !job.held) else { continue };
+            let queue = tree.number(&job.spec.queue);
+            let asked = InUse::asked(&old.need.ask.resources, ranks(old.need.asker.common()).into());
+            // A changed job asks again in its turn.
+            let is_same = std::sync::Arc::ptr_eq(spec, &job.spec);
+            if is_same
+                && tree.room(queue, &job.user, &asked, 1) > 0
+                && let (Some(held), _) = self.search(view, &old.need, old.workers(), &[])
+            {
+                self.reservations.add(board, TaskReservation { is_firm: true, ..held });
+            }
+        }
+    }
+
+    /// The index does not fit, though its quotas allow it: reserves workers for it. `request` is the number of
+    /// its request, and `placements` are those of this cycle.
+    pub(super) fn reserve_ahead(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        (need, request): (&Need, u64),
+        placements: &[Placement],
+    ) {
+        let (asker, resources) = (&need.asker, &need.ask.resources);
+        let was_firm = self.release(view, board, asker.class).is_some();
+        let is_first = self.searches.tried.insert(request);
+        let before = self.reservations.of_tasks.iter().filter(|held| held.binds(asker)).count();
+        if view.version < RESERVATIONS || !(is_first || was_firm) || before >= HOLDERS_MAX {
+            return;
+        }
+        let is_large = asker.common().gang.is_some() || resources.gpu_count() > 1;
+        let is_old =
+            view.jobs.get(&need.at.job).is_some_and(|job| self.now.since(job.submitted) >= PATIENCE_MS);
+        if is_large || is_old {
+            let Some(held) = self.find(view, need, placements).filter(|held| held.awaited > 0) else {
+                return;
+            };
+            let spec = held.workers().next().map(|id| &view.workers[&id].worker.spec);
+            let competes = |other: &Resources| {
+                other.gpus.is_some() == resources.gpus.is_some()
+                    && spec.is_some_and(|spec| fits_empty(other, spec))
+            };
+            let is_firm = was_firm || !self.searches.ahead.iter().any(competes);
+            // Tasks that come after this one give way.
+            let behind = self.reservations.of_tasks.iter().filter(|other| !other.binds(asker));
+            let losers: Vec<Class> = (before + 1..)
+                .zip(behind)
+                .filter(|(count, other)| {
+                    *count >= HOLDERS_MAX || other.workers().any(|id| held.later.contains_key(&id))
+                })
+                .map(|(_, other)| other.need.asker.class)
+                .collect();
+            for class in losers {
+                self.release(view, board, class);
+            }
+            self.reservations.add(board, TaskReservation { is_firm, is_renewed: true, ..held });
+        }
+        if self.searches.ahead.len() < AHEAD_MAX {
+            self.searches.ahead.push(resources.clone());
+        }
+    }
+
+    /// The reservation on the workers of the last cycle, or on better ones if there is time to search.
+    fn find(&mut self, view: &View, need: &Need, placements: &[Placement]) -> Option<TaskReservation> {
+        let (memory, class) = (&view.backfill, need.asker.class);
+        let old = memory.held.iter().find(|held| held.need.asker.class == class);
+        let all = view.workers.keys().copied();
+        if let Some(old) = old {
+            if view.workers.len() + view.live.len() <= SMALL_CLUSTER {
+                return self.search(view, need, all, placements).0;
+            }
+            if let (Some(held), _) = self.search(view, need, old.workers(), placements) {
+                return Some(held);
+            }
+        }
+        if self.now < memory.searches_from
+            || self.searches.looks >= LOOKS_MAX
+            || memory.in_vain.get(&class).is_some_and(|until| self.now < *until)
+        {
+            return None;
+        }
+        let (held, looks) = self.search(view, need, all, placements);
+        self.searches.looks += looks;
+        if held.is_none() {
+            self.searches.in_vain.push(class);
+        }
+        held
+    }
+
+    /// The reservation on those of the workers that become free first, and the number of workers and attempts
+    /// that were looked at.
+    fn search(
+        &mut self,
+        view: &View,
+        need: &Need,
+        workers: impl Iterator<Item = WorkerId>,
+        placements: &[Placement],
+    ) -> (Option<TaskReservation>, usize) {
+        let common = need.asker.common();
+        let mut planned = planned(view, placements, self.now);
+        let mut looks = 1 + placements.len();
+        let mut found: Vec<Free<'_>> = Vec::new();
+        let mut enough = CHOICES + ranks(common) as usize;
+        for worker in workers {
+            looks += 1;
+            if !self.may_reserve(view, need, worker) {
+                continue;
+            }
+            let mut holdings = view.holdings(worker);
+            holdings.extend(planned.remove(&worker).unwrap_or_default());
+            looks += holdings.len();
+            let free = self.free_on(view, &need.ask.resources, worker, holdings);
+            found.extend(
+                free.filter(|free| self.reservations.admits(&need.asker, worker, free.end.max(self.now))),
+            );
+            if found.len() >= enough {
+                if first_free(view, common, &mut found).is_some() {
+                    break;
+                }
+                enough *= 2;
+            }
+        }
+        let Some(chosen) = first_free(view, common, &mut found) else { return (None, looks) };
+        let until = chosen.iter().map(|free| free.end).fold(self.now, Tick::max);
+        let later = chosen.iter().map(|free| {
+            let mut used = free.used.clone();
+            for other in free.others.iter().filter(|other| other.end <= End::At(until)) {
+                used.give_back(other.resources, other.devices);
+            }
+            (free.worker, used)
+        });
+        let held = TaskReservation {
+            need: need.clone(),
+            later: later.collect(),
+            until,
+            awaited: chosen.iter().map(|free| free.awaited).sum(),
+            unlimited: chosen.iter().map(|free| free.unlimited).sum(),
+            is_firm: false,
+            is_renewed: false,
+        };
+        (Some(held), looks)
+    }
+
+    /// Whether the task could run on the worker, and no reservation comes first.
+    fn may_reserve(&mut self, view: &View, need: &Need, id: WorkerId) -> bool {
+        let Some(worker) = view.workers.get(&id).filter(|worker| View::is_usable(worker)) else {
+            return false;
+        };
+        let is_taken = |held: &TaskReservation| held.later.contains_key(&id) && held.binds(&need.asker);
+        self.reservations.admits(&need.asker, id, self.now)
+            && !self.reservations.of_tasks.iter().any(is_taken)
+            && fit(&need.ask.resources, &worker.worker.spec, &Used::default()).is_some()
+            && self.facts.hold(&need.ask, id, &worker.worker.spec)
+    }
+
+    /// The attempts that have to end before the request fits on the worker. `None` if that is not enough.
+    fn free_on<'a>(
+        &self,
+        view: &View,
+        resources: &Resources,
+        worker: WorkerId,
+        mut holdings: Vec<Holding<'a>>,
+    ) -> Option<Free<'a>> {
+        let spec = &view.workers.get(&worker)?.worker.spec;
+        let mut used = self.used_now(view, worker).clone();
+        holdings.iter().for_each(|holding| used.give_back(holding.resources, holding.devices));
+        fit(resources, spec, &used)?;
+        // Those that end last may stay, as long as the request fits.
+        let mut free = Free { worker, awaited: 0, unlimited: 0, end: Tick(0), used, others: Vec::new() };
+        holdings.sort_by_key(|holding| holding.end);
+        for holding in holdings.into_iter().rev() {
+            free.used.take(holding.resources, holding.devices);
+            if fit(resources, spec, &free.used).is_some() {
+                free.others.push(holding);
+                continue;
+            }
+            free.used.give_back(holding.resources, holding.devices);
+            free.awaited += 1;
+            match holding.end {
+                End::At(end) => free.end = free.end.max(end),
+                End::Unknown => free.unlimited += 1,
+            }
+        }
+        Some(free)
+    }
+
+    /// Keeps the reservations for the next cycle. `is_cut`: not all tasks have had their turn.
+    pub(super) fn keep_reservations(&mut self, view: &mut View, is_cut: bool) {
+        let (now, memory) = (self.now, &mut view.backfill);
+        memory.held = std::mem::take(&mut self.reservations.of_tasks);
+        // A task that has not taken its free workers waits for something else.
+        let count = memory.held.len();
+        memory.held.retain(|held| is_cut || held.is_renewed || held.awaited > 0);
+        let again = (memory.held.len() < count).then_some(now);
+        memory.in_vain.retain(|_, until| now < *until);
+        if self.searches.looks >= LOOKS_MAX {
+            memory.searches_from = now.plus((self.searches.looks / LOOKS_PER_MS) as u64);
+            memory.in_vain.extend(self.searches.in_vain.iter().map(|class| (*class, now.plus(IN_VAIN_MS))));
+        }
+        let ends = view.reservations.values().map(|reservation| reservation.end.tick);
+        self.look_at = ends.filter(|end| *end > now).chain(again).chain(self.look_at).min();
+    }
+}
+
+/// What the placements of this cycle use, by worker.
+fn planned<'a>(
+    view: &'a View,
+    placements: &'a [Placement],
+    now: Tick,
+) -> BTreeMap<WorkerId, Vec<Holding<'a>>> {
+    let mut all: BTreeMap<WorkerId, Vec<Holding<'a>>> = BTreeMap::new();
+    for placement in placements {
+        let Some(common) = view.common_at(placement.at) else { continue };
+        let Some(end) = end_of(common, now) else { continue };
+        for seat in &placement.seats {
+            let holding = Holding { end, resources: &common.resources, devices: &seat.devices };
+            all.entry(seat.worker).or_default().push(holding);
+        }
+    }
+    all
+}
+
+/// The workers for all ranks that are free first. Those with a known time come before others.
+fn first_free<'a, 'b>(
+    view: &View,
+    common: &TaskCommon,
+    found: &'b mut [Free<'a>],
+) -> Option<Vec<&'b Free<'a>>> {
+    found.sort_by_key(|free| (free.unlimited, free.end, free.worker));
+    let label = common.gang.as_ref().and_then(|gang| gang.require.as_ref());
+    let mut domains: BTreeMap<Option<&String>, Vec<&'b Free<'a>>> = BTreeMap::new();
+    let sorted: &'b [Free<'a>] = found;
+    for free in sorted {
+        let labels = &view.workers[&free.worker].worker.spec.labels;
+        let value = label.and_then(|label| labels.get(label)).filter(|value| !value.is_empty());
+        if label.is_some() && value.is_none() {
+            continue;
+        }
+        let domain = domains.entry(value).or_default();
+        domain.push(free);
+        if domain.len() >= ranks(common) as usize {
+            return Some(std::mem::take(domain));
+        }
+    }
+    None
+}

@@ -1,0 +1,137 @@
+//! Which reservation keeps a task from a worker. Reservations of waiting tasks are not in the state, so a
+//! plan on a view of the state finds them.
+
+use super::blocker::{Obstacle, masked};
+use crate::api_types::rfc3339;
+use crate::model::duration::Millis;
+use crate::model::ids::TaskNo;
+use crate::model::job::IndexState;
+use crate::model::time::Tick;
+use crate::model::worker::Worker;
+use crate::scheduler::feasible::{fit, fits_empty};
+use crate::scheduler::plan::{Policy, plan};
+use crate::scheduler::reservations::{Asker, TaskReservation};
+use crate::scheduler::view::View;
+use crate::state::{Job, Phase, State};
+use crate::version::RESERVATIONS;
+use std::cell::OnceCell;
+use std::cmp::Reverse;
+
+/// Maximum number of workers, attempts and tasks for which an explanation makes a plan.
+const PLANNED_MAX: usize = 5_000;
+
+/// The reservations that waiting tasks get in a plan for this state. Empty if the state is too large.
+#[must_use]
+pub fn task_reservations(state: &State, now: Tick) -> Vec<TaskReservation> {
+    let open = || state.jobs().filter(|job| job.open > 0);
+    let tasks: usize = open().map(|job| job.tasks().len()).sum();
+    let size = tasks + state.workers().count() + state.live().count();
+    let waits = |job: &Job| {
+        job.tasks().iter().any(|run| run.phase == Phase::Open && run.indices.count(IndexState::Pending) > 0)
+    };
+    if state.version() < RESERVATIONS || size > PLANNED_MAX || !open().any(waits) {
+        return Vec::new();
+    }
+    let mut view = View::default();
+    view.learn(state.full_delta());
+    state.workers().for_each(|worker| view.set_connected(worker.id, true));
+    view.wake(now);
+    let _ = plan(&mut view, now, &Policy::default());
+    let before_its_turn = |held: &TaskReservation| TaskReservation { is_renewed: false, ..held.clone() };
+    view.task_reservations().iter().map(before_its_turn).collect()
+}
+
+/// The reservations of a state. Those of tasks are only calculated if they are needed.
+pub(super) struct Reserved<'a> {
+    state: &'a State,
+    now: Tick,
+    of_tasks: OnceCell<Vec<TaskReservation>>,
+}
+
+impl<'a> Reserved<'a> {
+    pub fn new(state: &'a State, now: Tick) -> Self {
+        Self { state, now, of_tasks: OnceCell::new() }
+    }
+
+    /// The obstacle of the worker with its reservations. `other` is the one without them.
+    pub fn obstacle(
+        &self,
+        job: &Job,
+        no: TaskNo,
+        worker: &Worker,
+        other: Option<Obstacle>,
+    ) -> Option<Obstacle> {
+        match other {
+            None => self.of_operator(job, no, worker).or_else(|| self.of_task(job, no, worker)),
+            Some(Obstacle::Busy) => self.of_operator(job, no, worker).or(other),
+            Some(_) => other,
+        }
+    }
+
+    /// Whether a reservation could keep the task from resources that become free, or that a smaller request
+    /// would get.
+    pub fn restricts(&self, job: &Job, no: TaskNo) -> bool {
+        let is_large = |worker: &Worker| fits_empty(&job.common(no).resources, &worker.spec);
+        let mut of_tasks = self.before(job, no).flat_map(|held| held.later.keys());
+        self.state.workers().any(|worker| self.of_operator(job, no, worker).is_some() && is_large(worker))
+            || of_tasks.any(|id| self.state.worker(*id).is_some_and(is_large))
+    }
+
+    /// A time limit with which the task could use a reserved worker now.
+    pub fn change(&self, job: &Job, no: TaskNo, free: &[&Worker]) -> Option<String> {
+        let common = job.common(no);
+        let gap_ms = |worker: &Worker| {
+            let refusing = self.state.reservations().values().filter(|reservation| {
+                reservation.workers.contains(&worker.spec.name)
+                    && !reservation.admits(&job.spec.queue, None, self.now)
+            });
+            let asker = asker(job, no);
+            let held = self.of_tasks().iter().filter(|held| held.later.contains_key(&worker.id));
+            let held = held.filter(|held| held.binds(&asker)).map(|held| held.until);
+            let start = refusing.map(|reservation| reservation.start.tick).chain(held).min()?;
+            Some(start.since(self.now).saturating_sub(common.stop.grace_ms))
+        };
+        // One minute is left for the user to make the change.
+        let minutes = (free.iter().copied().filter_map(gap_ms).max()? / 60_000).saturating_sub(1);
+        let time = Millis(minutes * 60_000);
+        (minutes > 0 && common.gang.is_none()).then(|| {
+            format!("set a time limit of at most {time} (`--time`): it then ends before the reservation")
+        })
+    }
+
+    fn of_tasks(&self) -> &[TaskReservation] {
+        self.of_tasks.get_or_init(|| task_reservations(self.state, self.now))
+    }
+
+    /// The reservations of tasks that restrict this one.
+    fn before(&self, job: &Job, no: TaskNo) -> impl Iterator<Item = &TaskReservation> {
+        let (asker, now) = (asker(job, no), self.now);
+        self.of_tasks().iter().filter(move |held| held.restricts(&asker, now))
+    }
+
+    fn of_operator(&self, job: &Job, no: TaskNo, worker: &Worker) -> Option<Obstacle> {
+        let longest_ms = job.common(no).longest_ms();
+        let (name, reservation) = self.state.reservations().iter().find(|(_, reservation)| {
+            reservation.workers.contains(&worker.spec.name)
+                && !reservation.admits(&job.spec.queue, longest_ms, self.now)
+        })?;
+        let purpose = if reservation.queue.is_some() { "another queue" } else { "maintenance" };
+        let (start, end) = (rfc3339(reservation.start.wall.0), rfc3339(reservation.end.wall.0));
+        let text = format!("reservation {name} keeps the worker for {purpose} from {start} until {end}");
+        Some(Obstacle::Reserved(text))
+    }
+
+    fn of_task(&self, job: &Job, no: TaskNo, worker: &Worker) -> Option<Obstacle> {
+        let held = self.before(job, no).find(|held| held.later.contains_key(&worker.id))?;
+        let (resources, spec) = (&job.common(no).resources, &worker.spec);
+        let devices = fit(resources, spec, &masked(self.state, spec, self.state.used(worker.id)))?;
+        let text = format!("the free resources are reserved for job {}", held.at().job);
+        (!held.leaves((worker.id, spec), (resources, devices.as_slice()))).then_some(Obstacle::Reserved(text))
+    }
+}
+
+/// The task as if it borrowed. One that comes first by its quota starts in the next cycle anyway.
+fn asker(job: &Job, no: TaskNo) -> Asker {
+    let class = (Reverse(job.spec.priority), job.id, job.spec.tasks[no.0 as usize].common);
+    Asker { class, spec: job.spec.clone(), borrows: true }
+}

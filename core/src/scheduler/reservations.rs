@@ -1,0 +1,328 @@
+//! Reserved workers in a scheduling cycle, and the tasks that may use them. Operators reserve workers, and so
+//! do waiting tasks (`backfill`).
+//!
+//! Reserved workers are not in the capacity index during the cycle, so they cost nothing for tasks that fit
+//! elsewhere. Other tasks check them one by one.
+
+use super::capacity_index::CapacityIndex;
+use super::feasible::fit;
+use super::opened::Opened;
+use super::plan::Cycle;
+use super::ranking::Ask;
+use super::view::{Class, View};
+use crate::command::Placement;
+use crate::model::ids::{IndexRef, WorkerId};
+use crate::model::job_spec::{JobSpec, TaskCommon};
+use crate::model::placement::{Seat, Share};
+use crate::model::reservation::Reservation;
+use crate::model::resources::Resources;
+use crate::model::time::Tick;
+use crate::model::used_resources::Used;
+use crate::model::worker::WorkerSpec;
+use crate::queues::QueueTree;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Maximum number of reserved workers that a cycle checks for single tasks.
+const CHECKS_MAX: usize = 100_000;
+
+/// The class that asks for a worker.
+#[derive(Debug, Clone)]
+pub(super) struct Asker {
+    pub class: Class,
+    pub spec: Arc<JobSpec>,
+    /// Whether the task needs more than the quota of its queue.
+    pub borrows: bool,
+}
+
+impl Asker {
+    pub fn of(opened: &Opened<'_>, tree: &QueueTree, queue: usize) -> Self {
+        let borrows = tree.guaranteed(queue, &opened.asked) == 0;
+        Self { class: opened.class, spec: opened.job.spec.clone(), borrows }
+    }
+
+    pub fn common(&self) -> &TaskCommon {
+        &self.spec.commons[self.class.2 as usize]
+    }
+}
+
+/// What a waiting task needs on each worker.
+#[derive(Debug, Clone)]
+pub(super) struct Need {
+    pub at: IndexRef,
+    pub asker: Asker,
+    pub ask: Ask,
+}
+
+/// The reservation of a waiting task. A worker has at most one.
+#[derive(Debug, Clone)]
+pub struct TaskReservation {
+    pub(super) need: Need,
+    /// The workers, and what other tasks still use there at the start.
+    pub(super) later: BTreeMap<WorkerId, Used>,
+    /// When the last of the awaited attempts with a time limit ends.
+    pub(super) until: Tick,
+    /// Number of awaited attempts, and of those without a time limit.
+    pub(super) awaited: usize,
+    pub(super) unlimited: usize,
+    /// Whether the task once was the first that waited for such workers. It then keeps its reservation when
+    /// the shares of the queues change their order.
+    pub(super) is_firm: bool,
+    /// Whether the task has had its turn in this cycle.
+    pub(super) is_renewed: bool,
+}
+
+impl TaskReservation {
+    /// The waiting index.
+    #[must_use]
+    pub fn at(&self) -> IndexRef {
+        self.need.at
+    }
+
+    /// The reserved workers.
+    pub fn workers(&self) -> impl Iterator<Item = WorkerId> {
+        self.later.keys().copied()
+    }
+
+    /// The latest start by the time limits of the running attempts. `None` if one of them has no limit.
+    #[must_use]
+    pub fn start(&self) -> Option<Tick> {
+        (self.unlimited == 0).then_some(self.until)
+    }
+
+    /// Whether the asker comes after the task that holds this reservation.
+    pub(super) fn binds(&self, asker: &Asker) -> bool {
+        let holder = &self.need.asker;
+        if holder.spec.queue == asker.spec.queue {
+            return asker.class > holder.class;
+        }
+        self.is_renewed || (asker.borrows, asker.class.0) >= (holder.borrows, holder.class.0)
+    }
+
+    /// Whether a task that is placed at `now` has ended before the reserved start.
+    fn outlasts(&self, asker: &Asker, now: Tick) -> bool {
+        asker.common().longest_ms().is_some_and(|ms| now.plus(ms) <= self.until)
+    }
+
+    /// Whether the asker may only use what the reserved task leaves.
+    pub(super) fn restricts(&self, asker: &Asker, now: Tick) -> bool {
+        self.binds(asker) && !self.outlasts(asker, now)
+    }
+
+    /// Whether the reserved task still fits on the worker if another one takes these resources.
+    pub(super) fn leaves(&self, (id, spec): (WorkerId, &WorkerSpec), taken: (&Resources, &[Share])) -> bool {
+        let Some(mut later) = self.later.get(&id).cloned() else { return true };
+        later.take(taken.0, taken.1);
+        fit(&self.need.ask.resources, spec, &later).is_some()
+    }
+}
+
+/// Workers with the same reservations of operators.
+#[derive(Debug)]
+struct Group {
+    reservations: Vec<Arc<Reservation>>,
+    workers: Vec<WorkerId>,
+}
+
+impl Group {
+    fn admits(&self, asker: &Asker, at: Tick) -> bool {
+        let longest_ms = asker.common().longest_ms();
+        self.reservations.iter().all(|reservation| reservation.admits(&asker.spec.queue, longest_ms, at))
+    }
+
+    fn is_for(&self, asker: &Asker) -> bool {
+        self.reservations.iter().any(|reservation| reservation.queue.as_ref() == Some(&asker.spec.queue))
+    }
+}
+
+/// All reservations of a cycle.
+#[derive(Debug, Default)]
+pub(super) struct Reservations {
+    groups: Vec<Group>,
+    group_of: BTreeMap<WorkerId, usize>,
+    pub of_tasks: Vec<TaskReservation>,
+    /// Workers that are out of the capacity index, with their kinds.
+    hidden: BTreeMap<WorkerId, u32>,
+    /// Workers on which the current index must not preempt.
+    pub barred: BTreeSet<WorkerId>,
+    /// Whether a reservation has kept the current index from a worker.
+    pub has_refused: bool,
+    checks: usize,
+}
+
+impl Reservations {
+    /// The reservations of operators that have not ended. Their workers leave the capacity index.
+    pub fn new(view: &View, board: &mut CapacityIndex, now: Tick) -> Self {
+        let mut found = Self::default();
+        let all: Vec<&Arc<Reservation>> = view.reservations.values().filter(|r| r.end.tick > now).collect();
+        if all.is_empty() {
+            return found;
+        }
+        let mut by_name: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+        for (number, reservation) in all.iter().enumerate() {
+            for name in &reservation.workers {
+                by_name.entry(name.as_str()).or_default().push(number);
+            }
+        }
+        let mut groups: BTreeMap<&[usize], Vec<WorkerId>> = BTreeMap::new();
+        for (id, worker) in view.workers.iter().filter(|(_, worker)| View::is_usable(worker)) {
+            if let Some(numbers) = by_name.get(worker.worker.spec.name.as_str()) {
+                groups.entry(numbers.as_slice()).or_default().push(*id);
+            }
+        }
+        for (group, (numbers, workers)) in groups.into_iter().enumerate() {
+            found.hidden.extend(board.hide(&workers));
+            found.group_of.extend(workers.iter().map(|id| (*id, group)));
+            let reservations = numbers.iter().map(|number| Arc::clone(all[*number])).collect();
+            found.groups.push(Group { reservations, workers });
+        }
+        found
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.groups.is_empty() && self.of_tasks.is_empty()
+    }
+
+    /// Whether the reservations of operators let the asker start on the worker at this time.
+    pub fn admits(&self, asker: &Asker, worker: WorkerId, at: Tick) -> bool {
+        self.group_of.get(&worker).is_none_or(|group| self.groups[*group].admits(asker, at))
+    }
+
+    /// Sets the workers on which the asker could not start even if it preempted tasks there.
+    pub fn bar(&mut self, asker: &Asker, now: Tick) {
+        let closed = self.groups.iter().filter(|group| !group.admits(asker, now));
+        let kept = self.of_tasks.iter().filter(|held| held.restricts(asker, now));
+        let closed = closed.flat_map(|group| group.workers.iter().copied());
+        self.barred = closed.chain(kept.flat_map(|held| held.later.keys().copied())).collect();
+    }
+
+    /// Adds the reservation of a task.
+    pub fn add(&mut self, board: &mut CapacityIndex, held: TaskReservation) {
+        let workers: Vec<WorkerId> = held.workers().collect();
+        self.hidden.extend(board.hide(&workers));
+        self.of_tasks.push(held);
+    }
+}
+
+impl Cycle {
+    /// Resources in use on a worker of the view, with the placements of this cycle.
+    pub(super) fn used_now<'a>(&'a self, view: &'a View, worker: WorkerId) -> &'a Used {
+        self.used.get(&worker).unwrap_or_else(|| &view.workers[&worker].used)
+    }
+
+    /// Ends the reservation of a class, and returns it.
+    pub(super) fn release(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        class: Class,
+    ) -> Option<TaskReservation> {
+        let number = self.reservations.of_tasks.iter().position(|held| held.need.asker.class == class)?;
+        let held = self.reservations.of_tasks.remove(number);
+        for worker in held.workers() {
+            if !self.reservations.group_of.contains_key(&worker)
+                && let Some(kind) = self.reservations.hidden.remove(&worker)
+            {
+                board.show((worker, kind), self.used_now(view, worker));
+            }
+        }
+        Some(held)
+    }
+
+    /// Returns all reserved workers to the capacity index at the end of the cycle.
+    pub(super) fn show_reserved(&mut self, view: &View, board: &mut CapacityIndex) {
+        for (worker, kind) in std::mem::take(&mut self.reservations.hidden) {
+            board.show((worker, kind), self.used_now(view, worker));
+        }
+    }
+
+    /// An index was placed. Its class needs no reservation any more, and those of others have less room.
+    pub(super) fn count_in_reservations(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        asker: &Asker,
+        seats: &[Seat],
+    ) {
+        self.release(view, board, asker.class);
+        let now = self.now;
+        for held in self.reservations.of_tasks.iter_mut().filter(|held| !held.outlasts(asker, now)) {
+            for seat in seats {
+                if let Some(later) = held.later.get_mut(&seat.worker) {
+                    later.take(&asker.common().resources, &seat.devices);
+                }
+            }
+        }
+    }
+
+    /// The devices for the request on a reserved worker, if it has room and the reservations allow it.
+    fn allowed(&mut self, view: &View, asker: &Asker, ask: &Ask, id: WorkerId) -> Option<Vec<Share>> {
+        let spec = &view.workers.get(&id)?.worker.spec;
+        let devices = fit(&ask.resources, spec, self.used_now(view, id))?;
+        let mut kept = self.reservations.of_tasks.iter().filter(|held| held.restricts(asker, self.now));
+        let is_allowed = self.reservations.admits(asker, id, self.now)
+            && kept.all(|held| held.leaves((id, spec), (&ask.resources, devices.as_slice())));
+        self.reservations.has_refused |= !is_allowed;
+        is_allowed.then_some(devices)
+    }
+
+    /// The candidates of a gang without the reserved workers that it cannot use now.
+    pub(super) fn unreserved(
+        &mut self,
+        view: &View,
+        (asker, ask): (&Asker, &Ask),
+        candidates: &[WorkerId],
+    ) -> Vec<WorkerId> {
+        let mut left = candidates.to_vec();
+        left.retain(|id| {
+            !self.reservations.hidden.contains_key(id) || self.allowed(view, asker, ask, *id).is_some()
+        });
+        left
+    }
+
+    /// A seat on a reserved worker that `skips` does not name. `own`: among the workers that are reserved for
+    /// the queue of the asker, or else among all others.
+    pub(super) fn reserved_seat(
+        &mut self,
+        view: &View,
+        (asker, ask): (&Asker, &Ask),
+        own: bool,
+        skips: &dyn Fn(&WorkerId) -> bool,
+    ) -> Option<Seat> {
+        if self.reservations.checks > CHECKS_MAX {
+            return None;
+        }
+        let mut workers: Vec<WorkerId> = Vec::new();
+        for group in self.reservations.groups.iter().filter(|group| group.is_for(asker) == own) {
+            if group.admits(asker, self.now) {
+                workers.extend(&group.workers);
+            } else {
+                self.reservations.has_refused = true;
+            }
+        }
+        if !own {
+            workers.extend(self.reservations.of_tasks.iter().flat_map(|held| held.later.keys().copied()));
+        }
+        workers.into_iter().filter(|id| !skips(id)).find_map(|worker| {
+            self.reservations.checks += 1;
+            let devices = self.allowed(view, asker, ask, worker)?;
+            let holds = self.facts.hold(ask, worker, &view.workers[&worker].worker.spec);
+            holds.then_some(Seat { worker, devices })
+        })
+    }
+
+    /// Lets `place` choose among the unreserved workers and this reserved one.
+    pub(super) fn with_reserved(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        worker: WorkerId,
+        place: impl FnOnce(&mut Self, &mut CapacityIndex) -> Option<Placement>,
+    ) -> Option<Placement> {
+        let kind = *self.reservations.hidden.get(&worker)?;
+        board.show((worker, kind), self.used_now(view, worker));
+        let placement = place(self, board);
+        board.remove(worker);
+        placement
+    }
+}

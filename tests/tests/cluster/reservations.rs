@@ -1,0 +1,43 @@
+//! Reservations at the command line: maintenance keeps a task without a time limit waiting until it is
+//! deleted, and a drain with a deadline is in the list.
+
+use muster_tests::Cluster;
+use std::time::Duration;
+
+const SOON: Duration = Duration::from_secs(60);
+
+#[test]
+fn reservation_admits_short_tasks_and_explain_names_it() {
+    let cluster = Cluster::start(1, 1, &["--cpus", "2", "--notice-sources", ""]);
+    let cli = &cluster.cli;
+    let workers = cli.json(&["workers"]).expect("the workers");
+    let worker = workers["workers"][0]["name"].as_str().expect("a name");
+    let create = |name: &str, start: &str| {
+        cli.run(&["reservation", "create", name, "--worker", worker, "--start", start, "--duration", "1h"])
+    };
+    let _ = create("fans", "2h").ok();
+    let refused = create("disks", "150m");
+    assert_eq!(refused.code, Some(1), "{refused:?}");
+    assert!(refused.stderr.contains("muster reservation delete fans"), "{refused:?}");
+    let shown = cli.json(&["reservation", "show", "fans"]).expect("the reservation");
+    assert_eq!((shown["kind"].as_str(), shown["state"].as_str()), (Some("maintenance"), Some("planned")));
+    assert_eq!(shown["workers"][0], worker);
+
+    let submit = |name: &str, timeout: &str| {
+        let text = format!("name: {name}\ntasks: {{t: {{run: 'true', timeout: {timeout}}}}}\n");
+        cluster.submit(&cluster.file(&format!("{name}.yaml"), &text))
+    };
+    let (server, short) = (submit("server", "forever"), submit("short", "10m"));
+    assert_eq!(cluster.finished(short, SOON)["state"], "succeeded");
+    let explained = cli.json(&["explain", &server.to_string()]).expect("an explanation");
+    let reason = explained["blockers"][0]["reason"].as_str().unwrap_or_default();
+    assert!(reason.contains("reservation fans"), "{explained}");
+
+    let _ = cli.run(&["reservation", "delete", "fans"]).ok();
+    assert_eq!(cluster.finished(server, SOON)["state"], "succeeded");
+    assert_eq!(cli.run(&["reservation", "show", "fans"]).code, Some(1));
+
+    let _ = cli.run(&["worker", "drain", worker, "--deadline", "1h"]).ok();
+    let listed = cli.run(&["reservation", "list"]).ok();
+    assert!(listed.contains(&format!("drain:{worker}")) && !listed.contains("fans"), "{listed}");
+}
