@@ -32,6 +32,7 @@ const VERBS: &[&str] = &[
     "queue",
     "release",
     "rerun",
+    "reservation",
     "role",
     "run",
     "secret",

@@ -33,6 +33,7 @@ pub mod outputs;
 mod plan;
 mod queues;
 pub mod requests;
+mod reservations;
 pub mod rest;
 mod restart;
 mod revoked;
