@@ -2,8 +2,8 @@
 
 use crate::commands::{
     audit, auth, autoscale, bench, budget, checkpoint, cluster, context, cost, daemon, doctor, drill, events,
-    gpus, job, login, logout, meta, pool, queue, quota, role, secret, store, support_bundle, token, user,
-    worker,
+    gpus, job, login, logout, meta, pool, queue, quota, reservation, role, secret, store, support_bundle, token,
+    user, worker,
 };
 use crate::failure::Failure;
 use crate::usage_errors::{self, context_text};
@@ -48,6 +48,7 @@ pub enum Command {
     Submit(job::submit::Args),
     Run(Box<job::run::Args>),
     Validate(job::validate::Args),
+    Plan(job::plan::Args),
     Ps(job::ps::Args),
     Show(job::show::Args),
     Explain(job::explain::Args),
@@ -66,6 +67,7 @@ pub enum Command {
     Gpus(gpus::Args),
     Queue(queue::Args),
     Quota(quota::Args),
+    Reservation(reservation::Args),
     Pool(pool::Args),
     Autoscale(autoscale::Args),
     Cost(cost::Args),

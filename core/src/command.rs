@@ -22,6 +22,7 @@ use crate::model::job_change::JobChange;
 use crate::model::notice::Notice;
 use crate::model::placement::Seat;
 use crate::model::queue::QueueChange;
+use crate::model::reservation::NewReservation;
 use crate::model::secret::SecretChange;
 use crate::model::time::{Stamp, Tick};
 use crate::model::worker::{Incarnation, WorkerSpec};
@@ -404,5 +405,11 @@ pub enum Command {
         request: Request,
         target: Target,
         change: Box<JobChange>,
+    },
+    /// Creates a reservation, or deletes it if `new` is `None`.
+    ChangeReservation {
+        request: Request,
+        name: String,
+        new: Option<Box<NewReservation>>,
     },
 }

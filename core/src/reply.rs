@@ -4,6 +4,7 @@ use crate::model::budget::usd;
 use crate::model::identity::JoinTokenFault;
 use crate::model::ids::{JobId, MemberId, Token, WorkerId};
 use crate::model::queue::QueueFault;
+use crate::model::reservation::ReservationFault;
 use crate::model::secret::SecretFault;
 use serde::{Deserialize, Serialize};
 
@@ -109,6 +110,8 @@ pub enum Rejection {
     /// An update, a requeue or a signal that the job does not allow now.
     #[error("{why}")]
     Unchangeable { why: String, hint: String },
+    #[error("{0}")]
+    Reservation(ReservationFault),
 }
 
 /// The user who did something, as the end of a sentence. Empty if unknown.
@@ -174,6 +177,9 @@ impl Rejection {
             Self::Queue(QueueFault::UserJobs { .. } | QueueFault::TooLarge { .. }) => "QUOTA_EXCEEDED",
             Self::Queue(QueueFault::Priority { .. } | QueueFault::Lease { .. }) => "QUEUE_REFUSES",
             Self::Queue(_) => "BAD_QUEUE",
+            Self::Reservation(ReservationFault::Unknown(_)) => "RESERVATION_NOT_FOUND",
+            Self::Reservation(ReservationFault::Overlaps { .. }) => "RESERVATION_OVERLAPS",
+            Self::Reservation(_) => "BAD_RESERVATION",
         }
     }
 }

@@ -39,6 +39,7 @@ fn workload_reaches_every_command_and_cause() {
         "Audit",
         "ChangeSecret",
         "ChangeQueue",
+        "ChangeReservation",
         "Preempt",
         "SetWorkerDisk",
     ];

@@ -24,6 +24,7 @@ pub mod pool;
 pub mod queue;
 pub mod quota;
 pub mod rejected_token;
+pub mod reservation;
 pub mod role;
 pub mod secret;
 pub mod shim;
@@ -65,6 +66,7 @@ fn perform(command: Command, global: &Global) -> Done {
         Command::Submit(args) => block_on(args.run(global)),
         Command::Run(args) => block_on(args.run(global)),
         Command::Validate(args) => args.run(),
+        Command::Plan(args) => block_on(args.run(global)),
         Command::Ps(args) => block_on(args.run(global)),
         Command::Show(args) => block_on(args.run(global)),
         Command::Explain(args) => block_on(args.run(global)),
@@ -83,6 +85,7 @@ fn perform(command: Command, global: &Global) -> Done {
         Command::Gpus(args) => block_on(args.run(global)),
         Command::Queue(args) => block_on(args.run(global)),
         Command::Quota(args) => block_on(args.run(global)),
+        Command::Reservation(args) => block_on(args.run(global)),
         Command::Pool(args) => block_on(args.run(global)),
         Command::Autoscale(args) => block_on(args.run(global)),
         Command::Cost(args) => block_on(args.run(global)),

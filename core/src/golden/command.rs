@@ -226,7 +226,8 @@ fn commands() -> Vec<(&'static str, Command)> {
             ChangeQueue,
             Preempt,
             ChargeMachine,
-            ChangeJob
+            ChangeJob,
+            ChangeReservation
         },
         [
             of_jobs(),
@@ -235,6 +236,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             identity::commands(),
             of_users(),
             secret::commands(),
+            super::reservation::commands(),
             queue::commands()
         ]
         .into_iter()

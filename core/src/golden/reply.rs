@@ -3,6 +3,7 @@
 use crate::model::identity::JoinTokenFault;
 use crate::model::ids::{JobId, MemberId, Token, WorkerId};
 use crate::model::queue::QueueFault;
+use crate::model::reservation::ReservationFault;
 use crate::model::secret::SecretFault;
 use crate::reply::{Rejection, Reply};
 use muster_golden::variants;
@@ -57,6 +58,7 @@ fn rejections() -> Vec<(&'static str, Rejection)> {
         Rejection::Secret(SecretFault::Outdated),
         Rejection::Queue(QueueFault::TooDeep { limit: 646 }),
         Rejection::Unchangeable { why: text("it runs"), hint: text("stop it") },
+        Rejection::Reservation(ReservationFault::TooMany { limit: 647 }),
     ];
     variants!(
         Rejection {
@@ -86,7 +88,8 @@ fn rejections() -> Vec<(&'static str, Rejection)> {
             TooManyTokens,
             Secret,
             Queue,
-            Unchangeable
+            Unchangeable,
+            Reservation
         },
         samples
     )

@@ -89,6 +89,7 @@ fn rows() -> Vec<(&'static str, Row)> {
             Box::new(job_row::job_row()),
             vec![JobNote { number: 931, at: stamp(932), verb: "requeue".to_owned(), text: "ada".to_owned() }],
         ),
+        Row::Reservation(Box::new(super::reservation::reservation())),
     ];
     variants!(
         Row {
@@ -133,7 +134,8 @@ fn rows() -> Vec<(&'static str, Row)> {
             Queue,
             PastUse,
             FleetOffers,
-            ChangedJob
+            ChangedJob,
+            Reservation
         },
         samples
     )

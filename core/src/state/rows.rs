@@ -28,6 +28,7 @@ use crate::model::placement::Seat;
 use crate::model::pool::PoolRecord;
 use crate::model::queue::QueueSetting;
 use crate::model::ranges::Ranges;
+use crate::model::reservation::Reservation;
 use crate::model::row_key::Key;
 use crate::model::secret::{Secret, SecretsKey};
 use crate::model::time::{Stamp, Tick, Wall};
@@ -91,6 +92,7 @@ pub enum Row {
     FleetOffers(Box<Fleet>, BTreeMap<String, PoolLease>, BTreeMap<String, Offer>),
     /// A job that was updated, requeued or signalled. Other jobs are a [`Row::Job`].
     ChangedJob(Box<JobRow>, Vec<JobNote>),
+    Reservation(Box<Reservation>),
 }
 
 impl Row {

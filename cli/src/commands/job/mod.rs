@@ -2,6 +2,7 @@
 
 pub mod cancel;
 pub mod cause;
+mod estimate;
 pub mod explain;
 pub mod failed;
 pub mod graph;
@@ -12,6 +13,7 @@ mod missing_file;
 mod one_target;
 pub mod option_names;
 pub mod overrides;
+pub mod plan;
 pub mod ps;
 pub mod release;
 pub mod requeue;

@@ -37,6 +37,7 @@ pub(super) static RULES: &[Rule] = &[
     change(&["requeue"], SUBMIT, &["Api/Requeue", "POST /v1/jobs/{id}/requeue"]),
     change(&["signal"], SUBMIT, &["Api/Signal", "POST /v1/jobs/{id}/signal"]),
     change(&[], SUBMIT, &["Api/Change"]),
+    read(&["plan"], SUBMIT, &["Api/Plan", "POST /v1/plan"]),
     read(&["ps"], VIEW, &["Api/ListJobs", "GET /v1/jobs"]),
     read(
         &["show", "graph"],
@@ -65,6 +66,17 @@ pub(super) static RULES: &[Rule] = &[
     read(&["cost report"], VIEW, &["Api/GetCost", "GET /v1/cost"]),
     read(&["budget show"], VIEW, &["Api/ListBudgets", "GET /v1/budgets"]),
     change(&["budget set"], Needs::InNamespace(&[Role::Operator]), &["Api/SetBudget"]),
+    // Reservations.
+    read(
+        &["reservation list", "reservation show"],
+        SEE_MACHINES,
+        &["Reservations/List", "GET /v1/reservations"],
+    ),
+    change(
+        &["reservation create", "reservation delete"],
+        OPERATE,
+        &["Reservations/Create", "Reservations/Delete"],
+    ),
     // Workers, GPUs and pools.
     read(
         &["workers", "worker show"],
