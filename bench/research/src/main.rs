@@ -16,6 +16,7 @@ mod failure;
 mod replay;
 mod replay_args;
 mod scale_in;
+mod schedule;
 mod seeds;
 mod spot;
 

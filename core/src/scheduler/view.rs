@@ -446,6 +446,12 @@ impl View {
         self.delayed.first().map(|(t, _)| *t)
     }
 
+    /// When [`Self::wake`] next leads to a cycle, if nothing else happens.
+    #[must_use]
+    pub fn next_look(&self) -> Option<Tick> {
+        self.next_wake().into_iter().chain(self.look_at).min()
+    }
+
     /// These placements were proposed: removes their indices, so that they are not planned twice.
     pub fn take(&mut self, placements: &[Placement]) {
         for placement in placements {
