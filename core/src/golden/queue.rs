@@ -4,6 +4,7 @@ use super::basic::index_ref;
 use crate::command::{Command, Request};
 use crate::model::ids::Token;
 use crate::model::queue::{Counted, QueueChange, QueueFault, QueueSetting};
+use crate::model::queue_order::QueueOrder;
 use crate::model::time::Tick;
 use crate::queues::PastUse;
 use muster_golden::variants;
@@ -35,6 +36,8 @@ pub fn settings() -> Vec<(&'static str, QueueSetting)> {
         QueueSetting::MinRun(Some(1_319)),
         QueueSetting::HalfLife(Some(1_320)),
         QueueSetting::Create(Some(false)),
+        QueueSetting::Order(Some(QueueOrder::LeastRemaining)),
+        QueueSetting::Slice(Some(1_391)),
     ];
     variants!(
         QueueSetting {
@@ -52,7 +55,9 @@ pub fn settings() -> Vec<(&'static str, QueueSetting)> {
             Preemption,
             MinRun,
             HalfLife,
-            Create
+            Create,
+            Order,
+            Slice
         },
         samples
     )

@@ -15,11 +15,13 @@ use super::policy::{self, BackoffFile, CheckpointFile, ExitZeroFile, LogActionFi
 use super::request;
 use super::resources::resources;
 use super::secrets;
+use super::speeds;
 use crate::model::container::CONTAINER_VARIABLE;
 use crate::model::duration::Millis;
 use crate::model::job_spec::{
     CPUS_VARIABLE, CheckpointSpec, EXIT_ZERO_VARIABLE, LEASE_VARIABLE, StopSpec, TaskCommon,
 };
+use crate::model::queue_order::{EXPECTED_VARIABLE, SPEEDS_VARIABLE};
 use crate::model::resources::Resources;
 use crate::model::retry::{Backoff, LogAction, LogRule, RetryOn, RetryPolicy};
 use crate::model::secret::{GIVES_SECRETS, SECRETS_VARIABLE, write_uses};
@@ -123,6 +125,12 @@ impl<'a> Commons<'a> {
         let resources = resources(&request, faults);
         if request.cpus.is_some() && resources.cpu_milli == Resources::default().cpu_milli {
             env.insert(CPUS_VARIABLE.to_owned(), "1".to_owned());
+        }
+        if let Some(speeds) = speeds::resolve(task, faults) {
+            env.insert(SPEEDS_VARIABLE.to_owned(), speeds);
+        }
+        if let Some(expected) = task.expected.filter(|_| task.deadline.is_none()) {
+            env.insert(EXPECTED_VARIABLE.to_owned(), expected.get().to_string());
         }
         let gang = gang::resolve(task, defaults, faults).map(Box::new);
         let common = TaskCommon {

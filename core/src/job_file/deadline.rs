@@ -16,32 +16,22 @@ pub(super) fn resolve(
     let mut wrong = |field: &str, message: String, hint: &str| {
         faults.push_with(SpecCode::InvalidValue, field, message, hint);
     };
-    let (within, work) = match (task.deadline, task.expected) {
-        (None, None) => return None,
-        (Some(within), Some(work)) => (within, work),
-        (Some(_), None) => {
-            let message = "a deadline needs the expected run time of the task".to_owned();
-            wrong("deadline", message, "add the run time without restarts, as in `expected: 48h`");
-            return None;
-        }
-        (None, Some(_)) => {
-            let message = "`expected` has an effect only with a deadline".to_owned();
-            wrong(
-                "expected",
-                message,
-                "add `deadline` with the time allowed after submission, or write `timeout` instead, which \
-                budgets use too",
-            );
-            return None;
-        }
-    };
-    if work.get() == 0 {
+    if task.expected.is_some_and(|work| work.get() == 0) {
         wrong(
             "expected",
             "expected is 0; it must be the run time of the task".to_owned(),
             "write it as in 48h",
         );
     }
+    let (within, work) = match (task.deadline, task.expected) {
+        (None, _) => return None,
+        (Some(within), Some(work)) => (within, work),
+        (Some(_), None) => {
+            let message = "a deadline needs the expected run time of the task".to_owned();
+            wrong("deadline", message, "add the run time without restarts, as in `expected: 48h`");
+            return None;
+        }
+    };
     if within < work {
         let message = format!("the deadline is {within} after submission, but the task needs {work}");
         wrong(
@@ -96,7 +86,7 @@ mod tests {
     fn deadline_errors_have_a_hint() {
         for (lines, part, hint) in [
             ("deadline: 70h", "expected run time", "expected: 48h"),
-            ("expected: 48h", "only with a deadline", "add `deadline`"),
+            ("expected: 0s", "expected is 0", "48h"),
             (
                 "deadline: 40h\nexpected: 48h",
                 "the deadline is 40h after submission, but the task needs 2d",

@@ -144,9 +144,14 @@ pub struct TaskFile {
     /// on-demand workers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Millis>,
-    /// Run time of one index without restarts. Required with a deadline.
+    /// Run time of one index without restarts. Required with a deadline. Queues with the order
+    /// `least_remaining` use it too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected: Option<Millis>,
+    /// Relative speed of the task on each GPU model. Queues with time slices give fast models to
+    /// the tasks that gain the most.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpu_speeds: Option<BTreeMap<String, f64>>,
     /// How the task saves progress, and how it is asked to stop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<Box<CheckpointFile>>,

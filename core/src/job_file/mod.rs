@@ -53,6 +53,7 @@ mod slurm_commands;
 mod slurm_options;
 mod slurm_use;
 mod slurm_values;
+mod speeds;
 pub mod srun;
 mod syntax;
 mod tables;

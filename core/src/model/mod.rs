@@ -35,6 +35,7 @@ pub mod placement;
 pub mod plain_text;
 pub mod pool;
 pub mod queue;
+pub mod queue_order;
 pub mod ranges;
 pub mod resources;
 pub mod retry;

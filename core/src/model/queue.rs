@@ -4,6 +4,7 @@
 use super::duration::Millis;
 use super::lease::{LEASE_MAX_MS, LEASE_MS, within_limits};
 use super::name::{NAME_MAX, is_name};
+use super::queue_order::{QueueOrder, SLICES_MS};
 use super::size::Size;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -184,6 +185,10 @@ pub enum QueueSetting {
     HalfLife(Option<u64>),
     /// Whether jobs can create queues. Only for all queues.
     Create(Option<bool>),
+    /// The order of its tasks with the same priority.
+    Order(Option<QueueOrder>),
+    /// How long a task runs before its time slice can end, ms.
+    Slice(Option<u64>),
 }
 
 /// The settings of a queue.
@@ -202,6 +207,8 @@ pub struct QueueSpec {
     pub min_run_ms: Option<u64>,
     pub half_life_ms: Option<u64>,
     pub create: Option<bool>,
+    pub order: Option<QueueOrder>,
+    pub slice_ms: Option<u64>,
 }
 
 impl Default for QueueSpec {
@@ -221,6 +228,8 @@ impl Default for QueueSpec {
             min_run_ms: None,
             half_life_ms: None,
             create: None,
+            order: None,
+            slice_ms: None,
         }
     }
 }
@@ -262,6 +271,8 @@ impl QueueSpec {
             QueueSetting::MinRun(min_run_ms) => self.min_run_ms = min_run_ms,
             QueueSetting::HalfLife(half_life_ms) => self.half_life_ms = half_life_ms,
             QueueSetting::Create(create) => self.create = create,
+            QueueSetting::Order(order) => self.order = order,
+            QueueSetting::Slice(slice_ms) => self.slice_ms = slice_ms,
         }
     }
 
@@ -289,6 +300,8 @@ impl QueueSpec {
         all.extend(self.min_run_ms.map(|ms| QueueSetting::MinRun(Some(ms))));
         all.extend(self.half_life_ms.map(|ms| QueueSetting::HalfLife(Some(ms))));
         all.extend(self.create.map(|on| QueueSetting::Create(Some(on))));
+        all.extend(self.order.map(|order| QueueSetting::Order(Some(order))));
+        all.extend(self.slice_ms.map(|ms| QueueSetting::Slice(Some(ms))));
         all
     }
 
@@ -328,6 +341,9 @@ impl QueueSpec {
         }
         if let Some(ms) = self.half_life_ms.filter(|ms| !HALF_LIVES_MS.contains(ms)) {
             return Some(format!("the half-life is {}; allowed are 1h to 365d", Millis(ms)));
+        }
+        if let Some(ms) = self.slice_ms.filter(|ms| !SLICES_MS.contains(ms)) {
+            return Some(format!("the time slice is {}; allowed are 1s to 7d", Millis(ms)));
         }
         let mut leases = self.lease_ms.into_iter().chain(self.lease_max_ms);
         if let Some(ms) = leases.find(|ms| within_limits(*ms) != *ms) {
@@ -506,6 +522,7 @@ mod tests {
             ("lab", QueueSetting::HalfLife(Some(HALF_LIFE_MS))),
             ("lab", QueueSetting::Lend(Counted::Gpus, Some(1_000))),
             ("lab", QueueSetting::Lease(Some(1_000))),
+            ("lab", QueueSetting::Slice(Some(0))),
             (ALL_QUEUES, QueueSetting::Weight(3)),
             (ALL_QUEUES, QueueSetting::HalfLife(Some(1))),
         ] {

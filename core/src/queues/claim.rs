@@ -11,6 +11,9 @@ pub struct Claim {
     pub queue: usize,
     pub priority: u8,
     pub asked: InUse,
+    /// Its position in the order of a queue with time slices, if slices can end for it. Only the scheduler
+    /// sets it.
+    pub taker: Option<usize>,
     /// Whether it fits in the quota of its queue, so that others have to give back what they borrow.
     is_owed: bool,
 }
@@ -19,7 +22,7 @@ impl Claim {
     #[must_use]
     pub fn new(tree: &QueueTree, queue: usize, priority: u8, asked: InUse) -> Self {
         let is_owed = tree.guaranteed(queue, &asked) > 0;
-        Self { queue, priority, asked, is_owed }
+        Self { queue, priority, asked, taker: None, is_owed }
     }
 
     /// Whether it fits in the quota of its queue.

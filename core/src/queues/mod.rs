@@ -6,6 +6,7 @@ mod change;
 mod claim;
 mod in_use;
 mod past_use;
+mod slicing;
 mod specs;
 mod tree;
 #[cfg(test)]
@@ -15,5 +16,6 @@ pub use change::after_change;
 pub use claim::Claim;
 pub use in_use::{InUse, Uses};
 pub use past_use::{PastUse, WHOLE_SHARE, share_now};
+pub use slicing::Slicing;
 pub use specs::Specs;
 pub use tree::{Limit, QueueTree};

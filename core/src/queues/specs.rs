@@ -1,7 +1,9 @@
 //! The settings of all queues by name. A queue without a setting has that of the nearest queue above it, and
 //! those at the top have that of all queues.
 
+use super::slicing::Slicing;
 use crate::model::queue::{ALL_QUEUES, DEPTH_MAX, HALF_LIFE_MS, MIN_RUN_MS, QueueSpec};
+use crate::model::queue_order::{QueueOrder, SLICE_MS};
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -57,6 +59,19 @@ impl Specs {
     #[must_use]
     pub fn min_run_ms(&self, queue: &str) -> u64 {
         self.inherited(queue, |spec| spec.min_run_ms).unwrap_or(MIN_RUN_MS)
+    }
+
+    /// The time slices of the queue. `None` if its tasks are in the order of their age.
+    #[must_use]
+    pub fn slicing(&self, queue: &str) -> Option<Slicing> {
+        let order = self.inherited(queue, |spec| spec.order).filter(|order| *order != QueueOrder::Age)?;
+        Some(Slicing { order, slice_ms: self.inherited(queue, |spec| spec.slice_ms).unwrap_or(SLICE_MS) })
+    }
+
+    /// Whether any queue has time slices.
+    #[must_use]
+    pub fn has_slices(&self) -> bool {
+        self.0.values().any(|spec| spec.order.is_some_and(|order| order != QueueOrder::Age))
     }
 
     /// Time after which past use counts half, ms.

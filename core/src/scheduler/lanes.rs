@@ -4,6 +4,7 @@
 //! number of jobs.
 
 use super::ranking::Ask;
+use super::slices::Entry;
 use super::view::{Class, JobView};
 use crate::model::job_spec::TaskCommon;
 use std::collections::btree_map;
@@ -118,11 +119,19 @@ pub(super) struct Walk<'a> {
     begun: BTreeMap<Class, (&'a Lane, btree_set::Iter<'a, Class>)>,
     /// The lane of the last returned class, and the classes behind it.
     current: Option<(&'a Lane, btree_set::Iter<'a, Class>)>,
+    /// In a queue with time slices: the tasks in their order, which replace the classes.
+    pub listed: Option<std::slice::Iter<'a, Entry>>,
 }
 
 impl<'a> Walk<'a> {
     fn new(waits: &'a Waits) -> Self {
-        Self { waits, heads: waits.heads.iter().peekable(), begun: BTreeMap::new(), current: None }
+        Self {
+            waits,
+            heads: waits.heads.iter().peekable(),
+            begun: BTreeMap::new(),
+            current: None,
+            listed: None,
+        }
     }
 
     /// Leaves out the classes behind the last returned one in its lane.

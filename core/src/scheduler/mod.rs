@@ -28,6 +28,7 @@ mod reserve_test;
 mod scarcity;
 mod score;
 mod silence;
+mod slices;
 mod spared;
 mod spot;
 #[cfg(test)]

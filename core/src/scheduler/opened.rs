@@ -49,25 +49,35 @@ pub(super) struct ClassFacts {
 impl<'a> Opened<'a> {
     /// The next class of a queue. Leaves out requests in `full`.
     pub fn next(view: &'a View, walk: &mut Walk<'a>, full: &BTreeSet<u64>) -> Option<Self> {
+        if let Some(listed) = &mut walk.listed {
+            return Self::next_listed(view, listed, full);
+        }
         loop {
             let (class, lane) = walk.next(full)?;
-            let (_, id, common) = class;
-            let (Some(job), Some(tasks)) = (view.jobs.get(&id), view.queue.get(&class)) else { continue };
-            let common = &job.spec.commons[common as usize];
-            let workers = common.gang.as_ref().map_or(1, |gang| u64::from(gang.min));
-            let passed = Rc::new(Cell::new(0));
-            return Some(Self {
-                class,
-                request: lane.0,
-                job,
-                common,
-                asked: InUse::asked(&common.resources, workers),
-                indices: Box::new(waiting(view, id, tasks, job, passed.clone())),
-                passed,
-                full_without: BTreeSet::new(),
-                facts: None,
-            });
+            if let Some(opened) = Self::open(view, class, lane.0) {
+                return Some(opened);
+            }
         }
+    }
+
+    /// A class with the number of its request. `None` if it does not wait.
+    pub fn open(view: &'a View, class: Class, request: u64) -> Option<Self> {
+        let (_, id, common) = class;
+        let (job, tasks) = (view.jobs.get(&id)?, view.queue.get(&class)?);
+        let common = &job.spec.commons[common as usize];
+        let workers = common.gang.as_ref().map_or(1, |gang| u64::from(gang.min));
+        let passed = Rc::new(Cell::new(0));
+        Some(Self {
+            class,
+            request,
+            job,
+            common,
+            asked: InUse::asked(&common.resources, workers),
+            indices: Box::new(waiting(view, id, tasks, job, passed.clone())),
+            passed,
+            full_without: BTreeSet::new(),
+            facts: None,
+        })
     }
 
     /// Counts an index that waits for another worker.

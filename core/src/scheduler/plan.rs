@@ -61,6 +61,7 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
         let runs = live.get(token).is_some_and(|live| live.attempt.stop.is_none());
         runs && now < at.plus(ASKED_MS)
     });
+    view.rank_slices(now);
     let mut cycle = Cycle {
         now,
         preemptions: Preemptions::new(view),
@@ -76,6 +77,7 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
         able: BTreeMap::new(),
     };
     let placements = cycle.run(view, &mut board, policy);
+    cycle.move_to_faster_models(view);
     // 2. Planned placements are not applied yet, so their workers are updated again from the view
     //    in the next cycle.
     view.touched.extend(cycle.used.into_keys());
@@ -84,7 +86,7 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
     let asked = preemptions.iter().flat_map(|preemption| &preemption.tokens);
     view.asked.extend(asked.map(|token| (*token, now)));
     let asked_until = (!preemptions.is_empty()).then(|| now.plus(ASKED_MS));
-    view.look_at = cycle.look_at.into_iter().chain(asked_until).min();
+    view.look_at = cycle.look_at.into_iter().chain(asked_until).chain(view.slices.look_at).min();
     Plan { based_on: view.tick, placements, preemptions }
 }
 
@@ -100,7 +102,7 @@ fn names_workers(ask: &Ask) -> bool {
 
 /// What follows an index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Then {
+pub(super) enum Then {
     /// The next index of its class.
     NextIndex,
     /// The next class: all indices were placed, or the rest has to wait for the next cycle.
@@ -141,7 +143,7 @@ impl Cycle {
         let mut evicting = view.evicting.range::<Class, _>(..).peekable();
         let mut full: BTreeSet<u64> = BTreeSet::new();
         let mut turns = Turns::new(view, self.now);
-        while full.len() < view.lanes.requests()
+        while (full.len() < view.lanes.requests() || view.slices.is_on)
             && let Some(mut turn) = turns.take()
         {
             loop {
@@ -149,7 +151,11 @@ impl Cycle {
                     return placements;
                 }
                 self.reserve(view, board, &mut evicting, &turn.opened.class);
-                let then = self.next_index(view, board, &mut turns.tree, &mut turn, &mut placements);
+                let then = if turn.walk.listed.is_some() {
+                    self.next_in_slice(view, board, &mut turns.tree, &mut turn, &mut placements)
+                } else {
+                    self.next_index(view, board, &mut turns.tree, &mut turn, &mut placements)
+                };
                 match then {
                     Then::NextIndex | Then::NextClass => {}
                     Then::NextLane => turn.walk.close_lane(),
@@ -175,7 +181,7 @@ impl Cycle {
     }
 
     /// Places the next index of a class, or finds out why it has to wait.
-    fn next_index<'a>(
+    pub(super) fn next_index<'a>(
         &mut self,
         view: &'a View,
         board: &mut CapacityIndex,

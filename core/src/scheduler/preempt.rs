@@ -53,6 +53,11 @@ impl Preemptions {
         Self { stopping, ..Self::default() }
     }
 
+    /// Whether the attempt is stopping, or will be.
+    pub fn is_stopping(&self, token: Token) -> bool {
+        self.stopping.contains(&token)
+    }
+
     /// A task takes these resources now, and keeps them.
     pub fn on_placed(&mut self, common: &TaskCommon, seats: &[Seat]) {
         for seat in seats {
@@ -80,13 +85,16 @@ impl Cycle {
         (opened, common): (&Opened<'_>, &TaskCommon),
         at: IndexRef,
     ) -> bool {
-        let Some(facts) = opened.facts.as_ref().filter(|_| view.specs.has_preemption()) else { return false };
+        let taker = view.slices.taker(at);
+        let is_allowed = taker.is_some() || view.specs.has_preemption();
+        let Some(facts) = opened.facts.as_ref().filter(|_| is_allowed) else { return false };
         if self.preemptions.searches >= SEARCHES_MAX {
             return false;
         }
-        let claim = Claim::new(tree, queue, opened.job.spec.priority, opened.asked.clone());
+        let mut claim = Claim::new(tree, queue, opened.job.spec.priority, opened.asked.clone());
+        claim.taker = taker;
         let is_lowest = view.levels.keys().next().is_none_or(|lowest| *lowest >= claim.priority);
-        if self.preemptions.stopping.is_empty() && is_lowest && !claim.is_owed() {
+        if self.preemptions.stopping.is_empty() && is_lowest && !claim.is_owed() && taker.is_none() {
             return false;
         }
         self.preemptions.searches += 1;

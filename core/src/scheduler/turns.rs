@@ -78,6 +78,7 @@ impl<'a> Turns<'a> {
         let mut turns = BTreeMap::new();
         for (name, mut walk) in view.lanes.walks() {
             let queue = tree.number(name);
+            walk.listed = view.slices.listed(name);
             if let Some(opened) = Opened::next(view, &mut walk, &BTreeSet::new()) {
                 turns.insert(queue, Turn { queue, opened, walk });
             }

@@ -64,6 +64,9 @@ impl View {
         if attempt.is_storing() || attempt.stop.is_some() || attempt.failed.is_some() {
             return None;
         }
+        if let Some(cost) = self.slices.cost(claim.taker, token) {
+            return self.holder(tree, token, now).map(|victim| Victim { cost, ..victim });
+        }
         let has_run = attempt.started?.tick.plus(self.specs.min_run_ms(&job.spec.queue)) <= now;
         let queue = tree.number(&job.spec.queue);
         let may = has_run
@@ -104,7 +107,8 @@ impl View {
         all.sort_by_key(|victim| (victim.cost, victim.token));
         all.retain(|victim| {
             // The queue may have nothing left that it has borrowed.
-            let may = claim.may_take(tree, victim.queue, victim.priority);
+            let may = claim.may_take(tree, victim.queue, victim.priority)
+                || self.slices.cost(claim.taker, victim.token).is_some();
             if may {
                 tree.give_back(victim.queue, &victim.user, &victim.in_use);
             }

@@ -4,6 +4,7 @@
 use super::avoided::Avoided;
 use super::capacity_index::CapacityIndex;
 use super::lanes::Lanes;
+use super::slices::Slices;
 use super::spared::Spared;
 use super::spot::SpotPools;
 use crate::command::Placement;
@@ -105,7 +106,7 @@ pub struct View {
     pub(super) spared: Spared,
     /// Observed availability of pools with spot workers.
     pub(super) spot: SpotPools,
-    /// Saved run time of indices with a deadline, ms.
+    /// Saved run time of indices with a deadline or with time slices, ms.
     pub(super) worked: BTreeMap<IndexRef, u64>,
     /// Breakers that block placements at `tick`.
     pub(super) tripped: BTreeSet<BreakerKey>,
@@ -125,6 +126,8 @@ pub struct View {
     pub(super) look_at: Option<Tick>,
     /// Resources of all workers, and the models of their GPUs.
     pub(super) capacity: InUse,
+    /// The order in queues with time slices.
+    pub(super) slices: Slices,
 }
 
 impl View {
@@ -159,8 +162,12 @@ impl View {
         for job in delta.jobs {
             self.forget_job(&job);
         }
+        let has_new_settings = !delta.queues.is_empty();
         for (queue, spec) in delta.queues {
             self.specs.put(queue, spec);
+        }
+        if has_new_settings {
+            self.slices.is_on = self.specs.has_slices();
         }
         for (queue, past) in delta.past_use {
             match past {
@@ -523,10 +530,10 @@ impl View {
         }
     }
 
-    /// Whether an index could be placed if there were enough resources.
+    /// Whether an index could be placed if there were enough resources, or could move in a time slice.
     #[must_use]
     pub fn has_ready(&self) -> bool {
-        !self.queue.is_empty()
+        !self.queue.is_empty() || (self.slices.is_on && !self.live.is_empty())
     }
 
     /// Whether the worker takes new work: apply accepts it, and the worker answers.

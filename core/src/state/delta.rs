@@ -36,7 +36,8 @@ pub struct Delta {
     pub live: Vec<(Token, Option<LiveDelta>)>,
     pub workers: Vec<(WorkerId, Option<Worker>)>,
     pub whens: Vec<WhenDelta>,
-    /// Run time that the newest checkpoint preserves, ms. Only for indices with a deadline.
+    /// Run time that the newest checkpoint preserves, ms. Only for indices with a deadline or with time
+    /// slices.
     pub worked: Vec<(IndexRef, u64)>,
     /// Devices by UUID that were quarantined or returned to service.
     pub devices: Vec<(String, Option<Quarantine>)>,
@@ -137,6 +138,10 @@ impl State {
                 _ => {}
             }
         }
+        // A queue may have time slices now.
+        if !delta.queues.is_empty() && self.queues.specs().has_slices() {
+            delta.worked.extend(self.checkpoints.keys().filter_map(|at| self.worked(*at)));
+        }
         for (job, tasks) in &changes.reread {
             tasks.iter().for_each(|no| self.task_delta(*job, TaskNo(no), &mut delta));
         }
@@ -192,11 +197,13 @@ impl State {
         }
     }
 
-    /// Run time that the newest checkpoint preserves. `None` if the task has no deadline or its job
-    /// has ended.
+    /// Run time that the newest checkpoint preserves. `None` if the task has neither a deadline nor time
+    /// slices, or its job has ended.
     fn worked(&self, at: IndexRef) -> Option<(IndexRef, u64)> {
         let job = self.job(at.job).filter(|j| j.open > 0 || j.live > 0)?;
-        job.common(at.task).deadline.as_ref()?;
+        if job.common(at.task).deadline.is_none() {
+            self.queues.specs().slicing(&job.spec.queue)?;
+        }
         Some((at, self.checkpoints(at).last().map_or(0, |checkpoint| checkpoint.worked_ms)))
     }
 

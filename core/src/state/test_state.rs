@@ -153,6 +153,19 @@ impl TestJob {
         self
     }
 
+    /// Lets the last task save when it gets SIGUSR1, which is also sent each hour.
+    pub(crate) fn saves_on_signal(mut self) -> Self {
+        self.last().checkpoint.get_or_insert_default().every_ms = Some(3_600_000);
+        self.last().stop.signal = 10;
+        self
+    }
+
+    /// Sets an environment variable of the last task.
+    pub(crate) fn variable(mut self, name: &str, value: &str) -> Self {
+        self.last().env.insert(name.to_owned(), value.to_owned());
+        self
+    }
+
     pub(crate) fn timeout(mut self, ms: u64) -> Self {
         self.last().timeout_ms = Some(ms);
         self

@@ -66,6 +66,7 @@ mod results;
 mod secrets;
 mod shims;
 mod size;
+mod slices;
 mod slurm;
 mod spot;
 mod store;

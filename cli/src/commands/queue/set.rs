@@ -68,6 +68,13 @@ pub struct Args {
     /// How long a task runs before it can be preempted. Default: 30s.
     #[arg(long, value_name = "TIME")]
     min_run: Option<String>,
+    /// Order of tasks with the same priority: `age`, or with time slices `least_attained` or
+    /// `least_remaining`. Default: age.
+    #[arg(long, value_name = "ORDER")]
+    order: Option<String>,
+    /// How long a task runs before its time slice can end. Default: 6m.
+    #[arg(long, value_name = "TIME")]
+    slice: Option<String>,
     /// With --all: time after which past use counts half. Default: 7d.
     #[arg(long, value_name = "TIME", requires = "all")]
     half_life: Option<String>,
@@ -143,6 +150,8 @@ impl Args {
             submitters: self.submitters.clone(),
             preemption: self.preemption.clone(),
             min_run: self.min_run.clone(),
+            order: self.order.clone(),
+            slice: self.slice.clone(),
             half_life: self.half_life.clone(),
             create: self.create.clone(),
         }

@@ -5,6 +5,7 @@ use super::{document, named, user_of};
 use crate::error::ApiError;
 use muster_core::model::duration::Millis;
 use muster_core::model::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting};
+use muster_core::model::queue_order::QueueOrder;
 use muster_proto::api::queues_server::{Queues, QueuesServer};
 use muster_proto::api::{DeleteQueueRequest, Document, SetQueueRequest};
 use std::collections::BTreeSet;
@@ -75,11 +76,12 @@ fn settings(asked: &SetQueueRequest) -> Result<Vec<QueueSetting>, ApiError> {
     if let Some(text) = &asked.priorities {
         all.push(QueueSetting::Priorities(given(text, priorities)?));
     }
-    let times: [(&Option<String>, OfTime); 4] = [
+    let times: [(&Option<String>, OfTime); 5] = [
         (&asked.lease, QueueSetting::Lease),
         (&asked.lease_max, QueueSetting::LeaseMax),
         (&asked.min_run, QueueSetting::MinRun),
         (&asked.half_life, QueueSetting::HalfLife),
+        (&asked.slice, QueueSetting::Slice),
     ];
     for (text, setting) in times {
         if let Some(text) = text {
@@ -98,6 +100,13 @@ fn settings(asked: &SetQueueRequest) -> Result<Vec<QueueSetting>, ApiError> {
             return Err(bad("a user name is empty: separate names with one comma"));
         }
         all.push(QueueSetting::Submitters(users));
+    }
+    if let Some(text) = &asked.order {
+        all.push(QueueSetting::Order(given(text, |text| {
+            QueueOrder::parse(text).ok_or_else(|| {
+                bad(format!("{text:?} is no order: use age, least_attained or least_remaining"))
+            })
+        })?));
     }
     if let Some(text) = &asked.preemption {
         all.push(QueueSetting::Preemption(given(text, on_or_off)?));
@@ -163,6 +172,7 @@ mod tests {
             SetQueueRequest { priorities: Some("60".to_owned()), ..SetQueueRequest::default() },
             SetQueueRequest { lease: Some("60".to_owned()), ..SetQueueRequest::default() },
             SetQueueRequest { submitters: Some("ann,,bob".to_owned()), ..SetQueueRequest::default() },
+            SetQueueRequest { order: Some("fifo".to_owned()), ..SetQueueRequest::default() },
             SetQueueRequest { preemption: Some("yes".to_owned()), ..SetQueueRequest::default() },
         ] {
             assert!(settings(&bad).is_err(), "{bad:?}");

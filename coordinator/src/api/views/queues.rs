@@ -47,6 +47,8 @@ fn settings(spec: &QueueSpec) -> BTreeMap<String, String> {
         ("submitters", (!spec.submitters.is_empty()).then(users)),
         ("preemption", spec.preemption.map(on)),
         ("min_run", spec.min_run_ms.map(time)),
+        ("order", spec.order.map(|order| order.name().to_owned())),
+        ("slice", spec.slice_ms.map(time)),
         ("half_life", spec.half_life_ms.map(time)),
         ("create", spec.create.map(on)),
     ];

@@ -12,7 +12,7 @@ impl Apply<'_> {
     /// Asks these attempts to stop for a waiting index. Attempts that it may not preempt continue, and so do
     /// all of them if it does not wait any more.
     pub(super) fn preempt(&mut self, at: IndexRef, tokens: &[Token]) -> Answer {
-        let mut indices = 0;
+        let mut indices = self.end_slices(at, tokens);
         let Some((mut tree, claim)) = self.claim_of(at) else { return Ok(Reply::Changed { indices }) };
         for token in tokens {
             let Some(attempt) = self.state.live.get(token) else { continue };
@@ -32,6 +32,25 @@ impl Apply<'_> {
             indices += u64::from(self.stop_attempt(*token, StopReason::Preemption(at.job)));
         }
         Ok(Reply::Changed { indices })
+    }
+
+    /// Asks those attempts to stop whose time slice can end for this index of their queue. An attempt that
+    /// moves to other GPUs stops for its own index. Returns their number.
+    fn end_slices(&mut self, at: IndexRef, tokens: &[Token]) -> u64 {
+        let Some(spec) = self.state.jobs.get(&at.job).map(|job| job.spec.clone()) else { return 0 };
+        let Some(slicing) = self.state.queues.specs().slicing(&spec.queue) else { return 0 };
+        let waits = self.claim_of(at).is_some();
+        let mut indices = 0;
+        for token in tokens {
+            let Some(attempt) = self.state.live.get(token) else { continue };
+            let Some(job) = self.state.jobs.get(&attempt.at.job) else { continue };
+            let is_rival = waits && job.spec.queue == spec.queue && job.spec.priority <= spec.priority;
+            let (common, kept) = (job.common(attempt.at.task), self.state.checkpoints(attempt.at));
+            if (is_rival || attempt.at == at) && slicing.may_end(attempt, common, kept, self.stamp.tick) {
+                indices += u64::from(self.stop_attempt(*token, StopReason::Preemption(at.job)));
+            }
+        }
+        indices
     }
 
     /// What the index asks for, if it still waits.

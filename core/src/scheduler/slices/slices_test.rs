@@ -1,0 +1,206 @@
+//! Tests of time slices: which tasks stop, which start, and on which GPU model.
+
+use crate::command::Command;
+use crate::model::attempt::{EXIT_SAVED, Outcome};
+use crate::model::ids::Token;
+use crate::model::queue::{Counted, QueueChange, QueueSetting};
+use crate::model::queue_order::{QueueOrder, SPEEDS_VARIABLE};
+use crate::model::time::Tick;
+use crate::model::worker::Incarnation;
+use crate::reply::Reply;
+use crate::scheduler::{Policy, Preemption, View, plan};
+use crate::state::Applied;
+use crate::state::test_state::{TestJob, TestState, at, stored, worker_spec};
+use crate::version::CURRENT;
+
+const SLICES: [QueueSetting; 2] =
+    [QueueSetting::Order(Some(QueueOrder::LeastAttained)), QueueSetting::Slice(Some(60_000))];
+
+/// A running attempt.
+#[derive(Clone, Copy)]
+struct Running {
+    job: u64,
+    token: u64,
+    worker: u64,
+}
+
+fn set_queue(test: &mut TestState, settings: &[QueueSetting]) -> Applied {
+    let change = Box::new(QueueChange::Set { queue: "default".to_owned(), settings: settings.to_vec() });
+    let request = test.request();
+    let applied = test.apply(Command::ChangeQueue { request, change });
+    assert_eq!(applied.reply, Reply::Done);
+    applied
+}
+
+/// A cluster with this number of H100 on worker 1.
+fn cluster(gpus: usize, settings: &[QueueSetting]) -> TestState {
+    let mut test = TestState::with_worker(gpus);
+    test.apply(Command::SetVersion { version: CURRENT });
+    set_queue(&mut test, settings);
+    test
+}
+
+fn plain() -> TestJob {
+    TestJob::new().task(&[]).gpus(1)
+}
+
+fn saving() -> TestJob {
+    plain().saves_on_signal()
+}
+
+fn start(test: &mut TestState, job: u64, worker: u64) -> Running {
+    let token = test.place_on(worker, at(job, 0, 0), &[0]).expect("placed");
+    test.start(worker, token, at(job, 0, 0));
+    Running { job, token, worker }
+}
+
+fn run(test: &mut TestState, job: &TestJob, worker: u64) -> Running {
+    let job = test.submit(job);
+    start(test, job, worker)
+}
+
+fn save(test: &mut TestState, run: Running) {
+    let step = test.index;
+    assert!(test.save(run.worker, run.token, 0, at(run.job, 0, 0), stored(step, 1)));
+}
+
+fn save_and_end(test: &mut TestState, run: Running) {
+    save(test, run);
+    assert!(test.end_rank(run.worker, run.token, 0, at(run.job, 0, 0), Outcome::Exit(EXIT_SAVED)).is_some());
+}
+
+fn view_of(test: &TestState) -> View {
+    let mut view = View::default();
+    view.learn(test.state.full_delta());
+    test.state.workers().for_each(|worker| view.set_connected(worker.id, true));
+    view
+}
+
+/// Pairs of a job and a number.
+type Pairs = Vec<(u64, u64)>;
+
+/// Plans a cycle and applies its preemptions. Returns the tokens that stop with the job for which they do,
+/// and the placed jobs with their workers.
+fn cycle(test: &mut TestState) -> (Pairs, Pairs) {
+    let plan = plan(&mut view_of(test), Tick(test.tick), &Policy::default());
+    let mut stopped = Vec::new();
+    for Preemption { at, tokens } in plan.preemptions {
+        stopped.extend(tokens.iter().map(|token| (at.job.0, token.0)));
+        let indices = tokens.len() as u64;
+        assert_eq!(test.apply(Command::Preempt { at, tokens }).reply, Reply::Changed { indices });
+    }
+    let mut placed: Pairs = plan.placements.iter().map(|one| (one.at.job.0, one.seats[0].worker.0)).collect();
+    placed.sort_unstable();
+    (stopped, placed)
+}
+
+#[test]
+fn slices_let_two_tasks_take_turns() {
+    let mut test = cluster(1, &SLICES);
+    let first = run(&mut test, &saving(), 1);
+    let second = test.submit(&saving());
+    test.tick = 40_000;
+    save(&mut test, first);
+    assert_eq!(cycle(&mut test), (vec![], vec![]), "its slice is not over");
+    let mut view = view_of(&test);
+    let _ = plan(&mut view, Tick(test.tick), &Policy::default());
+    assert_eq!(view.next_look(), Some(Tick(60_000)));
+
+    test.tick = 70_000;
+    assert_eq!(cycle(&mut test), (vec![(second, first.token)], vec![]));
+    assert_eq!(cycle(&mut test), (vec![], vec![]), "it is stopping");
+    save_and_end(&mut test, first);
+    assert_eq!(cycle(&mut test), (vec![], vec![(second, 1)]), "the older job has had more");
+
+    let second = start(&mut test, second, 1);
+    test.tick = 140_000;
+    save(&mut test, second);
+    assert_eq!(cycle(&mut test), (vec![], vec![]), "both have had 70 s");
+    test.tick = 150_000;
+    assert_eq!(cycle(&mut test).0, [(first.job, second.token)]);
+}
+
+#[test]
+fn slices_never_stop_a_task_that_would_lose_its_progress() {
+    for (job, saves) in [(plain(), false), (saving(), false), (plain(), true)] {
+        let mut test = cluster(1, &SLICES);
+        let running = run(&mut test, &job, 1);
+        let waiting = test.submit(&saving());
+        if saves {
+            save(&mut test, running);
+        }
+        test.tick = 600_000;
+        assert_eq!(cycle(&mut test), (vec![], vec![]));
+        let forced = Command::Preempt { at: at(waiting, 0, 0), tokens: vec![Token(running.token)] };
+        assert_eq!(test.apply(forced).reply, Reply::Changed { indices: 0 });
+
+        save(&mut test, running);
+        assert_eq!(cycle(&mut test).0, [(waiting, running.token)], "it is at a checkpoint");
+    }
+}
+
+#[test]
+fn slices_only_end_for_the_same_queue_and_no_lower_priority() {
+    let mut test = cluster(1, &SLICES);
+    let running = run(&mut test, &saving(), 1);
+    save(&mut test, running);
+    let others = [test.submit(&saving().priority(49)), test.submit(&saving().queue("other"))];
+    test.tick = 600_000;
+    assert_eq!(cycle(&mut test), (vec![], vec![]));
+    for job in others {
+        let forced = Command::Preempt { at: at(job, 0, 0), tokens: vec![Token(running.token)] };
+        assert_eq!(test.apply(forced).reply, Reply::Changed { indices: 0 });
+    }
+}
+
+#[test]
+fn slices_share_the_quota_of_a_queue() {
+    let mut test = cluster(4, &SLICES);
+    let limit =
+        [QueueSetting::Nominal(Counted::Gpus, Some(1_000)), QueueSetting::Borrow(Counted::Gpus, Some(0))];
+    set_queue(&mut test, &limit);
+    let running = run(&mut test, &saving(), 1);
+    save(&mut test, running);
+    let waiting = test.submit(&saving());
+    test.tick = 60_000;
+    assert_eq!(cycle(&mut test), (vec![(waiting, running.token)], vec![]));
+}
+
+#[test]
+fn slices_count_the_time_from_before_they_were_switched_on() {
+    let mut test = cluster(1, &[QueueSetting::Weight(2)]);
+    let old = run(&mut test, &saving(), 1);
+    let new = test.submit(&saving());
+    test.tick = 600_000;
+    save(&mut test, old);
+    assert_eq!(cycle(&mut test), (vec![], vec![]), "off by default");
+    save_and_end(&mut test, old);
+    assert_eq!(cycle(&mut test).1, [(old.job, 1)]);
+
+    let mut view = view_of(&test);
+    let changes = set_queue(&mut test, &SLICES).changes;
+    view.learn(test.state.delta(&changes));
+
+    let placements = plan(&mut view, Tick(test.tick), &Policy::default()).placements;
+    assert_eq!(placements.iter().map(|one| one.at.job.0).collect::<Vec<_>>(), [new]);
+}
+
+#[test]
+fn slices_exchange_models_for_the_task_that_gains_more() {
+    let mut test = cluster(1, &SLICES);
+    let mut spec = Box::new(worker_spec("w2", 8, 1));
+    spec.devices[0].model = "T4".to_owned();
+    test.apply(Command::Register { spec, incarnation: Incarnation("a".to_owned()), held: Vec::new() });
+    let little = run(&mut test, &saving().variable(SPEEDS_VARIABLE, "H100=1100,T4=1000"), 1);
+    let much = run(&mut test, &saving().variable(SPEEDS_VARIABLE, "H100=4000,T4=1000"), 2);
+    save(&mut test, much);
+    test.tick = 60_000;
+    assert_eq!(cycle(&mut test), (vec![], vec![]), "the task on the H100 has no checkpoint");
+
+    save(&mut test, little);
+    assert_eq!(cycle(&mut test), (vec![(much.job, much.token)], vec![]));
+    save_and_end(&mut test, much);
+    assert_eq!(cycle(&mut test), (vec![(much.job, little.token)], vec![]), "it does not return to the T4");
+    save_and_end(&mut test, little);
+    assert_eq!(cycle(&mut test), (vec![], vec![(little.job, 2), (much.job, 1)]));
+}
