@@ -71,6 +71,10 @@ impl Ranges {
             "evict" => include_str!("../ranges/evict.toml"),
             "decide" => include_str!("../ranges/decide.toml"),
             "scale-in" => include_str!("../ranges/scale-in.toml"),
+            "gavel" => include_str!("../ranges/gavel.toml"),
+            "shockwave" => include_str!("../ranges/shockwave.toml"),
+            "share" => include_str!("../ranges/share.toml"),
+            "backlog" => include_str!("../ranges/backlog.toml"),
             _ => bail!("there are no expected ranges for {verb}"),
         };
         toml::from_str(text).with_context(|| format!("bench/ranges/{verb}.toml"))
@@ -106,6 +110,10 @@ mod tests {
             "store",
             "decide",
             "scale-in",
+            "gavel",
+            "shockwave",
+            "share",
+            "backlog",
             "container",
         ] {
             assert!(!Ranges::of(verb).expect(verb).0.is_empty(), "{verb}");

@@ -8,3 +8,7 @@ pub const SCALE_IN: &str =
     "Lost work when 1,000 machines are removed while tasks run and save checkpoints on them";
 pub const REPLAY: &str =
     "Published traces: unused GPUs for GPU tasks, or cost and lost work on spot instances";
+pub const GAVEL: &str = "Mean completion time of the jobs of Gavel on three GPU models, with time slices";
+pub const SHOCKWAVE: &str = "Completion time and fairness of the jobs of Shockwave, with time slices";
+pub const SHARE: &str = "Shares of three busy queues with weights, and the time to get a quota back";
+pub const BACKLOG: &str = "Duration of a scheduling cycle with a million waiting tasks in 1,000 queues";

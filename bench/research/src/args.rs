@@ -1,6 +1,7 @@
 //! The command line: verbs, the options that they share with `muster bench`, and the dispatcher.
 
 use crate::failure::{Failure, USAGE};
+use crate::schedule::{backlog, gavel, share, shockwave};
 use crate::{autoscale, decide, replay_args, scale_in};
 use anyhow::{Result, ensure};
 use clap::error::ErrorKind;
@@ -44,6 +45,14 @@ enum Verb {
     Decide(decide::DecideArgs),
     #[command(about = research::SCALE_IN)]
     ScaleIn(scale_in::ScaleInArgs),
+    #[command(about = research::GAVEL)]
+    Gavel(gavel::GavelArgs),
+    #[command(about = research::SHOCKWAVE)]
+    Shockwave(shockwave::ShockwaveArgs),
+    #[command(about = research::SHARE)]
+    Share(share::ShareArgs),
+    #[command(about = research::BACKLOG)]
+    Backlog(backlog::BacklogArgs),
     #[command(about = research::REPLAY)]
     Replay(replay_args::ReplayArgs),
 }
@@ -85,6 +94,26 @@ fn measure(Line { verb, options, connection }: Line) -> Result<Finished> {
         Verb::Decide(args) => {
             let mut measurement = Measurement::start("decide", &options)?;
             decide::run(&args, options.seed, &mut measurement.recorder)?;
+            measurement.finish(&options)
+        }
+        Verb::Gavel(args) => {
+            let mut measurement = Measurement::start("gavel", &options)?;
+            gavel::run(&args, &mut measurement.recorder)?;
+            measurement.finish(&options)
+        }
+        Verb::Shockwave(args) => {
+            let mut measurement = Measurement::start("shockwave", &options)?;
+            shockwave::run(&args, &mut measurement.recorder)?;
+            measurement.finish(&options)
+        }
+        Verb::Share(args) => {
+            let mut measurement = Measurement::start("share", &options)?;
+            share::run(&args, options.seed, &mut measurement.recorder)?;
+            measurement.finish(&options)
+        }
+        Verb::Backlog(args) => {
+            let mut measurement = Measurement::start("backlog", &options)?;
+            backlog::run(&args, options.seed, &mut measurement.recorder)?;
             measurement.finish(&options)
         }
         Verb::ScaleIn(args) => {

@@ -4,7 +4,8 @@
 //! Code map: `args` verbs and options · `failure` errors and exit codes · `replay_args` the verb
 //! `replay`: `replay` for a trace of GPU tasks, `spot` for one of spot availability · `autoscale`
 //! both traces, with machines that are bought · `decide` a single autoscaling decision · `scale_in`
-//! machines that are removed while tasks run · `chance` random numbers · `seeds` lists of seeds.
+//! machines that are removed while tasks run · `schedule` queues and time slices in virtual time ·
+//! `chance` random numbers · `seeds` lists of seeds.
 //!
 //! No other crate depends on this one, so `muster` does not contain it.
 

@@ -12,7 +12,7 @@ use muster_core::model::queue::QueueChange;
 use muster_core::model::time::{Stamp, Tick, Wall};
 use muster_core::model::worker::Incarnation;
 use muster_core::reply::Reply;
-use muster_core::scheduler::{Policy, Preemption, View, plan};
+use muster_core::scheduler::{Plan, Policy, Preemption, View, plan};
 use muster_core::state::{Entry, State};
 use muster_core::version::CURRENT;
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +59,8 @@ pub struct Cluster {
     index: u64,
 }
 
-fn incarnation() -> Incarnation {
+/// That of every worker.
+pub(super) fn incarnation() -> Incarnation {
     Incarnation("bench".to_owned())
 }
 
@@ -126,7 +127,12 @@ impl Cluster {
         held as f64 / (gpus as f64 * self.now as f64).max(1.0)
     }
 
-    fn apply(&mut self, command: &Command) -> Reply {
+    /// The plan of a cycle at this time. It is not applied.
+    pub(super) fn plan(&mut self) -> Plan {
+        plan(&mut self.view, Tick(self.now), &Policy::default())
+    }
+
+    pub(super) fn apply(&mut self, command: &Command) -> Reply {
         self.index += 1;
         let stamp = Stamp { wall: Wall(self.now.cast_signed()), tick: Tick(self.now) };
         let applied = self.state.apply(Entry { index: self.index, stamp, command });
@@ -172,7 +178,7 @@ impl Cluster {
 
     /// A scheduling cycle. Returns whether another one has to follow at once.
     fn cycle(&mut self) -> Result<bool> {
-        let plan = plan(&mut self.view, Tick(self.now), &Policy::default());
+        let plan = self.plan();
         let has_placed = !plan.placements.is_empty();
         if has_placed {
             match self.apply(&Command::ApplyPlan { placements: plan.placements }) {

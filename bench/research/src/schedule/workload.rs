@@ -1,10 +1,13 @@
 //! Input and output of a virtual cluster: workers, queues, jobs, and what happened to each job.
 
-use muster_core::model::job_spec::{JobSpec, Run, TaskCommon, TaskSpec};
+use muster_core::model::job_spec::{CheckpointSpec, JobSpec, Run, TaskCommon, TaskSpec};
 use muster_core::model::queue::QueueSetting;
+use muster_core::model::queue_order::QueueOrder;
 use muster_core::model::resources::{GpuAmount, GpuRequest};
 use muster_core::model::worker::{Device, WorkerSpec};
 use std::collections::BTreeMap;
+
+const SIGUSR1: i32 = 10;
 
 /// A cluster without jobs.
 #[derive(Debug, Clone, Default)]
@@ -25,6 +28,7 @@ pub struct Setup {
 pub enum Saves {
     Never,
     /// At this interval, ms. A stop loses the work since the last one.
+    #[allow(dead_code, reason = "no published trace has such jobs")]
     Every(u64),
     /// Once after this time, ms, and whenever it is asked to stop.
     AtStop(u64),
@@ -66,6 +70,15 @@ impl Job {
         }
     }
 
+    /// The same, but it saves when it gets its signal, first after `every_ms`.
+    pub fn saving(arrival_ms: u64, gpus: u32, work_ms: u64, every_ms: u64) -> Self {
+        let mut job = Self { saves: Saves::AtStop(every_ms), ..Self::new(arrival_ms, gpus, work_ms) };
+        let checkpoint = CheckpointSpec { every_ms: Some(every_ms), ..CheckpointSpec::default() };
+        job.common.checkpoint = Some(Box::new(checkpoint));
+        job.common.stop.signal = SIGUSR1;
+        job
+    }
+
     /// The job as it is submitted.
     pub fn spec(&self) -> JobSpec {
         let run = Run::Exec(["train"].into_iter().collect());
@@ -101,6 +114,11 @@ pub struct Record {
     pub preemptions: u32,
     /// Whether its time limit ended it.
     pub timed_out: bool,
+}
+
+/// The settings that give the default queue time slices.
+pub fn sliced_queue(order: QueueOrder, slice_ms: u64) -> Vec<(String, Vec<QueueSetting>)> {
+    vec![("default".to_owned(), vec![QueueSetting::Order(Some(order)), QueueSetting::Slice(Some(slice_ms))])]
 }
 
 /// A worker with GPUs of one model, and with 16 CPUs and 128 GiB for each.

@@ -13,6 +13,14 @@ pub enum Verb {
     Decide(Arguments),
     #[command(about = research::SCALE_IN)]
     ScaleIn(Arguments),
+    #[command(about = research::GAVEL)]
+    Gavel(Arguments),
+    #[command(about = research::SHOCKWAVE)]
+    Shockwave(Arguments),
+    #[command(about = research::SHARE)]
+    Share(Arguments),
+    #[command(about = research::BACKLOG)]
+    Backlog(Arguments),
     #[command(about = research::REPLAY)]
     Replay(Arguments),
 }
@@ -36,6 +44,10 @@ impl Verb {
             Self::Autoscale(arguments) => ("autoscale", arguments),
             Self::Decide(arguments) => ("decide", arguments),
             Self::ScaleIn(arguments) => ("scale-in", arguments),
+            Self::Gavel(arguments) => ("gavel", arguments),
+            Self::Shockwave(arguments) => ("shockwave", arguments),
+            Self::Share(arguments) => ("share", arguments),
+            Self::Backlog(arguments) => ("backlog", arguments),
             Self::Replay(arguments) => ("replay", arguments),
         };
         let mut line = options.arguments();
