@@ -37,6 +37,7 @@ pub mod placement;
 pub mod plain_text;
 pub mod pool;
 pub mod queue;
+pub mod queue_order;
 pub mod ranges;
 pub mod reservation;
 pub mod resources;

@@ -63,6 +63,7 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
         let runs = live.get(token).is_some_and(|live| live.attempt.stop.is_none());
         runs && now < at.plus(ASKED_MS)
     });
+    view.rank_slices(now);
     let mut cycle = Cycle {
         now,
         preemptions: Preemptions::new(view),
@@ -81,6 +82,7 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
         refused: 0,
     };
     let placements = cycle.run(view, &mut board, policy);
+    cycle.move_to_faster_models(view);
     cycle.show_reserved(view, &mut board);
     let is_cut = cycle.placed >= policy.placements_max;
     cycle.keep_reservations(view, is_cut);
@@ -92,7 +94,7 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
     let asked = preemptions.iter().flat_map(|preemption| &preemption.tokens);
     view.asked.extend(asked.map(|token| (*token, now)));
     let asked_until = (!preemptions.is_empty()).then(|| now.plus(ASKED_MS));
-    view.look_at = cycle.look_at.into_iter().chain(asked_until).min();
+    view.look_at = cycle.look_at.into_iter().chain(asked_until).chain(view.slices.look_at).min();
     Plan { based_on: view.tick, placements, preemptions }
 }
 
@@ -113,7 +115,7 @@ fn names_workers(ask: &Ask) -> bool {
 
 /// What follows an index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Then {
+pub(super) enum Then {
     /// The next index of its class.
     NextIndex,
     /// The next class: all indices were placed, or the rest has to wait for the next cycle.
@@ -159,7 +161,7 @@ impl Cycle {
         let mut full: BTreeSet<u64> = BTreeSet::new();
         let mut turns = Turns::new(view, self.now);
         self.restore_reservations(view, board, &mut turns.tree);
-        while full.len() < view.lanes.requests()
+        while (full.len() < view.lanes.requests() || view.slices.is_on)
             && let Some(mut turn) = turns.take()
         {
             loop {
@@ -167,7 +169,11 @@ impl Cycle {
                     return placements;
                 }
                 self.reserve(view, board, &mut evicting, &turn.opened.class);
-                let then = self.next_index(view, board, &mut turns.tree, &mut turn, &mut placements);
+                let then = if turn.walk.listed.is_some() {
+                    self.next_in_slice(view, board, &mut turns.tree, &mut turn, &mut placements)
+                } else {
+                    self.next_index(view, board, &mut turns.tree, &mut turn, &mut placements)
+                };
                 match then {
                     Then::NextIndex | Then::NextClass => {}
                     Then::NextLane => turn.walk.close_lane(),
@@ -193,7 +199,7 @@ impl Cycle {
     }
 
     /// Places the next index of a class, or finds out why it has to wait.
-    fn next_index<'a>(
+    pub(super) fn next_index<'a>(
         &mut self,
         view: &'a View,
         board: &mut CapacityIndex,

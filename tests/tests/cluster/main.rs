@@ -70,6 +70,7 @@ mod results;
 mod secrets;
 mod shims;
 mod size;
+mod slices;
 mod slurm;
 mod spot;
 mod store;
