@@ -92,6 +92,9 @@ pub enum ApiError {
     Login(#[from] LoginError),
     #[error("{0}")]
     BadRequest(String),
+    /// A time that cannot be explained.
+    #[error("{message}")]
+    BadTime { message: String, hint: String },
     #[error("the job file is larger than {} MiB", .0 >> 20)]
     TooLarge(usize),
     #[error("the contents of blob {0} do not match its ID")]
@@ -205,7 +208,7 @@ impl ApiError {
             Self::Impossible { .. } => "RESOURCE_IMPOSSIBLE",
             Self::Forbidden(_) | Self::ForeignQueue { .. } => "FORBIDDEN",
             Self::Login(error) => error.code(),
-            Self::BadRequest(_) | Self::Bytes(_) => "BAD_REQUEST",
+            Self::BadRequest(_) | Self::BadTime { .. } | Self::Bytes(_) => "BAD_REQUEST",
             Self::TooLarge(_) => "TOO_LARGE",
             Self::WrongBlob(_) => "WRONG_BLOB",
             Self::NoWorkdir => "WORKDIR_MISSING",
@@ -251,6 +254,7 @@ impl ApiError {
         let text = match self {
             Self::Spec(errors) => return errors.0.first().and_then(|error| error.hint.clone()),
             Self::Impossible { hint, .. }
+            | Self::BadTime { hint, .. }
             | Self::WouldBeSkipped { hint, .. }
             | Self::NoSecret { hint, .. } => return Some(hint.clone()),
             Self::SecretInUse { options, .. } => {
@@ -460,6 +464,7 @@ impl ApiError {
             | Self::Impossible { .. }
             | Self::WorkdirNotSent
             | Self::BadRequest(_)
+            | Self::BadTime { .. }
             | Self::Bytes(_)
             | Self::TooLarge(_)
             | Self::WrongBlob(_) => Code::InvalidArgument,

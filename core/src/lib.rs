@@ -27,6 +27,7 @@
 //! - `autoscale`: desired capacity of pools
 //! - `accounting`: the ledger of time and cost
 //! - `queues`: use, quotas and fair share of queues
+//! - `past`: past states, rebuilt from attempts and events
 //! - `api_types`: API documents
 //! - `version`: cluster versions for rolling upgrades
 
@@ -45,6 +46,7 @@ pub mod health;
 pub mod job_file;
 pub mod leader;
 pub mod model;
+pub mod past;
 pub mod queues;
 pub mod reply;
 pub mod scheduler;

@@ -84,6 +84,7 @@ impl Service {
             let first = first.unwrap_or_default();
             let doc = ExplainDoc {
                 id: id.to_owned(),
+                past: None,
                 state: job.state().as_str().to_owned(),
                 part_state: part_state(job, target).map(str::to_owned),
                 running: running(state, job, target),

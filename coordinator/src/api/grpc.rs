@@ -26,6 +26,7 @@ use crate::util::clock::wall_ms;
 use futures::{Stream, StreamExt};
 use muster_core::job_file::{Format, limits};
 use muster_core::model::ids::JobId;
+use muster_proto::api::ExplainAtRequest;
 use muster_proto::api::api_server::{Api, ApiServer};
 use muster_proto::api::{
     BackupChunk, BackupRequest, Blob, BlobIds, ChangeReply, ChangeRequest, CostRequest, CreateJoinTokenReply,
@@ -255,6 +256,11 @@ impl Api for Grpc {
 
     async fn explain(&self, call: Request<GetRequest>) -> Result<Response<Document>, Status> {
         read(accepts_stale(&call), self.0.explain(&call.into_inner().id)).await
+    }
+
+    async fn explain_at(&self, call: Request<ExplainAtRequest>) -> Result<Response<Document>, Status> {
+        let ask = call.get_ref();
+        read(accepts_stale(&call), self.0.explain_at(&ask.id, &ask.at)).await
     }
 
     async fn list_devices(&self, call: Request<ListRequest>) -> Result<Response<Document>, Status> {

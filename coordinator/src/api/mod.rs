@@ -15,6 +15,7 @@ pub mod devices;
 pub mod drill;
 pub mod events;
 pub mod explain;
+mod explain_at;
 mod failed_resume;
 mod gpu_use;
 pub mod grpc;

@@ -1,5 +1,6 @@
 //! API document that explains why a job waits.
 
+use super::past::PastDoc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +10,10 @@ use serde::{Deserialize, Serialize};
 pub struct ExplainDoc {
     /// The requested ID: `42`, `42.train` or `42.train[7]`.
     pub id: String,
+    /// Only in the explanation of a past time. A task is then `waiting`, `running`, `ended`, `skipped` or
+    /// `unknown`, and has no position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub past: Option<PastDoc>,
     /// State of the job.
     pub state: String,
     /// State of the requested task or index. Absent for a job.

@@ -12,7 +12,7 @@ use crate::failure::{DONE, Done};
 use crate::output::zone::{localized, stamp};
 use crate::output::{self, OutputArgs, visible::visible};
 use muster_core::api_types::{BlockerDoc, EndDoc, ExplainDoc, RunningDoc, TaskExplainDoc};
-use muster_proto::api::{GetRequest, JobPageRequest};
+use muster_proto::api::{ExplainAtRequest, GetRequest, JobPageRequest};
 use std::fmt::Write;
 
 /// Maximum number of running attempts in the text; `--output json` has up to 20.
@@ -31,6 +31,10 @@ pub struct Args {
     /// job.
     #[arg(value_name = "ID")]
     id: String,
+    /// Explain a past time: 10m (ago), 15:33, or a time such as 2026-11-23T11:05:00Z. Without Z or an
+    /// offset, it is local time.
+    #[arg(long, value_name = "TIME")]
+    at: Option<String>,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -39,9 +43,13 @@ impl Args {
     /// # Errors
     /// The job does not exist, or no coordinator is reachable.
     pub async fn run(self, global: &Global) -> Done {
+        let at = self.at.as_deref().map(super::explain_at::moment).transpose()?;
         let mut client = Client::new(global)?;
         let id = resolve(&mut client, &self.id).await?;
         target(&id)?;
+        if let Some(at) = at {
+            return super::explain_at::run(&mut client, ExplainAtRequest { id, at }, self.output).await;
+        }
         let ask = GetRequest { id };
         let (json, doc) = client.document::<ExplainDoc>(async |api| api.explain(ask.clone()).await).await?;
         if self.output.is_json() {

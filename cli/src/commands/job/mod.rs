@@ -3,6 +3,7 @@
 pub mod cancel;
 pub mod cause;
 pub mod explain;
+mod explain_at;
 pub mod failed;
 pub mod graph;
 pub mod hold;

@@ -117,6 +117,15 @@ struct Shown {
     fields: Option<Fields>,
 }
 
+/// The query of an explanation.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Explained {
+    /// Explain this past time instead of the present: an RFC 3339 time, or a duration before now such as
+    /// `10m`.
+    at: Option<String>,
+}
+
 /// The created job.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "Submitted")]
@@ -225,6 +234,7 @@ pub(super) fn routes(api: Api) -> Api {
             explain_target,
             Operation::new("jobs", "explain", explain)
                 .path("id", "ID of a job, a task or an index", target_schema())
+                .query::<Explained>()
                 .answers::<ExplainDoc>("The reasons"),
         );
     let changed = |id, about| {
@@ -428,8 +438,15 @@ async fn list_tasks(
     Ok(page::linked(Doc(TasksDoc { tasks }), &uri, last.as_deref().map(|last| ("after", last))))
 }
 
-async fn explain_target(State(service): State<Service>, Id(id): Id) -> Result<Doc<ExplainDoc>, Problem> {
-    Ok(Doc(service.explain(&id).await?))
+async fn explain_target(
+    State(service): State<Service>,
+    Id(id): Id,
+    Query(asked): Query<Explained>,
+) -> Result<Doc<ExplainDoc>, Problem> {
+    Ok(Doc(match asked.at {
+        Some(at) => service.explain_at(&id, &at).await?,
+        None => service.explain(&id).await?,
+    }))
 }
 
 async fn cancel(State(service): State<Service>, Id(id): Id, call: Mutation) -> Result<Doc<Changed>, Problem> {

@@ -46,7 +46,7 @@ pub(super) static RULES: &[Rule] = &[
             "GET /v1/jobs/{id}/tasks/{task}/indices",
         ],
     ),
-    read(&["explain"], VIEW, &["Api/Explain", "GET /v1/jobs/{id}/explain"]),
+    read(&["explain"], VIEW, &["Api/Explain", "Api/ExplainAt", "GET /v1/jobs/{id}/explain"]),
     read(&["logs"], VIEW, &["Api/Logs", "GET /v1/jobs/{id}/logs"]),
     read(&["wait"], VIEW, &["Api/Watch"]),
     read(&["checkpoint list"], VIEW, &["Api/ListCheckpoints", "GET /v1/checkpoints"]),

@@ -1,0 +1,121 @@
+//! The past of a cluster, rebuilt from what members keep: attempts, jobs and events. Out of scope: reading
+//! those from disk.
+//!
+//! - `explain`: why a job waited at a past time
+//! - `tasks`: how far the tasks of a job were
+//! - `workers`: which workers accepted tasks
+
+mod explain;
+#[cfg(test)]
+mod explain_test;
+mod tasks;
+mod workers;
+
+pub use explain::{Moment, explain_at};
+pub use workers::KnownWorker;
+
+use crate::model::attempt::{Attempt, Cause};
+use crate::model::ids::{IndexRef, JobId};
+use crate::model::job::{IndexState, JobState, TaskOutcome};
+use crate::model::job_spec::JobSpec;
+use crate::model::placement::Seat;
+use crate::model::time::Wall;
+use crate::state::{History, Job};
+use std::sync::Arc;
+
+/// An attempt, ended or not, as the time in which it had its resources.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Span {
+    pub at: IndexRef,
+    pub number: u32,
+    pub seats: Vec<Seat>,
+    pub placed: Wall,
+    pub started: Option<Wall>,
+    /// `None` for a live attempt.
+    pub end: Option<End>,
+}
+
+/// The end of an attempt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct End {
+    pub at: Wall,
+    pub cause: Cause,
+    /// Whether another attempt followed automatically.
+    pub retried: bool,
+}
+
+impl Span {
+    #[must_use]
+    pub fn of_live(attempt: &Attempt) -> Self {
+        Self {
+            at: attempt.at,
+            number: attempt.number,
+            seats: attempt.seats.clone(),
+            placed: attempt.placed.wall,
+            started: attempt.started.map(|started| started.wall),
+            end: None,
+        }
+    }
+
+    #[must_use]
+    pub fn of_ended(ended: History) -> Self {
+        Self {
+            at: ended.at,
+            number: ended.number,
+            seats: ended.seats,
+            placed: ended.placed.wall,
+            started: ended.started.map(|started| started.wall),
+            end: Some(End { at: ended.ended.wall, cause: ended.cause, retried: ended.retried }),
+        }
+    }
+
+    /// Whether the attempt had its resources at this time.
+    #[must_use]
+    pub fn covers(&self, time: Wall) -> bool {
+        self.placed <= time && self.end.as_ref().is_none_or(|end| time < end.at)
+    }
+}
+
+/// The owner and the specification of a job.
+#[derive(Debug, Clone)]
+pub struct Owner {
+    pub user: String,
+    pub spec: Arc<JobSpec>,
+}
+
+impl Owner {
+    #[must_use]
+    pub fn of(job: &Job) -> Self {
+        Self { user: job.user.clone(), spec: job.spec.clone() }
+    }
+}
+
+/// The job to explain, as it is now.
+#[derive(Debug, Clone)]
+pub struct Subject {
+    pub id: JobId,
+    pub spec: Arc<JobSpec>,
+    pub submitted: Wall,
+    pub ended: Option<Wall>,
+    state: JobState,
+    /// For each task: its result, and whether it has cancelled or skipped indices.
+    tasks: Vec<(Option<TaskOutcome>, bool)>,
+}
+
+impl Subject {
+    #[must_use]
+    pub fn of(job: &Job) -> Self {
+        let tasks = job.tasks().iter().map(|task| {
+            let dropped = task.indices.count(IndexState::Cancelled) + task.indices.count(IndexState::Skipped);
+            (task.outcome(), dropped > 0)
+        });
+        Self {
+            id: job.id,
+            spec: job.spec.clone(),
+            submitted: job.submitted.wall,
+            ended: job.ended.map(|ended| ended.wall),
+            state: job.state(),
+            tasks: tasks.collect(),
+        }
+    }
+}
