@@ -7,4 +7,4 @@ pub const DECIDE: &str = "Duration of one autoscaling decision for 10,000 waitin
 pub const SCALE_IN: &str =
     "Lost work when 1,000 machines are removed while tasks run and save checkpoints on them";
 pub const REPLAY: &str =
-    "Published traces: unused GPUs for GPU tasks, or cost and lost work on spot instances";
+    "Published traces of GPU tasks and spot instances, or the backup of a cluster with another policy";

@@ -5,6 +5,7 @@
 //! `replay`: `replay` for a trace of GPU tasks, `spot` for one of spot availability · `autoscale`
 //! both traces, with machines that are bought · `decide` a single autoscaling decision · `scale_in`
 //! machines that are removed while tasks run · `chance` random numbers · `seeds` lists of seeds.
+//! `own_past` replays the backup of a cluster.
 //!
 //! No other crate depends on this one, so `muster` does not contain it.
 
@@ -13,6 +14,7 @@ mod autoscale;
 mod chance;
 mod decide;
 mod failure;
+mod own_past;
 mod replay;
 mod replay_args;
 mod scale_in;

@@ -1,9 +1,10 @@
 //! `muster bench replay TRACE`: the command line of the replays.
 
+use crate::own_past;
 use crate::replay::{MixOf, run as replay};
 use crate::seeds::seeds;
 use crate::spot::{self, RunSet, goodput};
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::ValueEnum;
 use muster_bench::{Options, say};
 use std::path::PathBuf;
@@ -14,12 +15,20 @@ use std::path::PathBuf;
 )]
 pub struct ReplayArgs {
     /// Trace to replay.
-    #[arg(value_enum)]
-    trace: TraceName,
+    #[arg(value_enum, required_unless_present = "from_backup")]
+    trace: Option<TraceName>,
     /// Directory with `alibaba-gpu-v2023/` (github.com/alibaba/clusterdata,
     /// `cluster-trace-gpu-v2023`) or `spot-aws/` (github.com/skypilot-org/spot-traces).
-    #[arg(long, value_name = "DIR")]
-    traces: PathBuf,
+    #[arg(long, value_name = "DIR", required_unless_present = "from_backup")]
+    traces: Option<PathBuf>,
+    /// Instead of a trace, replay the work in this file of `muster cluster backup`.
+    #[arg(long, value_name = "FILE", requires = "policy")]
+    #[arg(conflicts_with_all = ["trace", "traces", "variants", "seeds", "mix", "windows"])]
+    from_backup: Option<PathBuf>,
+    /// For --from-backup: changes of the cluster's settings, of fifo, preemption=on, preemption=off and
+    /// weight:QUEUE=N.
+    #[arg(long, value_name = "CHANGES", value_delimiter = ',', conflicts_with = "trace")]
+    policy: Vec<own_past::Change>,
     /// For openb: variants to replay, of 15; default: all.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     variants: Vec<String>,
@@ -57,36 +66,43 @@ enum MixName {
 /// # Errors
 /// A file does not exist, a name is invalid, or an option belongs to another trace.
 pub fn run(args: &ReplayArgs, options: &Options) -> Result<String> {
+    if let Some(file) = &args.from_backup {
+        let document = own_past::compare(own_past::read(file, &options.directory())?, &args.policy)?;
+        return options.output.render(&document, |document| document.table());
+    }
+    let (Some(trace), Some(traces)) = (args.trace, args.traces.as_deref()) else {
+        bail!("name a trace and --traces, or --from-backup");
+    };
     let of_openb = !args.variants.is_empty() || args.seeds.is_some() || args.mix.is_some();
     ensure!(
-        args.trace == TraceName::Openb || !of_openb,
+        trace == TraceName::Openb || !of_openb,
         "--variants, --seeds and --mix are options of `replay openb`; leave them out"
     );
     ensure!(
-        args.trace == TraceName::Spot || args.windows.is_none(),
+        trace == TraceName::Spot || args.windows.is_none(),
         "--windows is an option of `replay spot`; leave it out"
     );
-    match args.trace {
+    match trace {
         TraceName::Openb => {
             let seeds = seeds(args.seeds.as_deref().unwrap_or("42-51"))?;
             let mix = match args.mix.unwrap_or(MixName::List) {
                 MixName::List => MixOf::List,
                 MixName::Learnt => MixOf::Learnt,
             };
-            let document = replay(&args.traces, &args.variants, &seeds, mix, |variant| {
+            let document = replay(traces, &args.variants, &seeds, mix, |variant| {
                 say(&format!("{}: {:.2} % unallocated", variant.variant, variant.unallocated_pct_mean));
             })?;
             options.output.render(&document, |document| document.table())
         }
         TraceName::Spot => {
             let set = args.windows.unwrap_or(RunSet::Evaluator);
-            let document = spot::run(&args.traces, set, |row| {
+            let document = spot::run(traces, set, |row| {
                 say(&format!("{}: {:.2} USD, {} late", row.name, row.mean_usd, row.misses));
             })?;
             options.output.render(&document, |document| document.table())
         }
         TraceName::Goodput => {
-            let document = goodput::run(&args.traces, options.seed)?;
+            let document = goodput::run(traces, options.seed)?;
             options.output.render(&document, |document| document.table())
         }
     }

@@ -3,6 +3,7 @@
 //!
 //! - [`format`]: the file format, in which a chain of checksums covers every byte
 //! - `read`: verification and unpacking
+//! - [`recording()`]: the work that a backup records, for a replay
 //! - `recovery`: whether a recovery key opens a backup
 //! - [`restore`]: creation of a data directory
 //!
@@ -14,10 +15,12 @@ mod backup_test;
 mod error;
 mod format;
 mod read;
+mod recording;
 mod recovery;
 mod restore;
 
 pub use error::BackupError;
 pub use format::{FORMAT, Head, write};
 pub use read::{Verified, verify};
+pub use recording::recording;
 pub use restore::{Restore, Restored, check_rows, restore};

@@ -191,7 +191,7 @@ fn staging(dir: &Path) -> Result<PathBuf, BackupError> {
     Ok(staging)
 }
 
-fn private_dir(path: &Path) -> std::io::Result<()> {
+pub(super) fn private_dir(path: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::DirBuilderExt;
     fs::DirBuilder::new().mode(0o700).create(path)
 }
@@ -370,7 +370,7 @@ async fn create_store(url: &str, cluster: &str, dir: &Path) -> Result<(), StoreE
 }
 
 /// Compares the digest of the rows with the stored one. A copy with missing rows is rejected.
-fn complete(files: &Checkpoint, file: &Path) -> Result<(), BackupError> {
+pub(super) fn complete(files: &Checkpoint, file: &Path) -> Result<(), BackupError> {
     raft::check_copy::<CoreMachine, RocksDisk>(files)
         .map_err(|error| BackupError::Unpack { path: file.to_owned(), reason: error.to_string() })
 }

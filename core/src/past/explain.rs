@@ -241,6 +241,9 @@ impl<'a> Rebuilt<'a> {
             Some(reason) => doc.blockers.push(whole(reason)),
             None => self.add_workers(&mut doc, no),
         }
+        if progress.was_held {
+            self.not_known(format!("task {name} had no retry after a failure of the platform; the time of a release is not recorded"));
+        }
         if progress.was_retried {
             self.not_known(format!(
                 "task {name} had failed before; the end of its retry delay is not recorded"

@@ -2,16 +2,19 @@
 //! those from disk.
 //!
 //! - `explain`: why a job waited at a past time
+//! - `recording`: the work that ran, for a replay with another policy
 //! - `tasks`: how far the tasks of a job were
 //! - `workers`: which workers accepted tasks
 
 mod explain;
 #[cfg(test)]
 mod explain_test;
+mod recording;
 mod tasks;
 mod workers;
 
 pub use explain::{Moment, explain_at};
+pub use recording::{Recording, Run};
 pub use workers::KnownWorker;
 
 use crate::model::attempt::{Attempt, Cause};
@@ -31,6 +34,8 @@ pub struct Span {
     pub seats: Vec<Seat>,
     pub placed: Wall,
     pub started: Option<Wall>,
+    /// Whether it committed a checkpoint.
+    pub has_saved: bool,
     /// `None` for a live attempt.
     pub end: Option<End>,
 }
@@ -53,6 +58,7 @@ impl Span {
             seats: attempt.seats.clone(),
             placed: attempt.placed.wall,
             started: attempt.started.map(|started| started.wall),
+            has_saved: attempt.progress.committed.is_some(),
             end: None,
         }
     }
@@ -65,8 +71,17 @@ impl Span {
             seats: ended.seats,
             placed: ended.placed.wall,
             started: ended.started.map(|started| started.wall),
+            has_saved: ended.committed.is_some(),
             end: Some(End { at: ended.ended.wall, cause: ended.cause, retried: ended.retried }),
         }
+    }
+
+    /// Whether the attempt ended its index. Without a retry, a loss or a device fault puts it on hold.
+    fn is_last(&self) -> bool {
+        self.end.as_ref().is_some_and(|end| {
+            let is_held = end.cause.is_lost() || matches!(end.cause, Cause::Device(_));
+            !end.retried && !is_held
+        })
     }
 
     /// Whether the attempt had its resources at this time.

@@ -18,6 +18,8 @@ pub(super) struct Progress {
     pub had_begun: bool,
     /// Whether an index had failed and was to be tried again.
     pub was_retried: bool,
+    /// Whether an index was not tried again after failures of the platform.
+    pub was_held: bool,
     /// Whether an index that had ended has a later attempt.
     pub was_rerun: bool,
     /// The first placement after that time.
@@ -36,6 +38,7 @@ impl Progress {
             match last.end.as_ref().filter(|end| end.at <= time) {
                 None => found.running += 1,
                 Some(end) if end.retried => found.was_retried |= end.cause.is_charged(),
+                Some(_) if !last.is_last() => found.was_held = true,
                 Some(_) => {
                     found.ended += 1;
                     found.was_rerun |= next.is_some();

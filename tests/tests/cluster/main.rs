@@ -61,6 +61,7 @@ mod prometheus;
 mod queues;
 mod reads;
 mod released;
+mod replay;
 mod rest;
 mod results;
 mod secrets;

@@ -33,7 +33,7 @@ pub struct Args {
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Directory of the new member's log, state and secrets; missing or empty.
-    #[arg(long, value_name = "DIR", required_unless_present = "verify_only")]
+    #[arg(long, value_name = "DIR", required_unless_present_any = ["verify_only", "print_history"])]
     data_dir: Option<PathBuf>,
     /// Address on which the new member will listen.
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7070")]
@@ -59,6 +59,10 @@ pub struct Args {
     /// it. Needs disk space for a copy beside the file.
     #[arg(long)]
     verify_only: bool,
+    /// Only print the workers, the queues and the work that the backup records, as JSON for `muster bench
+    /// replay`. Needs disk space for a copy in the temporary directory.
+    #[arg(long, conflicts_with_all = ["verify_only", "data_dir"])]
+    print_history: bool,
     #[command(flatten)]
     tls: TlsArgs,
     #[command(flatten)]
@@ -71,6 +75,13 @@ impl Args {
     pub fn run(self, global: &Global) -> Done {
         let bytes =
             std::fs::metadata(&self.file).map_err(|error| Failure::io("read", &self.file, &error))?.len();
+        if self.print_history {
+            let name = format!("muster-history-{}-{}", std::process::id(), time::now_ms());
+            let recording =
+                backup::recording(&self.file, &std::env::temp_dir().join(name)).map_err(refused)?;
+            output::data(&serde_json::to_string(&recording).unwrap_or_default())?;
+            return Ok(DONE);
+        }
         if self.verify_only {
             let shown = bar("checking", bytes);
             let key = self.recovery_key.as_deref().map(read_key).transpose()?;
