@@ -204,7 +204,8 @@ mod tests {
             let error = compared(policy).expect_err(policy).to_string();
             assert!(error.contains(part), "{error}");
         }
-        assert!(compared("weight:default=2").is_ok());
+        let known = compared("weight:default=2,least_attained").expect("a replay");
+        assert_eq!(known.rows[2].name, "replay: weight:default=2,least_attained");
         assert!(compare(Recording::default(), &[]).is_err());
     }
 }

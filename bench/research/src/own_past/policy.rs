@@ -3,6 +3,7 @@
 use crate::schedule::workload::{Job, Setup};
 use anyhow::{Result, ensure};
 use muster_core::model::queue::{ALL_QUEUES, QueueSetting, WEIGHT_MAX};
+use muster_core::model::queue_order::QueueOrder;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
@@ -14,6 +15,8 @@ pub enum Change {
     Fifo,
     /// For all queues.
     Preemption(bool),
+    /// For all queues.
+    Order(QueueOrder),
     Weight(String, u32),
 }
 
@@ -30,7 +33,12 @@ impl FromStr for Change {
             "fifo" => Ok(Self::Fifo),
             "preemption=on" => Ok(Self::Preemption(true)),
             "preemption=off" => Ok(Self::Preemption(false)),
-            _ => Err("use fifo, preemption=on, preemption=off or weight:QUEUE=N".to_owned()),
+            "age" => Ok(Self::Order(QueueOrder::Age)),
+            "least_attained" => Ok(Self::Order(QueueOrder::LeastAttained)),
+            _ => {
+                Err("use fifo, least_attained, age, preemption=on, preemption=off or weight:QUEUE=N"
+                    .to_owned())
+            }
         }
     }
 }
@@ -40,6 +48,7 @@ impl fmt::Display for Change {
         match self {
             Self::Fifo => f.write_str("fifo"),
             Self::Preemption(is_on) => write!(f, "preemption={}", if *is_on { "on" } else { "off" }),
+            Self::Order(order) => f.write_str(order.name()),
             Self::Weight(queue, weight) => write!(f, "weight:{queue}={weight}"),
         }
     }
@@ -70,6 +79,7 @@ impl Change {
                 }
             }
             Self::Preemption(is_on) => set_all(setup, QueueSetting::Preemption(Some(*is_on))),
+            Self::Order(order) => set_all(setup, QueueSetting::Order(Some(*order))),
             Self::Weight(queue, weight) => {
                 let set = setup.queues.iter().map(|(name, _)| name.as_str());
                 let all = set.chain(jobs.iter().map(|job| job.queue.as_str()));
