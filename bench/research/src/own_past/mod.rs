@@ -12,7 +12,7 @@ use crate::schedule::cluster::Cluster;
 use crate::schedule::workload::{Job, Record, Saves, Setup};
 use anyhow::{Context, Result, ensure};
 use document::{Document, Row};
-use muster_core::model::job_spec::{TaskCommon, TriggerRule};
+use muster_core::model::job_spec::{StopSpec, TaskCommon, TriggerRule};
 use muster_core::model::queue::QueueSetting;
 use muster_core::model::time::Wall;
 use muster_core::past::{Recording, Run};
@@ -108,6 +108,8 @@ fn job(run: &Run, begin: Wall) -> Job {
         priority: run.priority,
         common: TaskCommon { rule: TriggerRule::default(), timeout_ms, deadline: None, ..run.common.clone() },
         saves: match every_ms {
+            // It has a signal for requests to save, and gets that before a stop.
+            Some(ms) if run.common.stop.signal != StopSpec::default().signal => Saves::AtStop(ms),
             Some(ms) => Saves::Every(ms),
             None if run.has_saved => Saves::AtStop(1),
             None => Saves::Never,

@@ -28,7 +28,6 @@ pub struct Setup {
 pub enum Saves {
     Never,
     /// At this interval, ms. A stop loses the work since the last one.
-    #[allow(dead_code, reason = "no published trace has such jobs")]
     Every(u64),
     /// Once after this time, ms, and whenever it is asked to stop.
     AtStop(u64),
