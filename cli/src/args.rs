@@ -2,8 +2,8 @@
 
 use crate::commands::{
     audit, auth, autoscale, bench, budget, checkpoint, cluster, context, cost, daemon, doctor, drill, events,
-    gpus, job, login, logout, meta, pool, queue, quota, reservation, role, secret, store, support_bundle, token,
-    user, worker,
+    gpus, job, login, logout, meta, pool, queue, quota, reservation, role, secret, store, support_bundle,
+    token, user, worker,
 };
 use crate::failure::Failure;
 use crate::usage_errors::{self, context_text};

@@ -16,6 +16,7 @@ pub mod drill;
 pub mod estimates;
 pub mod events;
 pub mod explain;
+mod explain_at;
 mod failed_resume;
 mod gpu_use;
 pub mod grpc;

@@ -15,8 +15,8 @@ use super::policy::{self, BackoffFile, CheckpointFile, ExitZeroFile, LogActionFi
 use super::request;
 use super::resources::resources;
 use super::secrets;
-use super::timeout::TimeoutFile;
 use super::speeds;
+use super::timeout::TimeoutFile;
 use crate::model::container::CONTAINER_VARIABLE;
 use crate::model::duration::Millis;
 use crate::model::job_spec::{

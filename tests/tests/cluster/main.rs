@@ -64,6 +64,7 @@ mod prometheus;
 mod queues;
 mod reads;
 mod released;
+mod replay;
 mod reservations;
 mod rest;
 mod results;

@@ -4,6 +4,7 @@ pub mod cancel;
 pub mod cause;
 mod estimate;
 pub mod explain;
+mod explain_at;
 pub mod failed;
 pub mod graph;
 pub mod hold;
