@@ -58,6 +58,15 @@ pub(super) struct Searches {
     in_vain: Vec<Class>,
 }
 
+impl Searches {
+    /// Records a request that waits for room.
+    fn wait(&mut self, resources: &Resources) {
+        if self.ahead.len() < AHEAD_MAX {
+            self.ahead.push(resources.clone());
+        }
+    }
+}
+
 /// When an attempt frees its resources.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum End {
@@ -147,8 +156,8 @@ impl Cycle {
         }
     }
 
-    /// The index does not fit, though its quotas allow it: reserves workers for it. `request` is the number of
-    /// its request, and `placements` are those of this cycle.
+    /// The index does not fit, though its quotas allow it: reserves workers for it. `request` is the number
+    /// of its request, and `placements` are those of this cycle.
     pub(super) fn reserve_ahead(
         &mut self,
         view: &View,
@@ -168,6 +177,10 @@ impl Cycle {
             view.jobs.get(&need.at.job).is_some_and(|job| self.now.since(job.submitted) >= PATIENCE_MS);
         if is_large || is_old {
             let Some(held) = self.find(view, need, placements).filter(|held| held.awaited > 0) else {
+                // Reservations of later tasks may be in the way. Their successors must not become firm.
+                if self.reservations.of_tasks.iter().any(|other| !other.is_renewed && other.binds(asker)) {
+                    self.searches.wait(resources);
+                }
                 return;
             };
             let spec = held.workers().next().map(|id| &view.workers[&id].worker.spec);
@@ -190,9 +203,7 @@ impl Cycle {
             }
             self.reservations.add(board, TaskReservation { is_firm, is_renewed: true, ..held });
         }
-        if self.searches.ahead.len() < AHEAD_MAX {
-            self.searches.ahead.push(resources.clone());
-        }
+        self.searches.wait(resources);
     }
 
     /// The reservation on the workers of the last cycle, or on better ones if there is time to search.

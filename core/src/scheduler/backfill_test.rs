@@ -37,7 +37,8 @@ impl Rig {
     /// Submits a job and places it on these devices of a worker.
     pub fn run(&mut self, job: &TestJob, worker: u64, devices: &[u16]) {
         let index = at(self.test.submit(job), 0, 0);
-        self.test.place_on(worker, index, devices).expect("placed");
+        let token = self.test.place_on(worker, index, devices).expect("placed");
+        self.test.start(worker, token, index);
     }
 
     pub fn set_queue(&mut self, queue: &str, settings: Vec<QueueSetting>) {
@@ -230,7 +231,8 @@ impl Stream {
         for (_, token, placement) in self.running.iter().filter(|(end, ..)| *end <= now) {
             for (rank, seat) in (0..).zip(&placement.seats) {
                 let kind = ReportKind::Ended { outcome: Outcome::Exit(0), artifacts: Vec::new(), ran_ms: 5 };
-                let reports = vec![Report { token: *token, rank, at: placement.at, kind }];
+                let report = |kind| Report { token: *token, rank, at: placement.at, kind };
+                let reports = vec![report(ReportKind::Running), report(kind)];
                 let incarnation = Incarnation("a".to_owned());
                 self.rig.test.apply_unchecked(&Command::Reports {
                     worker: seat.worker,
