@@ -8,7 +8,7 @@
 use super::capacity_index::CapacityIndex;
 use super::feasible::{fit, fits_empty};
 use super::plan::Cycle;
-use super::reservations::{Asker, Need, TaskReservation};
+use super::reservations::{Asker, Need, TaskReservation, is_large};
 use super::view::{Class, View};
 use crate::command::Placement;
 use crate::model::ids::{IndexRef, WorkerId};
@@ -172,10 +172,9 @@ impl Cycle {
         if view.version < RESERVATIONS || !(is_first || was_firm) || before >= HOLDERS_MAX {
             return;
         }
-        let is_large = asker.common().gang.is_some() || resources.gpu_count() > 1;
         let is_old =
             view.jobs.get(&need.at.job).is_some_and(|job| self.now.since(job.submitted) >= PATIENCE_MS);
-        if is_large || is_old {
+        if is_large(asker.common()) || is_old {
             let Some(held) = self.find(view, need, placements).filter(|held| held.awaited > 0) else {
                 // Reservations of later tasks may be in the way. Their successors must not become firm.
                 if self.reservations.of_tasks.iter().any(|other| !other.is_renewed && other.binds(asker)) {

@@ -46,6 +46,11 @@ impl Asker {
     }
 }
 
+/// Whether the task needs several workers or several GPUs.
+pub(super) fn is_large(common: &TaskCommon) -> bool {
+    common.gang.is_some() || common.resources.gpu_count() > 1
+}
+
 /// What a waiting task needs on each worker.
 #[derive(Debug, Clone)]
 pub(super) struct Need {
@@ -96,7 +101,10 @@ impl TaskReservation {
         if holder.spec.queue == asker.spec.queue {
             return asker.class > holder.class;
         }
-        self.is_renewed || (asker.borrows, asker.class.0) >= (holder.borrows, holder.class.0)
+        // Equal small tasks cannot starve each other, so only the current shares decide between them.
+        let (own, other) = (holder.common(), asker.common());
+        let is_equal = !is_large(own) && !is_large(other) && own.resources == other.resources;
+        self.is_renewed || (!is_equal && (asker.borrows, asker.class.0) >= (holder.borrows, holder.class.0))
     }
 
     /// Whether a task that is placed at `now` has ended before the reserved start.
