@@ -95,8 +95,8 @@ fn explain_names_the_holders_and_the_expected_start_of_a_gang() {
     assert!(time(&last["estimated_start"]) > time(&last["chain"][0]["estimated_start"]), "{last}");
 
     // The gang starts long before its range.
-    dev.cli.run(&["cancel", "1", "2"]).ok();
-    dev.cli.run(&["wait", &id]).ok();
+    let _ = dev.cli.run(&["cancel", "1", "2"]).ok();
+    let _ = dev.cli.run(&["wait", &id]).ok();
     let doc = dev.cli.json(&["plan", &file]).unwrap();
     assert_eq!(doc["past_estimates"], json!({"starts": 2, "within_range": 0}), "{doc}");
 }
@@ -119,7 +119,7 @@ fn plan_says_where_and_when_a_job_would_start_and_submits_nothing() {
         doc["estimated_start"].is_null() && note.contains("task t of job 1, which has no time limit"),
         "{doc}"
     );
-    dev.cli.run(&["queue", "set", "--all", "--preemption", "on"]).ok();
+    let _ = dev.cli.run(&["queue", "set", "--all", "--preemption", "on"]).ok();
     dev.answer(&["plan", &file, "--priority", "90"], |doc| doc["preempts"] == json!([1]));
     assert_eq!(dev.cli.json(&["show", "1"]).unwrap()["tasks"][0]["attempts"][0]["state"], "running");
 

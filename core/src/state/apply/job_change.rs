@@ -28,7 +28,7 @@ impl Apply<'_> {
             ),
             JobChange::Requeue => {
                 let can_stop = |attempt: &Attempt| attempt.stop.is_none() && !attempt.is_storing();
-                let tokens = self.running(target, change, can_stop)?;
+                let tokens = self.running_tokens(target, change, can_stop)?;
                 for token in &tokens {
                     self.stop_attempt(*token, StopReason::Hold);
                 }
@@ -39,7 +39,7 @@ impl Apply<'_> {
                     attempt.started.is_some()
                         && matches!(attempt.state, AttemptState::Running | AttemptState::Stopping)
                 };
-                let tokens = self.running(target, change, runs)?;
+                let tokens = self.running_tokens(target, change, runs)?;
                 let orders =
                     tokens.iter().map(|token| SignalOrder { token: *token, signal: *signal, number });
                 self.changes.signals.extend(orders);
@@ -56,7 +56,7 @@ impl Apply<'_> {
     }
 
     /// The live attempts of the target that `accepts` accepts. A change without any is rejected.
-    fn running(
+    fn running_tokens(
         &self,
         target: &Target,
         change: &JobChange,
