@@ -154,8 +154,9 @@ fn released_cluster_is_secured_step_by_step() {
     // The steps do not change how tasks run, not even on a worker that joins afterwards.
     let (data, token) = (copy.path("w3"), copy.path("token"));
     let _ = copy.cli.run(&["worker", "token", "--token-file", &token]).ok();
-    let status = copy.cli.json(&["cluster", "status"]).unwrap();
-    let address = status["members"][0]["address"].as_str().unwrap().trim_start_matches("http://");
+    // `cluster status` has the address of the released member.
+    let printed = std::fs::read_to_string(copy.path("dev.log")).unwrap();
+    let address = printed.lines().find_map(|line| line.strip_prefix("address: ")).unwrap();
     let args =
         ["worker", "--data-dir", &data, "--name", "w3", "--join", address, "--join-token-file", &token];
     let mut command = copy.cli.command(&args);
