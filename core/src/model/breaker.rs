@@ -12,6 +12,7 @@
 //! counts once the command works on another worker ([`Failure::Suspected`]). Before cluster version
 //! 2, each fast failure counted.
 
+use super::container_fault::{is_container_fault, is_engine_error};
 use super::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use super::time::{Stamp, Tick};
 use serde::{Deserialize, Serialize};
@@ -55,7 +56,7 @@ pub enum BreakerKey {
     Command(u64),
 }
 
-/// A failure that counts. `cause` is only for display.
+/// A failure that counts. `cause` is for display, and tells the faults of containers from others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failure {
     /// A fast failure. `other` is the command in a worker's breaker, and the worker in a command's
@@ -158,15 +159,20 @@ impl Breaker {
     /// Positions of the suspected failures that count because their command works on another worker.
     /// With `task`, its first attempt worked there, and each of its failures counts. Otherwise, only
     /// one failure of the command does, because a program that fails at first and then works looks
-    /// the same.
+    /// the same. The same holds for errors of a container engine. A missing image or mount never counts.
     #[must_use]
     pub fn proved(&self, command: u64, task: Option<(JobId, TaskNo)>) -> Vec<usize> {
         let (mut of_task, mut other, mut is_counted) = (Vec::new(), None, false);
         for (position, failure) in self.failures.iter().enumerate() {
             match failure {
-                Failure::Suspected { command: of, .. } if *of != command => {}
+                Failure::Suspected { command: of, cause, .. }
+                    if *of != command || is_container_fault(cause) => {}
                 Failure::Suspected { works_elsewhere: true, .. } => is_counted = true,
-                Failure::Suspected { at, .. } if task == Some((at.job, at.task)) => of_task.push(position),
+                Failure::Suspected { at, cause, .. }
+                    if task == Some((at.job, at.task)) && !is_engine_error(cause) =>
+                {
+                    of_task.push(position);
+                }
                 Failure::Suspected { .. } => other = other.or(Some(position)),
                 Failure::Fast { .. } | Failure::Lost { .. } | Failure::Explained { .. } => {}
             }

@@ -11,6 +11,7 @@ pub mod budget;
 pub mod checkpoint;
 pub mod cluster_event;
 pub mod container;
+pub mod container_fault;
 pub mod device_event;
 pub mod device_record;
 pub mod duration;

@@ -7,6 +7,7 @@ use crate::command::{Command, Report, ReportKind};
 use crate::model::attempt::Outcome;
 use crate::model::breaker::{BreakerKey, FAST_MS, Gate, OPEN_FIRST_MS, TASKS_MAX};
 use crate::model::ids::{Token, WorkerId};
+use crate::model::job::IndexState;
 use crate::model::time::Tick;
 use crate::reply::Reply;
 use crate::version::{CURRENT, ClusterVersion, FIRST};
@@ -189,6 +190,61 @@ fn breaker_opens_for_a_worker_that_fails_many_commands_which_work_elsewhere() {
         try_index(&mut test, 2, job, 0, Outcome::Exit(0));
     }
     assert!(matches!(gate(&test, 1), Gate::Open(_)));
+}
+
+const NO_IMAGE: &str = "image \"localhost/x:1\" is not on this worker, and `pull: never` is set";
+const NO_ENGINE: &str = "cannot start the container: runc: exit status 1";
+
+#[test]
+fn breaker_stays_closed_for_the_image_or_mount_of_one_job() {
+    for reason in [
+        NO_IMAGE,
+        NO_ENGINE,
+        "the mount /data does not exist on this worker",
+        "no disk space for image \"x\" on the worker (os error 28)",
+    ] {
+        let mut test = cluster(CURRENT, 2);
+        let job = array(&mut test, "array", 10);
+        for index in 0..10 {
+            if index == 7 {
+                try_index(&mut test, 2, job, index, Outcome::Exit(0));
+            } else {
+                try_index(&mut test, 1, job, index, Outcome::Launch(reason.to_owned()));
+            }
+        }
+        assert_eq!(gate(&test, 1), Gate::Closed, "{reason}");
+    }
+}
+
+#[test]
+fn breaker_opens_for_a_broken_engine_but_not_for_many_missing_images() {
+    for (reason, opens) in [(NO_IMAGE, false), (NO_ENGINE, true)] {
+        let mut test = cluster(CURRENT, 2);
+        for name in &NAMES[..=TASKS_MAX] {
+            let job = array(&mut test, name, 2);
+            try_index(&mut test, 1, job, 0, Outcome::Launch(reason.to_owned()));
+            try_index(&mut test, 2, job, 1, Outcome::Exit(0));
+        }
+        assert_eq!(gate(&test, 1) != Gate::Closed, opens, "{reason}");
+    }
+}
+
+#[test]
+fn missing_image_fails_an_index_only_if_its_task_runs_nowhere() {
+    let mut test = cluster(CURRENT, 2);
+    let job = array(&mut test, "array", 2);
+    let token = test.place_on(2, at(job, 0, 1), &[]).expect("placed");
+    test.start(2, token, at(job, 0, 1));
+    let refuse = |test: &mut TestState| {
+        test.tick += 60_000;
+        try_index(test, 1, job, 0, Outcome::Launch(NO_IMAGE.to_owned()));
+        test.index_state(at(job, 0, 0))
+    };
+    for _ in 0..5 {
+        assert_eq!(refuse(&mut test), IndexState::Pending);
+    }
+    test.end_rank(2, token, 0, at(job, 0, 1), Outcome::Exit(0));
+    assert_eq!(refuse(&mut test), IndexState::Failed);
 }
 
 #[test]

@@ -11,6 +11,7 @@
 //! - Only a later attempt, or another job, works elsewhere: one failure of the command counts. The
 //!   program may need several attempts, or its user has corrected it.
 //! - The command also fails on a neighbour that works: its failures do not count at all.
+//! - The worker lacks the image or a mount of a container: these failures never count.
 //!
 //! Whatever works on the suspected worker itself clears it. Faults of the machine count at once.
 //!
@@ -24,6 +25,7 @@ use crate::event::Event;
 use crate::health::{is_machine_fault, store_outage};
 use crate::model::attempt::{Attempt, AttemptState, Cause, Outcome};
 use crate::model::breaker::{Breaker, BreakerKey, FAST_MS, Failure, Gate, TASKS_MAX};
+use crate::model::container_fault::is_container_fault;
 use crate::model::ids::{IndexRef, JobId, TaskNo, WorkerId};
 use crate::model::job::IndexState;
 use crate::model::time::Tick;
@@ -63,10 +65,16 @@ fn is_by_machine(cause: &Cause) -> bool {
     matches!(cause, Cause::Launch(reason) if is_machine_fault(reason))
 }
 
+fn is_by_container(cause: &Cause) -> bool {
+    matches!(cause, Cause::Launch(reason) if is_container_fault(reason))
+}
+
 /// The cause as the reason of a pause names it, such as `No space left on device (os error 28)`. Failures of
 /// different files or directories have the same text.
 fn short_cause(cause: &Cause) -> String {
     let text = match cause {
+        // Its beginning keeps it from counting.
+        Cause::Launch(reason) if is_container_fault(reason) => reason.clone(),
         Cause::Launch(reason) => {
             let error = reason.rsplit_once(": ").map(|(_, error)| error);
             error.filter(|error| error.contains("(os error ")).unwrap_or(reason).to_owned()
@@ -149,6 +157,16 @@ impl Apply<'_> {
         job.and_then(|job| job.task(at.task).indices.state(at.index)) == Some(IndexState::Pending)
     }
 
+    /// Whether the worker of an attempt lacks an image or a mount that another worker has, because the
+    /// same task runs there. The index then waits for that worker instead of failing.
+    pub(super) fn is_startable_elsewhere(&self, attempt: &Attempt, cause: &Cause) -> bool {
+        let runs =
+            |other: &Attempt| other.started.is_some() && other.seat_on(attempt.first_worker()).is_none();
+        self.needs_proof()
+            && is_by_container(cause)
+            && self.state.live_of_task(attempt.at.job, attempt.at.task).take(COMPARED_MAX).any(runs)
+    }
+
     /// The digest of the command of an index. Expensive.
     fn digest_of(&self, at: IndexRef) -> Option<u64> {
         match command_key(&self.state.jobs.get(&at.job)?.spec, at.task) {
@@ -222,6 +240,10 @@ impl Apply<'_> {
     fn suspect(&mut self, worker: WorkerId, attempt: &Attempt, command: u64, ran: u64, cause: &Cause) {
         let (key, tick) = (BreakerKey::Worker(worker), self.stamp.tick);
         let by_machine = is_by_machine(cause);
+        // A probe without its image shows nothing, so the pause does not get longer.
+        if !by_machine && is_by_container(cause) && self.is_probe(key, attempt) {
+            return;
+        }
         if !by_machine && self.is_reliable(worker) {
             self.excuse_neighbours(worker, command);
         }

@@ -65,6 +65,7 @@ impl Apply<'_> {
         let remembered = doubt.as_ref().map_or(&cause, |doubt| &doubt.cause);
         let resumes = next_resume(self.state.checkpoints(at), Some(remembered)).map(|c| c.step);
         let by_cluster = self.state.is_from_backup(token) || cause == Cause::NoLeader;
+        let starts_elsewhere = self.is_startable_elsewhere(&attempt, &cause);
         if attempt.is_outdated() {
             self.state.checkpoints.remove(&at);
         }
@@ -72,7 +73,7 @@ impl Apply<'_> {
         let failed = doubt.as_ref().and_then(|doubt| doubt.failed).filter(|_| !job.cancelled);
         let next = match failed {
             Some(step) => try_other(job, &attempt, step, resumes),
-            None => next_of(job, &attempt, &cause, resumes, by_cluster, version),
+            None => next_of(job, &attempt, &cause, resumes, by_cluster, starts_elsewhere, version),
         };
         let retried = next.state == IndexState::Pending;
         // The memory of a failed index names the failure.
@@ -204,12 +205,14 @@ fn of_index(job: &Job, attempt: &Attempt) -> String {
 
 /// The next state of the index whose attempt ended. `resumes` is the step from which its next
 /// attempt resumes. A loss `by_cluster` does not count: a restore or an outage of the members caused it.
+/// With `starts_elsewhere`, a failed launch does not fail the index.
 fn next_of(
     job: &mut Job,
     attempt: &Attempt,
     cause: &Cause,
     resumes: Option<u64>,
     by_cluster: bool,
+    starts_elsewhere: bool,
     version: ClusterVersion,
 ) -> Next {
     let plain = |state| Next { state, wait_ms: 0, reason: None };
@@ -262,7 +265,7 @@ fn next_of(
             let doublings = launch.saturating_sub(1).min(STORE_DOUBLINGS);
             return Next { state: IndexState::Pending, wait_ms: STORE_BACKOFF_MS << doublings, reason: None };
         }
-        Cause::Launch(_) if launch >= LAUNCHES_MAX && !lacked_shim => false,
+        Cause::Launch(_) if launch >= LAUNCHES_MAX && !lacked_shim && !starts_elsewhere => false,
         Cause::Launch(_) => {
             return Next {
                 state: IndexState::Pending,
