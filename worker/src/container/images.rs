@@ -38,6 +38,11 @@ const TRIES: u32 = 4;
 const PAUSE: Duration = Duration::from_secs(2);
 /// The file with the record of the pulled images.
 const RECORD: &str = "pulled.json";
+/// Why the worker does not pull an image that it lacks.
+const NO_PULL: &str = "`pull: never` is set";
+const NO_REGISTRY: &str = "no registry has that version";
+/// Length of `sha256:` and the digits of an ID that `podman images` prints.
+const SHORT_ID: usize = 19;
 
 /// An image on this machine, and the engine that has it.
 #[derive(Clone, Debug)]
@@ -205,7 +210,7 @@ impl Images {
             return Ok(file);
         }
         if container.pull == Pull::Never {
-            return Err(not_here(image));
+            return Err(not_here(image, None, NO_PULL));
         }
         // Running containers keep the file that is replaced.
         let new = file.with_extension("new");
@@ -257,12 +262,8 @@ impl Images {
             return Ok(version);
         }
         let image = &container.image;
-        let wanted = wanted(image, pin).ok_or_else(|| {
-            Outcome::Launch(format!(
-                "this worker has another version of image \"{image}\" than the first one of the job, and no \
-                 registry has that one"
-            ))
-        })?;
+        let lacks = |why: &str| Outcome::Launch(not_here(image, pin, why));
+        let wanted = wanted(image, pin).ok_or_else(|| lacks(NO_REGISTRY))?;
         let turn = self.turns.lock().entry(wanted.clone()).or_default().clone();
         let _turn = turn.lock().await;
         // Another attempt may have pulled it meanwhile.
@@ -273,12 +274,16 @@ impl Images {
             return Ok(version);
         }
         if container.pull == Pull::Never {
-            return Err(Outcome::Launch(not_here(image)));
+            return Err(lacks(NO_PULL));
         }
         tracing::info!(image = wanted, engine = engine.runtime.as_str(), "pulling an image");
         let before = removal::list(engine).await;
         let pid = self.pulls.begin(image);
-        pull_patiently(engine, image, &wanted, None, login, &pid).await.map_err(Outcome::Launch)?;
+        pull_patiently(engine, image, &wanted, None, login, &pid).await.map_err(|reason| {
+            // The registry may still have the tag, with another version.
+            let is_gone = pin.is_some() && reason == Refusal::Unknown.message(image, "");
+            if is_gone { lacks(NO_REGISTRY) } else { Outcome::Launch(reason) }
+        })?;
         let version = inspect(engine, &wanted).await.map_err(Outcome::Launch)?;
         let version = version
             .ok_or_else(|| Outcome::Launch(format!("image \"{image}\" disappeared after it was pulled")))?;
@@ -311,8 +316,14 @@ impl Images {
     }
 }
 
-fn not_here(image: &str) -> String {
-    format!("image \"{image}\" is not on this worker, and `pull: never` is set")
+/// The reason for an image that the worker lacks. `pin`: the version that the job uses.
+fn not_here(image: &str, pin: Option<&Version>, why: &str) -> String {
+    let Some(pin) = pin else { return format!("image \"{image}\" is not on this worker, and {why}") };
+    let id: String = pin.id.chars().take(SHORT_ID).collect();
+    format!(
+        "image \"{image}\" is not on this worker in the version that the job uses ({id}), and {why}; to use \
+         another version, submit a new job"
+    )
 }
 
 fn unstored(error: &BlobError) -> Outcome {

@@ -80,10 +80,34 @@ async fn image_is_pulled_once_for_all_attempts_that_wait_for_it() {
     let key = pin_key(8, Runtime::Podman, "python");
     store.put_at(&key, Bytes::from("sha256:6\n")).await.unwrap();
     let refused = images.get(container.clone(), 8, None).await.unwrap_err();
-    assert!(matches!(&refused, Outcome::Launch(reason) if reason.contains("another version")), "{refused:?}");
+    assert!(matches!(&refused, Outcome::Launch(reason) if reason.contains("(sha256:6)")), "{refused:?}");
     let docker = Container { runtime: Some(Runtime::Docker), ..container };
     let refused = images.get(docker, 7, None).await.unwrap_err();
     assert_eq!(refused, Outcome::Launch("this worker cannot run containers with docker".into()));
+}
+
+#[tokio::test]
+async fn image_version_that_the_worker_lacks_is_named_with_the_next_step() {
+    let top = tempfile::tempdir().unwrap();
+    let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
+    let script = "case $1 in pull) echo manifest unknown;; *) echo image not known;; esac >&2; exit 125";
+    let options = vec!["-c".to_owned(), script.to_owned(), "podman".to_owned()];
+    let engine = Engine { options, ..Engine::new(Runtime::Podman, "/bin/sh".into()) };
+    let images = Images::new(vec![engine], store.clone(), top.path().into());
+    for (job, pin, pull, why) in [
+        (1, "sha256:6", Pull::Never, NO_REGISTRY),
+        (2, "sha256:6\nsha256:55", Pull::Never, NO_PULL),
+        (3, "sha256:6\nsha256:55", Pull::Missing, NO_REGISTRY),
+    ] {
+        store.put_at(&pin_key(job, Runtime::Podman, "x"), Bytes::from(pin)).await.unwrap();
+        let container = Container { image: "x".into(), pull, ..Container::default() };
+        let reason = format!(
+            "image \"x\" is not on this worker in the version that the job uses (sha256:6), and {why}; to use \
+             another version, submit a new job"
+        );
+        assert!(muster_core::model::container_fault::is_container_fault(&reason));
+        assert_eq!(images.get(container, job, None).await.unwrap_err(), Outcome::Launch(reason));
+    }
 }
 
 #[tokio::test]
