@@ -52,8 +52,8 @@ pub(super) fn notes<'a>(
             // The program may have finished its work when the request came.
             (Cause::Evicted(_), None) if attempt.resumed.is_some() && !common.exit_zero_is_done() => {
                 finished = Some(format!(
-                    "{} was evicted without a new checkpoint; if exit code 0 means that the program has \
-                     finished, set `checkpoint.exit_zero: done`",
+                    "{} was evicted without a new checkpoint; if it exited with code 0 and had \
+                     finished its work, set `checkpoint.exit_zero: done`",
                     name()
                 ));
             }
@@ -246,8 +246,8 @@ mod tests {
             (
                 "keep: 2",
                 vec![history(1, None, Some(5), evicted()), history(2, Some(5), None, evicted())],
-                "1.t#2 was evicted without a new checkpoint; if exit code 0 means that the program has \
-                 finished, set `checkpoint.exit_zero: done`",
+                "1.t#2 was evicted without a new checkpoint; if it exited with code 0 and had \
+                 finished its work, set `checkpoint.exit_zero: done`",
             ),
             (
                 "watch: ckpt/*",
