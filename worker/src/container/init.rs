@@ -145,7 +145,11 @@ fn explain(name: &str, cwd: &str, error: &io::Error) -> String {
             |name| format!("the interpreter \"{name}\" in the `#!` line, or its loader, is not in the image"),
         ),
         io::ErrorKind::NotFound => format!("program \"{name}\" is not in the image"),
-        io::ErrorKind::PermissionDenied => format!("program \"{name}\" is not executable"),
+        // Only a relative path leads to a file that the user has sent.
+        io::ErrorKind::PermissionDenied if name.contains('/') && !name.starts_with('/') => {
+            format!("program \"{name}\" is not executable")
+        }
+        io::ErrorKind::PermissionDenied => format!("program \"{name}\" is not executable in the container"),
         _ => format!("cannot execute \"{name}\": {error}"),
     }
 }
@@ -336,7 +340,9 @@ mod tests {
             start(&program).expect_err(name)
         };
         assert_eq!(of("no-such-program"), "program \"no-such-program\" is not in the image");
-        assert_eq!(of("/dev/null"), "program \"/dev/null\" is not executable");
+        assert_eq!(of("/dev/null"), "program \"/dev/null\" is not executable in the container");
+        let denied = io::ErrorKind::PermissionDenied.into();
+        assert_eq!(explain("./run.sh", "/", &denied), "program \"./run.sh\" is not executable");
         let missing = Program { argv: vec!["x".into()], cwd: "/no/such".into(), ..Program::default() };
         assert!(start(&missing).expect_err("a directory").starts_with("working directory /no/such: "));
     }

@@ -246,6 +246,12 @@ fn remedy(cause: &str, worker: &str) -> Option<String> {
             "run `chmod +x {program}`, or name its interpreter, as in `{interpreter} {program}`"
         ));
     }
+    if let Some(program) = program("\" is not executable in the container)") {
+        let interpreter = interpreter::of(program);
+        return Some(format!(
+            "make it executable in the image or mount, or name its interpreter, as in `{interpreter} {program}`"
+        ));
+    }
     // An output that was written but not stored has a reason after its name.
     let output = cause.strip_prefix("contract(output: ").and_then(|text| text.strip_suffix(')'));
     if output.is_some_and(|output| !output.contains(": ")) {
@@ -305,6 +311,11 @@ mod tests {
                 "launch(program \"./run.sh\" is not executable)",
                 "could not start on w1: program \"./run.sh\" is not executable",
                 "run `chmod +x ./run.sh`, or name its interpreter, as in `sh ./run.sh`",
+            ),
+            (
+                "launch(program \"/no-such.py\" is not executable in the container)",
+                "could not start on w1: program \"/no-such.py\" is not executable in the container",
+                "make it executable in the image or mount, or name its interpreter, as in `python3 /no-such.py`",
             ),
             (
                 "launch(program \"./no-such.py\" is not executable)",
