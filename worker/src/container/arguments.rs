@@ -19,6 +19,8 @@ pub struct Order<'a> {
     pub label: String,
     /// The user. `None` for that of the worker.
     pub account: Option<&'a Account>,
+    /// The home directory of `account`.
+    pub home: Option<PathBuf>,
     pub mounts: Vec<Mount>,
     pub gpus: &'a Gpus,
     /// Other device files.
@@ -111,6 +113,13 @@ impl Order<'_> {
                 for group in account.groups.iter().filter(|group| **group != account.gid) {
                     add(format!("--group-add={group}"));
                 }
+                if let Some(home) = &self.home
+                    && self.image.engine.runtime == Runtime::Podman
+                {
+                    // The shell of the account may not be in the image.
+                    let Account { name, uid, gid, .. } = account;
+                    add(format!("--passwd-entry={name}:*:{uid}:{gid}::{}:/bin/sh", home.display()));
+                }
                 add("--cap-drop=all".to_owned());
                 add("--security-opt=no-new-privileges".to_owned());
             }
@@ -174,6 +183,7 @@ mod tests {
             name: "muster-1".into(),
             label: "muster.worker=a".into(),
             account,
+            home: account.map(|_| "/a/7/room/home".into()),
             mounts: vec![Mount::parse("/data:/mnt:ro").unwrap()],
             gpus: &gpus,
             devices: vec!["/dev/gdrdrv".into()],
@@ -230,6 +240,9 @@ mod tests {
         ] {
             assert!(docker.contains(options), "{options}: {docker}");
         }
+        let podman = line(Runtime::Podman, Some(&account));
+        assert!(podman.contains(" --passwd-entry=muster-7:*:5007:5007::/a/7/room/home:/bin/sh "), "{podman}");
+        assert!(!docker.contains("--passwd-entry"), "{docker}");
         let apptainer = line(Runtime::Apptainer, Some(&account));
         let expected = "/bin/apptainer --silent exec --cleanenv --contain --pwd=/ --nv \
                         --bind=TOOLS:/muster:ro --bind=/a/7/room/tmp:/tmp --bind=/a/7/room/tmp:/var/tmp \

@@ -148,6 +148,7 @@ impl Preparer {
             name: containers.names.of(order.token.0),
             label: containers.names.label(),
             account,
+            home: account.map(|account| Isolator::home(account, root)),
             mounts,
             gpus: &gpus,
             devices,
