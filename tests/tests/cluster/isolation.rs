@@ -141,3 +141,11 @@ fn isolated_task_fills_only_its_part_of_the_disk() {
     assert!(ran.stderr.contains("its limit is 32 MiB"), "{ran:?}");
     assert_eq!(cluster.cli.run(&["run", "--", "echo", "next"]).ok(), "next\n");
 }
+
+#[test]
+fn isolated_task_keeps_the_results_in_its_home_directory() {
+    let Some(cluster) = isolated("user", &[]) else { return };
+    let ran =
+        cluster.cli.run(&["run", "--", "/bin/sh", "-c", "mkdir ~/results; echo 1 > ~/results/model.pt"]);
+    assert!(ran.code == Some(0) && ran.stderr.contains("left files that are not stored"), "{ran:?}");
+}

@@ -1,5 +1,6 @@
 //! Finds the files that an attempt leaves: what it wrote into its directories, and what is not
-//! stored. Only the scratch directory is temporary, unless the attempt started there.
+//! stored. The scratch directory is temporary, unless the attempt started there. So are `/tmp` of a
+//! sandbox and the hidden entries in the home directory of a job's user.
 //!
 //! Most attempts leave nothing. This is seen without a look at single files.
 
@@ -119,7 +120,7 @@ pub(super) fn is_lost(dirs: &AttemptDirs) -> bool {
 pub(super) fn may_exist(dirs: &AttemptDirs) -> bool {
     let has_entries = |dir: &Path| std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
     let has_any = [&dirs.scratch, &dirs.out, &dirs.ckpt].into_iter().any(|dir| has_entries(dir));
-    has_any || dirs.work().exists() || !beside(dirs).is_empty()
+    has_any || dirs.work().exists() || !beside(dirs).is_empty() || !at_home(dirs).is_empty()
 }
 
 /// Records the end of an attempt's processes. `stored`: the outputs that are in the store, relative
@@ -181,6 +182,7 @@ impl Left {
         }
         let named = [("output".to_owned(), dirs.out.clone()), ("checkpoints".to_owned(), dirs.ckpt.clone())];
         let others = beside(dirs).into_iter().map(|(name, path)| (format!("other/{name}"), path));
+        let others = others.chain(at_home(dirs));
         parts.extend(named.into_iter().chain(others).filter(|(_, path)| has_files(path, (0, 0), &stored)));
         (!parts.is_empty()).then(|| Self { name, parts, stored, out: dirs.out.clone() })
     }
@@ -215,6 +217,15 @@ fn beside(dirs: &AttemptDirs) -> Vec<(String, PathBuf)> {
     let entries = std::fs::read_dir(&dirs.root).into_iter().flatten().flatten();
     let named = entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()));
     named.filter(|(name, _)| !is_own(name)).collect()
+}
+
+/// What an isolated task has created in its temporary home directory, with its path in the kept directory.
+/// Hidden entries are caches and settings, and a link has no content.
+fn at_home(dirs: &AttemptDirs) -> Vec<(String, PathBuf)> {
+    let entries = std::fs::read_dir(dirs.root.join(ROOM).join("home")).into_iter().flatten().flatten();
+    let named = entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()));
+    let results = named.filter(|(name, path)| !name.starts_with('.') && !path.is_symlink());
+    results.map(|(name, path)| (format!("home/{name}"), path)).collect()
 }
 
 /// The places of stored outputs, or of committed checkpoints, below `out`. If one is a link to
@@ -349,6 +360,24 @@ mod tests {
         left.move_to(&to).unwrap();
         let files = ["checkpoints/final.pt", "other/runs/m.pt", "checkpoints/step-1", "other/deadline"];
         assert_eq!(files.map(|file| to.join(file).exists()), [true, true, false, false]);
+    }
+
+    #[test]
+    fn left_files_in_the_home_directory_are_kept_without_caches() {
+        let top = tempfile::tempdir().unwrap();
+        let dirs = attempt(top.path(), 7);
+        let home = dirs.root.join(ROOM).join("home");
+        std::fs::create_dir_all(home.join(".cache")).unwrap();
+        std::fs::write(home.join(".cache/download"), "x").unwrap();
+        std::os::unix::fs::symlink(".cache", home.join("link")).unwrap();
+        assert!(!may_exist(&dirs));
+        std::fs::create_dir(home.join("results")).unwrap();
+        std::fs::write(home.join("results/model.pt"), "w").unwrap();
+        record_lost(&dirs).unwrap();
+        assert_eq!(parts(&dirs), ["home/results"]);
+        let to = top.path().join("kept/a");
+        Left::of(&dirs).unwrap().move_to(&to).unwrap();
+        assert!(to.join("home/results/model.pt").exists());
     }
 
     #[test]
