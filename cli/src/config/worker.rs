@@ -119,9 +119,12 @@ const ISOLATION: Section = Section {
         pairs("isolation.accounts", NO_FLAG)
             .example("ann=ann,bob=robert")
             .help("Accounts for the jobs of these users; `*=*` uses the account with the name of the user"),
+        list("isolation.groups", NO_FLAG)
+            .example("datasets")
+            .help("Groups of the machine that all isolated tasks belong to, by name or ID"),
         list("isolation.writable", NO_FLAG)
             .example("/data,/scratch")
-            .help("Directories of the machine that sandboxed tasks can write; all others are read-only"),
+            .help("Directories of the machine that jobs share; a sandboxed task can write no others"),
         list("isolation.devices", NO_FLAG)
             .default("/dev/infiniband,/dev/gdrdrv")
             .help("Devices of sandboxed tasks besides the standard ones and the granted GPUs"),

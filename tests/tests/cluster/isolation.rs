@@ -149,3 +149,24 @@ fn isolated_task_keeps_the_results_in_its_home_directory() {
         cluster.cli.run(&["run", "--", "/bin/sh", "-c", "mkdir ~/results; echo 1 > ~/results/model.pt"]);
     assert!(ran.code == Some(0) && ran.stderr.contains("left files that are not stored"), "{ran:?}");
 }
+
+#[test]
+fn isolated_jobs_share_writable_directories_and_read_those_of_a_group() {
+    // The level `user` needs a directory with the group of all jobs.
+    for (level, gid, mode) in [("sandbox", 0, 0o1777), ("user", 1_879_048_192, 0o2770)] {
+        let top = tempfile::tempdir().unwrap();
+        std::fs::set_permissions(top.path(), PermissionsExt::from_mode(0o711)).unwrap();
+        let [shared, data] = ["shared", "data"].map(|name| top.path().join(name).display().to_string());
+        let writable = format!("{shared},{data}");
+        let env = [("MUSTER_ISOLATION_WRITABLE", writable.as_str()), ("MUSTER_ISOLATION_GROUPS", "4000")];
+        let Some(cluster) = isolated(level, &env) else { continue };
+        for (dir, gid, mode) in [(&shared, gid, mode), (&data, 4_000, 0o2750)] {
+            std::fs::create_dir(dir).unwrap();
+            std::os::unix::fs::chown(dir, None, Some(gid)).unwrap();
+            std::fs::set_permissions(dir, PermissionsExt::from_mode(mode)).unwrap();
+        }
+        let script = format!("ls {data} && mkdir -p {shared}/a && cd {shared}/a && echo 1 >>log && cat log");
+        let run = || cluster.cli.run(&["run", "--", "/bin/sh", "-c", &script]).ok();
+        assert_eq!([run(), run()], ["1\n", "1\n1\n"], "{level}");
+    }
+}

@@ -98,6 +98,10 @@ fn start(program: &Program) -> Result<i32, String> {
         }
         let _ = sched_setaffinity(Pid::from_raw(0), &cpus);
     }
+    if let Some(umask) = program.umask {
+        // SAFETY: the call only has a number as its argument.
+        unsafe { libc::umask(umask) };
+    }
     let of_image = std::env::vars_os();
     let of_image =
         of_image.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));

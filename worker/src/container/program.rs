@@ -36,6 +36,9 @@ pub struct Program {
     /// The paths of the promised outputs.
     #[serde(default)]
     pub outputs: Vec<PathBuf>,
+    /// The umask. `None` for that of the engine.
+    #[serde(default)]
+    pub umask: Option<u32>,
 }
 
 /// How a program in a container went.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::path::PathBuf;
 
-use nix::unistd::{Gid, User, getgrouplist};
+use nix::unistd::{Gid, Group, User, getgrouplist};
 
 /// IDs below this one belong to the system.
 const FIRST_PERSON: u32 = 1_000;
@@ -29,10 +29,11 @@ impl Range {
     }
 
     /// The user of a job. It is the same on all workers with this range, so that the attempts of a job
-    /// can share files.
+    /// can share files. The first ID is left out, because it is that of the group of all jobs.
     pub fn of_job(self, job: u64) -> u32 {
         // The remainder is smaller than the count.
-        self.first + (job % u64::from(self.count)) as u32
+        let place = job.saturating_sub(1).checked_rem(u64::from(self.count.saturating_sub(1)));
+        self.first + place.map_or(0, |place| place as u32 + 1)
     }
 }
 
@@ -58,6 +59,15 @@ pub enum AccountError {
     Reserved(String),
     #[error("cannot read the account \"{name}\": {error}")]
     Unreadable { name: String, error: String },
+    #[error("isolation.groups names \"{0}\", which this worker lacks or which is the group of root")]
+    Group(String),
+}
+
+/// The ID of an entry of `isolation.groups`, which is a name or a number.
+pub(super) fn group(name: &str) -> Result<u32, AccountError> {
+    let named = || Group::from_name(name).ok().flatten().map(|group| group.gid.as_raw());
+    let gid = name.parse::<u32>().ok().or_else(named);
+    gid.filter(|gid| (1..u32::MAX).contains(gid)).ok_or_else(|| AccountError::Group(name.to_owned()))
 }
 
 impl Account {
@@ -133,7 +143,8 @@ mod tests {
     #[test]
     fn job_users_are_in_the_configured_range() {
         let range = Range::parse("2000-2009").unwrap();
-        assert_eq!([0, 9, 10, u64::MAX].map(|job| range.of_job(job)), [2000, 2009, 2000, 2005]);
+        assert_eq!([0, 9, 10, u64::MAX].map(|job| range.of_job(job)), [2001, 2009, 2001, 2006]);
+        assert_eq!(Range::parse("2000-2000").unwrap().of_job(7), 2000);
         for bad in ["", "2000", "999-2000", "3000-2000", "5000-4294967295", "a-b"] {
             assert_eq!(Range::parse(bad), None, "{bad}");
         }

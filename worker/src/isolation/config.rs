@@ -8,7 +8,7 @@ use std::path::{Component, Path, PathBuf};
 use muster_core::model::size::Size;
 use serde::Deserialize;
 
-use super::account::{Account, AccountError, Range};
+use super::account::{Account, AccountError, Range, group};
 use super::steps::PATHS_MAX;
 use crate::cgroup::network::ADDRESSES_MAX;
 
@@ -64,6 +64,8 @@ pub struct IsolationConfig {
     /// Accounts of this machine by the user who submitted a job. `*` stands for all others, and as an
     /// account for the same name.
     pub accounts: BTreeMap<String, String>,
+    /// Groups of this machine that all isolated tasks belong to, by name or ID.
+    pub groups: Vec<String>,
     /// Directories of the machine that sandboxed tasks can write.
     pub writable: Vec<PathBuf>,
     /// Devices of sandboxed tasks besides the standard ones and the granted GPUs.
@@ -84,6 +86,7 @@ impl Default for IsolationConfig {
         Self {
             users: "1879048192-2013265919".to_owned(),
             accounts: BTreeMap::new(),
+            groups: Vec::new(),
             writable: Vec::new(),
             devices: ["/dev/infiniband", "/dev/gdrdrv"].map(PathBuf::from).to_vec(),
             offline: false,
@@ -130,11 +133,22 @@ impl IsolationError {
 }
 
 impl IsolationConfig {
-    /// The accounts that this machine does not have, or that tasks never use. The tasks of their users do not
-    /// start here.
+    /// The accounts and groups that this machine does not have, or that tasks never use. The tasks that need
+    /// them do not start here.
     #[must_use]
     pub fn account_faults(&self) -> Vec<AccountError> {
-        Account::faults(&self.accounts)
+        let mut faults = Account::faults(&self.accounts);
+        faults.extend(self.groups.iter().filter_map(|name| group(name).err()));
+        faults
+    }
+
+    /// The valid settings that do not work on this machine.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let missing = self.writable.iter().filter(|dir| !dir.is_dir()).map(|dir| {
+            format!("isolation.writable has {}, which is not a directory on this machine", dir.display())
+        });
+        self.account_faults().iter().map(ToString::to_string).chain(missing).collect()
     }
 
     /// All invalid settings.
@@ -179,6 +193,16 @@ fn is_plain(path: &Path, top: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn isolation_settings_that_the_machine_lacks_cause_warnings() {
+        let text = "writable = ['/usr', '/no/such/directory']\ngroups = ['4000', '0', 'no-such-group']\n";
+        let warnings = toml::from_str::<IsolationConfig>(text).unwrap().warnings();
+        assert_eq!(warnings.len(), 3, "{warnings:?}");
+        for (warning, part) in warnings.iter().zip(["\"0\"", "no-such-group", "/no/such/directory"]) {
+            assert!(warning.contains(part), "{warning}");
+        }
+    }
 
     #[test]
     fn isolation_settings_are_checked() {

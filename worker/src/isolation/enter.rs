@@ -28,6 +28,7 @@ pub struct Entry {
     uid: u32,
     gid: u32,
     groups: Vec<u32>,
+    umask: Option<u32>,
     /// Maximum number of processes of this user. 0 if the cgroup has a limit.
     processes: u64,
     inside: Option<Inside>,
@@ -62,6 +63,7 @@ impl Entry {
             uid: isolation.uid,
             gid: isolation.gid,
             groups: isolation.groups.clone(),
+            umask: isolation.umask,
             processes: processes.into(),
             inside,
         })
@@ -99,6 +101,9 @@ impl Entry {
                 && libc::setns(inside.first.as_raw_fd(), inside.namespaces) != 0
             {
                 return false;
+            }
+            if let Some(umask) = self.umask {
+                libc::umask(umask);
             }
             if self.processes > 0 {
                 let limit = libc::rlimit { rlim_cur: self.processes, rlim_max: self.processes };

@@ -84,6 +84,19 @@ pub(super) fn furnish(root: &Path, account: &Account, disk: Option<u64>) -> io::
     Ok(Furniture { tmp, accounts })
 }
 
+/// Gives the group of all jobs a name in the sandbox that [`furnish`] has prepared.
+pub(super) fn name_shared_group(root: &Path, gid: u32) -> io::Result<()> {
+    let file = root.join(ROOM).join(GROUPS);
+    let known = std::fs::read_to_string(&file)?;
+    std::fs::write(file, format!("muster-jobs:x:{gid}:\n{known}"))
+}
+
+/// Whether the attempt in `root` was prepared by a worker with the level `sandbox`.
+#[must_use]
+pub fn is_sandboxed(root: &Path) -> bool {
+    root.join(ROOM).join(DISK).exists()
+}
+
 /// Copies a list of the machine with one more line for the user of a job. Programs look up their user and
 /// group there. Those of an account are listed already, or another service knows them.
 fn list(of_machine: &str, copy: &Path, account: &Account, line: &str) -> io::Result<()> {

@@ -1,12 +1,18 @@
 //! Isolates the attempts of a worker: chooses the user, gives it the files, and describes the sandbox.
 
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::account::{Account, AccountError, Range};
+use super::account::{Account, AccountError, Range, group};
 use super::config::{IsolationConfig, Level};
-use super::files::{Furniture, ROOM, admit, furnish, give};
+use super::files::{Furniture, ROOM, admit, furnish, give, name_shared_group};
 use super::order::{Isolation, Room};
+
+/// The umask with which the group of a file can change it.
+const SHARING_UMASK: u32 = 0o002;
+/// The mode of a directory whose new entries get its group, which can write to it.
+const INHERITED: u32 = 0o2030;
 
 /// The isolation of a worker's attempts.
 #[derive(Clone, Debug)]
@@ -86,7 +92,36 @@ impl Isolator {
             return Ok(None);
         }
         let own = || Account::of_job(self.users, job);
-        Ok(Some(Account::of_user(&self.config.accounts, submitter)?.unwrap_or_else(own)))
+        let mut account = Account::of_user(&self.config.accounts, submitter)?.unwrap_or_else(own);
+        account.groups.extend(self.shared_group());
+        for name in &self.config.groups {
+            account.groups.push(group(name)?);
+        }
+        account.groups.sort_unstable();
+        account.groups.dedup();
+        Ok(Some(account))
+    }
+
+    /// The group of all jobs. `None` if they have no directory to share.
+    fn shared_group(&self) -> Option<u32> {
+        (!self.config.writable.is_empty()).then_some(self.users.first)
+    }
+
+    /// The settings that do not work on this machine with this level.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.config.warnings();
+        let is_unshared = |dir: &&PathBuf| {
+            self.level == Level::User && dir.metadata().is_ok_and(|dir| dir.mode() & INHERITED != INHERITED)
+        };
+        warnings.extend(self.config.writable.iter().filter(is_unshared).map(|dir| {
+            let (dir, gid) = (dir.display(), self.users.first);
+            format!(
+                "jobs cannot change each other's files in {dir}; to allow it, run `chgrp {gid} {dir}` and \
+                 `chmod g+rwxs {dir}`"
+            )
+        }));
+        warnings
     }
 
     /// The home directory of an account in an attempt with the directory `root`.
@@ -108,9 +143,17 @@ impl Isolator {
         admit(task.root, account)?;
         let is_sandboxed = self.level == Level::Sandbox && !task.has_mps;
         let blocks = self.can_block && !self.config.metadata;
+        if let Some(gid) = self.shared_group() {
+            name_shared_group(task.root, gid)?;
+        }
+        // The accounts of people keep their group and umask, which protect their home directories.
+        let shared = self.shared_group().filter(|_| account.home.is_none());
         Ok(Isolation {
             uid: account.uid,
-            gid: account.gid,
+            // Without a sandbox, other jobs could then change the files in `/tmp` and `/dev/shm`. The directory
+            // of the attempt always has the group that only this job has.
+            gid: shared.filter(|_| is_sandboxed).unwrap_or(account.gid),
+            umask: shared.map(|_| SHARING_UMASK),
             groups: account.groups.clone(),
             blocked: if blocks { self.config.blocked.clone() } else { Vec::new() },
             room: is_sandboxed.then(|| self.room(task, &furniture, account)),
@@ -165,6 +208,28 @@ mod tests {
         let account = of(Level::User).unwrap();
         assert_eq!((account.uid, account.gid, account.groups.as_slice()), (5007, 5007, &[5007][..]));
         assert_eq!(Isolator::home(&account, Path::new("/a/7")), Path::new("/a/7/room/home"));
+    }
+
+    #[test]
+    fn shared_group_owns_new_files_only_in_a_sandbox() {
+        let top = tempfile::tempdir().unwrap();
+        let config = IsolationConfig {
+            users: "5000-5999".into(),
+            groups: vec!["4000".into()],
+            writable: vec!["/usr".into()],
+            ..IsolationConfig::default()
+        };
+        for (level, gid, warnings) in [(Level::User, own().gid, 1), (Level::Sandbox, 5000, 0)] {
+            let isolator = isolator(level, config.clone());
+            assert_eq!(isolator.account(7, "ann").unwrap().unwrap().groups, [4000, 5000, 5007]);
+            let isolation = isolator.isolate(&task(top.path()), &own()).unwrap();
+            assert_eq!((isolation.gid, isolation.umask), (gid, Some(0o002)), "{level}");
+            assert_eq!(top.path().metadata().unwrap().gid(), own().gid, "{level}");
+            assert_eq!(isolator.warnings().len(), warnings, "{level}");
+        }
+        let unshared = isolator(Level::Sandbox, IsolationConfig::default());
+        let isolation = unshared.isolate(&task(top.path()), &own()).unwrap();
+        assert_eq!((isolation.gid, isolation.umask), (own().gid, None));
     }
 
     #[test]

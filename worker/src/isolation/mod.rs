@@ -33,7 +33,7 @@ pub use account::{Account, AccountError};
 pub use choice::{Choice, Wish, choose};
 pub use config::{IsolationConfig, IsolationError, Level};
 pub use enter::Entry;
-pub use files::{ROOM, give};
+pub use files::{ROOM, give, is_sandboxed};
 pub use first::Adopted;
 pub use isolator::{Isolator, Task};
 pub use order::{Isolation, Room};

@@ -16,6 +16,8 @@ pub struct Isolation {
     pub blocked: Vec<IpAddr>,
     /// The sandbox. `None` for the level `user`.
     pub room: Option<Room>,
+    /// The umask of the processes. `None` for that of the worker.
+    pub umask: Option<u32>,
 }
 
 /// What an attempt finds in its sandbox. All paths are absolute, and those inside are the same as

@@ -137,17 +137,21 @@ impl Preparer {
             libraries: gpus.libraries.clone(),
             has_group: !keeps_group,
             record: root.join(RECORD),
+            umask: launch.isolation.as_ref().and_then(|isolation| isolation.umask),
             outputs: order.launch.outputs.iter().map(|(_, path)| task.dirs.out.join(path)).collect(),
         };
         program.write(&file, account).map_err(|error| refused("its program", error))?;
         // 3. Let the shim start the engine.
         containers.images.assign(image, root);
         let room = launch.isolation.as_ref().and_then(|isolation| isolation.room.as_ref());
+        // New files can have the group of all jobs.
+        let gid = launch.isolation.as_ref().map(|isolation| isolation.gid);
+        let user = account.zip(gid).map(|(account, gid)| Account { gid, ..account.clone() });
         let command = Order {
             image,
             name: containers.names.of(order.token.0),
             label: containers.names.label(),
-            account,
+            account: user.as_ref(),
             mounts,
             gpus: &gpus,
             devices,

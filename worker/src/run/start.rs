@@ -109,7 +109,13 @@ pub fn isolator(
     }
     let settings = config.isolation_settings.clone();
     let registered = choice.registered(cgroup);
-    (Isolator::new(level, settings, &config.data_dir, program, choice.open.is_empty()), registered)
+    let isolator = Isolator::new(level, settings, &config.data_dir, program, choice.open.is_empty());
+    if level > Level::None {
+        for warning in isolator.warnings() {
+            tracing::warn!("{warning}");
+        }
+    }
+    (isolator, registered)
 }
 
 /// Warns about directories in the `PATH` of tasks that their users cannot enter. A task would start another

@@ -68,6 +68,7 @@ fn isolation() -> Isolation {
         shared_memory: 321,
     };
     Isolation {
+        umask: Some(0o002),
         uid: 322,
         gid: 323,
         groups: vec![323, 324],

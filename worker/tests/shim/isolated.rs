@@ -64,7 +64,9 @@ impl Lab {
         let dirs = self.dirs(token);
         let own = [dirs.scratch.clone(), dirs.out.clone(), dirs.ckpt.clone()];
         own.iter().for_each(|dir| std::fs::create_dir_all(dir).unwrap());
-        let config = IsolationConfig { users: USERS.into(), ..IsolationConfig::default() };
+        // With a shared directory, all jobs have a common group. It must not open anything else.
+        let writable = vec![self.dir.join("shared")];
+        let config = IsolationConfig { users: USERS.into(), writable, ..IsolationConfig::default() };
         let isolator = Isolator::new(level, config, &self.dir, None, false);
         let account = isolator.account(token, "").unwrap().unwrap();
         let names: Vec<&str> = values.iter().map(|(name, _)| name.as_str()).collect();

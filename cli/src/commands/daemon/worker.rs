@@ -49,8 +49,7 @@ impl Args {
                 warn(faults::certificates(tls, usage)?.ending().as_slice());
             }
             if let Ok(config) = &checked {
-                let faults = config.isolation_settings.account_faults();
-                warn(&faults.iter().map(ToString::to_string).collect::<Vec<_>>());
+                warn(&config.isolation_settings.warnings());
             }
             ready::report(&checked.as_ref().map(ready::of_worker).unwrap_or_default());
             return Ok(DONE);

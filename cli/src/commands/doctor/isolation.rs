@@ -32,7 +32,8 @@ pub fn check(config: &WorkerConfig) -> Finding {
 pub fn accounts_of(config: &WorkerConfig) -> Option<Finding> {
     let faults: Vec<String> =
         config.isolation_settings.account_faults().iter().map(ToString::to_string).collect();
-    let hint = "create the account on this machine with an ID of 1000 or more, or correct isolation.accounts";
+    let hint = "create the account on this machine with an ID of 1000 or more, or correct isolation.accounts \
+                or isolation.groups";
     (!faults.is_empty()).then(|| Finding::warning(CHECK, faults.join("; "), hint))
 }
 
