@@ -74,7 +74,7 @@ fn isolated_task_with_a_private_program_gets_the_next_step() {
     std::fs::copy("/bin/true", &program).unwrap();
     for shell in [&[][..], &["/bin/sh", "-c"][..]] {
         let ran = cluster.cli.run(&[&["run", "--"][..], shell, &[program.as_str()][..]].concat());
-        assert!(ran.code != Some(0) && ran.stderr.contains("set worker.isolation = \"none\""), "{ran:?}");
+        assert!(ran.code != Some(0) && ran.stderr.contains("isolation.accounts"), "{ran:?}");
     }
 }
 

@@ -2,19 +2,39 @@
 //! step. The same job may have worked on a worker without isolation.
 
 use super::unstarted::first_line;
-use crate::isolation::ROOM;
+use crate::isolation::{ROOM, is_sandboxed};
 use crate::shim::client::{AttemptDirs, LaunchFailure, logs};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 /// The next step for files that the user of a job cannot read.
-const SHARE: &str = "move it where all users can read it, as in /opt, or set worker.isolation = \"none\"";
+const SHARE: &str = "move it where all users can read it, as in /opt, or run the job as your own account with \
+                     isolation.accounts of the worker";
+/// The next step for files that a sandbox hides.
+const MOVE: &str = "a sandboxed task has its own empty /tmp and /var/tmp; move it elsewhere, as in /opt";
 /// The end of stderr that is searched for the errors of the system.
 const TAIL_BYTES: u16 = 2_048;
-const DENIED: &str = "[muster] this task is isolated and has its own Unix user; make its programs and data \
-                      readable for all users, or set worker.isolation = \"none\"";
-const READ_ONLY: &str = "[muster] this task is isolated and cannot write to the machine; write to \
-                         $MUSTER_SCRATCH_DIR, or add the directory to isolation.writable of the worker";
+const DENIED: &str = "[muster] isolation may be the cause: a task has the Unix user of its job, which can read \
+                      what all users can, and write to its own directories and, if their modes allow it, to \
+                      those in isolation.writable; isolation.groups of the worker adds groups, and \
+                      isolation.accounts runs jobs as their submitters";
+const READ_ONLY: &str = "[muster] this task is isolated and cannot write to the machine; write results to \
+                         $MUSTER_OUTPUT_DIR and declare them in `outputs`, or add the directory to \
+                         isolation.writable of the worker";
+const HIDDEN: &str = "[muster] a sandboxed task has its own /tmp and /var/tmp, without the files of the machine \
+                      or of other tasks; put such files into the workdir or another directory";
+
+/// Whether the sandbox of the attempt replaces the directory that has this path.
+fn is_hidden(dirs: &AttemptDirs, path: &Path) -> bool {
+    let is_temporary = path.starts_with("/tmp") || path.starts_with("/var/tmp");
+    is_temporary && !path.starts_with(&dirs.root) && is_sandboxed(&dirs.root)
+}
+
+/// The next step for a file that the task cannot use.
+fn next_step(dirs: &AttemptDirs, path: &Path) -> &'static str {
+    let is_linked = path.canonicalize().is_ok_and(|real| is_hidden(dirs, &real));
+    if is_linked || is_hidden(dirs, path) { MOVE } else { SHARE }
+}
 
 fn is_isolated(dirs: &AttemptDirs) -> bool {
     dirs.root.join(ROOM).is_dir()
@@ -27,7 +47,8 @@ pub fn reason(failure: &LaunchFailure, dirs: &AttemptDirs) -> Option<String> {
     }
     let (program, is_denied) = match failure {
         LaunchFailure::Directory { path, error } if Path::new(path).is_dir() => {
-            return Some(format!("the isolated task cannot enter {path}: {error}; {SHARE}"));
+            let step = next_step(dirs, Path::new(path));
+            return Some(format!("the isolated task cannot enter {path}: {error}; {step}"));
         }
         LaunchFailure::NotExecutable { program } => (program, true),
         LaunchFailure::NoInterpreter { program } => (program, false),
@@ -35,8 +56,9 @@ pub fn reason(failure: &LaunchFailure, dirs: &AttemptDirs) -> Option<String> {
     };
     if !program.contains('/') {
         // The kernel also denies a program that does not exist, if a directory in PATH is closed.
+        let tmp = if is_sandboxed(&dirs.root) { " (a sandbox hides /tmp)" } else { "" };
         return Some(format!(
-            "the isolated task cannot find or execute \"{program}\" in its PATH; if it is installed, {SHARE}"
+            "the isolated task cannot find or execute \"{program}\" in its PATH{tmp}; if it is installed, {SHARE}"
         ));
     }
     let work = dirs.work();
@@ -49,14 +71,16 @@ pub fn reason(failure: &LaunchFailure, dirs: &AttemptDirs) -> Option<String> {
     let first = String::from_utf8_lossy(&first);
     let interpreter =
         first.strip_prefix("#!").and_then(|line| line.split([' ', '\t']).find(|w| !w.is_empty()));
+    let hidden = interpreter.map(Path::new).filter(|name| is_hidden(dirs, name));
+    let step = next_step(dirs, hidden.unwrap_or(&file));
     match interpreter {
         Some(name) if !Path::new(name).is_file() => None,
         // The task can read its own files.
-        Some(name) if file.starts_with(&dirs.root) => Some(format!(
-            "the isolated task cannot execute the interpreter \"{name}\" of its script; {SHARE}"
-        )),
+        Some(name) if file.starts_with(&dirs.root) => {
+            Some(format!("the isolated task cannot execute the interpreter \"{name}\" of its script; {step}"))
+        }
         _ if !is_denied && file.starts_with(&dirs.root) => None,
-        _ => Some(format!("the isolated task cannot execute \"{program}\" or its interpreter; {SHARE}")),
+        _ => Some(format!("the isolated task cannot execute \"{program}\" or its interpreter; {step}")),
     }
 }
 
@@ -70,8 +94,24 @@ pub fn remark(dirs: &AttemptDirs, cap: u64) -> Option<String> {
     let from = logs::tail(&stderr, cap, u64::from(TAIL_BYTES)).ok()?;
     let end = logs::read(&stderr, cap, from, usize::from(TAIL_BYTES)).ok()?.bytes;
     let end = String::from_utf8_lossy(&end);
-    let known = [("Read-only file system", READ_ONLY), ("Permission denied", DENIED)];
-    known.into_iter().find(|(error, _)| end.contains(*error)).map(|(_, line)| line.to_owned())
+    end.lines().rev().find_map(|line| hint(dirs, line)).map(str::to_owned)
+}
+
+/// The hint for one line of stderr.
+fn hint(dirs: &AttemptDirs, line: &str) -> Option<&'static str> {
+    if line.contains("Read-only file system") {
+        return Some(READ_ONLY);
+    }
+    // These are the answers of an SSH server.
+    let is_login = ["(publickey", "(password", "(gssapi", "(keyboard", "please try again"]
+        .into_iter()
+        .any(|text| line.contains(text));
+    if line.contains("Permission denied") && !is_login {
+        return Some(DENIED);
+    }
+    let is_missing = line.contains("No such file") || line.contains("not found");
+    let mut words = line.split([' ', '\'', '"', ':', '`', '‘']);
+    (is_missing && words.any(|word| is_hidden(dirs, Path::new(word)))).then_some(HIDDEN)
 }
 
 #[cfg(test)]
@@ -120,5 +160,14 @@ mod tests {
         assert_eq!(after("sh: 1: /root/train: Permission denied\n").as_deref(), Some(DENIED));
         assert_eq!(after("touch: /data/a: Read-only file system\n").as_deref(), Some(READ_ONLY));
         assert_eq!(after("the loss is NaN\n"), None);
+        assert_eq!(after("git@example.com: Permission denied (publickey).\n"), None);
+        let missing = "cat: /tmp/x/a.csv: No such file or directory\n";
+        assert_eq!(after(missing), None, "the level `user` has the /tmp of the machine");
+        write(&dirs.root.join(ROOM).join("disk"), "0", 0o600);
+        assert_eq!(after(missing).as_deref(), Some(HIDDEN));
+        assert_eq!(after("cat: /data/tmp/a.csv: No such file or directory\n"), None);
+        assert_eq!(after(&format!("cat: {}/a: No such file or directory\n", dirs.out.display())), None);
+        assert_eq!(next_step(&dirs, Path::new("/tmp/venv/bin/python")), MOVE);
+        assert_eq!(next_step(&dirs, Path::new("/root/venv/bin/python")), SHARE);
     }
 }
