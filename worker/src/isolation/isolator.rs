@@ -8,6 +8,7 @@ use super::account::{Account, AccountError, Range, group};
 use super::config::{IsolationConfig, Level};
 use super::files::{Furniture, ROOM, admit, furnish, give, name_shared_group};
 use super::order::{Isolation, Room};
+use super::readable::{PRIVATE, Reader};
 
 /// The umask with which the group of a file can change it.
 const SHARING_UMASK: u32 = 0o002;
@@ -100,6 +101,22 @@ impl Isolator {
         account.groups.sort_unstable();
         account.groups.dedup();
         Ok(Some(account))
+    }
+
+    /// The path that a container of this account mounts read-only for `source`.
+    ///
+    /// # Errors
+    /// Why it cannot, as the rest of a sentence about the mount.
+    pub fn readable(&self, source: &Path, account: &Account) -> Result<PathBuf, String> {
+        let mounts =
+            std::fs::read("/proc/self/mounts").map_err(|error| format!("cannot be checked: {error}"))?;
+        let reader = Reader {
+            account,
+            users: self.config.accounts.is_empty().then_some(self.users),
+            private: PRIVATE.into_iter().map(PathBuf::from).chain([self.worker.clone()]).collect(),
+            mounts: String::from_utf8_lossy(&mounts).into_owned(),
+        };
+        reader.check(source)
     }
 
     /// The group of all jobs. `None` if they have no directory to share.

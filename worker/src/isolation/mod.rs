@@ -24,6 +24,7 @@ mod first;
 mod isolator;
 mod order;
 mod perform;
+mod readable;
 mod rights;
 mod ruleset;
 mod sandbox;

@@ -104,10 +104,9 @@ impl Preparer {
         let tools = containers.tools.created().ok_or_else(none)?;
         let (root, runtime) = (&task.dirs.root, image.engine.runtime);
         // 1. Find out what the container sees of the machine.
-        let (shared, devices) = self.isolator.shared();
-        let shared = account.map(|_| shared);
+        let (_, devices) = self.isolator.shared();
         let mounts: Result<Vec<Mount>, String> =
-            image.container.mounts.iter().map(|mount| allowed(mount, shared)).collect();
+            image.container.mounts.iter().map(|mount| allowed(mount, &self.isolator, account)).collect();
         let mut mounts = mounts.map_err(Outcome::Launch)?;
         let home = account.and_then(|account| account.home.as_ref()).filter(|home| home.is_dir());
         let private = private(order, task, account).map_err(Outcome::Launch)?;
@@ -206,14 +205,15 @@ impl Preparer {
     }
 }
 
-/// The mount, if the task may have it. `shared`: the directories that isolated tasks can use. A task could
-/// replace a part of a path below them, so these are mounted whole. `None` without isolation.
-fn allowed(mount: &Mount, shared: Option<&[PathBuf]>) -> Result<Mount, String> {
+/// The mount, if the task may have it. A task could replace a part of a path below a shared directory, so
+/// these are mounted whole. `account` is `None` without isolation.
+fn allowed(mount: &Mount, isolator: &Isolator, account: Option<&Account>) -> Result<Mount, String> {
     let source = Path::new(&mount.source);
     if !source.exists() {
         return Err(format!("the mount {} does not exist on this worker", mount.source));
     }
-    let Some(shared) = shared else { return Ok(mount.clone()) };
+    let Some(account) = account else { return Ok(mount.clone()) };
+    let (shared, _) = isolator.shared();
     if shared.iter().any(|dir| dir == source) {
         return Ok(mount.clone());
     }
@@ -223,7 +223,15 @@ fn allowed(mount: &Mount, shared: Option<&[PathBuf]>) -> Result<Mount, String> {
             Ok(Mount { source: dir.clone(), target: dir, read_only: mount.read_only })
         }
         Some(dir) => refused(format!("must have the same path in the container, because it is below {dir}")),
-        None => refused("is not one of those that `isolation.writable` of this worker allows".to_owned()),
+        None if mount.read_only => {
+            match isolator.readable(source, account).as_ref().map(|real| real.to_str()) {
+                // The target of a link can contain the separators of the engine's options.
+                Ok(Some(real)) => Mount::parse(&format!("{real}:{}:ro", mount.target)),
+                Ok(None) => refused("leads to a path that is not UTF-8".to_owned()),
+                Err(why) => refused(why.clone()),
+            }
+        }
+        None => refused("is not in `isolation.writable` of this worker; add `:ro` to read it".to_owned()),
     }
 }
 
@@ -286,28 +294,35 @@ fn ulimits() -> [(&'static str, i64, i64); 2] {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::isolation::{IsolationConfig, Level};
 
     #[test]
     fn mount_of_an_isolated_task_is_a_shared_directory() {
         let top = tempfile::tempdir().unwrap();
         let data = top.path().join("data");
         std::fs::create_dir_all(data.join("set")).unwrap();
-        let shared = [data.clone()];
+        let config = IsolationConfig { writable: vec![data.clone()], ..IsolationConfig::default() };
+        let isolator = Isolator::new(Level::Sandbox, config, top.path(), None, false);
+        let account = isolator.account(7, "ann").unwrap();
         let path = |path: &Path| path.display().to_string();
         let mount = |text: String| Mount::parse(&text).unwrap();
         let (whole, below) = (path(&data), path(&data.join("set")));
-        let of = |text: String, shared| allowed(&mount(text), shared);
+        let of = |text: String, account| allowed(&mount(text), &isolator, account);
         for text in [whole.clone(), format!("{whole}:/mnt:ro"), format!("{below}:/mnt")] {
             assert_eq!(of(text.clone(), None), Ok(mount(text)));
         }
-        assert_eq!(of(format!("{whole}:/mnt"), Some(&shared[..])), Ok(mount(format!("{whole}:/mnt"))));
-        assert_eq!(of(format!("{below}:ro"), Some(&shared[..])), Ok(mount(format!("{whole}:ro"))));
+        assert_eq!(of(format!("{whole}:/mnt"), account.as_ref()), Ok(mount(format!("{whole}:/mnt"))));
+        assert_eq!(of(format!("{below}:ro"), account.as_ref()), Ok(mount(format!("{whole}:ro"))));
+        let readable = "/usr/bin/env:/mnt/env:ro".to_owned();
+        assert!(of(readable, account.as_ref()).unwrap().read_only);
         for (text, reason) in [
             (format!("{below}:/mnt"), "must have the same path"),
-            (path(top.path()), "is not one of those"),
+            (path(top.path()), "add `:ro`"),
+            (format!("{}:ro", path(top.path())), "overlaps"),
+            ("/dev/null:ro".to_owned(), "overlaps /dev"),
             (format!("{whole}/absent"), "does not exist"),
         ] {
-            let refused = of(text, Some(&shared[..])).unwrap_err();
+            let refused = of(text, account.as_ref()).unwrap_err();
             assert!(refused.contains(reason), "{refused}");
         }
     }
