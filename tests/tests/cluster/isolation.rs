@@ -74,7 +74,7 @@ fn isolated_task_with_a_private_program_gets_the_next_step() {
     std::fs::copy("/bin/true", &program).unwrap();
     for shell in [&[][..], &["/bin/sh", "-c"][..]] {
         let ran = cluster.cli.run(&[&["run", "--"][..], shell, &[program.as_str()][..]].concat());
-        assert!(ran.code != Some(0) && ran.stderr.contains("set worker.isolation = \"none\""), "{ran:?}");
+        assert!(ran.code != Some(0) && ran.stderr.contains("isolation.accounts"), "{ran:?}");
     }
 }
 
@@ -140,4 +140,33 @@ fn isolated_task_fills_only_its_part_of_the_disk() {
     assert_eq!(ran.code, Some(137), "{ran:?}{}", cluster.logs());
     assert!(ran.stderr.contains("its limit is 32 MiB"), "{ran:?}");
     assert_eq!(cluster.cli.run(&["run", "--", "echo", "next"]).ok(), "next\n");
+}
+
+#[test]
+fn isolated_task_keeps_the_results_in_its_home_directory() {
+    let Some(cluster) = isolated("user", &[]) else { return };
+    let ran =
+        cluster.cli.run(&["run", "--", "/bin/sh", "-c", "mkdir ~/results; echo 1 > ~/results/model.pt"]);
+    assert!(ran.code == Some(0) && ran.stderr.contains("left files that are not stored"), "{ran:?}");
+}
+
+#[test]
+fn isolated_jobs_share_writable_directories_and_read_those_of_a_group() {
+    // The level `user` needs a directory with the group of all jobs.
+    for (level, gid, mode) in [("sandbox", 0, 0o1777), ("user", 1_879_048_192, 0o2770)] {
+        let top = tempfile::tempdir().unwrap();
+        std::fs::set_permissions(top.path(), PermissionsExt::from_mode(0o711)).unwrap();
+        let [shared, data] = ["shared", "data"].map(|name| top.path().join(name).display().to_string());
+        let writable = format!("{shared},{data}");
+        let env = [("MUSTER_ISOLATION_WRITABLE", writable.as_str()), ("MUSTER_ISOLATION_GROUPS", "4000")];
+        let Some(cluster) = isolated(level, &env) else { continue };
+        for (dir, gid, mode) in [(&shared, gid, mode), (&data, 4_000, 0o2750)] {
+            std::fs::create_dir(dir).unwrap();
+            std::os::unix::fs::chown(dir, None, Some(gid)).unwrap();
+            std::fs::set_permissions(dir, PermissionsExt::from_mode(mode)).unwrap();
+        }
+        let script = format!("ls {data} && mkdir -p {shared}/a && cd {shared}/a && echo 1 >>log && cat log");
+        let run = || cluster.cli.run(&["run", "--", "/bin/sh", "-c", &script]).ok();
+        assert_eq!([run(), run()], ["1\n", "1\n1\n"], "{level}");
+    }
 }
