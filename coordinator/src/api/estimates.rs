@@ -20,8 +20,14 @@ use tokio::sync::Mutex;
 
 /// A forecast that took longer than this is used again.
 const COSTLY: Duration = Duration::from_millis(100);
-/// It is used until it is this many times as old as it took, so forecasts use at most a tenth of a core.
-const REUSE: u32 = 10;
+/// After its end, it is used for this many times as long as it took, but at most for [`REUSE_MAX`].
+const REUSE: u32 = 9;
+const REUSE_MAX: Duration = Duration::from_secs(5);
+/// Time after which a forecast stops.
+const TIME_MAX: Duration = Duration::from_secs(4);
+/// Time for which `muster explain` waits for a forecast.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+const NOT_READY: &str = "the forecast is not ready yet; ask again in some seconds";
 /// Maximum number of tasks in the chain of a task.
 const CHAIN_MAX: usize = 50;
 
@@ -44,14 +50,27 @@ impl Made {
             let (now, wall) = (machine.tick_now(), wall_ms());
             (Snapshot::of(machine.state(), &machine.learnt().run_times, now), wall)
         };
-        let estimates = Estimates { forecast: Arc::new(Forecast::of(&mut snapshot)), wall };
+        let estimates = Estimates { forecast: forecast(&mut snapshot), wall };
         Self { snapshot, estimates, began, took: began.elapsed() }
     }
 
     /// Whether it answers a call that arrived at this time.
     fn serves(&self, asked: Instant) -> bool {
-        self.began >= asked || (self.took > COSTLY && asked < self.began + self.took * REUSE)
+        self.began >= asked || asked < self.began + age_max(self.took)
     }
+}
+
+/// The age until which a forecast that took this time answers later calls.
+fn age_max(took: Duration) -> Duration {
+    if took > COSTLY { took + (took * REUSE).min(REUSE_MAX) } else { Duration::ZERO }
+}
+
+/// A forecast that takes about [`TIME_MAX`] at most.
+fn forecast(snapshot: &mut Snapshot) -> Arc<Forecast> {
+    let began = Instant::now();
+    let used_percent =
+        || u64::try_from(100 * began.elapsed().as_millis() / TIME_MAX.as_millis()).unwrap_or(100);
+    Arc::new(Forecast::in_time(snapshot, &used_percent))
 }
 
 /// A forecast, and the time of its snapshot in ms since 1970.
@@ -75,7 +94,7 @@ impl Service {
             let made = newest.take().filter(|made| made.serves(asked)).unwrap_or_else(|| Made::new(&forward));
             let mut estimates = made.estimates.clone();
             if let Some(job) = planned {
-                estimates.forecast = Arc::new(Forecast::of(&mut made.snapshot.with_job(&job)));
+                estimates.forecast = forecast(&mut made.snapshot.with_job(&job));
             }
             *newest = Some(made);
             estimates
@@ -95,8 +114,17 @@ impl Service {
             numbers.filter(|(_, no)| may_start(job, *no, target.index)).collect()
         });
         let Some(&(first, _)) = waiting.first() else { return Ok(()) };
-        let estimates = self.estimates(None).await?;
+        let estimates = tokio::time::timeout(WAIT_MAX, self.estimates(None)).await;
         doc.past_estimates = self.past_estimates();
+        let Ok(estimates) = estimates else {
+            // A forecast that has begun continues, and answers the next call.
+            for (at, _) in waiting {
+                doc.tasks[at].estimate_note = Some(NOT_READY.to_owned());
+            }
+            doc.estimate_note = Some(NOT_READY.to_owned());
+            return Ok(());
+        };
+        let estimates = estimates?;
         let machine = self.forward.node().machine().read();
         let state = machine.state();
         let Some(job) = state.job(target.job) else { return Ok(()) };
@@ -200,7 +228,11 @@ impl Estimates {
 fn why_none(state: &State, job: &Job, why: NoEstimate) -> String {
     let text = match why {
         NoEstimate::Holder(holder) => {
-            return format!("the task waits for {}", described(state, job, &holder));
+            let queue = &job.spec.queue;
+            let shares_slices = state.queue_settings().specs().slicing(queue).is_some()
+                && state.job(holder.job).is_some_and(|other| other.spec.queue == *queue);
+            let slice = if shares_slices { "; its time slice can end at a checkpoint" } else { "" };
+            return format!("the task waits for {}{slice}", described(state, job, &holder));
         }
         NoEstimate::Bound => "more tasks start before this one than a forecast can follow",
         NoEstimate::TooNew => "the job is newer than the last forecast; ask again in some seconds",
@@ -221,4 +253,15 @@ fn described(state: &State, job: &Job, holder: &Holder) -> String {
     let why =
         if holder.has_no_end { "has no end" } else { "has no time limit and no comparable earlier runs" };
     format!("{name}, which {why}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn forecast_is_reused_for_some_seconds_at_most() {
+        let ages = [50, 200, 35_000].map(|took| age_max(Duration::from_millis(took)).as_millis());
+        assert_eq!(ages, [0, 2_000, 40_000]);
+    }
 }

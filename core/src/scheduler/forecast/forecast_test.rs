@@ -6,12 +6,13 @@ use crate::model::attempt::Outcome;
 use crate::model::ids::{JobId, TaskNo, Token, WorkerId};
 use crate::model::job_spec::{FOREVER, NO_END_VARIABLE};
 use crate::model::queue::{ALL_QUEUES, QueueChange, QueueSetting};
+use crate::model::queue_order::QueueOrder;
 use crate::model::retry::mix;
 use crate::model::time::{Stamp, Tick};
 use crate::model::worker::Incarnation;
 use crate::reply::Reply;
 use crate::scheduler::{Policy, View, plan};
-use crate::state::test_state::{TestJob, TestState, at};
+use crate::state::test_state::{TestJob, TestState, at, stored};
 use crate::state::{Applied, Job};
 use crate::version::CURRENT;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,8 +64,50 @@ fn estimate_follows_the_limit_of_the_holder_and_the_chain_of_a_dag() {
 
     let newer = test.submit(&gpus(1));
     assert_eq!(estimate(&test, &forecast, newer, 0), Err(NoEstimate::TooNew));
-    let cut = Forecast::bounded(&mut snapshot(&test), 1);
+    let cut = Forecast::bounded(&mut snapshot(&test), 1, &|| 0);
     assert_eq!(estimate(&test, &cut, job, 0), Err(NoEstimate::Bound));
+    let late = Forecast::in_time(&mut snapshot(&test), &|| 100);
+    assert_eq!((late.outcomes.len(), estimate(&test, &late, job, 0)), (3, Err(NoEstimate::Bound)));
+}
+
+/// As [`held_by`], with time slices of 4 s and a checkpoint of the holder.
+fn sliced(holder: &TestJob) -> TestState {
+    let mut test = held_by(holder);
+    let settings =
+        vec![QueueSetting::Order(Some(QueueOrder::LeastAttained)), QueueSetting::Slice(Some(4_000))];
+    let change = Box::new(QueueChange::Set { queue: "default".to_owned(), settings });
+    let request = test.request();
+    test.apply(Command::ChangeQueue { request, change });
+    let token = test.state.live().next().expect("the holder").token;
+    assert!(test.save(1, token.0, 0, at(1, 0, 0), stored(1, 1)));
+    test
+}
+
+fn most_work(forecast: &Forecast) -> u64 {
+    forecast.outcomes.iter().map(|outcome| outcome.work).max().expect("a scenario")
+}
+
+#[test]
+fn forecast_ends_when_no_time_slice_can_start_a_task() {
+    // The slice of the first holder cannot end. That of the second one does not end for a lower priority.
+    for (holder, work_max) in [(gpus(1), 50), (gpus(1).saves_on_signal(), 1_000)] {
+        let mut test = sliced(&holder);
+        let job = test.submit(&gpus(1).priority(10));
+        let forecast = Forecast::of(&mut snapshot(&test));
+        let found = estimate(&test, &forecast, job, 0);
+        assert!(matches!(found, Err(NoEstimate::Holder(holder)) if holder.job == JobId(1)), "{found:?}");
+        assert!(most_work(&forecast) <= work_max, "{}", most_work(&forecast));
+    }
+}
+
+#[test]
+fn forecast_follows_a_time_slice_and_ends_with_the_last_first_start() {
+    let mut test = sliced(&gpus(1).saves_on_signal());
+    let job = test.submit(&gpus(1).timeout(100 * MINUTE));
+    let forecast = Forecast::of(&mut snapshot(&test));
+    let found = estimate(&test, &forecast, job, 0).expect("an estimate");
+    assert!(found.earliest == Tick(0) && (4_000..10 * MINUTE).contains(&found.expected.0), "{found:?}");
+    assert!(forecast.outcomes.iter().all(|outcome| outcome.starts.len() == 1), "the holder does not resume");
 }
 
 #[test]

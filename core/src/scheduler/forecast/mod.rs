@@ -87,22 +87,32 @@ impl Forecast {
     /// Runs the scenarios. This takes long in a large cluster, so no lock may be held.
     #[must_use]
     pub fn of(snapshot: &mut Snapshot) -> Self {
-        Self::bounded(snapshot, WORK_MAX)
+        Self::in_time(snapshot, &|| 0)
     }
 
-    fn bounded(snapshot: &mut Snapshot, work_max: u64) -> Self {
+    /// As [`Self::of`], for a caller with a clock. `used_percent` is the used part of the time that the
+    /// forecast may take. When that time is short, the forecast has fewer and shorter scenarios.
+    #[must_use]
+    pub fn in_time(snapshot: &mut Snapshot, used_percent: &dyn Fn() -> u64) -> Self {
+        Self::bounded(snapshot, WORK_MAX, used_percent)
+    }
+
+    fn bounded(snapshot: &mut Snapshot, work_max: u64, used_percent: &dyn Fn() -> u64) -> Self {
         snapshot.settle();
         let view = &snapshot.view;
         let size = 8 * snapshot.waiting + (view.workers.len() + view.live.len()) as u64;
         let scenarios = (work_max / size.max(1)).clamp(SCENARIOS_MIN, SCENARIOS_MAX);
-        Self {
-            now: snapshot.now,
-            last_job: snapshot.last_job,
-            capacity: view.capacity.clone(),
-            outcomes: (0..scenarios)
-                .map(|seed| scenario::run(snapshot, seed, work_max / scenarios))
-                .collect(),
+        let mut outcomes = Vec::new();
+        for seed in 0..scenarios {
+            // The necessary scenarios share the time. Further ones only count if they end within it.
+            let is_late = || used_percent() >= 100 * (seed + 1).min(SCENARIOS_MIN) / SCENARIOS_MIN;
+            let outcome = scenario::run(snapshot, seed, work_max / scenarios, &is_late);
+            if seed >= SCENARIOS_MIN && is_late() {
+                break;
+            }
+            outcomes.push(outcome);
         }
+        Self { now: snapshot.now, last_job: snapshot.last_job, capacity: view.capacity.clone(), outcomes }
     }
 
     /// The time of the snapshot.
@@ -148,8 +158,11 @@ impl Forecast {
         } else {
             None
         };
+        // A scenario has no checkpoints, and each real one can end a time slice.
+        let is_sliced = is_ready && state.queue_settings().specs().slicing(&job.spec.queue).is_some();
+        let earliest = earlier_after.map_or(earliest, |holder| holder.since);
         Ok(Estimate {
-            earliest: earlier_after.map_or(earliest, |holder| holder.since),
+            earliest: if is_sliced { self.now } else { earliest },
             expected,
             latest: late.plus(wait_ms / 100 * LATE_PERCENT + HANDOVER_MS),
             earlier_after,

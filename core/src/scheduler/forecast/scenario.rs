@@ -26,6 +26,12 @@ const ROUNDING: u64 = 128;
 const EDGES_PER_UNIT: u64 = 2_000;
 /// Time that an attempt takes to store its results, ms.
 const STORING_MS: u64 = 1_000;
+/// The time between two checks of time slices is at least this part of the time since the snapshot.
+const SLICE_CHECK_PARTS: u64 = 8;
+/// Time after the snapshot from which time slices are only checked after other events, ms.
+const SLICE_HORIZON_MS: u64 = 90 * 24 * 3_600_000;
+/// The time of a check that does not happen.
+const NEVER: Tick = Tick(u64::MAX);
 
 /// What happened in a scenario.
 #[derive(Debug, Clone, Default)]
@@ -34,6 +40,8 @@ pub(super) struct Outcome {
     pub starts: BTreeMap<IndexRef, Tick>,
     /// Whether the scenario ended at the bound of its work.
     pub is_cut: bool,
+    /// One unit for each start and end, and some for each cycle.
+    pub work: u64,
     /// The first attempt with an unknown end on each worker, among those with and without GPUs.
     pub unknown_on: BTreeMap<(WorkerId, bool), Holder>,
     /// The same for each job.
@@ -53,13 +61,34 @@ struct Scenario<'a> {
     /// When attempts end. One that is preempted has a second entry.
     ends: BTreeSet<(Tick, Token)>,
     progress: Progress<'a>,
-    /// One unit for each start and end, and some for each cycle.
-    work: u64,
+    /// Number of indices whose first start is still unknown.
+    unstarted: u64,
+    /// Indices that ran at the snapshot and were preempted since. `unstarted` does not count them.
+    displaced: BTreeSet<IndexRef>,
+    /// Attempts whose time slice can end without a further checkpoint. Those of a scenario have none.
+    sliced: Vec<Token>,
     outcome: Outcome,
 }
 
-/// Runs a scenario until no task waits, nothing happens any more, or `work_max` is reached.
-pub(super) fn run(snapshot: &Snapshot, seed: u64, work_max: u64) -> Outcome {
+/// Whether the index of an attempt with this stop waits again after the end.
+fn returns(stop: StopReason) -> bool {
+    !matches!(stop, StopReason::Cancel | StopReason::Timeout | StopReason::IdleTooLong)
+}
+
+/// Whether time alone lets the slice of this attempt end.
+fn has_slice_end(view: &View, live: &LiveDelta) -> bool {
+    let Some(spec) = view.jobs.get(&live.attempt.at.job).map(|job| &job.spec) else { return false };
+    let common = spec.common(&spec.tasks[live.attempt.at.task.0 as usize]);
+    let slicing = view.specs.slicing(&spec.queue);
+    slicing.is_some_and(|slicing| slicing.may_end(&live.attempt, common, &live.kept, NEVER))
+}
+
+/// Runs a scenario until all first starts are known, nothing happens any more, `work_max` is reached, or
+/// `is_late` holds.
+pub(super) fn run(snapshot: &Snapshot, seed: u64, work_max: u64, is_late: &dyn Fn() -> bool) -> Outcome {
+    let live = || snapshot.view.live.values();
+    let returning = live().filter(|live| live.attempt.stop.is_some_and(returns)).count() as u64;
+    let sliced = live().filter(|live| snapshot.view.slices.is_on && has_slice_end(&snapshot.view, live));
     let mut scenario = Scenario {
         snapshot,
         seed,
@@ -68,16 +97,21 @@ pub(super) fn run(snapshot: &Snapshot, seed: u64, work_max: u64) -> Outcome {
         last_token: snapshot.last_token,
         ends: BTreeSet::new(),
         progress: Progress::new(&snapshot.dags),
-        work: 0,
+        unstarted: snapshot.waiting + returning,
+        displaced: BTreeSet::new(),
+        sliced: sliced.map(|live| live.attempt.token).collect(),
         outcome: Outcome::default(),
     };
     let tasks = scenario.progress.asking();
     scenario.view.learn(Delta { tick: snapshot.now, tasks, ..Delta::default() });
-    snapshot.view.live.values().for_each(|live| scenario.expect_end(&live.attempt));
+    live().for_each(|live| scenario.expect_end(&live.attempt));
     loop {
         let is_full = scenario.cycle();
+        if scenario.unstarted == 0 {
+            break;
+        }
         let Some(next) = is_full.then_some(scenario.now).or_else(|| scenario.next()) else { break };
-        if scenario.work >= work_max {
+        if scenario.outcome.work >= work_max || is_late() {
             scenario.outcome.is_cut = true;
             break;
         }
@@ -91,11 +125,16 @@ impl Scenario<'_> {
     fn cycle(&mut self) -> bool {
         let policy = Policy::default();
         self.view.wake(self.now);
+        self.view.slices.not_before = self.next_slice_check();
         let planned = plan(&mut self.view, self.now, &policy);
         // A gang looks at each worker.
         let looks = self.snapshot.gangs.min(4) * self.view.workers.len() as u64 / 8;
         let seats: usize = planned.placements.iter().map(|placement| placement.seats.len()).sum();
-        self.work += 2 + looks + (self.view.lanes.requests() / 4 + seats) as u64;
+        let view = &self.view;
+        // Time slices look at each attempt and worker, and sort the tasks of their queues.
+        let read = if view.slices.is_on { view.live.len() + view.workers.len() } else { 0 };
+        let waiting = view.lanes.requests() + view.lanes.walks().count() + view.slices.ranked();
+        self.outcome.work += 2 + looks + (read / 16 + waiting / 4 + seats) as u64;
         let mut delta = Delta { tick: self.now, ..Delta::default() };
         for placement in &planned.placements {
             let attempt = self.start(placement);
@@ -107,12 +146,24 @@ impl Scenario<'_> {
         seats >= policy.placements_max
     }
 
+    /// The earliest time at which time slices cause a cycle. The scheduler would check them twice in each
+    /// slice for ever, so the checks become rarer, and end when no slice can end.
+    fn next_slice_check(&mut self) -> Tick {
+        let live = &self.view.live;
+        self.sliced.retain(|token| live.get(token).is_some_and(|live| live.attempt.stop.is_none()));
+        let passed_ms = self.now.since(self.snapshot.now);
+        if self.sliced.is_empty() || passed_ms > SLICE_HORIZON_MS {
+            return NEVER;
+        }
+        self.now.plus(passed_ms / SLICE_CHECK_PARTS)
+    }
+
     /// When the next plan can differ. `None` if it cannot, or if no task waits.
     fn next(&self) -> Option<Tick> {
         let view = &self.view;
         let waits = view.lanes.requests() > 0 || view.next_wake().is_some() || self.progress.has_waiting();
         let end = self.ends.first().map(|(tick, _)| *tick);
-        let next = [end, view.next_wake(), view.look_at].into_iter().flatten().min();
+        let next = [end, view.next_wake(), view.look_at.filter(|at| *at < NEVER)].into_iter().flatten().min();
         next.filter(|_| waits).map(|tick| tick.max(self.now.plus(1)))
     }
 
@@ -129,13 +180,12 @@ impl Scenario<'_> {
                 None if has_failed => {}
                 None => {
                     let edges = self.progress.on_success(at.job, at.task, &mut delta.tasks);
-                    self.work += edges as u64 / EDGES_PER_UNIT;
+                    self.outcome.work += edges as u64 / EDGES_PER_UNIT;
                 }
-                Some(StopReason::Cancel | StopReason::Timeout | StopReason::IdleTooLong) => {}
-                Some(_) => delta.returned.push((at, now)),
+                Some(stop) => delta.returned.extend(returns(stop).then_some((at, now))),
             }
             self.book(at.job);
-            self.work += 1;
+            self.outcome.work += 1;
             delta.live.push((token, None));
         }
         self.view.learn(delta);
@@ -146,6 +196,8 @@ impl Scenario<'_> {
         let (at, stamp) = (placement.at, Stamp { tick: self.now, ..Stamp::default() });
         self.book(at.job);
         self.last_token = Token(self.last_token.0 + 1);
+        let is_first = !self.outcome.starts.contains_key(&at) && !self.displaced.contains(&at);
+        self.unstarted = self.unstarted.saturating_sub(u64::from(is_first));
         self.outcome.starts.entry(at).or_insert(self.now);
         if self.snapshot.planned == Some(at.job) {
             let workers = || placement.seats.iter().map(|seat| seat.worker).collect();
@@ -184,6 +236,9 @@ impl Scenario<'_> {
     fn preempt(&mut self, preemption: &Preemption, delta: &mut Delta) {
         for token in &preemption.tokens {
             let Some(mut live) = self.view.live.get(token).cloned() else { continue };
+            if live.attempt.stop.is_none() {
+                self.displaced.insert(live.attempt.at);
+            }
             live.attempt.stop = Some(StopReason::Preemption(preemption.at.job));
             live.attempt.asked = Some(Stamp { tick: self.now, ..Stamp::default() });
             live.attempt.state = AttemptState::Stopping;

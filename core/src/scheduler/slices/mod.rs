@@ -82,6 +82,8 @@ pub(super) struct Slices {
     pub is_on: bool,
     /// When the order has to be checked again.
     pub look_at: Option<Tick>,
+    /// The earliest value of `look_at`. Only a forecast sets it, to save cycles.
+    pub not_before: Tick,
     /// By round, and in each round by rank.
     entries: Vec<Entry>,
     rounds: Vec<Round>,
@@ -94,6 +96,11 @@ pub(super) struct Slices {
 }
 
 impl Slices {
+    /// Number of tasks that the last cycle has ranked.
+    pub fn ranked(&self) -> usize {
+        self.entries.len()
+    }
+
     /// The tasks of a queue in their order. `None` without time slices.
     pub fn listed(&self, queue: &str) -> Option<std::slice::Iter<'_, Entry>> {
         let round = &self.rounds[*self.by_queue.get(queue)?];

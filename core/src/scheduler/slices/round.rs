@@ -70,7 +70,7 @@ impl View {
         }
         let models: Vec<String> = self.capacity.models.keys().cloned().collect();
         let mut known = if models == old.models { old.values } else { BTreeMap::new() };
-        let mut slices = Slices { is_on: true, models, ..Slices::default() };
+        let mut slices = Slices { is_on: true, not_before: old.not_before, models, ..Slices::default() };
         for (queue, tasks) in self.sliced_tasks(&slices.models, now) {
             for entry in &tasks.entries {
                 let key = (entry.class.1, entry.class.2);
@@ -79,7 +79,7 @@ impl View {
             }
             // No event announces that a slice is over, or that a running task has fallen behind.
             let step = (tasks.slicing.slice_ms / 2).max(1);
-            let next = Tick(now.0 - now.0 % step).plus(step);
+            let next = Tick(now.0 - now.0 % step).plus(step).max(slices.not_before);
             slices.look_at = Some(slices.look_at.map_or(next, |at| at.min(next)));
             self.add_round(&mut slices, queue, tasks);
         }
