@@ -70,6 +70,20 @@ fn estimate_follows_the_limit_of_the_holder_and_the_chain_of_a_dag() {
     assert_eq!((late.outcomes.len(), estimate(&test, &late, job, 0)), (3, Err(NoEstimate::Bound)));
 }
 
+#[test]
+fn estimate_without_history_includes_that_all_holders_use_their_limits() {
+    let limited = gpus(1).timeout(MINUTE);
+    let mut test = held_by(&limited);
+    let jobs = [(); 4].map(|()| test.submit(&limited));
+    let forecast = Forecast::of(&mut snapshot(&test));
+    for (before, job) in (1..).zip(jobs) {
+        let found = estimate(&test, &forecast, job, 0).expect("an estimate");
+        // Each one has a grace period of 10 s, and is killed 2 s later.
+        assert!(found.latest >= Tick(before * (MINUTE + 12_000)), "{before}: {found:?}");
+        assert!(found.earliest < Tick(before * MINUTE), "{before}: {found:?}");
+    }
+}
+
 /// As [`held_by`], with time slices of 4 s and a checkpoint of the holder.
 fn sliced(holder: &TestJob) -> TestState {
     let mut test = held_by(holder);

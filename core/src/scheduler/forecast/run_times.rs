@@ -17,6 +17,8 @@ const OF_CLUSTER_MAX: usize = 128;
 const RUNS_MIN: usize = 3;
 /// Number of used parts of limits from which they are trusted.
 const PARTS_MIN: usize = 8;
+/// Number of used parts of limits in the cluster from which no estimate assumes the whole limit.
+const CLUSTER_PARTS_MANY: usize = 32;
 /// A whole time limit.
 const WHOLE: u64 = 1_000;
 
@@ -68,6 +70,16 @@ impl RunTimes {
             let middle = *ages.select_nth_unstable(TASKS_MAX / 2).1;
             self.tasks.retain(|_, task| task.last > middle);
         }
+    }
+
+    /// The time limit of a task with its grace period, ms. `None` without a limit, or if enough attempts show
+    /// which part of it is used.
+    pub(super) fn untested_limit(&self, spec: &JobSpec, no: TaskNo) -> Option<u64> {
+        let task = spec.task(no)?;
+        let common = spec.common(task);
+        let own = self.tasks.get(&key(spec, &task.name)).map_or(0, |known| known.parts.len());
+        let is_tested = own >= PARTS_MIN || self.parts.len() >= CLUSTER_PARTS_MANY;
+        common.longest_ms().filter(|_| !is_tested && !common.has_no_end())
     }
 
     /// A possible whole run time of an attempt that has run for `ran_ms`, ms. The random number `chance`

@@ -26,6 +26,10 @@ const ROUNDING: u64 = 128;
 const EDGES_PER_UNIT: u64 = 2_000;
 /// Time that an attempt takes to store its results, ms.
 const STORING_MS: u64 = 1_000;
+/// The scenario in which tasks with little history use their whole time limit and grace period.
+const SLOWEST_SEED: u64 = 1;
+/// Time that such an attempt takes in addition, to start and to be killed, ms.
+const OVERHEAD_MS: u64 = 5_000;
 /// The time between two checks of time slices is at least this part of the time since the snapshot.
 const SLICE_CHECK_PARTS: u64 = 8;
 /// Time after the snapshot from which time slices are only checked after other events, ms.
@@ -258,14 +262,22 @@ impl Scenario<'_> {
         let common = spec.common(&spec.tasks[at.task.0 as usize]);
         let place = (u64::from(at.task.0) << 32) | u64::from(at.index);
         let chance = mix(mix(mix(self.seed) ^ at.job.0) ^ place);
+        let is_slowest = self.seed == SLOWEST_SEED;
+        // The rounding below must not make the slowest end earlier.
+        let slowest = |ms: u64| ms.saturating_add(ms / ROUNDING + OVERHEAD_MS);
         let left_ms = if attempt.is_storing() {
             Some(STORING_MS)
         } else if attempt.is_cut() {
             let stopping_ms = attempt.asked.map_or(0, |asked| self.now.since(asked.tick));
-            Some(chance % common.stop.grace_ms.saturating_sub(stopping_ms).max(1))
+            let grace_ms = common.stop.grace_ms.saturating_sub(stopping_ms);
+            Some(if is_slowest { slowest(grace_ms) } else { chance % grace_ms.max(1) })
         } else {
             let ran_ms = attempt.started.map_or(0, |started| self.now.since(started.tick));
-            self.snapshot.run_times.draw(spec, at.task, ran_ms, chance).map(|ms| ms.saturating_sub(ran_ms))
+            let run_times = &self.snapshot.run_times;
+            match is_slowest.then(|| run_times.untested_limit(spec, at.task)).flatten() {
+                Some(limit) => Some(slowest(limit.saturating_sub(ran_ms))),
+                None => run_times.draw(spec, at.task, ran_ms, chance).map(|ms| ms.saturating_sub(ran_ms)),
+            }
         };
         let Some(left_ms) = left_ms else {
             let holder =
