@@ -11,6 +11,7 @@ use muster_core::command::Command;
 use muster_core::job_file::SpecBytes;
 use muster_core::model::blob::BlobId;
 use muster_core::model::ids::{JobId, TaskNo, WorkerId};
+use muster_core::model::job::IndexState;
 use muster_core::model::time::{Stamp, Wall};
 use muster_core::reply::Reply;
 use muster_core::scheduler::cost_forecast::forecast;
@@ -63,6 +64,8 @@ impl Service {
                 PlannedTaskDoc {
                     explanation,
                     starts_now: estimate.is_some_and(|start| start.expected == estimates.forecast.now()),
+                    indices: u64::from(job.task(no).indices.count(IndexState::Pending)),
+                    indices_starting_now: estimates.forecast.starting_now(job.id, no),
                     workers: estimates.forecast.planned_workers(no).iter().filter_map(name).collect(),
                 }
             };

@@ -38,6 +38,9 @@ pub struct PlannedTaskDoc {
     pub explanation: TaskExplainDoc,
     /// Whether its first index would start at once.
     pub starts_now: bool,
+    /// Number of its indices, which is 1 without an array, and number of those that would start at once.
+    pub indices: u64,
+    pub indices_starting_now: u64,
     /// Names of the workers on which its first index would start. For a later start, this is one of several
     /// possibilities.
     pub workers: Vec<String>,

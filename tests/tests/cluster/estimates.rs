@@ -111,6 +111,12 @@ fn plan_says_where_and_when_a_job_would_start_and_submits_nothing() {
     let text = dev.cli.run(&["plan", &file]).ok();
     assert!(text.starts_with("job gang would start now in queue default\npreempts: nothing\n"), "{text}");
 
+    let one = dev.file("one", &json!({"t": {"run": "true"}}));
+    let text = dev.cli.run(&["plan", &one, "--gpus", "8", "--array", "0-9", "--time", "30m"]).ok();
+    assert!(text.contains("task t: 2 of 10 indices would start now, the first on "), "{text}");
+    let doc = dev.cli.json(&["plan", &one, "--gpus", "8", "--workers", "2"]).unwrap();
+    assert_eq!(doc["tasks"][0]["workers"].as_array().map(Vec::len), Some(2), "{doc}");
+
     let holder = dev.run("open", &json!({"run": "exec sleep 600", "resources": {"gpus": 1}}));
     assert_eq!(holder, 1, "a plan takes no ID");
     let doc = dev.answer(&["plan", &file], |doc| doc["starts_now"] == false);

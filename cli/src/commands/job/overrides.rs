@@ -1,5 +1,5 @@
-//! Options of `muster submit` that replace fields of the job file. They are parsed like those of
-//! `muster run`.
+//! Options of `muster submit` and `muster plan` that replace fields of the job file. They are parsed like
+//! those of `muster run`.
 
 use crate::failure::Failure;
 use crate::job_input::Loaded;
@@ -38,6 +38,9 @@ pub struct Overrides {
     /// Number of GPUs, optionally with a model, e.g. 2 or 2xH100.
     #[arg(long, value_name = "GPUS")]
     gpus: Option<String>,
+    /// Number of workers that the task needs at once, each with these resources.
+    #[arg(long, value_name = "N")]
+    workers: Option<String>,
     /// Maximum run time, e.g. 2h.
     #[arg(long, value_name = "DURATION")]
     time: Option<String>,
@@ -76,6 +79,7 @@ impl Overrides {
             cpus: self.cpus.clone(),
             memory: self.memory.clone(),
             gpus: self.gpus.clone(),
+            workers: self.workers.clone(),
             time: self.time.clone(),
             lease: self.lease.clone(),
             array: self.array.clone(),
@@ -104,6 +108,7 @@ impl Overrides {
             ("cpus", &self.cpus),
             ("memory", &self.memory),
             ("gpus", &self.gpus),
+            ("workers", &self.workers),
             ("time", &self.time),
             ("lease", &self.lease),
         ];
@@ -118,6 +123,9 @@ impl Overrides {
         task.array = wanted.array.or(task.array.take());
         task.timeout = wanted.timeout.or(task.timeout);
         task.lease = wanted.lease.or(task.lease);
+        if wanted.workers.is_some() {
+            (task.workers, task.elastic) = (wanted.workers, None);
+        }
         if let Some(new) = wanted.resources {
             let resources = task.resources.get_or_insert_default();
             resources.cpus = new.cpus.or(resources.cpus.take());

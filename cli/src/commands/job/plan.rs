@@ -72,10 +72,16 @@ fn text(doc: &PlanDoc) -> String {
         Some(cost) => writeln!(out, "cost: {} USD if each task uses all of its time", usd(cost)),
         None => writeln!(out, "cost: unknown; it needs a `timeout` and a known worker for each task"),
     };
-    for PlannedTaskDoc { explanation, starts_now, workers } in &doc.tasks {
+    for PlannedTaskDoc { explanation, starts_now, indices, indices_starting_now, workers } in &doc.tasks {
         let workers = workers.join(", ");
         if *starts_now {
-            let _ = writeln!(out, "\ntask {} would start now on {workers}", explanation.task);
+            let task = &explanation.task;
+            let _ = if *indices > 1 {
+                let part = format!("{indices_starting_now} of {indices} indices");
+                writeln!(out, "\ntask {task}: {part} would start now, the first on {workers}")
+            } else {
+                writeln!(out, "\ntask {task} would start now on {workers}")
+            };
             continue;
         }
         explain::of_task(&mut out, explanation, "would be");

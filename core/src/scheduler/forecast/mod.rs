@@ -182,6 +182,14 @@ impl Forecast {
         self.outcomes[0].workers.get(&no).map(Vec::as_slice).unwrap_or_default()
     }
 
+    /// Number of indices of a task that start at once.
+    #[must_use]
+    pub fn starting_now(&self, job: JobId, no: TaskNo) -> u64 {
+        let starts =
+            self.outcomes[0].starts.range(IndexRef::new(job, no, 0)..=IndexRef::new(job, no, u32::MAX));
+        starts.filter(|(_, tick)| **tick == self.now).count() as u64
+    }
+
     /// The jobs that the planned job preempts in that scenario.
     pub fn preempted(&self) -> impl Iterator<Item = JobId> + '_ {
         self.outcomes[0].preempted.iter().copied()
