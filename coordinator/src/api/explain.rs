@@ -230,6 +230,7 @@ fn task(state: &State, job: &Job, no: TaskNo, index: Option<u32>, known: &Known)
         state: job.task_state(no).to_owned(),
         blockers: blockers.into_iter().map(|found| blocker(state, found)).collect(),
         position,
+        has_time_slices: state.queue_settings().specs().slicing(&job.spec.queue).is_some(),
         fitting_workers: fitting,
         workers,
         smallest_change,

@@ -49,7 +49,7 @@ fn end(cause: &Cause) -> End {
         Cause::Evicted(StopReason::Drain) => "drain",
         Cause::Evicted(StopReason::Budget) => "budget",
         Cause::Evicted(StopReason::Rerun) => "rerun",
-        Cause::Evicted(StopReason::Preemption(_)) => "preemption",
+        Cause::Evicted(reason) if reason.is_preemption() => "preemption",
         Cause::Evicted(_) | Cause::Cancelled => "operator",
         Cause::Device(_) => "device",
         Cause::Saved => "saved",

@@ -118,6 +118,9 @@ pub struct TaskExplainDoc {
     pub blockers: Vec<BlockerDoc>,
     #[serde(default)]
     pub position: Option<u64>,
+    /// Whether its queue has time slices. `position` is that by age, so it is then not the order of starts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_time_slices: bool,
     /// Number of workers that could take an index now, and number of all workers.
     #[serde(default)]
     pub fitting_workers: u64,

@@ -22,6 +22,8 @@ pub fn stop_reasons() -> Vec<(&'static str, StopReason)> {
         StopReason::IdleTooLong,
         StopReason::Rerun,
         StopReason::Preemption(JobId(503)),
+        StopReason::Slice,
+        StopReason::Move,
     ];
     variants!(
         StopReason {
@@ -35,7 +37,9 @@ pub fn stop_reasons() -> Vec<(&'static str, StopReason)> {
             Idle,
             IdleTooLong,
             Rerun,
-            Preemption
+            Preemption,
+            Slice,
+            Move
         },
         samples
     )

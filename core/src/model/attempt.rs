@@ -46,6 +46,18 @@ pub enum StopReason {
     Rerun,
     /// A task of this job needs its resources.
     Preemption(JobId),
+    /// Its time slice has ended. The task that gets its place is only chosen after the stop.
+    Slice,
+    /// It moves to a faster GPU model.
+    Move,
+}
+
+impl StopReason {
+    /// Whether the scheduler has asked for the stop.
+    #[must_use]
+    pub fn is_preemption(self) -> bool {
+        matches!(self, Self::Preemption(_) | Self::Slice | Self::Move)
+    }
 }
 
 /// State of a rank of a gang.
@@ -351,7 +363,7 @@ impl fmt::Display for Cause {
             Self::Evicted(StopReason::Budget) => f.write_str("evicted(budget)"),
             Self::Evicted(StopReason::Idle) => f.write_str("evicted(idle)"),
             Self::Evicted(StopReason::Rerun) => f.write_str("evicted(rerun)"),
-            Self::Evicted(StopReason::Preemption(_)) => f.write_str("evicted(preemption)"),
+            Self::Evicted(reason) if reason.is_preemption() => f.write_str("evicted(preemption)"),
             Self::Idle => f.write_str("timeout(idle)"),
             Self::Evicted(_) => f.write_str("evicted(operator)"),
             Self::Lost | Self::ConfirmedLost(_) | Self::NoLeader => f.write_str("lost(worker)"),

@@ -145,7 +145,10 @@ fn run(job: &Job, ready: Wall, attempts: &[Span], now: Wall) -> Run {
         }
         run.held_gpu_ms += gpu_ms;
         run.unknown_losses += u32::from(is_interrupted && span.has_saved);
-        run.preemptions += u32::from(matches!(cause, Some(Cause::Evicted(StopReason::Preemption(_)))));
+        run.preemptions += u32::from(matches!(
+            cause,
+            Some(Cause::Evicted(StopReason::Preemption(_) | StopReason::Slice | StopReason::Move))
+        ));
         run.has_saved |= span.has_saved;
     }
     run

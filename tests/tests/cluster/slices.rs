@@ -39,5 +39,5 @@ fn slice_of_a_task_ends_at_a_checkpoint_and_the_task_resumes() {
     assert_eq!(cluster.finished(short, SOON)["state"], "succeeded");
     let doc = cluster.finished(long, SOON);
     assert_eq!(doc["state"], "succeeded", "it resumes from the save at the end of its slice: {doc}");
-    assert_eq!(doc["tasks"][0]["attempts"][0]["cause_text"], format!("preempted by job {short}"), "{doc}");
+    assert_eq!(doc["tasks"][0]["attempts"][0]["cause_text"], "its time slice ended", "{doc}");
 }

@@ -196,8 +196,12 @@ fn next_step(end: &EndDoc) -> String {
 /// The lines of a waiting task. `verb` stands before its state.
 pub(super) fn of_task(out: &mut String, task: &TaskExplainDoc, verb: &str) {
     let _ = write!(out, "\ntask {} {verb} {}", task.task, task.state);
-    if let Some(position) = task.position {
-        let _ = write!(out, ", position {position} in the queue");
+    match task.position {
+        Some(_) if task.has_time_slices => out.push_str(" in a queue with time slices"),
+        Some(position) => {
+            let _ = write!(out, ", position {position} in the queue");
+        }
+        None => {}
     }
     if let Some(percent) = task.queue_share_percent {
         let _ = write!(out, ", which uses {percent} % of the cluster");
@@ -373,5 +377,20 @@ hint: raise `resources.memory` (`--memory`)
                 format!("12.train[0] is running\n12.train[0]#1 runs on {place} since {}\n", stamp(since));
             assert_eq!(text(&part("running", vec![attempt])), expected);
         }
+    }
+
+    #[test]
+    fn explain_has_no_position_in_a_queue_with_time_slices() {
+        let (task, state) = ("t".to_owned(), "ready".to_owned());
+        let task = TaskExplainDoc {
+            task,
+            state,
+            position: Some(3),
+            has_time_slices: true,
+            ..TaskExplainDoc::default()
+        };
+        let mut out = String::new();
+        of_task(&mut out, &task, "is");
+        assert!(out.starts_with("\ntask t is ready in a queue with time slices\n"), "{out}");
     }
 }

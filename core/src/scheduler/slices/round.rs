@@ -111,7 +111,7 @@ impl View {
             let standing = standing(common, attempt.seats.len() as u64, worked_ms);
             let is_usable = self.workers.get(&attempt.first_worker()).is_some_and(Self::is_usable);
             let is_preempted =
-                self.asked.contains_key(token) || matches!(attempt.stop, Some(StopReason::Preemption(_)));
+                self.asked.contains_key(token) || attempt.stop.is_some_and(StopReason::is_preemption);
             if !is_usable || !(is_preempted || tasks.slicing.may_end(attempt, common, &live.kept, now)) {
                 tasks.fixed.push(standing);
                 continue;

@@ -1,7 +1,7 @@
 //! Tests of time slices: which tasks stop, which start, and on which GPU model.
 
 use crate::command::Command;
-use crate::model::attempt::{EXIT_SAVED, Outcome};
+use crate::model::attempt::{EXIT_SAVED, Outcome, StopReason};
 use crate::model::ids::Token;
 use crate::model::queue::{Counted, QueueChange, QueueSetting};
 use crate::model::queue_order::{QueueOrder, SPEEDS_VARIABLE};
@@ -87,7 +87,10 @@ fn cycle(test: &mut TestState) -> (Pairs, Pairs) {
     for Preemption { at, tokens } in plan.preemptions {
         stopped.extend(tokens.iter().map(|token| (at.job.0, token.0)));
         let indices = tokens.len() as u64;
+        let first = tokens[0];
         assert_eq!(test.apply(Command::Preempt { at, tokens }).reply, Reply::Changed { indices });
+        let attempt = test.state.attempt(first).expect("it stops");
+        assert_eq!(attempt.stop, Some(if attempt.at == at { StopReason::Move } else { StopReason::Slice }));
     }
     let mut placed: Pairs = plan.placements.iter().map(|one| (one.at.job.0, one.seats[0].worker.0)).collect();
     placed.sort_unstable();

@@ -334,7 +334,9 @@ pub(super) fn cause_of(outcome: &Outcome, attempt: &Attempt) -> Cause {
                 | StopReason::Budget
                 | StopReason::Idle
                 | StopReason::Rerun
-                | StopReason::Preemption(_)),
+                | StopReason::Preemption(_)
+                | StopReason::Slice
+                | StopReason::Move),
             ),
             _,
         ) => Cause::Evicted(reason),

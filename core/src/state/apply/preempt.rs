@@ -47,7 +47,8 @@ impl Apply<'_> {
             let is_rival = waits && job.spec.queue == spec.queue && job.spec.priority <= spec.priority;
             let (common, kept) = (job.common(attempt.at.task), self.state.checkpoints(attempt.at));
             if (is_rival || attempt.at == at) && slicing.may_end(attempt, common, kept, self.stamp.tick) {
-                indices += u64::from(self.stop_attempt(*token, StopReason::Preemption(at.job)));
+                let reason = if attempt.at == at { StopReason::Move } else { StopReason::Slice };
+                indices += u64::from(self.stop_attempt(*token, reason));
             }
         }
         indices
