@@ -25,8 +25,8 @@ pub struct ReplayArgs {
     #[arg(long, value_name = "FILE", requires = "policy")]
     #[arg(conflicts_with_all = ["trace", "traces", "variants", "seeds", "mix", "windows"])]
     from_backup: Option<PathBuf>,
-    /// For --from-backup: changes of the cluster's settings, of fifo, least_attained, age, preemption=on,
-    /// preemption=off and weight:QUEUE=N.
+    /// For --from-backup: changes of the cluster's settings, of fifo, least_attained, least_remaining, age,
+    /// preemption=on, preemption=off and weight:QUEUE=N.
     #[arg(long, value_name = "CHANGES", value_delimiter = ',', conflicts_with = "trace")]
     policy: Vec<own_past::Change>,
     /// For openb: variants to replay, of 15; default: all.

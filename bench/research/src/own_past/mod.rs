@@ -208,6 +208,7 @@ mod tests {
         }
         let known = compared("weight:default=2,least_attained").expect("a replay");
         assert_eq!(known.rows[2].name, "replay: weight:default=2,least_attained");
+        assert_eq!(compared("least_remaining").expect("a replay").rows[2].name, "replay: least_remaining");
         assert!(compare(Recording::default(), &[]).is_err());
     }
 }

@@ -35,8 +35,9 @@ impl FromStr for Change {
             "preemption=off" => Ok(Self::Preemption(false)),
             "age" => Ok(Self::Order(QueueOrder::Age)),
             "least_attained" => Ok(Self::Order(QueueOrder::LeastAttained)),
+            "least_remaining" => Ok(Self::Order(QueueOrder::LeastRemaining)),
             _ => {
-                Err("use fifo, least_attained, age, preemption=on, preemption=off or weight:QUEUE=N"
+                Err("use fifo, least_attained, least_remaining, age, preemption=on, preemption=off or weight:QUEUE=N"
                     .to_owned())
             }
         }
