@@ -36,10 +36,9 @@ impl FromStr for Change {
             "age" => Ok(Self::Order(QueueOrder::Age)),
             "least_attained" => Ok(Self::Order(QueueOrder::LeastAttained)),
             "least_remaining" => Ok(Self::Order(QueueOrder::LeastRemaining)),
-            _ => {
-                Err("use fifo, least_attained, least_remaining, age, preemption=on, preemption=off or weight:QUEUE=N"
-                    .to_owned())
-            }
+            _ => Err("use fifo, least_attained, least_remaining, age, preemption=on, preemption=off or \
+                      weight:QUEUE=N"
+                .to_owned()),
         }
     }
 }

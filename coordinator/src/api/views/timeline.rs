@@ -172,7 +172,7 @@ fn reason_of(cause: Option<&str>) -> (&'static str, &'static str) {
         Some("evicted(idle)" | "timeout(idle)") => ("idle", ": its GPUs were idle"),
         Some("evicted(budget)") => ("budget", ": its budget was spent"),
         Some("evicted(rerun)") => ("stop_asked", ": a rerun changed its inputs"),
-        Some("evicted(preemption)") => ("stop_asked", ": another job needed its resources"),
+        Some("evicted(preemption)") => ("stop_asked", ": the scheduler reassigned its resources"),
         Some("timeout") => ("stop_asked", ": its timeout was over"),
         _ => ("stop_asked", ""),
     }

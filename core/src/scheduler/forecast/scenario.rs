@@ -6,6 +6,7 @@ use super::progress::Progress;
 use super::snapshot::Snapshot;
 use crate::command::Placement;
 use crate::model::attempt::{Attempt, AttemptState, RankState, StopReason};
+use crate::model::checkpoint::Checkpoint;
 use crate::model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use crate::model::lease::LEASE_MS;
 use crate::model::placement::{Seat, Share};
@@ -178,8 +179,13 @@ impl Scenario<'_> {
         let later = self.ends.split_off(&(now.plus(1), Token(0)));
         let due = std::mem::replace(&mut self.ends, later);
         for token in due.into_iter().map(|(_, token)| token).collect::<BTreeSet<Token>>() {
-            let Some(attempt) = self.view.live.get(&token).map(|live| &live.attempt) else { continue };
+            let Some(LiveDelta { attempt, kept, .. }) = self.view.live.get(&token) else { continue };
             let (at, stop, has_failed) = (attempt.at, attempt.stop, attempt.failed.is_some());
+            let queue = self.view.jobs.get(&at.job).map(|job| &job.spec.queue);
+            // It saves at the end of its slice. Without this time, it would be the first to start again.
+            if stop.is_some() && queue.is_some_and(|queue| self.view.specs.slicing(queue).is_some()) {
+                self.view.worked.insert(at, Checkpoint::worked(kept.last(), attempt, now));
+            }
             match stop {
                 None if has_failed => {}
                 None => {
