@@ -11,6 +11,7 @@ use muster_core::command::Target;
 use muster_core::model::ids::TaskNo;
 use muster_core::model::job::IndexState;
 use muster_core::model::time::Tick;
+use muster_core::scheduler::KeptReservation;
 use muster_core::scheduler::forecast::{Estimate, Forecast, Holder, NoEstimate, Snapshot};
 use muster_core::state::{Job, State};
 use std::collections::BTreeSet;
@@ -37,12 +38,12 @@ struct Made {
 }
 
 impl Made {
-    fn new(forward: &Forward) -> Self {
+    fn new(forward: &Forward, kept: Vec<KeptReservation>) -> Self {
         let began = Instant::now();
         let (mut snapshot, wall) = {
             let machine = forward.node().machine().read();
             let (now, wall) = (machine.tick_now(), wall_ms());
-            (Snapshot::of(machine.state(), &machine.learnt().run_times, now), wall)
+            (Snapshot::of(machine.state(), &machine.learnt().run_times, now).with_reservations(kept), wall)
         };
         let estimates = Estimates { forecast: Arc::new(Forecast::of(&mut snapshot)), wall };
         Self { snapshot, estimates, began, took: began.elapsed() }
@@ -68,11 +69,13 @@ impl Service {
     /// This member stops.
     pub(super) async fn estimates(&self, planned: Option<Arc<Job>>) -> Result<Estimates, ApiError> {
         let asked = Instant::now();
+        let kept = self.kept_reservations().await;
         // The thread keeps the lock, so a caller that gives up does not lead to a second forecast.
         let mut newest = self.forecasts.0.clone().lock_owned().await;
         let forward = self.forward.clone();
         let make = move || {
-            let made = newest.take().filter(|made| made.serves(asked)).unwrap_or_else(|| Made::new(&forward));
+            let made =
+                newest.take().filter(|made| made.serves(asked)).unwrap_or_else(|| Made::new(&forward, kept));
             let mut estimates = made.estimates.clone();
             if let Some(job) = planned {
                 estimates.forecast = Arc::new(Forecast::of(&mut made.snapshot.with_job(&job)));

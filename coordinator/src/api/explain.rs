@@ -16,7 +16,7 @@ use muster_core::command::Target;
 use muster_core::model::attempt::{Attempt, AttemptState};
 use muster_core::model::ids::{JobId, TaskNo};
 use muster_core::model::placement::Seat;
-use muster_core::scheduler::{Blocker, Explanation, explain_to};
+use muster_core::scheduler::{Blocker, Explanation, KeptReservation, explain_to};
 use muster_core::state::{Job, State};
 use std::collections::BTreeMap;
 
@@ -45,11 +45,13 @@ impl Service {
         } else {
             LeaseEnds::default()
         };
+        let kept = self.kept_reservations().await;
         Known {
             leases,
             outage: self.store.outages().current().map(|outage| outage.to_string()),
             has_majority: stale::current().is_none(),
             notes: BTreeMap::new(),
+            kept,
         }
     }
 
@@ -122,6 +124,8 @@ struct Known {
     has_majority: bool,
     /// The notes of `muster show` about ended attempts, by task.
     notes: BTreeMap<String, Vec<String>>,
+    /// The reservations of waiting tasks.
+    kept: Vec<KeptReservation>,
 }
 
 /// Whether tasks of the job have had other attempts before or have to stop, so that they may have
@@ -209,7 +213,9 @@ fn waits(task: &TaskExplainDoc) -> bool {
 
 fn task(state: &State, job: &Job, no: TaskNo, index: Option<u32>, known: &Known) -> TaskExplainDoc {
     let Explanation { blockers, position, fitting, workers, smallest_change, mut notes } =
-        explain_to(state, job, no, index, state.tick(), &|other| sees_queue(state, &other.spec.queue));
+        explain_to(state, job, no, index, state.tick(), &known.kept, &|other| {
+            sees_queue(state, &other.spec.queue)
+        });
     let is_asked = |attempt: &&Attempt| index.is_none_or(|index| attempt.at.index == index);
     let live = || state.live_of_task(job.id, no).filter(is_asked);
     let times = (state.tick(), &known.leases);
@@ -240,8 +246,9 @@ fn task(state: &State, job: &Job, no: TaskNo, index: Option<u32>, known: &Known)
 }
 
 /// The explanation of a task of a job that is not submitted.
-pub(super) fn task_of_plan(state: &State, job: &Job, no: TaskNo) -> TaskExplainDoc {
-    task(state, job, no, None, &Known { has_majority: stale::current().is_none(), ..Known::default() })
+pub(super) fn task_of_plan(state: &State, job: &Job, no: TaskNo, kept: &[KeptReservation]) -> TaskExplainDoc {
+    let known = Known { has_majority: stale::current().is_none(), kept: kept.to_vec(), ..Known::default() };
+    task(state, job, no, None, &known)
 }
 
 /// Without a majority, no change of a ready task would start it.

@@ -38,8 +38,8 @@ use muster_proto::member::{
     PrepareSecretReply, PrepareSecretRequest, ReadIndexReply, ReadIndexRequest, RelayDown, RelayUp,
     RemovedNotice, RemovedReply, ReportReply, ReportRequest, RestartDone, RestartOrder, RestoreAdminReply,
     RestoreAdminRequest, SecretUse, SignalsReply, SignalsRequest, StandingReply, StandingRequest,
-    TelemetryReply, TelemetryRequest, TokenUse, TokenUsesReply, TokenUsesRequest, WorkerLogChunk,
-    WorkerLogRequest,
+    TaskReservationsReply, TaskReservationsRequest, TelemetryReply, TelemetryRequest, TokenUse,
+    TokenUsesReply, TokenUsesRequest, WorkerLogChunk, WorkerLogRequest,
 };
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -257,6 +257,15 @@ impl MemberApi for Members {
         self.gate.member(&call)?;
         let worker = call.into_inner().worker.map(WorkerId);
         Ok(Response::new(heartbeats::reply(self.leader.heartbeats(), &self.certificates, worker)))
+    }
+
+    async fn task_reservations(
+        &self,
+        call: Request<TaskReservationsRequest>,
+    ) -> Result<Response<TaskReservationsReply>, Status> {
+        self.gate.member(&call)?;
+        let kept = self.leader.task_reservations().await;
+        Ok(Response::new(TaskReservationsReply { reservations: pack(&kept) }))
     }
 
     async fn signals(&self, call: Request<SignalsRequest>) -> Result<Response<SignalsReply>, Status> {

@@ -25,6 +25,7 @@ pub mod heartbeats;
 mod identities;
 mod job_change;
 pub mod keda;
+mod kept_reservations;
 mod lease_ends;
 pub mod logs;
 pub mod member;

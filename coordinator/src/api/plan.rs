@@ -54,11 +54,12 @@ impl Service {
             .await
             .map_err(|error| ApiError::Stopped(error.to_string()))??;
         let estimates = self.estimates(Some(job.clone())).await?;
+        let kept = self.kept_reservations().await;
         let past_estimates = self.past_estimates();
         Ok(self.forward.read(|state| {
             let name = |id: &WorkerId| state.worker(*id).map(|worker| worker.spec.name.clone());
             let planned = |no: TaskNo| {
-                let mut explanation = task_of_plan(state, &job, no);
+                let mut explanation = task_of_plan(state, &job, no, &kept);
                 let estimate = estimates.describe(state, &job, (no, None), &mut explanation);
                 PlannedTaskDoc {
                     explanation,

@@ -60,13 +60,14 @@ impl Service {
     /// There is no leader.
     pub async fn list_reservations(&self) -> Result<ReservationsDoc, ApiError> {
         self.forward.catch_up().await?;
+        let kept = self.kept_reservations().await;
         Ok(self.forward.read(|state| {
             let now = wall_ms();
             let open = state.reservations().iter().filter(|(_, reservation)| reservation.end.wall.0 > now);
             let mut reservations: Vec<ReservationDoc> =
                 open.map(|(name, reservation)| of_operator(state, name, reservation)).collect();
             reservations.extend(state.workers().filter_map(|worker| of_drain(state, worker)));
-            let of_tasks = task_reservations(state, state.tick());
+            let of_tasks = task_reservations(state, state.tick(), &kept);
             reservations.extend(of_tasks.iter().filter_map(|held| of_task(state, held)));
             ReservationsDoc { reservations }
         }))

@@ -15,6 +15,7 @@ use crate::forward::Forward;
 use crate::history::HistoryReader;
 use crate::leader::signals::Signals;
 use crate::leader::telemetry::Telemetries;
+use crate::leader::thread::LeaderHandle;
 use crate::membership::certificate_ends::CertificateEnds;
 use crate::membership::shared_secret::SecretKeeper;
 use crate::metrics::{Counters, Requests};
@@ -50,6 +51,7 @@ pub struct Service {
     pub secrets: Secrets,
     pub telemetries: Telemetries,
     pub last_heard: LastHeard,
+    pub leader: LeaderHandle,
     pub drills: Drills,
     pub forecasts: Forecasts,
     pub restarts: Restarts,

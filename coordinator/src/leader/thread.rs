@@ -23,6 +23,7 @@ use muster_core::model::notice::Notice;
 use muster_core::model::telemetry::Telemetry;
 use muster_core::model::worker::Incarnation;
 use muster_core::reply::Replies;
+use muster_core::scheduler::KeptReservation;
 use muster_core::state::Delta;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -153,6 +154,8 @@ pub enum ToLeader {
     MajorityReturned {
         away_ms: u64,
     },
+    /// Asks for the reservations of waiting tasks. The sender is dropped if this member does not lead.
+    TaskReservations(oneshot::Sender<Vec<KeptReservation>>),
     Stop,
 }
 
@@ -205,6 +208,13 @@ impl LeaderHandle {
     /// Sends a message without blocking. It is lost if the thread has ended.
     pub fn send(&self, message: ToLeader) {
         let _ = self.sender.send(message);
+    }
+
+    /// The reservations of waiting tasks in the last plan. Empty if this member does not lead.
+    pub async fn task_reservations(&self) -> Vec<KeptReservation> {
+        let (reply, answer) = oneshot::channel();
+        self.send(ToLeader::TaskReservations(reply));
+        answer.await.unwrap_or_default()
     }
 
     /// Opens a line for the sessions of one member. `None` if this member does not lead. The
@@ -395,6 +405,10 @@ impl<H: SideEffects> Thread<H> {
             ToLeader::Refused { id } => Input::Refused { id },
             ToLeader::MajorityLost => Input::MajorityLost,
             ToLeader::MajorityReturned { away_ms } => Input::MajorityReturned { away_ms },
+            ToLeader::TaskReservations(reply) => {
+                let _ = reply.send(self.leader.task_reservations());
+                return 1;
+            }
             ToLeader::Stop => return 1,
         };
         self.step(input);

@@ -433,6 +433,7 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
         requests: answered.clone(),
         telemetries: leader.telemetries().clone(),
         last_heard: last_heard.clone(),
+        leader: leader.clone(),
         forecasts: Forecasts::default(),
         drills: drills.clone(),
         restarts: restarts.clone(),

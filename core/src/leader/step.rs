@@ -20,7 +20,7 @@ use crate::health::XidPolicy;
 use crate::job_file::Renderer;
 use crate::model::idle::IdlePolicy;
 use crate::model::time::Tick;
-use crate::scheduler::{Policy, View};
+use crate::scheduler::{KeptReservation, Policy, View};
 use crate::state::Delta;
 
 /// The rules of the leading member. Each part has its own state and changes only through its methods.
@@ -89,6 +89,12 @@ impl Leader {
     #[must_use]
     pub fn leads(&self) -> bool {
         self.term.is_some()
+    }
+
+    /// The reservations of waiting tasks in the last plan. Empty if this member does not lead.
+    #[must_use]
+    pub fn task_reservations(&self) -> Vec<KeptReservation> {
+        self.view.kept_reservations()
     }
 
     /// Handles one input. `now` is the boot-time clock in milliseconds.

@@ -64,7 +64,7 @@ impl Seat {
 }
 
 /// The used part of a device.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DeviceUse {
     /// Sum of the shares in thousandths, at most 1000.
     pub milli: u16,

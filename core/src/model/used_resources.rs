@@ -3,11 +3,12 @@
 use super::attempt::Attempt;
 use super::placement::{DeviceUse, Seat, Share, WHOLE};
 use super::resources::Resources;
+use serde::{Deserialize, Serialize};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Resources that the live attempts of a worker use.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Used {
     pub cpu_milli: u64,
     pub memory: u64,

@@ -41,7 +41,7 @@ const AHEAD_MAX: usize = 64;
 /// What the view keeps from one cycle to the next.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Backfill {
-    held: Vec<TaskReservation>,
+    pub(super) held: Vec<TaskReservation>,
     searches_from: Tick,
     /// Classes for which no workers were found, and when they are searched again.
     in_vain: BTreeMap<Class, Tick>,

@@ -14,6 +14,9 @@ mod explain;
 mod feasible;
 pub mod forecast;
 mod gang;
+mod kept_reservations;
+#[cfg(test)]
+mod kept_reservations_test;
 mod lanes;
 mod links;
 mod opened;
@@ -59,6 +62,7 @@ pub use explain::suggestion::nearest;
 pub use explain::{Blocker, Explanation, explain, explain_to};
 pub use feasible::{Shortfall, could_ever_fit, fits_empty};
 pub(crate) use feasible::{fit, has_room};
+pub use kept_reservations::KeptReservation;
 pub(crate) use plan::Facts;
 pub use plan::{Plan, Policy, plan};
 pub use preempt::Preemption;

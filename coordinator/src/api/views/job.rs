@@ -12,6 +12,7 @@ use super::saving;
 use super::task_page::{Part, TaskPage, parts, unread};
 use super::timeline::timeline;
 use super::transfer::{image, transfers};
+use crate::api::kept_reservations::is_ready;
 use crate::error::ApiError;
 use muster_core::api_types::{JobDoc, NeedDoc, TaskDoc};
 use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token};
@@ -127,13 +128,15 @@ impl Service {
         // 2. Read their ended attempts from disk.
         let mut ended = self.ended(id, parts, wanted).await?;
         // 3. Fill the document.
+        let waits = !is_brief && self.forward.read(|state| state.job(id).is_some_and(is_ready));
+        let kept = if waits { self.kept_reservations().await } else { Vec::new() };
         let outage = self.store.outages().current().map(|outage| outage.to_string());
         self.forward.read_now(|state, now| {
             let job = found.job(state)?;
             if !is_brief && !is_last && ends(job) != before {
                 return Ok(None);
             }
-            let mut reasons = Reasons::new(state, now);
+            let mut reasons = Reasons::new(state, now).with_reservations(&kept);
             let (mut tasks, mut bytes) = (Vec::with_capacity(limit), 0);
             for no in &order[..limit] {
                 let mut doc = if is_brief {

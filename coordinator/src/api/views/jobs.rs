@@ -168,8 +168,9 @@ impl Service {
             filter.since_ago_ms.map(|ms| wall_ms().saturating_sub(i64::try_from(ms).unwrap_or(i64::MAX)));
         let filter = JobFilter { since_ms: ago.or(filter.since_ms), ..filter.clone() };
         let outage = self.store.outages().current().map(|outage| outage.to_string());
+        let kept = self.kept_reservations().await;
         let mut doc = self.forward.read_now(|state, now| {
-            let mut reasons = Reasons::new(state, now);
+            let mut reasons = Reasons::new(state, now).with_reservations(&kept);
             let before = JobId(if filter.before == 0 { u64::MAX } else { filter.before });
             let sees_all = call::sees_all();
             let is_visible = |job: &Known<'_>| sees_all || sees_queue(state, job.queue());

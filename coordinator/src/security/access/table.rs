@@ -215,6 +215,7 @@ pub(super) static RULES: &[Rule] = &[
             "muster.member.v1.MemberApi/Removed",
             "muster.member.v1.MemberApi/Telemetry",
             "muster.member.v1.MemberApi/Heartbeats",
+            "muster.member.v1.MemberApi/TaskReservations",
             "muster.member.v1.MemberApi/Signals",
             "muster.member.v1.MemberApi/Drill",
             "muster.member.v1.MemberApi/Restart",

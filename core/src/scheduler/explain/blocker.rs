@@ -41,7 +41,7 @@ pub(in crate::scheduler) enum Obstacle {
     DiskFull,
     /// The shim of the worker does not answer.
     ShimHangs,
-    /// A reservation, as this text describes it, does not admit the task.
+    /// A reservation or the quota of a GPU model, as this text describes it, does not admit the task.
     Reserved(String),
     /// Other attempts use the resources.
     Busy,

@@ -61,7 +61,9 @@ fn explain_names_no_task_that_its_reader_may_not_see() {
     let state = &test.state;
     let waiting = state.job(JobId(waiting)).expect("there");
     let advice = |sees: &dyn Fn(&Job) -> bool| {
-        explain_to(state, waiting, TaskNo(0), None, Tick(test.tick), sees).smallest_change.expect("advice")
+        explain_to(state, waiting, TaskNo(0), None, Tick(test.tick), &[], sees)
+            .smallest_change
+            .expect("advice")
     };
     assert!(advice(&|_| true).starts_with(&format!("wait for {holder}.t0 on w1 to end")));
     assert!(advice(&|_| false).starts_with("wait for a task of another namespace on w1 to end"));

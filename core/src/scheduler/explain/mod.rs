@@ -10,6 +10,7 @@ pub(super) mod checkpoint;
 mod checkpoint_test;
 #[cfg(test)]
 mod explain_test;
+mod holders;
 pub(super) mod pool_order;
 mod queue;
 pub(super) mod reason;
@@ -20,6 +21,7 @@ pub(super) mod suggestion;
 mod suggestion_test;
 
 use super::avoided::WORKERS_MAX;
+use super::kept_reservations::KeptReservation;
 use super::spot::{standing, would_wait};
 use crate::accounting::price::micro_usd_per_hour;
 use crate::health::store_outage;
@@ -36,11 +38,12 @@ use crate::state::{Job, Phase, State, command_key};
 use avoided_worker::{has_failed, is_avoided};
 use blocker::{Obstacle, obstacle};
 use checkpoint::advice;
-use queue::{of_queue, preempted};
+use holders::{endless, later_preemption, own_preemption};
+use queue::{FullModels, models, of_queue, preempted};
 use reserved::Reserved;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use suggestion::smallest;
+use suggestion::{WAIT_FOR, smallest};
 
 /// Maximum number of jobs or parents that a blocker names.
 const NAMED_MAX: usize = 20;
@@ -84,11 +87,11 @@ pub struct Explanation {
 /// blockers.
 #[must_use]
 pub fn explain(state: &State, job: &Job, no: TaskNo, index: Option<u32>, now: Tick) -> Explanation {
-    explain_to(state, job, no, index, now, &|_| true)
+    explain_to(state, job, no, index, now, &[], &|_| true)
 }
 
 /// As [`explain`], for a user who may not see all jobs. `sees`: whether the names of a job's tasks may be
-/// shown.
+/// shown. `kept`: the reservations of the leader.
 #[must_use]
 pub fn explain_to(
     state: &State,
@@ -96,9 +99,11 @@ pub fn explain_to(
     no: TaskNo,
     index: Option<u32>,
     now: Tick,
+    kept: &[KeptReservation],
     sees: &dyn Fn(&Job) -> bool,
 ) -> Explanation {
     let mut notes = advice(state, job, no, now);
+    notes.extend(own_preemption(state, job, no, index));
     // 1. Blockers in the job itself.
     if let Some((blockers, smallest_change)) = of_job(state, job, no, index, now) {
         return Explanation { blockers, position: None, fitting: 0, workers: 0, smallest_change, notes };
@@ -106,12 +111,18 @@ pub fn explain_to(
     // 2. Circuit breaker of the command, then the workers.
     let common = job.common(no);
     let mut blockers: Vec<Blocker> = of_command(state, job, no, now).into_iter().collect();
+    let mut full = FullModels::default();
     if state.queue_settings().specs().has_limits() {
-        blockers.extend(of_queue(&mut state.queue_tree(), job, no));
+        let mut tree = state.queue_tree();
+        match of_queue(&mut tree, job, no) {
+            Some(blocker) => blockers.push(blocker),
+            None => full = FullModels::new(&mut tree, &models(state), job, no),
+        }
     }
     blockers.extend(preempted(state, job));
-    let reserved = Reserved::new(state, now);
-    let found = of_cluster(state, job, no, index, now, &reserved);
+    let reserved = Reserved::new(state, now, kept);
+    let found = of_cluster(state, job, no, index, now, &reserved, &full);
+    let only_lacks_room = blockers.is_empty() && full.is_empty();
     blockers.extend(found.blockers);
     notes.extend(found.note);
     let is_short = found.fitting < needed(common);
@@ -119,9 +130,22 @@ pub fn explain_to(
         None
     } else if found.may_end && reserved.restricts(job, no) {
         found.shorter
+    } else if found.may_end && only_lacks_room {
+        let preemption = later_preemption(state, job, no, now, sees);
+        // To wait for the end of an attempt is bad advice if it is preempted before, or has no end.
+        let change = match smallest(state, common, now, sees) {
+            Some(change) if !change.starts_with(WAIT_FOR) => Some(change),
+            _ if preemption.is_some() => None,
+            wait => endless(state, common, now, sees).or(wait),
+        };
+        notes.extend(preemption);
+        change
     } else {
         smallest(state, common, now, sees)
     };
+    if is_short && found.may_end {
+        notes.extend(reserved.own(job, no));
+    }
     Explanation {
         blockers,
         // 3. Position in the queue.
@@ -158,6 +182,8 @@ struct Found {
     /// Whether a worker could take the task later, and the time limit that would open a reserved one now.
     may_end: bool,
     shorter: Option<String>,
+    /// What keeps the task from workers that have enough room for it.
+    withheld: Option<String>,
     /// Number of workers that could take an index now, and number of all workers.
     fitting: u64,
     workers: u64,
@@ -170,6 +196,7 @@ fn of_cluster(
     index: Option<u32>,
     now: Tick,
     reserved: &Reserved<'_>,
+    full: &FullModels,
 ) -> Found {
     let common = job.common(no);
     let mut expressions = Expressions::new();
@@ -180,14 +207,21 @@ fn of_cluster(
     let mut avoided: Vec<&str> = Vec::new();
     let mut away: Vec<&Worker> = Vec::new();
     let mut with_room: Vec<&Worker> = Vec::new();
+    let mut withheld = None;
     // The lowest price of the workers that could take the task, if all of them have GPUs.
     let mut gpu_price = (common.resources.gpus.is_none() && common.gang.is_none()).then_some(u64::MAX);
     for worker in state.workers() {
         workers += 1;
         any_spot |= worker.spec.spot;
         let unreserved = obstacle(state, worker, common, now, &mut expressions);
-        with_room.extend(unreserved.is_none().then_some(worker));
-        match reserved.obstacle(job, no, worker, unreserved) {
+        let has_room = unreserved.is_none();
+        let quota = full.on(worker, common).filter(|_| has_room || unreserved == Some(Obstacle::Busy));
+        with_room.extend((has_room && quota.is_none()).then_some(worker));
+        let first = quota.map(Obstacle::Reserved).or_else(|| reserved.obstacle(job, no, worker, unreserved));
+        if has_room && withheld.is_none() {
+            withheld = first.as_ref().map(Obstacle::text);
+        }
+        match first {
             // Each constraint has its own number of workers.
             Some(Obstacle::Constraints(broken)) => {
                 for text in broken {
@@ -283,7 +317,7 @@ fn of_cluster(
         blockers.extend(of_each.into_iter().map(|(_, blocker)| blocker));
     }
     let shorter = if fitting == 0 { reserved.change(job, no, &with_room) } else { None };
-    Found { blockers, note, may_end, shorter, fitting, workers }
+    Found { blockers, note, may_end, shorter, withheld, fitting, workers }
 }
 
 /// What a gang lacks on all workers together, apart from the obstacles of each worker.

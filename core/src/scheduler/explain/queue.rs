@@ -1,12 +1,15 @@
 //! What keeps a ready task waiting in its queue: quotas, limits of users, and preempted tasks that are still
 //! stopping.
 
+use super::blocker::is_accepted;
 use super::{Blocker, NAMED_MAX, needed};
 use crate::model::attempt::StopReason;
 use crate::model::ids::{JobId, TaskNo};
+use crate::model::job_spec::TaskCommon;
+use crate::model::worker::Worker;
 use crate::queues::{InUse, QueueTree};
 use crate::state::{Job, State};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The quota or limit in which the task does not fit now.
 pub(super) fn of_queue(tree: &mut QueueTree, job: &Job, no: TaskNo) -> Option<Blocker> {
@@ -17,14 +20,52 @@ pub(super) fn of_queue(tree: &mut QueueTree, job: &Job, no: TaskNo) -> Option<Bl
     Some(Blocker::new(limit.to_string(), 0))
 }
 
+/// The GPU models of the cluster.
+pub(super) fn models(state: &State) -> BTreeSet<&str> {
+    state.workers().flat_map(|worker| &worker.spec.devices).map(|device| device.model.as_str()).collect()
+}
+
+/// The GPU models whose quota or limit has no room for a task, each with that quota as text.
+#[derive(Default)]
+pub(super) struct FullModels(BTreeMap<String, String>);
+
+impl FullModels {
+    pub fn new(tree: &mut QueueTree, models: &BTreeSet<&str>, job: &Job, no: TaskNo) -> Self {
+        let (common, queue) = (job.common(no), tree.number(&job.spec.queue));
+        if common.resources.gpus.is_none() || !tree.counts_models(queue) {
+            return Self::default();
+        }
+        let asked = InUse::asked(&common.resources, needed(common));
+        let full = models.iter().filter_map(|&model| {
+            let models = BTreeMap::from([(model.to_owned(), asked.gpu_milli)]);
+            let limit = tree.limit(queue, &job.user, &InUse { models, ..asked.clone() })?;
+            Some((model.to_owned(), limit.to_string()))
+        });
+        Self(full.collect())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The quota that keeps the task from all suitable GPUs of the worker.
+    pub fn on(&self, worker: &Worker, common: &TaskCommon) -> Option<String> {
+        let request = common.resources.gpus.as_ref().filter(|_| !self.is_empty())?;
+        let mut quota = None;
+        for device in worker.spec.devices.iter().filter(|device| is_accepted(request, device)) {
+            quota = Some(self.0.get(&device.model)?);
+        }
+        quota.cloned()
+    }
+}
+
 /// The tasks that stop for this job.
 pub(super) fn preempted(state: &State, job: &Job) -> Option<Blocker> {
     let stopping = state.live().filter(|attempt| attempt.stop == Some(StopReason::Preemption(job.id)));
-    let holders: Vec<JobId> = stopping.map(|attempt| attempt.at.job).collect();
-    let count = holders.len() as u64;
-    let named: BTreeSet<JobId> = holders.into_iter().collect();
-    let holders = named.into_iter().take(NAMED_MAX).collect();
-    (count > 0).then(|| Blocker { holders, ..Blocker::new("preempted tasks are still stopping", count) })
+    let named: BTreeSet<JobId> = stopping.map(|attempt| attempt.at.job).collect();
+    let holders: Vec<JobId> = named.into_iter().take(NAMED_MAX).collect();
+    (!holders.is_empty())
+        .then(|| Blocker { holders, ..Blocker::new("preempted tasks are still stopping", 0) })
 }
 
 #[cfg(test)]

@@ -2,19 +2,21 @@
 //! blocker of [`super::explain`].
 
 use super::avoided_worker::has_failed;
-use super::queue::of_queue;
+use super::blocker::Obstacle;
+use super::queue::{FullModels, models, of_queue};
 use super::reserved::Reserved;
 use super::{Blocker, of_cluster, of_command, of_job};
 use crate::api_types::{EndFacts, rfc3339};
 use crate::model::attempt::{Attempt, AttemptState, StopReason};
-use crate::model::ids::TaskNo;
+use crate::model::ids::{IndexRef, TaskNo};
 use crate::model::job::{IndexState, TaskOutcome};
 use crate::model::job_spec::TaskCommon;
 use crate::model::placement::Seat;
 use crate::model::time::Tick;
 use crate::queues::QueueTree;
+use crate::scheduler::kept_reservations::KeptReservation;
 use crate::state::{Job, Phase, State};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of workers that are checked for one list. A list of 1,000 different jobs in a
 /// cluster of 10,000 workers would otherwise take seconds.
@@ -25,11 +27,14 @@ const CHECKS_MAX: usize = 100_000;
 pub struct Reasons<'a> {
     state: &'a State,
     now: Tick,
-    known: BTreeMap<&'a TaskCommon, Option<String>>,
+    /// Reasons by the settings of the task and the holders of the reservations that restrict it.
+    known: BTreeMap<(&'a TaskCommon, Vec<IndexRef>), Option<String>>,
     /// Number of workers that may still be checked.
     checks: usize,
     /// What the queues use, if they have limits.
     queues: Option<QueueTree>,
+    /// The GPU models of the cluster, if the queues have limits.
+    models: BTreeSet<&'a str>,
     reserved: Reserved<'a>,
 }
 
@@ -42,9 +47,16 @@ impl<'a> Reasons<'a> {
             now,
             known: BTreeMap::new(),
             checks: CHECKS_MAX,
+            models: if queues.is_some() { models(state) } else { BTreeSet::new() },
             queues,
-            reserved: Reserved::new(state, now),
+            reserved: Reserved::new(state, now, &[]),
         }
+    }
+
+    /// Uses the reservations of the leader.
+    #[must_use]
+    pub fn with_reservations(self, kept: &'a [KeptReservation]) -> Self {
+        Self { reserved: Reserved::new(self.state, self.now, kept), ..self }
     }
 
     /// Why nothing of the job runs or responds, or why it failed. `None` if nothing failed, or if
@@ -88,12 +100,16 @@ impl<'a> Reasons<'a> {
             return Some(blocker.reason);
         }
         let common = job.common(no);
+        let full = match &mut self.queues {
+            Some(queues) => FullModels::new(queues, &self.models, job, no),
+            None => FullModels::default(),
+        };
         // With a deadline, the reason also depends on the progress of the job, and after a failure
         // on the worker where it happened.
-        let is_shared = common.deadline.is_none() && !has_failed(job, no, None)
+        let is_shared = common.deadline.is_none() && full.is_empty() && !has_failed(job, no, None)
             // A reservation may admit only one queue.
             && self.state.reservations().values().all(|reservation| reservation.queue.is_none());
-        if is_shared && let Some(known) = self.known.get(common) {
+        if is_shared && let Some(known) = self.known.get(&(common, self.reserved.known_holders(job, no))) {
             return known.clone();
         }
         let workers = self.state.workers().count();
@@ -101,9 +117,14 @@ impl<'a> Reasons<'a> {
             return Some("waits for resources".to_owned());
         }
         self.checks -= workers;
-        let reason = most_important(of_cluster(self.state, job, no, None, self.now, &self.reserved).blockers);
+        let found = of_cluster(self.state, job, no, None, self.now, &self.reserved, &full);
+        // Busy workers are not the reason if another one has room.
+        let reason = match most_important(found.blockers) {
+            Some(busy) if busy == Obstacle::Busy.text() => found.withheld.or(Some(busy)),
+            other => other,
+        };
         if is_shared {
-            self.known.insert(common, reason.clone());
+            self.known.insert((common, self.reserved.known_holders(job, no)), reason.clone());
         }
         reason
     }

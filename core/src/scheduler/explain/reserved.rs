@@ -1,14 +1,16 @@
-//! Which reservation keeps a task from a worker. Reservations of waiting tasks are not in the state, so a
-//! plan on a view of the state finds them.
+//! Which reservation keeps a task from a worker. Reservations of waiting tasks are not in the state, so they
+//! come from the leader.
 
+use super::NAMED_MAX;
 use super::blocker::{Obstacle, masked};
 use crate::api_types::rfc3339;
 use crate::model::duration::Millis;
-use crate::model::ids::TaskNo;
+use crate::model::ids::{IndexRef, TaskNo};
 use crate::model::job::IndexState;
 use crate::model::time::Tick;
 use crate::model::worker::Worker;
 use crate::scheduler::feasible::{fit, fits_empty};
+use crate::scheduler::kept_reservations::KeptReservation;
 use crate::scheduler::plan::{Policy, plan};
 use crate::scheduler::reservations::{Asker, TaskReservation};
 use crate::scheduler::view::View;
@@ -20,21 +22,31 @@ use std::cmp::Reverse;
 /// Maximum number of workers, attempts and tasks for which an explanation makes a plan.
 const PLANNED_MAX: usize = 5_000;
 
-/// The reservations that waiting tasks get in a plan for this state. Empty if the state is too large.
+/// The reservations of waiting tasks. `kept` are those of the last cycle of the leader. In a small cluster, a
+/// plan adds what the leader has not planned yet.
 #[must_use]
-pub fn task_reservations(state: &State, now: Tick) -> Vec<TaskReservation> {
+pub fn task_reservations(state: &State, now: Tick, kept: &[KeptReservation]) -> Vec<TaskReservation> {
     let open = || state.jobs().filter(|job| job.open > 0);
     let tasks: usize = open().map(|job| job.tasks().len()).sum();
     let size = tasks + state.workers().count() + state.live().count();
     let waits = |job: &Job| {
         job.tasks().iter().any(|run| run.phase == Phase::Open && run.indices.count(IndexState::Pending) > 0)
     };
-    if state.version() < RESERVATIONS || size > PLANNED_MAX || !open().any(waits) {
+    if state.version() < RESERVATIONS || !open().any(waits) {
         return Vec::new();
+    }
+    if size > PLANNED_MAX {
+        let restored = |kept: &KeptReservation| {
+            let job = state.job(kept.at.job).filter(|job| !job.held)?;
+            let run = job.tasks().get(kept.at.task.0 as usize)?;
+            kept.restored(&job.spec).filter(|_| !run.held && run.indices.count(IndexState::Pending) > 0)
+        };
+        return kept.iter().filter_map(restored).collect();
     }
     let mut view = View::default();
     view.learn(state.full_delta());
     state.workers().for_each(|worker| view.set_connected(worker.id, true));
+    view.seed_reservations(kept);
     view.wake(now);
     let _ = plan(&mut view, now, &Policy::default());
     let before_its_turn = |held: &TaskReservation| TaskReservation { is_renewed: false, ..held.clone() };
@@ -45,12 +57,37 @@ pub fn task_reservations(state: &State, now: Tick) -> Vec<TaskReservation> {
 pub(super) struct Reserved<'a> {
     state: &'a State,
     now: Tick,
+    kept: &'a [KeptReservation],
     of_tasks: OnceCell<Vec<TaskReservation>>,
 }
 
 impl<'a> Reserved<'a> {
-    pub fn new(state: &'a State, now: Tick) -> Self {
-        Self { state, now, of_tasks: OnceCell::new() }
+    pub fn new(state: &'a State, now: Tick, kept: &'a [KeptReservation]) -> Self {
+        Self { state, now, kept, of_tasks: OnceCell::new() }
+    }
+
+    /// The holders of the reservations that restrict the task. Empty as long as no answer has needed them.
+    pub fn known_holders(&self, job: &Job, no: TaskNo) -> Vec<IndexRef> {
+        if self.of_tasks.get().is_none() {
+            return Vec::new();
+        }
+        self.before(job, no).map(TaskReservation::at).collect()
+    }
+
+    /// The workers that the task itself has reserved, and its reserved start.
+    pub fn own(&self, job: &Job, no: TaskNo) -> Option<String> {
+        let held = self.of_tasks().iter().find(|held| held.at().job == job.id && held.at().task == no)?;
+        let workers = held.workers().filter_map(|id| self.state.worker(id));
+        let names: Vec<&str> = workers.take(NAMED_MAX).map(|worker| worker.spec.name.as_str()).collect();
+        let more = if held.later.len() > NAMED_MAX { ", …" } else { "" };
+        let start = match held.start() {
+            Some(start) => {
+                let wall = job.submitted.wall.0.saturating_add_unsigned(start.since(job.submitted.tick));
+                format!("by {}", rfc3339(wall))
+            }
+            None => "when the tasks there have ended".to_owned(),
+        };
+        Some(format!("the task has reserved {}{more} and starts {start}", names.join(", ")))
     }
 
     /// The obstacle of the worker with its reservations. `other` is the one without them.
@@ -100,7 +137,7 @@ impl<'a> Reserved<'a> {
     }
 
     fn of_tasks(&self) -> &[TaskReservation] {
-        self.of_tasks.get_or_init(|| task_reservations(self.state, self.now))
+        self.of_tasks.get_or_init(|| task_reservations(self.state, self.now, self.kept))
     }
 
     /// The reservations of tasks that restrict this one.

@@ -19,6 +19,9 @@ use crate::version::WORKER_FAILURES_NEED_PROOF;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+/// How the advice to wait for the end of an attempt begins.
+pub(super) const WAIT_FOR: &str = "wait for";
+
 /// A similar request that workers like these could take, as text. `None` if a worker could take the
 /// original one, or if no similar request is possible. `ranks`: the number of workers that the task needs
 /// at the same time.
@@ -179,7 +182,10 @@ pub(in crate::scheduler) fn smallest(
     if let Some((at, worker)) = able().find_map(|w| Some((single_end(state, w, resources)?, w))) {
         let is_seen = state.job(at.job).is_some_and(sees);
         let task = if is_seen { name(state, at) } else { "a task of another namespace".to_owned() };
-        return Some(format!("wait for {task} on {} to end: that frees enough resources", worker.spec.name));
+        return Some(format!(
+            "{WAIT_FOR} {task} on {} to end: that frees enough resources",
+            worker.spec.name
+        ));
     }
     // 7. A quarantined device that has to return to service.
     let quarantined = found.iter().filter(|(_, o)| *o == Some(Obstacle::Quarantined));

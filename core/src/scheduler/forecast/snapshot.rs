@@ -4,6 +4,7 @@ use super::run_times::RunTimes;
 use crate::model::ids::{JobId, TaskNo, Token, WorkerId};
 use crate::model::job::IndexState;
 use crate::model::time::Tick;
+use crate::scheduler::kept_reservations::KeptReservation;
 use crate::scheduler::view::View;
 use crate::state::{Delta, Job, JobDelta, Phase, State, TaskDelta};
 use std::collections::BTreeMap;
@@ -17,6 +18,8 @@ pub struct Snapshot {
     pub(super) view: View,
     /// The state, until it is in the view.
     unlearnt: Option<Delta>,
+    /// The reservations of the leader.
+    kept: Vec<KeptReservation>,
     /// Jobs with tasks that wait for other tasks or for a condition.
     pub(super) dags: BTreeMap<JobId, Job>,
     /// Number of indices that have not started, and number of different gangs among them.
@@ -37,6 +40,7 @@ impl Snapshot {
             run_times: run_times.clone(),
             view: View::default(),
             unlearnt: Some(state.full_delta()),
+            kept: Vec::new(),
             dags: BTreeMap::new(),
             waiting: 0,
             gangs: 0,
@@ -46,6 +50,12 @@ impl Snapshot {
         };
         state.jobs().filter(|job| job.open > 0).for_each(|job| snapshot.count(job));
         snapshot
+    }
+
+    /// Lets the forecast begin with the reservations of the leader.
+    #[must_use]
+    pub fn with_reservations(self, kept: Vec<KeptReservation>) -> Self {
+        Self { kept, ..self }
     }
 
     /// The same cluster with a job that is not submitted. Its ID must be higher than all others.
@@ -84,6 +94,7 @@ impl Snapshot {
         let workers: Vec<WorkerId> = delta.workers.iter().map(|(id, _)| *id).collect();
         self.view.learn(delta);
         workers.into_iter().for_each(|id| self.view.set_connected(id, true));
+        self.view.seed_reservations(&self.kept);
         self.view.set_board();
     }
 }

@@ -1,0 +1,149 @@
+//! What happens to the attempts that hold the resources of a waiting task: the task preempts them later, or
+//! they never end.
+
+use super::blocker::{Obstacle, masked, obstacle};
+use super::{NAMED_MAX, needed};
+use crate::job_file::Expressions;
+use crate::model::attempt::{Attempt, StopReason};
+use crate::model::ids::{JobId, TaskNo};
+use crate::model::job_spec::TaskCommon;
+use crate::model::time::Tick;
+use crate::model::worker::Worker;
+use crate::queues::{Claim, InUse};
+use crate::scheduler::feasible::fit;
+use crate::state::{Job, State};
+use std::collections::BTreeSet;
+
+/// Number of the workers that could take the task now, and the workers where only other attempts are in the
+/// way.
+fn free_and_busy<'a>(state: &'a State, common: &TaskCommon, now: Tick) -> (usize, Vec<&'a Worker>) {
+    let mut expressions = Expressions::new();
+    let (mut free, mut busy) = (0, Vec::new());
+    for worker in state.workers() {
+        match obstacle(state, worker, common, now, &mut expressions) {
+            None => free += 1,
+            Some(Obstacle::Busy) => busy.push(worker),
+            Some(_) => {}
+        }
+    }
+    (free, busy)
+}
+
+fn attempts_on<'a>(state: &'a State, worker: &Worker) -> Vec<(&'a Attempt, &'a Job)> {
+    let tokens = state.tokens_of(worker.id);
+    let attempts = tokens.iter().filter_map(|token| state.attempt(*token));
+    attempts.filter_map(|attempt| Some((attempt, state.job(attempt.at.job)?))).collect()
+}
+
+/// How many of these attempts, from the first, have to end before the task fits on the worker. `None` if all
+/// are not enough.
+fn ends_needed(
+    state: &State,
+    worker: &Worker,
+    common: &TaskCommon,
+    all: &[(&Attempt, &Job)],
+) -> Option<usize> {
+    let mut used = state.used(worker.id);
+    for (number, (attempt, job)) in all.iter().enumerate() {
+        let (_, seat) = attempt.seat_on(worker.id)?;
+        used.give_back_seat(attempt, &job.common(attempt.at.task).resources, seat);
+        if fit(&common.resources, &worker.spec, &masked(state, &worker.spec, used.clone())).is_some() {
+            return Some(number + 1);
+        }
+    }
+    None
+}
+
+fn named(state: &State, jobs: &BTreeSet<JobId>, sees: &dyn Fn(&Job) -> bool) -> String {
+    if !jobs.iter().all(|id| state.job(*id).is_some_and(sees)) {
+        return "work of another namespace".to_owned();
+    }
+    let ids: Vec<String> = jobs.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+    format!("{} {}", if ids.len() == 1 { "job" } else { "jobs" }, ids.join(", "))
+}
+
+/// The preemption for which the task only awaits the minimal run time of other attempts.
+pub(super) fn later_preemption(
+    state: &State,
+    job: &Job,
+    no: TaskNo,
+    now: Tick,
+    sees: &dyn Fn(&Job) -> bool,
+) -> Option<String> {
+    let (common, specs) = (job.common(no), state.queue_settings().specs());
+    if !specs.has_preemption() || common.deadline.is_some() {
+        return None;
+    }
+    let mut tree = state.queue_tree();
+    let queue = tree.number(&job.spec.queue);
+    let claim = Claim::new(&tree, queue, job.spec.priority, InUse::asked(&common.resources, needed(common)));
+    let due = |attempt: &Attempt, other: &Job| {
+        attempt.started.map_or(now, |started| started.tick).plus(specs.min_run_ms(&other.spec.queue))
+    };
+    let (free, busy) = free_and_busy(state, common, now);
+    let mut found: Vec<(Tick, Vec<JobId>)> = Vec::new();
+    for worker in busy {
+        let mut victims = attempts_on(state, worker);
+        victims.retain(|(attempt, other)| {
+            let holder = tree.number(&other.spec.queue);
+            attempt.stop.is_none()
+                && !attempt.is_storing()
+                && specs.is_preemptible(&other.spec.queue)
+                && claim.may_take(&tree, holder, other.spec.priority)
+        });
+        victims.sort_by_key(|&(attempt, other)| due(attempt, other));
+        if let Some(count) = ends_needed(state, worker, common, &victims) {
+            let (last, other) = victims[count - 1];
+            found.push((due(last, other), victims[..count].iter().map(|(_, other)| other.id).collect()));
+        }
+    }
+    found.sort();
+    let chosen = found.get(..(needed(common) as usize).saturating_sub(free))?;
+    let wait_s = chosen.last()?.0.since(now).div_ceil(1000);
+    let jobs: BTreeSet<JobId> = chosen.iter().flat_map(|(_, jobs)| jobs.iter().copied()).collect();
+    let jobs = named(state, &jobs, sees);
+    (wait_s > 0)
+        .then(|| format!("the task can preempt {jobs} in {wait_s} s, after the minimal run time (`min-run`)"))
+}
+
+/// The advice for a task that cannot start while tasks without an end run.
+pub(super) fn endless(
+    state: &State,
+    common: &TaskCommon,
+    now: Tick,
+    sees: &dyn Fn(&Job) -> bool,
+) -> Option<String> {
+    let (mut able, busy) = free_and_busy(state, common, now);
+    let mut blocked: Vec<Vec<JobId>> = Vec::new();
+    for worker in busy {
+        let stays =
+            |attempt: &Attempt, job: &Job| attempt.stop.is_none() && job.common(attempt.at.task).has_no_end();
+        let mut all = attempts_on(state, worker);
+        all.sort_by_key(|&(attempt, job)| stays(attempt, job));
+        let Some(count) = ends_needed(state, worker, common, &all) else { continue };
+        let staying = all[..count].iter().filter(|&&(attempt, job)| stays(attempt, job));
+        let jobs: Vec<JobId> = staying.map(|(_, job)| job.id).collect();
+        if jobs.is_empty() {
+            able += 1;
+        } else {
+            blocked.push(jobs);
+        }
+    }
+    blocked.sort_by_key(Vec::len);
+    let chosen = blocked.get(..(needed(common) as usize).saturating_sub(able))?;
+    let jobs: BTreeSet<JobId> = chosen.iter().flatten().copied().collect();
+    (!jobs.is_empty())
+        .then(|| format!("stop {}: tasks without an end hold the resources", named(state, &jobs, sees)))
+}
+
+/// Why attempts of the task stop, if another job preempts them.
+pub(super) fn own_preemption(state: &State, job: &Job, no: TaskNo, index: Option<u32>) -> Option<String> {
+    let mut live =
+        state.live_of_task(job.id, no).filter(|attempt| index.is_none_or(|index| attempt.at.index == index));
+    live.find_map(|attempt| match attempt.stop {
+        Some(StopReason::Preemption(by)) => {
+            Some(format!("preempted by job {by}: the task stops, and then waits in its queue again"))
+        }
+        _ => None,
+    })
+}
