@@ -47,3 +47,20 @@ impl OneTarget {
         Ok(DONE)
     }
 }
+
+/// A number of attempts and their target. The ID of a job alone would read as a second number of attempts.
+pub(super) fn attempts_of(count: u64, target: &str) -> String {
+    let kind = if target.contains('.') { "task" } else { "job" };
+    format!("{} of {kind} {target}", super::plural(count, "attempt"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::attempts_of;
+
+    #[test]
+    fn attempts_of_a_job_do_not_read_as_a_count() {
+        assert_eq!(attempts_of(1, "2"), "1 attempt of job 2");
+        assert_eq!(attempts_of(3, "2.fit"), "3 attempts of task 2.fit");
+    }
+}

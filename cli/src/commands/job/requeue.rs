@@ -1,7 +1,6 @@
 //! `muster requeue ID`: evicts running attempts, so that they wait again.
 
-use super::one_target::OneTarget;
-use super::plural;
+use super::one_target::{OneTarget, attempts_of};
 use crate::args::Global;
 use crate::client::Client;
 use crate::failure::Done;
@@ -24,7 +23,7 @@ impl Args {
         let request = self.target.request(global).await?;
         let mut client = Client::new(global)?;
         let changed = client.change(async |api| api.requeue(request.clone()).await).await?.indices;
-        let text = format!("requeuing {} of {}", plural(changed, "attempt"), request.target);
+        let text = format!("requeuing {}", attempts_of(changed, &request.target));
         self.target.report(&request.target, changed, &text)
     }
 }

@@ -1,7 +1,6 @@
 //! `muster signal ID SIGNAL`: sends a signal to running tasks.
 
-use super::one_target::OneTarget;
-use super::plural;
+use super::one_target::{OneTarget, attempts_of};
 use crate::args::Global;
 use crate::client::Client;
 use crate::failure::Done;
@@ -30,7 +29,7 @@ impl Args {
         let mut client = Client::new(global)?;
         let changed = client.change(async |api| api.signal(request.clone()).await).await?.indices;
         let (signal, target) = (&request.signal, &request.target);
-        let text = format!("sending signal {signal} to {} of {target}", plural(changed, "attempt"));
+        let text = format!("sending signal {signal} to {}", attempts_of(changed, target));
         self.target.report(target, changed, &text)
     }
 }
