@@ -44,11 +44,14 @@ fn cluster_secret_is_replaced_while_work_runs() {
     // 1. All members and the worker use the next secret, and accept the previous one.
     let key = cluster.dir.path().join("next-recovery-key").display().to_string();
     let replace = ["cluster", "secure", "cluster-secret", "--recovery-key", &key];
-    for _ in 0..2 {
-        // The second call changes nothing.
-        let known = cluster.cli.json(&replace).expect("replaced");
-        assert_eq!(known["steps"][4]["name"], "previous-secret", "{known}");
-    }
+    let known = cluster.cli.json(&replace).expect("replaced");
+    assert_eq!(known["steps"][4]["name"], "previous-secret", "{known}");
+    let again = cluster.cli.run(&replace);
+    assert!(again.stderr.contains("exists already, so nothing was replaced"), "{again:?}");
+    // The repetition of a call whose answer was lost changes nothing.
+    std::fs::rename(&key, format!("{key}.pending")).expect("renamed");
+    let known = cluster.cli.json(&replace).expect("continued");
+    assert_eq!(known["steps"][4]["name"], "previous-secret", "{known}");
     let new = until("the token in the context", SOON, || {
         Some(cluster.user_token()).filter(|token| *token != old).ok_or_else(|| cluster.logs())
     });

@@ -85,13 +85,26 @@ async fn take(client: &mut Client, step: &str, file: Option<&Path>) -> Result<()
             return Err(Failure::usage(format!("the step {step} creates a recovery key"))
                 .hint(format!("name a new file for it: {}", command(step))));
         }
-        Some(file) => key(file)?,
+        Some(file) => key(step, file)?,
         None => String::new(),
     };
     let request =
         SecureRequest { request_id: request_id(None), user: user(), step: step.to_owned(), recovery_key };
-    client.change(async |api| api.secure(request.clone()).await).await?;
+    let taken = client.change(async |api| api.secure(request.clone()).await).await;
+    if let Some(pending) = file.map(pending).filter(|pending| taken.is_err() && pending.exists()) {
+        output::talk(&format!(
+            "the cluster may already use the key in {}; keep the file, and repeat the same command",
+            pending.display()
+        ));
+    }
+    taken?;
+    if step == "previous-secret" {
+        output::talk(
+            "each member rejects the tokens of the previous secret within a few seconds, not at once",
+        );
+    }
     if let Some(file) = file {
+        complete(file)?;
         output::talk(&format!(
             "the recovery key is in {}; keep it where neither the cluster nor its backups are",
             file.display()
@@ -106,19 +119,54 @@ async fn take(client: &mut Client, step: &str, file: Option<&Path>) -> Result<()
     Ok(())
 }
 
-/// A recovery key in this file. It is stored before the cluster uses it, so that no failure can
-/// lose it. After a failure, the same file works again.
-fn key(file: &Path) -> Result<String, Failure> {
+/// The file that has the new key until the cluster has confirmed the step.
+fn pending(file: &Path) -> PathBuf {
+    let mut name = file.as_os_str().to_owned();
+    name.push(".pending");
+    name.into()
+}
+
+/// The recovery key for a step. It is stored before the cluster uses it, so that no failure can lose it, but
+/// under another name: only the key of an unfinished step is used again, never a current or retired one.
+fn key(step: &str, file: &Path) -> Result<String, Failure> {
     if file.exists() {
-        let text = std::fs::read_to_string(file).ok();
-        return text.and_then(|text| Key::from_hex(&text)).map(|key| key.to_hex()).ok_or_else(|| {
-            Failure::new("EXISTS", format!("{} exists and is not a recovery key", file.display()))
-                .hint("choose another --recovery-key")
-        });
+        // This step replaces no key, so its repetition is harmless.
+        if step == "authority" {
+            return key_in(file);
+        }
+        let message = format!("{} exists already, so nothing was replaced", file.display());
+        return Err(Failure::new("EXISTS", message)
+            .hint("--recovery-key names a new file for the new key; the step does not need the old key"));
+    }
+    let pending = pending(file);
+    if pending.exists() {
+        let key = key_in(&pending)?;
+        output::talk(&format!("continuing an unfinished step with the key in {}", pending.display()));
+        return Ok(key);
     }
     let key = Key::generate().to_hex();
-    write_private(file, &key).map_err(|error| Failure::new("IO", error.to_string()))?;
+    write_private(&pending, &key).map_err(|error| Failure::new("IO", error.to_string()))?;
     Ok(key)
+}
+
+fn key_in(file: &Path) -> Result<String, Failure> {
+    let text = std::fs::read_to_string(file).ok();
+    text.and_then(|text| Key::from_hex(&text)).map(|key| key.to_hex()).ok_or_else(|| {
+        Failure::new("EXISTS", format!("{} exists and is not a recovery key", file.display()))
+            .hint("choose another --recovery-key")
+    })
+}
+
+/// Gives the key of a confirmed step its name.
+fn complete(file: &Path) -> Result<(), Failure> {
+    if file.exists() {
+        return Ok(());
+    }
+    let pending = pending(file);
+    std::fs::rename(&pending, file).map_err(|error| {
+        Failure::io("rename", &pending, &error)
+            .hint("the step is done, and this file has the new recovery key")
+    })
 }
 
 fn table(known: &SecurityDoc) -> String {
@@ -175,12 +223,18 @@ mod tests {
     }
 
     #[test]
-    fn recovery_key_of_a_failed_step_is_used_again() {
+    fn recovery_key_is_used_again_only_after_a_failed_step() {
         let file = std::env::temp_dir().join(format!("muster-recovery-{}", std::process::id()));
-        let first = key(&file).expect("created");
-        assert_eq!(key(&file).ok(), Some(first));
+        let first = key("recovery-key", &file).expect("created");
+        assert_eq!(key("recovery-key", &file).ok().as_ref(), Some(&first));
+        complete(&file).expect("renamed");
+        for step in ["recovery-key", "cluster-secret"] {
+            assert_eq!(key(step, &file).expect_err("a used key").code, "EXISTS");
+        }
+        assert!(!pending(&file).exists());
+        assert_eq!(key("authority", &file).ok(), Some(first));
         std::fs::write(&file, "notes").expect("written");
-        assert_eq!(key(&file).expect_err("another file").code, "EXISTS");
+        assert_eq!(key("authority", &file).expect_err("another file").code, "EXISTS");
         std::fs::remove_file(&file).expect("removed");
     }
 }
