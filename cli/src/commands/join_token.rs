@@ -59,25 +59,34 @@ pub fn name(file: &Path) -> String {
 /// Rejects a file that is no join token, so that none is overwritten.
 ///
 /// # Errors
-/// The file exists and contains something else.
+/// The file exists and contains something else, or cannot be written.
 pub fn check(file: &Path) -> Result<(), Failure> {
     if file.exists() && read_token(file).is_err() {
         let message = format!("{} exists and is not a join token", file.display());
         return Err(Failure::new("EXISTS", message).hint("choose another --token-file"));
     }
-    Ok(())
+    check_writable(file)
 }
 
 /// Rejects a file that exists, so that no token is lost: the cluster shows none again.
 ///
 /// # Errors
-/// The file exists.
+/// The file exists or cannot be written.
 pub fn check_new(file: &Path) -> Result<(), Failure> {
     if file.exists() {
         return Err(Failure::new("EXISTS", format!("{} exists already", file.display()))
             .hint("choose another --token-file, or remove the file"));
     }
-    Ok(())
+    check_writable(file)
+}
+
+/// Rejects a file that cannot be created, before the cluster has a token that no file holds.
+fn check_writable(file: &Path) -> Result<(), Failure> {
+    // With a slash at the end of `file`, this is in a directory that does not exist.
+    let mut probe = file.as_os_str().to_owned();
+    probe.push(format!(".{}", std::process::id()));
+    let created = std::fs::File::create_new(&probe).and_then(|_| std::fs::remove_file(&probe));
+    created.map_err(|error| Failure::io("write", file, &error))
 }
 
 /// Writes the token so that only this user can read it.
@@ -106,5 +115,16 @@ mod tests {
         let own = TlsSection::with(files("/cert.pem"), true).unwrap();
         assert_eq!(own.options()[2..4], ["--tls-certificate", "/cert.pem"]);
         assert!(toml::to_string(&own).unwrap().contains("certificate = \"/cert.pem\"\n"));
+    }
+
+    #[test]
+    fn token_file_that_cannot_be_written_is_rejected_first() {
+        let dir = std::env::temp_dir().join(format!("muster-token-file-{}", std::process::id()));
+        let file = dir.join("token");
+        assert_eq!(check_new(&file).unwrap_err().code, "IO");
+        assert_eq!(check(&file).unwrap_err().code, "IO");
+        std::fs::create_dir(&dir).unwrap();
+        assert_eq!(check_new(&file), Ok(()));
+        std::fs::remove_dir(&dir).expect("the check leaves no file");
     }
 }
