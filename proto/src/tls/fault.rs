@@ -125,7 +125,8 @@ impl Fault {
             Self::WithoutUsage(_) => "issue it again with extendedKeyUsage=serverAuth,clientAuth",
             Self::NoCertificate | Self::NoTls | Self::NeedsTls => {
                 "use certificates on both sides or on neither; a daemon has them in tls.ca, tls.certificate \
-                 and tls.key, and the `muster` command in [contexts.NAME.tls] of contexts.toml"
+                 and tls.key, and the `muster` command in [contexts.NAME.tls] of contexts.toml, which \
+                 `muster context create --tls-ca FILE` writes"
             }
             Self::Rejected(_) => {
                 "renew the certificate of this machine, or request one from the CA of the cluster with \

@@ -1,10 +1,10 @@
 //! `muster context create`: writes the context of a cluster, with the token of a user or from the data
 //! directory of a member.
 
-use super::written;
+use super::{trust, written};
 use crate::args::Global;
 use crate::client::first_admin;
-use crate::context::{Context, TlsArgs, TlsFiles, is_local};
+use crate::context::{Context, Contexts, TlsArgs, TlsFiles, is_local};
 use crate::failure::{DONE, Done, Failure};
 use crate::output;
 use muster_coordinator::security::Secrets;
@@ -39,6 +39,9 @@ pub struct Args {
     /// Give the user `admin` its role back, if it was removed.
     #[arg(long, requires = "from_data_dir")]
     restore_admin: bool,
+    /// CA of the cluster as text, from the command that `muster token create` prints.
+    #[arg(long, value_name = "TEXT", conflicts_with = "tls_ca")]
+    tls_ca_data: Option<String>,
     #[command(flatten)]
     tls: TlsArgs,
 }
@@ -55,9 +58,7 @@ impl Args {
         if global.address.is_empty() {
             return Err(Failure::usage("the address of a member is missing").hint("add --address HOST:PORT"));
         }
-        // Members answer on loopback without TLS, unless their operator has changed that.
-        let remote = self.from_data_dir.as_deref().filter(|_| !global.address.iter().all(|at| is_local(at)));
-        let tls = self.tls.files()?.or_else(|| remote.and_then(own_tls));
+        let tls = self.tls_for(&global.address)?;
         let context = Context { addresses: global.address.clone(), token, tls };
         if let Some(dir) = self.from_data_dir.as_deref().filter(|_| self.restore_admin) {
             // A member proves with its own certificate what it is.
@@ -73,6 +74,31 @@ impl Args {
         }
         output::talk(&written::write(global.context.as_deref(), context)?.line());
         Ok(DONE)
+    }
+
+    /// The certificates for the members at these addresses. `None` if they need none.
+    fn tls_for(&self, addresses: &[String]) -> Result<Option<TlsFiles>, Failure> {
+        if let Some(data) = &self.tls_ca_data {
+            return trust::store(data).map(Some);
+        }
+        let own = self.from_data_dir.as_deref().and_then(own_tls);
+        // Members answer on loopback without TLS, unless their operator has changed that.
+        let is_remote = !addresses.iter().all(|at| is_local(at));
+        let given = self.tls.files()?.or_else(|| own.clone().filter(|_| is_remote));
+        if given.is_some() || !trust::is_required(addresses) {
+            return Ok(given);
+        }
+        let same = Contexts::load()?.contexts.into_values();
+        let mut same = same.filter(|known| known.addresses.iter().any(|at| addresses.contains(at)));
+        let known = same.find_map(|known| known.tls);
+        // The certificates of an operator have another CA than the one in the data directory.
+        let found = known.clone().filter(TlsFiles::has_certificate).or(own).or(known);
+        found.map(Some).ok_or_else(|| {
+            Failure::usage("the members require TLS, and the CA of the cluster is missing").hint(
+                "run the whole command that `muster token create` has printed, or add --tls-ca FILE with a \
+                 copy of DIR/tls/ca.pem of a member",
+            )
+        })
     }
 }
 

@@ -4,6 +4,7 @@ pub mod create;
 pub mod list;
 pub mod show;
 pub mod switch;
+pub mod trust;
 mod written;
 
 use crate::args::Global;

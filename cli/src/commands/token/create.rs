@@ -3,8 +3,10 @@
 use super::join::{self, Wanted};
 use crate::args::Global;
 use crate::client::{Client, request_id};
-use crate::commands::join_token::check_new;
+use crate::commands::context::trust;
+use crate::commands::join_token::{self, check_new};
 use crate::commands::role::{named, namespace};
+use crate::context::{self, is_local};
 use crate::failure::{DONE, Done, Failure};
 use crate::output::{self, OutputArgs};
 use clap::builder::NonEmptyStringValueParser;
@@ -118,11 +120,23 @@ impl Args {
             output::talk(&format!(
                 "{user} has the role {role}; token {id} is {valid} and is not shown again"
             ));
+            if self.role != "metrics" {
+                output::talk(&self.next_step(global, user)?);
+            }
             if let Some(namespace) = &self.namespace {
                 namespace::warn_if_new(&mut Client::new(global)?, namespace, user).await;
             }
         }
         Ok(DONE)
+    }
+
+    /// The command with which the user starts to use the token.
+    fn next_step(&self, global: &Global, user: &str) -> Result<String, Failure> {
+        let own = context::resolve(global)?;
+        let is_here = own.addresses.iter().all(|address| is_local(address));
+        let file = self.token_file.as_deref().map_or_else(|| "FILE".to_owned(), join_token::name);
+        let place = if is_here { "on this machine" } else { "on any machine" };
+        Ok(format!("with the token in {file}, {user} runs {place}: {}", trust::command(&own, &file)))
     }
 
     /// A token with which machines join.

@@ -64,7 +64,7 @@ pub async fn create(global: &Global, wanted: Wanted, file: Option<PathBuf>, outp
     }
     let file = file.map_or_else(|| "FILE".to_owned(), |file| file.display().to_string());
     let tls = TlsSection::of(global, &created.members)?;
-    let command = start(&role, &created.members, &file, tls.as_ref());
+    let command = start(&role, request.pool.as_deref(), &created.members, &file, tls.as_ref());
     output::talk(&format!(
         "join token {} is valid for {ttl}; put it in a file on the new machine, and run there: {command}",
         created.id,
@@ -73,12 +73,13 @@ pub async fn create(global: &Global, wanted: Wanted, file: Option<PathBuf>, outp
 }
 
 /// The command that starts the new machine. A member needs an address of its own, at which the others reach it.
-fn start(role: &str, members: &[String], file: &str, tls: Option<&TlsSection>) -> String {
+fn start(role: &str, pool: Option<&str>, members: &[String], file: &str, tls: Option<&TlsSection>) -> String {
     let (daemon, listen) =
         if role == "member" { ("coordinator", " --listen HOST:7070") } else { ("worker", "") };
     let tls: String = tls.iter().flat_map(|tls| tls.options()).map(|option| format!(" {option}")).collect();
     let members = members.join(",");
-    format!("muster {daemon} --data-dir DIR{listen} --join {members} --join-token-file {file}{tls}")
+    let pool = pool.map(|pool| format!(" --pool {pool}")).unwrap_or_default();
+    format!("muster {daemon} --data-dir DIR{listen}{pool} --join {members} --join-token-file {file}{tls}")
 }
 
 /// One line for each join token.
@@ -122,10 +123,12 @@ mod tests {
         let members = ["10.0.0.1:7070".to_owned(), "10.0.0.2:7070".to_owned()];
         let join = "--join 10.0.0.1:7070,10.0.0.2:7070 --join-token-file f";
         let member = format!("muster coordinator --data-dir DIR --listen HOST:7070 {join}");
-        assert_eq!(start("member", &members, "f", None), member);
+        assert_eq!(start("member", None, &members, "f", None), member);
+        let spot = format!("muster worker --data-dir DIR --pool spot {join}");
+        assert_eq!(start("worker", Some("spot"), &members, "f", None), spot);
         let tls = TlsSection { on_loopback: Some(true), ..TlsSection::default() };
         let worker = format!("muster worker --data-dir DIR {join} --tls-on-loopback");
-        assert_eq!(start("worker", &members, "f", Some(&tls)), worker);
+        assert_eq!(start("worker", None, &members, "f", Some(&tls)), worker);
     }
 
     #[test]
