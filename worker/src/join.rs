@@ -49,6 +49,8 @@ pub enum JoinError {
     File { what: &'static str, path: PathBuf, source: io::Error },
     #[error("cannot read the join token {path} (--join-token-file): {source}")]
     TokenFile { path: PathBuf, source: io::Error },
+    #[error("{path} (--join-token-file) is not a join token")]
+    NotAJoinToken { path: PathBuf },
     #[error("{path} cannot be read: {source}")]
     Unreadable { path: PathBuf, source: toml::de::Error },
     #[error("{path} has format {found}; this version supports {FORMAT}")]
@@ -76,7 +78,9 @@ impl JoinError {
                 "create one with `muster worker token --token-file FILE`, and start the worker with \
                  --join-token-file FILE"
             }
-            Self::TokenFile { .. } => "`muster worker token --token-file FILE` writes a join token",
+            Self::TokenFile { .. } | Self::NotAJoinToken { .. } => {
+                "`muster worker token --token-file FILE` writes a join token"
+            }
             Self::Refused { hint, .. } => hint,
             Self::OtherName { .. } => "use a separate data directory for each worker",
             Self::Newer { .. } => "upgrade this program",
@@ -106,6 +110,10 @@ pub async fn identity(config: &WorkerConfig) -> Result<Identity, JoinError> {
     let file = config.join_token_file.as_ref().ok_or(JoinError::NoToken)?;
     let token = std::fs::read_to_string(file)
         .map_err(|source| JoinError::TokenFile { path: file.clone(), source })?;
+    // Another token names no CA, so each connection would fail before a member could reject it.
+    if !token.trim().starts_with("mj.") {
+        return Err(JoinError::NotAJoinToken { path: file.clone() });
+    }
     let mut pause = RETRY_FIRST;
     let mut outage = Outage::default();
     loop {
@@ -313,5 +321,19 @@ mod tests {
         assert!(matches!(identity_of(Some("w2")).await, Err(JoinError::OtherName { .. })));
         save(dir.path(), &Identity { format: FORMAT + 1, ..kept }).unwrap();
         assert!(matches!(identity_of(None).await, Err(JoinError::Newer { .. })));
+    }
+
+    #[tokio::test]
+    async fn join_with_the_token_of_a_user_fails_at_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("token");
+        std::fs::write(&file, "mt.ann.4f9a2c1e07.00\n").unwrap();
+        let config = WorkerConfig {
+            data_dir: dir.path().to_owned(),
+            join: vec!["no address".to_owned()],
+            join_token_file: Some(file),
+            ..WorkerConfig::default()
+        };
+        assert!(matches!(identity(&config).await, Err(JoinError::NotAJoinToken { .. })));
     }
 }

@@ -121,14 +121,19 @@ impl Service {
 
 /// The join tokens in the output of `muster token list`.
 pub(super) fn join_tokens(state: &State, now: Tick) -> Vec<JoinTokenDoc> {
-    state.join_tokens().iter().map(|(id, token)| document(id, token, now)).collect()
+    let ended =
+        state.shared_secret().filter(|secret| !secret.has_previous).map(|secret| secret.replaced.tick);
+    state.join_tokens().iter().map(|(id, token)| document(id, token, now, ended)).collect()
 }
 
-fn document(id: &str, token: &JoinToken, now: Tick) -> JoinTokenDoc {
+/// `ended`: tokens from before this time follow from a secret that is no longer valid.
+fn document(id: &str, token: &JoinToken, now: Tick, ended: Option<Tick>) -> JoinTokenDoc {
     let state = if now > token.expires.tick {
         "expired"
     } else if token.uses_left == Some(0) {
         "used"
+    } else if ended.is_some_and(|ended| token.created.tick < ended) {
+        "rotated"
     } else {
         "valid"
     };

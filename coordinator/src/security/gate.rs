@@ -33,7 +33,9 @@ struct Shared {
 pub(crate) fn refused(error: TokenError) -> Status {
     let mut status = Status::unauthenticated(error.to_string());
     let hint = match error {
-        TokenError::Expired => "create a new join token: muster token create --role member",
+        TokenError::Expired | TokenError::Rotated => {
+            "create a new join token: muster token create --role member"
+        }
         TokenError::Missing | TokenError::NotBearer | TokenError::Wrong => {
             "set MUSTER_TOKEN or use the context of this cluster; other clients send the header \
              `authorization: Bearer TOKEN`"
@@ -182,7 +184,11 @@ impl Gate {
     pub fn join<T>(&self, request: &Request<T>) -> Result<JoinClaims, Status> {
         let (now, token) = (now(), bearer_of(request).ok_or(TokenError::Missing).map_err(refused)?);
         let owner = |(): &()| "a join token".to_owned();
-        self.verify(|secret| secret.verify_join(token, now), owner).map_err(refused)?;
+        self.verify(|secret| secret.verify_join(token, now), owner).map_err(|error| {
+            let is_own =
+                super::tokens::cluster_of_join_token(token) == Some(self.secrets().cluster_id.as_str());
+            refused(if is_own && error == TokenError::Wrong { TokenError::Rotated } else { error })
+        })?;
         Ok(JoinClaims::of(token))
     }
 }
@@ -250,5 +256,19 @@ mod tests {
         ] {
             assert_eq!(token_in(header), token, "{header:?}");
         }
+    }
+
+    #[test]
+    fn join_token_of_a_replaced_secret_names_the_replacement() {
+        let (secrets, previous) = (Secrets::generate(), Secrets::generate().cluster);
+        let gate = Gate::new(secrets.clone());
+        let message = |cluster: &str| {
+            let mut request = Request::new(());
+            let header = format!("Bearer {}", previous.join_token(cluster, now(), None));
+            request.metadata_mut().insert("authorization", header.parse().unwrap());
+            gate.join(&request).unwrap_err().message().to_owned()
+        };
+        assert_eq!(message(&secrets.cluster_id), TokenError::Rotated.to_string());
+        assert_eq!(message("other"), TokenError::Wrong.to_string());
     }
 }

@@ -30,6 +30,11 @@ pub enum TokenError {
     NotBearer,
     #[error("the token is not valid: it is mistyped, of the wrong kind, or from another cluster")]
     Wrong,
+    /// A join token that names this cluster, but follows from none of its secrets.
+    #[error(
+        "the token is not valid: it ended when the secret of the cluster was replaced, or it is mistyped"
+    )]
+    Rotated,
     #[error("the join token has expired")]
     Expired,
     #[error("the token has expired")]

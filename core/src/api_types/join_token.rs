@@ -11,7 +11,7 @@ pub struct JoinTokenDoc {
     pub role: String,
     /// The only pool whose workers can use it. `null` for all.
     pub pool: Option<String>,
-    /// `valid`, `used` or `expired`.
+    /// `valid`, `used`, `expired`, or `rotated` if it has ended with the previous secret of the cluster.
     pub state: String,
     /// How often it was used.
     pub uses: u32,

@@ -87,8 +87,11 @@ fn start(role: &str, pool: Option<&str>, members: &[String], file: &str, tls: Op
 pub fn table(tokens: &[JoinTokenDoc], now_ms: i64) -> String {
     let mut table = Table::new(&["ID", "ROLE", "POOL", "*STATE", ">USED", ">LEFT", ">EXPIRES IN", "BY"]);
     for token in tokens {
-        let expires =
-            if token.state == "expired" { String::new() } else { time::until(&token.expires, now_ms) };
+        let expires = if matches!(token.state.as_str(), "expired" | "rotated") {
+            String::new()
+        } else {
+            time::until(&token.expires, now_ms)
+        };
         let left = token.uses_left.map_or_else(|| "any".to_owned(), |left| left.to_string());
         table.row([
             token.id.clone(),
