@@ -185,4 +185,22 @@ mod tests {
         assert_ne!(id_for(&request("r", "ann")), id_for(&request("r", "bob")));
         assert!(id_for(&request("r", "ann")).starts_with(ID_LETTER));
     }
+
+    #[test]
+    fn join_token_of_an_ended_secret_is_listed_as_rotated() {
+        let at = |tick| muster_core::model::time::Stamp { tick: Tick(tick), ..Default::default() };
+        let token = JoinToken {
+            role: JoinRole::Worker,
+            pool: None,
+            uses_left: None,
+            used: 0,
+            expires: at(100),
+            created: at(5),
+            by: String::new(),
+            last_machines: Vec::new(),
+        };
+        let states =
+            [None, Some(Tick(4)), Some(Tick(6))].map(|ended| document("j1", &token, Tick(9), ended).state);
+        assert_eq!(states, ["valid", "valid", "rotated"]);
+    }
 }

@@ -101,23 +101,16 @@ fn in_state(state: &State, unreadable: usize, now: Wall) -> Vec<SecuritySettingD
         let about = "other admins exist, but the token of the first user is still valid".to_owned();
         found.push(open("first-user", about, "muster user remove admin"));
     }
-    if let Some(secret) = state.shared_secret() {
-        let is_older = |id: &String| {
-            let created = access.tokens().get(id).map(|token| token.created.tick);
-            created.is_some_and(|created| created < secret.replaced.tick) && !access.has_expired(id, now)
-        };
-        let older = access.tokens().keys().filter(|id| is_older(id)).count();
-        if older > 0 {
-            let about = format!(
-                "{} older than the secret of the cluster, so a thief can know them",
-                count(older, "token of a user is", "tokens of users are")
-            );
-            found.push(open(
-                "user-tokens",
-                about,
-                "create new ones, and revoke the old ones: muster token list",
-            ));
-        }
+    let replaced = state.secret_replaced().tick;
+    let tokens = access.tokens().iter();
+    let older =
+        tokens.filter(|(id, token)| token.created.tick < replaced && !access.has_expired(id, now)).count();
+    if older > 0 {
+        let about = format!(
+            "{} older than the secret of the cluster, so a thief can know them",
+            count(older, "token of a user is", "tokens of users are")
+        );
+        found.push(open("user-tokens", about, "create new ones, and revoke the old ones: muster token list"));
     }
     found
 }
@@ -176,5 +169,8 @@ mod tests {
             apply(&mut state, Command::ChangeIdentity { request: None, change });
         }
         assert_eq!(names(&state, 0), ["isolation", "first-user", "user-tokens"]);
+        apply(&mut state, Command::Restored);
+        assert!(state.shared_secret().is_none());
+        assert!(names(&state, 0).contains(&"user-tokens".to_owned()), "a restore keeps the tokens");
     }
 }

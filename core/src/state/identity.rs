@@ -3,7 +3,7 @@
 use super::store::State;
 use crate::change_tracking::{Single, Table};
 use crate::model::identity::{Authority, IdentityKey, IdentityRow, JoinToken, SharedSecret};
-use crate::model::time::Wall;
+use crate::model::time::{Stamp, Wall};
 use std::collections::BTreeMap;
 
 /// The CA, the shared secret, join tokens, revoked workers and used identity tokens.
@@ -57,7 +57,7 @@ impl Identities {
             IdentityKey::JoinToken(id) => self.tokens.get(id).cloned().map(IdentityRow::JoinToken),
             IdentityKey::Secret => {
                 let secret: &SharedSecret = &self.secret;
-                (!secret.id.is_empty()).then(|| IdentityRow::Secret(secret.clone()))
+                (*secret != SharedSecret::default()).then(|| IdentityRow::Secret(secret.clone()))
             }
             IdentityKey::UsedProof(id) => self.proofs.get(id).copied().map(IdentityRow::UsedProof),
         }
@@ -98,6 +98,13 @@ impl State {
     pub fn shared_secret(&self) -> Option<&SharedSecret> {
         let secret: &SharedSecret = &self.identities.secret;
         (!secret.id.is_empty()).then_some(secret)
+    }
+
+    /// When the secret was last replaced, also in the cluster from whose backup this one was restored. Tick 0
+    /// if it never was.
+    #[must_use]
+    pub fn secret_replaced(&self) -> Stamp {
+        self.identities.secret.replaced
     }
 
     /// Join tokens by ID. Expired ones stay for a while.

@@ -67,6 +67,14 @@ impl Apply<'_> {
                     return Err(SecretFault::Outdated.into());
                 }
                 self.replace_data_key(authority, secrets)?;
+                // These ended with an earlier secret, and would look like those of the previous one.
+                let earlier = self.state.identities.secret.replaced.tick;
+                let tokens =
+                    self.state.join_tokens().iter().filter(|(_, token)| token.created.tick < earlier);
+                let ended: Vec<String> = tokens.map(|(id, _)| id.clone()).collect();
+                for token in ended {
+                    self.state.identities.tokens.remove(&token);
+                }
                 *self.state.identities.secret.edit() =
                     SharedSecret { id: id.clone(), replaced: self.stamp, has_previous: true };
             }
@@ -145,7 +153,9 @@ impl Apply<'_> {
             *identities.authority.edit() = Authority::default();
         }
         if !identities.secret.id.is_empty() {
-            *identities.secret.edit() = SharedSecret::default();
+            // Tokens of users stay valid, so those from before a theft stay suspect.
+            let replaced = identities.secret.replaced;
+            *identities.secret.edit() = SharedSecret { replaced, ..SharedSecret::default() };
         }
         let names: Vec<String> = identities.revoked.keys().cloned().collect();
         for name in names {
