@@ -15,7 +15,7 @@ pub(super) struct Identities {
     pub revoked: Table<String, u32>,
     /// Join tokens by ID.
     pub tokens: Table<String, JoinToken>,
-    /// Without an ID until it is replaced for the first time.
+    /// Without an ID until it is replaced for the first time. A restore keeps only the time.
     pub secret: Single<SharedSecret>,
     /// When each identity token expires that was used for a login, by its hash.
     pub proofs: Table<String, Wall>,
@@ -26,7 +26,7 @@ impl Identities {
     pub fn keys(&self) -> impl Iterator<Item = IdentityKey> {
         let has_authority = !self.authority.certificate.is_empty();
         let authority = has_authority.then_some(IdentityKey::Authority).into_iter();
-        let secret = (!self.secret.id.is_empty()).then_some(IdentityKey::Secret);
+        let secret = self.row(&IdentityKey::Secret).map(|_| IdentityKey::Secret);
         let revoked = self.revoked.keys().cloned().map(IdentityKey::RevokedWorker);
         let tokens = self.tokens.keys().cloned().map(IdentityKey::JoinToken);
         let proofs = self.proofs.keys().cloned().map(IdentityKey::UsedProof);

@@ -74,8 +74,9 @@ fn answer(doc: &CanIDoc) -> String {
     let roles: Vec<String> = roles.iter().map(|role| named(&role.role, role.namespace.as_deref())).collect();
     format!(
         "{answer}, but this token allows only {}\na new role does not change a token; an admin creates a new one: \
-         muster token create --user {user} --role ROLE",
-        roles.join(", ")
+         muster token create --user {user} {}",
+        roles.join(", "),
+        muster_coordinator::security::access::role_options(needs)
     )
 }
 
@@ -102,6 +103,7 @@ mod tests {
         let kept = CanIDoc { keeps_roles: true, roles: vec![grant], ..doc.clone() };
         let kept = answer(&kept);
         assert!(kept.contains("but this token allows only viewer in vision\na new role does not"), "{kept}");
+        assert!(kept.ends_with("--user bob --role operator"), "{kept}");
         assert_eq!(answer(&CanIDoc { allowed: true, ..doc }), "yes");
     }
 }

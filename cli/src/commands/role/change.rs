@@ -109,8 +109,8 @@ fn granted(user: &UserDoc, asked: &GrantDoc, is_changed: bool) -> String {
             return done;
         }
         return format!(
-            "{done}, also in logins; other tokens keep their roles, so create a new one: muster token create \
-             --user {name} --role {}",
+            "{done}, also in logins and in tokens that were created with it; other tokens keep their roles, so \
+             without such a token, create one: muster token create --user {name} --role {}",
             options(asked)
         );
     }

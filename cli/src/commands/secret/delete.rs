@@ -5,7 +5,6 @@ use crate::client::{Client, request_id, user};
 use crate::failure::{DONE, Done};
 use crate::output::{self, OutputArgs};
 use clap::builder::NonEmptyStringValueParser;
-use muster_core::model::access::DEFAULT_NAMESPACE;
 use muster_proto::api::DeleteSecretRequest;
 use serde_json::json;
 
@@ -16,9 +15,9 @@ pub struct Args {
     /// Name of the secret.
     #[arg(value_name = "NAME")]
     name: String,
-    /// Namespace of the secret.
-    #[arg(long, value_name = "NAME", default_value = DEFAULT_NAMESPACE, value_parser = NonEmptyStringValueParser::new())]
-    namespace: String,
+    /// Namespace of the secret [default: your only one, else `default`].
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    namespace: Option<String>,
     /// Deletes the secret although unfinished jobs use it. Their later attempts then fail.
     #[arg(long)]
     force: bool,
@@ -33,16 +32,17 @@ impl Args {
     /// # Errors
     /// The secret does not exist, unfinished jobs use it, or no coordinator is reachable.
     pub async fn run(self, global: &Global) -> Done {
+        let mut client = Client::new(global)?;
+        let namespace = super::namespace::chosen(&mut client, self.namespace.as_deref()).await;
         let request = DeleteSecretRequest {
             request_id: request_id(self.request_id.as_deref()),
             user: user(),
-            namespace: Some(self.namespace.clone()),
+            namespace: Some(namespace.clone()),
             name: self.name.clone(),
             force: self.force,
         };
-        let mut client = Client::new(global)?;
         client.change(async |api| api.secrets.delete(request.clone()).await).await?;
-        let Self { name, namespace, .. } = &self;
+        let name = &self.name;
         if self.output.is_json() {
             output::data(&json!({"name": name, "namespace": namespace}).to_string())?;
         }

@@ -2,6 +2,7 @@
 
 pub mod delete;
 pub mod list;
+mod namespace;
 mod prompt;
 pub mod rotate_key;
 pub mod set;

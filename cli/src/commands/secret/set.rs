@@ -6,7 +6,6 @@ use crate::client::{Client, request_id, user};
 use crate::failure::{DONE, Done, Failure};
 use crate::output::{self, OutputArgs};
 use clap::builder::NonEmptyStringValueParser;
-use muster_core::model::access::DEFAULT_NAMESPACE;
 use muster_core::model::secret::{SecretValue, VALUE_BYTES, name_fault};
 use muster_proto::api::SetSecretRequest;
 use serde_json::json;
@@ -26,9 +25,9 @@ pub struct Args {
     /// Name of the secret, as in `secrets: [NAME]` of a task.
     #[arg(value_name = "NAME")]
     name: String,
-    /// Namespace whose jobs can use the secret.
-    #[arg(long, value_name = "NAME", default_value = DEFAULT_NAMESPACE, value_parser = NonEmptyStringValueParser::new())]
-    namespace: String,
+    /// Namespace whose jobs can use the secret [default: your only one, else `default`].
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    namespace: Option<String>,
     /// File that has exactly the value. From stdin, a newline at the end of a single line is left out.
     #[arg(long, value_name = "FILE")]
     from_file: Option<PathBuf>,
@@ -45,16 +44,17 @@ impl Args {
     /// coordinator is reachable.
     pub async fn run(self, global: &Global) -> Done {
         let value = self.value()?;
+        let mut client = Client::new(global)?;
+        let namespace = super::namespace::chosen(&mut client, self.namespace.as_deref()).await;
         let request = SetSecretRequest {
             request_id: request_id(self.request_id.as_deref()),
             user: user(),
-            namespace: Some(self.namespace.clone()),
+            namespace: Some(namespace.clone()),
             name: self.name.clone(),
             value: value.bytes().to_vec().into(),
         };
-        let mut client = Client::new(global)?;
         let version = client.change(async |api| api.secrets.set(request.clone()).await).await?.version;
-        let Self { name, namespace, .. } = &self;
+        let name = &self.name;
         if self.output.is_json() {
             output::data(&json!({"name": name, "namespace": namespace, "version": version}).to_string())?;
         }

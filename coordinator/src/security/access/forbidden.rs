@@ -43,10 +43,15 @@ impl Forbidden {
     #[must_use]
     pub fn hint(&self) -> String {
         match &self.token {
-            Some(_) => format!(
-                "a new role does not change a token; an admin creates a new one: muster token create --user {} \
-                 --role ROLE",
+            Some(token) if token.starts_with("nothing") => format!(
+                "the token works again when an admin gives its role back: `muster token list` shows the role, \
+                 and `muster role grant {} ROLE` gives it",
                 self.user
+            ),
+            Some(_) => format!(
+                "a new role does not change a token; an admin creates a new one: muster token create --user {} {}",
+                self.user,
+                role_options(&self.needed)
             ),
             None if self.user == FIRST_USER => {
                 "an admin gives the role back: muster role grant admin admin; without an admin, run `muster \
@@ -56,6 +61,16 @@ impl Forbidden {
             None => "`muster role list` describes the roles; an admin gives one with `muster role grant`"
                 .to_owned(),
         }
+    }
+}
+
+/// The options of `muster token create` for a need such as `the role viewer or autoscaler`.
+#[must_use]
+pub fn role_options(needed: &str) -> String {
+    let role = needed.strip_prefix("the role ").and_then(|rest| rest.split(' ').next()).unwrap_or("ROLE");
+    match needed.split_once(" in namespace ") {
+        Some((_, namespace)) => format!("--role {role} --namespace {}", namespace.trim_matches('"')),
+        None => format!("--role {role}"),
     }
 }
 
@@ -82,9 +97,11 @@ mod tests {
         let kept = forbidden(Some("4f9a2c1e07"), viewer());
         let message = "\"tia\" needs the role submitter for this, but this token allows only viewer";
         assert_eq!(kept.to_string(), message);
-        assert!(kept.hint().contains("muster token create --user tia"), "{}", kept.hint());
+        assert!(kept.hint().ends_with("muster token create --user tia --role submitter"), "{}", kept.hint());
         let lost = forbidden(Some("4f9a2c1e07"), Vec::new());
         assert!(lost.to_string().ends_with("allows nothing, because its user has lost the role"), "{lost}");
+        assert!(lost.hint().contains("muster role grant tia"), "{}", lost.hint());
+        assert_eq!(role_options("the role admin in namespace \"nlp\""), "--role admin --namespace nlp");
         // A login and the token of the first user follow the roles of the user.
         for id in [Some("l4f9a2c1e07"), None] {
             let follows = forbidden(id, viewer());

@@ -9,5 +9,5 @@ mod table;
 pub mod table_test;
 pub mod user_token;
 
-pub use forbidden::Forbidden;
+pub use forbidden::{Forbidden, role_options};
 pub use rule::{Effect, Needs, Rule, UNKNOWN, rule_of, rule_of_verb, verbs};
