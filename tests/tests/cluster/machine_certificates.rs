@@ -194,3 +194,31 @@ fn metrics_of_a_worker_use_its_machine_certificate_and_a_token() {
     }
     assert!(scrape(token.trim()).contains("muster_worker_connected 1"));
 }
+
+#[test]
+fn context_for_members_with_tls_needs_one_command() {
+    let cluster = Cluster::start_configured(1, ON_LOOPBACK);
+    let (dir, address) = (cluster.member_dir(0), cluster.member_address(0));
+    let file = cluster.dir.path().join("ann-token").display().to_string();
+    let create = ["token", "create", "--user", "ann", "--role", "viewer", "--token-file", &file];
+    // A new cluster reaches the version that this needs after a moment.
+    let printed = until("the token", SOON, || {
+        let ran = cluster.cli.run(&create);
+        if ran.code == Some(0) { Ok(ran.stderr) } else { Err(ran.stderr) }
+    });
+    let ann = Cli { config_dir: cluster.dir.path().join("ann") };
+    let without = ann.run(&["context", "create", "--token-file", &file, "--address", &address]);
+    assert!(without.code != Some(0) && without.stderr.contains("--tls-ca FILE"), "{without:?}");
+    let (_, command) = printed.lines().find_map(|line| line.split_once(": muster ")).expect("a command");
+    let command: Vec<&str> =
+        command.split(' ').map(|word| if word == "ann-token" { file.as_str() } else { word }).collect();
+    let _ = ann.run(&command).ok();
+    let _ = ann.run(&["ps"]).ok();
+
+    // The data directory of a member has the CA.
+    let admin = Cli { config_dir: cluster.dir.path().join("lost") };
+    let _ = admin
+        .run(&["context", "create", "--from-data-dir", &dir, "--restore-admin", "--address", &address])
+        .ok();
+    let _ = admin.run(&["user", "list"]).ok();
+}

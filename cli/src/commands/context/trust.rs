@@ -1,15 +1,15 @@
 //! How a new context gets the CA of its cluster: as text in the command that `muster token create` prints.
 //! Also detects a member that requires TLS, so that no context is written without the CA.
 
-use crate::config::faults;
 use crate::context::{self, Context, TlsFiles};
 use crate::failure::Failure;
 use muster_proto::channel::{CONNECT_TIMEOUT, Tls};
-use muster_proto::tls::{AuthorityHash, Usage};
+use muster_proto::tls::AuthorityHash;
+use rustls::RootCertStore;
+use rustls::pki_types::{CertificateDer, pem::PemObject};
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
 
 const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const END: &str = "-----END CERTIFICATE-----";
@@ -51,26 +51,29 @@ fn pem_of(data: &str) -> String {
     format!("{}\n", lines.join("\n"))
 }
 
+/// Whether each part of the value is a whole certificate.
+fn is_valid(data: &str) -> bool {
+    data.split(',').all(|body| {
+        let parsed = CertificateDer::from_pem_slice(pem_of(body).as_bytes());
+        parsed.is_ok_and(|certificate| RootCertStore::empty().add(certificate).is_ok())
+    })
+}
+
 /// Writes the value of `--tls-ca-data` to a file beside the contexts.
 ///
 /// # Errors
 /// The value is no certificate, or the file cannot be written.
 pub fn store(data: &str) -> Result<TlsFiles, Failure> {
-    store_in(&context::directory()?, data)
-}
-
-fn store_in(dir: &Path, data: &str) -> Result<TlsFiles, Failure> {
-    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
-    created.map_err(|error| Failure::io("create", dir, &error))?;
-    let ca = dir.join(format!("ca-{}.pem", AuthorityHash::of(data.as_bytes())));
-    std::fs::write(&ca, pem_of(data)).map_err(|error| Failure::io("write", &ca, &error))?;
-    let tls = Tls { ca, ..Tls::default() };
-    if faults::certificates(&tls, Usage::Client).is_err() {
-        let _ = std::fs::remove_file(&tls.ca);
+    if !is_valid(data) {
         return Err(Failure::usage("the value of --tls-ca-data is not a certificate")
             .hint("copy the whole command that `muster token create` has printed"));
     }
-    Ok(TlsFiles::from(&tls))
+    let dir = context::directory()?;
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
+    created.map_err(|error| Failure::io("create", &dir, &error))?;
+    let ca = dir.join(format!("ca-{}.pem", AuthorityHash::of(data.as_bytes())));
+    std::fs::write(&ca, pem_of(data)).map_err(|error| Failure::io("write", &ca, &error))?;
+    Ok(TlsFiles::from(&Tls { ca, ..Tls::default() }))
 }
 
 /// Whether the first member that answers rejects clear text. `false` if none answers. No token is sent.
@@ -96,9 +99,9 @@ mod tests {
 
     #[test]
     fn context_command_of_a_new_user_contains_the_ca() {
-        let dir = std::env::temp_dir().join(format!("muster-ca-data-{}", std::process::id()));
-        assert!(store_in(&dir, "cut-off").is_err());
-        let (ca, data) = (dir.join("ca.pem"), format!("{},QUJD", "A".repeat(100)));
+        let ca = std::env::temp_dir().join(format!("muster-ca-data-{}", std::process::id()));
+        let data = format!("{},QUJD", "A".repeat(100));
+        assert!(!is_valid(&data));
         std::fs::write(&ca, pem_of(&data)).unwrap();
         let mut own = Context { addresses: vec!["a:1".to_owned(), "b:1".to_owned()], ..Context::default() };
         let clear = "muster context create --token-file t --address a:1,b:1";
@@ -106,6 +109,5 @@ mod tests {
         own.tls = Some(TlsFiles { ca: ca.clone(), ..TlsFiles::default() });
         assert_eq!(command(&own, "t"), format!("{clear} --tls-ca-data {data}"));
         std::fs::remove_file(&ca).unwrap();
-        std::fs::remove_dir(&dir).expect("the invalid value has left no file");
     }
 }
