@@ -121,14 +121,19 @@ impl Service {
 
 /// The join tokens in the output of `muster token list`.
 pub(super) fn join_tokens(state: &State, now: Tick) -> Vec<JoinTokenDoc> {
-    state.join_tokens().iter().map(|(id, token)| document(id, token, now)).collect()
+    let ended =
+        state.shared_secret().filter(|secret| !secret.has_previous).map(|secret| secret.replaced.tick);
+    state.join_tokens().iter().map(|(id, token)| document(id, token, now, ended)).collect()
 }
 
-fn document(id: &str, token: &JoinToken, now: Tick) -> JoinTokenDoc {
+/// `ended`: tokens from before this time follow from a secret that is no longer valid.
+fn document(id: &str, token: &JoinToken, now: Tick, ended: Option<Tick>) -> JoinTokenDoc {
     let state = if now > token.expires.tick {
         "expired"
     } else if token.uses_left == Some(0) {
         "used"
+    } else if ended.is_some_and(|ended| token.created.tick < ended) {
+        "rotated"
     } else {
         "valid"
     };
@@ -179,5 +184,23 @@ mod tests {
         assert_eq!(id_for(&request("r", "ann")), id_for(&request("r", "ann")));
         assert_ne!(id_for(&request("r", "ann")), id_for(&request("r", "bob")));
         assert!(id_for(&request("r", "ann")).starts_with(ID_LETTER));
+    }
+
+    #[test]
+    fn join_token_of_an_ended_secret_is_listed_as_rotated() {
+        let at = |tick| muster_core::model::time::Stamp { tick: Tick(tick), ..Default::default() };
+        let token = JoinToken {
+            role: JoinRole::Worker,
+            pool: None,
+            uses_left: None,
+            used: 0,
+            expires: at(100),
+            created: at(5),
+            by: String::new(),
+            last_machines: Vec::new(),
+        };
+        let states =
+            [None, Some(Tick(4)), Some(Tick(6))].map(|ended| document("j1", &token, Tick(9), ended).state);
+        assert_eq!(states, ["valid", "valid", "rotated"]);
     }
 }

@@ -3,7 +3,7 @@
 use super::store::State;
 use crate::change_tracking::{Single, Table};
 use crate::model::identity::{Authority, IdentityKey, IdentityRow, JoinToken, SharedSecret};
-use crate::model::time::Wall;
+use crate::model::time::{Stamp, Wall};
 use std::collections::BTreeMap;
 
 /// The CA, the shared secret, join tokens, revoked workers and used identity tokens.
@@ -15,7 +15,7 @@ pub(super) struct Identities {
     pub revoked: Table<String, u32>,
     /// Join tokens by ID.
     pub tokens: Table<String, JoinToken>,
-    /// Without an ID until it is replaced for the first time.
+    /// Without an ID until it is replaced for the first time. A restore keeps only the time.
     pub secret: Single<SharedSecret>,
     /// When each identity token expires that was used for a login, by its hash.
     pub proofs: Table<String, Wall>,
@@ -26,7 +26,7 @@ impl Identities {
     pub fn keys(&self) -> impl Iterator<Item = IdentityKey> {
         let has_authority = !self.authority.certificate.is_empty();
         let authority = has_authority.then_some(IdentityKey::Authority).into_iter();
-        let secret = (!self.secret.id.is_empty()).then_some(IdentityKey::Secret);
+        let secret = self.row(&IdentityKey::Secret).map(|_| IdentityKey::Secret);
         let revoked = self.revoked.keys().cloned().map(IdentityKey::RevokedWorker);
         let tokens = self.tokens.keys().cloned().map(IdentityKey::JoinToken);
         let proofs = self.proofs.keys().cloned().map(IdentityKey::UsedProof);
@@ -57,7 +57,7 @@ impl Identities {
             IdentityKey::JoinToken(id) => self.tokens.get(id).cloned().map(IdentityRow::JoinToken),
             IdentityKey::Secret => {
                 let secret: &SharedSecret = &self.secret;
-                (!secret.id.is_empty()).then(|| IdentityRow::Secret(secret.clone()))
+                (*secret != SharedSecret::default()).then(|| IdentityRow::Secret(secret.clone()))
             }
             IdentityKey::UsedProof(id) => self.proofs.get(id).copied().map(IdentityRow::UsedProof),
         }
@@ -98,6 +98,13 @@ impl State {
     pub fn shared_secret(&self) -> Option<&SharedSecret> {
         let secret: &SharedSecret = &self.identities.secret;
         (!secret.id.is_empty()).then_some(secret)
+    }
+
+    /// When the secret was last replaced, also in the cluster from whose backup this one was restored. Tick 0
+    /// if it never was.
+    #[must_use]
+    pub fn secret_replaced(&self) -> Stamp {
+        self.identities.secret.replaced
     }
 
     /// Join tokens by ID. Expired ones stay for a while.
