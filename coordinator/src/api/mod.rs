@@ -34,6 +34,7 @@ mod new_cluster;
 mod open_settings;
 pub mod outputs;
 mod plan;
+mod queue_checks;
 mod queues;
 pub mod requests;
 mod reservations;

@@ -1,5 +1,6 @@
 //! Changes of queues, and their effect on what runs.
 
+use super::queue_checks::{model_warnings, removal_fault};
 use super::service::Service;
 use crate::error::ApiError;
 use muster_core::api_types::{BorrowedDoc, QueueChangeDoc};
@@ -42,6 +43,11 @@ impl Service {
     ) -> Result<QueueChangeDoc, ApiError> {
         super::versions::require(&self.forward, QUEUES).await?;
         self.forward.catch_up().await?;
+        // A repeated request gets its first reply.
+        let is_new = self.forward.read(|state| state.answer_to(&request).is_none());
+        if is_new && let Some(fault) = self.forward.read(|state| removal_fault(state, &change)) {
+            return Err(Rejection::Queue(fault).into());
+        }
         let effect = self.forward.read(|state| effect(state, &change));
         if dry_run {
             return Ok(QueueChangeDoc { dry_run, ..effect.map_err(Rejection::Queue)? });
@@ -87,7 +93,12 @@ fn effect(state: &State, change: &QueueChange) -> Result<QueueChangeDoc, QueueFa
             jobs: jobs.into_iter().rev().take(JOBS_NAMED).collect(),
         }
     };
-    Ok(QueueChangeDoc { queue: change.queue().to_owned(), dry_run: false, borrowed: new.map(doc).collect() })
+    Ok(QueueChangeDoc {
+        queue: change.queue().to_owned(),
+        dry_run: false,
+        borrowed: new.map(doc).collect(),
+        warnings: model_warnings(state, change),
+    })
 }
 
 #[cfg(test)]

@@ -71,6 +71,9 @@ pub struct QueueChangeDoc {
     pub dry_run: bool,
     /// Queues that use more than their quota because of the change.
     pub borrowed: Vec<BorrowedDoc>,
+    /// Settings that may not do what was meant, such as a quota of a GPU model that no worker has.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// What a queue uses above its quota.

@@ -4,6 +4,7 @@ pub mod delete;
 pub mod list;
 pub mod set;
 pub mod show;
+pub(super) mod unknown;
 
 use crate::args::Global;
 use crate::failure::Done;
@@ -54,6 +55,9 @@ pub(super) fn effect(change: &QueueChangeDoc, done: &str) -> String {
         let (queue, in_use, quota) = (&borrowed.queue, &borrowed.in_use, &borrowed.quota);
         let _ = write!(text, "\nqueue {queue} uses {in_use}, and its quota is {quota}: {effect}");
     }
+    for warning in &change.warnings {
+        let _ = write!(text, "\nwarning: {warning}");
+    }
     text
 }
 
@@ -71,18 +75,22 @@ mod tests {
             jobs: vec![7, 5],
         };
         let without = BorrowedDoc { jobs: vec![], ..borrowed.clone() };
-        let change = QueueChangeDoc { queue: "lab".into(), dry_run: true, borrowed: vec![without] };
+        let change =
+            QueueChangeDoc { queue: "lab".into(), dry_run: true, borrowed: vec![without], warnings: vec![] };
         assert_eq!(
             effect(&change, "its settings are changed"),
             "lab: the change is possible\nqueue lab uses 12 GPUs, and its quota is 8 GPUs: its tasks continue, \
              because preemption is off"
         );
-        let change = QueueChangeDoc { queue: "lab".into(), dry_run: true, borrowed: vec![borrowed] };
+        let change =
+            QueueChangeDoc { queue: "lab".into(), dry_run: true, borrowed: vec![borrowed], warnings: vec![] };
         assert_eq!(
             effect(&change, "its settings are changed"),
             "lab: the change is possible\nqueue lab uses 12 GPUs, and its quota is 8 GPUs: tasks of jobs 7, 5 \
              can be preempted"
         );
+        let change = QueueChangeDoc { warnings: vec!["no such model".into()], ..QueueChangeDoc::default() };
+        assert_eq!(effect(&change, "changed"), "all queues: changed\nwarning: no such model");
         let change = QueueChangeDoc::default();
         assert_eq!(effect(&change, "the defaults are changed"), "all queues: the defaults are changed");
     }

@@ -2,6 +2,7 @@
 
 use crate::args::Global;
 use crate::client::{Client, parse, request_id};
+use crate::commands::queue::unknown;
 use crate::failure::{DONE, Done};
 use crate::output::plural::plural;
 use crate::output::{self, OutputArgs, time, zone};
@@ -66,6 +67,7 @@ impl Args {
             reason: self.reason.unwrap_or_default(),
         };
         let mut client = Client::new(global)?;
+        let warning = unknown::warning(&mut client, request.queue.as_deref()).await?;
         let json = client.change(async |api| api.reservations.create(request.clone()).await).await?.json;
         if self.output.is_json() {
             output::document(&json)?;
@@ -75,6 +77,9 @@ impl Args {
         let [start, end] =
             [&doc.start, &doc.end].map(|time| time.as_deref().map(zone::stamp).unwrap_or_default());
         output::talk(&format!("{}: {workers} reserved from {start} until {end}", doc.name));
+        if let Some(warning) = warning {
+            output::talk(&warning);
+        }
         if doc.overlapping_attempts > 0 {
             let attempts = plural(doc.overlapping_attempts, "attempt");
             output::talk(&format!(

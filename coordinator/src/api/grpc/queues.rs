@@ -1,5 +1,6 @@
 //! The gRPC adapter of `muster.api.v1.Queues`. Settings are texts, as on the command line.
 
+use super::super::queue_checks;
 use super::super::service::{Service, request};
 use super::{document, named, user_of};
 use crate::error::ApiError;
@@ -43,8 +44,12 @@ impl Queues for QueueCalls {
         let asked = call.into_inner();
         let by = request(asked.request_id.clone(), user)?;
         let (settings, dry_run) = (settings(&asked)?, asked.dry_run);
+        let amounts = [&asked.quota, &asked.borrow, &asked.lend, &asked.user_limit];
+        let warnings = queue_checks::memory_warnings(amounts.into_iter().flatten());
         let change = QueueChange::Set { queue: asked.queue, settings };
-        document(&self.0.change_queue(by, change, dry_run).await?)
+        let mut doc = self.0.change_queue(by, change, dry_run).await?;
+        doc.warnings.extend(warnings);
+        document(&doc)
     }
 
     async fn delete(&self, call: Request<DeleteQueueRequest>) -> Result<Response<Document>, Status> {
@@ -68,8 +73,7 @@ fn settings(asked: &SetQueueRequest) -> Result<Vec<QueueSetting>, ApiError> {
         (&asked.user_limit, QueueSetting::UserLimit),
     ];
     for (texts, setting) in amounts {
-        for text in texts {
-            let (counted, amount) = Counted::parse_amount(text).map_err(bad)?;
+        for (counted, amount) in queue_checks::amounts(texts)? {
             all.push(setting(counted, amount));
         }
     }
