@@ -412,4 +412,6 @@ pub enum Command {
         name: String,
         new: Option<Box<NewReservation>>,
     },
+    /// The ticks have stood still: drains and reservations return to their wall-clock times.
+    CountOutage,
 }

@@ -99,6 +99,8 @@ pub const POOL_OFFERS: ClusterVersion = ClusterVersion(2);
 pub const UNJOINED_MACHINES_COST: ClusterVersion = ClusterVersion(2);
 /// From this version on, jobs can be updated, requeued and signalled.
 pub const JOB_CHANGES: ClusterVersion = ClusterVersion(2);
+/// From this version on, an outage does not postpone the deadline of a drain or a reservation.
+pub const PROMISED_TIMES_ARE_KEPT: ClusterVersion = ClusterVersion(2);
 /// The newest version that this program supports.
 pub const CURRENT: ClusterVersion = ClusterVersion(2);
 
@@ -147,6 +149,7 @@ pub fn needed_by(command: &Command) -> ClusterVersion {
         Command::ChangeQueue { .. } | Command::Preempt { .. } => QUEUES,
         Command::ChangeReservation { .. } => RESERVATIONS,
         Command::ChargeMachine { .. } => UNJOINED_MACHINES_COST,
+        Command::CountOutage => PROMISED_TIMES_ARE_KEPT,
         _ => FIRST,
     }
 }

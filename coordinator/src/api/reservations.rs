@@ -84,6 +84,9 @@ fn of_operator(state: &State, name: &str, reservation: &Reservation) -> Reservat
     };
     // The start of a reservation for now has the clock of the leader, which may be ahead.
     let is_active = reservation.start.tick <= state.tick() || reservation.start.wall.0 <= wall_ms();
+    // The reason and the user tell about the work of the queue's namespace.
+    let is_visible = reservation.queue.as_ref().is_none_or(|queue| sees_queue(state, queue));
+    let visible = |text: &str| if is_visible { text.to_owned() } else { String::new() };
     ReservationDoc {
         name: name.to_owned(),
         kind: if reservation.queue.is_some() { "queue" } else { "maintenance" }.to_owned(),
@@ -91,9 +94,9 @@ fn of_operator(state: &State, name: &str, reservation: &Reservation) -> Reservat
         workers: reservation.workers.iter().cloned().collect(),
         start: Some(rfc3339(reservation.start.wall.0)),
         end: Some(rfc3339(reservation.end.wall.0)),
-        queue: reservation.queue.clone().filter(|queue| sees_queue(state, queue)),
-        reason: reservation.reason.clone(),
-        user: reservation.user.clone(),
+        queue: reservation.queue.clone().filter(|_| is_visible),
+        reason: visible(&reservation.reason),
+        user: visible(&reservation.user),
         overlapping_attempts: state.live().filter(overlaps).count() as u64,
     }
 }
@@ -130,7 +133,7 @@ fn of_task(state: &State, held: &TaskReservation) -> Option<ReservationDoc> {
 }
 
 /// The wall-clock time of a tick, ms since 1970. `known` has both times of one moment.
-fn wall_of(tick: Tick, known: Stamp) -> i64 {
+pub(super) fn wall_of(tick: Tick, known: Stamp) -> i64 {
     known
         .wall
         .0

@@ -69,7 +69,8 @@ async fn run(
             clock.begin(node.machine().read().state().tick());
             let silent = previous.map(|id| (id, node.silence()));
             let event = record::elected(node.machine().read().state(), now.member, now.term, silent);
-            let first = event.into_iter().collect();
+            let outage = node.machine().read().state().has_promised_times().then_some(Command::CountOutage);
+            let first = event.into_iter().chain(outage).collect();
             if proposer.propose_in(Some(now.term), first).await.is_ok() && still_leads(&node, now.term) {
                 clock.begin(node.machine().read().state().tick());
                 node.machine().write().start_leading(now.term);

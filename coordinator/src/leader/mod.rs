@@ -4,6 +4,7 @@ pub mod effects;
 pub mod election;
 pub mod heartbeats;
 mod lines;
+pub mod outages;
 pub mod provider_orders;
 pub(crate) mod signals;
 pub mod standstill;

@@ -39,7 +39,7 @@ use crate::forward::Forward;
 use crate::history::HistoryReader;
 use crate::leader::effects::Effects;
 use crate::leader::thread::{self, LeaderHandle, ToLeader};
-use crate::leader::{election, standstill};
+use crate::leader::{election, outages, standstill};
 use crate::limits::Limits;
 use crate::membership::certificate_ends::CertificateEnds;
 use crate::membership::removal::Standing;
@@ -349,7 +349,7 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
         thread::spawn(inputs, effects, config.health.clone(), config.idle, config.keep_jobs.0, sides)
             .map_err(StartError::Thread)?;
     let peers = Peers::new(shared_secret.peer().bearer(), Some(tls.clone()));
-    let leadership = election::follow(node.clone(), clock, proposer.clone(), peers.clone());
+    let leadership = election::follow(node.clone(), clock.clone(), proposer.clone(), peers.clone());
     driving.start(&leader, &leadership);
     let standing = Standing::new(&dir, member, &secrets.cluster_id);
     let removed = standing.removed();
@@ -359,6 +359,7 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
     let forward = Forward::new(node.clone(), proposer, peers, leadership, member, room);
     tokio::spawn(versions::run(forward.clone()));
     tokio::spawn(leaderless::run(forward.clone(), dir.clone()));
+    tokio::spawn(outages::run(forward.clone(), clock));
     tokio::spawn(absences::run(forward.clone()));
     let last_end = last_end::replace(&dir);
     tracing::info!(

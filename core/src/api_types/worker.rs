@@ -60,6 +60,9 @@ pub struct WorkerDoc {
     /// Why the worker is draining.
     #[serde(default)]
     pub drain_reason: Option<String>,
+    /// When the tasks of a draining worker have ended at the latest. RFC 3339, UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain_deadline: Option<String>,
     /// Current preemption notice.
     #[serde(default)]
     pub notice: Option<NoticeDoc>,

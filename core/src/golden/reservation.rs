@@ -28,7 +28,10 @@ pub fn commands() -> Vec<Command> {
         queue: Some("night".to_owned()),
         reason: "paper".to_owned(),
     };
-    vec![Command::ChangeReservation { request, name: "fans".to_owned(), new: Some(Box::new(new)) }]
+    vec![
+        Command::ChangeReservation { request, name: "fans".to_owned(), new: Some(Box::new(new)) },
+        Command::CountOutage,
+    ]
 }
 
 fn faults() -> Vec<(&'static str, ReservationFault)> {

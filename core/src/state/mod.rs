@@ -43,6 +43,8 @@ mod member_test;
 #[cfg(test)]
 mod notice_test;
 #[cfg(test)]
+mod outage_test;
+#[cfg(test)]
 mod queue_test;
 mod queues;
 #[cfg(test)]

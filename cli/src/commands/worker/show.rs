@@ -46,6 +46,9 @@ fn text(worker: &WorkerDoc) -> String {
     if let Some(reason) = &worker.drain_reason {
         let _ = write!(out, ": {reason}");
     }
+    if let Some(deadline) = &worker.drain_deadline {
+        let _ = write!(out, "\ndeadline of the drain {}", zone::stamp(deadline));
+    }
     if let Some(since) = &worker.lost_since {
         let _ = write!(out, "\nlost since {}", zone::stamp(since));
     }

@@ -1,6 +1,7 @@
 //! Documents of workers and their devices.
 
 use super::super::devices::{breaker_doc, health};
+use super::super::reservations::wall_of;
 use super::super::service::Service;
 use super::super::visible::name_of;
 use super::convert::{attempt_name, attempt_state, devices, time};
@@ -76,6 +77,11 @@ fn worker_doc(state: &State, worker: &Worker) -> WorkerDoc {
         held_by: u16::try_from(number).ok().and_then(|number| holders.get(&number).cloned()),
         sample: None,
     };
+    let deadline = worker
+        .drain
+        .as_ref()
+        .filter(|_| worker.state == WorkerState::Draining)
+        .and_then(|drain| drain.deadline);
     let is_off = state.is_off(worker);
     let (task_isolation, task_isolation_reason) = spec.task_isolation();
     let runtimes = spec.labels.get(RUNTIMES_LABEL);
@@ -104,6 +110,7 @@ fn worker_doc(state: &State, worker: &Worker) -> WorkerDoc {
         version: spec.version.clone(),
         host: spec.host.clone(),
         drain_reason: worker.drain.as_ref().map(|drain| drain.reason.clone()),
+        drain_deadline: deadline.map(|tick| time(Stamp { wall: Wall(wall_of(tick, worker.changed)), tick })),
         notice: worker.notice.as_ref().map(notice_doc),
         notice_sources: spec.notices.iter().map(|source| source.as_str().to_owned()).collect(),
         notice_seconds: spec.notice_ms.map(|ms| ms as f64 / 1_000.0),

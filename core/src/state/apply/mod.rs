@@ -19,6 +19,7 @@ mod job_change;
 mod ledger;
 mod member;
 mod notice;
+mod outage;
 mod place;
 mod pool;
 mod preempt;
@@ -210,6 +211,7 @@ impl Apply<'_> {
             Command::IdleAttempts { tokens, action, after_ms } => {
                 self.idle_attempts(tokens, *action, *after_ms)
             }
+            Command::CountOutage => self.count_outage(),
             Command::Settle => self.look_at_budgets(),
             Command::SetVersion { version } => {
                 if *version > self.state.version() {
