@@ -6,8 +6,7 @@ use crate::failure::Failure;
 const STATES: [&str; 6] = ["pending", "running", "succeeded", "failed", "cancelled", "held"];
 
 /// Options that a submission sets and a rerun keeps.
-const OF_SUBMISSION: [&str; 9] =
-    ["--cpus", "--memory", "--gpus", "--time", "--lease", "--env", "--param", "--priority", "--attempts"];
+const OF_SUBMISSION: [&str; 6] = ["--cpus", "--lease", "--env", "--param", "--priority", "--attempts"];
 
 /// The error for `argument`, which the command `verb` does not have. `None` for commands and
 /// arguments without a known replacement.
@@ -27,6 +26,9 @@ pub fn explained(verb: &str, argument: &str) -> Option<Failure> {
         }
         ("logs", "--since" | "--until", _) => "use --timestamps, or --tail N for the last lines".to_owned(),
         ("logs", "--lines", _) => "use --tail N for the last N lines".to_owned(),
+        ("rerun", "--time" | "--memory" | "--gpus", _) => format!(
+            "run `muster update ID {option} VALUE`, then `muster rerun ID --failed`; the job keeps its checkpoints"
+        ),
         ("rerun", _, _) if OF_SUBMISSION.contains(&option) => {
             let option = if option == "--attempts" { "`retry` in the job file" } else { option };
             format!(
@@ -62,7 +64,12 @@ mod tests {
             (
                 "rerun 4 --failed --memory 1GiB",
                 "`muster rerun` has no option --memory",
-                "a rerun cannot change a job: submit a new one with --memory",
+                "run `muster update ID --memory VALUE`, then `muster rerun ID --failed`",
+            ),
+            (
+                "rerun 4 --failed --cpus 2",
+                "`muster rerun` has no option --cpus",
+                "a rerun cannot change a job",
             ),
             ("workers w1", "`muster workers` has no argument w1", "use `muster worker show w1`"),
             ("run --gpus -- true", "--gpus needs a value", "--gpus <GPUS>: Number of GPUs"),

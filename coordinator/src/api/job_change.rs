@@ -56,7 +56,7 @@ impl Settings {
         let update = JobUpdate {
             priority: self.priority.map(|_| spec.priority),
             queue: self.queue.as_ref().map(|_| spec.queue.clone()),
-            timeout_ms: self.time.as_ref().and(task.timeout_ms),
+            timeout_ms: self.time.as_ref().map(|_| task.timeout_ms),
             memory: self.memory.as_ref().map(|_| task.resources.memory),
             gpus: self.gpus.as_ref().map(|_| task.resources.gpus.clone()),
         };
@@ -138,12 +138,17 @@ mod tests {
         let asked =
             Settings { time: text("2h"), memory: text("8GiB"), gpus: text("0"), ..Settings::default() };
         let expected = JobUpdate {
-            timeout_ms: Some(7_200_000),
+            timeout_ms: Some(Some(7_200_000)),
             memory: Some(8 << 30),
             gpus: Some(None),
             ..JobUpdate::default()
         };
         assert_eq!(asked.change().expect("valid"), JobChange::Update(expected));
+        let forever = JobChange::Update(JobUpdate { timeout_ms: Some(None), ..JobUpdate::default() });
+        assert_eq!(
+            Settings { time: text("forever"), ..Settings::default() }.change().expect("valid"),
+            forever
+        );
         for bad in [
             Settings::default(),
             Settings { priority: Some(101), ..Settings::default() },

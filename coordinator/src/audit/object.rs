@@ -4,7 +4,7 @@ use muster_core::command::{Command, Target};
 use muster_core::model::access::AccessChange;
 use muster_core::model::identity::IdentityChange;
 use muster_core::model::ids::WorkerId;
-use muster_core::model::job_change::JobChange;
+use muster_core::model::job_change::{JobChange, signal_text};
 use muster_core::model::queue::ALL_QUEUES;
 use muster_core::model::secret::SecretChange;
 use muster_core::state::State;
@@ -32,7 +32,7 @@ fn object(state: &State, command: &Command) -> Option<String> {
         Command::ChangeJob { target, change, .. } => match &**change {
             JobChange::Update(update) => format!("{}, {}", target_name(state, target), update.text()),
             JobChange::Requeue => target_name(state, target),
-            JobChange::Signal(signal) => format!("{}, signal {signal}", target_name(state, target)),
+            JobChange::Signal(signal) => format!("{}, {}", target_name(state, target), signal_text(*signal)),
         },
         Command::Drain { worker, .. }
         | Command::Undrain { worker, .. }

@@ -4,6 +4,7 @@
 use crate::model::attempt::{Cause, EXIT_SAVED, StopReason};
 use crate::model::device_event::Fault;
 use crate::model::ids::TaskNo;
+use crate::model::job_change::signal_name;
 use crate::model::job_spec::{JobSpec, OutputSpec};
 use crate::model::size::Size;
 
@@ -128,29 +129,6 @@ fn names_worker(cause: &Cause) -> bool {
             | Cause::Evicted(_)
             | Cause::Device(_)
     )
-}
-
-/// Names of the signals that end programs in practice. Their numbers are those of Linux.
-fn signal_name(number: i32) -> Option<&'static str> {
-    Some(match number {
-        1 => "SIGHUP",
-        2 => "SIGINT",
-        3 => "SIGQUIT",
-        4 => "SIGILL",
-        6 => "SIGABRT",
-        7 => "SIGBUS",
-        8 => "SIGFPE",
-        9 => "SIGKILL",
-        10 => "SIGUSR1",
-        11 => "SIGSEGV",
-        12 => "SIGUSR2",
-        13 => "SIGPIPE",
-        14 => "SIGALRM",
-        15 => "SIGTERM",
-        24 => "SIGXCPU",
-        25 => "SIGXFSZ",
-        _ => return None,
-    })
 }
 
 fn device(fault: Fault) -> String {

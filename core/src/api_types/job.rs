@@ -115,6 +115,9 @@ pub struct TaskDoc {
     /// Absent until an attempt has the image, and if the name is a template or a file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_digest: Option<String>,
+    /// The requested GPUs and the time limit for people, as in `GPUs 2 (H100), time limit 1h`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requests: Option<String>,
     /// Whether the task is an array. Its attempts have an index.
     #[serde(default)]
     pub array: bool,

@@ -167,7 +167,7 @@ fn job_changes() -> Vec<(&'static str, JobChange)> {
     let update = JobUpdate {
         priority: Some(71),
         queue: Some("night".to_owned()),
-        timeout_ms: Some(1_071),
+        timeout_ms: Some(Some(1_071)),
         memory: Some(1_072),
         gpus: Some(Some(GpuRequest::default())),
     };
@@ -227,7 +227,8 @@ fn commands() -> Vec<(&'static str, Command)> {
             Preempt,
             ChargeMachine,
             ChangeJob,
-            ChangeReservation
+            ChangeReservation,
+            CountOutage
         },
         [
             of_jobs(),

@@ -3,7 +3,7 @@
 
 use super::duration::Millis;
 use super::ids::TaskNo;
-use super::job_spec::{JobSpec, TaskCommon};
+use super::job_spec::{FOREVER, JobSpec, NO_END_VARIABLE, TaskCommon};
 use super::resources::{GpuAmount, GpuRequest};
 use super::size::Size;
 use super::time::Stamp;
@@ -40,7 +40,8 @@ impl JobChange {
 pub struct JobUpdate {
     pub priority: Option<u8>,
     pub queue: Option<String>,
-    pub timeout_ms: Option<u64>,
+    /// `Some(None)` for a task without an end.
+    pub timeout_ms: Option<Option<u64>>,
     /// In bytes.
     pub memory: Option<u64>,
     /// `Some(None)` for no GPUs. A plain number keeps the model and the other conditions of a task.
@@ -87,7 +88,14 @@ impl JobUpdate {
     }
 
     fn change(&self, common: &mut TaskCommon) {
-        common.timeout_ms = self.timeout_ms.or(common.timeout_ms);
+        if let Some(timeout_ms) = self.timeout_ms {
+            common.timeout_ms = timeout_ms;
+            if timeout_ms.is_some() {
+                common.env.remove(NO_END_VARIABLE);
+            } else {
+                common.env.insert(NO_END_VARIABLE.to_owned(), FOREVER.to_owned());
+            }
+        }
         let resources = &mut common.resources;
         resources.memory = self.memory.unwrap_or(resources.memory);
         let is_whole = |request: &GpuRequest| matches!(request.amount, GpuAmount::Whole(_));
@@ -109,7 +117,9 @@ impl JobUpdate {
         let parts = [
             self.priority.map(|priority| format!("priority {priority}")),
             self.queue.as_ref().map(|queue| format!("queue {queue}")),
-            self.timeout_ms.map(|ms| format!("time {}", Millis(ms))),
+            self.timeout_ms.map(|ms| {
+                format!("time {}", ms.map_or_else(|| FOREVER.to_owned(), |ms| Millis(ms).to_string()))
+            }),
             self.memory.map(|bytes| format!("memory {}", Size(bytes))),
             self.gpus
                 .as_ref()
@@ -119,6 +129,18 @@ impl JobUpdate {
     }
 }
 
+/// The GPUs and the time limit of a task, as in `GPUs 2 (H100), time limit 1h`. `None` if it has neither.
+#[must_use]
+pub fn requests_text(common: &TaskCommon) -> Option<String> {
+    let parts = [
+        common.resources.gpus.as_ref().map(|gpus| format!("GPUs {}", gpus_text(gpus))),
+        common.timeout_ms.map(|ms| format!("time limit {}", Millis(ms))),
+        common.has_no_end().then(|| format!("time limit {FOREVER}")),
+    ];
+    let parts: Vec<String> = parts.into_iter().flatten().collect();
+    (!parts.is_empty()).then(|| parts.join(", "))
+}
+
 fn gpus_text(request: &GpuRequest) -> String {
     let amount = match &request.amount {
         GpuAmount::Whole(count) => count.to_string(),
@@ -126,6 +148,41 @@ fn gpus_text(request: &GpuRequest) -> String {
         GpuAmount::Mig(profile, count) => format!("{count} of {profile}"),
     };
     if request.model.is_empty() { amount } else { format!("{amount} ({})", request.model.join(" or ")) }
+}
+
+/// Names of the signals that end programs in practice. Their numbers are those of Linux.
+#[must_use]
+pub fn signal_name(number: i32) -> Option<&'static str> {
+    Some(match number {
+        1 => "SIGHUP",
+        2 => "SIGINT",
+        3 => "SIGQUIT",
+        4 => "SIGILL",
+        6 => "SIGABRT",
+        7 => "SIGBUS",
+        8 => "SIGFPE",
+        9 => "SIGKILL",
+        10 => "SIGUSR1",
+        11 => "SIGSEGV",
+        12 => "SIGUSR2",
+        13 => "SIGPIPE",
+        14 => "SIGALRM",
+        15 => "SIGTERM",
+        24 => "SIGXCPU",
+        25 => "SIGXFSZ",
+        _ => return None,
+    })
+}
+
+/// A signal for people, as in `SIGUSR1` or `signal 40`.
+#[must_use]
+pub fn signal_text(number: i32) -> String {
+    let name = match number {
+        18 => Some("SIGCONT"),
+        19 => Some("SIGSTOP"),
+        _ => signal_name(number),
+    };
+    name.map_or_else(|| format!("signal {number}"), str::to_owned)
 }
 
 /// An entry of the timeline about a change.

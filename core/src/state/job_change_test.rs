@@ -7,7 +7,7 @@ use crate::model::access::AccessChange;
 use crate::model::attempt::{Cause, Outcome, StopReason};
 use crate::model::ids::{JobId, TaskNo};
 use crate::model::job::IndexState;
-use crate::model::job_change::{JobChange, JobUpdate};
+use crate::model::job_change::{JobChange, JobUpdate, requests_text};
 use crate::model::queue::{QueueChange, QueueSetting};
 use crate::model::resources::{GpuAmount, GpuRequest};
 use crate::reply::Reply;
@@ -62,6 +62,8 @@ fn update_changes_waiting_tasks_and_refuses_running_ones() {
     assert_eq!(update(&mut test, second, gpus(2, &["H100"])), "");
     assert_eq!(test.place(at(job, 1, 0), &[1]), None, "a plan from before the update");
     assert!(test.place(at(job, 1, 0), &[1, 2]).is_some());
+    let common = test.state.job(JobId(job)).expect("the job").common(TaskNo(1));
+    assert_eq!(requests_text(common).as_deref(), Some("GPUs 2 (H100)"));
     let notes = &test.state.job(JobId(job)).expect("the job").notes;
     assert_eq!((notes.len(), notes[2].text.as_str()), (3, "ann updated task 1.t1: GPUs 2 (H100)"));
 }
@@ -115,7 +117,45 @@ fn signal_is_ordered_once_and_not_by_a_new_leader() {
     let first = test.apply(signal.clone());
     let orders = test.state.delta(&first.changes).signals;
     assert_eq!(orders.iter().map(|order| (order.token.0, order.signal)).collect::<Vec<_>>(), [(token, 10)]);
+    assert_eq!(test.state.job(JobId(1)).expect("the job").notes[0].text, "ann sent SIGUSR1 to job 1");
     let repeated = test.apply(signal);
     assert_eq!((repeated.reply, repeated.changes.signals), (first.reply, Vec::new()));
     assert!(test.state.full_delta().signals.is_empty());
+}
+
+/// The time limit of the first task of job 1, and whether it has no end.
+fn limit(test: &TestState) -> (Option<u64>, bool) {
+    let common = test.state.job(JobId(1)).expect("the job").common(TaskNo(0));
+    (common.timeout_ms, common.has_no_end())
+}
+
+fn time(timeout_ms: Option<u64>) -> JobUpdate {
+    JobUpdate { timeout_ms: Some(timeout_ms), ..JobUpdate::default() }
+}
+
+#[test]
+fn update_sets_and_removes_forever() {
+    let mut test = cluster(0);
+    let job = test.submit(&TestJob::new().task(&[]));
+    for timeout_ms in [Some(1_000), None, Some(2_000)] {
+        assert_eq!(update(&mut test, whole(job), time(timeout_ms)), "");
+        assert_eq!(limit(&test), (timeout_ms, timeout_ms.is_none()));
+    }
+}
+
+#[test]
+fn update_changes_a_failed_job_for_its_rerun() {
+    let mut test = cluster(0);
+    let job = test.submit(&TestJob::new().task(&[]).retry(1, 0));
+    test.run(at(job, 0, 0), Outcome::Exit(1));
+    assert_eq!(update(&mut test, whole(job), to_queue("lab")), "job 1 has already failed; nothing to update");
+    assert_eq!(update(&mut test, whole(job), time(Some(5_000))), "");
+    let request = test.request();
+    assert_eq!(
+        test.apply(Command::Rerun { request, target: whole(job) }).reply,
+        Reply::Changed { indices: 1 }
+    );
+    assert_eq!(limit(&test), (Some(5_000), false));
+    test.run(at(job, 0, 0), Outcome::Exit(0));
+    assert_eq!(update(&mut test, whole(job), time(None)), "job 1 has already succeeded; nothing to update");
 }

@@ -235,6 +235,15 @@ fn job_text(job: &JobDoc, now_ms: i64) -> String {
     if let Some(line) = failed_line(job) {
         let _ = writeln!(out, "{line}");
     }
+    let mut requests = std::collections::BTreeMap::<&str, Vec<&str>>::new();
+    for task in &job.tasks {
+        if let Some(text) = &task.requests {
+            requests.entry(text.as_str()).or_default().push(&task.name);
+        }
+    }
+    for (text, tasks) in requests.iter().take(NAMES_MAX) {
+        let _ = writeln!(out, "requests of {}: {}", joined(tasks), visible(text));
+    }
     let images: std::collections::BTreeSet<String> = job.tasks.iter().filter_map(image_text).collect();
     for image in images.iter().take(NAMES_MAX) {
         let _ = writeln!(out, "image {image}");
@@ -327,6 +336,9 @@ fn task_text(heading: &str, job: &JobDoc, task: &TaskDoc, devices: &Devices, now
     }
     let run = task.selected.as_ref().map_or(&task.run, |selected| &selected.run);
     out.push_str(&command(run));
+    if let Some(requests) = &task.requests {
+        let _ = writeln!(out, "{}", visible(requests));
+    }
     if let Some(image) = image_text(task) {
         let _ = writeln!(out, "image {image}");
     }

@@ -3,13 +3,16 @@
 use super::one_target::OneTarget;
 use crate::args::Global;
 use crate::client::Client;
+use crate::commands::queue::unknown;
 use crate::failure::{Done, Failure};
+use crate::output;
 use muster_proto::api::{Mutation, UpdateRequest};
 
 /// Changes the priority, queue, time limit or resources of a job.
 ///
-/// The job keeps its ID, its age and its checkpoints. Time and resources apply to all unfinished tasks, or to
-/// the one that is named. Only the priority can change while they run.
+/// The job keeps its ID, its age and its checkpoints. Time and resources apply to all tasks that have not
+/// succeeded, or to the one that is named. Only the priority can change while they run. After an update of
+/// failed tasks, `muster rerun ID --failed` starts them again.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  muster update 42 --priority 80\n  muster update 42.train --gpus 4 --time 2h"
@@ -23,7 +26,7 @@ pub struct Args {
     /// Another queue of the same namespace.
     #[arg(long)]
     queue: Option<String>,
-    /// Time limit of each attempt, as in `2h`.
+    /// Time limit of each attempt, as in `2h`, or `forever`.
     #[arg(long)]
     time: Option<String>,
     /// Memory, as in `8GiB`.
@@ -46,7 +49,11 @@ impl Args {
         let Mutation { request_id, target, user } = one.request(global).await?;
         let request = UpdateRequest { request_id, target, user, priority, queue, time, memory, gpus };
         let mut client = Client::new(global)?;
+        let warning = unknown::warning(&mut client, request.queue.as_deref()).await?;
         let changed = client.change(async |api| api.update(request.clone()).await).await?.indices;
+        if let Some(warning) = warning {
+            output::talk(&warning);
+        }
         one.report(&request.target, changed, &format!("updated {}", request.target))
     }
 }

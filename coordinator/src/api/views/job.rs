@@ -16,6 +16,7 @@ use crate::error::ApiError;
 use muster_core::api_types::{JobDoc, NeedDoc, TaskDoc};
 use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_core::model::job::{Counts, IndexState};
+use muster_core::model::job_change::requests_text;
 use muster_core::model::job_spec::NeedWhen;
 use muster_core::scheduler::{Reasons, advice};
 use muster_core::state::{Job, State};
@@ -258,6 +259,7 @@ fn task_doc<'a>(
             .or_else(|| why_skipped(job, no)),
         run: command(&spec.tasks[no.0 as usize].run),
         image: image(job, no).map(str::to_owned),
+        requests: requests_text(job.common(no)),
         failed: failed_indices(job, no),
         selected: wanted.filter(|at| at.task == no).and_then(|at| selected(job, at)),
         notes: advice(state, job, no, state.tick()),

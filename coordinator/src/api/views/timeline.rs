@@ -15,6 +15,8 @@ const CHECKPOINTS_MAX: usize = 1_000;
 /// The timeline of these `tasks`. `numbers` begins with their numbers, in the same order.
 pub(super) fn timeline(state: &State, job: &Job, numbers: &[TaskNo], tasks: &[TaskDoc]) -> Vec<TimelineDoc> {
     let mut all = vec![entry(&time(job.submitted), "job_submitted", format!("submitted by {}", job.user))];
+    // A requeue has the same time as the stops that it causes, and precedes them.
+    all.extend(job.notes.iter().map(|note| entry(&time(note.at), &note.verb, note.text.clone())));
     for (no, task) in numbers.iter().zip(tasks) {
         for attempt in &task.attempts {
             let live = state.attempt(Token(attempt.token));
@@ -28,7 +30,6 @@ pub(super) fn timeline(state: &State, job: &Job, numbers: &[TaskNo], tasks: &[Ta
             of_attempt(&mut all, task, attempt, stop, &saved);
         }
     }
-    all.extend(job.notes.iter().map(|note| entry(&time(note.at), &note.verb, note.text.clone())));
     of_checkpoints(&mut all, state, job);
     of_budget(&mut all, state, job);
     of_idle(&mut all, state, job);

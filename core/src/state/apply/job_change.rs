@@ -5,7 +5,7 @@ use super::{Answer, Apply};
 use crate::command::{Placement, Target};
 use crate::model::attempt::{Attempt, AttemptState, StopReason};
 use crate::model::ids::{JobId, TaskNo, Token};
-use crate::model::job_change::{JobChange, JobNote, JobUpdate, NOTES_MAX};
+use crate::model::job_change::{JobChange, JobNote, JobUpdate, NOTES_MAX, signal_text};
 use crate::model::job_spec::JobSpec;
 use crate::model::queue::QueueFault;
 use crate::model::resources::{Resources, model_matches};
@@ -18,8 +18,14 @@ use std::sync::Arc;
 impl Apply<'_> {
     pub(super) fn change_job(&mut self, target: &Target, change: &JobChange, user: &str) -> Answer {
         let tasks = self.tasks_of(target)?;
-        self.refuse_finished(target, change.verb())?;
         let job = &self.state.jobs[&target.job];
+        // A job that has ended can get other time limits and resources for its rerun.
+        let suits_rerun = |update: &JobUpdate| update.changes_tasks() && update.queue.is_none();
+        let is_for_rerun = matches!(change, JobChange::Update(update) if suits_rerun(update))
+            && tasks.iter().any(|no| can_run_again(job, *no));
+        if !is_for_rerun {
+            self.refuse_finished(target, change.verb())?;
+        }
         let (name, number) = (name_of(job, target), job.notes.last().map_or(1, |note| note.number + 1));
         let (indices, text) = match change {
             JobChange::Update(update) => (
@@ -43,7 +49,7 @@ impl Apply<'_> {
                 let orders =
                     tokens.iter().map(|token| SignalOrder { token: *token, signal: *signal, number });
                 self.changes.signals.extend(orders);
-                (tokens.len() as u64, format!("{user} sent signal {signal} to {name}"))
+                (tokens.len() as u64, format!("{user} sent {} to {name}", signal_text(*signal)))
             }
         };
         let note = JobNote { number, at: self.stamp, verb: change.verb().to_owned(), text };
@@ -74,7 +80,7 @@ impl Apply<'_> {
         })
     }
 
-    /// Replaces the specification of the job. Returns the number of unfinished indices that it affects.
+    /// Replaces the specification of the job. Returns the number of indices that it affects.
     fn update(
         &mut self,
         target: &Target,
@@ -84,12 +90,19 @@ impl Apply<'_> {
     ) -> Result<u64, Rejection> {
         let id = target.job;
         let job = &self.state.jobs[&id];
-        tasks.retain(|no| job.task(*no).outcome().is_none());
+        tasks.retain(|no| {
+            job.task(*no).outcome().is_none() || (update.changes_tasks() && can_run_again(job, *no))
+        });
         let moves = update.queue.as_ref().is_some_and(|queue| *queue != job.spec.queue);
         self.check_target(job, target, &tasks, update, moves)?;
         let spec = update.applied_to(&job.spec, &tasks);
         let counts = tasks.iter().map(|no| job.task_counts(*no));
-        let indices: u64 = counts.map(|c| c.waiting + c.ready + c.held + c.running).sum();
+        let for_rerun = u64::from(update.changes_tasks());
+        let indices: u64 = counts
+            .map(|c| {
+                c.waiting + c.ready + c.held + c.running + for_rerun * (c.failed + c.skipped + c.cancelled)
+            })
+            .sum();
         // The job must not count against the limit of its own user.
         self.state.unfinished.forget(&self.state.jobs[&id]);
         let checked = self.check_update(id, &spec, user, moves);
@@ -105,7 +118,7 @@ impl Apply<'_> {
         Ok(indices)
     }
 
-    /// Checks that the update can apply to the target, whose unfinished `tasks` are in order. Capacity
+    /// Checks that the update can apply to the target, whose affected `tasks` are in order. Capacity
     /// and quotas count a live attempt by the specification, so its resources and its queue must stay.
     fn check_target(
         &self,
@@ -139,8 +152,8 @@ impl Apply<'_> {
         refuse(
             format!("{task} is running, and a running attempt keeps its {kept}"),
             format!(
-                "stop it first: `muster hold {id}` and `muster requeue {id}`; after the update, run `muster \
-                 release {id}`"
+                "run `muster hold {id}` and `muster requeue {id}`, repeat the update when the attempt has \
+                 ended, and run `muster release {id}`; the task resumes from its newest checkpoint"
             ),
         )
     }
@@ -197,6 +210,12 @@ impl Apply<'_> {
             devices.all(|device| device.is_some_and(is_wanted))
         })
     }
+}
+
+/// Whether a rerun would repeat indices of the task.
+fn can_run_again(job: &Job, no: TaskNo) -> bool {
+    let counts = job.task_counts(no);
+    counts.failed + counts.skipped + counts.cancelled > 0
 }
 
 /// The target as in `job 42`, `task 42.train` or `task 42.train[7]`.
