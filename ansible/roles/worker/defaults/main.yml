@@ -6,6 +6,9 @@ muster_worker_name: "{{ inventory_hostname }}"
 # In a new cluster, tasks are isolated as far as the host allows; {isolation: none} turns that off.
 muster_worker_options: {}
 
+# Keys of [isolation], for example {writable: [/data], accounts: {"*": "*"}}.
+muster_worker_isolation: {}
+
 # Labels for the constraints of tasks, for example {rack: r1}.
 muster_worker_labels: {}
 
