@@ -4,13 +4,15 @@
   hosts: muster_members:muster_workers
   become: true
   gather_subset: [min]
+  roles:
+    - muster.cluster.settings
   tasks:
     - name: Check the inventory, the system and the clock
       ansible.builtin.include_role:
         name: muster.cluster.common
         tasks_from: check
     - name: Check the daemons
-      ansible.builtin.command: muster doctor
+      ansible.builtin.shell: "{{ settings_credentials }} exec muster doctor"
       register: doctor
       changed_when: false
       # 4: only warnings.

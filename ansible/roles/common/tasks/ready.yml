@@ -1,7 +1,7 @@
 ---
 # Checks the machine before the first start of a daemon, with the configuration common_config.
 - name: Check this machine with muster doctor
-  ansible.builtin.command: muster doctor --config {{ common_config }} --output json
+  ansible.builtin.shell: "{{ settings_credentials }} exec muster doctor --config {{ common_config }} --output json"
   environment: "{{ common_environment | default({}) }}"
   register: common_doctor
   changed_when: false

@@ -21,9 +21,10 @@
 - name: Restore the state
   # What root creates in a shared store must be writable for the group, to which the members belong.
   ansible.builtin.shell: >-
+    {{ settings_credentials }}
     umask 002 && muster cluster restore /var/lib/muster/restore/state.backup --output json
     --data-dir {{ coordinator_data }} --listen {{ coordinator_listen }} --advertise {{ coordinator_address }}
-    --store-url {{ muster_store.url | quote }} --take-over-store
+    --store-url {{ coordinator_store_url | quote }} --take-over-store
     {{ '--recovery-key /var/lib/muster/restore/recovery-key' if coordinator_recovery_key else '' }}
     {{ '--workers-are-off' if workers_are_off | default(false) | bool else '' }}
   environment:

@@ -6,12 +6,13 @@
       Set muster_store, for example {url: "s3://training/muster"} or {url: "file:///srv/muster"} for a directory that
       all hosts mount.
     quiet: true
+# systemd and the shell both read these files.
 - name: Write the credentials
   ansible.builtin.copy:
     content: |
       # Written by Ansible, from muster_store_environment.
       {% for key, value in muster_store_environment.items() %}
-      {{ key }}={{ value | string | to_json }}
+      {{ key }}={{ value | string | quote }}
       {% endfor %}
     dest: "/etc/default/{{ item }}"
     owner: root
