@@ -2,6 +2,9 @@
 - name: Mount the directory
   when: muster_store_mount | length > 0
   block:
+    - name: Install the client of NFS
+      ansible.builtin.include_tasks: nfs.yml
+      when: muster_store_mount.type in ['nfs', 'nfs4']
     - name: Write the mount unit
       ansible.builtin.template:
         src: store.mount.j2
