@@ -4,16 +4,23 @@
   ansible.builtin.include_role:
     name: muster.cluster.common
     tasks_from: install
-- name: Read the accounts of this host
-  ansible.builtin.getent:
-    database: passwd
+# By name, because SSSD does not list the accounts of a directory service.
+- name: Read the accounts
+  ansible.builtin.command: getent passwd {{ item | quote }}
+  loop: "{{ muster_client_users }}"
+  register: client_accounts
+  changed_when: false
+  # 2: no such account.
+  failed_when: client_accounts.rc not in [0, 2]
+  check_mode: false
 - name: Require the accounts
   ansible.builtin.assert:
-    that: muster_client_users | difference(ansible_facts.getent_passwd) | length == 0
+    that: client_missing | length == 0
     fail_msg: >-
-      This host has no account {{ muster_client_users | difference(ansible_facts.getent_passwd) | join(', ') }}. Create
-      it, or change muster_client_users.
+      This host has no account {{ client_missing | join(', ') }}. Create it, or change muster_client_users.
     quiet: true
+  vars:
+    client_missing: "{{ client_accounts.results | selectattr('rc') | map(attribute='item') | list }}"
 - name: Find a member that answers
   ansible.builtin.include_role:
     name: muster.cluster.coordinator
@@ -31,5 +38,5 @@
     loop_var: client_user
   when: coordinator_admin != ''
   vars:
-    client_home: "{{ ansible_facts.getent_passwd[client_user][4] }}"
+    client_home: "{{ (client_accounts.results | selectattr('item', 'equalto', client_user) | first).stdout.split(':')[5] }}"
     client_directory: "{{ client_home }}/.config/muster"
