@@ -8,11 +8,21 @@
 - name: Install the package on Debian and Ubuntu
   ansible.builtin.apt:
     deb: "/var/cache/{{ muster_package | basename }}"
+    allow_downgrade: "{{ muster_downgrade }}"
   when: muster_package != '' and ansible_facts.os_family == 'Debian'
 - name: Install the package on the RHEL family
   ansible.builtin.dnf:
     name: "/var/cache/{{ muster_package | basename }}"
     disable_gpg_check: true
+    allow_downgrade: "{{ muster_downgrade }}"
+  when: muster_package != '' and ansible_facts.os_family == 'RedHat'
+# The module dnf ignores an older package without a message.
+- name: Require that no later version is installed # noqa: command-instead-of-module
+  ansible.builtin.shell: |
+    rpm --quiet --query "$(rpm --query --package {{ ('/var/cache/' ~ muster_package | basename) | quote }})" && exit
+    echo "A later version is already installed. To replace it, set muster_downgrade." >&2
+    exit 1
+  changed_when: false
   when: muster_package != '' and ansible_facts.os_family == 'RedHat'
 - name: Copy the program
   ansible.builtin.copy:

@@ -5,6 +5,8 @@
 # must have /usr/bin/muster already, for example from their image.
 muster_package: ""
 muster_binary: ""
+# Lets muster_package replace a later version.
+muster_downgrade: false
 
 # Address at which the other machines reach this one. Members listen on muster_port.
 muster_address: "{{ ansible_host | default(inventory_hostname) }}"
