@@ -11,7 +11,7 @@
       ansible.builtin.include_role:
         name: muster.cluster.common
         tasks_from: check
-    - name: Check the daemons
+    - name: Check the daemons # noqa: command-instead-of-shell
       ansible.builtin.shell: "{{ settings_credentials }} exec muster doctor"
       register: doctor
       changed_when: false

@@ -1,6 +1,6 @@
 ---
 # Checks the machine before the first start of a daemon, with the configuration common_config.
-- name: Check this machine with muster doctor
+- name: Check this machine with muster doctor # noqa: command-instead-of-shell
   ansible.builtin.shell: "{{ settings_credentials }} exec muster doctor --config {{ common_config }} --output json"
   environment: "{{ common_environment | default({}) }}"
   register: common_doctor
