@@ -351,7 +351,10 @@ mod tests {
         }
         whole_lists.sort_unstable();
         without_key.sort_unstable();
-        assert_eq!(whole_lists, ["listBudgets", "listCheckpoints", "listPools", "listQueues", "listReservations"]);
+        assert_eq!(
+            whole_lists,
+            ["listBudgets", "listCheckpoints", "listPools", "listQueues", "listReservations"]
+        );
         assert_eq!(without_key, ["closeSession", "openSession", "planJob", "publishOutput", "uploadWorkdir"]);
     }
 

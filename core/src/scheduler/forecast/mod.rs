@@ -32,8 +32,8 @@ const SCENARIOS_MIN: u64 = 3;
 const SCENARIOS_MAX: u64 = 8;
 /// Margins of the range before and after the starts of the scenarios, in percent of the wait. The second
 /// one is larger because later submissions can only delay a task.
-const EARLY_PERCENT: u64 = 3;
-const LATE_PERCENT: u64 = 15;
+const EARLY_PERCENT: u64 = 2;
+const LATE_PERCENT: u64 = 10;
 /// Time from the end of one attempt to the placement of the next, with reserve, ms.
 const HANDOVER_MS: u64 = 2_000;
 
