@@ -92,8 +92,8 @@ class VirtualMachines(unittest.TestCase):
 
     def test_71_memory_limit_is_enforced(self):
         done = self.hosts["v1"].ssh("muster run --memory 64MiB --attempts 1 -- python3 -c 'b\"x\" * 2**29'")
-        self.assertEqual(done.returncode, 137, done.stderr)
-        self.assertIn("memory", done.stderr)
+        self.assertEqual(done.returncode, 125, done.stderr)
+        self.assertIn("ran out of memory", done.stderr)
 
     def test_72_worker_is_added_a_day_later(self):
         self.hosts.start("v2")
