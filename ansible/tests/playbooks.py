@@ -82,7 +82,7 @@ class Operator:
             "muster_store": {"url": "file:///srv/muster/store"},
             # No metadata service is asked.
             "muster_worker_notice": {"sources": []},
-            "muster_worker_options": {"gpus": "2xH100-80GB", "cpus": 4, "memory": "8GiB", "isolation": "none"},
+            "muster_worker_options": {"gpus": "2xH100-80GB", "cpus": 4, "memory": "8GiB"},
             # All certificates are renewed every 30 s, also during the other tests.
             "muster_coordinator_options": {"certificate_life": "1m"},
         }
