@@ -57,8 +57,13 @@ flock 9
 [ -d "$CARGO_TARGET_DIR/$target" ] \
     || echo "package: compiling muster for $target; the first time takes about 30 minutes on two cores" >&2
 
-# The library of `make build` was compiled with the C++ library of this machine. The crate compiles its own.
+# The RocksDB of `make build` was compiled with the C++ library of this machine, so Zig compiles another.
 unset ROCKSDB_LIB_DIR ROCKSDB_STATIC
+if [ -n "${MUSTER_ROCKSDB:-}" ]; then
+    export MUSTER_ROCKSDB="$MUSTER_ROCKSDB-zig$zig-$target.$GLIBC"
+    python3 scripts/rocksdb.py "$target.$GLIBC" 9>&-
+    [ ! -e "$MUSTER_ROCKSDB/librocksdb.a" ] || export ROCKSDB_LIB_DIR="$MUSTER_ROCKSDB" ROCKSDB_STATIC=1
+fi
 python3 scripts/source_times.py "$CARGO_TARGET_DIR" >&2
 # shellcheck disable=SC2086  # the flags must be split into words
 cargo zigbuild ${MUSTER_CARGO_FLAGS:---locked} --release --target "$target.$GLIBC" \

@@ -6,6 +6,9 @@ originals. Definitions, flags and features are therefore those of the crate, wha
 
 `scripts/env.sh` chooses the directory (`MUSTER_ROCKSDB`) by crate version, compiler and flags, and
 sets `ROCKSDB_LIB_DIR` once the library is there. Without it, Cargo lets the crate compile RocksDB.
+
+`packaging/binary.sh` passes a target of cargo-zigbuild, as in `x86_64-unknown-linux-gnu.2.34`, and a
+directory of its own.
 """
 
 import fcntl
@@ -69,7 +72,7 @@ def release_profile() -> str:
     return "[profile.release]" + section.split("\n[", 1)[0] + "\n"
 
 
-def build(work: Path) -> Path:
+def build(work: Path, zig_target: str | None) -> Path:
     """Runs the crate's build script on the groups and returns the library."""
     sources, features = crate()
     copy = work / "librocksdb-sys"
@@ -86,12 +89,15 @@ def build(work: Path) -> Path:
     )
     # The same versions of all other crates, so that Cargo compiles them once for both.
     shutil.copy(ROOT / "Cargo.lock", package)
+    verb = ["zigbuild", "--target", zig_target] if zig_target else ["build"]
     subprocess.run(
-        ["cargo", "build", "--release", "--offline", "--quiet", "--manifest-path", package / "Cargo.toml"],
+        ["cargo", *verb, "--release", "--offline", "--quiet", "--manifest-path", package / "Cargo.toml"],
         cwd=package,
         check=True,
     )
     target = Path(os.environ.get("CARGO_TARGET_DIR", package / "target"))
+    if zig_target:
+        target /= zig_target.partition(".")[0]
     found = target.glob(f"release/build/librocksdb-sys-*/out/{LIBRARY}")
     return max(found, key=lambda path: path.stat().st_mtime)
 
@@ -107,7 +113,7 @@ def main() -> int:
         start = time.monotonic()
         with tempfile.TemporaryDirectory(dir=directory.parent, prefix="build-") as work:
             try:
-                library = build(Path(work))
+                library = build(Path(work), sys.argv[1] if len(sys.argv) > 1 else None)
             except (subprocess.CalledProcessError, OSError, StopIteration, ValueError) as error:
                 log(f"not built in groups ({error}); the crate will compile RocksDB itself, file by file")
                 return 0
