@@ -101,6 +101,13 @@ impl Slices {
         self.entries.len()
     }
 
+    /// Forgets the values of the models for a job, because its tasks may accept other ones now.
+    pub fn forget_values(&mut self, id: JobId) {
+        while let Some(key) = self.values.range((id, 0)..=(id, u32::MAX)).next().map(|(key, _)| *key) {
+            self.values.remove(&key);
+        }
+    }
+
     /// The tasks of a queue in their order. `None` without time slices.
     pub fn listed(&self, queue: &str) -> Option<std::slice::Iter<'_, Entry>> {
         let round = &self.rounds[*self.by_queue.get(queue)?];

@@ -3,14 +3,16 @@
 use crate::command::Command;
 use crate::model::attempt::{EXIT_SAVED, Outcome, StopReason};
 use crate::model::ids::Token;
+use crate::model::job_change::{JobChange, JobUpdate};
 use crate::model::queue::{Counted, QueueChange, QueueSetting};
 use crate::model::queue_order::{QueueOrder, SPEEDS_VARIABLE};
+use crate::model::resources::{GpuAmount, GpuRequest};
 use crate::model::time::Tick;
 use crate::model::worker::Incarnation;
 use crate::reply::Reply;
 use crate::scheduler::{Policy, Preemption, View, plan};
 use crate::state::Applied;
-use crate::state::test_state::{TestJob, TestState, at, stored, worker_spec};
+use crate::state::test_state::{TestJob, TestState, at, stored, whole, worker_spec};
 use crate::version::CURRENT;
 
 const SLICES: [QueueSetting; 2] =
@@ -37,6 +39,15 @@ fn cluster(gpus: usize, settings: &[QueueSetting]) -> TestState {
     let mut test = TestState::with_worker(gpus);
     test.apply(Command::SetVersion { version: CURRENT });
     set_queue(&mut test, settings);
+    test
+}
+
+/// A cluster with time slices, an H100 on worker 1 and a T4 on worker 2.
+fn two_models() -> TestState {
+    let mut test = cluster(1, &SLICES);
+    let mut spec = Box::new(worker_spec("w2", 8, 1));
+    spec.devices[0].model = "T4".to_owned();
+    test.apply(Command::Register { spec, incarnation: Incarnation("a".to_owned()), held: Vec::new() });
     test
 }
 
@@ -190,10 +201,7 @@ fn slices_count_the_time_from_before_they_were_switched_on() {
 
 #[test]
 fn slices_exchange_models_for_the_task_that_gains_more() {
-    let mut test = cluster(1, &SLICES);
-    let mut spec = Box::new(worker_spec("w2", 8, 1));
-    spec.devices[0].model = "T4".to_owned();
-    test.apply(Command::Register { spec, incarnation: Incarnation("a".to_owned()), held: Vec::new() });
+    let mut test = two_models();
     let little = run(&mut test, &saving().variable(SPEEDS_VARIABLE, "H100=1100,T4=1000"), 1);
     let much = run(&mut test, &saving().variable(SPEEDS_VARIABLE, "H100=4000,T4=1000"), 2);
     save(&mut test, much);
@@ -206,4 +214,32 @@ fn slices_exchange_models_for_the_task_that_gains_more() {
     assert_eq!(cycle(&mut test), (vec![(much.job, little.token)], vec![]), "it does not return to the T4");
     save_and_end(&mut test, little);
     assert_eq!(cycle(&mut test), (vec![], vec![(little.job, 2), (much.job, 1)]));
+}
+
+#[test]
+fn slices_use_the_model_that_an_update_asks_for() {
+    let workers = |view: &mut View| -> Vec<u64> {
+        let placements = plan(view, Tick(0), &Policy::default()).placements;
+        placements.iter().map(|one| one.seats[0].worker.0).collect()
+    };
+    for is_rerun in [false, true] {
+        let mut test = two_models();
+        let job = test.submit(&saving().variable(SPEEDS_VARIABLE, "H100=4000,T4=1000"));
+        let mut view = view_of(&test);
+        assert_eq!(workers(&mut view), [1]);
+
+        let model = vec!["T4".to_owned()];
+        let gpus = Some(Some(GpuRequest { amount: GpuAmount::Whole(1), model, ..GpuRequest::default() }));
+        let change = Box::new(JobChange::Update(JobUpdate { gpus, ..JobUpdate::default() }));
+        let mut commands = vec![Command::ChangeJob { request: test.request(), target: whole(job), change }];
+        if is_rerun {
+            commands.insert(0, Command::Cancel { request: test.request(), target: whole(job) });
+            commands.push(Command::Rerun { request: test.request(), target: whole(job) });
+        }
+        for command in commands {
+            let changes = test.apply(command).changes;
+            view.learn(test.state.delta(&changes));
+        }
+        assert_eq!(workers(&mut view), [2], "rerun: {is_rerun}");
+    }
 }

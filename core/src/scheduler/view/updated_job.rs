@@ -10,9 +10,12 @@ use std::sync::Arc;
 impl View {
     /// Moves the waiting tasks and live attempts of a known job to their new keys, if `spec` is new.
     pub(super) fn learn_update(&mut self, id: JobId, spec: &Arc<JobSpec>) {
-        let Some(old) = self.jobs.get(&id).filter(|old| !Arc::ptr_eq(&old.spec, spec)).cloned() else {
+        if self.jobs.get(&id).is_some_and(|old| Arc::ptr_eq(&old.spec, spec)) {
             return;
-        };
+        }
+        // Also for a job that is not in the view: it may have ended, and was updated for its rerun.
+        self.slices.forget_values(id);
+        let Some(old) = self.jobs.get(&id).cloned() else { return };
         // 1. Remove everything with the old specification.
         let of_job = self.live.iter().filter(|(_, live)| live.attempt.at.job == id);
         let tokens: Vec<Token> = of_job.map(|(token, _)| *token).collect();
