@@ -1,6 +1,7 @@
 //! Raises the cluster version once every member and worker supports a newer one, and names those
 //! that do not.
 
+use super::new_cluster::{Start, allow_preemption};
 use crate::error::ApiError;
 use crate::forward::Forward;
 use crate::raft::{Member, Role};
@@ -39,11 +40,11 @@ impl std::fmt::Display for Outdated {
 }
 
 /// Raises the cluster version while this member leads, until it is the newest one that this program
-/// knows.
-pub async fn run(forward: Forward) {
+/// knows. `is_upgraded`: a program of the first cluster version has created the cluster.
+pub async fn run(forward: Forward, is_upgraded: bool) {
     // The first check follows the election at once, so that a new cluster has the newest version
     // before its first job.
-    let started_ms = wall_ms();
+    let start = Start { at_ms: wall_ms(), is_upgraded };
     let mut status = forward.node().status();
     let mut pause = Duration::ZERO;
     if status.wait_for(|status| matches!(status.role, Role::Leader | Role::Stopped)).await.is_err() {
@@ -55,7 +56,7 @@ pub async fn run(forward: Forward) {
         let known = forward.read(|state| state.version());
         if role == Role::Leader && known >= CURRENT {
             // The member that raised the version may have stopped before it could do this.
-            super::new_cluster::allow_preemption(&forward, started_ms).await;
+            allow_preemption(&forward, start).await;
         }
         if role == Role::Stopped || known >= CURRENT {
             return;
@@ -68,7 +69,7 @@ pub async fn run(forward: Forward) {
         match forward.propose_here(vec![Command::SetVersion { version: CURRENT }]).await {
             Ok(_) => {
                 tracing::info!(from = known.0, to = CURRENT.0, "cluster version raised");
-                super::new_cluster::allow_preemption(&forward, started_ms).await;
+                allow_preemption(&forward, start).await;
             }
             Err(error) => {
                 tracing::debug!(%error, "cannot raise the cluster version yet");

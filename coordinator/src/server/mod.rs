@@ -357,7 +357,9 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
     // 6. Start the services.
     tokio::spawn(disk_report::run(member, room.clone(), peers.clone(), leadership.clone()));
     let forward = Forward::new(node.clone(), proposer, peers, leadership, member, room);
-    tokio::spawn(versions::run(forward.clone()));
+    // Only a CA that was created together with its cluster has this setting.
+    let is_upgraded = authority.get().is_none_or(|authority| !authority.record().isolates);
+    tokio::spawn(versions::run(forward.clone(), is_upgraded));
     tokio::spawn(leaderless::run(forward.clone(), dir.clone()));
     tokio::spawn(outages::run(forward.clone(), clock));
     tokio::spawn(absences::run(forward.clone()));
