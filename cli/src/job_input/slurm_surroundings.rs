@@ -64,8 +64,8 @@ pub fn directory(spec: &JobSpec, here: &Path) -> Result<Option<SpecWarning>, Fai
     // The check of the job has a warning for this variable, with its line.
     let is_named = command.contains("SLURM_SUBMIT_DIR");
     let message = "the script starts in an empty directory, and not in the current one as on Slurm: add `--workdir .` \
-                   before the script to send your files, or begin it with `cd` and a shared directory, in which \
-                   the files that it writes also stay";
+                   before the script to send your files, or `cd` to a shared directory in the script. \
+                   Files that it writes there are kept";
     Ok((!is_named).then(|| SpecWarning { field: field(task), message: message.to_owned() }))
 }
 

@@ -18,7 +18,7 @@ pub(super) fn amounts(texts: &[String]) -> Result<Vec<(Counted, Option<u64>)>, A
         let (mut counted, amount) = parsed.map_err(|error| ApiError::BadRequest(error.to_string()))?;
         if let Counted::Model(name) = &mut counted {
             if let Some(meant) = resource_like(name) {
-                return Err(ApiError::BadRequest(format!("`{name}` is no resource: use {meant}")));
+                return Err(ApiError::BadRequest(format!("unknown resource `{name}`: use {meant}")));
             }
             *name = GpuName::parse(name).model;
         }

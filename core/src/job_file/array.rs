@@ -148,7 +148,11 @@ fn axes(
         axes.push(Axis { name: name.clone(), values });
     }
     if axes.is_empty() {
-        return Err(SpecError::at(SpecCode::InvalidArray, path, "the matrix has no axes"));
+        return Err(SpecError::at(
+            SpecCode::InvalidArray,
+            path,
+            "the matrix needs a list of values, as in `seed: [1, 2, 3]`",
+        ));
     }
     Ok(axes)
 }

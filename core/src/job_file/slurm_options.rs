@@ -174,8 +174,8 @@ static OPTIONS: [SlurmOption; 107] = [
         "p",
         Required,
         Ignored(
-            "workers are selected by the requested resources; `#MUSTER --constraint \"worker.pool == 'NAME'\"` \
-             selects a pool",
+            "Muster has no partitions; to choose a pool, write \
+             `#MUSTER --constraint \"worker.pool == 'NAME'\"`",
         ),
     ),
     option("power", "", Required, Ignored("Muster does not change the power of machines")),

@@ -43,7 +43,7 @@ pub struct Rendered {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
     /// The expression is invalid, or its evaluation failed.
-    #[error("template {place}: {reason}")]
+    #[error("template in {place}: {reason}")]
     Evaluate {
         /// Location of the template: `run` or `env NAME`.
         place: String,
@@ -51,13 +51,13 @@ pub enum TemplateError {
         reason: String,
     },
     /// A `{{` has no `}}`.
-    #[error("template {place}: the closing `}}}}` is missing")]
+    #[error("template in {place}: the closing `}}}}` is missing")]
     Unclosed {
         /// Location of the template.
         place: String,
     },
     /// The template uses an unknown name.
-    #[error("template {place} uses \"{name}\", which does not exist")]
+    #[error("template in {place} uses \"{name}\", which does not exist")]
     Undefined {
         /// Location of the template.
         place: String,
@@ -67,7 +67,7 @@ pub enum TemplateError {
         hint: String,
     },
     /// The rendered text exceeds the length limit.
-    #[error("template {place} produces {bytes} bytes; a command has at most {most}", most = limits::RENDERED_BYTES)]
+    #[error("template in {place} produces {bytes} bytes; a command has at most {most}", most = limits::RENDERED_BYTES)]
     TooLarge {
         /// Location of the template.
         place: String,
@@ -483,9 +483,9 @@ mod tests {
             ("{{ job.user }}", None, "known names: job.id, job.name"),
             ("{{ inputs.x }}", None, "inputs.x: the path of an input is in $MUSTER_INPUT_X"),
             ("{{ outputs.x }}", None, "a task writes its outputs to $MUSTER_OUTPUT_DIR"),
-            ("{{ params.epochs", None, "template run: the closing `}}` is missing"),
-            ("{{ params.epochs } {{ job.name }}", None, "template run: the closing `}}` is missing"),
-            ("{{ params.epochs + }} {{ \"{{\" }}", None, "template run: syntax error"),
+            ("{{ params.epochs", None, "template in run: the closing `}}` is missing"),
+            ("{{ params.epochs } {{ job.name }}", None, "template in run: the closing `}}` is missing"),
+            ("{{ params.epochs + }} {{ \"{{\" }}", None, "template in run: syntax error"),
             ("{{ params.epochs | nofilter }}", None, "unknown filter"),
             ("{{ params.seeds[7] }}", None, "undefined value"),
             ("{{ 'x' * 50000000 }}", None, "computation limit"),
@@ -511,7 +511,7 @@ mod tests {
             ),
             ("{{ job.name | int }}", "the value is \"x\", but `| int` needs a number such as 10000"),
         ] {
-            assert_eq!(check(text), Err(format!("template run: {reason}")));
+            assert_eq!(check(text), Err(format!("template in run: {reason}")));
         }
         assert_eq!(check("{{ params.steps | int(7) }} {{ '12' | int }} {{ '0.5' | float }}"), Ok(()));
     }

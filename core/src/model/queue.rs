@@ -43,11 +43,13 @@ pub enum Counted {
 /// Why a quota or a limit is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AmountError {
-    #[error("`{0}` is no amount: write a resource and a number, as in `gpus=8`, or `gpus=none` to remove it")]
+    #[error(
+        "invalid amount `{0}`: write a resource and a number, as in `gpus=8`, or `gpus=none` to remove it"
+    )]
     NoAmount(String),
-    #[error("`{0}` is no resource: use cpus, memory, gpus or a GPU model")]
+    #[error("unknown resource `{0}`: use cpus, memory, gpus or a GPU model")]
     NoResource(String),
-    #[error("`{0}` is no number of {1}: use 0 or more, with at most three decimals")]
+    #[error("`{0}` is not a valid number of {1}: use 0 or more, with at most three decimals")]
     NoNumber(String, String),
     #[error(transparent)]
     Size(#[from] super::size::SizeError),
@@ -323,11 +325,13 @@ impl QueueSpec {
         }
         if is_root && of_one {
             return Some(
-                "parent, weight, quotas, submitters and limits of users belong to one queue".to_owned(),
+                "a parent, a weight, quotas, submitters and limits of users cannot be set with --all; name one queue".to_owned(),
             );
         }
         if !is_root && of_all {
-            return Some("the half-life and the creation of queues belong to all queues".to_owned());
+            return Some(
+                "--half-life and --create apply to the whole cluster, so they need --all".to_owned(),
+            );
         }
         if !(1..=WEIGHT_MAX).contains(&self.weight) {
             return Some(format!("the weight is {}; allowed are 1 to {WEIGHT_MAX}", self.weight));

@@ -15,7 +15,7 @@ impl Row {
     pub fn number(&self, column: &str) -> Result<f64> {
         let text = self.text(column)?;
         let number = text.parse().ok().filter(|number: &f64| number.is_finite() && *number >= 0.0);
-        number.with_context(|| format!("`{text}` in column `{column}` is no number"))
+        number.with_context(|| format!("`{text}` in column `{column}` is not a number"))
     }
 }
 

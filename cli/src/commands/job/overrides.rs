@@ -116,9 +116,7 @@ impl Overrides {
         let count = job.tasks.0.len();
         let [(_, task)] = job.tasks.0.as_mut_slice() else {
             let message = format!("--{option} is only valid for a job with one task; this one has {count}");
-            return Err(Failure::usage(message).hint(
-                "set it for each task in the job file, or use a parameter there and --param NAME=VALUE",
-            ));
+            return Err(Failure::usage(message).hint("set it for each task in the job file"));
         };
         task.array = wanted.array.or(task.array.take());
         task.timeout = wanted.timeout.or(task.timeout);

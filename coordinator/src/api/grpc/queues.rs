@@ -94,7 +94,8 @@ fn settings(asked: &SetQueueRequest) -> Result<Vec<QueueSetting>, ApiError> {
     }
     if let Some(text) = &asked.user_jobs {
         all.push(QueueSetting::UserJobs(given(text, |text| {
-            text.parse().map_err(|_| bad(format!("{text:?} is no number of jobs: use 0 or more, or none")))
+            text.parse()
+                .map_err(|_| bad(format!("{text:?} is not a valid number of jobs: use 0 or more, or none")))
         })?));
     }
     if let Some(text) = &asked.submitters {

@@ -152,8 +152,8 @@ impl Apply<'_> {
         refuse(
             format!("{task} is running, and a running attempt keeps its {kept}"),
             format!(
-                "run `muster hold {id}` and `muster requeue {id}`, repeat the update when the attempt has \
-                 ended, and run `muster release {id}`; the task resumes from its newest checkpoint"
+                "1. stop it with `muster hold {id}` and `muster requeue {id}`; 2. repeat the update when it \
+                 has stopped; 3. run `muster release {id}`. The task resumes from its newest checkpoint"
             ),
         )
     }
