@@ -3,7 +3,7 @@
 
 use super::links::linked;
 use crate::model::placement::Share;
-use crate::model::resources::{GpuAmount, GpuRequest, Resources, model_matches};
+use crate::model::resources::{GpuAmount, GpuLink, GpuRequest, Resources, model_matches};
 use crate::model::size::Size;
 use crate::model::used_resources::Used;
 use crate::model::worker::{Device, WorkerSpec};
@@ -105,16 +105,39 @@ pub(crate) fn fit(resources: &Resources, worker: &WorkerSpec, used: &Used) -> Op
     }
 }
 
+/// Whether [`fit`] finds a placement. It is faster: it only counts devices, unless their links matter.
+pub(super) fn can_take(resources: &Resources, worker: &WorkerSpec, used: &Used) -> bool {
+    if !has_room(resources, worker, used) {
+        return false;
+    }
+    let Some(request) = &resources.gpus else { return true };
+    let (count, milli) = (request.amount.devices() as usize, request.amount.milli());
+    if count > 1 && request.link != GpuLink::Any {
+        return fit(resources, worker, used).is_some();
+    }
+    let has_enough = |wanted: Option<&str>| {
+        let free = (0_u16..).zip(&worker.devices).filter(|(number, device)| {
+            used.has_room(&Share { device: *number, milli, memory: 0 }, device.memory)
+                && accepts(request, wanted, device)
+        });
+        free.take(count).count() == count
+    };
+    if request.model.is_empty() {
+        return has_enough(None);
+    }
+    request.model.iter().any(|model| has_enough(Some(model.as_str())))
+}
+
 /// Whether the worker could take the request without any attempts on it, and with all of its
 /// devices in service. An absent device counts, because the worker may list it again.
 #[must_use]
 pub fn fits_empty(resources: &Resources, worker: &WorkerSpec) -> bool {
     if worker.devices.iter().all(|device| !device.absent) {
-        return fit(resources, worker, &Used::default()).is_some();
+        return can_take(resources, worker, &Used::default());
     }
     let mut complete = worker.clone();
     complete.devices.iter_mut().for_each(|device| device.absent = false);
-    fit(resources, &complete, &Used::default()).is_some()
+    can_take(resources, &complete, &Used::default())
 }
 
 /// Checks whether any of the workers could ever take the request.
@@ -312,6 +335,48 @@ mod tests {
         let resources = Resources { gpus: Some(request), ..Resources::default() };
         let short = could_ever_fit(&resources, workers.iter()).expect_err("impossible");
         (short.message, short.hint)
+    }
+
+    #[test]
+    fn can_take_agrees_with_fit() {
+        let mut worker = worker_spec("w1", 8, 6);
+        worker.devices[0].model = "A100-40GB".to_owned();
+        worker.devices[1].absent = true;
+        worker.devices[2].mig = Some("1g.10gb".to_owned());
+        (worker.devices[3].numa, worker.devices[4].numa) = (Some(0), Some(0));
+        let mut amounts = vec![GpuAmount::Fraction(300), GpuAmount::Fraction(600)];
+        amounts.extend((1..=5).map(GpuAmount::Whole));
+        amounts.extend((1..=2).map(|count| GpuAmount::Mig("1g.10gb".to_owned(), count)));
+        let mut requests = vec![None];
+        for amount in amounts {
+            for link in [GpuLink::Any, GpuLink::SameNuma, GpuLink::Nvlink] {
+                for models in [vec![], vec!["A100"], vec!["A100", "H100"]] {
+                    let model: Vec<String> = models.into_iter().map(str::to_owned).collect();
+                    requests.push(Some(GpuRequest {
+                        amount: amount.clone(),
+                        model,
+                        link,
+                        ..GpuRequest::default()
+                    }));
+                }
+            }
+        }
+        let nothing = Resources { cpu_milli: 0, memory: 0, disk: 0, gpus: None };
+        let mut answers = BTreeSet::new();
+        // Each bit takes half of a device. The last one takes all CPUs.
+        for busy in 0..128_u64 {
+            let mut used = Used { cpu_milli: (busy >> 6) * worker.cpu_milli, ..Used::default() };
+            for device in (0..6_u16).filter(|device| (busy & (1_u64 << *device)) != 0) {
+                used.take(&nothing, &[Share { device, milli: 500, memory: 0 }]);
+            }
+            for gpus in &requests {
+                let resources = Resources { cpu_milli: 1, gpus: gpus.clone(), ..nothing.clone() };
+                let expected = fit(&resources, &worker, &used).is_some();
+                assert_eq!(can_take(&resources, &worker, &used), expected, "{resources:?} with {used:?}");
+                answers.insert(expected);
+            }
+        }
+        assert_eq!(answers.len(), 2);
     }
 
     #[test]

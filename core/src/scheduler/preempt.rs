@@ -40,6 +40,8 @@ pub struct Preemption {
 #[derive(Debug, Default)]
 pub(super) struct Preemptions {
     pub planned: Vec<Preemption>,
+    /// Whether tasks of any queue can be preempted. Calculated once, because it looks at all queues.
+    is_on: bool,
     /// Attempts that are stopping, or will be.
     stopping: BTreeSet<Token>,
     /// Resources in use on workers once these have stopped, with what is reserved there.
@@ -51,7 +53,7 @@ pub(super) struct Preemptions {
 impl Preemptions {
     pub fn new(view: &View) -> Self {
         let stopping = view.stopping.iter().chain(view.asked.keys()).copied().collect();
-        Self { stopping, ..Self::default() }
+        Self { is_on: view.specs.has_preemption(), stopping, ..Self::default() }
     }
 
     /// Whether the attempt is stopping, or will be.
@@ -87,7 +89,7 @@ impl Cycle {
         at: IndexRef,
     ) -> bool {
         let taker = view.slices.taker(at);
-        let is_allowed = taker.is_some() || view.specs.has_preemption();
+        let is_allowed = taker.is_some() || self.preemptions.is_on;
         let Some(facts) = opened.facts.as_ref().filter(|_| is_allowed) else { return false };
         if self.preemptions.searches >= SEARCHES_MAX {
             return false;

@@ -5,7 +5,7 @@
 //! elsewhere. Other tasks check them one by one.
 
 use super::capacity_index::CapacityIndex;
-use super::feasible::fit;
+use super::feasible::{can_take, fit};
 use super::opened::Opened;
 use super::plan::Cycle;
 use super::ranking::Ask;
@@ -121,7 +121,7 @@ impl TaskReservation {
     pub(super) fn leaves(&self, (id, spec): (WorkerId, &WorkerSpec), taken: (&Resources, &[Share])) -> bool {
         let Some(mut later) = self.later.get(&id).cloned() else { return true };
         later.take(taken.0, taken.1);
-        fit(&self.need.ask.resources, spec, &later).is_some()
+        can_take(&self.need.ask.resources, spec, &later)
     }
 }
 
@@ -266,7 +266,12 @@ impl Cycle {
     /// The devices for the request on a reserved worker, if it has room and the reservations allow it.
     fn allowed(&mut self, view: &View, asker: &Asker, ask: &Ask, id: WorkerId) -> Option<Vec<Share>> {
         let spec = &view.workers.get(&id)?.worker.spec;
-        let devices = fit(&ask.resources, spec, self.used_now(view, id))?;
+        // Most reserved workers have no room, and a cycle may ask thousands of times.
+        let used = self.used_now(view, id);
+        if !can_take(&ask.resources, spec, used) {
+            return None;
+        }
+        let devices = fit(&ask.resources, spec, used)?;
         let mut kept = self.reservations.of_tasks.iter().filter(|held| held.restricts(asker, self.now));
         let is_allowed = self.reservations.admits(asker, id, self.now)
             && kept.all(|held| held.leaves((id, spec), (&ask.resources, devices.as_slice())));

@@ -59,8 +59,9 @@ pub(super) struct Turn<'a> {
 /// The queues with waiting tasks, in their order.
 pub(super) struct Turns<'a> {
     pub tree: QueueTree,
-    /// The waiting turns by queue.
-    turns: BTreeMap<usize, Turn<'a>>,
+    /// The waiting turns by queue, and their number. A turn is large, and a map would move many of them.
+    turns: Vec<Option<Turn<'a>>>,
+    count: usize,
     /// The ranks of the queues below each queue. Its own jobs have its own number.
     waiting: Vec<BTreeSet<(Rank, usize)>>,
     /// The rank of each queue in the set of its parent, and the rank of its own jobs.
@@ -111,7 +112,8 @@ impl<'a> Turns<'a> {
         let mut all = Self {
             waiting: vec![BTreeSet::new(); tree.count()],
             ranks: vec![(None, None); tree.count()],
-            turns: BTreeMap::new(),
+            turns: std::iter::repeat_with(|| None).take(tree.count()).collect(),
+            count: 0,
             tree,
             fairness,
             capacity: &view.capacity,
@@ -123,7 +125,7 @@ impl<'a> Turns<'a> {
 
     /// Whether no other queue waits. Its turn then never ends.
     pub fn is_empty(&self) -> bool {
-        self.turns.is_empty()
+        self.count == 0
     }
 
     /// Takes the next turn. [`Self::put_back`] or [`Self::end`] has to follow.
@@ -132,7 +134,9 @@ impl<'a> Turns<'a> {
         loop {
             let (_, next) = *self.waiting[at].first()?;
             if next == at {
-                return self.turns.remove(&at);
+                let turn = self.turns[at].take()?;
+                self.count -= 1;
+                return Some(turn);
             }
             at = next;
         }
@@ -150,7 +154,7 @@ impl<'a> Turns<'a> {
             share: own.share(own_use, self.capacity, self.half_life_ms).saturating_mul(WEIGHTS),
             first: opened.class,
         };
-        self.turns.insert(queue, turn);
+        self.count += usize::from(self.turns[queue].replace(turn).is_none());
         self.rank(queue, Some(rank));
     }
 
