@@ -218,7 +218,12 @@ impl State {
     /// Resources that the worker's live attempts use.
     #[must_use]
     pub fn used(&self, id: WorkerId) -> Used {
-        self.loads.get(&id).map(|load| load.used.clone()).unwrap_or_default()
+        self.used_ref(id).cloned().unwrap_or_default()
+    }
+
+    /// As [`Self::used`], without a copy. May be `None` for a worker without live attempts.
+    pub(crate) fn used_ref(&self, id: WorkerId) -> Option<&Used> {
+        self.loads.get(&id).map(|load| &load.used)
     }
 
     /// Resources that the worker's live attempts with tokens above `after` use.

@@ -12,7 +12,7 @@ use crate::model::size::Size;
 use crate::model::time::Tick;
 use crate::model::used_resources::Used;
 use crate::model::worker::{Device, Worker, WorkerSpec, WorkerState};
-use crate::scheduler::feasible::{accepts, fit, fits_empty, gpu_memory};
+use crate::scheduler::feasible::{accepts, can_take, fits_empty, gpu_memory};
 use crate::scheduler::plan::facts_of;
 use crate::scheduler::spot::{ON_DEMAND, SPOT};
 use crate::state::State;
@@ -114,6 +114,16 @@ pub(in crate::scheduler) fn masked(state: &State, spec: &WorkerSpec, mut used: U
     used
 }
 
+/// Whether the request fits in what is free and not quarantined on the worker.
+pub(super) fn fits_now(state: &State, worker: &Worker, resources: &Resources) -> bool {
+    let spec = &worker.spec;
+    let has_quarantined = spec.devices.iter().any(|device| state.is_quarantined(&device.uuid));
+    match state.used_ref(worker.id) {
+        Some(used) if !has_quarantined => can_take(resources, spec, used),
+        _ => can_take(resources, spec, &masked(state, spec, state.used(worker.id))),
+    }
+}
+
 /// Why the worker cannot take an index of the task now. `None` if it can.
 pub(in crate::scheduler) fn obstacle(
     state: &State,
@@ -140,7 +150,7 @@ pub(in crate::scheduler) fn obstacle(
     if !fits_empty(resources, spec) {
         return Some(Obstacle::Never(shortage(resources, spec)));
     }
-    if fit(resources, spec, &masked(state, spec, Used::default())).is_none() {
+    if !can_take(resources, spec, &masked(state, spec, Used::default())) {
         let is_unknown = |device: &Device| device.absent && !state.is_quarantined(&device.uuid);
         let unknown = spec.devices.iter().any(is_unknown);
         return Some(if unknown { Obstacle::Unknown } else { Obstacle::Quarantined });
@@ -151,8 +161,7 @@ pub(in crate::scheduler) fn obstacle(
     if worker.shim_hangs {
         return Some(Obstacle::ShimHangs);
     }
-    let free = fit(resources, spec, &masked(state, spec, state.used(worker.id)));
-    if free.is_none() {
+    if !fits_now(state, worker, resources) {
         return Some(Obstacle::Busy);
     }
     paused(state, worker, now).map(Obstacle::Breaker)

@@ -77,6 +77,10 @@ pub(super) fn later_preemption(
     let mut tree = state.queue_tree();
     let queue = tree.number(&job.spec.queue);
     let claim = Claim::new(&tree, queue, job.spec.priority, InUse::asked(&common.resources, needed(common)));
+    // A task outside the quota of its queue can only preempt lower priorities.
+    if !claim.is_owed() && !state.jobs().any(|other| other.live > 0 && other.spec.priority < claim.priority) {
+        return None;
+    }
     let due = |attempt: &Attempt, other: &Job| {
         attempt.started.map_or(now, |started| started.tick).plus(specs.min_run_ms(&other.spec.queue))
     };
@@ -113,6 +117,10 @@ pub(super) fn endless(
     now: Tick,
     sees: &dyn Fn(&Job) -> bool,
 ) -> Option<String> {
+    // This saves a look at every attempt.
+    if !state.jobs().any(|job| job.live > 0 && job.spec.commons.iter().any(TaskCommon::has_no_end)) {
+        return None;
+    }
     let (mut able, busy) = free_and_busy(state, common, now);
     let mut blocked: Vec<Vec<JobId>> = Vec::new();
     for worker in busy {

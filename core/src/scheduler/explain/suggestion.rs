@@ -1,6 +1,6 @@
 //! Suggests the smallest change that would start a task now, or make its request possible.
 
-use super::blocker::{Obstacle, broken_constraints, gib, is_accepted, masked, obstacle, paused};
+use super::blocker::{Obstacle, broken_constraints, fits_now, gib, is_accepted, masked, obstacle, paused};
 use super::{away, pool_order};
 use crate::job_file::Expressions;
 use crate::model::container::{ANY_RUNTIME, Runtime};
@@ -119,8 +119,6 @@ pub(in crate::scheduler) fn smallest(
     if common.gang.as_ref().is_some_and(|gang| gang.min > 1) {
         return None;
     }
-    let free = |w: &Worker| masked(state, &w.spec, state.used(w.id));
-    let would_fit = |w: &Worker, r: &Resources| fit(r, &w.spec, &free(w)).is_some();
     // 2. A paused or draining worker that an operator can return to service.
     let is_paused = |o: &Option<Obstacle>| matches!(o, Some(Obstacle::Breaker(_)));
     if state.version() >= WORKER_FAILURES_NEED_PROOF
@@ -130,7 +128,7 @@ pub(in crate::scheduler) fn smallest(
     }
     for (worker, _) in found.iter().filter(|(_, o)| *o == Some(Obstacle::Draining)) {
         let broken = broken_constraints(&worker.spec, common, &mut expressions);
-        if would_fit(worker, resources) && broken.is_empty() {
+        if fits_now(state, worker, resources) && broken.is_empty() {
             return Some(format!("muster worker undrain {}", worker.spec.name));
         }
     }
@@ -175,7 +173,7 @@ pub(in crate::scheduler) fn smallest(
         };
         found.iter().filter(move |(w, o)| ok(o) && paused(state, w, now).is_none()).map(|(w, _)| *w)
     };
-    if let Some(less) = less(resources, able(), free) {
+    if let Some(less) = less(state, resources, able()) {
         return Some(less);
     }
     // 6. An attempt that has to end.
@@ -224,13 +222,14 @@ fn install(program: &str, worker: &Worker) -> String {
 }
 
 /// The largest request with fewer GPUs, fewer CPUs or less memory that fits on one of the workers now.
-/// `used` returns what is not free on a worker.
 fn less<'a>(
+    state: &State,
     resources: &Resources,
     workers: impl Iterator<Item = &'a Worker> + Clone,
-    used: impl Fn(&Worker) -> Used,
 ) -> Option<String> {
-    let fits = |w: &Worker, smaller: &Resources| fit(smaller, &w.spec, &used(w)).is_some();
+    let fits = |w: &Worker, smaller: &Resources| fits_now(state, w, smaller);
+    let used_cpu_milli = |w: &Worker| state.used_ref(w.id).map_or(0, |used| used.cpu_milli);
+    let used_memory = |w: &Worker| state.used_ref(w.id).map_or(0, |used| used.memory);
     let advice = |amount: String, w: &Worker| {
         Some(format!("ask for at most {amount}: worker {} has room for that now", w.spec.name))
     };
@@ -245,13 +244,13 @@ fn less<'a>(
             }
         }
     }
-    let cpus = workers.clone().map(|w| (w.spec.cpu_milli.saturating_sub(used(w).cpu_milli), w));
+    let cpus = workers.clone().map(|w| (w.spec.cpu_milli.saturating_sub(used_cpu_milli(w)), w));
     let with_cpus = |cpu_milli| Resources { cpu_milli, ..resources.clone() };
     if let Some((cpu_milli, w)) = largest(resources.cpu_milli, cpus, |w, n| fits(w, &with_cpus(n))) {
         let unit = if cpu_milli == 1000 { "CPU" } else { "CPUs" };
         return advice(format!("{} {unit}", cpu_milli as f64 / 1000.0), w);
     }
-    let memory = workers.map(|w| (shown_memory(w.spec.memory.saturating_sub(used(w).memory)), w));
+    let memory = workers.map(|w| (shown_memory(w.spec.memory.saturating_sub(used_memory(w))), w));
     let with_memory = |memory| Resources { memory, ..resources.clone() };
     let (memory, w) = largest(resources.memory, memory, |w, n| fits(w, &with_memory(n)))?;
     advice(format!("{} of memory", gib(memory)), w)
