@@ -4,6 +4,7 @@
 use super::unstarted::first_line;
 use crate::isolation::{ROOM, is_sandboxed};
 use crate::shim::client::{AttemptDirs, LaunchFailure, logs};
+use crate::shim::engine::RECORD;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -21,6 +22,10 @@ const DENIED: &str = "[muster] isolation may be the cause: a task has the Unix u
 const READ_ONLY: &str = "[muster] this task is isolated and cannot write to the machine; write results to \
                          $MUSTER_OUTPUT_DIR and declare them in `outputs`, or add the directory to \
                          isolation.writable of the worker";
+const READ_ONLY_CONTAINER: &str = "[muster] this task is isolated and cannot write to a mount with `:ro` or, in \
+                                   a sandbox, to its image; write results to $MUSTER_OUTPUT_DIR and declare \
+                                   them in `outputs`, or add a directory from isolation.writable of the \
+                                   worker to `mounts`, without `:ro`";
 const HIDDEN: &str = "[muster] a sandboxed task has its own /tmp and /var/tmp, without the files of the machine \
                       or of other tasks; put such files into the workdir or another directory";
 
@@ -100,7 +105,7 @@ pub fn remark(dirs: &AttemptDirs, cap: u64) -> Option<String> {
 /// The hint for one line of stderr.
 fn hint(dirs: &AttemptDirs, line: &str) -> Option<&'static str> {
     if line.contains("Read-only file system") {
-        return Some(READ_ONLY);
+        return Some(if dirs.root.join(RECORD).exists() { READ_ONLY_CONTAINER } else { READ_ONLY });
     }
     // These are the answers of an SSH server.
     let is_login = ["(publickey", "(password", "(gssapi", "(keyboard", "please try again"]
@@ -169,5 +174,7 @@ mod tests {
         assert_eq!(after(&format!("cat: {}/a: No such file or directory\n", dirs.out.display())), None);
         assert_eq!(next_step(&dirs, Path::new("/tmp/venv/bin/python")), MOVE);
         assert_eq!(next_step(&dirs, Path::new("/root/venv/bin/python")), SHARE);
+        write(&dirs.root.join(RECORD), "", 0o600);
+        assert_eq!(after("touch: /data/a: Read-only file system\n").as_deref(), Some(READ_ONLY_CONTAINER));
     }
 }
