@@ -108,15 +108,26 @@ impl Isolator {
     /// # Errors
     /// Why it cannot, as the rest of a sentence about the mount.
     pub fn readable(&self, source: &Path, account: &Account) -> Result<PathBuf, String> {
+        self.reader(account)?.check(source)
+    }
+
+    /// Checks that a container of this account can mount `source`, which is below a shared directory.
+    ///
+    /// # Errors
+    /// Why it cannot, as the rest of a sentence about the mount.
+    pub fn check_fixed(&self, source: &Path, account: &Account) -> Result<(), String> {
+        self.reader(account)?.check_fixed(source)
+    }
+
+    fn reader<'a>(&self, account: &'a Account) -> Result<Reader<'a>, String> {
         let mounts =
             std::fs::read("/proc/self/mounts").map_err(|error| format!("cannot be checked: {error}"))?;
-        let reader = Reader {
+        Ok(Reader {
             account,
             users: self.config.accounts.is_empty().then_some(self.users),
             private: PRIVATE.into_iter().map(PathBuf::from).chain([self.worker.clone()]).collect(),
             mounts: String::from_utf8_lossy(&mounts).into_owned(),
-        };
-        reader.check(source)
+        })
     }
 
     /// The group of all jobs. `None` if they have no directory to share.

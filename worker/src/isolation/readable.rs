@@ -1,6 +1,7 @@
 //! Decides which files of the machine the container of an isolated task can mount read-only: those that a
 //! sandboxed process could read. The engine mounts as root, and the mount bypasses the modes of the
-//! directories above its source. Out of scope: the directories in `isolation.writable`.
+//! directories above its source. It also checks mounts below the directories in `isolation.writable`.
+//! Out of scope: mounts of these directories themselves.
 
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
@@ -38,15 +39,45 @@ impl Reader<'_> {
                 return Err(format!("overlaps {}, which isolated tasks cannot mount", dir.display()));
             }
         }
+        if let Some(dir) = self.changeable(&real)? {
+            let dir = dir.display();
+            return Err(format!("is below {dir}, which other users can change; mount {dir} instead"));
+        }
+        // Engines leave the file systems below a read-only mount writable.
+        let points = self.mounts.lines().filter_map(|line| line.split(' ').nth(1));
+        let mut points = points.map(|point| PathBuf::from(point.replace("\\040", " ")));
+        match points.find(|point| point.starts_with(&real) && *point != real) {
+            Some(point) => Err(format!("contains the file system {}; mount its parts", point.display())),
+            None => Ok(real),
+        }
+    }
+
+    /// Checks that the engine finds the same file at `source` as the worker, and that the user of the job
+    /// can reach it. The error is the rest of a sentence about the mount.
+    pub fn check_fixed(&self, source: &Path) -> Result<(), String> {
+        // The kernel would follow a link that has `/` or `/.` after it.
+        let plain: PathBuf = source.components().collect();
+        match self.changeable(&plain)? {
+            Some(dir) => {
+                Err(format!("is below {}, where a task could replace it with a link", dir.display()))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The first directory in which a task could replace a part of `source`. `None` if there is none.
+    fn changeable(&self, source: &Path) -> Result<Option<PathBuf>, String> {
         // From the root downwards, so that each step relies only on what cannot change.
-        let mut way: Vec<&Path> = real.ancestors().collect();
+        let mut way: Vec<&Path> = source.ancestors().collect();
         way.reverse();
         let mut above: Option<(&Path, Metadata)> = None;
         for path in way {
-            let found = path.symlink_metadata().map_err(unreadable)?;
+            let found = path.symlink_metadata().map_err(|error| format!("cannot be read: {error}"))?;
             if let Some((dir, _)) = above.filter(|(_, dir)| self.can_replace(dir, &found)) {
-                let dir = dir.display();
-                return Err(format!("is below {dir}, which other users can change; mount {dir} instead"));
+                return Ok(Some(dir.to_path_buf()));
+            }
+            if found.is_symlink() {
+                return Err(format!("has the link {} in its path", path.display()));
             }
             if !found.is_dir() && !found.is_file() {
                 return Err("is neither a directory nor a regular file".to_owned());
@@ -56,13 +87,7 @@ impl Reader<'_> {
             }
             above = Some((path, found));
         }
-        // Engines leave the file systems below a read-only mount writable.
-        let points = self.mounts.lines().filter_map(|line| line.split(' ').nth(1));
-        let mut points = points.map(|point| PathBuf::from(point.replace("\\040", " ")));
-        match points.find(|point| point.starts_with(&real) && *point != real) {
-            Some(point) => Err(format!("contains the file system {}; mount its parts", point.display())),
-            None => Ok(real),
-        }
+        Ok(None)
     }
 
     fn has_right(&self, file: &Metadata, right: u32) -> bool {

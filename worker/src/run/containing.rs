@@ -206,8 +206,8 @@ impl Preparer {
     }
 }
 
-/// The mount, if the task may have it. A task could replace a part of a path below a shared directory, so
-/// these are mounted whole. `account` is `None` without isolation.
+/// The mount, if the task may have it. The engine resolves the path again as root, so a path below a shared
+/// directory is refused if a task could replace a part of it. `account` is `None` without isolation.
 fn allowed(mount: &Mount, isolator: &Isolator, account: Option<&Account>) -> Result<Mount, String> {
     let source = Path::new(&mount.source);
     if !source.exists() {
@@ -219,11 +219,12 @@ fn allowed(mount: &Mount, isolator: &Isolator, account: Option<&Account>) -> Res
         return Ok(mount.clone());
     }
     let refused = |why: String| Err(format!("the mount {} {why}", mount.source));
-    match shared.iter().find(|dir| source.starts_with(dir)).map(|dir| dir.display().to_string()) {
-        Some(dir) if mount.source == mount.target => {
-            Ok(Mount { source: dir.clone(), target: dir, read_only: mount.read_only })
-        }
-        Some(dir) => refused(format!("must have the same path in the container, because it is below {dir}")),
+    let above = shared.iter().filter(|dir| source.starts_with(dir));
+    match above.min_by_key(|dir| dir.components().count()) {
+        Some(dir) => match isolator.check_fixed(source, account) {
+            Ok(()) => Ok(mount.clone()),
+            Err(why) => refused(format!("{why}; {}", whole_instead(mount, dir))),
+        },
         None if mount.read_only => {
             match isolator.readable(source, account).as_ref().map(|real| real.to_str()) {
                 // The target of a link can contain the separators of the engine's options.
@@ -234,6 +235,22 @@ fn allowed(mount: &Mount, isolator: &Isolator, account: Option<&Account>) -> Res
         }
         None => refused("is not in `isolation.writable` of this worker; add `:ro` to read it".to_owned()),
     }
+}
+
+/// The next step for a refused mount below the shared directory `dir`.
+fn whole_instead(mount: &Mount, dir: &Path) -> String {
+    let (source, target) = (Path::new(&mount.source), Path::new(&mount.target));
+    let mode = if mount.read_only { ":ro" } else { "" };
+    if source == target {
+        return format!("mount all of the shared directory instead: `{}{mode}`", dir.display());
+    }
+    let inside = target.join(source.strip_prefix(dir).unwrap_or(source));
+    format!(
+        "mount all of the shared directory instead: `{}:{}{mode}`, and use {} in the task",
+        dir.display(),
+        target.display(),
+        inside.display()
+    )
 }
 
 /// The directory in memory with the files of secrets, which the program needs too if a variable has one.
@@ -296,6 +313,7 @@ fn ulimits() -> [(&'static str, i64, i64); 2] {
 mod tests {
     use super::*;
     use crate::isolation::{IsolationConfig, Level};
+    use std::os::unix::fs::{PermissionsExt, symlink};
 
     #[test]
     fn mount_of_an_isolated_task_is_a_shared_directory() {
@@ -313,11 +331,9 @@ mod tests {
             assert_eq!(of(text.clone(), None), Ok(mount(text)));
         }
         assert_eq!(of(format!("{whole}:/mnt"), account.as_ref()), Ok(mount(format!("{whole}:/mnt"))));
-        assert_eq!(of(format!("{below}:ro"), account.as_ref()), Ok(mount(format!("{whole}:ro"))));
         let readable = "/usr/bin/env:/mnt/env:ro".to_owned();
         assert!(of(readable, account.as_ref()).unwrap().read_only);
         for (text, reason) in [
-            (format!("{below}:/mnt"), "must have the same path"),
             (path(top.path()), "add `:ro`"),
             (format!("{}:ro", path(top.path())), "overlaps"),
             ("/dev/null:ro".to_owned(), "overlaps /dev"),
@@ -325,6 +341,53 @@ mod tests {
         ] {
             let refused = of(text, account.as_ref()).unwrap_err();
             assert!(refused.contains(reason), "{refused}");
+        }
+    }
+
+    #[test]
+    fn mount_below_a_shared_directory_is_exact_or_refused() {
+        let temporary = tempfile::tempdir_in("/tmp").unwrap();
+        let shared = temporary.path().canonicalize().unwrap();
+        let set_mode = |dir: &str, mode: u32| {
+            std::fs::create_dir_all(shared.join(dir)).unwrap();
+            std::fs::set_permissions(shared.join(dir), PermissionsExt::from_mode(mode)).unwrap();
+        };
+        for (dir, mode) in [("c", 0o777), ("c/a", 0o755), ("closed", 0o700), ("closed/a", 0o755)] {
+            set_mode(dir, mode);
+        }
+        symlink("c", shared.join("link")).unwrap();
+        let config = IsolationConfig { writable: vec![shared.clone()], ..IsolationConfig::default() };
+        let isolator = Isolator::new(Level::Sandbox, config, Path::new("/srv/w1"), None, false);
+        let account = isolator.account(7, "ann").unwrap();
+        let whole = shared.display().to_string();
+        let mount = |rest: &str| Mount::parse(&format!("{whole}/{rest}")).unwrap();
+        let of = |rest: &str| allowed(&mount(rest), &isolator, account.as_ref());
+        for mode in [0o755, 0o1777] {
+            set_mode("", mode);
+            for rest in ["c", "c:ro", "c:/cache", "c/:/data:ro"] {
+                assert_eq!(of(rest), Ok(mount(rest)));
+            }
+            for (rest, reason) in [
+                ("c/a", "could replace it"),
+                ("link", "has the link"),
+                ("link/", "has the link"),
+                ("link/.", "has the link"),
+                ("link/a", "has the link"),
+                ("closed/a", "cannot read"),
+            ] {
+                let refused = of(rest).unwrap_err();
+                assert!(refused.starts_with("the mount ") && refused.contains(reason), "{refused}");
+            }
+        }
+        set_mode("", 0o775);
+        for (rest, instead) in [
+            ("c", format!("`{whole}`")),
+            ("c:ro", format!("`{whole}:ro`")),
+            ("c:/cache", format!("`{whole}:/cache`, and use /cache/c in the task")),
+            ("c/a:/data:ro", format!("`{whole}:/data:ro`, and use /data/c/a in the task")),
+        ] {
+            let refused = of(rest).unwrap_err();
+            assert!(refused.starts_with("the mount ") && refused.ends_with(&instead), "{refused}");
         }
     }
 
