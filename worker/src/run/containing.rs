@@ -215,12 +215,11 @@ fn allowed(mount: &Mount, isolator: &Isolator, account: Option<&Account>) -> Res
     }
     let Some(account) = account else { return Ok(mount.clone()) };
     let (shared, _) = isolator.shared();
-    if shared.iter().any(|dir| dir == source) {
-        return Ok(mount.clone());
-    }
     let refused = |why: String| Err(format!("the mount {} {why}", mount.source));
     let above = shared.iter().filter(|dir| source.starts_with(dir));
     match above.min_by_key(|dir| dir.components().count()) {
+        // A shared directory below another one is checked like any other part of it.
+        Some(dir) if dir == source => Ok(mount.clone()),
         Some(dir) => match isolator.check_fixed(source, account) {
             Ok(()) => Ok(mount.clone()),
             Err(why) => refused(format!("{why}; {}", whole_instead(mount, dir))),
