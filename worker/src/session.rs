@@ -78,8 +78,9 @@ impl SessionError {
                 if status.metadata().get("muster-code").is_some_and(|code| code == "UNAUTHENTICATED") =>
             {
                 Some(format!(
-                    "this worker belongs to cluster {cluster}; to join another one, use an empty data \
-                     directory and a new join token: muster worker token --token-file FILE"
+                    "this worker belongs to cluster {cluster}; if the secret of the cluster was replaced \
+                     while the worker was off, or to join another cluster: stop the worker, remove its data \
+                     directory, and start it with a new join token, which it ignores until then: muster worker token --token-file FILE"
                 ))
             }
             _ => None,

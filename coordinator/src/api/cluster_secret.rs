@@ -6,10 +6,10 @@ use super::service::Service;
 use super::versions;
 use crate::error::ApiError;
 use crate::raft::Member;
-use crate::security::ClusterSecret;
 use crate::security::authority::Authority;
 use crate::security::authority::vault::Key;
 use crate::security::sealing::with_data_key;
+use crate::security::{ClusterSecret, Gate};
 use muster_core::api_types::rfc3339;
 use muster_core::command::{Command, Request};
 use muster_core::model::identity::{IdentityChange, JoinToken, SharedSecret};
@@ -22,6 +22,8 @@ use std::time::Duration;
 
 /// Time limit for the answer of a member. It writes a file.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// The cluster does not store these tokens, so it cannot list them one by one.
+const METRICS_TOKENS: &str = "all earlier tokens of `muster token create --role metrics` without --user";
 
 impl Service {
     /// Replaces the secret of the cluster, the recovery key and the key of the secrets of tasks. Tokens of
@@ -111,7 +113,7 @@ impl Service {
 
     /// What stops working when the previous secret ends.
     pub(super) async fn ends_with_previous_secret(&self, secret: &SharedSecret) -> Vec<String> {
-        let mut uses = self.gate.uses_of_other();
+        let mut uses = self.gate.uses_and_renewals();
         let members = self.forward.node().status().borrow().members.clone();
         let others = members.iter().filter(|member| member.id != self.forward.member());
         let asked = others.map(async |member| self.uses_on(member).await);
@@ -119,12 +121,13 @@ impl Service {
             let last = uses.entry(owner).or_insert(at);
             *last = at.max(*last);
         }
-        let used = uses.into_iter().map(|(owner, at)| {
+        let workers = self.forward.read(|state| workers_without_renewal(state, secret, &uses));
+        let used = uses.into_iter().filter(|(owner, _)| !Gate::is_renewal(owner)).map(|(owner, at)| {
             let at = i64::try_from(at).unwrap_or(i64::MAX).saturating_mul(1_000);
             format!("{owner}, last used {}", rfc3339(at))
         });
         let joins = self.forward.read_now(|state, now| join_tokens_before(state, secret, now));
-        used.chain(joins).collect()
+        used.chain(workers).chain(joins).chain([METRICS_TOKENS.to_owned()]).collect()
     }
 
     async fn uses_on(&self, member: &Member) -> BTreeMap<String, u64> {
@@ -136,6 +139,21 @@ impl Service {
             _ => BTreeMap::new(),
         }
     }
+}
+
+/// The workers from before the replacement that no member has seen with a new token. A stopped worker makes no
+/// call, so it is not among the users of the previous secret.
+fn workers_without_renewal(
+    state: &State,
+    secret: &SharedSecret,
+    seen: &BTreeMap<String, u64>,
+) -> Vec<String> {
+    state
+        .workers()
+        .filter(|worker| worker.joined.tick <= secret.replaced.tick)
+        .filter(|worker| !seen.contains_key(&Gate::renewal(&secret.id, &worker.spec.name)))
+        .map(|worker| format!("worker {}, not seen with a new token", worker.spec.name))
+        .collect()
 }
 
 /// The join tokens from before the replacement that could still be used.

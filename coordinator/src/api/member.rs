@@ -281,7 +281,7 @@ impl MemberApi for Members {
         self.gate.member(&call)?;
         let uses = self.guard.uses().all().into_iter();
         let uses = uses.map(|(id, at)| TokenUse { id, at_ms: at.0 }).collect();
-        let of_previous = self.gate.uses_of_other().into_iter();
+        let of_previous = self.gate.uses_and_renewals().into_iter();
         let of_previous = of_previous.map(|(owner, at)| SecretUse { owner, at }).collect();
         Ok(Response::new(TokenUsesReply { uses, of_previous }))
     }

@@ -43,12 +43,13 @@ impl Workers {
     /// The token that a worker needs instead of this one, because the secret of the cluster was replaced. Empty
     /// if it needs none.
     pub(super) fn next_token(&self, subject: &WorkerSubject, token: &mut String) -> String {
-        let subject = subject.to_string();
-        let next = self.gate.secret().worker_token(&subject);
+        let (secret, owner) = (self.gate.secret(), subject.to_string());
+        let next = secret.worker_token(&owner);
         if *token == next {
+            self.gate.note_renewal(&secret, &subject.name);
             return String::new();
         }
-        self.gate.forget_use_of(&subject);
+        self.gate.forget_use_of(&owner);
         token.clone_from(&next);
         next
     }

@@ -6,7 +6,7 @@ use super::secrets::{OtherSecret, Secrets};
 use super::tokens::{ClusterSecret, TokenError};
 use muster_proto::channel::bearer_of;
 use parking_lot::{Mutex, RwLock};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tonic::{Request, Status};
@@ -17,6 +17,8 @@ pub struct Caller(pub String);
 
 /// Maximum number of different owners of tokens in [`Gate::uses_of_other`].
 const OWNERS_MAX: usize = 10_000;
+/// The start of a renewal. No owner of a token starts like this.
+const RENEWAL: &str = "renewed ";
 
 /// Verifies tokens. Cloning it is cheap.
 #[derive(Debug, Clone)]
@@ -27,6 +29,8 @@ struct Shared {
     secrets: RwLock<Secrets>,
     /// Who used a token of the other secret, and when, in seconds since 1970.
     uses: Mutex<BTreeMap<String, u64>>,
+    /// The workers that have a token of the current secret while there is another one, as [`Gate::renewal`].
+    renewals: Mutex<BTreeSet<String>>,
 }
 
 /// The answer to a call with this token.
@@ -68,7 +72,11 @@ pub fn token_in(authorization: Option<&str>) -> Result<&str, TokenError> {
 impl Gate {
     #[must_use]
     pub fn new(secrets: Secrets) -> Self {
-        Self(Arc::new(Shared { secrets: RwLock::new(secrets), uses: Mutex::default() }))
+        Self(Arc::new(Shared {
+            secrets: RwLock::new(secrets),
+            uses: Mutex::default(),
+            renewals: Mutex::default(),
+        }))
     }
 
     /// The cluster secret, for code that creates tokens.
@@ -87,6 +95,7 @@ impl Gate {
     pub(crate) fn replace(&self, secrets: Secrets) {
         *self.0.secrets.write() = secrets;
         self.0.uses.lock().clear();
+        self.0.renewals.lock().clear();
     }
 
     /// Whether this is a token of the first user, or one with the role `metrics`, that is valid only because
@@ -137,6 +146,33 @@ impl Gate {
     #[must_use]
     pub fn uses_of_other(&self) -> BTreeMap<String, u64> {
         self.0.uses.lock().clone()
+    }
+
+    /// How [`Self::uses_and_renewals`] states that a worker has a token of the secret with this ID.
+    #[must_use]
+    pub fn renewal(secret: &str, worker: &str) -> String {
+        format!("{RENEWAL}{secret} {worker}")
+    }
+
+    /// Whether this entry of [`Self::uses_and_renewals`] is a renewal.
+    #[must_use]
+    pub fn is_renewal(entry: &str) -> bool {
+        entry.starts_with(RENEWAL)
+    }
+
+    /// The worker with this name has a token of `secret`.
+    pub fn note_renewal(&self, secret: &ClusterSecret, worker: &str) {
+        if self.has_other() {
+            self.0.renewals.lock().insert(Self::renewal(&secret.id(), worker));
+        }
+    }
+
+    /// [`Self::uses_of_other`], and with the time 0 the renewals that this member has seen.
+    #[must_use]
+    pub fn uses_and_renewals(&self) -> BTreeMap<String, u64> {
+        let mut all = self.uses_of_other();
+        all.extend(self.0.renewals.lock().iter().map(|renewal| (renewal.clone(), 0)));
+        all
     }
 
     /// The user of a token that is derived from the cluster secret.

@@ -89,3 +89,31 @@ fn cluster_secret_is_replaced_while_work_runs() {
         assert!(audit.contains(object), "{audit}");
     }
 }
+
+#[test]
+fn cluster_secret_lists_stopped_workers_until_the_previous_one_ends() {
+    let mut cluster = Cluster::start(1, 2, &["--notice-sources", ""]);
+    cluster.wait_workers(2);
+    // This waits until the cluster has a CA.
+    set(&cluster, "KEY", "canary");
+    cluster.kill_agent("w2");
+    let old = cluster.user_token();
+    let key = cluster.dir.path().join("next-recovery-key").display().to_string();
+    let _ = cluster.cli.run(&["cluster", "secure", "cluster-secret", "--recovery-key", &key]).ok();
+    until("the token in the context", SOON, || {
+        if cluster.user_token() == old { Err(cluster.logs()) } else { Ok(()) }
+    });
+    let listed = until("the new token of w1", SOON, || {
+        let ran = cluster.cli.run(&["cluster", "secure"]);
+        if ran.code == Some(0) && !ran.stderr.contains("worker w1") {
+            Ok(ran.stderr)
+        } else {
+            Err(ran.stderr)
+        }
+    });
+    assert!(listed.contains("ends with previous-secret: worker w2, not seen"), "{listed}");
+    assert!(listed.contains("--role metrics") && !listed.contains("renewed"), "{listed}");
+    let ended = cluster.cli.run(&["cluster", "secure", "previous-secret"]);
+    assert!(ended.stderr.contains("warning: ended with the previous secret: worker w2"), "{ended:?}");
+    assert!(ended.stderr.contains("remove its data directory"), "{ended:?}");
+}

@@ -90,6 +90,8 @@ async fn take(client: &mut Client, step: &str, file: Option<&Path>) -> Result<()
     };
     let request =
         SecureRequest { request_id: request_id(None), user: user(), step: step.to_owned(), recovery_key };
+    // After the step, the cluster does not list them any more.
+    let ends = if step == "previous-secret" { ends_with(client, step).await? } else { Vec::new() };
     let taken = client.change(async |api| api.secure(request.clone()).await).await;
     if let Some(pending) = file.map(pending).filter(|pending| taken.is_err() && pending.exists()) {
         output::talk(&format!(
@@ -98,6 +100,15 @@ async fn take(client: &mut Client, step: &str, file: Option<&Path>) -> Result<()
         ));
     }
     taken?;
+    for what in &ends {
+        output::talk(&format!("warning: ended with the previous secret: {what}"));
+    }
+    if ends.iter().any(|what| what.starts_with("worker ")) {
+        output::talk(
+            "a worker without a new token must join again: stop it, remove its data directory, and start it \
+             with a new join token: muster worker token --token-file FILE",
+        );
+    }
     if step == "previous-secret" {
         output::talk(
             "each member rejects the tokens of the previous secret within a few seconds, not at once",
@@ -117,6 +128,13 @@ async fn take(client: &mut Client, step: &str, file: Option<&Path>) -> Result<()
         }
     }
     Ok(())
+}
+
+/// What stops working with this step.
+async fn ends_with(client: &mut Client, step: &str) -> Result<Vec<String>, Failure> {
+    let (_, known) =
+        client.document::<SecurityDoc>(async |api| api.get_security(ListRequest {}).await).await?;
+    Ok(known.steps.into_iter().filter(|listed| listed.name == step).flat_map(|listed| listed.ends).collect())
 }
 
 /// The file that has the new key until the cluster has confirmed the step.
