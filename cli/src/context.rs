@@ -102,6 +102,17 @@ impl TlsFiles {
         !self.certificate.as_os_str().is_empty()
     }
 
+    /// Replaces each missing file by the one of the same name in `dir`, so that a copy of the directory of the
+    /// contexts works on another machine.
+    fn find_in(&mut self, dir: &Path) {
+        for path in [&mut self.ca, &mut self.certificate, &mut self.key] {
+            let copy = path.file_name().map(|name| dir.join(name));
+            if let Some(copy) = copy.filter(|copy| !path.exists() && copy.exists()) {
+                *path = copy;
+            }
+        }
+    }
+
     /// The options of a daemon with these files. None if the cluster issues its certificate.
     #[must_use]
     pub fn options(&self) -> Vec<String> {
@@ -275,8 +286,18 @@ pub fn resolve(global: &Global) -> Result<Context, Failure> {
         Some(name) => Some(contexts.named(name)?.clone()),
         None => None,
     };
+    if let Some(tls) = context.as_mut().and_then(|context| context.tls.as_mut()) {
+        tls.find_in(&directory()?);
+    }
     if let Some(addresses) = given_addresses(global) {
         let context = context.get_or_insert_default();
+        // Daemons have the same variable for `tls.ca`, so it changes neither the calls to the addresses of a
+        // context, nor a context with a certificate.
+        if let Some(ca) = env("MUSTER_TLS_CA")
+            && !context.tls.as_ref().is_some_and(TlsFiles::has_certificate)
+        {
+            context.tls = Some(TlsFiles { ca: ca.into(), ..TlsFiles::default() });
+        }
         let has_tls = context.tls.is_some();
         let addresses = addresses.iter().map(|address| without_scheme(address, has_tls));
         context.addresses = addresses.collect::<Result<_, _>>()?;
@@ -341,7 +362,7 @@ fn without_scheme(address: &str, has_tls: bool) -> Result<String, Failure> {
         "https" if has_tls => Ok(rest.to_owned()),
         "https" => {
             Err(Failure::new("BAD_ADDRESS", format!("{address} needs TLS, but there are no certificates"))
-                .hint("choose a context with a `tls` section: muster context list"))
+                .hint("set MUSTER_TLS_CA, or choose a context with a `tls` section: muster context list"))
         }
         _ => Err(Failure::new("BAD_ADDRESS", format!("{address:?} is not an address: write host:port"))
             .hint("for example 127.0.0.1:7070")),

@@ -126,7 +126,8 @@ impl Fault {
             Self::NoCertificate | Self::NoTls | Self::NeedsTls => {
                 "use certificates on both sides or on neither; a daemon has them in tls.ca, tls.certificate \
                  and tls.key, and the `muster` command in [contexts.NAME.tls] of contexts.toml, which \
-                 `muster context create --tls-ca FILE` writes"
+                 `muster context create --tls-ca FILE` writes; with MUSTER_ADDRESS, set MUSTER_TLS_CA to the \
+                 file of the CA"
             }
             Self::Rejected(_) => {
                 "renew the certificate of this machine, or request one from the CA of the cluster with \

@@ -215,6 +215,16 @@ fn context_for_members_with_tls_needs_one_command() {
     let _ = ann.run(&command).ok();
     let _ = ann.run(&["ps"]).ok();
 
+    // The directory of the contexts works at another path, and a CI job needs none.
+    let moved = Cli { config_dir: cluster.dir.path().join("moved") };
+    std::fs::rename(&ann.config_dir, &moved.config_dir).expect("renamed");
+    let _ = moved.run(&["ps"]).ok();
+    let token = std::fs::read_to_string(&file).expect("the token");
+    let mut ci = ann.command(&["ps"]);
+    ci.env("MUSTER_ADDRESS", &address).env("MUSTER_TOKEN", token.trim());
+    let ran = ci.env("MUSTER_TLS_CA", Path::new(&dir).join("tls/ca.pem")).output().expect("started");
+    assert!(ran.status.success(), "{ran:?}");
+
     // The data directory of a member has the CA.
     let admin = Cli { config_dir: cluster.dir.path().join("lost") };
     let _ = admin
