@@ -26,8 +26,7 @@ const RETRY_FIRST: Duration = Duration::from_millis(100);
 const RETRY_LAST: Duration = Duration::from_secs(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The next step without a valid join token.
-pub const NEW_TOKEN: &str =
-    "a join token is valid for 1 hour; create a new one: muster worker token --token-file FILE";
+pub const NEW_TOKEN: &str = "create a new join token: muster worker token --token-file FILE";
 
 /// The result of joining. The file has mode 0600, because the token allows its holder to
 /// impersonate this worker.

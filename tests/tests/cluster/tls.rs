@@ -266,6 +266,7 @@ fn cluster_without_an_admin_token_gets_its_admin_back() {
     let restore = ["context", "create", "--from-data-dir", &dir, "--restore-admin", "--address", &address];
     let restored = cli.run(&restore);
     assert!(restored.stderr.contains("user `admin` is an admin again"), "{restored:?}");
+    assert!(restored.stderr.contains("warning: earlier copies of the token"), "{restored:?}");
     let users = cli.run(&["user", "list"]).ok();
     assert!(users.contains("admin") && users.contains("ann"), "{users}");
     let noted = cli.json(&["audit", "list", "--call", "RestoreAdmin"]).expect("the audit log").to_string();

@@ -71,6 +71,12 @@ impl Args {
             } else {
                 "user `admin` is an admin already"
             });
+            if was_lost {
+                output::talk(
+                    "warning: earlier copies of the token of `admin` are valid again; if one may be stolen, \
+                     replace the secret: muster cluster secure cluster-secret --recovery-key FILE",
+                );
+            }
         }
         output::talk(&written::write(global.context.as_deref(), context)?.line());
         Ok(DONE)
