@@ -80,7 +80,8 @@ impl SessionError {
                 Some(format!(
                     "this worker belongs to cluster {cluster}; if the secret of the cluster was replaced \
                      while the worker was off, or to join another cluster: stop the worker, remove its data \
-                     directory, and start it with a new join token, which it ignores until then: muster worker token --token-file FILE"
+                     directory, and start it with a new join token, which it ignores until then: muster \
+                     worker token --token-file FILE"
                 ))
             }
             _ => None,

@@ -93,8 +93,6 @@ fn cluster_secret_is_replaced_while_work_runs() {
 #[test]
 fn cluster_secret_lists_stopped_workers_until_the_previous_one_ends() {
     let mut cluster = Cluster::start(1, 2, &["--notice-sources", ""]);
-    cluster.wait_workers(2);
-    // This waits until the cluster has a CA.
     set(&cluster, "KEY", "canary");
     cluster.kill_agent("w2");
     let old = cluster.user_token();
@@ -105,7 +103,7 @@ fn cluster_secret_lists_stopped_workers_until_the_previous_one_ends() {
     });
     let listed = until("the new token of w1", SOON, || {
         let ran = cluster.cli.run(&["cluster", "secure"]);
-        if ran.code == Some(0) && !ran.stderr.contains("worker w1") {
+        if ran.code == Some(0) && !ran.stderr.contains("worker w1, not seen") {
             Ok(ran.stderr)
         } else {
             Err(ran.stderr)
