@@ -1,10 +1,10 @@
 //! `muster quota`: the quotas of all queues in one table, and short forms of `muster queue set`.
 
-use super::queue::effect;
 use super::queue::show::amount;
+use super::queue::{effect, unknown};
 use crate::args::Global;
 use crate::client::{Client, parse, request_id, view};
-use crate::failure::{DONE, Done};
+use crate::failure::{DONE, Done, Failure};
 use crate::output::{self, OutputArgs, table::Table};
 use clap::builder::NonEmptyStringValueParser;
 use muster_core::api_types::{QueueChangeDoc, QueueDoc, QueuesDoc};
@@ -84,6 +84,16 @@ impl Args {
                 change.send(global, SetQueueRequest { quota: amounts, borrow, lend, ..none }).await
             }
             Verb::Delete { change, resources } => {
+                if let Some((resource, _)) = resources.iter().find_map(|text| text.split_once('=')) {
+                    let queue = &change.queue;
+                    let hint = format!(
+                        "`muster quota delete {queue} {resource}` removes the whole quota; `muster quota set` \
+                         changes it"
+                    );
+                    return Err(
+                        Failure::usage("a quota is deleted by its resource, without an amount").hint(hint)
+                    );
+                }
                 let quota = resources.iter().map(|resource| format!("{resource}=none")).collect();
                 change.send(global, SetQueueRequest { quota, ..none }).await
             }
@@ -96,11 +106,15 @@ impl Change {
         let request_id = request_id(self.request_id.as_deref());
         let request = SetQueueRequest { request_id, queue: self.queue, dry_run: self.dry_run, ..amounts };
         let mut client = Client::new(global)?;
+        let warning = unknown::warning(&mut client, Some(request.queue.as_str())).await?;
         let json = client.change(async |api| api.queues.set(request.clone()).await).await?.json;
         if self.output.is_json() {
             output::document(&json)?;
         }
         output::talk(&effect(&parse::<QueueChangeDoc>(&json)?, "its quotas are changed"));
+        if let Some(warning) = warning {
+            output::talk(&warning);
+        }
         Ok(DONE)
     }
 }

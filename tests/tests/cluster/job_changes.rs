@@ -78,6 +78,10 @@ fn requeue_lets_a_running_job_be_updated_and_resume() {
     assert!(impossible.stderr.contains("task \"t\" asks for"), "{impossible:?}");
     let _ = cluster.cli.run(&["quota", "set", "lab", "cpus=1"]).ok();
     assert!(cluster.cli.run(&["quota", "list"]).ok().contains("lab"));
+    let typo = cluster.cli.run(&["quota", "set", "labs", "cpus=1", "--dry-run"]);
+    assert!(typo.stderr.contains("queue \"labs\" is new\nhint: did you mean \"lab\"?"), "{typo:?}");
+    let amount = cluster.cli.run(&["quota", "delete", "lab", "cpus=1"]);
+    assert!(amount.stderr.contains("by its resource, without an amount"), "{amount:?}");
     let _ = run("update", &["--queue", "lab", "--time", "1h"]).ok();
     let _ = run("release", &[]).ok();
     let doc = cluster.finished(job, SOON);
