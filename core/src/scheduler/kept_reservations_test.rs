@@ -27,7 +27,8 @@ fn reservation_of_the_leader_decides_explanations_and_forecasts() {
     assert_eq!(task_reservations(state, now, &kept)[0].at().job, JobId(gang));
     let notes = explained(gang).notes;
     assert!(
-        notes.iter().any(|note| note.starts_with("the task has reserved w1, w2 and starts by")),
+        notes.iter().any(|note| note.starts_with("the task has reserved w1, w2 to start by")
+            && note.ends_with("; tasks that come first can delay it")),
         "{notes:?}"
     );
 

@@ -74,7 +74,8 @@ impl<'a> Reserved<'a> {
         self.before(job, no).map(TaskReservation::at).collect()
     }
 
-    /// The workers that the task itself has reserved, and its reserved start.
+    /// The workers that the task itself has reserved, and its reserved start. That is no promise: the
+    /// forecast also knows the tasks that come first.
     pub fn own(&self, job: &Job, no: TaskNo) -> Option<String> {
         let held = self.of_tasks().iter().find(|held| held.at().job == job.id && held.at().task == no)?;
         let workers = held.workers().filter_map(|id| self.state.worker(id));
@@ -85,9 +86,12 @@ impl<'a> Reserved<'a> {
                 let wall = job.submitted.wall.0.saturating_add_unsigned(start.since(job.submitted.tick));
                 format!("by {}", rfc3339(wall))
             }
-            None => "when the tasks there have ended".to_owned(),
+            None => "after the tasks there".to_owned(),
         };
-        Some(format!("the task has reserved {}{more} and starts {start}", names.join(", ")))
+        let names = names.join(", ");
+        Some(format!(
+            "the task has reserved {names}{more} to start {start}; tasks that come first can delay it"
+        ))
     }
 
     /// The obstacle of the worker with its reservations. `other` is the one without them.
