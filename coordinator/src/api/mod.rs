@@ -12,6 +12,7 @@ pub mod cluster;
 mod cluster_secret;
 mod connected;
 pub mod devices;
+mod drain;
 pub mod drill;
 pub mod estimates;
 pub mod events;

@@ -177,22 +177,6 @@ impl Service {
             .ok_or_else(|| ApiError::NoWorker(text.to_owned()))
     }
 
-    /// Drains a worker, which receives no new placements. Running attempts finish, or are evicted
-    /// at the deadline.
-    ///
-    /// # Errors
-    /// Those of [`ApiError`].
-    pub async fn drain(
-        &self,
-        request: Request,
-        worker: &str,
-        deadline_ms: Option<u64>,
-        reason: String,
-    ) -> Result<u64, ApiError> {
-        let worker = self.worker(worker).await?;
-        Ok(changed(&self.forward.one(Command::Drain { request, worker, deadline_ms, reason }).await?))
-    }
-
     /// Reports a notice for a worker's machine: it will be preempted (`preemption`), it may be
     /// preempted (`advice`), or an earlier notice is no longer valid (`withdrawn`). Returns the
     /// number of attempts that were asked to stop.

@@ -217,6 +217,9 @@ pub struct Drain {
     pub leaves: bool,
 }
 
+/// The reason that `muster worker drain` sends without `--reason`. It never replaces another reason.
+pub const DRAIN_REASON_DEFAULT: &str = "drained by an operator";
+
 /// The durable row of a worker. Used resources are not stored, because they are the sum over the
 /// worker's live attempts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -54,6 +54,42 @@ fn drain_of_a_rack_waits_until_its_workers_are_empty() {
 }
 
 #[test]
+fn second_drain_keeps_what_it_does_not_name() {
+    let mut cluster = Cluster::start(1, 0, &[]);
+    cluster.add_worker("w1", &WORKER);
+    let end = cluster.dir.path().join("end");
+    let text =
+        format!("name: j\ntasks: {{t: {{run: 'until [ -e {} ]; do sleep 0.05; done'}}}}\n", end.display());
+    let job = cluster.submit(&cluster.file("j.yaml", &text));
+    until("a running task", SOON, || {
+        let doc = cluster.cli.json(&["show", &job.to_string()])?;
+        (doc["state"] == "running").then_some(()).ok_or_else(|| doc.to_string())
+    });
+    let drain = |options: &[&str]| {
+        let ran = cluster.cli.run(&[&["worker", "drain", "w1"][..], options].concat());
+        assert!(ran.stderr.contains("no new work is placed on w1"), "{}", ran.stderr);
+        let doc = cluster.cli.json(&["worker", "show", "w1"]).unwrap();
+        (doc["drain_deadline"].clone(), doc["drain_reason"].clone(), ran.stderr)
+    };
+    let (first, _, _) = drain(&["--deadline", "1h", "--reason", "kernel"]);
+    assert!(first.is_string(), "{first}");
+
+    let (deadline, reason, said) = drain(&["--wait", "--timeout", "100ms"]);
+    assert_eq!((&deadline, reason.as_str()), (&first, Some("kernel")));
+    assert!(said.contains("on w1 end or are evicted by") && !said.contains("may finish"), "{said}");
+    let (deadline, reason, _) = drain(&["--reason", "fans"]);
+    assert_eq!((deadline.is_string(), reason.as_str()), (true, Some("fans")));
+    let (deadline, reason, _) = drain(&["--deadline", "2h"]);
+    assert!(deadline.as_str() > first.as_str() && reason == "fans", "{deadline} {reason}");
+
+    let _ = cluster.cli.run(&["worker", "undrain", "w1"]).ok();
+    let (deadline, reason, said) = drain(&[]);
+    assert!(deadline.is_null() && reason == "drained by an operator", "{deadline} {reason}");
+    assert!(said.contains("running tasks may finish"), "{said}");
+    std::fs::write(&end, "").unwrap();
+}
+
+#[test]
 fn rolling_restart_by_one_command_fails_no_submission() {
     let mut cluster = Cluster::start(3, 1, &WORKER);
     let order = cluster.cli.run(&["cluster", "restart-order"]).ok();

@@ -42,6 +42,9 @@ use tokio::time::{Instant, sleep};
 const REASON: &str = "muster dev stops";
 /// Time that tasks may continue after Ctrl-C, before they are asked to stop.
 const DRAIN: Duration = Duration::from_secs(10);
+/// A deadline that no upload reaches: a year.
+const FAR_DEADLINE: Duration = Duration::from_secs(YEAR_S);
+const YEAR_S: u64 = 31_536_000;
 /// A start takes the running tasks over if it follows this long before the end of their leases, s. The last
 /// heartbeats may have been delayed, and the start needs some seconds.
 const START_S: u64 = 9;
@@ -395,8 +398,8 @@ async fn evict(client: &mut Client, finished: &BTreeSet<u64>, limit: Duration) {
     drain_workers(client, Some(limit)).await;
     is_idle_within(client, finished, limit.saturating_sub(BEFORE_UPLOADS_END)).await;
     if !finished.is_empty() {
-        // At the deadline, the finished tasks would be evicted too.
-        drain_workers(client, None).await;
+        // At the deadline, the finished tasks would be evicted too. A drain cannot remove a deadline.
+        drain_workers(client, Some(FAR_DEADLINE)).await;
     }
     is_idle_within(client, finished, BEFORE_UPLOADS_END + REPORT).await;
 }

@@ -53,10 +53,11 @@ struct ChangedDoc {
 #[serde(deny_unknown_fields, default)]
 #[schemars(rename = "Drain")]
 struct DrainBody {
-    /// Time after which running tasks are evicted with a checkpoint. Default: they may finish.
+    /// Time after which running tasks are evicted with a checkpoint. Default: the deadline of an
+    /// earlier drain stays; without one, they may finish.
     #[schemars(range(min = 0, max = 31_536_000))]
     deadline_seconds: Option<f64>,
-    /// The reason, for display.
+    /// The reason, for display. Default: that of an earlier drain.
     #[serde(deserialize_with = "null_is_absent")]
     #[schemars(with = "Option<String>", length(max = 512))]
     reason: String,
