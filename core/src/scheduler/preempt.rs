@@ -325,6 +325,8 @@ impl Cycle {
             let is_stopping = self.preemptions.stopping.contains(token);
             let Some(live) = view.live.get(token).filter(|_| !is_stopping) else { continue };
             if live.attempt.seats.iter().all(|seat| workers.contains(&seat.worker)) {
+                // The known victims on these workers may not be enough without this attempt.
+                self.look_again(view, live, claim);
                 continue;
             }
             self.preemptions.considered += 1;

@@ -89,6 +89,20 @@ fn preemption_takes_the_task_that_loses_the_least_work() {
 }
 
 #[test]
+fn preemption_wakes_when_the_last_victim_has_had_its_minimal_run_time() {
+    let mut test = cluster(2);
+    let old = run(&mut test, &gpu(10), 1, &[0]);
+    test.tick = 32_000;
+    let young = run(&mut test, &gpu(10), 1, &[1]);
+    let waiting = test.submit(&TestJob::new().task(&[]).gpus(2).priority(90));
+    let mut view = view_of(&test);
+    assert!(plan(&mut view, Tick(test.tick), &Policy::default()).preemptions.is_empty());
+    assert_eq!(view.next_look(), Some(Tick(62_000)));
+    test.tick = 62_000;
+    assert_eq!(planned(&test).0, [(waiting, vec![young, old])]);
+}
+
+#[test]
 fn preemption_follows_updated_priorities() {
     let mut test = cluster(2);
     run(&mut test, &gpu(50), 1, &[0]);
