@@ -240,6 +240,7 @@ fn why_none(state: &State, job: &Job, why: NoEstimate) -> String {
         NoEstimate::Bound => "more tasks start before this one than a forecast can follow",
         NoEstimate::TooNew => "the job is newer than the last forecast; ask again in some seconds",
         NoEstimate::Machine => "the task waits for a new machine of a pool",
+        NoEstimate::Slice => "the task can start when a time slice ends at a checkpoint",
         NoEstimate::Never => "the task would not start even after all tasks with a known end have ended",
     };
     text.to_owned()

@@ -76,11 +76,13 @@ fn explain_states_a_preemption_before_and_while_it_happens() {
     assert!(found.notes.iter().any(|note| note.starts_with("the task can preempt job 1 in")), "{found:?}");
 
     rig.test.tick = 60 * MINUTE;
+    assert_eq!(rig.explain(urgent).smallest_change, None, "the preemption is due");
     let preemption = rig.plan().preemptions.remove(0);
     rig.test.apply(Command::Preempt { at: preemption.at, tokens: preemption.tokens });
     let found = rig.explain(urgent);
     let first = &found.blockers[0];
     assert_eq!((first.reason.as_str(), first.count), ("preempted tasks are still stopping", 0));
+    assert_eq!(found.smallest_change, None, "the preemption is under way");
     let cause = format!("preempted by job {urgent}");
     assert!(rig.explain(1).notes.iter().any(|note| note.starts_with(&cause)));
 }

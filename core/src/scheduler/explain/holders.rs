@@ -62,14 +62,34 @@ fn named(state: &State, jobs: &BTreeSet<JobId>, sees: &dyn Fn(&Job) -> bool) -> 
     format!("{} {}", if ids.len() == 1 { "job" } else { "jobs" }, ids.join(", "))
 }
 
-/// The preemption for which the task only awaits the minimal run time of other attempts.
+/// Whether the task could get the resources of an attempt whose time slice ends at a checkpoint. Only an
+/// attempt that has a checkpoint shows that its program saves.
+pub(in crate::scheduler) fn awaits_slice(state: &State, job: &Job, no: TaskNo, now: Tick) -> bool {
+    if state.queue_settings().specs().slicing(&job.spec.queue).is_none() {
+        return false;
+    }
+    let (common, mut expressions) = (job.common(no), Expressions::new());
+    let takes_turns = |(attempt, other): (&Attempt, &Job)| {
+        other.spec.queue == job.spec.queue
+            && other.spec.priority <= job.spec.priority
+            && (common.resources.gpus.is_none() || other.common(attempt.at.task).resources.gpus.is_some())
+            && !state.checkpoints(attempt.at).is_empty()
+    };
+    state.workers().any(|worker| {
+        attempts_on(state, worker).into_iter().any(takes_turns)
+            && matches!(obstacle(state, worker, common, now, &mut expressions), None | Some(Obstacle::Busy))
+    })
+}
+
+/// The preemption for which the task at most awaits the minimal run time of other attempts: the seconds
+/// until then, and the names of the victims.
 pub(super) fn later_preemption(
     state: &State,
     job: &Job,
     no: TaskNo,
     now: Tick,
     sees: &dyn Fn(&Job) -> bool,
-) -> Option<String> {
+) -> Option<(u64, String)> {
     let (common, specs) = (job.common(no), state.queue_settings().specs());
     if !specs.has_preemption() || common.deadline.is_some() {
         return None;
@@ -105,9 +125,7 @@ pub(super) fn later_preemption(
     let chosen = found.get(..(needed(common) as usize).saturating_sub(free))?;
     let wait_s = chosen.last()?.0.since(now).div_ceil(1000);
     let jobs: BTreeSet<JobId> = chosen.iter().flat_map(|(_, jobs)| jobs.iter().copied()).collect();
-    let jobs = named(state, &jobs, sees);
-    (wait_s > 0)
-        .then(|| format!("the task can preempt {jobs} in {wait_s} s, after the minimal run time (`min-run`)"))
+    Some((wait_s, named(state, &jobs, sees)))
 }
 
 /// The advice for a task that cannot start while tasks without an end run.

@@ -10,7 +10,7 @@ pub(super) mod checkpoint;
 mod checkpoint_test;
 #[cfg(test)]
 mod explain_test;
-mod holders;
+pub(super) mod holders;
 pub(super) mod pool_order;
 mod queue;
 pub(super) mod reason;
@@ -38,7 +38,7 @@ use crate::state::{Job, Phase, State, command_key};
 use avoided_worker::{has_failed, is_avoided};
 use blocker::{Obstacle, obstacle};
 use checkpoint::advice;
-use holders::{endless, later_preemption, own_preemption};
+use holders::{awaits_slice, endless, later_preemption, own_preemption};
 use queue::{FullModels, models, of_queue, preempted};
 use reserved::Reserved;
 use std::cmp::Reverse;
@@ -135,13 +135,18 @@ pub fn explain_to(
         // To wait for the end of an attempt is bad advice if it is preempted before, or has no end.
         let change = match smallest(state, common, now, sees) {
             Some(change) if !change.starts_with(WAIT_FOR) => Some(change),
-            _ if preemption.is_some() => None,
+            _ if preemption.is_some() || awaits_slice(state, job, no, now) => None,
             wait => endless(state, common, now, sees).or(wait),
         };
-        notes.extend(preemption);
+        if let Some((wait_s, jobs)) = preemption.filter(|(wait_s, _)| *wait_s > 0) {
+            notes.push(format!(
+                "the task can preempt {jobs} in {wait_s} s, after the minimal run time (`min-run`)"
+            ));
+        }
         change
     } else {
-        smallest(state, common, now, sees)
+        // The end of an attempt may not lift a quota, and is not needed while victims are stopping.
+        smallest(state, common, now, sees).filter(|change| only_lacks_room || !change.starts_with(WAIT_FOR))
     };
     if is_short && found.may_end {
         notes.extend(reserved.own(job, no));

@@ -11,7 +11,7 @@ use crate::model::retry::mix;
 use crate::model::time::{Stamp, Tick};
 use crate::model::worker::Incarnation;
 use crate::reply::Reply;
-use crate::scheduler::{Policy, View, plan};
+use crate::scheduler::{Policy, View, explain, plan};
 use crate::state::test_state::{TestJob, TestState, at, stored};
 use crate::state::{Applied, Job};
 use crate::version::CURRENT;
@@ -119,9 +119,27 @@ fn forecast_follows_a_time_slice_and_ends_with_the_last_first_start() {
     let mut test = sliced(&gpus(1).saves_on_signal());
     let job = test.submit(&gpus(1).timeout(100 * MINUTE));
     let forecast = Forecast::of(&mut snapshot(&test));
-    let found = estimate(&test, &forecast, job, 0).expect("an estimate");
-    assert!(found.earliest == Tick(0) && (4_000..10 * MINUTE).contains(&found.expected.0), "{found:?}");
+    let mut starts: Vec<u64> =
+        forecast.outcomes.iter().map(|outcome| outcome.starts[&at(job, 0, 0)].0).collect();
+    starts.sort_unstable();
+    assert!((4_000..10 * MINUTE).contains(&starts[starts.len() / 2]), "{starts:?}");
     assert!(forecast.outcomes.iter().all(|outcome| outcome.starts.len() == 1), "the holder does not resume");
+}
+
+#[test]
+fn estimate_and_advice_to_wait_are_missing_if_a_time_slice_can_end() {
+    let mut test = sliced(&gpus(1).timeout(60 * MINUTE));
+    let job = test.submit(&gpus(1));
+    assert_eq!(estimate(&test, &Forecast::of(&mut snapshot(&test)), job, 0), Err(NoEstimate::Slice));
+    let job = test.state.job(JobId(job)).expect("there");
+    assert_eq!(explain(&test.state, job, TaskNo(0), None, Tick(0)).smallest_change, None);
+}
+
+#[test]
+fn estimate_blames_no_holder_if_a_gang_lacks_workers() {
+    let mut test = held_by(&gpus(1));
+    let job = test.submit(&gpus(1).workers(2, 2));
+    assert_eq!(estimate(&test, &Forecast::of(&mut snapshot(&test)), job, 0), Err(NoEstimate::Never));
 }
 
 #[test]

@@ -15,11 +15,13 @@ pub use accuracy::Accuracy;
 pub use run_times::RunTimes;
 pub use snapshot::Snapshot;
 
+use super::explain::holders::awaits_slice;
 use super::explain::pool_order::awaits_machine;
 use super::feasible::fits_empty;
 use super::plan::Facts;
 use super::ranking::Ask;
 use crate::model::ids::{IndexRef, JobId, TaskNo, WorkerId};
+use crate::model::job_spec::TaskCommon;
 use crate::model::time::Tick;
 use crate::queues::{InUse, WHOLE_SHARE, share_now};
 use crate::state::{Job, Phase, State};
@@ -69,6 +71,8 @@ pub enum NoEstimate {
     TooNew,
     /// It waits for a machine that a pool has ordered.
     Machine,
+    /// It can start when a time slice ends at a checkpoint, whose time is unknown.
+    Slice,
     /// It does not start when all tasks with a known end have ended.
     Never,
 }
@@ -124,7 +128,7 @@ impl Forecast {
     /// When a waiting index starts, or the next index of a task.
     ///
     /// # Errors
-    /// It does not start in all scenarios.
+    /// It does not start in all scenarios, or its start depends on a checkpoint.
     pub fn estimate(
         &self,
         state: &State,
@@ -134,6 +138,14 @@ impl Forecast {
     ) -> Result<Estimate, NoEstimate> {
         if job.id > self.last_job {
             return Err(NoEstimate::TooNew);
+        }
+        let is_ready = job.task(no).phase == Phase::Open;
+        if is_ready
+            && awaits_slice(state, job, no, self.now)
+            && self.starting_now(job.id, no) == 0
+            && has_workers(state, job.common(no))
+        {
+            return Err(NoEstimate::Slice);
         }
         let first = IndexRef::new(job.id, no, index.unwrap_or(0));
         let last = IndexRef::new(job.id, no, index.unwrap_or(u32::MAX));
@@ -147,7 +159,6 @@ impl Forecast {
         starts.sort_unstable();
         let (early, expected, late) = (starts[0], starts[starts.len() / 2], starts[starts.len() - 1]);
         let wait_ms = expected.since(self.now);
-        let is_ready = job.task(no).phase == Phase::Open;
         if is_ready && wait_ms > 0 && awaits_machine(state, job.common(no)) {
             return Err(NoEstimate::Machine);
         }
@@ -208,6 +219,9 @@ fn why_not(outcome: &Outcome, state: &State, job: &Job, no: TaskNo) -> NoEstimat
     if awaits_machine(state, job.common(no)) {
         return NoEstimate::Machine;
     }
+    if !has_workers(state, job.common(no)) {
+        return NoEstimate::Never;
+    }
     // A task on other workers can use the quota.
     let has_limits = state.queue_settings().specs().has_limits();
     let shares_quota = |holder: &Holder| {
@@ -217,6 +231,19 @@ fn why_not(outcome: &Outcome, state: &State, job: &Job, no: TaskNo) -> NoEstimat
         .or_else(|| holder(outcome, state, job, no, false, |_| true))
         .or_else(|| outcome.unknown_of.values().copied().find(shares_quota))
         .map_or(NoEstimate::Never, NoEstimate::Holder)
+}
+
+/// Whether enough workers could run the task if they were empty.
+fn has_workers(state: &State, common: &TaskCommon) -> bool {
+    let needed = common.gang.as_ref().map_or(1, |gang| gang.min as usize);
+    let ask = Ask { resources: common.resources.clone(), constraints: common.constraints.clone() };
+    let mut facts = Facts::default();
+    let able = state.workers().filter(|worker| {
+        worker.takes_work()
+            && fits_empty(&ask.resources, &worker.spec)
+            && facts.hold(&ask, worker.id, &worker.spec)
+    });
+    able.take(needed).count() == needed
 }
 
 /// A task with an unknown end on a worker that could run the task `no`. With `has_gpus`, a task with GPUs
