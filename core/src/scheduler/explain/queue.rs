@@ -17,7 +17,11 @@ pub(super) fn of_queue(tree: &mut QueueTree, job: &Job, no: TaskNo) -> Option<Bl
     let asked = InUse::asked(&common.resources, needed(common));
     let queue = tree.number(&job.spec.queue);
     let limit = tree.limit(queue, &job.user, &asked)?;
-    Some(Blocker::new(limit.to_string(), 0))
+    if limit.limit.is_none() {
+        return Some(Blocker::new(limit.to_string(), 0));
+    }
+    let amount = limit.counted.number(asked.of(&limit.counted));
+    Some(Blocker::new(format!("{limit}; the task needs {amount}"), 0))
 }
 
 /// The GPU models of the cluster.
@@ -96,7 +100,7 @@ mod tests {
         let waiting = test.submit(&job);
         let job = test.state.job(JobId(waiting)).expect("there");
         let found = explain(&test.state, job, TaskNo(0), None, Tick(0));
-        let reason = "queue lab uses 1 of at most 1 GPU";
+        let reason = "queue lab uses 1 of at most 1 GPU; the task needs 1";
         assert_eq!(found.blockers[0].reason, reason);
         let listed = Reasons::new(&test.state, Tick(0)).of_job(job);
         assert_eq!(listed.as_deref(), Some(reason));
