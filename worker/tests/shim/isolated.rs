@@ -322,7 +322,9 @@ pub async fn an_isolated_task_reads_only_its_own_secrets(kind: Kind) {
 /// The program saves and exits after its shell has ended. In a sandbox, the shim is not its new parent.
 pub async fn an_isolated_program_is_stopped_like_any_other(kind: Kind) {
     let Some(mut lab) = Lab::new(kind).await else { return };
-    let script = "sh -c 'trap \"exit 85\" TERM; echo >ready; while :; do sleep 0.05; done'\necho next";
+    // It waits for that end, because a shell that has not run since the signal still reaps its child.
+    let script = "sh -c 'trap \"while kill -0 $PPID 2>/dev/null; do sleep 0.05; done; exit 85\" TERM; \
+                  echo >ready; while :; do sleep 0.05; done'\necho next";
     for (token, level) in (2..).zip(lab.levels.clone()) {
         let one = lab.attempt(token, level, script);
         lab.shims.client.launch(vec![one]);

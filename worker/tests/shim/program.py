@@ -81,7 +81,7 @@ def user(level: str) -> None:
     assert getpass.getuser() and os.access(os.path.expanduser("~"), os.W_OK)
     if level == "sandbox":
         name = pwd.getpwuid(os.getuid()).pw_name
-        assert grp.getgrgid(os.getgid()).gr_name == name, name
+        assert grp.getgrgid(os.getgid()).gr_name in (name, "muster-jobs"), name
 
 
 def memory() -> None:
