@@ -76,6 +76,8 @@ pub struct Saver {
     answered: Notify,
     /// What the last stored checkpoint lacks, and its step.
     warnings: Mutex<(u64, Vec<String>)>,
+    /// The same for the newest watched checkpoint, as a line for the log of the task.
+    pub(super) lacks: Mutex<Option<String>>,
     /// The current obstacle of the commit in progress, for its error message.
     waits_for: Mutex<String>,
     /// The last upload failed because the store cannot be used.
@@ -137,6 +139,7 @@ impl Saver {
             verdicts: Mutex::default(),
             answered: Notify::new(),
             warnings: Mutex::default(),
+            lacks: Mutex::default(),
             waits_for: Mutex::default(),
             lacks_store: AtomicBool::new(false),
             commits: TaskTracker::new(),
@@ -455,6 +458,11 @@ impl Saver {
             sent: Mutex::new(sent),
             usual_ms: 0,
         }
+    }
+
+    /// What the newest watched checkpoint lacks. No command has printed that for the user.
+    pub fn lacks(&self) -> Option<String> {
+        self.lacks.lock().clone()
     }
 
     /// Takes the warnings about the checkpoint of a step.

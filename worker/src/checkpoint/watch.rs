@@ -445,7 +445,12 @@ impl Saver {
             let (token, paths) = (self.whose.token, &next.due.paths);
             match done {
                 Ok(_) => {
-                    for warning in self.warnings(step) {
+                    let warnings = self.warnings(step);
+                    *self.lacks.lock() = warnings.first().map(|first| match warnings.len() - 1 {
+                        0 => format!("checkpoint {step} is not complete: {first}"),
+                        more => format!("checkpoint {step} is not complete: {first} (and {more} more)"),
+                    });
+                    for warning in warnings {
                         tracing::warn!(%token, ?paths, step, warning, "a watched checkpoint is not complete");
                     }
                     watch.committed(&self.whose, &next);

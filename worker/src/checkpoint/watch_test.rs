@@ -70,6 +70,22 @@ async fn watched_file_does_not_settle_while_it_is_open_for_writing() {
 }
 
 #[tokio::test]
+async fn watched_checkpoint_with_a_link_to_another_place_has_a_warning() {
+    let rig = Rig::watching("c-*");
+    rig.saver.watch();
+    rig.saver.unwatched.cancel();
+    std::fs::create_dir(rig.top.path().join("ckpt/c-1")).unwrap();
+    rig.write("c-1/a", "whole");
+    std::os::unix::fs::symlink("/etc/passwd", rig.top.path().join("ckpt/c-1/m")).unwrap();
+    until_committed(&rig, 1).await;
+    let lacks = rig.saver.lacks().unwrap();
+    assert!(
+        lacks.starts_with("checkpoint 1 is not complete: link ") && lacks.contains("/etc/passwd"),
+        "{lacks}"
+    );
+}
+
+#[tokio::test]
 async fn watched_file_that_was_open_when_the_program_died_is_not_committed() {
     let rig = Rig::watching("epoch-*.pkl");
     rig.saver.watch();

@@ -155,8 +155,10 @@ pub(super) fn last_of(local: &Local, exit: &Exit) -> impl Future<Output = ()> + 
         } else {
             saver.why_late()
         };
-        if let Some(why) = why {
-            let append = move || logs::append(&log.path, log.cap, &format!("[muster] {why}"));
+        let lines: Vec<String> =
+            saver.lacks().into_iter().chain(why).map(|line| format!("[muster] {line}")).collect();
+        if !lines.is_empty() {
+            let append = move || logs::append(&log.path, log.cap, &lines.join("\n"));
             if let Ok(Err(error)) = tokio::task::spawn_blocking(append).await {
                 tracing::warn!(token = %saver.whose.token, %error, "cannot write to the log of a task");
             }
