@@ -276,6 +276,14 @@ impl Images {
         if container.pull == Pull::Never {
             return Err(lacks(NO_PULL));
         }
+        // The engine would ask a registry for an image with the name `sha256`.
+        if image.starts_with("sha256:") && wanted == *image {
+            return inspect(engine, image)
+                .await
+                .ok()
+                .flatten()
+                .ok_or_else(|| lacks("an ID cannot be pulled"));
+        }
         tracing::info!(image = wanted, engine = engine.runtime.as_str(), "pulling an image");
         let before = removal::list(engine).await;
         let pid = self.pulls.begin(image);
