@@ -112,10 +112,14 @@ pub fn explain_to(
     let common = job.common(no);
     let mut blockers: Vec<Blocker> = of_command(state, job, no, now).into_iter().collect();
     let mut full = FullModels::default();
+    let mut exceeds_quota = false;
     if state.queue_settings().specs().has_limits() {
         let mut tree = state.queue_tree();
         match of_queue(&mut tree, job, no) {
-            Some(blocker) => blockers.push(blocker),
+            Some(blocker) => {
+                exceeds_quota = true;
+                blockers.push(blocker);
+            }
             None => full = FullModels::new(&mut tree, &models(state), job, no),
         }
     }
@@ -126,7 +130,8 @@ pub fn explain_to(
     blockers.extend(found.blockers);
     notes.extend(found.note);
     let is_short = found.fitting < needed(common);
-    let smallest_change = if !is_short {
+    // More room on the workers starts no task that its quota blocks.
+    let smallest_change = if !is_short || exceeds_quota {
         None
     } else if found.may_end && reserved.restricts(job, no) {
         found.shorter

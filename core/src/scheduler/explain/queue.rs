@@ -104,5 +104,15 @@ mod tests {
         assert_eq!(found.blockers[0].reason, reason);
         let listed = Reasons::new(&test.state, Tick(0)).of_job(job);
         assert_eq!(listed.as_deref(), Some(reason));
+
+        // The worker lacks room too. Advice about workers is left out while the quota blocks the task.
+        let settings = vec![QueueSetting::Nominal(Counted::Gpus, Some(2_000))];
+        let change = Box::new(QueueChange::Set { queue: "lab".to_owned(), settings });
+        let request = test.request();
+        test.apply(Command::ChangeQueue { request, change });
+        let waiting = test.submit(&TestJob::new().task(&[]).gpus(2).queue("lab"));
+        let job = test.state.job(JobId(waiting)).expect("there");
+        let found = explain(&test.state, job, TaskNo(0), None, Tick(0));
+        assert_eq!((found.fitting, found.smallest_change), (0, None));
     }
 }
