@@ -59,14 +59,10 @@ fn gpus(file: &GpuTable, faults: &mut Faults) -> Option<GpuRequest> {
 fn size_fault(field: &str, size: Option<Size>, faults: &mut Faults) {
     let Some(bytes) = size.map(Size::bytes).filter(|bytes| (1..SIZE_MIN).contains(bytes)) else { return };
     let unit = if bytes < 512 { "GiB" } else { "MiB" };
-    let shown = match bytes {
-        ..1_024 => format!("{bytes} bytes"),
-        _ => format!("{} KiB", bytes / 1_024),
-    };
     faults.push_with(
         SpecCode::InvalidValue,
         field,
-        format!("{bytes} is {shown}; the minimum is 1 MiB"),
+        format!("the size is {bytes} bytes, but the minimum is 1 MiB"),
         &format!("did you mean {bytes}{unit}?"),
     );
 }
@@ -164,9 +160,17 @@ mod tests {
     #[test]
     fn size_below_1_mib_is_rejected_with_the_probable_unit() {
         for (text, message, hint) in [
-            ("memory: 16384", "memory: 16384 is 16 KiB; the minimum is 1 MiB", "did you mean 16384MiB?"),
-            ("disk: 100", "disk: 100 is 100 bytes; the minimum is 1 MiB", "did you mean 100GiB?"),
-            ("gpus: {memory: 80}", "memory: 80 is 80 bytes; the minimum is 1 MiB", "did you mean 80GiB?"),
+            (
+                "memory: 16384",
+                "memory: the size is 16384 bytes, but the minimum is 1 MiB",
+                "did you mean 16384MiB?",
+            ),
+            ("disk: 100", "disk: the size is 100 bytes, but the minimum is 1 MiB", "did you mean 100GiB?"),
+            (
+                "gpus: {memory: 80}",
+                "memory: the size is 80 bytes, but the minimum is 1 MiB",
+                "did you mean 80GiB?",
+            ),
         ] {
             let error = resources(text).expect_err(text);
             assert!(error.contains(message) && error.contains(hint), "{error}");

@@ -49,7 +49,7 @@ fn update_changes_waiting_tasks_and_refuses_running_ones() {
     let second = Target { task: Some(TaskNo(1)), ..whole(job) };
     test.place(at(job, 0, 0), &[0]).expect("placed");
     let keeps = "task 1.t0 is running, and a running attempt keeps its";
-    assert_eq!(update(&mut test, whole(job), gpus(2, &[])), format!("{keeps} time and resources"));
+    assert_eq!(update(&mut test, whole(job), gpus(2, &[])), format!("{keeps} time limit and resources"));
     assert_eq!(update(&mut test, whole(job), to_queue("lab")), format!("{keeps} queue"));
     assert_eq!(
         update(&mut test, second.clone(), to_queue("lab")),

@@ -105,7 +105,8 @@ async fn take(client: &mut Client, step: &str, file: Option<&Path>) -> Result<()
     }
     if ends.iter().any(|what| what.starts_with("worker ")) {
         output::talk(
-            "a worker without a new token must join again: stop it, remove its data directory, and start it \
+            "if `muster workers` shows such a worker as ready a minute after the last step, it has the new token. \
+             Otherwise it must join again: stop it, remove its data directory, and start it \
              with a new join token: muster worker token --token-file FILE",
         );
     }

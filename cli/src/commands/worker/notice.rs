@@ -92,8 +92,8 @@ impl Args {
 fn effect(kind: NoticeKind, within: Option<Millis>, earlier: Option<NoticeKind>) -> String {
     match (kind, earlier) {
         (NoticeKind::Withdrawn, _) => {
-            "had its notice withdrawn; the notice returns if the worker still reports it, so check \
-             `muster workers`"
+            "had its notice withdrawn; if it still receives the notice from its cloud, the notice \
+             applies again, which `muster workers` shows"
                 .to_owned()
         }
         (NoticeKind::Advice, Some(NoticeKind::Preemption)) => {
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn notice_withdrawal_does_not_promise_that_the_machine_stays() {
         let text = effect(NoticeKind::Withdrawn, None, Some(NoticeKind::Preemption));
-        assert!(text.contains("the notice returns if the worker still reports it"), "{text}");
+        assert!(text.contains("the notice applies again"), "{text}");
         assert!(!text.contains("reclaimed"), "{text}");
     }
 

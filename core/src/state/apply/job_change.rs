@@ -136,7 +136,7 @@ impl Apply<'_> {
         }
         if target.index.is_some() {
             let task = name_of(job, &Target { index: None, ..target.clone() });
-            let why = "all indices of a task have the same time and resources";
+            let why = "all indices of a task have the same time limit and resources";
             return refuse(why.to_owned(), format!("update {task} without an index"));
         }
         if tasks.is_empty() {
@@ -148,7 +148,7 @@ impl Apply<'_> {
         };
         let Some(attempt) = self.state.live_of_job(id).find(is_affected) else { return Ok(()) };
         let task = name_of(job, &Target { job: id, task: Some(attempt.at.task), index: None });
-        let kept = if moves { "queue" } else { "time and resources" };
+        let kept = if moves { "queue" } else { "time limit and resources" };
         refuse(
             format!("{task} is running, and a running attempt keeps its {kept}"),
             format!(
