@@ -7,6 +7,7 @@
 
 use super::capacity_index::CapacityIndex;
 use super::feasible::{fit, fits_empty};
+use super::first_free::{Free, first_free};
 use super::plan::Cycle;
 use super::reservations::{Asker, Need, TaskReservation, is_large};
 use super::view::{Class, View};
@@ -43,7 +44,7 @@ const AHEAD_MAX: usize = 64;
 pub(super) struct Backfill {
     pub(super) held: Vec<TaskReservation>,
     searches_from: Tick,
-    /// Classes for which no workers were found, and when they are searched again.
+    /// Classes for which no workers or no better ones were found, and when they are searched again.
     in_vain: BTreeMap<Class, Tick>,
 }
 
@@ -69,29 +70,17 @@ impl Searches {
 
 /// When an attempt frees its resources.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum End {
+pub(super) enum End {
     At(Tick),
     Unknown,
 }
 
 /// What an attempt with an end uses on one worker.
 #[derive(Clone, Copy)]
-struct Holding<'a> {
+pub(super) struct Holding<'a> {
     end: End,
     resources: &'a Resources,
     devices: &'a [Share],
-}
-
-/// How a worker becomes free for a request.
-struct Free<'a> {
-    worker: WorkerId,
-    /// Number of awaited attempts, of those without a time limit, and the last end of the others.
-    awaited: usize,
-    unlimited: usize,
-    end: Tick,
-    /// What is in use without the awaited attempts, and the other attempts.
-    used: Used,
-    others: Vec<Holding<'a>>,
 }
 
 impl View {
@@ -127,7 +116,7 @@ fn end_of(common: &TaskCommon, began: Tick) -> Option<End> {
     (!common.has_no_end()).then_some(end)
 }
 
-fn ranks(common: &TaskCommon) -> u32 {
+pub(super) fn ranks(common: &TaskCommon) -> u32 {
     common.gang.as_ref().map_or(1, |gang| gang.min)
 }
 
@@ -193,7 +182,9 @@ impl Cycle {
             let losers: Vec<Class> = (before + 1..)
                 .zip(behind)
                 .filter(|(count, other)| {
-                    *count >= HOLDERS_MAX || other.workers().any(|id| held.later.contains_key(&id))
+                    let is_wanted =
+                        |id: WorkerId| held.later.contains_key(&id) && held.keeps(id) == other.keeps(id);
+                    *count >= HOLDERS_MAX || other.workers().any(is_wanted)
                 })
                 .map(|(_, other)| other.need.asker.class)
                 .collect();
@@ -210,26 +201,31 @@ impl Cycle {
         let (memory, class) = (&view.backfill, need.asker.class);
         let old = memory.held.iter().find(|held| held.need.asker.class == class);
         let all = view.workers.keys().copied();
+        let mut same = None;
         if let Some(old) = old {
             if view.workers.len() + view.live.len() <= SMALL_CLUSTER {
                 return self.search(view, need, all, placements).0;
             }
-            if let (Some(held), _) = self.search(view, need, old.workers(), placements) {
-                return Some(held);
+            same = self.search(view, need, old.workers(), placements).0;
+            // Other workers may be free long before the reservation of an operator ends.
+            let is_open = |id: WorkerId| self.reservations.admits(&need.asker, id, self.now);
+            if same.as_ref().is_some_and(|held| held.workers().all(is_open)) {
+                return same;
             }
         }
         if self.now < memory.searches_from
             || self.searches.looks >= LOOKS_MAX
             || memory.in_vain.get(&class).is_some_and(|until| self.now < *until)
         {
-            return None;
+            return same;
         }
         let (held, looks) = self.search(view, need, all, placements);
         self.searches.looks += looks;
-        if held.is_none() {
+        let better = held.filter(|held| same.as_ref().is_none_or(|same| held.until < same.until));
+        if better.is_none() {
             self.searches.in_vain.push(class);
         }
-        held
+        better.or(same)
     }
 
     /// The reservation on those of the workers that become free first, and the number of workers and attempts
@@ -246,6 +242,8 @@ impl Cycle {
         let mut looks = 1 + placements.len();
         let mut found: Vec<Free<'_>> = Vec::new();
         let mut enough = CHOICES + ranks(common) as usize;
+        // Workers that an operator keeps from the task do not end the search.
+        let mut open = 0;
         for worker in workers {
             looks += 1;
             if !self.may_reserve(view, need, worker) {
@@ -254,19 +252,21 @@ impl Cycle {
             let mut holdings = view.holdings(worker);
             holdings.extend(planned.remove(&worker).unwrap_or_default());
             looks += holdings.len();
-            let free = self.free_on(view, &need.ask.resources, worker, holdings);
-            found.extend(
-                free.filter(|free| self.reservations.admits(&need.asker, worker, free.end.max(self.now))),
-            );
-            if found.len() >= enough {
-                if first_free(view, common, &mut found).is_some() {
+            let Some(free) = self.free_on(view, &need.ask.resources, worker, holdings) else { continue };
+            open += usize::from(self.reservations.admits(&need.asker, worker, free.end.max(self.now)));
+            found.push(free);
+            if open >= enough {
+                if first_free(view, &self.reservations, &need.asker, &found, self.now).is_some() {
                     break;
                 }
                 enough *= 2;
             }
         }
-        let Some(chosen) = first_free(view, common, &mut found) else { return (None, looks) };
-        let until = chosen.iter().map(|free| free.end).fold(self.now, Tick::max);
+        let Some(start) = first_free(view, &self.reservations, &need.asker, &found, self.now) else {
+            return (None, looks);
+        };
+        let (chosen, until) = (start.workers, start.at);
+        let is_yielded = |id: &WorkerId| self.reservations.is_for_others(&need.asker, *id, self.now);
         let later = chosen.iter().map(|free| {
             let mut used = free.used.clone();
             for other in free.others.iter().filter(|other| other.end <= End::At(until)) {
@@ -277,8 +277,9 @@ impl Cycle {
         let held = TaskReservation {
             need: need.clone(),
             later: later.collect(),
+            yielded: chosen.iter().map(|free| free.worker).filter(is_yielded).collect(),
             until,
-            awaited: chosen.iter().map(|free| free.awaited).sum(),
+            awaited: start.postponed + chosen.iter().map(|free| free.awaited).sum::<usize>(),
             unlimited: chosen.iter().map(|free| free.unlimited).sum(),
             is_firm: false,
             is_renewed: false,
@@ -286,14 +287,16 @@ impl Cycle {
         (Some(held), looks)
     }
 
-    /// Whether the task could run on the worker, and no reservation comes first.
+    /// Whether the task could run on the worker, and no reservation of another task comes first.
     fn may_reserve(&mut self, view: &View, need: &Need, id: WorkerId) -> bool {
         let Some(worker) = view.workers.get(&id).filter(|worker| View::is_usable(worker)) else {
             return false;
         };
-        let is_taken = |held: &TaskReservation| held.later.contains_key(&id) && held.binds(&need.asker);
-        self.reservations.admits(&need.asker, id, self.now)
-            && !self.reservations.of_tasks.iter().any(is_taken)
+        let is_open = self.reservations.admits(&need.asker, id, self.now);
+        let is_taken = |held: &TaskReservation| {
+            held.later.contains_key(&id) && (held.keeps(id) || !is_open) && held.binds(&need.asker)
+        };
+        !self.reservations.of_tasks.iter().any(is_taken)
             && fit(&need.ask.resources, &worker.worker.spec, &Used::default()).is_some()
             && self.facts.hold(&need.ask, id, &worker.worker.spec)
     }
@@ -363,29 +366,4 @@ fn planned<'a>(
         }
     }
     all
-}
-
-/// The workers for all ranks that are free first. Those with a known time come before others.
-fn first_free<'a, 'b>(
-    view: &View,
-    common: &TaskCommon,
-    found: &'b mut [Free<'a>],
-) -> Option<Vec<&'b Free<'a>>> {
-    found.sort_by_key(|free| (free.unlimited, free.end, free.worker));
-    let label = common.gang.as_ref().and_then(|gang| gang.require.as_ref());
-    let mut domains: BTreeMap<Option<&String>, Vec<&'b Free<'a>>> = BTreeMap::new();
-    let sorted: &'b [Free<'a>] = found;
-    for free in sorted {
-        let labels = &view.workers[&free.worker].worker.spec.labels;
-        let value = label.and_then(|label| labels.get(label)).filter(|value| !value.is_empty());
-        if label.is_some() && value.is_none() {
-            continue;
-        }
-        let domain = domains.entry(value).or_default();
-        domain.push(free);
-        if domain.len() >= ranks(common) as usize {
-            return Some(std::mem::take(domain));
-        }
-    }
-    None
 }

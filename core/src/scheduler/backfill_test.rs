@@ -70,7 +70,7 @@ impl Rig {
     }
 
     /// Job, workers and start of each reservation of the last plan.
-    fn held(&self) -> Vec<(u64, Vec<u64>, Option<u64>)> {
+    pub fn held(&self) -> Vec<(u64, Vec<u64>, Option<u64>)> {
         let all = self.view.task_reservations().iter();
         all.map(|held| {
             (held.at().job.0, held.workers().map(|id| id.0).collect(), held.start().map(|at| at.0))

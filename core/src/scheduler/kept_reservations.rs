@@ -10,7 +10,7 @@ use crate::model::time::Tick;
 use crate::model::used_resources::Used;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A [`TaskReservation`] without the parts that the state has.
@@ -36,6 +36,8 @@ impl KeptReservation {
         Some(TaskReservation {
             need: Need { at: self.at, asker, ask },
             later: self.later.clone(),
+            // The next plan calculates these again.
+            yielded: BTreeSet::new(),
             until: self.until,
             awaited: self.awaited,
             unlimited: self.unlimited,

@@ -12,6 +12,7 @@ pub mod cost_forecast;
 mod demand_profile;
 mod explain;
 mod feasible;
+mod first_free;
 pub mod forecast;
 mod gang;
 mod kept_reservations;

@@ -59,15 +59,17 @@ pub(super) struct Need {
     pub ask: Ask,
 }
 
-/// The reservation of a waiting task. A worker has at most one.
+/// The reservation of a waiting task. At most one of them keeps a worker.
 #[derive(Debug, Clone)]
 pub struct TaskReservation {
     pub(super) need: Need,
     /// The workers, and what other tasks still use there at the start.
     pub(super) later: BTreeMap<WorkerId, Used>,
-    /// When the last of the awaited attempts with a time limit ends.
+    /// Those of the workers that an operator has reserved for another queue. Its tasks come first there.
+    pub(super) yielded: BTreeSet<WorkerId>,
+    /// When the last of the awaited attempts with a time limit and of the reservations of operators ends.
     pub(super) until: Tick,
-    /// Number of awaited attempts, and of those without a time limit.
+    /// Number of awaited attempts and reservations, and of the attempts without a time limit.
     pub(super) awaited: usize,
     pub(super) unlimited: usize,
     /// Whether the task once was the first that waited for such workers. It then keeps its reservation when
@@ -95,6 +97,11 @@ impl TaskReservation {
         (self.unlimited == 0).then_some(self.until)
     }
 
+    /// Whether this reservation keeps later tasks from the worker.
+    pub(super) fn keeps(&self, id: WorkerId) -> bool {
+        self.later.contains_key(&id) && !self.yielded.contains(&id)
+    }
+
     /// Whether the asker comes after the task that holds this reservation.
     pub(super) fn binds(&self, asker: &Asker) -> bool {
         let holder = &self.need.asker;
@@ -119,7 +126,7 @@ impl TaskReservation {
 
     /// Whether the reserved task still fits on the worker if another one takes these resources.
     pub(super) fn leaves(&self, (id, spec): (WorkerId, &WorkerSpec), taken: (&Resources, &[Share])) -> bool {
-        let Some(mut later) = self.later.get(&id).cloned() else { return true };
+        let Some(mut later) = self.later.get(&id).filter(|_| self.keeps(id)).cloned() else { return true };
         later.take(taken.0, taken.1);
         can_take(&self.need.ask.resources, spec, &later)
     }
@@ -128,6 +135,7 @@ impl TaskReservation {
 /// Workers with the same reservations of operators.
 #[derive(Debug)]
 struct Group {
+    /// In the order of their starts.
     reservations: Vec<Arc<Reservation>>,
     workers: Vec<WorkerId>,
 }
@@ -162,10 +170,12 @@ impl Reservations {
     /// The reservations of operators that have not ended. Their workers leave the capacity index.
     pub fn new(view: &View, board: &mut CapacityIndex, now: Tick) -> Self {
         let mut found = Self::default();
-        let all: Vec<&Arc<Reservation>> = view.reservations.values().filter(|r| r.end.tick > now).collect();
+        let mut all: Vec<&Arc<Reservation>> =
+            view.reservations.values().filter(|r| r.end.tick > now).collect();
         if all.is_empty() {
             return found;
         }
+        all.sort_by_key(|reservation| reservation.start.tick);
         let mut by_name: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for (number, reservation) in all.iter().enumerate() {
             for name in &reservation.workers {
@@ -196,12 +206,30 @@ impl Reservations {
         self.group_of.get(&worker).is_none_or(|group| self.groups[*group].admits(asker, at))
     }
 
+    /// The first time from `at` on at which they do.
+    pub fn admits_from(&self, asker: &Asker, worker: WorkerId, at: Tick) -> Tick {
+        let Some(group) = self.group_of.get(&worker) else { return at };
+        let (queue, longest_ms) = (&asker.spec.queue, asker.common().longest_ms());
+        self.groups[*group].reservations.iter().fold(at, |at, reservation| {
+            if reservation.admits(queue, longest_ms, at) { at } else { reservation.end.tick }
+        })
+    }
+
+    /// Whether a reservation for another queue keeps the asker from the worker.
+    pub fn is_for_others(&self, asker: &Asker, worker: WorkerId, now: Tick) -> bool {
+        let Some(group) = self.group_of.get(&worker) else { return false };
+        let (queue, longest_ms) = (&asker.spec.queue, asker.common().longest_ms());
+        let mut all = self.groups[*group].reservations.iter();
+        all.any(|reservation| reservation.queue.is_some() && !reservation.admits(queue, longest_ms, now))
+    }
+
     /// Sets the workers on which the asker could not start even if it preempted tasks there.
     pub fn bar(&mut self, asker: &Asker, now: Tick) {
         let closed = self.groups.iter().filter(|group| !group.admits(asker, now));
         let kept = self.of_tasks.iter().filter(|held| held.restricts(asker, now));
         let closed = closed.flat_map(|group| group.workers.iter().copied());
-        self.barred = closed.chain(kept.flat_map(|held| held.later.keys().copied())).collect();
+        let kept = kept.flat_map(|held| held.workers().filter(move |id| held.keeps(*id)));
+        self.barred = closed.chain(kept).collect();
     }
 
     /// Adds the reservation of a task.

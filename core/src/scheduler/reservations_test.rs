@@ -1,7 +1,9 @@
 //! Tests of the reservations of operators: in the state, in plans and in explanations.
 
 use super::backfill_test::{GRACE_MS, MINUTE, Rig, gpus};
+use super::forecast::{Forecast, RunTimes, Snapshot};
 use crate::command::Command;
+use crate::model::ids::{JobId, TaskNo};
 use crate::model::queue::{ALL_QUEUES, QueueSetting};
 use crate::model::reservation::{NewReservation, ReservationFault, ReservedTime};
 use crate::model::time::{Tick, Wall};
@@ -109,4 +111,70 @@ fn reservation_that_overlaps_or_is_invalid_is_refused() {
     rig.test.tick = 20 * MINUTE;
     assert_eq!(change(&mut rig, "a", Some(valid())), Ok(()));
     assert_eq!(rig.test.state.reservations().keys().collect::<Vec<_>>(), ["a", "b"]);
+}
+
+#[test]
+fn reservation_of_a_gang_waits_for_the_end_of_maintenance() {
+    let mut rig = Rig::new(2);
+    change(&mut rig, "fans", Some(maintenance("w1", 0, 60))).expect("created");
+    let gang = rig.test.submit(&gpus(4).workers(2, 2));
+    rig.test.submit(&gpus(1).timeout(300 * MINUTE));
+    let short = rig.test.submit(&gpus(1).timeout(30 * MINUTE));
+    for _ in 0..2 {
+        assert_eq!(rig.placed(), [(short, 2)]);
+        assert_eq!(rig.held(), [(gang, vec![1, 2], Some(60 * MINUTE))]);
+    }
+
+    let state = &rig.test.state;
+    let forecast = Forecast::of(&mut Snapshot::of(state, &RunTimes::default(), Tick(0)));
+    let estimate = forecast.estimate(state, state.job(JobId(gang)).expect("a job"), TaskNo(0), None);
+    assert_eq!(estimate.expect("an estimate").expected, Tick(60 * MINUTE));
+
+    rig.test.tick = 60 * MINUTE;
+    let placed: Vec<u64> = rig.placed().into_iter().map(|(job, _)| job).collect();
+    assert_eq!(placed, [gang]);
+}
+
+#[test]
+fn reservation_of_a_gang_starts_in_the_first_gap_that_all_workers_have() {
+    // The names are not in the order of the times.
+    let all = [("d", "w1", 10, 20), ("c", "w1", 20, 30), ("b", "w2", 50, 60), ("a", "w1", 100, 110)];
+    for (limit, start) in [(15, 30), (25, 60), (45, 110)] {
+        let mut rig = Rig::new(2);
+        for (name, worker, start, end) in all {
+            change(&mut rig, name, Some(maintenance(worker, start, end))).expect("created");
+        }
+        let gang = rig.test.submit(&gpus(4).workers(2, 2).timeout(limit * MINUTE));
+        assert!(rig.placed().is_empty());
+        assert_eq!(rig.held(), [(gang, vec![1, 2], Some(start * MINUTE))], "{limit} minutes");
+    }
+}
+
+#[test]
+fn reservation_of_a_gang_leaves_a_queue_its_reserved_workers() {
+    let mut rig = Rig::new(2);
+    let new = NewReservation { queue: Some("lab".to_owned()), ..maintenance("w2", 0, 60) };
+    change(&mut rig, "paper", Some(new)).expect("created");
+    let gang = rig.test.submit(&gpus(4).workers(2, 2).priority(90));
+    rig.test.submit(&gpus(1));
+    assert!(rig.placed().is_empty());
+    assert_eq!(rig.held(), [(gang, vec![1, 2], Some(60 * MINUTE))]);
+    let own = rig.test.submit(&gpus(4).queue("lab"));
+    assert_eq!(rig.placed(), [(own, 2)]);
+}
+
+#[test]
+fn reservation_of_a_task_prefers_the_worker_that_may_be_free_earlier() {
+    for (running, worker, start) in [
+        (gpus(2), 2, None),
+        (gpus(2).timeout(30 * MINUTE), 2, Some(30 * MINUTE + GRACE_MS)),
+        (gpus(2).timeout(90 * MINUTE), 1, Some(60 * MINUTE)),
+    ] {
+        let mut rig = Rig::new(2);
+        rig.run(&running, 2, &[0, 1]);
+        change(&mut rig, "fans", Some(maintenance("w1", 0, 60))).expect("created");
+        let large = rig.test.submit(&gpus(4));
+        rig.plan();
+        assert_eq!(rig.held(), [(large, vec![worker], start)]);
+    }
 }

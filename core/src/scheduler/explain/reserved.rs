@@ -113,9 +113,10 @@ impl<'a> Reserved<'a> {
     /// would get.
     pub fn restricts(&self, job: &Job, no: TaskNo) -> bool {
         let is_large = |worker: &Worker| fits_empty(&job.common(no).resources, &worker.spec);
-        let mut of_tasks = self.before(job, no).flat_map(|held| held.later.keys());
+        let mut of_tasks =
+            self.before(job, no).flat_map(|held| held.workers().filter(move |id| held.keeps(*id)));
         self.state.workers().any(|worker| self.of_operator(job, no, worker).is_some() && is_large(worker))
-            || of_tasks.any(|id| self.state.worker(*id).is_some_and(is_large))
+            || of_tasks.any(|id| self.state.worker(id).is_some_and(is_large))
     }
 
     /// A time limit with which the task could use a reserved worker now.
@@ -127,7 +128,7 @@ impl<'a> Reserved<'a> {
                     && !reservation.admits(&job.spec.queue, None, self.now)
             });
             let asker = asker(job, no);
-            let held = self.of_tasks().iter().filter(|held| held.later.contains_key(&worker.id));
+            let held = self.of_tasks().iter().filter(|held| held.keeps(worker.id));
             let held = held.filter(|held| held.binds(&asker)).map(|held| held.until);
             let start = refusing.map(|reservation| reservation.start.tick).chain(held).min()?;
             Some(start.since(self.now).saturating_sub(common.stop.grace_ms))
@@ -163,7 +164,7 @@ impl<'a> Reserved<'a> {
     }
 
     fn of_task(&self, job: &Job, no: TaskNo, worker: &Worker) -> Option<Obstacle> {
-        let held = self.before(job, no).find(|held| held.later.contains_key(&worker.id))?;
+        let held = self.before(job, no).find(|held| held.keeps(worker.id))?;
         let (resources, spec) = (&job.common(no).resources, &worker.spec);
         let devices = fit(resources, spec, &masked(self.state, spec, self.state.used(worker.id)))?;
         let text = format!("the free resources are reserved for job {}", held.at().job);

@@ -1,0 +1,103 @@
+//! Chooses the workers on which a waiting task can start first. All ranks start together, so the reservations
+//! of operators must admit the task on all of its workers at the same time. Out of scope: when the attempts on
+//! a worker end (`backfill`).
+
+use super::backfill::{Holding, ranks};
+use super::reservations::{Asker, Reservations};
+use super::view::View;
+use crate::model::ids::WorkerId;
+use crate::model::job_spec::TaskCommon;
+use crate::model::time::Tick;
+use crate::model::used_resources::Used;
+use std::collections::BTreeMap;
+
+/// How a worker becomes free for a request.
+pub(super) struct Free<'a> {
+    pub worker: WorkerId,
+    /// Number of awaited attempts, of those without a time limit, and the last end of the others.
+    pub awaited: usize,
+    pub unlimited: usize,
+    pub end: Tick,
+    /// What is in use without the awaited attempts, and the other attempts.
+    pub used: Used,
+    pub others: Vec<Holding<'a>>,
+}
+
+/// The workers for all ranks, and the earliest time that suits all of them.
+pub(super) struct Start<'a> {
+    pub workers: Vec<&'a Free<'a>>,
+    pub at: Tick,
+    /// Number of these workers on which the reservation of an operator has to end first.
+    pub postponed: usize,
+}
+
+/// A worker, and the time from which the task can have it.
+#[derive(Clone, Copy)]
+struct Offer<'a> {
+    free: &'a Free<'a>,
+    from: Tick,
+}
+
+impl Offer<'_> {
+    fn is_postponed(&self) -> bool {
+        self.from > self.free.end
+    }
+}
+
+/// The first start on the workers in `found`. `None` if they are too few.
+pub(super) fn first_free<'a>(
+    view: &View,
+    reservations: &Reservations,
+    asker: &Asker,
+    found: &'a [Free<'a>],
+    now: Tick,
+) -> Option<Start<'a>> {
+    let start = |may_wait: bool| {
+        let mut offers: Vec<Offer<'a>> = found.iter().map(|free| Offer { free, from: free.end }).collect();
+        let mut at = now;
+        // Each further round passes at least one reservation of an operator.
+        loop {
+            for offer in &mut offers {
+                let wanted = offer.from.max(at);
+                let admitted = reservations.admits_from(asker, offer.free.worker, wanted);
+                if admitted > wanted {
+                    offer.from = admitted;
+                }
+            }
+            offers.retain(|offer| may_wait || !offer.is_postponed());
+            let chosen = first_offers(view, asker.common(), &mut offers)?;
+            at = chosen.iter().map(|offer| offer.from).fold(at, Tick::max);
+            if chosen.iter().all(|offer| reservations.admits(asker, offer.free.worker, at)) {
+                let postponed = chosen.iter().filter(|offer| offer.is_postponed()).count();
+                let workers = chosen.iter().map(|offer| offer.free).collect();
+                return Some(Start { workers, at, postponed });
+            }
+        }
+    };
+    let first = start(true)?;
+    if first.postponed == 0 {
+        return Some(first);
+    }
+    // A reservation can last for weeks, so attempts without a time limit probably end earlier.
+    Some(start(false).filter(|other| other.at < first.at).unwrap_or(first))
+}
+
+/// The offers for all ranks that are free first. Those with a known time come before others.
+fn first_offers<'a>(view: &View, common: &TaskCommon, offers: &mut [Offer<'a>]) -> Option<Vec<Offer<'a>>> {
+    offers.sort_by_key(|offer| (offer.free.unlimited, offer.from, offer.free.worker));
+    let label = common.gang.as_ref().and_then(|gang| gang.require.as_ref());
+    let mut domains: BTreeMap<Option<&String>, Vec<Offer<'a>>> = BTreeMap::new();
+    for offer in offers.iter().copied() {
+        let labels = &view.workers[&offer.free.worker].worker.spec.labels;
+        let value = label.and_then(|label| labels.get(label)).filter(|value| !value.is_empty());
+        if label.is_some() && value.is_none() {
+            continue;
+        }
+        let domain = domains.entry(value).or_default();
+        domain.push(offer);
+        if domain.len() >= ranks(common) as usize {
+            return Some(std::mem::take(domain));
+        }
+    }
+    None
+}
