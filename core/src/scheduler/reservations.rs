@@ -11,7 +11,7 @@ use super::plan::Cycle;
 use super::ranking::Ask;
 use super::view::{Class, View};
 use crate::command::Placement;
-use crate::model::ids::{IndexRef, WorkerId};
+use crate::model::ids::{IndexRef, JobId, WorkerId};
 use crate::model::job_spec::{JobSpec, TaskCommon};
 use crate::model::placement::{Seat, Share};
 use crate::model::reservation::Reservation;
@@ -237,6 +237,19 @@ impl Reservations {
         let workers: Vec<WorkerId> = held.workers().collect();
         self.hidden.extend(board.hide(&workers));
         self.of_tasks.push(held);
+    }
+}
+
+impl View {
+    /// Whether the reservations of operators let a running task of the job start again on the worker, at any
+    /// time within its grace period.
+    pub(super) fn admits_move(&self, job: JobId, common: &TaskCommon, worker: &WorkerSpec) -> bool {
+        let Some(job) = self.jobs.get(&job) else { return false };
+        let longest_ms = common.longest_ms().map(|ms| ms.saturating_add(common.stop.grace_ms));
+        self.reservations.values().all(|reservation| {
+            !reservation.workers.contains(&worker.name)
+                || reservation.admits(&job.spec.queue, longest_ms, self.tick)
+        })
     }
 }
 

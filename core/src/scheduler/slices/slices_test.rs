@@ -6,6 +6,7 @@ use crate::model::ids::Token;
 use crate::model::job_change::{JobChange, JobUpdate};
 use crate::model::queue::{Counted, QueueChange, QueueSetting};
 use crate::model::queue_order::{QueueOrder, SPEEDS_VARIABLE};
+use crate::model::reservation::{NewReservation, ReservedTime};
 use crate::model::resources::{GpuAmount, GpuRequest};
 use crate::model::time::Tick;
 use crate::model::worker::Incarnation;
@@ -14,6 +15,7 @@ use crate::scheduler::{Policy, Preemption, View, plan};
 use crate::state::Applied;
 use crate::state::test_state::{TestJob, TestState, at, stored, whole, worker_spec};
 use crate::version::CURRENT;
+use std::collections::{BTreeMap, BTreeSet};
 
 const SLICES: [QueueSetting; 2] =
     [QueueSetting::Order(Some(QueueOrder::LeastAttained)), QueueSetting::Slice(Some(60_000))];
@@ -214,6 +216,28 @@ fn slices_exchange_models_for_the_task_that_gains_more() {
     assert_eq!(cycle(&mut test), (vec![(much.job, little.token)], vec![]), "it does not return to the T4");
     save_and_end(&mut test, little);
     assert_eq!(cycle(&mut test), (vec![], vec![(little.job, 2), (much.job, 1)]));
+}
+
+#[test]
+fn slices_move_no_task_to_a_worker_that_is_reserved_for_others() {
+    for (queue, moves) in [(None, false), (Some("lab"), false), (Some("default"), true)] {
+        let mut test = two_models();
+        let slow = run(&mut test, &saving().variable(SPEEDS_VARIABLE, "H100=4000,T4=1000"), 2);
+        save(&mut test, slow);
+        let new = NewReservation {
+            workers: BTreeSet::from(["w1".to_owned()]),
+            labels: BTreeMap::new(),
+            start: ReservedTime::After(0),
+            end: ReservedTime::After(600_000),
+            queue: queue.map(str::to_owned),
+            reason: String::new(),
+        };
+        let (request, name, new) = (test.request(), "fast".to_owned(), Some(Box::new(new)));
+        assert_eq!(test.apply(Command::ChangeReservation { request, name, new }).reply, Reply::Done);
+        test.tick = 60_000;
+        let expected = if moves { vec![(slow.job, slow.token)] } else { vec![] };
+        assert_eq!(cycle(&mut test).0, expected, "{queue:?}");
+    }
 }
 
 #[test]

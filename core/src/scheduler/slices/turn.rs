@@ -109,7 +109,9 @@ impl View {
                     self.take_out(token, *id, &mut used);
                 }
             }
-            fit(&ask.resources, spec, &used).is_some() && facts.hold(&ask, *id, spec)
+            fit(&ask.resources, spec, &used).is_some()
+                && facts.hold(&ask, *id, spec)
+                && self.admits_move(entry.at.job, common, spec)
         })
     }
 }
