@@ -129,6 +129,7 @@ impl Cluster {
                 spec,
                 kind: *kind,
                 gpus_out: Vec::new(),
+                reservations: 0,
                 is_broken: false,
                 state: MachineState::Ready,
                 leaves: false,
@@ -149,6 +150,7 @@ impl Cluster {
             count: 1,
             run_ms: None,
             since: Tick(n as u64),
+            refused_by: 0,
         });
         let groups = self.specs.iter().enumerate().map(|(pool, (spec, _))| {
             let instance = |n: u64| InstanceSeen {

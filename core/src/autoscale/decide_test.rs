@@ -7,7 +7,7 @@ use crate::model::ids::{JobId, TaskNo, WorkerId};
 use crate::model::resources::{GpuAmount, GpuRequest, Resources};
 use crate::model::time::Tick;
 use crate::model::worker::{Device, WorkerSpec};
-use crate::scheduler::{Kept, Waiting};
+use crate::scheduler::{Kept, ReservationSet, Waiting};
 use proptest::prelude::*;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +50,9 @@ pub(super) struct Scene {
     pub gpus_idle: BTreeMap<u64, Tick>,
     /// For a worker: its quarantined GPUs.
     out: BTreeMap<u64, Vec<u16>>,
+    /// The reservations of all workers, and those that do not admit the waiting tasks.
+    reservations: ReservationSet,
+    refused_by: ReservationSet,
     images: BTreeMap<u64, String>,
     waiting: Vec<(Resources, u64, Option<u64>)>,
     pub gangs: Vec<(Resources, Gang, u64)>,
@@ -95,6 +98,7 @@ impl Scene {
             kind: kind(spec),
             spec,
             gpus_out: self.out.get(&id).cloned().unwrap_or_default(),
+            reservations: self.reservations,
             is_broken: self.out.get(&id).is_some_and(|out| out.len() == spec.devices.len()),
             state: *state,
             leaves: false,
@@ -111,6 +115,9 @@ impl Scene {
         }
         for (n, (resources, gang, count)) in (101..).zip(&self.gangs) {
             all.push(waiting(n, resources, Some(gang), *count, None));
+        }
+        for waiting in &mut all {
+            waiting.refused_by = self.refused_by;
         }
         decide(&Situation {
             now: self.now.unwrap_or(NOW),
@@ -150,7 +157,7 @@ fn waiting<'a>(
     run_ms: Option<u64>,
 ) -> Waiting<'a> {
     let (job, task, constraints) = (JobId(n), TaskNo(0), Cow::Owned(Vec::new()));
-    Waiting { job, task, resources, constraints, gang, count, run_ms, since: NOW }
+    Waiting { job, task, resources, constraints, gang, count, run_ms, since: NOW, refused_by: 0 }
 }
 
 pub(super) fn gang(ranks: u32) -> Gang {
@@ -198,6 +205,20 @@ fn scale_out_uses_idle_and_booting_instances_for_gangs() {
         (4, 3, None),
         "not twice"
     );
+}
+
+#[test]
+fn scale_out_counts_a_reserved_worker_only_for_tasks_that_may_use_it() {
+    for (refused_by, added) in [(0b01, 1), (0b10, 0)] {
+        let scene = || {
+            let scene = Scene { reservations: 0b01, refused_by, ..Scene::default() };
+            scene.pool("h100", 8, (0, 64), 20).worker("h100", 8, Some(NOW))
+        };
+        assert_eq!(scene().waits(gpus(8), 1, None).wanted(), pairs(&[("h100", 1 + added)]));
+        let mut with_gang = scene();
+        with_gang.gangs.push((gpus(8), gang(2), 1));
+        assert_eq!(with_gang.wanted(), pairs(&[("h100", 2 + added)]));
+    }
 }
 
 #[test]

@@ -21,17 +21,16 @@ use super::situation::{Ability, Machine, MachineState, Situation, Unmet};
 use super::{ROUNDS_MAX, TASKS_PER_MACHINE_MAX};
 use crate::model::gang::Gang;
 use crate::model::ids::{JobId, TaskNo};
-use crate::model::placement::{DeviceUse, WHOLE};
 use crate::model::resources::Resources;
 use crate::model::time::Tick;
 use crate::model::used_resources::Used;
 use crate::model::worker::WorkerSpec;
-use crate::scheduler::{Ask, Facts, Waiting, fit, fits_empty, has_room};
+use crate::scheduler::{Ask, Facts, ReservationSet, Waiting, fit, fits_empty, has_room};
 use kept::Lent;
 use std::collections::BTreeMap;
 
 /// The ability of instances that have not joined. They are only distinguished by their pool.
-const NEW: Ability<'static> = (0, &[]);
+const NEW: Ability<'static> = (0, &[], 0);
 
 /// Equal instances with the same assigned tasks.
 struct Bin<'a> {
@@ -53,6 +52,16 @@ impl<'a> Bin<'a> {
     fn new(pool: usize, spec: &'a WorkerSpec, count: u32, source: Source) -> Self {
         let used = Used::default();
         Self { pool, ability: NEW, spec, used, count, source, fresh: true, is_spared: false }
+    }
+
+    /// Whether the reservations of operators let the tasks use these instances.
+    fn admits(&self, demand: &Demand<'_>) -> bool {
+        (self.ability.2 & demand.refused_by) == 0
+    }
+
+    /// Whether each of these instances can take one more task or rank.
+    fn has_seat(&self, demand: &Demand<'_>) -> bool {
+        self.admits(demand) && fit(&demand.ask.resources, self.spec, &self.used).is_some()
     }
 }
 
@@ -76,6 +85,7 @@ struct Demand<'a> {
     /// Longest run time of the tasks. `None` if one of them is unknown.
     run_ms: Option<u64>,
     since: Tick,
+    refused_by: ReservationSet,
     /// All counts are 0 for resources that only stay free.
     jobs: Vec<(JobId, TaskNo, u64)>,
 }
@@ -115,11 +125,11 @@ pub(super) fn pack<'a>(
 /// Groups waiting tasks by their request, in the order of the first task of each group.
 fn demands<'a>(waiting: &'a [Waiting<'a>], lent: &Lent) -> Vec<Demand<'a>> {
     let mut all: Vec<Demand<'a>> = Vec::new();
-    let mut by_ask: BTreeMap<(Ask, Option<&Gang>), usize> = BTreeMap::new();
+    let mut by_ask: BTreeMap<(Ask, Option<&Gang>, ReservationSet), usize> = BTreeMap::new();
     let count_of = |w: &Waiting<'_>| lent.get(&(w.job, w.task)).map_or(w.count, |lent| w.count.min(*lent));
     for (w, count) in waiting.iter().map(|w| (w, count_of(w))).filter(|(_, count)| *count > 0) {
         let ask = Ask { resources: w.resources.clone(), constraints: w.constraints.to_vec() };
-        let at = *by_ask.entry((ask.clone(), w.gang)).or_insert(all.len());
+        let at = *by_ask.entry((ask.clone(), w.gang, w.refused_by)).or_insert(all.len());
         if at == all.len() {
             all.push(Demand {
                 ask,
@@ -127,6 +137,7 @@ fn demands<'a>(waiting: &'a [Waiting<'a>], lent: &Lent) -> Vec<Demand<'a>> {
                 count: 0,
                 run_ms: w.run_ms,
                 since: w.since,
+                refused_by: w.refused_by,
                 jobs: Vec::new(),
             });
         }
@@ -163,7 +174,7 @@ fn bins<'a>(situation: &'a Situation<'a>, pools: &[Pool<'a>]) -> Vec<Bin<'a>> {
         let at = *known.entry((pool, ability, is_idle, is_spared)).or_insert(bins.len());
         if at == bins.len() {
             let source = if is_idle { Source::Idle } else { Source::Later };
-            let (spec, used) = (machine.spec, out_of_service(machine));
+            let (spec, used) = (machine.spec, machine.out_of_service());
             bins.push(Bin { pool, ability, spec, used, count: 0, source, fresh: true, is_spared });
         }
         bins[at].count += 1;
@@ -182,16 +193,6 @@ fn bins<'a>(situation: &'a Situation<'a>, pools: &[Pool<'a>]) -> Vec<Bin<'a>> {
         }
     }
     bins
-}
-
-/// The quarantined GPUs of a worker, as if they were in use.
-fn out_of_service(machine: &Machine<'_>) -> Used {
-    let mut used = Used::default();
-    for number in &machine.gpus_out {
-        let memory = machine.spec.devices.get(usize::from(*number)).map_or(0, |device| device.memory);
-        used.devices.insert(*number, DeviceUse { milli: WHOLE, memory });
-    }
-    used
 }
 
 struct Packer<'a> {
@@ -300,6 +301,7 @@ impl<'a> Packer<'a> {
             }
             let Bin { pool, spec, .. } = self.bins[at];
             if is_due(&self.bins[at], pools)
+                && self.bins[at].admits(demand)
                 && (suitable.contains(&pool) || self.suits_as_it_is(spec, &demand.ask))
             {
                 let rounds = rounds(demand, &pools[pool]);
@@ -431,7 +433,6 @@ impl<'a> Packer<'a> {
         pools: &mut [Pool<'a>],
         left: &mut Left<'a>,
     ) -> bool {
-        let resources = &demand.ask.resources;
         // Each rank of a gang needs its own instance.
         let offers = suitable.iter().filter_map(|n| {
             let pool = &pools[*n];
@@ -445,9 +446,7 @@ impl<'a> Packer<'a> {
             if !shares(like) {
                 return None;
             }
-            let fitting = |bin: &&Bin<'_>| {
-                bin.pool == *n && shares(bin.spec) && fit(resources, bin.spec, &bin.used).is_some()
-            };
+            let fitting = |bin: &&Bin<'_>| bin.pool == *n && shares(bin.spec) && bin.has_seat(demand);
             let seats: u32 = self.bins.iter().filter(fitting).map(|bin| bin.count).sum();
             let queued = self.bins.iter().filter(fitting).filter(|bin| bin.source == Source::Queued);
             let queued: u32 = queued.map(|bin| bin.count).sum();
@@ -472,13 +471,13 @@ impl<'a> Packer<'a> {
         for at in self.in_order() {
             let bin = &self.bins[at];
             let is_near = gang.require.as_ref().is_none_or(|l| bin.spec.labels.get(l) == like.labels.get(l));
-            if bin.pool == n && bin.count > 0 && is_near && fit(resources, bin.spec, &bin.used).is_some() {
+            if bin.pool == n && bin.count > 0 && is_near && bin.has_seat(demand) {
                 let machines = bin.count.min(ranks);
                 // The gang uses instances that were added for other tasks.
                 if bin.source == Source::New && !bin.fresh {
                     pools[n].gang_bought += machines;
                 }
-                self.split(at, machines, resources, 1, pools);
+                self.split(at, machines, &demand.ask.resources, 1, pools);
                 ranks -= machines;
             }
             if ranks == 0 {

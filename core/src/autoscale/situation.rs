@@ -2,9 +2,11 @@
 
 use crate::model::fleet::{Fleet, PoolScale};
 use crate::model::ids::{JobId, TaskNo, WorkerId};
+use crate::model::placement::{DeviceUse, WHOLE};
 use crate::model::time::Tick;
+use crate::model::used_resources::Used;
 use crate::model::worker::WorkerSpec;
-use crate::scheduler::{Kept, Spared, Waiting};
+use crate::scheduler::{Kept, ReservationSet, Spared, Waiting};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The complete input of a decision.
@@ -65,6 +67,8 @@ pub struct Machine<'a> {
     pub spec: &'a WorkerSpec,
     /// Numbers of its quarantined GPUs. No task can use them.
     pub gpus_out: Vec<u16>,
+    /// The reservations of operators that include the worker.
+    pub reservations: ReservationSet,
     /// Whether all of its GPUs are quarantined until an operator returns them.
     pub is_broken: bool,
     pub state: MachineState,
@@ -85,13 +89,23 @@ pub struct Machine<'a> {
     pub image: Option<&'a str>,
 }
 
-/// The kind of a worker and its quarantined GPUs. Workers for which both are equal can take the same
-/// tasks when they are idle.
-pub(super) type Ability<'a> = (u64, &'a [u16]);
+/// The kind of a worker, its quarantined GPUs and its reservations. Workers for which these are equal
+/// can take the same tasks when they are idle.
+pub(super) type Ability<'a> = (u64, &'a [u16], ReservationSet);
 
 impl Machine<'_> {
     pub(super) fn ability(&self) -> Ability<'_> {
-        (self.kind, self.gpus_out.as_slice())
+        (self.kind, self.gpus_out.as_slice(), self.reservations)
+    }
+
+    /// The quarantined GPUs, as if they were in use.
+    pub(super) fn out_of_service(&self) -> Used {
+        let mut used = Used::default();
+        for number in &self.gpus_out {
+            let memory = self.spec.devices.get(usize::from(*number)).map_or(0, |device| device.memory);
+            used.devices.insert(*number, DeviceUse { milli: WHOLE, memory });
+        }
+        used
     }
 }
 

@@ -72,5 +72,5 @@ pub use reservations::TaskReservation;
 pub use silence::Silence;
 pub use spared::Spared;
 pub use view::{View, WorkerView};
-pub use waiting::{Kept, Waiting};
+pub use waiting::{Kept, ReservationSet, Waiting};
 pub(crate) use worker_group::kind_key;

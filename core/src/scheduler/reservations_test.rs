@@ -178,3 +178,19 @@ fn reservation_of_a_task_prefers_the_worker_that_may_be_free_earlier() {
         assert_eq!(rig.held(), [(large, vec![worker], start)]);
     }
 }
+
+#[test]
+fn reservation_tells_the_autoscaler_which_tasks_it_refuses() {
+    let mut rig = Rig::new(2);
+    let new = NewReservation { queue: Some("lab".to_owned()), ..maintenance("w1", 30, 60) };
+    change(&mut rig, "paper", Some(new)).expect("created");
+    for job in [gpus(1), gpus(1).queue("lab"), gpus(1).timeout(MINUTE)] {
+        rig.test.submit(&job);
+    }
+    rig.plan();
+    assert_eq!((rig.view.reservations_of("w1"), rig.view.reservations_of("w2")), (1, 0));
+    let (waiting, _) = rig.view.waiting(|_, _| None);
+    assert_eq!(waiting.iter().map(|waiting| waiting.refused_by).collect::<Vec<_>>(), [1, 0, 0]);
+    rig.view.wake(Tick(60 * MINUTE));
+    assert_eq!(rig.view.reservations_of("w1"), 0);
+}

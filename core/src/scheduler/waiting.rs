@@ -8,6 +8,7 @@ use crate::model::ids::{IndexRef, JobId, TaskNo};
 use crate::model::job_spec::TaskCommon;
 use crate::model::queue::Counted;
 use crate::model::ranges::Ranges;
+use crate::model::reservation::{RESERVATIONS_MAX, Reservation};
 use crate::model::resources::{GpuAmount, GpuRequest, Resources};
 use crate::model::time::Tick;
 use crate::queues::{InUse, QueueTree};
@@ -17,7 +18,26 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Additional constraint of a task with a deadline while it is better to wait for a spot worker.
 const SPOT: &str = "worker.spot";
 
+/// A set of reservations of operators, with one bit for each that has not ended.
+pub type ReservationSet = u128;
+const _: () = assert!(RESERVATIONS_MAX <= ReservationSet::BITS);
+
 impl View {
+    /// The reservations of operators that include the worker with this name.
+    #[must_use]
+    pub fn reservations_of(&self, worker: &str) -> ReservationSet {
+        self.reservation_set(|reservation| reservation.workers.contains(worker))
+    }
+
+    fn reservation_set(&self, is_in: impl Fn(&Reservation) -> bool) -> ReservationSet {
+        let all = self.reservations.values().filter(|reservation| reservation.end.tick > self.tick);
+        let mut set: ReservationSet = 0;
+        for (bit, reservation) in (0..ReservationSet::BITS).zip(all) {
+            set |= ReservationSet::from(is_in(reservation.as_ref())) << bit;
+        }
+        set
+    }
+
     /// All indices that could start now with enough resources, and those that are being evicted and
     /// will wait again shortly. `run_ms` returns the run time of an index of this job, if known.
     pub fn waiting<'a>(&'a self, run_ms: impl Fn(JobId, u32) -> Option<u64>) -> (Vec<Waiting<'a>>, Kept) {
@@ -126,6 +146,7 @@ impl View {
         });
         let Some(task) = task.filter(|_| count > 0) else { return };
         let (constraints, left) = self.in_time(id, job, task, common);
+        let (queue, longest_ms) = (&job.spec.queue, common.longest_ms());
         all.push(Waiting {
             job: id,
             task,
@@ -135,6 +156,7 @@ impl View {
             count,
             run_ms: left.or_else(|| run_ms(id, number)),
             since: job.submitted,
+            refused_by: self.reservation_set(|reservation| !reservation.admits(queue, longest_ms, self.tick)),
         });
     }
 
@@ -223,6 +245,8 @@ pub struct Waiting<'a> {
     pub run_ms: Option<u64>,
     /// Since when the oldest index waits.
     pub since: Tick,
+    /// The reservations of operators that do not admit the indices now.
+    pub refused_by: ReservationSet,
 }
 
 #[cfg(test)]

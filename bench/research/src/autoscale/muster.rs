@@ -101,6 +101,7 @@ impl Muster {
             spec: &world.market.pools[m.pool].spec,
             kind: self.kinds[m.pool],
             gpus_out: Vec::new(),
+            reservations: 0,
             is_broken: false,
             state: if m.leaves_by_s.is_some() { MachineState::Leaving } else { MachineState::Ready },
             leaves: self.leaving.contains(&id),
@@ -128,6 +129,7 @@ impl Muster {
                 count: 1,
                 run_ms: self.knows.then(|| world.left_s(*number) * 1_000),
                 since: Tick(world.waits_since_s(*number) * 1_000),
+                refused_by: 0,
             }
         });
         let pools = || world.market.pools.iter().enumerate();

@@ -140,6 +140,7 @@ impl Scaling {
                 kind: *self.kinds.entry(*id).or_insert_with(|| kind(&worker.spec)),
                 spec: &worker.spec,
                 gpus_out: of.quarantined(),
+                reservations: view.reservations_of(&worker.spec.name),
                 is_broken: view.is_broken(*id),
                 state,
                 leaves: worker.leaves(),
