@@ -11,6 +11,10 @@ use crate::model::time::Tick;
 use crate::model::used_resources::Used;
 use std::collections::BTreeMap;
 
+/// A task holds workers for at most this long while it waits for the reservation of an operator, ms. Otherwise
+/// maintenance in three weeks would keep them from all tasks without a time limit until then.
+const HORIZON_MS: u64 = 24 * 3_600_000;
+
 /// How a worker becomes free for a request.
 pub(super) struct Free<'a> {
     pub worker: WorkerId,
@@ -44,7 +48,7 @@ impl Offer<'_> {
     }
 }
 
-/// The first start on the workers in `found`. `None` if they are too few.
+/// The first start on the workers in `found`. `None` if they are too few, or an operator keeps them too long.
 pub(super) fn first_free<'a>(
     view: &View,
     reservations: &Reservations,
@@ -78,7 +82,10 @@ pub(super) fn first_free<'a>(
     if first.postponed == 0 {
         return Some(first);
     }
-    // A reservation can last for weeks, so attempts without a time limit probably end earlier.
+    if first.at > now.plus(HORIZON_MS) {
+        return start(false);
+    }
+    // Attempts without a time limit probably end before the reservation does.
     Some(start(false).filter(|other| other.at < first.at).unwrap_or(first))
 }
 

@@ -151,6 +151,20 @@ fn reservation_of_a_gang_starts_in_the_first_gap_that_all_workers_have() {
 }
 
 #[test]
+fn reservation_of_a_gang_begins_a_day_before_the_end_of_maintenance() {
+    let mut rig = Rig::new(2);
+    change(&mut rig, "fans", Some(maintenance("w1", 2_000, 2_060))).expect("created");
+    let gang = rig.test.submit(&gpus(4).workers(2, 2));
+    let small = rig.test.submit(&gpus(1));
+    assert_eq!(rig.placed(), [(small, 2)]);
+    assert!(rig.held().is_empty());
+
+    rig.test.tick = 620 * MINUTE;
+    assert!(rig.placed().is_empty());
+    assert_eq!(rig.held(), [(gang, vec![1, 2], Some(2_060 * MINUTE))]);
+}
+
+#[test]
 fn reservation_of_a_gang_leaves_a_queue_its_reserved_workers() {
     let mut rig = Rig::new(2);
     let new = NewReservation { queue: Some("lab".to_owned()), ..maintenance("w2", 0, 60) };
