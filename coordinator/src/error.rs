@@ -5,6 +5,7 @@ use crate::limits::Limited;
 use crate::raft::{MembershipError, ProposeError, ReadError};
 use crate::security::access::Forbidden;
 use crate::security::oidc::LoginError;
+use crate::security::{TokenError, refused};
 use crate::store::StoreError;
 use muster_core::api_types::NoMajority;
 use muster_core::job_file::SpecErrors;
@@ -85,6 +86,9 @@ pub enum ApiError {
     WorkdirNotSent,
     #[error("{message}")]
     Impossible { message: String, hint: String },
+    /// The token has ended while its call was open.
+    #[error("{0}")]
+    Token(TokenError),
     #[error("{0}")]
     Forbidden(Forbidden),
     #[error("queue {queue:?} belongs to namespace {namespace:?}, where {}", .denied.lacks())]
@@ -208,6 +212,7 @@ impl ApiError {
             Self::NoSignals => NO_SIGNALS,
             Self::Impossible { .. } => "RESOURCE_IMPOSSIBLE",
             Self::Forbidden(_) | Self::ForeignQueue { .. } => "FORBIDDEN",
+            Self::Token(_) => "UNAUTHENTICATED",
             Self::Login(error) => error.code(),
             Self::BadRequest(_) | Self::BadTime { .. } | Self::Bytes(_) => "BAD_REQUEST",
             Self::TooLarge(_) => "TOO_LARGE",
@@ -491,7 +496,7 @@ impl ApiError {
             Self::Forbidden(_) | Self::ForeignQueue { .. } => Code::PermissionDenied,
             // Other members have the same provider, so a client need not ask them.
             Self::Login(error) if error.is_outage() => Code::FailedPrecondition,
-            Self::Login(_) => Code::Unauthenticated,
+            Self::Login(_) | Self::Token(_) => Code::Unauthenticated,
             Self::Unconfirmed(error) => error.grpc(),
             Self::Peer(status) => status.code(),
             Self::Store(_) | Self::History(_) | Self::Backup(_) => Code::Internal,
@@ -541,9 +546,11 @@ impl From<ProposeError> for ApiError {
 
 impl From<ApiError> for Status {
     fn from(error: ApiError) -> Self {
-        if let ApiError::Peer(status) = error {
-            return *status;
-        }
+        let error = match error {
+            ApiError::Peer(status) => return *status,
+            ApiError::Token(error) => return refused(error),
+            error => error,
+        };
         let mut status = Self::new(error.grpc(), error.to_string());
         let metadata = status.metadata_mut();
         metadata.insert("muster-code", MetadataValue::from_static(error.code()));

@@ -339,7 +339,14 @@ impl Api for Grpc {
         let ago = since_ago_ms.map(|ms| wall_ms().saturating_sub(i64::try_from(ms).unwrap_or(i64::MAX)));
         let limit = if limit == 0 { EVENTS_PAGE_MAX } else { limit as usize };
         let filter = EventFilter { after, since_ms: ago.or(since_ms), limit };
-        read(accepts_stale, self.0.events(filter, Duration::from_millis(wait_ms))).await
+        // A call that waits for the next event ends with its token, as a stream does.
+        let denied = self.0.guard.until_denied(call::current());
+        let events = read(accepts_stale, self.0.events(filter, Duration::from_millis(wait_ms)));
+        tokio::select! {
+            biased;
+            events = events => events,
+            error = denied => Err(error.into()),
+        }
     }
 
     async fn list_pools(&self, call: Request<ListRequest>) -> Result<Response<Document>, Status> {

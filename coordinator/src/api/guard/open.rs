@@ -3,12 +3,14 @@
 
 use super::Guard;
 use crate::error::ApiError;
+use crate::security::TokenError;
 use crate::security::access::Forbidden;
-use crate::security::access::call::Call;
+use crate::security::access::call::{Call, Identity};
 use crate::util::clock::wall_ms;
 use futures::{Stream, StreamExt, stream};
 use muster_core::model::access::{FIRST_USER, Grant};
 use muster_core::model::time::Wall;
+use muster_core::state::State;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,35 +19,39 @@ use std::time::Duration;
 /// Interval between two checks of an open stream. A revoked token ends its streams within 5 s.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
-impl Guard {
-    /// Whether the caller could make the call again.
-    fn still_allows(&self, call: &Call) -> bool {
-        if call.is_of_previous.load(Ordering::Relaxed) && !self.gate.has_other() {
-            return false;
-        }
-        let now = Wall(wall_ms());
-        let grants: Vec<Grant> = self.forward.read(|state| {
-            let access = state.access();
-            let grants = match &call.caller.token {
-                Some(id) => access.grants_of_token(id, now),
-                None => access.grants_of(FIRST_USER),
-            };
-            grants.into_iter().collect()
-        });
-        call.rule.allows(&grants, None)
+/// The error that the caller would get for the same call now. `None` if the call is still allowed.
+/// `has_previous`: whether a replaced secret of the cluster is still valid.
+fn denial(call: &Call, state: &State, has_previous: bool, now: Wall) -> Option<ApiError> {
+    if call.is_of_previous.load(Ordering::Relaxed) && !has_previous {
+        return Some(ApiError::Token(TokenError::Wrong));
     }
+    let (access, Identity { user, is_shared, token, .. }) = (state.access(), &call.caller);
+    let grants: Vec<Grant> = match token.as_deref() {
+        Some(id) if !access.tokens().contains_key(id) => return Some(ApiError::Token(TokenError::Revoked)),
+        Some(id) if access.has_expired(id, now) => return Some(ApiError::Token(TokenError::UserExpired)),
+        Some(id) => access.grants_of_token(id, now).into_iter().collect(),
+        None => access.grants_of(FIRST_USER).into_iter().collect(),
+    };
+    if call.rule.allows(&grants, None) {
+        return None;
+    }
+    let caller = Identity { user: user.clone(), grants, is_shared: *is_shared, token: token.clone() };
+    Some(ApiError::Forbidden(Forbidden::of(&caller, call.rule.needed())))
+}
 
+impl Guard {
     /// Waits until a call is no longer allowed. `None` is the member itself, which always is.
     pub fn until_denied(&self, call: Option<Arc<Call>>) -> impl Future<Output = ApiError> + Send + use<> {
         let guard = self.clone();
         async move {
             let Some(call) = call else { return std::future::pending().await };
-            while guard.still_allows(&call) {
+            loop {
+                let (has_previous, now) = (guard.gate.has_other(), Wall(wall_ms()));
+                if let Some(error) = guard.forward.read(|state| denial(&call, state, has_previous, now)) {
+                    return error;
+                }
                 tokio::time::sleep(CHECK_EVERY).await;
             }
-            // The token was revoked or has expired, or its user has lost the role.
-            let user = call.caller.user.clone();
-            ApiError::Forbidden(Forbidden { user, needed: call.rule.needed(), token: None })
         }
     }
 
@@ -87,6 +93,12 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::security::access::rule_of;
+    use muster_core::command::{Command, Request};
+    use muster_core::model::access::{AccessChange, Role};
+    use muster_core::model::time::Stamp;
+    use muster_core::state::Entry;
+    use tonic::{Code, Status};
 
     #[tokio::test(start_paused = true)]
     async fn open_stream_ends_with_an_error_when_its_call_is_denied() {
@@ -99,5 +111,37 @@ mod tests {
         assert!(matches!(ended[..], [Ok(1), Err(ApiError::Forbidden(_))]), "{ended:?}");
         let whole: Vec<_> = until(Box::pin(end()), first()).collect().await;
         assert!(matches!(whole[..], [Ok(1)]), "{whole:?}");
+    }
+
+    #[test]
+    fn open_stream_names_why_its_token_has_ended() {
+        let apply = |state: &mut State, index: u64, change: AccessChange| {
+            let request = Request { id: format!("r{index}"), user: FIRST_USER.to_owned() };
+            let command = Command::ChangeAccess { request, change: Box::new(change) };
+            state.apply(Entry { index, stamp: Stamp::default(), command: &command });
+        };
+        let (id, user, grant) = (|| "t1".to_owned(), || "bob".to_owned(), || Grant::everywhere(Role::Viewer));
+        let (name, rule) = rule_of("Api/ListEvents").expect("a call");
+        let caller = Identity { user: user(), grants: vec![grant()], is_shared: false, token: Some(id()) };
+        let call = Call::new(name, rule, caller, String::new());
+        let ended = |state: &State, now: i64| {
+            let status = Status::from(denial(&call, state, false, Wall(now))?);
+            assert!(status.metadata().contains_key("muster-hint"), "{status:?}");
+            Some((status.code(), status.message().to_owned()))
+        };
+        let rejected = |error: TokenError| Some((Code::Unauthenticated, error.to_string()));
+        let mut state = State::new();
+        let ttl_ms = Some(3_600_000);
+        apply(
+            &mut state,
+            1,
+            AccessChange::AddToken { id: id(), user: user(), grant: grant(), hash: [1; 32], ttl_ms },
+        );
+        assert_eq!(ended(&state, 1), None);
+        assert_eq!(ended(&state, 7_200_000), rejected(TokenError::UserExpired));
+        apply(&mut state, 2, AccessChange::RevokeRole { user: user(), grant: grant() });
+        assert_eq!(ended(&state, 1).map(|(code, _)| code), Some(Code::PermissionDenied));
+        apply(&mut state, 3, AccessChange::RevokeToken { id: id() });
+        assert_eq!(ended(&state, 1), rejected(TokenError::Revoked));
     }
 }
