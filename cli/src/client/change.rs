@@ -11,6 +11,25 @@ use tonic::{Response, Status};
 /// earlier command, which has sent the same files with their times.
 const GENERATED: &str = "cli-";
 
+/// Codes of failures that occur before a change is proposed. Any other one, such as a timeout, leaves the
+/// outcome open.
+const REFUSALS: [&str; 9] = [
+    "BAD_ADDRESS",
+    "BAD_REQUEST",
+    "CLUSTER_TOO_OLD",
+    "FORBIDDEN",
+    "TLS",
+    "TOO_MANY_CALLS",
+    "UNAUTHENTICATED",
+    "UNREACHABLE",
+    "UNSUPPORTED",
+];
+
+/// Whether a call has certainly changed nothing. `was_cut`: one of its tries may have been accepted.
+fn is_refusal(failure: &Failure, was_cut: bool) -> bool {
+    !was_cut && REFUSALS.contains(&failure.code.as_str())
+}
+
 impl Client {
     /// As [`Client::call`], for a change that has the same effect when it is repeated.
     ///
@@ -36,6 +55,12 @@ impl Client {
     #[must_use]
     pub fn may_have_effect(&self, failure: &Failure) -> bool {
         failure.exit == UNREACHABLE && self.caller.may_have_effect()
+    }
+
+    /// Whether the last call, which ended with this failure, has certainly changed nothing.
+    #[must_use]
+    pub fn was_refused(&self, failure: &Failure) -> bool {
+        is_refusal(failure, self.caller.may_have_effect())
     }
 }
 
@@ -84,5 +109,13 @@ mod tests {
         assert!(keeps_times(None) && keeps_times(Some(&generated)));
         assert!(!keeps_times(Some("nightly-7")));
         assert_eq!(request_id(Some("nightly-7")), "nightly-7");
+    }
+
+    #[test]
+    fn refusal_is_certain_only_if_no_try_was_cut() {
+        let is = |code: &str, was_cut| is_refusal(&Failure::new(code, "m"), was_cut);
+        assert!(is("FORBIDDEN", false) && is("BAD_REQUEST", false) && is("UNREACHABLE", false));
+        assert!(!is("FORBIDDEN", true), "an earlier try may have been accepted");
+        assert!(!is("UNAVAILABLE", false) && !is("NO_LEADER", false) && !is("INTERNAL", false));
     }
 }

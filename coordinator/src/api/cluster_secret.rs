@@ -2,6 +2,7 @@
 //! and later `previous-secret`. `membership/shared_secret.rs` has the part of each member.
 
 use super::secrets::{TRIES, is_outdated};
+use super::secure::unfinished;
 use super::service::Service;
 use super::versions;
 use crate::error::ApiError;
@@ -76,12 +77,12 @@ impl Service {
             }
         }
         // The other members follow within a second.
-        self.forward.catch_up().await?;
+        self.forward.catch_up().await.map_err(unfinished)?;
         if let Some(named) = self.forward.read(|state| state.shared_secret().cloned()) {
             self.shared_secret.follow(&named, None);
         }
         // Who has the old secret and a backup knows the key of the secrets too.
-        self.rotate_secrets_key(request).await.map(drop)
+        self.rotate_secrets_key(request).await.map(drop).map_err(unfinished)
     }
 
     /// Gives the next secret to all members. Each one then accepts its tokens.

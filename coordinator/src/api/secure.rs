@@ -91,6 +91,15 @@ fn wrong_state(message: &str, hint: &str) -> ApiError {
     ApiError::BadRequest(format!("{message}; {hint}"))
 }
 
+/// The error of a step that fails after the cluster has taken its recovery key. It must not look like a
+/// refusal, because the client then removes that key.
+pub(super) fn unfinished(error: ApiError) -> ApiError {
+    if error.passes() {
+        return error.unconfirmed();
+    }
+    ApiError::Stopped(format!("the step has begun, but is not complete: {error}"))
+}
+
 /// The recovery key in a request.
 fn recovery_key(text: &str) -> Result<Key, ApiError> {
     Key::from_hex(text)
@@ -201,7 +210,7 @@ impl Service {
                 let change = IdentityChange::CreateAuthority(Box::new(created.record().clone()));
                 self.forward.one(Command::ChangeIdentity { request: None, change }).await?;
                 // Another call may have been first.
-                self.authority_record().await?
+                self.authority_record().await.map_err(unfinished)?
             }
         };
         match known {
@@ -241,5 +250,14 @@ mod tests {
         let error = Step::named("all").expect_err("no such step").to_string();
         let steps = "authority, certificates, recovery-key, cluster-secret, previous-secret";
         assert_eq!(error, format!("no step \"all\"; the steps are {steps}"));
+    }
+
+    #[test]
+    fn unfinished_step_does_not_look_like_a_refusal() {
+        use muster_proto::caller::{is_transient, is_without_effect};
+        for error in [ApiError::NoLeader("m".to_owned()), ApiError::BadRequest("m".to_owned())] {
+            let status = tonic::Status::from(unfinished(error));
+            assert!(is_transient(&status) && !is_without_effect(&status), "{status:?}");
+        }
     }
 }

@@ -77,6 +77,7 @@ fn command(step: &str) -> String {
 }
 
 async fn take(client: &mut Client, step: &str, file: Option<&Path>) -> Result<(), Failure> {
+    let is_continued = file.is_some_and(|file| pending(file).exists());
     let recovery_key = match file {
         Some(_) if !WITH_KEY.contains(&step) => {
             return Err(Failure::usage(format!("the step {step} has no recovery key")));
@@ -93,11 +94,10 @@ async fn take(client: &mut Client, step: &str, file: Option<&Path>) -> Result<()
     // After the step, the cluster does not list them any more.
     let ends = if step == "previous-secret" { ends_with(client, step).await? } else { Vec::new() };
     let taken = client.change(async |api| api.secure(request.clone()).await).await;
-    if let Some(pending) = file.map(pending).filter(|pending| taken.is_err() && pending.exists()) {
-        output::talk(&format!(
-            "the cluster may already use the key in {}; keep the file, and repeat the same command",
-            pending.display()
-        ));
+    if let (Some(file), Err(failure)) = (file, &taken)
+        && let Some(note) = after_failure(file, is_continued, client.was_refused(failure))
+    {
+        output::talk(&note);
     }
     taken?;
     for what in &ends {
@@ -174,6 +174,26 @@ fn key_in(file: &Path) -> Result<String, Failure> {
         Failure::new("EXISTS", format!("{} exists and is not a recovery key", file.display()))
             .hint("choose another --recovery-key")
     })
+}
+
+/// Removes the key of a refused step, unless an earlier command has sent it too (`is_continued`). Returns
+/// the note about a key that stays.
+fn after_failure(file: &Path, is_continued: bool, is_refused: bool) -> Option<String> {
+    let pending = Some(pending(file)).filter(|pending| pending.exists())?;
+    let name = pending.display();
+    match (is_refused, is_continued) {
+        (true, false) => {
+            let error = std::fs::remove_file(&pending).err()?;
+            Some(format!("the cluster does not use the key in {name}; cannot remove the file: {error}"))
+        }
+        (true, true) => Some(format!(
+            "this command changed nothing, but the cluster may use the key in {name} since an earlier one; \
+             keep the file"
+        )),
+        (false, _) => Some(format!(
+            "the cluster may already use the key in {name}; keep the file, and repeat the same command"
+        )),
+    }
 }
 
 /// Gives the key of a confirmed step its name.
@@ -255,5 +275,17 @@ mod tests {
         std::fs::write(&file, "notes").expect("written");
         assert_eq!(key("authority", &file).expect_err("another file").code, "EXISTS");
         std::fs::remove_file(&file).expect("removed");
+    }
+
+    #[test]
+    fn pending_key_is_removed_only_if_the_cluster_cannot_use_it() {
+        let file = std::env::temp_dir().join(format!("muster-refused-key-{}", std::process::id()));
+        key("recovery-key", &file).expect("created");
+        let unknown = after_failure(&file, false, false).expect("a note");
+        assert!(unknown.starts_with("the cluster may already use"), "{unknown}");
+        let earlier = after_failure(&file, true, true).expect("a note");
+        assert!(earlier.starts_with("this command changed nothing") && pending(&file).exists());
+        assert_eq!(after_failure(&file, false, true), None);
+        assert!(!pending(&file).exists() && !file.exists());
     }
 }
