@@ -8,7 +8,7 @@ use super::restart;
 use super::signals::{self, WAIT_MAX};
 use super::users;
 use super::worker_credentials;
-use crate::audit::AuditFilter;
+use crate::audit::{AuditFilter, record_join};
 use crate::error::ApiError;
 use crate::forward::Forward;
 use crate::leader::thread::LeaderHandle;
@@ -111,6 +111,7 @@ impl MemberApi for Members {
                 .map_err(|error| Status::unavailable(error.to_string()))?;
             return peer.join_member(call.into_inner()).await;
         }
+        let (from, token_id) = (worker_credentials::address(&call), claims.id.clone());
         let asked = call.into_inner();
         let needed = self.forward.read(State::version);
         // Version 0.1.0 does not report its version.
@@ -137,6 +138,8 @@ impl MemberApi for Members {
             let admitted = tokio::time::timeout(JOIN_WITHIN, self.forward.admit(id, asked.address, replace));
             admitted.await.map_err(|_| ApiError::NoLeader("the membership did not change".to_owned()))??
         };
+        let machine = format!("member {member}");
+        record_join(&self.forward, "MemberApi/JoinMember", machine, from, token_id.as_deref()).await;
         let members =
             self.forward.node().status().borrow().members.iter().map(|m| m.address.clone()).collect();
         let secrets = self.gate.secrets();

@@ -10,7 +10,7 @@ use super::name_conflict::Names;
 use super::secrets::Secrets;
 use super::worker_credentials::{address, revoked};
 use super::worker_faults::WorkerFaults;
-use crate::audit::Reads;
+use crate::audit::{Reads, record_join};
 use crate::drills::Silences;
 use crate::error::ApiError;
 use crate::forward::Forward;
@@ -332,6 +332,7 @@ async fn wait_known(leadership: &mut tokio::sync::watch::Receiver<Leadership>) -
 impl WorkerApi for Workers {
     async fn join(&self, call: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
         let claims = self.gate.join(&call)?;
+        let (from, token_id) = (address(&call), claims.id.clone());
         let request = call.into_inner();
         let JoinRequest { name, boot, .. } = &request;
         if !is_name(name) {
@@ -342,8 +343,11 @@ impl WorkerApi for Workers {
         }
         self.names.check(name, boot, None, &[]).await?;
         let subject = self.admitted(claims, &request).await?;
+        let certificate = self.certificate(&subject, &request.public_key)?;
+        record_join(&self.forward, "WorkerApi/Join", format!("worker {name}"), from, token_id.as_deref())
+            .await;
         Ok(Response::new(JoinReply {
-            certificate: self.certificate(&subject, &request.public_key)?,
+            certificate,
             token: self.gate.secret().worker_token(&subject.to_string()),
             cluster_id: self.cluster_id.clone(),
             members: self.members(),

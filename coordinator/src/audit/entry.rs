@@ -32,12 +32,27 @@ pub fn announced(state: &State, commands: &[Command]) -> Option<Command> {
 
 /// Adds a call to the audit log whose effect is not in the log, for example the restart of a member.
 pub async fn record(forward: &Forward, call: &Call) {
+    write(forward, audited(call, String::new())).await;
+}
+
+/// Adds the join of a machine to the audit log. `machine` is as in `worker w1`. `token`: the ID of its join
+/// token, if that has one.
+pub async fn record_join(forward: &Forward, call: &str, machine: String, from: String, token: Option<&str>) {
+    write(forward, joined(call, machine, from, token)).await;
+}
+
+fn joined(call: &str, machine: String, from: String, token: Option<&str>) -> AuditedCall {
+    let object = token.map_or_else(|| "a join token without an ID".to_owned(), |id| format!("token {id}"));
+    AuditedCall { user: machine, from, call: call.to_owned(), object }
+}
+
+async fn write(forward: &Forward, call: AuditedCall) {
     if forward.read(State::version) < USERS_AND_AUDIT {
         return;
     }
-    let command = AuditCommand::Record { call: audited(call, String::new()), error: String::new(), count: 1 };
+    let command = AuditCommand::Record { call: call.clone(), error: String::new(), count: 1 };
     if let Err(error) = forward.propose(vec![Command::Audit(Box::new(command))]).await {
-        let (user, name) = (&call.caller.user, call.name);
+        let (user, name) = (call.user.as_str(), call.call.as_str());
         tracing::warn!(%error, user, call = name, "a call is missing in the audit log, because it could not be written");
     }
 }
@@ -95,5 +110,15 @@ mod tests {
         };
         let expected = Command::Audit(Box::new(AuditCommand::Call { call, commands: 1 }));
         assert_eq!(ask(&state, "Api/Undrain").await, Some(expected));
+    }
+
+    #[test]
+    fn audit_entry_of_a_join_names_the_machine_and_its_token() {
+        let join = |token: Option<&str>| {
+            joined("WorkerApi/Join", "worker w1".to_owned(), "10.0.0.9".to_owned(), token)
+        };
+        let AuditedCall { user, from, call, object } = join(Some("j1"));
+        assert_eq!([user, from, call, object], ["worker w1", "10.0.0.9", "WorkerApi/Join", "token j1"]);
+        assert_eq!(join(None).object, "a join token without an ID");
     }
 }

@@ -12,7 +12,7 @@ mod reads;
 pub mod retention;
 
 pub use denials::Denials;
-pub use entry::{announced, record};
+pub use entry::{announced, record, record_join};
 pub use heads::Heads;
 pub use reader::{AuditFilter, before, list, verify};
 pub use reads::Reads;
