@@ -15,6 +15,8 @@ use std::time::Duration;
 
 /// Time limit for the answer of a member.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// Maximum number of workers that a next step names.
+const NAMES_MAX: usize = 5;
 
 fn open(name: &str, about: String, next: &str) -> SecuritySettingDoc {
     SecuritySettingDoc { name: name.to_owned(), about, next: next.to_owned() }
@@ -23,6 +25,15 @@ fn open(name: &str, about: String, next: &str) -> SecuritySettingDoc {
 /// As in `1 worker runs` and `2 workers run`.
 fn count(number: usize, one: &str, several: &str) -> String {
     format!("{number} {}", if number == 1 { one } else { several })
+}
+
+/// As in `worker w1` and `workers w1, w2, w3, w4, w5 and 2 more`.
+fn workers_named(names: &[&str]) -> String {
+    match names {
+        [only] => format!("worker {only}"),
+        _ if names.len() <= NAMES_MAX => format!("workers {}", names.join(", ")),
+        _ => format!("workers {} and {} more", names[..NAMES_MAX].join(", "), names.len() - NAMES_MAX),
+    }
 }
 
 impl Service {
@@ -79,13 +90,15 @@ impl Service {
 fn in_state(state: &State, unreadable: usize, now: Wall) -> Vec<SecuritySettingDoc> {
     let mut found = Vec::new();
     let workers = state.workers().filter(|worker| worker.state != WorkerState::Lost);
-    let shared = workers.filter(|worker| worker.spec.task_isolation().0 == "none").count();
-    if shared > 0 {
+    let shared = workers.filter(|worker| worker.spec.task_isolation().0 == "none");
+    let shared: Vec<&str> = shared.map(|worker| worker.spec.name.as_str()).collect();
+    if !shared.is_empty() {
         let about = format!(
             "{} all tasks as one user, so they can read each other's secrets",
-            count(shared, "worker runs", "workers run")
+            count(shared.len(), "worker runs", "workers run")
         );
-        found.push(open("isolation", about, "run the workers as root, with worker.isolation = \"sandbox\""));
+        let next = format!("run {} as root, with worker.isolation = \"sandbox\"", workers_named(&shared));
+        found.push(open("isolation", about, &next));
     }
     if unreadable > 0 {
         let about = format!("{} lost with the recovery key", count(unreadable, "secret was", "secrets were"));
@@ -161,6 +174,9 @@ mod tests {
         assert_eq!(names(&state, 2), ["isolation", "secrets", "first-user"]);
         let about = &in_state(&state, 2, Wall(100))[0].about;
         assert!(about.starts_with("1 worker runs all tasks"), "{about}");
+        let next = &in_state(&state, 2, Wall(100))[0].next;
+        assert_eq!(next, "run worker w1 as root, with worker.isolation = \"sandbox\"");
+        assert_eq!(workers_named(&["w"; 7]), "workers w, w, w, w, w and 2 more");
         let authority = Box::new(Authority { certificate: vec![1], ..Authority::default() });
         for change in [
             IdentityChange::CreateAuthority(authority.clone()),

@@ -62,12 +62,10 @@ impl Args {
 
 /// What the operator can do now, a line each.
 fn next_steps(known: &SecurityDoc) -> Vec<String> {
-    let Some(step) = known.steps.iter().find(|step| step.is_open) else {
-        let settings = known.settings.iter();
-        return settings.map(|setting| format!("{}: {}", setting.name, setting.next)).collect();
-    };
+    let settings = known.settings.iter().map(|setting| format!("{}: {}", setting.name, setting.next));
+    let Some(step) = known.steps.iter().find(|step| step.is_open) else { return settings.collect() };
     let ends = step.ends.iter().map(|what| format!("ends with {}: {what}", step.name));
-    ends.chain([format!("next step: {}", command(&step.name))]).collect()
+    settings.chain(ends).chain([format!("next step: {}", command(&step.name))]).collect()
 }
 
 /// The command for a step.
@@ -253,7 +251,11 @@ mod tests {
             SecuritySettingDoc { name: "recovery-key-file".to_owned(), ..SecuritySettingDoc::default() };
         let with_key = SecurityDoc { steps: vec![step("recovery-key", false)], settings: vec![key] };
         assert!(table(&with_key).contains("\nrecovery-key       open"), "{}", table(&with_key));
-        let next = ["ends with certificates: worker w7", "next step: muster cluster secure certificates"];
+        let next = [
+            "isolation: set it",
+            "ends with certificates: worker w7",
+            "next step: muster cluster secure certificates",
+        ];
         assert_eq!(next_steps(&known), next);
         known.steps.truncate(1);
         assert_eq!(next_steps(&known), ["isolation: set it"]);
