@@ -42,6 +42,7 @@ mod policy;
 mod request;
 mod resolve;
 mod resources;
+mod rule_use;
 mod run_text;
 mod schema;
 pub mod script;

@@ -16,8 +16,8 @@ use super::template_numbers::NEEDS_NUMBER;
 use super::text::{explain_lookalikes, read_text};
 use super::value::{RunFile, WhenEnd};
 use super::{
-    array, graph, joined_lines, limits, names, params, run_text, shell_use, slurm_use, tree, unsupported,
-    valid_rest, when_trial,
+    array, graph, joined_lines, limits, names, params, rule_use, run_text, shell_use, slurm_use, tree,
+    unsupported, valid_rest, when_trial,
 };
 use crate::model::blob::BlobId;
 use crate::model::ids::TaskNo;
@@ -145,6 +145,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     }
     let mut warnings = unsupported.warnings;
     warnings.extend(shell_use::warnings(file));
+    warnings.extend(rule_use::warnings(file, &spec));
     warnings.extend(slurm_use::warnings(file, &spec));
     Ok(Checked { spec, warnings })
 }
