@@ -2,7 +2,7 @@
 //! and later `previous-secret`. `membership/shared_secret.rs` has the part of each member.
 
 use super::secrets::{TRIES, is_outdated};
-use super::secure::unfinished;
+use super::secure::{of_proposal, unfinished};
 use super::service::Service;
 use super::versions;
 use crate::error::ApiError;
@@ -71,7 +71,7 @@ impl Service {
             match self.forward.one(Command::ChangeIdentity { request: None, change }).await {
                 Err(error) if is_outdated(&error) && tries < TRIES => tries += 1,
                 done => {
-                    done?;
+                    done.map_err(of_proposal)?;
                     break;
                 }
             }

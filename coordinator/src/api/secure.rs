@@ -100,6 +100,12 @@ pub(super) fn unfinished(error: ApiError) -> ApiError {
     ApiError::Stopped(format!("the step has begun, but is not complete: {error}"))
 }
 
+/// The error of a proposal with a recovery key. If a leader rejects the message of this member, the previous
+/// leader may have logged it.
+pub(super) fn of_proposal(error: ApiError) -> ApiError {
+    if matches!(error, ApiError::BadRequest(_)) { unfinished(error) } else { error }
+}
+
 /// The recovery key in a request.
 fn recovery_key(text: &str) -> Result<Key, ApiError> {
     Key::from_hex(text)
@@ -193,7 +199,7 @@ impl Service {
             // The encrypted keys differ in each call, so a repeated request would be another one.
             match self.forward.one(Command::ChangeIdentity { request: None, change }).await {
                 Err(error) if is_outdated(&error) && tries < TRIES => tries += 1,
-                done => return done.map(drop),
+                done => return done.map(drop).map_err(of_proposal),
             }
         }
     }
@@ -208,7 +214,10 @@ impl Service {
                 let created = Authority::create(&self.cluster_id, &secret, recovery, false);
                 let created = created.map_err(|error| ApiError::Stopped(error.to_string()))?;
                 let change = IdentityChange::CreateAuthority(Box::new(created.record().clone()));
-                self.forward.one(Command::ChangeIdentity { request: None, change }).await?;
+                self.forward
+                    .one(Command::ChangeIdentity { request: None, change })
+                    .await
+                    .map_err(of_proposal)?;
                 // Another call may have been first.
                 self.authority_record().await.map_err(unfinished)?
             }
@@ -259,5 +268,6 @@ mod tests {
             let status = tonic::Status::from(unfinished(error));
             assert!(is_transient(&status) && !is_without_effect(&status), "{status:?}");
         }
+        assert_eq!(of_proposal(ApiError::BadRequest("m".to_owned())).code(), "UNAVAILABLE");
     }
 }
