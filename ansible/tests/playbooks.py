@@ -63,14 +63,13 @@ class Operator:
     def galaxy(self, *arguments: str | Path) -> None:
         run("ansible-galaxy", "collection", *arguments, env=self.environment)
 
+    def group(self, names: list[str]) -> dict:
+        return {"hosts": {name: {"ansible_host": self.hosts[name].address} for name in names}}
+
     def inventory(
         self, members: list[str], workers: list[str], others: dict[str, list[str]] | None = None, **settings
     ) -> None:
         """Writes the inventory with these hosts. `others` has more groups."""
-
-        def group(names: list[str]) -> dict:
-            return {"hosts": {name: {"ansible_host": self.hosts[name].address} for name in names}}
-
         groups = {"muster_members": members, "muster_workers": workers} | (others or {})
         known = " ".join(self.hosts.ssh_options[2:])
         shared = {
@@ -89,10 +88,17 @@ class Operator:
         document = {
             "all": {
                 "vars": shared | settings,
-                "children": {name: group(hosts) for name, hosts in groups.items()},
+                "children": {name: self.group(hosts) for name, hosts in groups.items()},
             }
         }
         (self.dir / "inventory.json").write_text(json.dumps(document, indent=1), encoding="utf-8")
+
+    def set_workers(self, workers: list[str]) -> None:
+        """Replaces the workers of the last inventory, and keeps its other groups and its settings."""
+        file = self.dir / "inventory.json"
+        document = json.loads(file.read_text(encoding="utf-8"))
+        document["all"]["children"]["muster_workers"] = self.group(workers)
+        file.write_text(json.dumps(document, indent=1), encoding="utf-8")
 
     def play(self, name: str, *arguments: str) -> Played:
         """Runs a playbook of the collection with the last inventory."""

@@ -20,6 +20,8 @@ from playbooks import Operator, Played
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 MEMBERS, WORKERS = ["c1", "c2", "c3"], ["w1", "w2", "w3"]
+# The upgrade also has the workers that were added later.
+ALL_WORKERS = [*WORKERS, "w4", "w5", "w6"]
 DAG = """
 name: first
 tasks:
@@ -30,6 +32,12 @@ tasks:
     array: 0-2
     resources: {gpus: 1}
   report: {needs: [train], run: "echo done"}
+"""
+# Each worker has memory for one of these tasks. They run until the test sends a signal to `sleep`.
+LONG = """
+name: long
+tasks:
+  a: {array: 0-5, resources: {memory: 5GiB}, run: "sleep 86399 || echo finished"}
 """
 # As Debian installs it, shortened.
 PROMETHEUS = """
@@ -114,6 +122,16 @@ class Playbooks(unittest.TestCase):
     def process(self, host: str, unit: str) -> str:
         return self.hosts[host].ssh(f"systemctl show --value --property MainPID {unit}").stdout.strip()
 
+    def daemons(self) -> dict[str, str]:
+        """The process of the member or the agent on each host."""
+        units = dict.fromkeys(MEMBERS, "muster-coordinator") | dict.fromkeys(ALL_WORKERS, "muster-worker")
+        return {host: self.process(host, unit) for host, unit in units.items()}
+
+    def sleepers(self) -> dict[str, str]:
+        """The process of the job LONG on each worker."""
+        command = "pgrep --full --exact 'sleep 86399'"
+        return {host: self.hosts[host].ssh(command).stdout.strip() for host in ALL_WORKERS}
+
     def test_10_empty_hosts_are_refused_with_a_wrong_inventory(self) -> None:
         self.operator.inventory(MEMBERS[:2], WORKERS)
         self.refused("needs 1, 3 or 5 hosts", "site")
@@ -135,31 +153,34 @@ class Playbooks(unittest.TestCase):
         self.assertIn("42 on w", self.muster("logs 1 --task train"))
         self.assertLess(played.seconds, 600)
         self.assertEqual(self.workers(), dict.fromkeys(WORKERS, "ready"))
+        # The level depends on the cgroups of the machine that runs the hosts.
+        worker = json.loads(self.muster("worker show w1 --output json"))
+        print(f"  isolation: {worker['task_isolation']} {worker['task_isolation_reason']}", flush=True)
 
     def test_13_second_run_changes_nothing(self) -> None:
         played = self.play("site")
         self.assertEqual(played.changed, {}, played.changes())
 
-    def test_20_worker_is_added_later(self) -> None:
-        self.hosts.start("w4")
-        self.operator.inventory(MEMBERS, [*WORKERS, "w4"])
+    def test_20_workers_are_added_later(self) -> None:
+        self.hosts.start("w4", "w5")
+        self.operator.inventory(MEMBERS, [*WORKERS, "w4", "w5"])
         self.hosts["w4"].ssh("mkdir /var/lib/muster; mount -t tmpfs none /var/lib/muster")
         self.refused("choose a data directory on a disk", "add_workers", "--limit", "w4")
         self.hosts["w4"].ssh("umount /var/lib/muster")
-        played = self.play("add_workers", "--limit", "w4")
+        played = self.play("add_workers", "--limit", "w4,w5")
         # Members are only asked for a token.
-        self.assertEqual(set(played.changed), {"w4"}, played.changes())
-        self.assertEqual(self.workers()["w4"], "ready")
+        self.assertEqual(set(played.changed), {"w4", "w5"}, played.changes())
+        self.assertEqual(self.workers(), dict.fromkeys([*WORKERS, "w4", "w5"], "ready"))
 
     def test_21_machine_from_an_image_joins_by_itself(self) -> None:
-        self.hosts.start("w5")
-        self.operator.inventory(MEMBERS, [*WORKERS, "w4"], {"muster_images": ["w5"]})
-        self.play("worker_image", "--extra-vars", "image=w5")
-        self.assertNotIn("w5", self.workers())
-        self.hosts["w5"].cut_power()
-        self.hosts["w5"].start()
-        self.hosts["w5"].await_boot()
-        self.until("the machine has joined", lambda: self.workers().get("w5") == "ready")
+        self.hosts.start("w6")
+        self.operator.inventory(MEMBERS, [*WORKERS, "w4"], {"muster_images": ["w6"]})
+        self.play("worker_image", "--extra-vars", "image=w6")
+        self.assertNotIn("w6", self.workers())
+        self.hosts["w6"].cut_power()
+        self.hosts["w6"].start()
+        self.hosts["w6"].await_boot()
+        self.until("the machine has joined", lambda: self.workers().get("w6") == "ready")
         # The token stays valid for further machines.
         self.assertIn("worker", self.muster("token list"))
 
@@ -194,9 +215,19 @@ class Playbooks(unittest.TestCase):
         self.assertEqual(self.play("site", "--limit", "login").changed, {})
 
     def test_30_upgrade_under_load_loses_nothing(self) -> None:
+        # Workers are missing only if test_20 or test_21 was not selected.
+        missing = [host for host in ALL_WORKERS if host not in self.hosts.all]
+        self.hosts.start(*missing)
+        self.operator.set_workers(ALL_WORKERS)
+        if missing:
+            self.play("add_workers", "--limit", ",".join(missing))
+        self.hosts["c1"].ssh("cat > /root/long.yaml", input=LONG)
+        self.muster("submit /root/long.yaml")
+        self.until("each worker runs a long task", lambda: all(self.sleepers().values()))
+        tasks = self.sleepers()
         with self.operator.program.open("ab") as program:
             program.write(b"another version")
-        before = {host: self.process(host, "muster-coordinator") for host in MEMBERS}
+        before = self.daemons()
         failures: list[str] = []
         done = threading.Event()
 
@@ -216,13 +247,16 @@ class Playbooks(unittest.TestCase):
             done.set()
             load.join()
         self.assertEqual(failures, [])
+        self.assertEqual(self.sleepers(), tasks)
+        for host, process in tasks.items():
+            self.hosts[host].ssh(f"kill {process}")
         self.until("all jobs have ended", lambda: not self.states() & {"pending", "running"})
         self.assertEqual(self.states(), {"succeeded"})
         self.assertNotIn("lost", self.muster("events"))
-        for host in MEMBERS:
-            self.assertNotEqual(
-                self.process(host, "muster-coordinator"), before[host], f"{host} was not restarted"
-            )
+        for host, process in self.daemons().items():
+            self.assertNotIn(process, (before[host], "0"), f"{host} was not restarted")
+        # The later playbooks are faster with fewer hosts.
+        self.operator.set_workers([*WORKERS, "w4"])
 
     def test_31_certificates_are_renewed_without_a_restart(self) -> None:
         first, agent = self.certificate(), self.process("w1", "muster-worker")
@@ -275,8 +309,8 @@ class Playbooks(unittest.TestCase):
         self.refused("The cluster works", "restore", "--extra-vars", f"backup={backup}")
         for host in list(self.hosts.all.values()):
             host.cut_power()
-        self.hosts.start("c4", "w6")
-        self.operator.inventory(["c4"], ["w6"])
+        self.hosts.start("c4", "w7")
+        self.operator.inventory(["c4"], ["w7"])
         self.play("restore", "--extra-vars", f"backup={backup} workers_are_off=true")
         self.assertIn("first", self.muster("show 1", "c4"))
         self.muster("run -- true", "c4")
