@@ -4,18 +4,24 @@
     src: "{{ muster_package }}"
     dest: "/var/cache/{{ muster_package | basename }}"
     mode: "0644"
+  register: common_package
   when: muster_package != ''
+# In check mode a new package was not copied, so apt and dnf cannot read it.
 - name: Install the package on Debian and Ubuntu
   ansible.builtin.apt:
     deb: "/var/cache/{{ muster_package | basename }}"
     allow_downgrade: "{{ muster_downgrade }}"
-  when: muster_package != '' and ansible_facts.os_family == 'Debian'
+  when:
+    - muster_package != '' and ansible_facts.os_family == 'Debian'
+    - not (ansible_check_mode and common_package is changed)
 - name: Install the package on the RHEL family
   ansible.builtin.dnf:
     name: "/var/cache/{{ muster_package | basename }}"
     disable_gpg_check: true
     allow_downgrade: "{{ muster_downgrade }}"
-  when: muster_package != '' and ansible_facts.os_family == 'RedHat'
+  when:
+    - muster_package != '' and ansible_facts.os_family == 'RedHat'
+    - not (ansible_check_mode and common_package is changed)
 # The module dnf ignores an older package without a message.
 - name: Require that no later version is installed # noqa: command-instead-of-module
   ansible.builtin.shell: |

@@ -10,12 +10,15 @@
         src: store.mount.j2
         dest: "/etc/systemd/system/{{ store_unit }}"
         mode: "0644"
+      register: store_mount_unit
     - name: Start the mount
       ansible.builtin.systemd_service:
         name: "{{ store_unit }}"
         state: started
         enabled: true
         daemon_reload: true
+      # In check mode a new host has no unit yet.
+      when: not (ansible_check_mode and store_mount_unit is changed)
 # On one host only: on a host without the mount, this would create a second, empty store.
 - name: Create the directory
   ansible.builtin.file:
