@@ -61,7 +61,7 @@ flock 9
 unset ROCKSDB_LIB_DIR ROCKSDB_STATIC
 if [ -n "${MUSTER_ROCKSDB:-}" ]; then
     export MUSTER_ROCKSDB="$MUSTER_ROCKSDB-zig$zig-$target.$GLIBC"
-    python3 scripts/rocksdb.py "$target.$GLIBC" 9>&-
+    python3 scripts/rocksdb.py "$target.$GLIBC" >&2 9>&-
     [ ! -e "$MUSTER_ROCKSDB/librocksdb.a" ] || export ROCKSDB_LIB_DIR="$MUSTER_ROCKSDB" ROCKSDB_STATIC=1
 fi
 python3 scripts/source_times.py "$CARGO_TARGET_DIR" >&2
