@@ -209,10 +209,16 @@ impl Args {
                 return Ok(cancel(global, job, Interrupt::ClosedOutput, &mut interrupts, None).await);
             }
             Ok(Err(failure)) => {
-                return Err(failure.hint(format!(
+                let next = format!(
                     "job {job} was not cancelled; follow it with `muster logs {job} -f`, or end it with \
                      `muster cancel {job}`"
-                )));
+                );
+                // The hint of a rejected token says how to get a new one.
+                if failure.code == "UNAUTHENTICATED" {
+                    output::talk(&next);
+                    return Err(failure);
+                }
+                return Err(failure.hint(next));
             }
             Err(interrupt) => {
                 return Ok(cancel(global, job, interrupt, &mut interrupts, Some(&mut printer)).await);
