@@ -12,7 +12,7 @@ use super::plan::Cycle;
 use super::reservations::{Asker, Need, TaskReservation, is_large};
 use super::view::{Class, View};
 use crate::command::Placement;
-use crate::model::ids::{IndexRef, WorkerId};
+use crate::model::ids::{IndexRef, Token, WorkerId};
 use crate::model::job_spec::TaskCommon;
 use crate::model::placement::Share;
 use crate::model::resources::Resources;
@@ -97,7 +97,12 @@ impl View {
 
     /// The live attempts of a worker that will end.
     fn holdings(&self, worker: WorkerId) -> Vec<Holding<'_>> {
-        let all = self.tokens_of(worker).filter_map(|token| {
+        self.holdings_among(worker, self.tokens_of(worker))
+    }
+
+    /// The same among these attempts.
+    fn holdings_among(&self, worker: WorkerId, tokens: impl Iterator<Item = Token>) -> Vec<Holding<'_>> {
+        let all = tokens.filter_map(|token| {
             let attempt = &self.live.get(&token).filter(|live| !live.attempt.is_storing())?.attempt;
             let common = self.common_at(attempt.at)?;
             let end = match attempt.asked {
@@ -307,10 +312,40 @@ impl Cycle {
         view: &View,
         resources: &Resources,
         worker: WorkerId,
+        holdings: Vec<Holding<'a>>,
+    ) -> Option<Free<'a>> {
+        Self::free_from(view, resources, (worker, self.used_now(view, worker).clone()), holdings)
+    }
+
+    /// What other tasks use on a reserved worker at the reserved start, as the next cycles will calculate it
+    /// if only the attempts in `staying` continue. `used` is without the others.
+    pub(super) fn used_at_start(
+        &self,
+        view: &View,
+        held: &TaskReservation,
+        (worker, used): (WorkerId, Used),
+        staying: impl Iterator<Item = Token>,
+    ) -> Option<Used> {
+        let holdings = view.holdings_among(worker, staying);
+        let Free { mut used, others, end, .. } =
+            Self::free_from(view, &held.need.ask.resources, (worker, used), holdings)?;
+        // The start may move forward if this worker is the last to become free.
+        let is_last = view.holdings(worker).iter().any(|holding| holding.end == End::At(held.until));
+        let until = if is_last { end.max(self.now) } else { held.until };
+        for other in others.iter().filter(|other| other.end <= End::At(until)) {
+            used.give_back(other.resources, other.devices);
+        }
+        Some(used)
+    }
+
+    /// Like [`Self::free_on`], with these resources in use.
+    fn free_from<'a>(
+        view: &View,
+        resources: &Resources,
+        (worker, mut used): (WorkerId, Used),
         mut holdings: Vec<Holding<'a>>,
     ) -> Option<Free<'a>> {
         let spec = &view.workers.get(&worker)?.worker.spec;
-        let mut used = self.used_now(view, worker).clone();
         holdings.iter().for_each(|holding| used.give_back(holding.resources, holding.devices));
         fit(resources, spec, &used)?;
         // Those that end last may stay, as long as the request fits.

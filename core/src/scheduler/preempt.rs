@@ -5,7 +5,7 @@
 //! tasks fit without them, and reserves the resources in the order of the queue.
 
 use super::capacity_index::CapacityIndex;
-use super::feasible::fit;
+use super::feasible::{can_take, fit};
 use super::opened::{ClassFacts, Opened};
 use super::plan::{Cycle, LOOKS_MAX};
 use super::reservations::Asker;
@@ -14,7 +14,7 @@ use super::view::View;
 use crate::command::Placement;
 use crate::model::ids::{IndexRef, Token, WorkerId};
 use crate::model::job_spec::TaskCommon;
-use crate::model::placement::Seat;
+use crate::model::placement::{Seat, Share};
 use crate::model::used_resources::Used;
 use crate::queues::{Claim, QueueTree};
 use crate::state::LiveDelta;
@@ -101,7 +101,8 @@ impl Cycle {
             return false;
         }
         self.preemptions.searches += 1;
-        self.reservations.bar(&Asker::of(opened, tree, queue), self.now);
+        let asker = Asker::of(opened, tree, queue);
+        self.reservations.bar(&asker, self.now);
         // The quotas count attempts until they have stopped.
         let mut stopping: Vec<Victim> = Vec::new();
         if view.specs.has_limits() {
@@ -116,6 +117,9 @@ impl Cycle {
         let tokens: Vec<Token> = victims.iter().map(|victim| victim.token).collect();
         self.stop_later(view, &tokens);
         self.hold(view, board, common, &seats);
+        if seats.iter().any(|seat| self.is_restricted_on(seat.worker)) {
+            self.count_in_reservations(view, board, &asker, &seats);
+        }
         tree.take(queue, &opened.job.user, &opened.asked);
         if !tokens.is_empty() {
             self.preemptions.planned.push(Preemption { at, tokens });
@@ -143,6 +147,7 @@ impl Cycle {
         let ranks = common.gang.as_ref().map_or(1, |gang| gang.min as usize);
         let mut found: Vec<(u64, WorkerId, Vec<Victim>)> = Vec::new();
         let mut limit = u64::MAX;
+        let mut is_refused = false;
         for worker in self.workers_with_victims(view, tree, claim, common, facts) {
             let later = self.later_on(view, worker).clone();
             let victims = view.victims_on(tree, claim, worker, &self.preemptions.stopping, self.now);
@@ -151,7 +156,10 @@ impl Cycle {
             let fits = |chosen: &BTreeSet<usize>| {
                 let mut used = later.clone();
                 chosen.iter().for_each(|at| view.take_out(victims[*at].token, worker, &mut used));
-                if fit(&common.resources, spec, &used).is_none() {
+                let Some(devices) = fit(&common.resources, spec, &used) else { return false };
+                let stops = |token: Token| chosen.iter().any(|at| victims[*at].token == token);
+                if !self.leaves_room(view, (worker, &used), &stops, (common, &devices)) {
+                    is_refused = true;
                     return false;
                 }
                 // A gang is checked as a whole.
@@ -166,16 +174,14 @@ impl Cycle {
                 }
             }
         }
+        // An equal request with a shorter time limit may preempt there. Other requests need searches too.
+        self.reservations.has_refused |= is_refused && self.preemptions.searches < SEARCHES_MAX / 2;
         found.sort_by_key(|(cost, worker, _)| (*cost, *worker));
         if ranks > 1 {
             return self.choose_for_gang(view, tree, claim, (opened, common, facts), found, at);
         }
         let (_, worker, victims) = found.into_iter().next()?;
-        let devices = fit(
-            &common.resources,
-            &view.workers[&worker].worker.spec,
-            &self.without(view, worker, &victims),
-        )?;
+        let devices = self.devices_without(view, worker, common, &victims)?;
         Some(Choice { victims, seats: vec![Seat { worker, devices }] })
     }
 
@@ -236,9 +242,54 @@ impl Cycle {
             used.insert(worker, self.without(view, worker, victims));
         }
         let mut candidates = candidates.to_vec();
-        candidates.retain(|worker| !self.reservations.barred.contains(worker));
+        candidates.retain(|worker| {
+            !self.reservations.barred.contains(worker)
+                && (!self.is_restricted_on(*worker)
+                    || self.devices_without(view, *worker, common, victims).is_some())
+        });
         let placement: Placement = self.gangs.place(view, &mut used, &candidates, common, at)?;
         Some(placement.seats)
+    }
+
+    /// Whether the task has to leave room on the worker for one that has reserved it.
+    fn is_restricted_on(&self, worker: WorkerId) -> bool {
+        self.reservations.restricting_on(worker).next().is_some()
+    }
+
+    /// Whether the tasks that have reserved the worker start in time if this one takes these devices. `used`
+    /// is without the stopping attempts, and without those that `stops` names.
+    fn leaves_room(
+        &self,
+        view: &View,
+        (worker, used): (WorkerId, &Used),
+        stops: &dyn Fn(Token) -> bool,
+        (common, devices): (&TaskCommon, &[Share]),
+    ) -> bool {
+        self.reservations.restricting_on(worker).all(|held| {
+            let staying = view
+                .tokens_of(worker)
+                .filter(|token| !self.preemptions.is_stopping(*token) && !stops(*token));
+            self.used_at_start(view, held, (worker, used.clone()), staying).is_some_and(|mut later| {
+                later.take(&common.resources, devices);
+                can_take(&held.need.ask.resources, &view.workers[&worker].worker.spec, &later)
+            })
+        })
+    }
+
+    /// The devices for the task once all stopping attempts and these have stopped. `None` if it does not
+    /// fit, or would delay a reservation.
+    fn devices_without(
+        &mut self,
+        view: &View,
+        worker: WorkerId,
+        common: &TaskCommon,
+        victims: &[Victim],
+    ) -> Option<Vec<Share>> {
+        let spec = &view.workers.get(&worker)?.worker.spec;
+        let used = self.without(view, worker, victims);
+        let devices = fit(&common.resources, spec, &used)?;
+        let stops = |token: Token| victims.iter().any(|victim| victim.token == token);
+        self.leaves_room(view, (worker, &used), &stops, (common, &devices)).then_some(devices)
     }
 
     /// Resources in use on a worker once all stopping attempts and these have stopped.
@@ -300,8 +351,7 @@ impl Cycle {
             return self.gang_without(view, candidates, common, &[], at);
         }
         workers.iter().find_map(|worker| {
-            let spec = &view.workers.get(worker)?.worker.spec;
-            let devices = fit(&common.resources, spec, self.later_on(view, *worker))?;
+            let devices = self.devices_without(view, *worker, common, &[])?;
             Some(vec![Seat { worker: *worker, devices }])
         })
     }

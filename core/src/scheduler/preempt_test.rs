@@ -179,6 +179,45 @@ fn preemption_frees_all_workers_of_a_gang() {
     assert_eq!(planned(&test), (vec![], vec![]));
 }
 
+/// A gang that needs this number of GPUs on both workers, and cannot preempt on worker 2 for an hour.
+/// Returns the token of a task with a low priority that has two GPUs of worker 1.
+fn blocked_gang(test: &mut TestState, gpus: u32) -> u64 {
+    test.register("w2", 4, "a", &[]);
+    let task = |gpus: u32, priority: u8| TestJob::new().task(&[]).gpus(gpus).priority(priority);
+    let low = run(test, &task(2, 10), 1, &[0, 1]);
+    run(test, &task(4, 95).timeout(3_600_000), 2, &[0, 1, 2, 3]);
+    test.submit(&task(gpus, 90).workers(2, 2));
+    low
+}
+
+#[test]
+fn preemption_uses_a_reserved_worker_if_it_leaves_enough() {
+    for (gpus, leaves_enough) in [(2, true), (4, false)] {
+        let mut test = cluster(4);
+        let low = blocked_gang(&mut test, gpus);
+        let later = test.submit(&TestJob::new().task(&[]).gpus(2).priority(50));
+        test.tick = 60_000;
+        if leaves_enough {
+            assert_eq!(planned(&test), (vec![(later, vec![low])], vec![]));
+            preempt(&mut test);
+        }
+        // The gang can now count on the GPUs of the stopping task, so the free ones are enough.
+        let placed = if leaves_enough { vec![later] } else { vec![] };
+        assert_eq!(planned(&test), (vec![], placed), "the gang needs {gpus} GPUs");
+    }
+}
+
+#[test]
+fn preemption_for_a_short_task_passes_an_equal_one_that_would_delay_a_reservation() {
+    let mut test = cluster(4);
+    let low = blocked_gang(&mut test, 2);
+    let task = |timeout_ms: u64| TestJob::new().task(&[]).gpus(4).priority(50).timeout(timeout_ms);
+    test.submit(&task(7_200_000));
+    let short = test.submit(&task(600_000));
+    test.tick = 60_000;
+    assert_eq!(planned(&test), (vec![(short, vec![low])], vec![]));
+}
+
 /// The lowest cost with which the request fits on one of the workers, by trying all sets of attempts.
 fn exhaustive(test: &TestState, view: &View, priority: u8, gpus: u32, cpus: u64) -> Option<u64> {
     let gpus = GpuRequest { amount: GpuAmount::Whole(gpus), ..GpuRequest::default() };

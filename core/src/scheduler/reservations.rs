@@ -161,6 +161,8 @@ pub(super) struct Reservations {
     hidden: BTreeMap<WorkerId, u32>,
     /// Workers on which the current index must not preempt.
     pub barred: BTreeSet<WorkerId>,
+    /// Positions in `of_tasks` of the reservations for which its preemptions have to leave room.
+    restricting: Vec<usize>,
     /// Whether a reservation has kept the current index from a worker.
     pub has_refused: bool,
     checks: usize,
@@ -223,13 +225,19 @@ impl Reservations {
         all.any(|reservation| reservation.queue.is_some() && !reservation.admits(queue, longest_ms, now))
     }
 
-    /// Sets the workers on which the asker could not start even if it preempted tasks there.
+    /// Sets the workers on which the asker could not start even if it preempted tasks there, and the
+    /// reservations of tasks that restrict it.
     pub fn bar(&mut self, asker: &Asker, now: Tick) {
         let closed = self.groups.iter().filter(|group| !group.admits(asker, now));
-        let kept = self.of_tasks.iter().filter(|held| held.restricts(asker, now));
-        let closed = closed.flat_map(|group| group.workers.iter().copied());
-        let kept = kept.flat_map(|held| held.workers().filter(move |id| held.keeps(*id)));
-        self.barred = closed.chain(kept).collect();
+        self.barred = closed.flat_map(|group| group.workers.iter().copied()).collect();
+        self.restricting =
+            (0..self.of_tasks.len()).filter(|number| self.of_tasks[*number].restricts(asker, now)).collect();
+    }
+
+    /// The reservations on a worker that restrict the asker of the last [`Self::bar`].
+    pub fn restricting_on(&self, worker: WorkerId) -> impl Iterator<Item = &TaskReservation> {
+        let all = self.restricting.iter().filter_map(|number| self.of_tasks.get(*number));
+        all.filter(move |held| held.keeps(worker))
     }
 
     /// Adds the reservation of a task.
