@@ -90,6 +90,11 @@ pub(super) struct Slices {
     by_queue: BTreeMap<String, usize>,
     by_index: BTreeMap<IndexRef, usize>,
     by_token: BTreeMap<Token, usize>,
+    /// Indices whose slice is ending, and for how long they will end no other slice, ms.
+    ending: Vec<(IndexRef, u64)>,
+    /// Until when these indices end no other slice. A task that continues passes a stopped one within
+    /// moments, so both would stop for one waiting task.
+    resting: BTreeMap<IndexRef, Tick>,
     /// The GPU models of the cluster, and their values for the classes of the last cycle.
     models: Vec<String>,
     values: BTreeMap<(JobId, u32), Values>,

@@ -71,6 +71,9 @@ impl View {
         let models: Vec<String> = self.capacity.models.keys().cloned().collect();
         let mut known = if models == old.models { old.values } else { BTreeMap::new() };
         let mut slices = Slices { is_on: true, not_before: old.not_before, models, ..Slices::default() };
+        slices.resting = old.resting;
+        slices.resting.retain(|_, until| now < *until);
+        slices.resting.extend(old.ending.into_iter().map(|(at, ms)| (at, now.plus(ms))));
         for (queue, tasks) in self.sliced_tasks(&slices.models, now) {
             for entry in &tasks.entries {
                 let key = (entry.class.1, entry.class.2);
@@ -177,7 +180,8 @@ impl View {
         for (position, mut entry) in entries.into_iter().enumerate() {
             let place = first + position;
             entry.round = number;
-            entry.may_take = last_holder.is_some_and(|last| entry.is_chosen || position < last);
+            entry.may_take = last_holder.is_some_and(|last| entry.is_chosen || position < last)
+                && !slices.resting.contains_key(&entry.at);
             match entry.stage {
                 Stage::Waits(_) => {
                     slices.by_index.insert(entry.at, place);
@@ -187,7 +191,13 @@ impl View {
                     round.moving.extend(entry.moves().then_some(token));
                     round.upgrades.extend(entry.limited.is_some().then_some(place));
                 }
-                Stage::Stops(token) => round.moving.extend(entry.is_chosen.then_some(token)),
+                Stage::Stops(token) => {
+                    round.moving.extend(entry.is_chosen.then_some(token));
+                    if self.live.get(&token).is_some_and(|live| live.attempt.stop == Some(StopReason::Slice))
+                    {
+                        slices.ending.push((entry.at, slicing.slice_ms / 2));
+                    }
+                }
             }
             slices.entries.push(entry);
         }

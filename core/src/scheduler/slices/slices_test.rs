@@ -11,7 +11,7 @@ use crate::model::resources::{GpuAmount, GpuRequest};
 use crate::model::time::Tick;
 use crate::model::worker::Incarnation;
 use crate::reply::Reply;
-use crate::scheduler::{Policy, Preemption, View, plan};
+use crate::scheduler::{Plan, Policy, Preemption, View, plan};
 use crate::state::Applied;
 use crate::state::test_state::{TestJob, TestState, at, stored, whole, worker_spec};
 use crate::version::CURRENT;
@@ -134,6 +134,72 @@ fn slices_let_two_tasks_take_turns() {
     assert_eq!(cycle(&mut test), (vec![], vec![]), "both have had 70 s");
     test.tick = 150_000;
     assert_eq!(cycle(&mut test).0, [(first.job, second.token)]);
+}
+
+/// Plans a cycle with what the leader remembers of the last one.
+fn plan_after(test: &TestState, last: &mut View) -> Plan {
+    let old = std::mem::replace(last, view_of(test));
+    (last.backfill, last.slices) = (old.backfill, old.slices);
+    plan(last, Tick(test.tick), &Policy::default())
+}
+
+/// Starts a task with a checkpoint on each of two GPUs of worker 1.
+fn run_two(test: &mut TestState) -> [Running; 2] {
+    [0, 1].map(|device| {
+        let job = test.submit(&saving());
+        let token = test.place_on(1, at(job, 0, 0), &[device]).expect("placed");
+        test.start(1, token, at(job, 0, 0));
+        let running = Running { job, token, worker: 1 };
+        save(test, running);
+        running
+    })
+}
+
+fn stop_for(job: u64, running: Running) -> Preemption {
+    Preemption { at: at(job, 0, 0), tokens: vec![Token(running.token)] }
+}
+
+#[test]
+fn slices_stop_one_task_for_one_that_waits() {
+    let mut test = cluster(2, &SLICES);
+    let [first, second] = run_two(&mut test);
+    let new = test.submit(&saving());
+    let mut view = view_of(&test);
+    test.tick = 70_000;
+    assert_eq!(plan_after(&test, &mut view).preemptions, [stop_for(new, second)]);
+    test.apply(Command::Preempt { at: at(new, 0, 0), tokens: vec![Token(second.token)] });
+    assert!(plan_after(&test, &mut view).preemptions.is_empty(), "it is stopping");
+
+    save_and_end(&mut test, second);
+    test.tick = 72_000;
+    let planned = plan_after(&test, &mut view);
+    assert_eq!(planned.placements.iter().map(|one| one.at.job.0).collect::<Vec<_>>(), [new]);
+    assert!(planned.preemptions.is_empty(), "the first task has only just passed the second");
+
+    let token = test.place_on(1, at(new, 0, 0), &[1]).expect("placed");
+    test.start(1, token, at(new, 0, 0));
+    test.tick = 102_000;
+    assert_eq!(plan_after(&test, &mut view).preemptions, [stop_for(second.job, first)]);
+}
+
+#[test]
+fn slices_stop_no_task_for_the_reservation_of_one_that_comes_later() {
+    let mut test = cluster(2, &SLICES);
+    let old = run(&mut test, &saving(), 1);
+    test.tick = 600_000;
+    save_and_end(&mut test, old);
+    let [_, second] = run_two(&mut test);
+    let mut view = view_of(&test);
+    assert!(plan_after(&test, &mut view).preemptions.is_empty());
+    assert_eq!(view.task_reservations().len(), 1);
+
+    test.tick = 670_000;
+    let new = test.submit(&saving());
+    assert_eq!(plan_after(&test, &mut view).preemptions, [stop_for(new, second)]);
+    test.apply(Command::Preempt { at: at(new, 0, 0), tokens: vec![Token(second.token)] });
+    for _ in 0..2 {
+        assert!(plan_after(&test, &mut view).preemptions.is_empty(), "one is enough");
+    }
 }
 
 #[test]

@@ -8,7 +8,7 @@ use super::super::plan::{Cycle, Facts, Then};
 use super::super::preempt::Preemption;
 use super::super::ranking::Ask;
 use super::super::turns::Turn;
-use super::super::view::View;
+use super::super::view::{Class, View};
 use super::{Entry, Slices, Stage};
 use crate::command::Placement;
 use crate::model::ids::WorkerId;
@@ -57,6 +57,9 @@ impl Cycle {
         if !entry.is_chosen && (!round.upgrades.is_empty() || round.moving.iter().copied().any(is_moving)) {
             return Then::NextClass;
         }
+        if entry.is_chosen && entry.may_take {
+            self.release_behind(view, board, &turn.opened);
+        }
         let mut then = Then::NextClass;
         for common in entry.limited.as_deref().into_iter().chain([turn.opened.common]) {
             (turn.opened.common, turn.opened.facts) = (common, None);
@@ -67,6 +70,20 @@ impl Cycle {
             }
         }
         then
+    }
+
+    /// Ends the reservations of the tasks of the same queue that have not had their turn. They may be older,
+    /// but come later in the order, and would take the GPUs of the attempts that stop for this task.
+    fn release_behind(&mut self, view: &View, board: &mut CapacityIndex, opened: &Opened<'_>) {
+        let waiting = self.reservations.of_tasks.iter().filter(|held| !held.is_renewed);
+        let behind: Vec<Class> = waiting
+            .map(|held| &held.need.asker)
+            .filter(|holder| holder.spec.queue == opened.job.spec.queue && holder.class < opened.class)
+            .map(|holder| holder.class)
+            .collect();
+        for class in behind {
+            self.release(view, board, class);
+        }
     }
 
     /// Stops the attempts for which a faster model still has room after the placements of this cycle. Each
