@@ -240,7 +240,7 @@ fn table(jobs: &JobsDoc, now_ms: i64) -> String {
         table.row([
             job.id.to_string(),
             job.name.clone(),
-            job.state.clone(),
+            summary::job_state(&job.state, &job.tasks).to_owned(),
             job.queue.clone(),
             job.user.clone(),
             summary::fraction(&job.tasks),

@@ -192,7 +192,8 @@ pub fn cause(attempt: &AttemptDoc) -> String {
 
 fn job_text(job: &JobDoc, now_ms: i64) -> String {
     let zone = Zone::of(&job.submitted);
-    let mut out = format!("job {} `{}` {}", job.id, job.name, Screen::stdout().state(&job.state));
+    let state = summary::job_state(&job.state, &job.counts);
+    let mut out = format!("job {} `{}` {}", job.id, job.name, Screen::stdout().state(state));
     if let Some(code) = job.exit_code {
         let _ = write!(out, " (exit code {code})");
     }
@@ -205,7 +206,9 @@ fn job_text(job: &JobDoc, now_ms: i64) -> String {
         zone.time(&job.submitted)
     );
     let took = time::took(job.started.as_deref(), job.ended.as_deref(), now_ms);
-    if !took.is_empty() {
+    if !took.is_empty() && matches!(state, "waiting" | "held") {
+        let _ = write!(out, ", first started {took} ago");
+    } else if !took.is_empty() {
         let _ = write!(out, ", {} {took}", if job.ended.is_some() { "took" } else { "running for" });
     }
     if !job.labels.is_empty() {
