@@ -1,6 +1,6 @@
 //! The alert rules with real faults: a real Prometheus reads clusters, and each fault must make its alerts
 //! fire. Waiting times and thresholds are shorter than those of the rules, which `tests/alerts` tests with
-//! invented values.
+//! invented values. The alerts about space, time and memory are in `alerts_resources.rs`.
 
 use crate::disk::{Mount, fill};
 use crate::prometheus::{Prometheus, program};
@@ -17,28 +17,21 @@ use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
 const RULES: &str = "ansible/roles/monitoring/files/alerts.yaml";
-/// Thresholds that a healthy machine or a short test does not reach, and the ones of this test.
-const THRESHOLDS: [(&str, &str); 12] = [
-    ("muster_disk_size_bytes < 0.1", "muster_disk_size_bytes < 1"),
-    ("< 5e9", "< 1e18"),
+/// Numbers of faults that a short test does not reach, and the ones of this test: the first fault counts.
+const THRESHOLDS: [(&str, &str); 5] = [
     ("muster_store_errors_total[10m])) > 10", "muster_store_errors_total[10m])) > 0"),
-    ("{operation=\"look\"}[10m]) > 1", "{operation=\"look\"}[10m]) > 0"),
     ("muster_workers_lost_total[1h])) > 5", "muster_workers_lost_total[1h])) > 0"),
     ("{state=\"failed\"}[30m])) > 20", "{state=\"failed\"}[30m])) > 0"),
     ("muster_failed_launches_total[15m])) > 10", "muster_failed_launches_total[15m])) > 0"),
-    ("> 26 * 3600", "> 0"),
     ("DeadlineExceeded\"}[5m])) > 10", "DeadlineExceeded\"}[5m])) > 0"),
-    ("POST /v1/jobs\"}[10m]))) > 5", "POST /v1/jobs\"}[10m]))) > 0"),
-    ("process_max_fds > 0.8", "process_max_fds > 0"),
-    ("> 4e9", "> 0"),
 ];
 
-/// The rules with the thresholds of this test, and without waiting times.
-fn rules() -> String {
+/// The rules without waiting times, with [`THRESHOLDS`] and with `more` replaced thresholds.
+pub(crate) fn rules(more: &[(&str, &str)]) -> String {
     let text = std::fs::read_to_string(in_checkout(RULES)).expect(RULES);
     let lines = text.lines().filter(|line| !line.trim_start().starts_with("for: "));
     let mut rules = lines.collect::<Vec<_>>().join("\n");
-    for (real, shorter) in THRESHOLDS {
+    for &(real, shorter) in THRESHOLDS.iter().chain(more) {
         assert!(rules.contains(real), "the rules have no {real}");
         rules = rules.replace(real, shorter);
     }
@@ -46,7 +39,7 @@ fn rules() -> String {
 }
 
 /// The names of the alerts that fire now.
-fn firing(prometheus: &Prometheus) -> BTreeSet<String> {
+pub(crate) fn firing(prometheus: &Prometheus) -> BTreeSet<String> {
     let alerts = prometheus.get("/api/v1/alerts")["alerts"].as_array().cloned().unwrap_or_default();
     let firing = alerts.iter().filter(|alert| alert["state"] == "firing");
     firing.filter_map(|alert| alert["labels"]["alertname"].as_str()).map(str::to_owned).collect()
@@ -87,7 +80,7 @@ fn alerts_fire_when_their_faults_are_injected() {
     cluster.wait_workers(1);
 
     let rules_file = files.path().join("rules.yaml");
-    std::fs::write(&rules_file, rules()).expect("write the rules");
+    std::fs::write(&rules_file, rules(&[])).expect("write the rules");
     let ca = format!("{}/tls/ca.pem", cluster.member_dir(0));
     let prometheus = Prometheus::start(
         &program,
@@ -121,22 +114,12 @@ fn alerts_fire_when_their_faults_are_injected() {
     let first = [
         "MusterCertificateExpires",
         "MusterDiskFull",
-        "MusterDiskLow",
-        "MusterMemoryHigh",
-        "MusterOpenFiles",
-        "MusterStoreSlow",
         "MusterWithoutBackup",
         "MusterWorkerCertificateExpires",
-        "MusterWorkerDiskLow",
     ];
     until_firing(&prometheus, "the first faults", &first);
 
-    // 2. The last backup is old.
-    let backup = cluster.dir.path().join("backup").display().to_string();
-    let _ = cluster.cli.run(&["cluster", "backup", &backup]).ok();
-    until_firing(&prometheus, "an old backup", &["MusterBackupTooOld"]);
-
-    // 3. A GPU fails, and then each task.
+    // 2. A GPU fails, and then each task.
     let gpus = cluster.cli.json(&["gpus"]).expect("the GPUs");
     let gpu = gpus["devices"][0]["uuid"].as_str().expect("a GPU");
     let mut faults = std::fs::File::create(cluster.dir.path().join("w1/gpu-faults")).expect("a file");
@@ -146,14 +129,14 @@ fn alerts_fire_when_their_faults_are_injected() {
     let _failing = cluster.submit(&cluster.file("failing.yaml", failing));
     until_firing(&prometheus, "failing tasks", &["MusterTasksFail"]);
 
-    // 4. A worker is lost.
+    // 3. A worker is lost.
     let config = cluster.file("w2.toml", tls);
     cluster.add_worker("w2", &["--config", &config, "--notice-sources", ""]);
     cluster.wait_workers(2);
     cluster.kill_agent("w2");
     until_firing(&prometheus, "a lost worker", &["MusterWorkersLost", "MusterWorkersUnstable"]);
 
-    // 5. The parent process of the tasks is killed, and then hangs.
+    // 4. The parent process of the tasks is killed, and then hangs.
     let job = cluster.submit(
         &cluster.file("long.yaml", "name: long\ntasks: {t: {run: 'echo started; exec sleep 600'}}\n"),
     );
@@ -165,7 +148,7 @@ fn alerts_fire_when_their_faults_are_injected() {
     until_firing(&prometheus, "a shim that hangs", &["MusterShimHangs"]);
     signal_shims(&cluster, "w1", Signal::SIGCONT);
 
-    // 6. Calls fail.
+    // 5. Calls fail.
     let (address, bearer) = (full.member_address(0), format!("Bearer {}", full.user_token()));
     let body = r#"{"name": "a", "tasks": {"a": {"run": "true"}}}"#;
     let submit = Http::new(&address, "POST", "/v1/jobs").header("authorization", &bearer);
@@ -176,23 +159,23 @@ fn alerts_fire_when_their_faults_are_injected() {
         let growth = prometheus.query("increase(muster_requests_total{code=\"503\"}[5m])");
         if growth.iter().any(|growth| *growth > 0.0) { Ok(()) } else { Err(growth) }
     });
-    until_firing(&prometheus, "failing calls", &["MusterApiFails", "MusterApiSlow"]);
+    until_firing(&prometheus, "failing calls", &["MusterApiFails"]);
 
-    // 7. The store is away when a task ends.
+    // 6. The store is away when a task ends.
     let store = cluster.dir.path().join("store");
     std::fs::rename(&store, store.with_extension("away")).expect("rename");
     let _ = cluster.cli.run(&["cancel", &job.to_string()]).ok();
     let expected = ["MusterStoreDown", "MusterStoreErrors", "MusterLogsNotStored"];
     until_firing(&prometheus, "an outage of the store", &expected);
 
-    // 8. The only member is down.
+    // 7. The only member is down.
     cluster.kill_member(0);
     let expected = ["MusterMemberDown", "MusterWithoutLeader", "MusterWorkerCutOff"];
     until_firing(&prometheus, "a dead member", &expected);
 }
 
 /// Adds the worker `w1` with a cache of 1 MiB, and starts a Prometheus that has read it and the member.
-fn watch_worker(program: &Path, cluster: &mut Cluster) -> Prometheus {
+pub(crate) fn watch_worker(program: &Path, cluster: &mut Cluster) -> Prometheus {
     let metrics = format!("127.0.0.1:{}", free_port());
     cluster.add_worker("w1", &[&WORKER[..], &["--cache", "1MiB", "--metrics-listen", &metrics]].concat());
     cluster.wait_workers(1);
@@ -204,7 +187,7 @@ fn watch_worker(program: &Path, cluster: &mut Cluster) -> Prometheus {
          - job_name: muster\n    authorization: {{credentials: \"{}\"}}\n    \
          static_configs: [{{targets: [\"{}\"]}}]\n  \
          - job_name: muster-workers\n    static_configs: [{{targets: [\"{metrics}\"]}}]\n",
-        cluster.file("rules.yaml", &rules()),
+        cluster.file("rules.yaml", &rules(&[])),
         cluster.user_token(),
         cluster.member_address(0),
     );
@@ -217,7 +200,7 @@ fn watch_worker(program: &Path, cluster: &mut Cluster) -> Prometheus {
 }
 
 /// Checks that an alert is silent before its fault and fires after it.
-fn fires_after(prometheus: &Prometheus, alert: &str, fault: impl FnOnce()) {
+pub(crate) fn fires_after(prometheus: &Prometheus, alert: &str, fault: impl FnOnce()) {
     assert!(!firing(prometheus).contains(alert), "{alert} fires without its fault");
     fault();
     until_firing(prometheus, alert, &[alert]);

@@ -5,6 +5,7 @@
 
 mod access;
 mod alerts;
+mod alerts_resources;
 mod artifacts;
 mod as_typed;
 mod autoscale;
