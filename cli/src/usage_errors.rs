@@ -126,17 +126,61 @@ fn without_dashes(verb: &Verb<'_>, words: &[String], argument: &str) -> Option<F
     if verb.names != ["run"] || argument.starts_with('-') {
         return None;
     }
-    let with_dashes = |at: usize| [&words[..at], &["--".to_owned()], &words[at..]].concat();
     // The same word can also be the value of an option, so only a valid command line is suggested.
-    let fixed = (verb.end..words.len())
+    let (before, command) = (verb.end..words.len())
         .filter(|at| words[*at] == argument)
-        .map(with_dashes)
-        .find(|line| Cli::try_parse_from(line).is_ok())?;
-    let line: Vec<String> = fixed.iter().skip(1).map(|word| quoted(word)).collect();
-    Some(
-        Failure::usage(format!("`{argument}` is not an option; the command to run follows after --"))
-            .hint(format!("put -- before the command: muster {}", line.join(" "))),
-    )
+        .map(|at| words.split_at(at))
+        .find(|(before, command)| with_dashes(before, command).is_some())?;
+    let unchanged = with_dashes(before, command)?;
+    let (options, rest) = split_own_options(verb, command);
+    let hint = match options.first() {
+        None if is_shell_line(command) => format!("put -- and a shell before the command: {unchanged}"),
+        None => format!("put -- before the command: {unchanged}"),
+        Some(option) => {
+            let moved = with_dashes(&[before, options.as_slice()].concat(), &rest);
+            let moved = moved.unwrap_or_else(|| "muster run OPTIONS -- COMMAND".to_owned());
+            // Programs have options with the same names, such as `--workers`.
+            let otherwise = if is_shell_line(&rest) {
+                String::new()
+            } else {
+                format!("; if {option} is meant for `{argument}`: {unchanged}")
+            };
+            format!("options of muster go before --, and the command after it: {moved}{otherwise}")
+        }
+    };
+    let message = format!("`{argument}` is not an option; the command to run follows after --");
+    Some(Failure::usage(message).hint(hint))
+}
+
+/// The command line with `--` before `command`, quoted for a shell. `None` if it is not valid.
+fn with_dashes(before: &[String], command: &[String]) -> Option<String> {
+    let between: &[&str] = if is_shell_line(command) { &["--", "sh", "-c"] } else { &["--"] };
+    let mut line: Vec<&str> = before.iter().map(String::as_str).collect();
+    line.extend(between.iter().copied());
+    line.extend(command.iter().map(String::as_str));
+    let shown: Vec<String> = line.iter().copied().skip(1).map(quoted).collect();
+    Cli::try_parse_from(line).is_ok().then(|| format!("muster {}", shown.join(" ")))
+}
+
+/// Whether the command is one word with spaces, as in `'echo hi | wc'`. Without a shell, the whole word
+/// would be the name of the program.
+fn is_shell_line(command: &[String]) -> bool {
+    matches!(command, [word] if word.contains(char::is_whitespace))
+}
+
+/// Splits `command` into the options of `verb` with their values, and the other words.
+fn split_own_options(verb: &Verb<'_>, command: &[String]) -> (Vec<String>, Vec<String>) {
+    let (mut options, mut rest) = (Vec::new(), Vec::new());
+    let mut is_value = false;
+    for word in command {
+        if is_value || verb.option(word.split('=').next().unwrap_or_default()).is_some() {
+            is_value = !is_value && verb.takes_next_word(word);
+            options.push(word.clone());
+        } else {
+            rest.push(word.clone());
+        }
+    }
+    (options, rest)
 }
 
 /// `--gpus -1`: clap takes a negative number for an option.
@@ -280,6 +324,40 @@ mod tests {
         ];
         for (line, hint) in cases {
             let hint = format!("put -- before the command: {hint}");
+            assert_eq!(failure(line).unwrap().hint, Some(hint), "{line:?}");
+        }
+    }
+
+    #[test]
+    fn run_with_a_quoted_command_line_suggests_a_shell() {
+        let hint = failure(&["muster", "run", "echo hi | wc"]).unwrap().hint.unwrap();
+        assert_eq!(hint, "put -- and a shell before the command: muster run -- sh -c 'echo hi | wc'");
+    }
+
+    #[test]
+    fn run_with_an_option_after_the_command_moves_it_before_the_dashes() {
+        let cases: [(&[&str], &str); 4] = [
+            (
+                &["muster", "run", "echo", "hi", "--gpus", "1"],
+                "muster run --gpus 1 -- echo hi; if --gpus is meant for `echo`: \
+                 muster run -- echo hi --gpus 1",
+            ),
+            (
+                &["muster", "run", "fit", "--gpus=1", "--lr", "2", "-d"],
+                "muster run --gpus=1 -d -- fit --lr 2; if --gpus=1 is meant for `fit`: \
+                 muster run -- fit --gpus=1 --lr 2 -d",
+            ),
+            (
+                &["muster", "run", "echo", "--gpus"],
+                "muster run OPTIONS -- COMMAND; if --gpus is meant for `echo`: muster run -- echo --gpus",
+            ),
+            (
+                &["muster", "run", "echo hi | wc", "--gpus", "1"],
+                "muster run --gpus 1 -- sh -c 'echo hi | wc'",
+            ),
+        ];
+        for (line, hint) in cases {
+            let hint = format!("options of muster go before --, and the command after it: {hint}");
             assert_eq!(failure(line).unwrap().hint, Some(hint), "{line:?}");
         }
     }

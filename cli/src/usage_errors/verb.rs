@@ -50,15 +50,20 @@ impl<'c> Verb<'c> {
         self.definition.get_arguments().chain(self.program.get_arguments())
     }
 
-    /// Whether the next word is the value of this option. Otherwise the option has none, or ends
-    /// with it.
-    pub fn takes_next_word(&self, option: &str) -> bool {
-        let short = option.chars().nth(1).filter(|_| option.chars().count() == 2);
-        let is_it = |arg: &&Arg| match option.strip_prefix("--") {
+    /// The definition of an option such as `--gpus` or `-e`. `None` if the word is no option here.
+    pub fn option(&self, word: &str) -> Option<&'c Arg> {
+        let short = word.chars().nth(1).filter(|_| word.starts_with('-') && word.chars().count() == 2);
+        let is_it = |arg: &&Arg| match word.strip_prefix("--") {
             Some(long) => arg.get_long() == Some(long),
             None => short.is_some() && arg.get_short() == short,
         };
-        self.arguments().find(is_it).is_some_and(|arg| arg.get_action().takes_values())
+        self.arguments().find(is_it)
+    }
+
+    /// Whether the next word is the value of this option. Otherwise the option has none, or ends
+    /// with it.
+    pub fn takes_next_word(&self, option: &str) -> bool {
+        self.option(option).is_some_and(|arg| arg.get_action().takes_values())
     }
 }
 
