@@ -89,7 +89,7 @@ fn explain_names_the_holders_and_the_expected_start_of_a_gang() {
     assert!(earliest < expected && expected < latest, "{why}");
     assert!((55..=610).contains(&expected), "the holders end within their limit of 600 minutes: {why}");
     let text = dev.cli.run(&["explain", &id]).ok();
-    assert!(text.contains("(used by jobs 1, 2)") && text.contains("estimated start: "), "{text}");
+    assert!(text.contains("(jobs 1, 2)") && text.contains("estimated start: "), "{text}");
     let last = dev.cli.json(&["explain", &format!("{id}.test")]).unwrap();
     assert_eq!(last["chain"][0]["task"], "train", "{last}");
     assert!(time(&last["estimated_start"]) > time(&last["chain"][0]["estimated_start"]), "{last}");

@@ -34,7 +34,7 @@ fn explain_at_names_the_job_that_held_the_gpus_and_refuses_other_times() {
     let holder = &doc["past"]["holders"][0];
     assert_eq!((&holder["attempt"], &holder["gpus"]), (&json!("1.t#1"), &json!(2)), "{doc}");
     let text = cluster.cli.run(&["explain", "2", "--at", submitted]).ok();
-    assert!(text.contains("other tasks used the resources (used by job 1)"), "{text}");
+    assert!(text.contains("other tasks used the resources (job 1)"), "{text}");
     assert!(text.contains("not known:"), "{text}");
 
     let get = |at: &str| {

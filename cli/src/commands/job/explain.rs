@@ -195,16 +195,26 @@ fn next_step(end: &EndDoc) -> String {
 
 /// The lines of a waiting task. `verb` stands before its state.
 pub(super) fn of_task(out: &mut String, task: &TaskExplainDoc, verb: &str) {
-    let _ = write!(out, "\ntask {} {verb} {}", task.task, task.state);
+    // The name of the state `ready` suggests that the task is about to start.
+    let is_queued = task.state == "ready";
+    let state = if is_queued { "queued" } else { task.state.as_str() };
+    let _ = write!(out, "\ntask {} {verb} {state}", task.task);
+    let mut of_queue = Vec::new();
     match task.position {
-        Some(_) if task.has_time_slices => out.push_str(" in a queue with time slices"),
+        Some(_) if task.has_time_slices => of_queue.push("has time slices".to_owned()),
+        Some(position) if is_queued => {
+            let _ = write!(out, " at position {position}");
+        }
         Some(position) => {
             let _ = write!(out, ", position {position} in the queue");
         }
         None => {}
     }
     if let Some(percent) = task.queue_share_percent {
-        let _ = write!(out, ", which uses {percent} % of the cluster");
+        of_queue.push(format!("uses {percent} % of the cluster"));
+    }
+    if !of_queue.is_empty() {
+        let _ = write!(out, "; its queue {}", of_queue.join(" and "));
     }
     out.push('\n');
     for blocker in &task.blockers {
@@ -232,7 +242,7 @@ pub fn line(blocker: &BlockerDoc, workers: u64) -> String {
     line.push_str(&localized(&blocker.reason));
     if !blocker.holders.is_empty() {
         let ids: Vec<String> = blocker.holders.iter().map(u64::to_string).collect();
-        let _ = write!(line, " (used by {} {})", if ids.len() == 1 { "job" } else { "jobs" }, ids.join(", "));
+        let _ = write!(line, " ({} {})", if ids.len() == 1 { "job" } else { "jobs" }, ids.join(", "));
     }
     line
 }
@@ -270,9 +280,9 @@ mod tests {
         let expected = "\
 job 9 is pending
 
-task train is ready, position 4 in the queue
+task train is queued at position 4
   the task needs 5 workers at the same time; the cluster has 3
-  2 of 3 workers: its resources are in use (used by jobs 3, 7)
+  2 of 3 workers: its resources are in use (jobs 3, 7)
   1 of 3 workers: no GPU
 hint: ask for at most 2 GPUs: worker w1 has room for that now
 no estimated start time
@@ -387,10 +397,12 @@ hint: raise `resources.memory` (`--memory`)
             state,
             position: Some(3),
             has_time_slices: true,
+            queue_share_percent: Some(50),
             ..TaskExplainDoc::default()
         };
         let mut out = String::new();
         of_task(&mut out, &task, "is");
-        assert!(out.starts_with("\ntask t is ready in a queue with time slices\n"), "{out}");
+        let expected = "\ntask t is queued; its queue has time slices and uses 50 % of the cluster\n";
+        assert!(out.starts_with(expected), "{out}");
     }
 }

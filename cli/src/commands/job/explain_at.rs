@@ -141,7 +141,7 @@ mod tests {
         let rest = "job 9 was pending
 
 task train was waiting
-  2 of 3 workers: in use (used by job 3)
+  2 of 3 workers: in use (job 3)
   1 of 3 workers: there was room
 not listed: 2 holders
 

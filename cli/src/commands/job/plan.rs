@@ -70,7 +70,10 @@ fn text(doc: &PlanDoc) -> String {
     let _ = writeln!(out, "preempts: {victims}");
     let _ = match doc.cost_usd {
         Some(cost) => writeln!(out, "cost: {} USD if each task uses all of its time", usd(cost)),
-        None => writeln!(out, "cost: unknown; it needs a `timeout` and a known worker for each task"),
+        None => writeln!(
+            out,
+            "cost: unknown; a task has no `timeout`, or no worker has the resources that it requests"
+        ),
     };
     for PlannedTaskDoc { explanation, starts_now, indices, indices_starting_now, workers } in &doc.tasks {
         let workers = workers.join(", ");

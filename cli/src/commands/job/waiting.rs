@@ -117,7 +117,7 @@ mod tests {
             tasks: vec![task],
             ..ExplainDoc::default()
         };
-        let expected = "2 of 3 workers: its resources are in use (used by job 7)";
+        let expected = "2 of 3 workers: its resources are in use (job 7)";
         assert_eq!(reason(&doc).as_deref(), Some(expected));
         doc.blockers.clear();
         assert_eq!(reason(&doc).as_deref(), Some("it is next in the queue"));
