@@ -204,6 +204,18 @@ fn too_complex(text: &str) -> bool {
     false
 }
 
+/// The hint for `when: failed` on a task: only the `when` of an entry of `needs` takes a result.
+fn need_hint(result: &str, needs: &[&str]) -> String {
+    let after = match result {
+        "succeeded" => "a success",
+        "failed" => "a failure",
+        "skipped" => "a skipped task",
+        _ => "any result",
+    };
+    let task = if let [only] = needs { *only } else { "NAME" };
+    format!("to run after {after}, write `needs: [{{task: {task}, when: {result}}}]` instead")
+}
+
 struct Walk<'a> {
     scope: &'a Scope<'a>,
     /// Names bound by the surrounding loops.
@@ -331,6 +343,9 @@ impl Walk<'_> {
             }
             (Scope::When(Some(names)), _) if names.params.contains(&root) => {
                 write(format!("write params.{root}"))
+            }
+            (Scope::When(Some(names)), "succeeded" | "failed" | "finished" | "skipped") => {
+                write(need_hint(root, names.tasks))
             }
             (Scope::When(_), _) => unknown(1, &["tasks", "params", "job"], ""),
         }

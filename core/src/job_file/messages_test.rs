@@ -13,6 +13,32 @@ fn errors(text: &str) -> Vec<String> {
 }
 
 #[test]
+fn when_with_a_result_points_to_needs() {
+    for (fields, hint) in [
+        ("when: failed", "to run after a failure, write `needs: [{task: NAME, when: failed}]` instead"),
+        (
+            "needs: a, when: finished",
+            "to run after any result, write `needs: [{task: a, when: finished}]` instead",
+        ),
+    ] {
+        let found = errors(&format!("tasks:\n  a: {{run: x}}\n  b: {{run: y, {fields}}}\n"));
+        assert!(found.len() == 1 && found[0].ends_with(hint), "{found:?}");
+    }
+}
+
+#[test]
+fn checkpoint_interval_asks_for_a_signal_that_saves() {
+    for (fields, start) in [
+        ("every: 10m", "`every` needs a `checkpoint.signal`: name the signal"),
+        ("every: 10m, signal: SIGTERM", "`every` needs a `checkpoint.signal` other than SIGTERM: name"),
+    ] {
+        let text = task(&format!("checkpoint: {{{fields}}}"));
+        let (_, checked) = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect("job");
+        assert!(checked.warnings.iter().any(|warning| warning.message.starts_with(start)), "{fields}");
+    }
+}
+
+#[test]
 fn when_names_the_task_that_is_not_needed() {
     let when = |when: &str| {
         errors(&format!(

@@ -122,11 +122,12 @@ fn task_fields(name: &str, t: &TaskFile, defaults: Option<&DefaultsFile>, found:
     let signal = checkpoint.signal.as_deref().and_then(signal_number);
     let settle = checkpoint.settle.map_or(CheckpointSpec::default().settle_ms, |settle| settle.get());
     if checkpoint.every.is_some() && signal.is_none_or(|signal| signal == SIGTERM) {
-        found.warn(
-            &format!("tasks.{name}"),
-            "checkpoint.every",
-            "Muster cannot ask the task to save: add a signal that it handles, as in `signal: SIGUSR1`",
+        let other = if signal.is_some() { " other than SIGTERM" } else { "" };
+        let message = format!(
+            "`every` needs a `checkpoint.signal`{other}: name the signal on which your program saves, \
+             such as SIGUSR1"
         );
+        found.warn(&format!("tasks.{name}"), "checkpoint.every", &message);
     } else if checkpoint.watch.is_some() && checkpoint.every.is_some_and(|every| every.get() <= settle) {
         found.warn(
             &format!("tasks.{name}"),
