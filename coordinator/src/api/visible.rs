@@ -19,12 +19,14 @@ pub(super) fn may_change(state: &State, queue: &str) -> bool {
     call::may(state.access().namespace_of(queue))
 }
 
-/// Checks that the caller may make the current call for a job of this queue.
+/// Checks that the caller may make the current call for a job of this queue. A stream or a wait of the call
+/// ends when that no longer holds.
 ///
 /// # Errors
 /// The caller may only see the job, or not even that.
 pub(super) fn check_job(state: &State, id: JobId, queue: &str) -> Result<(), ApiError> {
     if may_change(state, queue) {
+        call::concerns(id, queue);
         return Ok(());
     }
     if !sees_queue(state, queue) {

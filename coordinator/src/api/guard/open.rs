@@ -1,5 +1,5 @@
 //! Ends streams that are open for long, such as followed output, when their call is no longer allowed:
-//! its token was revoked or has expired, or its user has lost the role.
+//! its token was revoked or has expired, its user has lost the role, or its job has moved to another namespace.
 
 use super::Guard;
 use crate::error::ApiError;
@@ -33,10 +33,23 @@ fn denial(call: &Call, state: &State, has_previous: bool, now: Wall) -> Option<A
         None => access.grants_of(FIRST_USER).into_iter().collect(),
     };
     if call.rule.allows(&grants, None) {
-        return None;
+        return hidden_job(call, &grants, state);
     }
     let caller = Identity { user: user.clone(), grants, is_shared: *is_shared, token: token.clone() };
     Some(ApiError::Forbidden(Forbidden::of(&caller, call.rule.needed())))
+}
+
+/// The error for a call whose job is now in a namespace that these grants do not cover.
+fn hidden_job(call: &Call, grants: &[Grant], state: &State) -> Option<ApiError> {
+    let (id, first_queue) = call.job.get()?;
+    // The job may have moved to another queue. The state has no queue for a forgotten job.
+    let queue: &str = match (state.job(*id), state.archived().get(id)) {
+        (Some(job), _) => &job.spec.queue,
+        (None, Some(job)) => &job.queue,
+        (None, None) => first_queue,
+    };
+    let is_allowed = call.rule.allows(grants, Some(state.access().namespace_of(queue)));
+    (!is_allowed).then_some(ApiError::NoJob(id.0))
 }
 
 impl Guard {
@@ -93,9 +106,12 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::visible::check_job;
+    use crate::security::access::call::within;
     use crate::security::access::rule_of;
     use muster_core::command::{Command, Request};
     use muster_core::model::access::{AccessChange, Role};
+    use muster_core::model::ids::JobId;
     use muster_core::model::time::Stamp;
     use muster_core::state::Entry;
     use tonic::{Code, Status};
@@ -113,13 +129,36 @@ mod tests {
         assert!(matches!(whole[..], [Ok(1)]), "{whole:?}");
     }
 
+    fn apply(state: &mut State, index: u64, change: AccessChange) {
+        let request = Request { id: format!("r{index}"), user: FIRST_USER.to_owned() };
+        let command = Command::ChangeAccess { request, change: Box::new(change) };
+        state.apply(Entry { index, stamp: Stamp::default(), command: &command });
+    }
+
+    #[tokio::test]
+    async fn open_stream_ends_when_its_job_moves_to_another_namespace() {
+        let (id, user) = (|| "t1".to_owned(), || "bob".to_owned());
+        let grant = || Grant { role: Role::Viewer, namespace: Some("vision".to_owned()) };
+        let move_to = |namespace: &str| AccessChange::SetNamespace {
+            queue: "research".to_owned(),
+            namespace: namespace.to_owned(),
+        };
+        let mut state = State::new();
+        apply(&mut state, 1, move_to("vision"));
+        let token =
+            AccessChange::AddToken { id: id(), user: user(), grant: grant(), hash: [1; 32], ttl_ms: None };
+        apply(&mut state, 2, token);
+        let (name, rule) = rule_of("Api/Logs").expect("a call");
+        let caller = Identity { user: user(), grants: vec![grant()], is_shared: false, token: Some(id()) };
+        let call = Arc::new(Call::new(name, rule, caller, String::new()));
+        within(call.clone(), async { check_job(&state, JobId(4), "research") }).await.expect("allowed");
+        assert!(denial(&call, &state, false, Wall(1)).is_none());
+        apply(&mut state, 3, move_to("speech"));
+        assert!(matches!(denial(&call, &state, false, Wall(1)), Some(ApiError::NoJob(4))));
+    }
+
     #[test]
     fn open_stream_names_why_its_token_has_ended() {
-        let apply = |state: &mut State, index: u64, change: AccessChange| {
-            let request = Request { id: format!("r{index}"), user: FIRST_USER.to_owned() };
-            let command = Command::ChangeAccess { request, change: Box::new(change) };
-            state.apply(Entry { index, stamp: Stamp::default(), command: &command });
-        };
         let (id, user, grant) = (|| "t1".to_owned(), || "bob".to_owned(), || Grant::everywhere(Role::Viewer));
         let (name, rule) = rule_of("Api/ListEvents").expect("a call");
         let caller = Identity { user: user(), grants: vec![grant()], is_shared: false, token: Some(id()) };

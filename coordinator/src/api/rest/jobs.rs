@@ -12,6 +12,7 @@ use super::page;
 use super::problem::Problem;
 use super::wait;
 use crate::error::ApiError;
+use crate::security::access::call;
 use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::header::LOCATION;
 use axum::http::{HeaderValue, StatusCode, Uri};
@@ -448,7 +449,11 @@ async fn get(
         // An unknown job is an error at once.
         service.target(&id.to_string()).await?;
         // After the wait, the response is the job as it is then.
-        let _ = tokio::time::timeout(wait, until_final(&service, JobId(id))).await;
+        let denied = service.guard.until_denied(call::current());
+        tokio::select! {
+            _ = tokio::time::timeout(wait, until_final(&service, JobId(id))) => {}
+            error = denied => return Err(error.into()),
+        }
     }
     Ok(Doc(match asked.fields {
         Some(Fields::Summary) => service.get_job_summary(&id.to_string()).await?,

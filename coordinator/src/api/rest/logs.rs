@@ -155,8 +155,14 @@ async fn get(
 /// The output after a position, as far as it exists.
 async fn page(service: &Service, query: LogQuery, after: &str, wait: Duration) -> Result<Response, Problem> {
     let timestamps = query.timestamps;
-    let page = service.paged_log(query, after).await?.next(wait).await?;
-    Ok(answer(page, timestamps))
+    let mut log = service.paged_log(query, after).await?;
+    // A call that waits for output ends when it is no longer allowed, as a stream does.
+    let denied = service.guard.until_denied(call::current());
+    tokio::select! {
+        biased;
+        error = denied => Err(error.into()),
+        page = log.next(wait) => Ok(answer(page?, timestamps)),
+    }
 }
 
 /// The response with this page.

@@ -2,11 +2,12 @@
 //!
 //! Outside of a call, as in the tasks of the member itself and in streams that a call has opened, there
 //! is no limit. Such a stream belongs to an object that was checked when it was opened; the guard ends it
-//! when the caller loses the role.
+//! when the caller loses the role, or when its job moves to a namespace in which the caller has none.
 
 use super::rule::Rule;
 use super::user_token::LOGIN_LETTER;
 use muster_core::model::access::{Grant, Role};
+use muster_core::model::ids::JobId;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -55,6 +56,8 @@ pub struct Call {
     pub named: OnceLock<String>,
     /// What the call changes, if that is not in the log, or what it reads, for the audit log.
     pub object: OnceLock<String>,
+    /// The job that the call is about, and its queue when the call began.
+    pub job: OnceLock<(JobId, String)>,
     /// Whether the call is in the audit log.
     pub is_recorded: AtomicBool,
     /// Whether its token follows from the previous secret of the cluster, and ends with it.
@@ -71,6 +74,7 @@ impl Call {
             from,
             named: OnceLock::new(),
             object: OnceLock::new(),
+            job: OnceLock::new(),
             is_recorded: AtomicBool::new(false),
             is_of_previous: AtomicBool::new(false),
         }
@@ -129,6 +133,11 @@ pub fn user(named: String, of_token: String) -> String {
     }
     let _ = CURRENT.try_with(|call| call.named.set(named.clone()));
     named
+}
+
+/// Notes the job that the current call is about, so that the guard can check its namespace again.
+pub fn concerns(job: JobId, queue: &str) {
+    let _ = CURRENT.try_with(|call| call.job.set((job, queue.to_owned())));
 }
 
 /// Notes that the current call is in the audit log.
