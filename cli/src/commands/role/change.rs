@@ -63,8 +63,7 @@ impl Args {
         let users =
             client.document::<UsersDoc>(async |api| api.access.list_users(ListRequest {}).await).await;
         let Ok((_, UsersDoc { users })) = users else {
-            let has = if grants { "has" } else { "does not have" };
-            output::talk(&format!("{} {has} the role {}", self.user, text(&asked)));
+            output::talk(&outcome(&self.user, &asked, grants, is_changed));
             return Ok(DONE);
         };
         let user = users.iter().find(|user| user.name == self.user).cloned();
@@ -98,6 +97,16 @@ fn includes(known: &GrantDoc, asked: &GrantDoc) -> bool {
         return false;
     };
     Grant { role, namespace: known.namespace.clone() }.covers(other, asked.namespace.as_deref())
+}
+
+/// The result without the other roles of the user. Admins who revoke their own role cannot list them any more.
+fn outcome(name: &str, asked: &GrantDoc, grants: bool, is_changed: bool) -> String {
+    let has = match (grants, is_changed) {
+        (true, _) => "has",
+        (false, true) => "no longer has",
+        (false, false) => "did not have",
+    };
+    format!("{name} {has} the role {}", text(asked))
 }
 
 /// The result of a grant. `user`: the roles after it.
@@ -174,6 +183,14 @@ mod tests {
         let vision = GrantDoc { namespace: Some("vision".to_owned()), ..grant("viewer") };
         let wider = granted(&tia(&["viewer"], 1), &vision, false);
         assert!(wider.ends_with("muster role grant tia viewer --namespace vision"), "{wider}");
+    }
+
+    #[test]
+    fn role_revocation_states_the_change_without_the_list_of_users() {
+        let admin = grant("admin");
+        assert_eq!(outcome("ann", &admin, false, true), "ann no longer has the role admin");
+        assert_eq!(outcome("ann", &admin, false, false), "ann did not have the role admin");
+        assert_eq!(outcome("ann", &admin, true, true), "ann has the role admin");
     }
 
     #[test]
