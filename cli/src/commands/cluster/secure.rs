@@ -90,7 +90,8 @@ async fn take(client: &mut Client, step: &str, file: Option<&Path>) -> Result<()
     let request =
         SecureRequest { request_id: request_id(None), user: user(), step: step.to_owned(), recovery_key };
     // After the step, the cluster does not list them any more.
-    let ends = if step == "previous-secret" { ends_with(client, step).await? } else { Vec::new() };
+    let ends = if step == "previous-secret" { ends_with(client, step).await? } else { None };
+    let (had_previous, ends) = (ends.is_some(), ends.unwrap_or_default());
     let taken = client.change(async |api| api.secure(request.clone()).await).await;
     if let (Some(file), Err(failure)) = (file, &taken)
         && let Some(note) = after_failure(file, is_continued, client.was_refused(failure))
@@ -109,9 +110,7 @@ async fn take(client: &mut Client, step: &str, file: Option<&Path>) -> Result<()
         );
     }
     if step == "previous-secret" {
-        output::talk(
-            "each member rejects the tokens of the previous secret within a few seconds, not at once",
-        );
+        output::talk(previous_secret_note(had_previous));
     }
     if let Some(file) = file {
         complete(file)?;
@@ -129,11 +128,20 @@ async fn take(client: &mut Client, step: &str, file: Option<&Path>) -> Result<()
     Ok(())
 }
 
-/// What stops working with this step.
-async fn ends_with(client: &mut Client, step: &str) -> Result<Vec<String>, Failure> {
+/// The result of the step `previous-secret`.
+fn previous_secret_note(had_previous: bool) -> &'static str {
+    if had_previous {
+        "each member rejects the tokens of the previous secret within a few seconds, not at once"
+    } else {
+        "the cluster has no previous secret, so nothing was changed"
+    }
+}
+
+/// What stops working with this step. `None` if the cluster does not list the step.
+async fn ends_with(client: &mut Client, step: &str) -> Result<Option<Vec<String>>, Failure> {
     let (_, known) =
         client.document::<SecurityDoc>(async |api| api.get_security(ListRequest {}).await).await?;
-    Ok(known.steps.into_iter().filter(|listed| listed.name == step).flat_map(|listed| listed.ends).collect())
+    Ok(known.steps.into_iter().find(|listed| listed.name == step).map(|listed| listed.ends))
 }
 
 /// The file that has the new key until the cluster has confirmed the step.
@@ -261,6 +269,12 @@ mod tests {
         assert_eq!(next_steps(&known), ["isolation: set it"]);
         assert_eq!(command("authority"), "muster cluster secure authority --recovery-key FILE");
         assert_eq!(command("certificates"), "muster cluster secure certificates");
+    }
+
+    #[test]
+    fn previous_secret_step_states_when_nothing_changed() {
+        assert!(previous_secret_note(false).ends_with("nothing was changed"));
+        assert!(previous_secret_note(true).starts_with("each member rejects"));
     }
 
     #[test]
