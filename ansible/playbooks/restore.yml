@@ -21,6 +21,28 @@
           {{ 'Name the backup with -e backup=FILE.' if backup is not defined else
              'The cluster works: ' ~ coordinator_admin ~ ' answers. Replace lost members with the playbook replace_member.' }}
         quiet: true
+    - name: Require the files
+      ansible.builtin.assert:
+        that: item | muster.cluster.local_file is file
+        fail_msg: The control machine has no file {{ item | ansible.builtin.expanduser | ansible.builtin.realpath }}.
+        quiet: true
+      loop: "{{ [backup] + [recovery_key | default('')] | select | list }}"
+
+# A failure of its only host ends the playbook, before any daemon is stopped.
+- name: Check the backup on the first member
+  hosts: muster_members[0]
+  become: true
+  gather_subset: [min]
+  roles:
+    - muster.cluster.common
+  tasks:
+    - name: Copy and check the backup
+      ansible.builtin.include_role:
+        name: muster.cluster.coordinator
+        tasks_from: verify
+      vars:
+        coordinator_backup: "{{ backup }}"
+        coordinator_recovery_key: "{{ recovery_key | default('') }}"
 
 - name: Put the old workers aside
   hosts: muster_workers
@@ -63,7 +85,6 @@
         name: muster.cluster.coordinator
         tasks_from: restore
       vars:
-        coordinator_backup: "{{ backup }}"
         coordinator_recovery_key: "{{ recovery_key | default('') }}"
 
 - name: Start the other members and the workers

@@ -98,6 +98,11 @@ class Members(unittest.TestCase):
             self.filters["member_addresses"](hosts, 7070), ["10.0.0.1:7070", "[fd00::2]:7070", "c3:7070"]
         )
 
+    def test_local_files_start_at_the_current_directory(self) -> None:
+        local_file = self.filters["local_file"]
+        self.assertEqual(local_file(os.path.relpath(__file__)), os.path.abspath(__file__))
+        self.assertEqual(local_file("files/beside-the-playbook"), "files/beside-the-playbook")
+
 
 class Files(unittest.TestCase):
     def test_collection_is_complete_without_the_repository(self) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 
 def member_addresses(members, port: int) -> list[str]:
     """Addresses of the members, as host:port.
@@ -27,6 +29,20 @@ def context_of(contexts: list[dict], addresses: list[str]) -> dict:
     return next((context for context in contexts if set(context["addresses"]) & set(addresses)), {})
 
 
+def local_file(path: str) -> str:
+    """The absolute path of a file on the control machine, starting from the current directory.
+
+    Any other path stays as it is, so Ansible still looks for it beside the playbook.
+    """
+    absolute = os.path.abspath(os.path.expanduser(path))
+    return absolute if os.path.isfile(absolute) else path
+
+
 class FilterModule:
     def filters(self):
-        return {"member_addresses": member_addresses, "member_id": member_id, "context_of": context_of}
+        return {
+            "member_addresses": member_addresses,
+            "member_id": member_id,
+            "context_of": context_of,
+            "local_file": local_file,
+        }

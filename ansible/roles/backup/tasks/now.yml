@@ -10,10 +10,40 @@
   register: backup_written
   changed_when: true
   run_once: true
-- name: Copy the backup to the control machine
-  ansible.builtin.fetch:
-    src: "{{ (backup_written.stdout | from_json).file }}"
-    dest: "{{ backup_directory }}/"
-    flat: true
-  delegate_to: "{{ coordinator_admin }}"
+- name: Keep the backup on the control machine
+  when: not ansible_check_mode
   run_once: true
+  vars:
+    backup_remote: "{{ (backup_written.stdout | from_json).file }}"
+    # Ansible would resolve a relative path against the directory of the playbook.
+    backup_target: "{{ backup_directory | ansible.builtin.expanduser | ansible.builtin.realpath }}"
+    backup_local: "{{ backup_target }}/{{ backup_remote | basename }}"
+  block:
+    - name: Create the directory if it is missing
+      ansible.builtin.file:
+        path: "{{ backup_target }}"
+        state: directory
+        mode: "0700"
+      delegate_to: localhost
+      become: false
+      vars:
+        # Also if the inventory sets it for all hosts.
+        ansible_become: false
+      when: backup_target is not directory
+    - name: Copy the backup to the control machine
+      ansible.builtin.fetch:
+        src: "{{ backup_remote }}"
+        dest: "{{ backup_local }}"
+        flat: true
+      delegate_to: "{{ coordinator_admin }}"
+    - name: Let only the owner read the copy
+      ansible.builtin.file:
+        path: "{{ backup_local }}"
+        mode: "0600"
+      delegate_to: localhost
+      become: false
+      vars:
+        ansible_become: false
+    - name: Name the copy
+      ansible.builtin.debug:
+        msg: The backup is in {{ backup_local }} on the control machine.

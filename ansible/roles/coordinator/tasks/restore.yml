@@ -1,23 +1,6 @@
 ---
-# Creates the data directory of the first member from a backup. The playbook site starts it
-# afterwards.
-- name: Create a directory for the backup
-  ansible.builtin.file:
-    path: /var/lib/muster/restore
-    state: directory
-    mode: "0700"
-- name: Copy the backup
-  ansible.builtin.copy:
-    src: "{{ coordinator_backup }}"
-    dest: /var/lib/muster/restore/state.backup
-    mode: "0600"
-- name: Copy the recovery key
-  ansible.builtin.copy:
-    src: "{{ coordinator_recovery_key }}"
-    dest: /var/lib/muster/restore/recovery-key
-    mode: "0600"
-  no_log: true
-  when: coordinator_recovery_key != ''
+# Creates the data directory of the first member from the backup that verify.yml has copied. The
+# playbook site starts it afterwards.
 - name: Restore the state
   # What root creates in a shared store must be writable for the group, to which the members belong.
   ansible.builtin.shell: >-
@@ -45,4 +28,4 @@
 - name: Wait until no task of the old cluster can run
   ansible.builtin.pause:
     seconds: "{{ (coordinator_restored.stdout | from_json).old_tasks_run_for_seconds | int }}"
-  when: (coordinator_restored.stdout | from_json).old_tasks_run_for_seconds | int > 0
+  when: not ansible_check_mode and (coordinator_restored.stdout | from_json).old_tasks_run_for_seconds | int > 0
