@@ -9,7 +9,8 @@ muster_binary: ""
 muster_downgrade: false
 
 # Address at which the other machines reach this one. Members listen on muster_port.
-muster_address: "{{ ansible_host | default(inventory_hostname) }}"
+# In a delegated task, the plain variable ansible_host can be that of the other host.
+muster_address: "{{ hostvars[inventory_hostname].ansible_host | default(inventory_hostname) }}"
 muster_port: 7070
 
 # The store of the cluster: url, and if needed endpoint, region, path_style and keep.
