@@ -12,6 +12,11 @@
   hosts: muster_members
   become: true
   gather_facts: false
+  pre_tasks:
+    - name: Stop if a member has failed
+      ansible.builtin.import_role:
+        name: muster.cluster.common
+        tasks_from: members
   roles:
     - muster.cluster.backup
   tasks:
@@ -23,6 +28,15 @@
       ansible.builtin.include_role:
         name: muster.cluster.coordinator
         tasks_from: order
+
+- name: Continue only if no member has failed
+  hosts: muster_members:muster_workers:muster_clients:muster_monitoring
+  gather_facts: false
+  tasks:
+    - name: Stop if a member has failed
+      ansible.builtin.import_role:
+        name: muster.cluster.common
+        tasks_from: members
 
 - name: Start new members and those with old files, one after another
   hosts: muster_members_in_order

@@ -5,6 +5,7 @@
   hosts: muster_members
   become: true
   gather_facts: false
+  max_fail_percentage: 0
   tasks:
     - name: Require that all members work
       ansible.builtin.command: muster cluster wait --healthy --timeout 1m

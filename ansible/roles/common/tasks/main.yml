@@ -1,4 +1,7 @@
 ---
+- name: Note that this host was reached
+  ansible.builtin.set_fact:
+    common_reached: true
 - name: Check this host
   ansible.builtin.import_tasks: check.yml
 - name: Install Muster
