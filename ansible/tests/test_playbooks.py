@@ -39,10 +39,11 @@ name: long
 tasks:
   a: {array: 0-5, resources: {memory: 5GiB}, run: "sleep 86399 || echo finished"}
 """
-# As Debian installs it, shortened.
+# As Debian installs it, shortened, and with a relative path.
 PROMETHEUS = """
 rule_files:
   # - "first_rules.yml"
+  - own-rules.yml
 
 scrape_configs:
   - job_name: node
@@ -196,6 +197,7 @@ class Playbooks(unittest.TestCase):
             "groupadd prometheus; mkdir -p /etc/prometheus; cat > /etc/prometheus/prometheus.yml",
             input=PROMETHEUS,
         )
+        login.ssh("echo 'groups: []' > /etc/prometheus/own-rules.yml")
         for service in ("prometheus", "grafana-server"):
             login.ssh(f"cat > /etc/systemd/system/{service}.service; systemctl start {service}", input=UNIT)
         login.ssh("mkdir -p /etc/grafana/provisioning/dashboards")
@@ -303,9 +305,12 @@ class Playbooks(unittest.TestCase):
         self.assertIn("ready", self.play("check").output)
 
     def test_60_backup_is_restored_on_other_hosts(self) -> None:
-        directory = self.operator.dir / "backups"
-        self.play("backup", "--extra-vars", f"directory={directory}")
-        (backup,) = directory.iterdir()
+        # Relative paths start at the current directory.
+        played = self.play("backup", "--extra-vars", "directory=backups")
+        (copy,) = (self.operator.dir / "backups").iterdir()
+        self.assertIn(str(copy.resolve()), played.output)
+        self.assertEqual(copy.stat().st_mode & 0o777, 0o600)
+        backup = copy.relative_to(self.operator.dir)
         self.refused("The cluster works", "restore", "--extra-vars", f"backup={backup}")
         for host in list(self.hosts.all.values()):
             host.cut_power()
