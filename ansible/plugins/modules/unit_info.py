@@ -13,7 +13,7 @@ description:
   - Changes nothing.
 options:
   name:
-    description: Name of the service.
+    description: Name of the service or mount.
     type: str
     required: true
   files:
@@ -69,7 +69,7 @@ from ansible.module_utils.basic import AnsibleModule
 
 
 def properties(module: AnsibleModule, name: str) -> dict[str, str]:
-    wanted = "ActiveState,ExecMainStartTimestampMonotonic"
+    wanted = "ActiveState,ExecMainStartTimestampMonotonic,ActiveEnterTimestampMonotonic"
     code, out, err = module.run_command(["systemctl", "show", name, "--property", wanted])
     if code != 0:
         module.fail_json(msg=f"systemd does not answer on this machine: {err.strip() or out.strip()}")
@@ -105,9 +105,9 @@ def main() -> None:
     unit = properties(module, module.params["name"])
     state = unit.get("ActiveState", "inactive")
     now = time.time()
-    running_for = (
-        time.clock_gettime(time.CLOCK_MONOTONIC) - int(unit.get("ExecMainStartTimestampMonotonic") or 0) / 1e6
-    )
+    # A mount has no main process.
+    started = unit.get("ExecMainStartTimestampMonotonic", unit.get("ActiveEnterTimestampMonotonic"))
+    running_for = time.clock_gettime(time.CLOCK_MONOTONIC) - int(started or 0) / 1e6
     active = state in ("active", "reloading")
     module.exit_json(
         changed=False,

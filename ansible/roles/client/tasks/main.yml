@@ -31,12 +31,22 @@
   delegate_to: "{{ coordinator_admin or inventory_hostname }}"
   register: client_ca
   when: coordinator_admin != ''
+- name: Look for the program, which a new host does not have in check mode
+  ansible.builtin.stat:
+    path: /usr/bin/muster
+    get_checksum: false
+  register: client_program
+  when: ansible_check_mode
 - name: Write the context of each account
   ansible.builtin.include_tasks: user.yml
   loop: "{{ muster_client_users }}"
   loop_control:
     loop_var: client_user
-  when: coordinator_admin != ''
+  when: coordinator_admin != '' and (not ansible_check_mode or client_program.stat.exists)
   vars:
     client_home: "{{ (client_accounts.results | selectattr('item', 'equalto', client_user) | first).stdout.split(':')[5] }}"
     client_directory: "{{ client_home }}/.config/muster"
+# A new token would leave the old one valid, so the operator has to revoke that first.
+- name: Look for accounts with another role
+  ansible.builtin.include_tasks: role.yml
+  when: coordinator_admin != ''

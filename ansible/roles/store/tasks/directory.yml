@@ -11,6 +11,18 @@
         dest: "/etc/systemd/system/{{ store_unit }}"
         mode: "0644"
       register: store_mount_unit
+    - name: Compare the active mount with its unit
+      muster.cluster.unit_info:
+        name: "{{ store_unit }}"
+        files: ["/etc/systemd/system/{{ store_unit }}"]
+      register: store_mounted
+    # Running tasks use the directory, so the playbook does not unmount it.
+    - name: Warn about a mount with old settings
+      ansible.builtin.debug:
+        msg: >-
+          WARNING: {{ store_directory }} was mounted before muster_store_mount changed, and keeps its old settings. To apply
+          the new ones, reboot this host, a worker with the playbook drain_and_reboot.
+      when: store_mounted.active and (store_mounted.outdated | length > 0 or store_mount_unit is changed)
     - name: Start the mount
       ansible.builtin.systemd_service:
         name: "{{ store_unit }}"

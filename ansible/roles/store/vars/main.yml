@@ -8,3 +8,5 @@ store_daemons: >-
   {{ (['muster-coordinator'] if inventory_hostname in groups['muster_members'] | default([]) else [])
      + (['muster-worker'] if inventory_hostname in groups['muster_workers'] | default([])
         or inventory_hostname not in groups['muster_members'] | default([]) else []) }}
+# The files with their credentials.
+store_files: "{{ store_daemons | map('regex_replace', '^', '/etc/default/') | list }}"
