@@ -2,6 +2,8 @@
 //! free first, so that smaller tasks cannot pass it forever. Out of scope: which tasks may use a reserved
 //! worker in the meantime (`reservations`).
 //!
+//! A worker that an earlier task has reserved becomes free when that task reaches its time limit.
+//!
 //! Each cycle calculates the reservations again, but starts from the workers of the last one. A reservation
 //! therefore only moves to workers that are free earlier, and a large cluster is rarely searched.
 
@@ -181,24 +183,49 @@ impl Cycle {
                 other.gpus.is_some() == resources.gpus.is_some()
                     && spec.is_some_and(|spec| fits_empty(other, spec))
             };
-            let is_firm = was_firm || !self.searches.ahead.iter().any(competes);
-            // Tasks that come after this one give way.
-            let behind = self.reservations.of_tasks.iter().filter(|other| !other.binds(asker));
-            let losers: Vec<Class> = (before + 1..)
-                .zip(behind)
-                .filter(|(count, other)| {
-                    let is_wanted =
-                        |id: WorkerId| held.later.contains_key(&id) && held.keeps(id) == other.keeps(id);
-                    *count >= HOLDERS_MAX || other.workers().any(is_wanted)
-                })
-                .map(|(_, other)| other.need.asker.class)
-                .collect();
-            for class in losers {
-                self.release(view, board, class);
-            }
-            self.reservations.add(board, TaskReservation { is_firm, is_renewed: true, ..held });
+            // The next cycle must restore the tasks that this one follows before it.
+            let is_settled =
+                |other: &TaskReservation| other.is_firm || !held.follows.contains(&other.need.asker.class);
+            let is_firm = was_firm
+                || (!self.searches.ahead.iter().any(competes)
+                    && self.reservations.of_tasks.iter().all(is_settled));
+            let held = TaskReservation { is_firm, is_renewed: true, ..held };
+            self.add_before_later_tasks(view, board, (held, before), placements);
         }
         self.searches.wait(resources);
+    }
+
+    /// Adds a reservation that has `before` others ahead of it. Later tasks on its workers move behind it, and
+    /// those beyond [`HOLDERS_MAX`] lose their reservations.
+    fn add_before_later_tasks(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        (held, before): (TaskReservation, usize),
+        placements: &[Placement],
+    ) {
+        let behind = self.reservations.of_tasks.iter().filter(|other| !other.binds(&held.need.asker));
+        let losers: Vec<(Class, bool)> = (before + 1..)
+            .zip(behind)
+            .filter(|(count, other)| {
+                let is_wanted =
+                    |id: WorkerId| held.later.contains_key(&id) && held.keeps(id) == other.keeps(id);
+                *count >= HOLDERS_MAX || other.workers().any(is_wanted)
+            })
+            .map(|(count, other)| (other.need.asker.class, count < HOLDERS_MAX))
+            .collect();
+        let mut moved: Vec<TaskReservation> = Vec::new();
+        for (class, stays) in losers {
+            moved.extend(self.release(view, board, class).filter(|_| stays));
+        }
+        self.reservations.add(board, held);
+        moved.sort_by_key(|old| old.follows.len());
+        for old in moved {
+            if let (Some(new), _) = self.search(view, &old.need, old.workers(), placements) {
+                let new = TaskReservation { is_firm: old.is_firm, is_renewed: old.is_renewed, ..new };
+                self.reservations.add(board, new);
+            }
+        }
     }
 
     /// The reservation on the workers of the last cycle, or on better ones if there is time to search.
@@ -212,9 +239,9 @@ impl Cycle {
                 return self.search(view, need, all, placements).0;
             }
             same = self.search(view, need, old.workers(), placements).0;
-            // Other workers may be free long before the reservation of an operator ends.
+            // Other workers may be free long before the reservation of an operator or an earlier task ends.
             let is_open = |id: WorkerId| self.reservations.admits(&need.asker, id, self.now);
-            if same.as_ref().is_some_and(|held| held.workers().all(is_open)) {
+            if same.as_ref().is_some_and(|held| held.follows.is_empty() && held.workers().all(is_open)) {
                 return same;
             }
         }
@@ -226,7 +253,8 @@ impl Cycle {
         }
         let (held, looks) = self.search(view, need, all, placements);
         self.searches.looks += looks;
-        let better = held.filter(|held| same.as_ref().is_none_or(|same| held.until < same.until));
+        let rank = |held: &TaskReservation| (held.until, held.follows.len());
+        let better = held.filter(|held| same.as_ref().is_none_or(|same| rank(held) < rank(same)));
         if better.is_none() {
             self.searches.in_vain.push(class);
         }
@@ -247,7 +275,7 @@ impl Cycle {
         let mut looks = 1 + placements.len();
         let mut found: Vec<Free<'_>> = Vec::new();
         let mut enough = CHOICES + ranks(common) as usize;
-        // Workers that an operator keeps from the task do not end the search.
+        // Workers that an operator or an earlier task keeps from the task do not end the search.
         let mut open = 0;
         for worker in workers {
             looks += 1;
@@ -257,8 +285,12 @@ impl Cycle {
             let mut holdings = view.holdings(worker);
             holdings.extend(planned.remove(&worker).unwrap_or_default());
             looks += holdings.len();
-            let Some(free) = self.free_on(view, &need.ask.resources, worker, holdings) else { continue };
-            open += usize::from(self.reservations.admits(&need.asker, worker, free.end.max(self.now)));
+            let free = self.free_on(view, &need.ask.resources, worker, holdings);
+            let Some(free) = free.and_then(|free| self.after_earlier_tasks(&need.asker, free)) else {
+                continue;
+            };
+            let is_admitted = self.reservations.admits(&need.asker, worker, free.end.max(self.now));
+            open += usize::from(is_admitted && !free.is_shared);
             found.push(free);
             if open >= enough {
                 if first_free(view, &self.reservations, &need.asker, &found, self.now).is_some() {
@@ -279,8 +311,16 @@ impl Cycle {
             }
             (free.worker, used)
         });
+        let mut follows = BTreeSet::new();
+        for free in chosen.iter().filter(|free| free.is_shared) {
+            for earlier in self.reservations.ahead_on(&need.asker, free.worker, self.now) {
+                follows.insert(earlier.need.asker.class);
+                follows.extend(earlier.follows.iter().copied());
+            }
+        }
         let held = TaskReservation {
             need: need.clone(),
+            follows,
             later: later.collect(),
             yielded: chosen.iter().map(|free| free.worker).filter(is_yielded).collect(),
             until,
@@ -292,18 +332,28 @@ impl Cycle {
         (Some(held), looks)
     }
 
-    /// Whether the task could run on the worker, and no reservation of another task comes first.
+    /// Whether the task could run on the worker.
     fn may_reserve(&mut self, view: &View, need: &Need, id: WorkerId) -> bool {
         let Some(worker) = view.workers.get(&id).filter(|worker| View::is_usable(worker)) else {
             return false;
         };
-        let is_open = self.reservations.admits(&need.asker, id, self.now);
-        let is_taken = |held: &TaskReservation| {
-            held.later.contains_key(&id) && (held.keeps(id) || !is_open) && held.binds(&need.asker)
-        };
-        !self.reservations.of_tasks.iter().any(is_taken)
-            && fit(&need.ask.resources, &worker.worker.spec, &Used::default()).is_some()
+        fit(&need.ask.resources, &worker.worker.spec, &Used::default()).is_some()
             && self.facts.hold(&need.ask, id, &worker.worker.spec)
+    }
+
+    /// Also waits for the tasks that have reserved the worker before the asker. `None` if one has no end.
+    fn after_earlier_tasks<'a>(&self, asker: &Asker, mut free: Free<'a>) -> Option<Free<'a>> {
+        for earlier in self.reservations.ahead_on(asker, free.worker, self.now) {
+            let (end, is_known) = match end_of(earlier.need.asker.common(), earlier.until)? {
+                End::At(end) => (end, earlier.start().is_some()),
+                End::Unknown => (earlier.until, false),
+            };
+            free.end = free.end.max(end);
+            free.awaited += 1;
+            free.unlimited += usize::from(!is_known);
+            free.is_shared = true;
+        }
+        Some(free)
     }
 
     /// The attempts that have to end before the request fits on the worker. `None` if that is not enough.
@@ -349,7 +399,15 @@ impl Cycle {
         holdings.iter().for_each(|holding| used.give_back(holding.resources, holding.devices));
         fit(resources, spec, &used)?;
         // Those that end last may stay, as long as the request fits.
-        let mut free = Free { worker, awaited: 0, unlimited: 0, end: Tick(0), used, others: Vec::new() };
+        let mut free = Free {
+            worker,
+            awaited: 0,
+            unlimited: 0,
+            end: Tick(0),
+            is_shared: false,
+            used,
+            others: Vec::new(),
+        };
         holdings.sort_by_key(|holding| holding.end);
         for holding in holdings.into_iter().rev() {
             free.used.take(holding.resources, holding.devices);
@@ -371,6 +429,8 @@ impl Cycle {
     pub(super) fn keep_reservations(&mut self, view: &mut View, is_cut: bool) {
         let (now, memory) = (self.now, &mut view.backfill);
         memory.held = std::mem::take(&mut self.reservations.of_tasks);
+        // The next cycle restores each reservation after those that it follows.
+        memory.held.sort_by_key(|held| held.follows.len());
         // A task that has not taken its free workers waits for something else.
         let count = memory.held.len();
         memory.held.retain(|held| is_cut || held.is_renewed || held.awaited > 0);

@@ -181,6 +181,112 @@ fn reservation_stays_when_another_queue_comes_first() {
     assert_eq!(rig.placed(), [(other, 1)]);
 }
 
+/// Worker 1 is full for ten minutes, and half of worker 2 is in use for these minutes.
+fn busy_pair(minutes: u64) -> Rig {
+    let mut rig = Rig::new(2);
+    rig.run(&gpus(4).timeout(10 * MINUTE), 1, &[0, 1, 2, 3]);
+    rig.run(&gpus(2).timeout(minutes * MINUTE), 2, &[0, 1]);
+    rig
+}
+
+/// The time after these minutes and this number of grace periods.
+fn after(minutes: u64, graces: u64) -> Option<u64> {
+    Some(minutes * MINUTE + graces * GRACE_MS)
+}
+
+#[test]
+fn gang_reserves_a_worker_behind_an_earlier_task() {
+    let mut rig = busy_pair(60);
+    let first = rig.test.submit(&gpus(4).timeout(5 * MINUTE));
+    let gang = rig.test.submit(&gpus(4).workers(2, 2).timeout(10 * MINUTE));
+    let long = rig.test.submit(&gpus(2).timeout(48 * 60 * MINUTE));
+    for _ in 0..2 {
+        assert!(rig.placed().is_empty());
+        let expected =
+            [(first, vec![1], after(10, 1)), (gang, vec![1, 2], after(60, 1)), (long, vec![1], after(70, 2))];
+        assert_eq!(rig.held(), expected);
+    }
+    let short = rig.test.submit(&gpus(2).timeout(30 * MINUTE));
+    assert_eq!(rig.placed(), [(short, 2)]);
+}
+
+#[test]
+fn reservations_of_three_tasks_follow_each_other() {
+    let mut rig = busy_pair(12);
+    let first = rig.test.submit(&gpus(4).timeout(5 * MINUTE));
+    let second = rig.test.submit(&gpus(4).workers(2, 2).timeout(10 * MINUTE));
+    let third = rig.test.submit(&gpus(3).workers(2, 2).timeout(20 * MINUTE));
+    rig.test.submit(&gpus(1).timeout(16 * MINUTE));
+    let short = rig.test.submit(&gpus(1).timeout(15 * MINUTE));
+    assert_eq!(rig.placed(), [(short, 2)]);
+    let expected = [
+        (first, vec![1], after(10, 1)),
+        (second, vec![1, 2], after(15, 2)),
+        (third, vec![1, 2], after(25, 3)),
+    ];
+    assert_eq!(rig.held(), expected);
+}
+
+#[test]
+fn reservation_behind_a_task_without_a_limit_has_no_start_and_needs_an_end() {
+    for (first, has_end) in [(gpus(4), true), (gpus(4).forever(), false)] {
+        let mut rig = busy_pair(60);
+        rig.test.submit(&first);
+        let gang = rig.test.submit(&gpus(4).workers(2, 2));
+        rig.test.submit(&gpus(1));
+        assert_eq!(rig.placed().is_empty(), has_end);
+        assert_eq!(rig.held().get(1), has_end.then_some(&(gang, vec![1, 2], None)));
+    }
+}
+
+#[test]
+fn reservation_prefers_an_unreserved_worker_that_is_free_no_later() {
+    for (limit_ms, worker) in [(15 * MINUTE + GRACE_MS, 2), (16 * MINUTE, 1)] {
+        let mut rig = Rig::new(2);
+        rig.run(&gpus(4).timeout(10 * MINUTE), 1, &[0, 1, 2, 3]);
+        rig.run(&gpus(4).timeout(limit_ms), 2, &[0, 1, 2, 3]);
+        rig.test.submit(&gpus(4).timeout(5 * MINUTE));
+        let second = rig.test.submit(&gpus(3));
+        rig.plan();
+        assert_eq!(rig.held()[1], (second, vec![worker], after(15, 2)));
+    }
+}
+
+#[test]
+fn reservation_moves_behind_a_new_task_with_a_higher_priority() {
+    let mut rig = busy_pair(12);
+    let gang = rig.test.submit(&gpus(4).workers(2, 2));
+    rig.plan();
+    let urgent = rig.test.submit(&gpus(4).timeout(5 * MINUTE).priority(90));
+    rig.test.submit(&gpus(1).queue("lab"));
+    for _ in 0..2 {
+        assert!(rig.placed().is_empty());
+        assert_eq!(rig.held(), [(urgent, vec![1], after(10, 1)), (gang, vec![1, 2], after(15, 2))]);
+    }
+}
+
+#[test]
+fn reservation_of_another_queue_does_not_restrict_the_task_that_it_follows() {
+    let mut rig = busy_pair(60);
+    let first = rig.test.submit(&gpus(4));
+    rig.plan();
+    let gang = rig.test.submit(&gpus(4).workers(2, 2).queue("lab"));
+    for _ in 0..3 {
+        rig.plan();
+        assert_eq!(rig.held(), [(first, vec![1], after(10, 1)), (gang, vec![1, 2], None)]);
+    }
+    let token = rig.test.state.live().find(|attempt| attempt.at.job == JobId(1)).expect("it runs").token;
+    let kind = ReportKind::Ended { outcome: Outcome::Exit(0), artifacts: Vec::new(), ran_ms: 5 };
+    let reports = vec![Report { token, rank: 0, at: at(1, 0, 0), kind }];
+    rig.test.apply(Command::Reports {
+        worker: WorkerId(1),
+        incarnation: Incarnation("a".to_owned()),
+        reports,
+    });
+    assert_eq!(rig.placed(), [(first, 1)]);
+    assert_eq!(rig.held(), [(gang, vec![1, 2], None)]);
+}
+
 /// Time between two cycles of a stream, and the longest run of its jobs.
 const STEP_MS: u64 = 10_000;
 const LONGEST_MS: u64 = 6 * STEP_MS;

@@ -18,10 +18,12 @@ const HORIZON_MS: u64 = 24 * 3_600_000;
 /// How a worker becomes free for a request.
 pub(super) struct Free<'a> {
     pub worker: WorkerId,
-    /// Number of awaited attempts, of those without a time limit, and the last end of the others.
+    /// Number of awaited tasks, of those whose end is unknown, and the last end of the others.
     pub awaited: usize,
     pub unlimited: usize,
     pub end: Tick,
+    /// Whether a waiting task has the worker first.
+    pub is_shared: bool,
     /// What is in use without the awaited attempts, and the other attempts.
     pub used: Used,
     pub others: Vec<Holding<'a>>,
@@ -89,9 +91,13 @@ pub(super) fn first_free<'a>(
     Some(start(false).filter(|other| other.at < first.at).unwrap_or(first))
 }
 
-/// The offers for all ranks that are free first. Those with a known time come before others.
+/// The offers for all ranks that are free first. Those with a known time come before others. Among
+/// equal times, and among unknown ones, workers that no earlier task has reserved come first.
 fn first_offers<'a>(view: &View, common: &TaskCommon, offers: &mut [Offer<'a>]) -> Option<Vec<Offer<'a>>> {
-    offers.sort_by_key(|offer| (offer.free.unlimited, offer.from, offer.free.worker));
+    offers.sort_by_key(|offer| {
+        let Free { unlimited, is_shared, worker, .. } = *offer.free;
+        (is_shared && unlimited > 0, unlimited, offer.from, is_shared, worker)
+    });
     let label = common.gang.as_ref().and_then(|gang| gang.require.as_ref());
     let mut domains: BTreeMap<Option<&String>, Vec<Offer<'a>>> = BTreeMap::new();
     for offer in offers.iter().copied() {

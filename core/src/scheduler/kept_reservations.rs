@@ -38,6 +38,7 @@ impl KeptReservation {
             later: self.later.clone(),
             // The next plan calculates these again.
             yielded: BTreeSet::new(),
+            follows: BTreeSet::new(),
             until: self.until,
             awaited: self.awaited,
             unlimited: self.unlimited,

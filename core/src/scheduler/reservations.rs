@@ -59,7 +59,7 @@ pub(super) struct Need {
     pub ask: Ask,
 }
 
-/// The reservation of a waiting task. At most one of them keeps a worker.
+/// The reservation of a waiting task. Several of them use a worker one after the other.
 #[derive(Debug, Clone)]
 pub struct TaskReservation {
     pub(super) need: Need,
@@ -67,9 +67,11 @@ pub struct TaskReservation {
     pub(super) later: BTreeMap<WorkerId, Used>,
     /// Those of the workers that an operator has reserved for another queue. Its tasks come first there.
     pub(super) yielded: BTreeSet<WorkerId>,
-    /// When the last of the awaited attempts with a time limit and of the reservations of operators ends.
+    /// The waiting tasks that have these workers first, and those that they wait for in turn.
+    pub(super) follows: BTreeSet<Class>,
+    /// When the last of the awaited tasks with a time limit and of the reservations of operators ends.
     pub(super) until: Tick,
-    /// Number of awaited attempts and reservations, and of the attempts without a time limit.
+    /// Number of awaited attempts and reservations, and of those whose end is unknown.
     pub(super) awaited: usize,
     pub(super) unlimited: usize,
     /// Whether the task once was the first that waited for such workers. It then keeps its reservation when
@@ -104,6 +106,9 @@ impl TaskReservation {
 
     /// Whether the asker comes after the task that holds this reservation.
     pub(super) fn binds(&self, asker: &Asker) -> bool {
+        if self.follows.contains(&asker.class) {
+            return false;
+        }
         let holder = &self.need.asker;
         if holder.spec.queue == asker.spec.queue {
             return asker.class > holder.class;
@@ -240,6 +245,15 @@ impl Reservations {
         all.filter(move |held| held.keeps(worker))
     }
 
+    /// The reservations of the tasks that have the worker before the asker.
+    pub fn ahead_on(&self, asker: &Asker, id: WorkerId, now: Tick) -> impl Iterator<Item = &TaskReservation> {
+        let is_open = self.admits(asker, id, now);
+        let all = self.of_tasks.iter();
+        all.filter(move |held| {
+            held.later.contains_key(&id) && (held.keeps(id) || !is_open) && held.binds(asker)
+        })
+    }
+
     /// Adds the reservation of a task.
     pub fn add(&mut self, board: &mut CapacityIndex, held: TaskReservation) {
         let workers: Vec<WorkerId> = held.workers().collect();
@@ -278,6 +292,7 @@ impl Cycle {
         let held = self.reservations.of_tasks.remove(number);
         for worker in held.workers() {
             if !self.reservations.group_of.contains_key(&worker)
+                && !self.reservations.of_tasks.iter().any(|other| other.later.contains_key(&worker))
                 && let Some(kind) = self.reservations.hidden.remove(&worker)
             {
                 board.show((worker, kind), self.used_now(view, worker));
@@ -302,6 +317,10 @@ impl Cycle {
         seats: &[Seat],
     ) {
         self.release(view, board, asker.class);
+        // The other indices of an array do not inherit the place of this one.
+        for held in &mut self.reservations.of_tasks {
+            held.follows.remove(&asker.class);
+        }
         let now = self.now;
         for held in self.reservations.of_tasks.iter_mut().filter(|held| !held.outlasts(asker, now)) {
             for seat in seats {

@@ -164,11 +164,12 @@ impl<'a> Reserved<'a> {
     }
 
     fn of_task(&self, job: &Job, no: TaskNo, worker: &Worker) -> Option<Obstacle> {
-        let held = self.before(job, no).find(|held| held.keeps(worker.id))?;
+        let mut keeping = self.before(job, no).filter(|held| held.keeps(worker.id));
         let (resources, spec) = (&job.common(no).resources, &worker.spec);
         let devices = fit(resources, spec, &masked(self.state, spec, self.state.used(worker.id)))?;
+        let held = keeping.find(|held| !held.leaves((worker.id, spec), (resources, devices.as_slice())))?;
         let text = format!("the free resources are reserved for job {}", held.at().job);
-        (!held.leaves((worker.id, spec), (resources, devices.as_slice()))).then_some(Obstacle::Reserved(text))
+        Some(Obstacle::Reserved(text))
     }
 }
 
