@@ -5,9 +5,11 @@ use super::service::Service;
 use crate::error::ApiError;
 use muster_core::api_types::{BorrowedDoc, QueueChangeDoc};
 use muster_core::command::{Command, Request};
+use muster_core::model::ids::JobId;
 use muster_core::model::queue::{ALL_QUEUES, Counted, QueueChange, QueueFault};
 use muster_core::queues::{InUse, QueueTree, Specs, after_change};
 use muster_core::reply::Rejection;
+use muster_core::scheduler::forecast::{RunTimes, Snapshot};
 use muster_core::state::State;
 use muster_core::version::QUEUES;
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,20 +52,72 @@ impl Service {
         }
         let effect = self.forward.read(|state| effect(state, &change));
         if dry_run {
-            return Ok(QueueChangeDoc { dry_run, ..effect.map_err(Rejection::Queue)? });
+            let mut doc = QueueChangeDoc { dry_run, ..effect.map_err(Rejection::Queue)? };
+            self.add_preempted(&change, &mut doc.borrowed).await?;
+            return Ok(doc);
         }
         let queue = change.queue().to_owned();
         self.forward.one(Command::ChangeQueue { request, change: Box::new(change) }).await?;
         // A repeated request was made before, so it has no effect now.
         Ok(effect.unwrap_or(QueueChangeDoc { queue, ..QueueChangeDoc::default() }))
     }
+
+    /// Adds the jobs that the scheduler would preempt because of the change. This copies the cluster, so only
+    /// a dry run does it.
+    async fn add_preempted(
+        &self,
+        change: &QueueChange,
+        borrowed: &mut Vec<BorrowedDoc>,
+    ) -> Result<(), ApiError> {
+        let kept = self.kept_reservations().await;
+        let (after, snapshot) = self.forward.read_now(|state, now| {
+            (specs_after(state, change), Snapshot::of(state, &RunTimes::default(), now))
+        });
+        let after = after.map_err(Rejection::Queue)?;
+        let look = move || (snapshot.with_reservations(kept).preempted_with(&after), after);
+        let (jobs, after) =
+            tokio::task::spawn_blocking(look).await.map_err(|error| ApiError::Stopped(error.to_string()))?;
+        let more = self.forward.read(|state| unnamed(state, &after, &jobs, borrowed.as_slice()));
+        borrowed.extend(more);
+        Ok(())
+    }
+}
+
+fn specs_after(state: &State, change: &QueueChange) -> Result<Specs, QueueFault> {
+    let queues = state.queue_settings();
+    after_change(queues.specs(), queues.uses(), change, |queue| state.unfinished_jobs(queue))
+}
+
+/// Those of the preempted jobs that are not in `named`, by queue.
+fn unnamed(state: &State, after: &Specs, jobs: &BTreeSet<JobId>, named: &[BorrowedDoc]) -> Vec<BorrowedDoc> {
+    let named: BTreeSet<u64> = named.iter().flat_map(|doc| doc.jobs.iter().copied()).collect();
+    let mut queues: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+    for job in jobs.iter().rev().filter(|id| !named.contains(&id.0)).filter_map(|id| state.job(*id)) {
+        queues.entry(job.spec.queue.as_str()).or_default().push(job.id.0);
+    }
+    let mut tree = QueueTree::new(after, state.queue_settings().uses(), InUse::default);
+    let doc = |(queue, mut jobs): (&str, Vec<u64>)| {
+        jobs.truncate(JOBS_NAMED);
+        let number = tree.number(queue);
+        let (in_use, nominal) = (tree.in_use(number), tree.nominal(number));
+        let exceeded = nominal.iter().find(|(counted, quota)| in_use.of(counted) > **quota);
+        let main = if in_use.gpu_milli > 0 { Counted::Gpus } else { Counted::Cpus };
+        let counted = exceeded.map_or(main, |(counted, _)| counted.clone());
+        BorrowedDoc {
+            queue: queue.to_owned(),
+            in_use: counted.text(in_use.of(&counted)),
+            quota: counted.text(nominal.get(&counted).copied().unwrap_or_default()),
+            jobs,
+        }
+    };
+    queues.into_iter().map(doc).collect()
 }
 
 /// What the change means for running tasks: which of them use resources that other queues can take back.
 fn effect(state: &State, change: &QueueChange) -> Result<QueueChangeDoc, QueueFault> {
     let queues = state.queue_settings();
     let (specs, uses) = (queues.specs(), queues.uses());
-    let after = after_change(specs, uses, change, |queue| state.unfinished_jobs(queue))?;
+    let after = specs_after(state, change)?;
     let borrowed = |specs: &Specs| {
         let tree = QueueTree::new(specs, uses, InUse::default);
         let mut borrowed: BTreeMap<(String, Counted), (u64, u64)> = BTreeMap::new();
@@ -106,7 +160,7 @@ mod tests {
     use super::*;
     use muster_core::command::Placement;
     use muster_core::job_file::{Format, SpecBytes, load};
-    use muster_core::model::ids::{IndexRef, JobId, TaskNo, WorkerId};
+    use muster_core::model::ids::{IndexRef, TaskNo, WorkerId};
     use muster_core::model::placement::Seat;
     use muster_core::model::queue::QueueSetting;
     use muster_core::model::time::Stamp;
@@ -148,6 +202,10 @@ mod tests {
             quota: "1 CPU".to_owned(),
             jobs: vec![1],
         };
+        let (specs, preempted) = (state.queue_settings().specs(), BTreeSet::from([JobId(1)]));
+        let no_quota = BorrowedDoc { quota: "0 CPUs".to_owned(), ..borrowed.clone() };
+        assert_eq!(unnamed(&state, specs, &preempted, &[]), [no_quota]);
+        assert!(unnamed(&state, specs, &preempted, std::slice::from_ref(&borrowed)).is_empty());
         let without = BorrowedDoc { jobs: vec![], ..borrowed.clone() };
         assert_eq!((quota(1, true), quota(4, true)), (vec![borrowed], vec![]));
         assert_eq!(quota(1, false), [without], "its tasks continue");

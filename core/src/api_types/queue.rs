@@ -69,7 +69,8 @@ pub struct QueueChangeDoc {
     pub queue: String,
     /// Whether the change was only calculated.
     pub dry_run: bool,
-    /// Queues that use more than their quota because of the change.
+    /// Queues that use more than their quota because of the change. A dry run adds those whose tasks would
+    /// be preempted for waiting ones.
     pub borrowed: Vec<BorrowedDoc>,
     /// Settings that may not do what was meant, such as a quota of a GPU model that no worker has.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

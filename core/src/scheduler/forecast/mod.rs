@@ -7,6 +7,7 @@ mod accuracy;
 #[cfg(test)]
 mod forecast_test;
 mod progress;
+mod queue_change;
 mod run_times;
 mod scenario;
 mod snapshot;
