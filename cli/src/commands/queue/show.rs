@@ -5,9 +5,14 @@ use crate::client::Client;
 use crate::failure::{DONE, Done, Failure};
 use crate::output::{self, OutputArgs, plural::plural, table::Table};
 use muster_core::api_types::{QueueDoc, QueueLimitDoc, QueuesDoc};
+use muster_core::model::queue::DEPTH_MAX;
 use muster_core::model::size::Size;
 use muster_proto::api::ListRequest;
+use std::collections::BTreeMap;
 use std::fmt::Write;
+
+/// Settings that a queue does not get from the queue above it.
+const NOT_INHERITED: [&str; 1] = ["user_jobs"];
 
 /// Shows one queue: its share of the cluster, its quotas and its other settings.
 #[derive(Debug, clap::Args)]
@@ -45,6 +50,19 @@ pub(in crate::commands) fn amount(limit: &QueueLimitDoc, amount: f64) -> String 
     if limit.resource == "memory" { Size(amount as u64).to_string() } else { amount.to_string() }
 }
 
+/// The settings that the queue lacks, from the nearest queue above it or from those of all queues.
+fn inherited<'a>(queue: &QueueDoc, all: &'a QueuesDoc) -> BTreeMap<&'a String, &'a String> {
+    let parent = |of: &QueueDoc| all.queues.iter().find(|other| other.name == of.parent);
+    let above = std::iter::successors(parent(queue), |of| parent(of)).take(DEPTH_MAX);
+    let passed =
+        above.flat_map(|of| &of.settings).filter(|(name, _)| !NOT_INHERITED.contains(&name.as_str()));
+    let mut found = BTreeMap::new();
+    for (name, value) in passed.chain(&all.defaults).filter(|(name, _)| !queue.settings.contains_key(*name)) {
+        found.entry(name).or_insert(value);
+    }
+    found
+}
+
 fn text(queue: &QueueDoc, all: &QueuesDoc) -> String {
     let mut out = format!("queue {}, weight {}", queue.name, queue.weight.max(1));
     if !queue.parent.is_empty() {
@@ -79,8 +97,7 @@ fn text(queue: &QueueDoc, all: &QueuesDoc) -> String {
         }
         let _ = write!(out, "\n{}", table.render());
     }
-    let inherited = all.defaults.iter().filter(|(name, _)| !queue.settings.contains_key(*name));
-    let settings = queue.settings.iter().chain(inherited);
+    let settings = queue.settings.iter().chain(inherited(queue, all));
     let settings: Vec<String> =
         settings.map(|(name, value)| format!("{}: {value}\n", name.replace('_', " "))).collect();
     if !settings.is_empty() {
@@ -92,6 +109,24 @@ fn text(queue: &QueueDoc, all: &QueuesDoc) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn queue_text_shows_the_settings_of_the_nearest_queue_above() {
+        let queue = |name: &str, parent: &str, settings: &[(&str, &str)]| QueueDoc {
+            name: name.into(),
+            parent: parent.into(),
+            settings: settings.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            ..QueueDoc::default()
+        };
+        let queues = vec![
+            queue("team", "lab", &[("lease", "1m")]),
+            queue("lab", "top", &[("lease", "2m"), ("min_run", "5m"), ("user_jobs", "3")]),
+            queue("top", "", &[("min_run", "1h"), ("preemption", "off")]),
+        ];
+        let all = QueuesDoc { queues, defaults: [("preemption".to_owned(), "on".to_owned())].into() };
+        let text = text(&all.queues[0], &all);
+        assert!(text.ends_with("\n\nlease: 1m\nmin run: 5m\npreemption: off\n"), "{text}");
+    }
 
     #[test]
     fn queue_text_shows_use_quotas_and_settings() {
