@@ -90,15 +90,42 @@ pub(super) fn later_preemption(
     now: Tick,
     sees: &dyn Fn(&Job) -> bool,
 ) -> Option<(u64, String)> {
+    possible_preemption(state, job, no, now, sees, false)
+}
+
+/// The note for a task within its quota that would preempt others if preemption were on. Only valid if there
+/// is no [`later_preemption`].
+pub(super) fn preemption_off(
+    state: &State,
+    job: &Job,
+    no: TaskNo,
+    now: Tick,
+    sees: &dyn Fn(&Job) -> bool,
+) -> Option<String> {
+    let (_, jobs) = possible_preemption(state, job, no, now, sees, true)?;
+    Some(format!("the task fits in the quota of its queue, but cannot preempt {jobs}: preemption is off"))
+}
+
+/// As [`later_preemption`]. `as_if_on`: for a task within its quota, as if all queues had preemption.
+fn possible_preemption(
+    state: &State,
+    job: &Job,
+    no: TaskNo,
+    now: Tick,
+    sees: &dyn Fn(&Job) -> bool,
+    as_if_on: bool,
+) -> Option<(u64, String)> {
     let (common, specs) = (job.common(no), state.queue_settings().specs());
-    if !specs.has_preemption() || common.deadline.is_some() {
+    let is_possible = if as_if_on { specs.has_limits() } else { specs.has_preemption() };
+    if !is_possible || common.deadline.is_some() {
         return None;
     }
     let mut tree = state.queue_tree();
     let queue = tree.number(&job.spec.queue);
     let claim = Claim::new(&tree, queue, job.spec.priority, InUse::asked(&common.resources, needed(common)));
     // A task outside the quota of its queue can only preempt lower priorities.
-    if !claim.is_owed() && !state.jobs().any(|other| other.live > 0 && other.spec.priority < claim.priority) {
+    let has_lower = || state.jobs().any(|other| other.live > 0 && other.spec.priority < claim.priority);
+    if !claim.is_owed() && (as_if_on || !has_lower()) {
         return None;
     }
     let due = |attempt: &Attempt, other: &Job| {
@@ -112,7 +139,7 @@ pub(super) fn later_preemption(
             let holder = tree.number(&other.spec.queue);
             attempt.stop.is_none()
                 && !attempt.is_storing()
-                && specs.is_preemptible(&other.spec.queue)
+                && (as_if_on || specs.is_preemptible(&other.spec.queue))
                 && claim.may_take(&tree, holder, other.spec.priority)
         });
         victims.sort_by_key(|&(attempt, other)| due(attempt, other));

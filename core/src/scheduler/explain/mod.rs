@@ -38,7 +38,7 @@ use crate::state::{Job, Phase, State, command_key};
 use avoided_worker::{has_failed, is_avoided};
 use blocker::{Obstacle, obstacle};
 use checkpoint::advice;
-use holders::{awaits_slice, endless, later_preemption, own_preemption};
+use holders::{awaits_slice, endless, later_preemption, own_preemption, preemption_off};
 use queue::{FullModels, models, of_queue, preempted};
 use reserved::Reserved;
 use std::cmp::Reverse;
@@ -137,6 +137,9 @@ pub fn explain_to(
         found.shorter
     } else if found.may_end && only_lacks_room {
         let preemption = later_preemption(state, job, no, now, sees);
+        if preemption.is_none() {
+            notes.extend(preemption_off(state, job, no, now, sees));
+        }
         // To wait for the end of an attempt is bad advice if it is preempted before, or has no end.
         let change = match smallest(state, common, now, sees) {
             Some(change) if !change.starts_with(WAIT_FOR) => Some(change),

@@ -84,6 +84,25 @@ mod tests {
     use crate::version::CURRENT;
 
     #[test]
+    fn explain_says_that_preemption_is_off_for_a_borrower() {
+        let mut test = TestState::with_worker(1);
+        test.apply(Command::SetVersion { version: CURRENT });
+        let settings = vec![QueueSetting::Nominal(Counted::Gpus, Some(1_000))];
+        let change = Box::new(QueueChange::Set { queue: "lab".to_owned(), settings });
+        let request = test.request();
+        test.apply(Command::ChangeQueue { request, change });
+        let borrower = test.submit(&TestJob::new().task(&[]).gpus(1));
+        test.place(at(borrower, 0, 0), &[0]).expect("placed");
+        let note = "the task fits in the quota of its queue, but cannot preempt job 1: preemption is off";
+        for (queue, is_owed) in [("lab", true), ("other", false)] {
+            let waiting = test.submit(&TestJob::new().task(&[]).gpus(1).queue(queue));
+            let job = test.state.job(JobId(waiting)).expect("there");
+            let notes = explain(&test.state, job, TaskNo(0), None, Tick(0)).notes;
+            assert_eq!(notes.iter().any(|text| text == note), is_owed, "{notes:?}");
+        }
+    }
+
+    #[test]
     fn explain_names_the_quota_that_a_task_waits_for() {
         let mut test = TestState::with_worker(2);
         test.apply(Command::SetVersion { version: CURRENT });
