@@ -4,9 +4,14 @@
 use crate::model::attempt::{Cause, EXIT_SAVED, StopReason};
 use crate::model::device_event::Fault;
 use crate::model::ids::TaskNo;
-use crate::model::job_change::signal_name;
-use crate::model::job_spec::{JobSpec, OutputSpec};
+use crate::model::job_change::{JobNote, UpdatedLimits, signal_name};
+use crate::model::job_spec::{FOREVER, JobSpec, OutputSpec};
 use crate::model::size::Size;
+use crate::model::time::Tick;
+
+/// Precedes the current limit in the sentence about an attempt that had another one. Clients choose their
+/// hint by it.
+pub const LIMIT_IS_NOW: &str = "; the limit is now ";
 
 /// What a sentence names in addition to the cause. A value that is missing is left out.
 #[derive(Debug, Clone, Copy, Default)]
@@ -18,13 +23,24 @@ pub struct EndFacts<'a> {
     /// Requested memory in bytes. 0 without a limit.
     pub memory: u64,
     pub timeout_ms: Option<u64>,
+    /// Which of these two limits were set after the attempt.
+    pub updated: UpdatedLimits,
+    /// How long the attempt ran until it was asked to stop.
+    pub ran_ms: Option<u64>,
     pub outputs: &'a [OutputSpec],
 }
 
 impl<'a> EndFacts<'a> {
-    /// The facts about a task. Only the worker if the job has no such task.
+    /// The facts about a task. Only the worker if the job has no such task. `notes` are those of the job,
+    /// and `ended` is not after the end of the attempt.
     #[must_use]
-    pub fn of(spec: &'a JobSpec, task: TaskNo, worker: Option<&'a str>) -> Self {
+    pub fn of(
+        spec: &'a JobSpec,
+        task: TaskNo,
+        worker: Option<&'a str>,
+        notes: &[JobNote],
+        ended: Tick,
+    ) -> Self {
         let worker = worker.filter(|name| !name.is_empty());
         let Some(task) = spec.task(task) else { return Self { worker, ..Self::default() } };
         let common = spec.common(task);
@@ -33,6 +49,8 @@ impl<'a> EndFacts<'a> {
             rank: None,
             memory: common.resources.memory,
             timeout_ms: common.timeout_ms,
+            updated: UpdatedLimits::of(notes, &task.name, |at| at.tick >= ended),
+            ran_ms: None,
             outputs: task.outputs(),
         }
     }
@@ -60,8 +78,18 @@ impl<'a> EndFacts<'a> {
                 Some(name) => format!("ended by signal {number} ({name})"),
                 None => format!("ended by signal {number}"),
             },
+            Cause::Oom if self.updated.memory => {
+                let limit = if self.memory == 0 { "none".to_owned() } else { size(self.memory) };
+                format!("ran out of memory{LIMIT_IS_NOW}{limit}")
+            }
             Cause::Oom if self.memory == 0 => "ran out of memory".to_owned(),
             Cause::Oom => format!("ran out of memory (limit {})", size(self.memory)),
+            Cause::Timeout if self.updated.time => {
+                let ran = self.ran_ms.map(|ms| ms - ms % 1_000).filter(|ms| *ms > 0);
+                let ran = ran.map_or_else(String::new, |ms| format!(" after {}", duration(ms)));
+                let limit = self.timeout_ms.map_or_else(|| FOREVER.to_owned(), duration);
+                format!("stopped at its time limit{ran}{LIMIT_IS_NOW}{limit}")
+            }
             Cause::Timeout => match self.timeout_ms {
                 Some(ms) => format!("stopped after its time limit of {}", duration(ms)),
                 None => "stopped after its time limit".to_owned(),
@@ -165,6 +193,7 @@ fn duration(ms: u64) -> String {
 mod tests {
     use super::*;
     use crate::model::ids::JobId;
+    use crate::model::time::Stamp;
 
     #[test]
     fn end_of_an_attempt_is_a_sentence() {
@@ -175,6 +204,7 @@ mod tests {
             memory: 100 << 20,
             timeout_ms: Some(2_000),
             outputs: &outputs,
+            ..EndFacts::default()
         };
         for (cause, expected) in [
             (Cause::Exit(3), "exited with code 3"),
@@ -248,5 +278,32 @@ mod tests {
         for (ms, text) in [(500, "500 ms"), (90_000, "90 s"), (5_400_000, "90 min"), (7_200_000, "2 h")] {
             assert_eq!(duration(ms), text);
         }
+    }
+
+    #[test]
+    fn end_of_an_attempt_does_not_claim_a_limit_that_was_set_later() {
+        let texts = |number: u64, tick: u64, text: &str| {
+            let at = Stamp { tick: Tick(tick), ..Stamp::default() };
+            let notes = [JobNote { number, at, verb: "update".to_owned(), text: text.to_owned() }];
+            let facts = EndFacts {
+                memory: 8 << 30,
+                timeout_ms: Some(7_200_000),
+                updated: UpdatedLimits::of(&notes, "fit", |at| at.tick >= Tick(50)),
+                ran_ms: Some(40_020),
+                ..EndFacts::default()
+            };
+            [facts.text(&Cause::Timeout), facts.text(&Cause::Oom)]
+        };
+        let same = ["stopped after its time limit of 2 h", "ran out of memory (limit 8 GiB)"];
+        let other = [
+            "stopped at its time limit after 40 s; the limit is now 2 h",
+            "ran out of memory; the limit is now 8 GiB",
+        ];
+        assert_eq!(texts(1, 60, "ann updated job 1: time 2h, memory 8GiB"), other);
+        assert_eq!(texts(1, 60, "a.b updated task 1.fit: time 2h"), [other[0], same[1]]);
+        assert_eq!(texts(1, 60, "ann updated task 1.prepare: time 2h"), same);
+        assert_eq!(texts(1, 60, "ann updated job 1: priority 70"), same);
+        assert_eq!(texts(1, 40, "ann updated job 1: time 2h, memory 8GiB"), same);
+        assert_eq!(texts(2, 60, "ann updated job 1: priority 70"), other, "a note is missing");
     }
 }

@@ -43,7 +43,7 @@ pub use cluster::{ClusterDoc, MemberDoc, NoMajority};
 pub use cost::{BudgetDoc, BudgetsDoc, ClassesDoc, CostDoc, CostRowDoc};
 pub use counts::CountsDoc;
 pub use device::{BreakerDoc, DeviceDoc, DeviceNoteDoc, DevicesDoc, HolderDoc};
-pub use end::EndFacts;
+pub use end::{EndFacts, LIMIT_IS_NOW};
 pub use event::{EventDoc, EventsDoc};
 pub use explain::{BlockerDoc, ChainDoc, EndDoc, ExplainDoc, PastEstimatesDoc, RunningDoc, TaskExplainDoc};
 pub use index::{IndexAttemptsDoc, IndicesDoc};

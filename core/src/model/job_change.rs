@@ -185,6 +185,34 @@ pub fn signal_text(number: i32) -> String {
     name.map_or_else(|| format!("signal {number}"), str::to_owned)
 }
 
+/// The limits of a task that an update may have replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct UpdatedLimits {
+    pub time: bool,
+    pub memory: bool,
+}
+
+impl UpdatedLimits {
+    /// The limits that were updated at the times that `is_later` accepts. The old values are not stored, so
+    /// only the notes of the job tell that the current ones are not those of a past attempt.
+    #[must_use]
+    pub fn of(notes: &[JobNote], task: &str, is_later: impl Fn(Stamp) -> bool) -> Self {
+        // Any of the removed notes may have been an update.
+        let is_unknown = notes.first().is_some_and(|first| first.number > 1 && is_later(first.at));
+        let mut found = Self { time: is_unknown, memory: is_unknown };
+        for note in notes.iter().filter(|note| note.verb == "update" && is_later(note.at)) {
+            // As in `ann updated task 4.fit: time 2h, memory 8GiB`.
+            let Some((head, settings)) = note.text.rsplit_once(": ") else { continue };
+            let target = head.rsplit(' ').next().unwrap_or_default();
+            if target.split_once('.').is_none_or(|(_, name)| name == task) {
+                found.time |= settings.split(", ").any(|setting| setting.starts_with("time "));
+                found.memory |= settings.split(", ").any(|setting| setting.starts_with("memory "));
+            }
+        }
+        found
+    }
+}
+
 /// An entry of the timeline about a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobNote {

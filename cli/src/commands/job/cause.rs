@@ -6,7 +6,7 @@ use crate::client::job_page::fetch;
 use crate::client::watch::Ended;
 use crate::failure::{Failure, NO_CODE};
 use crate::output::{self, visible::visible};
-use muster_core::api_types::{AttemptDoc, JobDoc, TaskDoc};
+use muster_core::api_types::{AttemptDoc, JobDoc, LIMIT_IS_NOW, TaskDoc};
 use muster_core::model::attempt::EXIT_SAVED;
 use muster_proto::api::{JobPageRequest, LogsRequest};
 use muster_proto::convert::TargetName;
@@ -192,7 +192,8 @@ fn lines(job: u64, task: &TaskDoc, attempt: &AttemptDoc, written: &Written) -> V
     let rank = attempt.failed_rank.filter(|_| attempt.ranks.len() > 1);
     let rank = rank.map_or_else(String::new, |rank| format!(" --rank {rank}"));
     let saved = attempt.checkpoint_step.or(attempt.resumed_step);
-    let remedy = saved.and_then(|step| continuing(&job.to_string(), cause, step));
+    let remedy = with_new_limit(&job.to_string(), &text, saved)
+        .or_else(|| saved.and_then(|step| continuing(&job.to_string(), cause, step)));
     let hint = remedy.or_else(|| self::remedy(cause, worker)).unwrap_or_else(|| {
         if !written.stderr.is_empty() {
             format!("`muster logs {id}{rank} --stderr` prints its whole stderr")
@@ -204,6 +205,16 @@ fn lines(job: u64, task: &TaskDoc, attempt: &AttemptDoc, written: &Written) -> V
     });
     lines.push(format!("hint: {hint}"));
     lines
+}
+
+/// The next step for a task that ran out of memory or time, and whose limit was updated since. `text` is the
+/// sentence about its end, and `step` that of its checkpoint.
+pub fn with_new_limit(job: &str, text: &str, step: Option<u64>) -> Option<String> {
+    text.contains(LIMIT_IS_NOW).then(|| {
+        let what =
+            step.map_or_else(|| "runs it again".to_owned(), |step| format!("continues from step {step}"));
+        format!("`muster rerun {job} --failed` {what} with the new limit")
+    })
 }
 
 /// The next step for a task that ran out of memory or time after it had committed a checkpoint. A new job
@@ -342,6 +353,11 @@ mod tests {
                 "timeout",
                 "stopped after its time limit of 1 s",
                 "raise its time limit (`--time` or `timeout`)",
+            ),
+            (
+                "oom",
+                "ran out of memory; the limit is now 8 GiB",
+                "`muster rerun 36 --failed` runs it again with the new limit",
             ),
             ("exit(3)", "exited with code 3", "`muster show 36` lists its tasks and events"),
             (

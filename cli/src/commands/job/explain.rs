@@ -1,6 +1,6 @@
 //! `muster explain ID`: why a job, a task or an index waits, or why it failed.
 
-use super::cause::continuing;
+use super::cause::{continuing, with_new_limit};
 use super::estimate;
 use super::failed::{failed_line, keep_part};
 use super::plural;
@@ -180,6 +180,9 @@ fn running_line(attempt: &RunningDoc) -> String {
 fn next_step(end: &EndDoc) -> String {
     let id = end.attempt.split('#').next().unwrap_or_default();
     let job = id.split('.').next().unwrap_or_default();
+    if let Some(step) = with_new_limit(job, &end.text, end.checkpoint_step) {
+        return step;
+    }
     if let Some(step) = end.checkpoint_step.and_then(|step| continuing(job, &end.cause, step)) {
         return step;
     }
@@ -320,6 +323,11 @@ hint: muster logs 4.prepare --stderr
         }
         let saved = EndDoc { checkpoint_step: Some(35), ..end("4.fit[7]#2", "oom", "") };
         assert!(next_step(&saved).starts_with("`muster rerun 4 --failed` continues from step 35"));
+        let updated = EndDoc { text: "ran out of memory; the limit is now 8 GiB".into(), ..saved };
+        assert_eq!(
+            next_step(&updated),
+            "`muster rerun 4 --failed` continues from step 35 with the new limit"
+        );
         let why =
             BlockerDoc { reason: "it needs w to succeed, and w failed".into(), ..BlockerDoc::default() };
         let skipped = TaskExplainDoc {

@@ -4,6 +4,7 @@ use super::convert::{attempt_state, devices, time, user_index};
 use muster_core::api_types::{AttemptDoc, EndFacts, RankDoc, TaskDoc};
 use muster_core::model::attempt::{Attempt, RankState};
 use muster_core::model::ids::{IndexRef, WorkerId};
+use muster_core::model::job_change::JobNote;
 use muster_core::model::job_spec::JobSpec;
 use muster_core::model::placement::Seat;
 use muster_core::state::{History, State};
@@ -150,12 +151,13 @@ fn blamed(ranks: &[RankDoc], failed: Option<u32>) -> Option<&str> {
     }
 }
 
-pub(super) fn ended_doc(state: &State, spec: &JobSpec, ended: &History) -> AttemptDoc {
+pub(super) fn ended_doc(state: &State, spec: &JobSpec, notes: &[JobNote], ended: &History) -> AttemptDoc {
     let ranks = ranks(state, &ended.seats, |_| RankState::Ended);
     let is_gang = spec.task(ended.at.task).is_some_and(|task| spec.common(task).gang.is_some());
     let rank = ended.failed_rank.filter(|_| ranks.len() > 1);
-    let facts = EndFacts::of(spec, ended.at.task, blamed(&ranks, rank));
-    let cause_text = EndFacts { rank, ..facts }.text(&ended.cause);
+    let facts = EndFacts::of(spec, ended.at.task, blamed(&ranks, rank), notes, ended.ended.tick);
+    let ran_ms = ended.started.zip(ended.asked).map(|(started, asked)| asked.tick.since(started.tick));
+    let cause_text = EndFacts { rank, ran_ms, ..facts }.text(&ended.cause);
     let doc = AttemptDoc {
         number: ended.number,
         index: user_index(spec, ended.at.task, ended.at.index),

@@ -10,6 +10,7 @@ use muster_core::api_types::{AttemptDoc, IndexAttemptsDoc, IndicesDoc};
 use muster_core::model::attempt::{Attempt, AttemptState};
 use muster_core::model::ids::{IndexRef, TaskNo, Token};
 use muster_core::model::job::IndexState;
+use muster_core::model::job_change::JobNote;
 use muster_core::model::job_spec::JobSpec;
 use muster_core::state::{History, Job, Phase, State};
 use muster_proto::convert::TargetName;
@@ -45,6 +46,7 @@ struct Choice {
     chosen: Vec<Chosen>,
     has_more: bool,
     spec: Arc<JobSpec>,
+    notes: Vec<JobNote>,
     /// Attempts with a higher token began later.
     last_token: Token,
 }
@@ -83,9 +85,15 @@ impl Service {
             let positions = positions(job, no, name, page)?;
             let (chosen, has_more) = choose(state, job, no, &positions, page);
             let last_token = state.last_token();
-            Ok::<_, ApiError>(Choice { chosen, has_more, spec: job.spec.clone(), last_token })
+            Ok::<_, ApiError>(Choice {
+                chosen,
+                has_more,
+                spec: job.spec.clone(),
+                notes: job.notes.clone(),
+                last_token,
+            })
         };
-        let Choice { chosen, has_more, spec, last_token } = self.forward.read_stored(look).await??;
+        let Choice { chosen, has_more, spec, notes, last_token } = self.forward.read_stored(look).await??;
         // 2. Read their ended attempts from disk.
         let wanted: Vec<u32> = chosen.iter().map(|index| index.position).collect();
         let history = self.history.clone();
@@ -106,7 +114,7 @@ impl Service {
         let has_more = has_more || ended.len() < chosen.len();
         let indices = self.forward.read(|state| {
             let each = chosen.into_iter().zip(&ended);
-            each.map(|(index, ended)| index_doc(state, &spec, no, index, ended, last_token)).collect()
+            each.map(|(index, ended)| index_doc(state, &spec, &notes, no, index, ended, last_token)).collect()
         });
         Ok((IndicesDoc { indices }, has_more))
     }
@@ -190,6 +198,7 @@ fn word(job: &Job, no: TaskNo, stored: IndexState, live: Option<&Attempt>) -> &'
 fn index_doc(
     state: &State,
     spec: &JobSpec,
+    notes: &[JobNote],
     no: TaskNo,
     index: Chosen,
     ended: &[History],
@@ -198,7 +207,7 @@ fn index_doc(
     let live = index.live.as_ref().map(|attempt| attempt.token);
     let had_ended = |ended: &&History| ended.token <= last_token && Some(ended.token.0) != live;
     let mut attempts: Vec<AttemptDoc> =
-        ended.iter().filter(had_ended).map(|ended| ended_doc(state, spec, ended)).collect();
+        ended.iter().filter(had_ended).map(|ended| ended_doc(state, spec, notes, ended)).collect();
     attempts.extend(index.live);
     IndexAttemptsDoc { index: user_index(spec, no, index.position), state: index.state.to_owned(), attempts }
 }

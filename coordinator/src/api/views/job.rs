@@ -272,7 +272,7 @@ fn task_doc<'a>(
     // An attempt that has just ended may be in the history and in the state.
     let live: BTreeSet<Token> = state.live_of_task(job.id, no).map(|attempt| attempt.token).collect();
     let over = listed.iter().filter(|ended| !live.contains(&ended.token));
-    doc.attempts.extend(over.map(|ended| ended_doc(state, spec, ended)));
+    doc.attempts.extend(over.map(|ended| ended_doc(state, spec, &job.notes, ended)));
     doc.attempts_omitted = listed.omitted + unread(job, no, doc.attempts.len() as u64 + listed.omitted);
     doc.attempts.extend(state.live_of_task(job.id, no).map(|attempt| live_doc(state, spec, attempt)));
     doc.attempts.sort_by_key(|attempt| (attempt.index, attempt.number));

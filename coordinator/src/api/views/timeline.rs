@@ -7,6 +7,7 @@ use muster_core::model::attempt::{Cause, StopReason};
 use muster_core::model::budget::{Scope, usd};
 use muster_core::model::checkpoint::Checkpoint;
 use muster_core::model::ids::{IndexRef, TaskNo, Token};
+use muster_core::model::job_change::UpdatedLimits;
 use muster_core::state::{Job, State};
 
 /// Maximum number of listed checkpoints, in the order of the job's indices.
@@ -21,7 +22,9 @@ pub(super) fn timeline(state: &State, job: &Job, numbers: &[TaskNo], tasks: &[Ta
         for attempt in &task.attempts {
             let live = state.attempt(Token(attempt.token));
             let stop = live.and_then(|live| live.stop).or_else(|| guessed_stop(state, attempt));
-            let is_overdue = is_overdue(attempt, job.common(*no).timeout_ms);
+            let is_later = |at| attempt.ended.as_ref().is_some_and(|ended| time(at) >= *ended);
+            let had_limit = !UpdatedLimits::of(&job.notes, &task.name, is_later).time;
+            let is_overdue = had_limit && is_overdue(attempt, job.common(*no).timeout_ms);
             let stop = match stop {
                 None | Some(StopReason::Cancel) if is_overdue => Some(StopReason::Timeout),
                 stop => stop,

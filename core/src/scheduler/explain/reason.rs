@@ -211,7 +211,9 @@ fn failure(job: &Job) -> Option<String> {
     let (Some(no), None) = (failed.next(), failed.next()) else {
         return Some(EndFacts::default().text(cause));
     };
-    let text = EndFacts::of(&job.spec, no, None).text(cause);
+    // Only a job with a single index is known to have ended with the failed attempt.
+    let ended = job.ended.filter(|_| job.counts().total == 1).or(job.started).unwrap_or(job.submitted);
+    let text = EndFacts::of(&job.spec, no, None, &job.notes, ended.tick).text(cause);
     let name = job.spec.task(no).map_or("", |task| &task.name);
     Some(if job.tasks().len() == 1 { text } else { format!("{name}: {text}") })
 }
