@@ -96,3 +96,17 @@ fn explain_names_the_task_without_an_end_that_blocks_a_gang() {
     let change = rig.explain(gang).smallest_change;
     assert_eq!(change.as_deref(), Some("stop job 1: tasks without an end hold the resources"));
 }
+
+#[test]
+fn explain_names_only_a_task_whose_end_starts_the_waiting_one() {
+    let mut rig = Rig::new(2);
+    rig.run(&gpus(4).timeout(120 * MINUTE), 1, &[0, 1, 2, 3]);
+    rig.run(&gpus(4).timeout(60 * MINUTE), 2, &[0, 1, 2, 3]);
+    let first = rig.test.submit(&gpus(4).timeout(MINUTE));
+    // It is short enough for the gap before the reservation, but the first task gets the next worker.
+    let second = rig.test.submit(&gpus(4).timeout(MINUTE));
+    let change = rig.explain(first).smallest_change.expect("a change");
+    assert!(change.starts_with("wait for 2.t0 on w2 to end"), "{change}");
+    let change = rig.explain(second).smallest_change;
+    assert!(change.as_ref().is_none_or(|change| !change.contains("2.t0")), "{change:?}");
+}

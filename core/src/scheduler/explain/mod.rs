@@ -130,6 +130,8 @@ pub fn explain_to(
     blockers.extend(found.blockers);
     notes.extend(found.note);
     let is_short = found.fitting < needed(common);
+    let suggested =
+        || smallest(state, common, now, sees, &|ends| reserved.decisive_end(job, no, index, ends));
     // More room on the workers starts no task that its quota blocks.
     let smallest_change = if !is_short || exceeds_quota {
         None
@@ -141,7 +143,7 @@ pub fn explain_to(
             notes.extend(preemption_off(state, job, no, now, sees));
         }
         // To wait for the end of an attempt is bad advice if it is preempted before, or has no end.
-        let change = match smallest(state, common, now, sees) {
+        let change = match suggested() {
             Some(change) if !change.starts_with(WAIT_FOR) => Some(change),
             _ if preemption.is_some() || awaits_slice(state, job, no, now) => None,
             wait => endless(state, common, now, sees).or(wait),
@@ -154,7 +156,7 @@ pub fn explain_to(
         change
     } else {
         // The end of an attempt may not lift a quota, and is not needed while victims are stopping.
-        smallest(state, common, now, sees).filter(|change| only_lacks_room || !change.starts_with(WAIT_FOR))
+        suggested().filter(|change| only_lacks_room || !change.starts_with(WAIT_FOR))
     };
     if is_short && found.may_end {
         notes.extend(reserved.own(job, no));

@@ -3,6 +3,7 @@
 
 use super::NAMED_MAX;
 use super::blocker::{Obstacle, masked};
+use super::suggestion::End;
 use crate::api_types::rfc3339;
 use crate::model::duration::Millis;
 use crate::model::ids::{IndexRef, TaskNo};
@@ -10,6 +11,7 @@ use crate::model::job::IndexState;
 use crate::model::time::Tick;
 use crate::model::worker::Worker;
 use crate::scheduler::feasible::{fit, fits_empty};
+use crate::scheduler::forecast::{RunTimes, Snapshot};
 use crate::scheduler::kept_reservations::KeptReservation;
 use crate::scheduler::plan::{Policy, plan};
 use crate::scheduler::reservations::{Asker, TaskReservation};
@@ -21,21 +23,26 @@ use std::cmp::Reverse;
 
 /// Maximum number of workers, attempts and tasks for which an explanation makes a plan.
 const PLANNED_MAX: usize = 5_000;
+/// Maximum number of attempts for whose end an explanation makes a plan.
+const ENDS_MAX: usize = 3;
+
+/// Whether an explanation has the time for a plan.
+fn is_small(state: &State) -> bool {
+    let tasks: usize = state.jobs().filter(|job| job.open > 0).map(|job| job.tasks().len()).sum();
+    tasks + state.workers().count() + state.live().count() <= PLANNED_MAX
+}
 
 /// The reservations of waiting tasks. `kept` are those of the last cycle of the leader. In a small cluster, a
 /// plan adds what the leader has not planned yet.
 #[must_use]
 pub fn task_reservations(state: &State, now: Tick, kept: &[KeptReservation]) -> Vec<TaskReservation> {
-    let open = || state.jobs().filter(|job| job.open > 0);
-    let tasks: usize = open().map(|job| job.tasks().len()).sum();
-    let size = tasks + state.workers().count() + state.live().count();
     let waits = |job: &Job| {
         job.tasks().iter().any(|run| run.phase == Phase::Open && run.indices.count(IndexState::Pending) > 0)
     };
-    if state.version() < RESERVATIONS || !open().any(waits) {
+    if state.version() < RESERVATIONS || !state.jobs().filter(|job| job.open > 0).any(waits) {
         return Vec::new();
     }
-    if size > PLANNED_MAX {
+    if !is_small(state) {
         let restored = |kept: &KeptReservation| {
             let job = state.job(kept.at.job).filter(|job| !job.held)?;
             let run = job.tasks().get(kept.at.task.0 as usize)?;
@@ -92,6 +99,32 @@ impl<'a> Reserved<'a> {
         Some(format!(
             "the task has reserved {names}{more} to start {start}; tasks that come first can delay it"
         ))
+    }
+
+    /// The first of these attempts after whose end the scheduler starts the task, or this index of it. Those
+    /// on workers that the task has reserved come first. `None` also if the cluster is too large for a plan.
+    pub fn decisive_end<'e>(
+        &self,
+        job: &Job,
+        no: TaskNo,
+        index: Option<u32>,
+        mut ends: Vec<End<'e>>,
+    ) -> Option<End<'e>> {
+        if !is_small(self.state) {
+            return None;
+        }
+        let is_own = |at: IndexRef| at.job == job.id && at.task == no;
+        let own = self.of_tasks().iter().find(|held| is_own(held.at()));
+        ends.sort_by_key(|(_, worker)| !own.is_some_and(|held| held.keeps(worker.id)));
+        let mut snapshot =
+            Snapshot::of(self.state, &RunTimes::default(), self.now).with_reservations(self.kept.to_vec());
+        if self.state.job(job.id).is_none() {
+            snapshot = snapshot.with_job(job);
+        }
+        let is_asked = |at: IndexRef| is_own(at) && index.is_none_or(|index| index == at.index);
+        ends.into_iter().take(ENDS_MAX).find(|(attempt, _)| {
+            snapshot.placed_after(attempt).iter().any(|placement| is_asked(placement.at))
+        })
     }
 
     /// The obstacle of the worker with its reservations. `other` is the one without them.

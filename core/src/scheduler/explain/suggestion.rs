@@ -3,6 +3,7 @@
 use super::blocker::{Obstacle, broken_constraints, fits_now, gib, is_accepted, masked, obstacle, paused};
 use super::{away, pool_order};
 use crate::job_file::Expressions;
+use crate::model::attempt::Attempt;
 use crate::model::container::{ANY_RUNTIME, Runtime};
 use crate::model::gang::RANKS_MAX;
 use crate::model::ids::{IndexRef, Token};
@@ -21,6 +22,9 @@ use std::collections::BTreeSet;
 
 /// How the advice to wait for the end of an attempt begins.
 pub(super) const WAIT_FOR: &str = "wait for";
+
+/// An attempt, and a worker that would have room for a task after its end.
+pub(super) type End<'a> = (&'a Attempt, &'a Worker);
 
 /// A similar request that workers like these could take, as text. `None` if a worker could take the
 /// original one, or if no similar request is possible. `ranks`: the number of workers that the task needs
@@ -79,11 +83,13 @@ pub fn nearest<'a>(
 
 /// The smallest single change by a user or an operator that would start an index now. `None` if no
 /// single change is sufficient, or if none is needed. `sees`: whether the user may see a job.
-pub(in crate::scheduler) fn smallest(
-    state: &State,
+/// `decisive` chooses an end that starts the index, and not another task.
+pub(super) fn smallest<'a>(
+    state: &'a State,
     common: &TaskCommon,
     now: Tick,
     sees: &dyn Fn(&Job) -> bool,
+    decisive: &dyn Fn(Vec<End<'a>>) -> Option<End<'a>>,
 ) -> Option<String> {
     let mut expressions = Expressions::new();
     let found: Vec<(&Worker, Option<Obstacle>)> =
@@ -177,7 +183,10 @@ pub(in crate::scheduler) fn smallest(
         return Some(less);
     }
     // 6. An attempt that has to end.
-    if let Some((at, worker)) = able().find_map(|w| Some((single_end(state, w, resources)?, w))) {
+    let ends: Vec<End<'a>> = able().filter_map(|w| Some((single_end(state, w, resources)?, w))).collect();
+    if !ends.is_empty() {
+        let (attempt, worker) = decisive(ends)?;
+        let at = attempt.at;
         let is_seen = state.job(at.job).is_some_and(sees);
         let task = if is_seen { name(state, at) } else { "a task of another namespace".to_owned() };
         return Some(format!(
@@ -275,14 +284,14 @@ fn shown_memory(bytes: u64) -> u64 {
 }
 
 /// The oldest attempt on the worker whose end would free enough resources.
-fn single_end(state: &State, worker: &Worker, resources: &Resources) -> Option<IndexRef> {
+fn single_end<'a>(state: &'a State, worker: &Worker, resources: &Resources) -> Option<&'a Attempt> {
     let ends = |token: &Token| {
         let attempt = state.attempt(*token)?;
         let (_, seat) = attempt.seat_on(worker.id)?;
         let taken = &state.job(attempt.at.job)?.common(attempt.at.task).resources;
         let mut used: Used = state.used(worker.id);
         used.give_back_seat(attempt, taken, seat);
-        fit(resources, &worker.spec, &masked(state, &worker.spec, used)).map(|_| attempt.at)
+        fit(resources, &worker.spec, &masked(state, &worker.spec, used)).map(|_| attempt)
     };
     state.tokens_of(worker.id).iter().find_map(ends)
 }

@@ -1,10 +1,13 @@
 //! The copy of the cluster on which a forecast runs. Only taking it needs the state.
 
 use super::run_times::RunTimes;
+use crate::command::Placement;
+use crate::model::attempt::Attempt;
 use crate::model::ids::{JobId, TaskNo, Token, WorkerId};
 use crate::model::job::IndexState;
 use crate::model::time::Tick;
 use crate::scheduler::kept_reservations::KeptReservation;
+use crate::scheduler::plan::{Policy, plan};
 use crate::scheduler::view::View;
 use crate::state::{Delta, Job, JobDelta, Phase, State, TaskDelta};
 use std::collections::BTreeMap;
@@ -71,6 +74,23 @@ impl Snapshot {
         snapshot.count(job);
         (snapshot.last_job, snapshot.planned) = (job.id, Some(job.id));
         snapshot
+    }
+
+    /// What the scheduler would place if this attempt ended now. The tasks that only need its task count as
+    /// ready.
+    pub(in crate::scheduler) fn placed_after(&mut self, attempt: &Attempt) -> Vec<Placement> {
+        self.settle();
+        let mut delta = Delta { tick: self.now, live: vec![(attempt.token, None)], ..Delta::default() };
+        if let Some(job) = self.dags.get(&attempt.at.job) {
+            let has_ended = |no: TaskNo| no == attempt.at.task || job.task(no).outcome().is_some();
+            let is_next =
+                |no: &TaskNo| job.spec.tasks[no.0 as usize].needs.iter().all(|need| has_ended(need.task));
+            delta.tasks.extend(tasks_in(job, Phase::Waiting).filter(is_next).map(|no| opened(job, no)));
+        }
+        let mut view = self.view.clone();
+        view.learn(delta);
+        view.wake(self.now);
+        plan(&mut view, self.now, &Policy::default()).placements
     }
 
     fn count(&mut self, job: &Job) {
