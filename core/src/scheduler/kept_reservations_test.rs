@@ -4,9 +4,11 @@ use super::backfill_test::{MINUTE, Rig, gpus};
 use super::forecast::{Forecast, RunTimes, Snapshot};
 use super::{Reasons, explain_to, task_reservations};
 use crate::command::Command;
+use crate::model::attempt::Outcome;
 use crate::model::ids::{JobId, TaskNo};
 use crate::model::queue::{ALL_QUEUES, Counted, QueueSetting};
 use crate::model::time::Tick;
+use crate::state::test_state::at;
 
 #[test]
 fn reservation_of_the_leader_decides_explanations_and_forecasts() {
@@ -86,6 +88,10 @@ fn explain_states_a_preemption_before_and_while_it_happens() {
     assert_eq!(found.smallest_change, None, "the preemption is under way");
     let cause = format!("preempted by job {urgent}");
     assert!(rig.explain(1).notes.iter().any(|note| note.starts_with(&cause)));
+
+    let token = rig.test.state.attempt_of(at(1, 0, 0)).expect("live").token.0;
+    rig.test.end(token, at(1, 0, 0), Outcome::Exit(143));
+    assert!(rig.explain(1).notes.contains(&format!("{cause}: the task waits in its queue again")));
 }
 
 #[test]

@@ -84,6 +84,7 @@ fn text(doc: &ExplainDoc) -> String {
     // Members of an older version give only the state of the job, whatever part was asked for.
     let (what, state) = match &doc.part_state {
         Some(state) => (doc.id.clone(), state.as_str()),
+        None if is_between_attempts(doc) => (format!("job {job}"), "waiting"),
         None => (format!("job {job}"), doc.state.as_str()),
     };
     let mut out = match state {
@@ -124,12 +125,31 @@ fn text(doc: &ExplainDoc) -> String {
             Some(why) => {
                 let _ = writeln!(out, "{job}.{} was skipped: {}", task.task, visible(&why.reason));
             }
+            // Other indices of the task run, but not the requested one.
+            None if task.state == "running"
+                && matches!(doc.part_state.as_deref(), Some("pending" | "held")) =>
+            {
+                let own = match task.position {
+                    Some(_) => "ready",
+                    None if state == "held" => "held",
+                    None => "waiting",
+                };
+                of_task(&mut out, &TaskExplainDoc { state: own.to_owned(), ..task.clone() }, "is");
+            }
             None => of_task(&mut out, task, "is"),
         }
     }
     estimate::chain(&mut out, &doc.chain);
     estimate::past(&mut out, doc.past_estimates.as_ref());
     out
+}
+
+/// Whether the job has started, but none of its tasks runs. `muster ps` shows it as `waiting`.
+fn is_between_attempts(doc: &ExplainDoc) -> bool {
+    doc.state == "running"
+        && doc.running.is_empty()
+        && !doc.tasks.is_empty()
+        && doc.tasks.iter().all(|task| task.state != "running")
 }
 
 /// What ended: an attempt, or all indices of an array with the same cause.
@@ -412,5 +432,25 @@ hint: raise `resources.memory` (`--memory`)
         of_task(&mut out, &task, "is");
         let expected = "\ntask t is queued; its queue has time slices and uses 50 % of the cluster\n";
         assert!(out.starts_with(expected), "{out}");
+    }
+
+    #[test]
+    fn explain_does_not_call_waiting_work_running() {
+        let doc = |id: &str, part_state: Option<&str>, state: &str| ExplainDoc {
+            id: id.into(),
+            state: "running".into(),
+            part_state: part_state.map(str::to_owned),
+            tasks: vec![TaskExplainDoc {
+                task: "main".into(),
+                state: state.into(),
+                position: Some(1),
+                ..TaskExplainDoc::default()
+            }],
+            ..ExplainDoc::default()
+        };
+        let job = text(&doc("9", None, "ready"));
+        assert!(job.starts_with("job 9 is waiting\n"), "{job}");
+        let index = text(&doc("13.main[5]", Some("pending"), "running"));
+        assert!(index.starts_with("13.main[5] is pending\n") && !index.contains("running"), "{index}");
     }
 }

@@ -4,8 +4,9 @@
 use super::blocker::{Obstacle, masked, obstacle};
 use super::{NAMED_MAX, needed};
 use crate::job_file::Expressions;
-use crate::model::attempt::{Attempt, StopReason};
+use crate::model::attempt::{Attempt, Cause, StopReason};
 use crate::model::ids::{JobId, TaskNo};
+use crate::model::job::IndexState;
 use crate::model::job_spec::TaskCommon;
 use crate::model::time::Tick;
 use crate::model::worker::Worker;
@@ -196,6 +197,19 @@ pub(super) fn own_preemption(state: &State, job: &Job, no: TaskNo, index: Option
     live.find_map(|attempt| match attempt.stop {
         Some(StopReason::Preemption(by)) => {
             Some(format!("preempted by job {by}: the task stops, and then waits in its queue again"))
+        }
+        _ => None,
+    })
+}
+
+/// The job that preempted the last attempt of a waiting index.
+pub(super) fn past_preemption(job: &Job, no: TaskNo, index: Option<u32>) -> Option<String> {
+    let indices = &job.task(no).indices;
+    let waits =
+        |i: u32| index.is_none_or(|index| index == i) && indices.state(i) == Some(IndexState::Pending);
+    indices.memories().find_map(|(i, memory)| match memory.cause {
+        Some(Cause::Evicted(StopReason::Preemption(by))) if waits(i) => {
+            Some(format!("preempted by job {by}: the task waits in its queue again"))
         }
         _ => None,
     })

@@ -38,7 +38,7 @@ use crate::state::{Job, Phase, State, command_key};
 use avoided_worker::{has_failed, is_avoided};
 use blocker::{Obstacle, obstacle};
 use checkpoint::advice;
-use holders::{awaits_slice, endless, later_preemption, own_preemption, preemption_off};
+use holders::{awaits_slice, endless, later_preemption, own_preemption, past_preemption, preemption_off};
 use queue::{FullModels, models, of_queue, preempted};
 use reserved::Reserved;
 use std::cmp::Reverse;
@@ -103,7 +103,7 @@ pub fn explain_to(
     sees: &dyn Fn(&Job) -> bool,
 ) -> Explanation {
     let mut notes = advice(state, job, no, now);
-    notes.extend(own_preemption(state, job, no, index));
+    notes.extend(own_preemption(state, job, no, index).or_else(|| past_preemption(job, no, index)));
     // 1. Blockers in the job itself.
     if let Some((blockers, smallest_change)) = of_job(state, job, no, index, now) {
         return Explanation { blockers, position: None, fitting: 0, workers: 0, smallest_change, notes };
