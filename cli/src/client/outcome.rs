@@ -46,7 +46,7 @@ impl Outcome {
                      hint: `muster hold {task}` also prevents the next attempt of an index that runs"
                 )
             }
-            (Ok(0), Verb::Hold) => format!("held {what}: nothing is waiting, and what runs continues"),
+            (Ok(0), Verb::Hold) => format!("held {what}: running attempts continue, and no new ones start"),
             (Ok(0), Verb::Release) if kind != "job" => format!("{what} has no hold of its own"),
             (Ok(0), Verb::Release) => format!("{what} is not on hold"),
             (Ok(0), Verb::Rerun) => format!("{what} is already waiting to run again"),
@@ -242,7 +242,7 @@ mod tests {
         assert_eq!(lines(Verb::Hold, &[outcome("4.fit[1]", Ok(0))]), [expected]);
         let many: Vec<Outcome> = (0..20).map(|index| outcome(&format!("4.fit[{index}]"), Ok(0))).collect();
         assert!(lines(Verb::Hold, &many)[1].starts_with("nothing waiting to hold: 4.fit[0], "));
-        let expected = "held task 4.fit: nothing is waiting, and what runs continues";
+        let expected = "held task 4.fit: running attempts continue, and no new ones start";
         assert_eq!(lines(Verb::Hold, &[outcome("4.fit", Ok(0))]), [expected]);
     }
 

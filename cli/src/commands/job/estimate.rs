@@ -15,7 +15,9 @@ fn start_at(out: &mut String, task: &TaskExplainDoc, now_ms: i64) {
     if let (Some(start), Some(earliest), Some(latest)) =
         (&task.estimated_start, &task.earliest_start, &task.latest_start)
     {
-        let [wait, least, most] = [start, earliest, latest].map(|time| until(time, now_ms));
+        // An estimate is not precise enough for milliseconds.
+        let seconds = |span: String| if span.ends_with("ms") { "0s".to_owned() } else { span };
+        let [wait, least, most] = [start, earliest, latest].map(|time| seconds(until(time, now_ms)));
         let _ = writeln!(out, "estimated start: {}, in {wait} (range: {least} to {most})", stamp(start));
         if let Some(note) = note {
             let _ = writeln!(out, "note: {note}");
@@ -70,6 +72,8 @@ mod tests {
             ..TaskExplainDoc::default()
         };
         assert!(text(&task).ends_with(", in 10m (range: 8m to 12m30s)\n"), "{}", text(&task));
+        let soon = TaskExplainDoc { earliest_start: Some(rfc3339(0)), ..task };
+        assert!(text(&soon).ends_with("(range: 0s to 12m30s)\n"), "{}", text(&soon));
         let none = TaskExplainDoc { estimate_note: Some("why".to_owned()), ..TaskExplainDoc::default() };
         assert_eq!(text(&none), "no estimated start time: why\n");
         assert_eq!(text(&TaskExplainDoc::default()), "");

@@ -86,14 +86,15 @@ impl<'a> Reserved<'a> {
     pub fn own(&self, job: &Job, no: TaskNo) -> Option<String> {
         let held = self.of_tasks().iter().find(|held| held.at().job == job.id && held.at().task == no)?;
         let workers = held.workers().filter_map(|id| self.state.worker(id));
-        let names: Vec<&str> = workers.take(NAMED_MAX).map(|worker| worker.spec.name.as_str()).collect();
+        let mut names: Vec<&str> = workers.take(NAMED_MAX).map(|worker| worker.spec.name.as_str()).collect();
+        names.sort_unstable();
         let more = if held.later.len() > NAMED_MAX { ", …" } else { "" };
         let start = match held.start() {
             Some(start) => {
                 let wall = job.submitted.wall.0.saturating_add_unsigned(start.since(job.submitted.tick));
                 format!("by {}", rfc3339(wall))
             }
-            None => "after the tasks there".to_owned(),
+            None => "when running tasks make room".to_owned(),
         };
         let names = names.join(", ");
         Some(format!(
