@@ -121,6 +121,7 @@ impl Cycle {
             self.count_in_reservations(view, board, &asker, &seats);
         }
         tree.take(queue, &opened.job.user, &opened.asked);
+        let tokens = view.slices.stopping_now(&victims);
         if !tokens.is_empty() {
             self.preemptions.planned.push(Preemption { at, tokens });
         }

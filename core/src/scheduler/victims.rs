@@ -51,7 +51,8 @@ impl View {
         Some(Victim { token, cost, priority, queue, user: job.user.clone(), in_use })
     }
 
-    /// The attempt as a victim of this claim. `None` if it must not or cannot be preempted now.
+    /// The attempt as a victim of this claim. `None` if it must not or cannot be preempted now, unless the
+    /// claim waits for the end of its time slice.
     pub(super) fn victim(
         &self,
         tree: &mut QueueTree,
@@ -67,12 +68,17 @@ impl View {
         if let Some(cost) = self.slices.cost(claim.taker, token) {
             return self.holder(tree, token, now).map(|victim| Victim { cost, ..victim });
         }
-        let has_run = attempt.started?.tick.plus(self.specs.min_run_ms(&job.spec.queue)) <= now;
+        let min_run_ms = self.specs.min_run_ms(&job.spec.queue);
+        let has_run = attempt.started.is_some_and(|started| started.tick.plus(min_run_ms) <= now);
         let queue = tree.number(&job.spec.queue);
         let may = has_run
             && self.specs.is_preemptible(&job.spec.queue)
             && claim.may_take(tree, queue, job.spec.priority);
-        if may { self.holder(tree, token, now) } else { None }
+        if may {
+            return self.holder(tree, token, now);
+        }
+        let cost = self.slices.later_cost(claim.taker, token)?;
+        self.holder(tree, token, now).map(|victim| Victim { cost, ..victim })
     }
 
     /// What a live attempt uses.
@@ -108,7 +114,8 @@ impl View {
         all.retain(|victim| {
             // The queue may have nothing left that it has borrowed.
             let may = claim.may_take(tree, victim.queue, victim.priority)
-                || self.slices.cost(claim.taker, victim.token).is_some();
+                || self.slices.cost(claim.taker, victim.token).is_some()
+                || victim.ends_later();
             if may {
                 tree.give_back(victim.queue, &victim.user, &victim.in_use);
             }

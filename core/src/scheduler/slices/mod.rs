@@ -5,8 +5,9 @@
 //! Only checkpoints remember how long a task has run, so a new leader comes to the same order.
 //!
 //! Code map: `round` collects the tasks of a queue · `rank` their order · `models` which GPU model each one
-//! gets · `turn` the steps in a cycle.
+//! gets · `turn` the steps in a cycle · `gather` large tasks that wait for the ends of several slices.
 
+mod gather;
 mod models;
 mod rank;
 mod round;
@@ -19,7 +20,7 @@ use crate::model::ids::{IndexRef, JobId, Token};
 use crate::model::job_spec::TaskCommon;
 use crate::model::time::Tick;
 use models::Values;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// Added to the cost of stopping an attempt that should keep its GPUs.
@@ -53,6 +54,8 @@ pub(super) struct Entry {
     is_chosen: bool,
     /// Whether a cycle looks for attempts that stop for it.
     may_take: bool,
+    /// Whether it also waits for attempts whose slices can end soon.
+    gathers: bool,
     /// Its settings with only the target as model, if it waits for that model or moves there.
     limited: Option<Box<TaskCommon>>,
 }
@@ -95,6 +98,12 @@ pub(super) struct Slices {
     /// Until when these indices end no other slice. A task that continues passes a stopped one within
     /// moments, so both would stop for one waiting task.
     resting: BTreeMap<IndexRef, Tick>,
+    /// Attempts whose slices can end soon, with their round and the position of the first entry behind them.
+    ending_soon: BTreeMap<Token, (usize, usize)>,
+    /// Attempts whose slices can only end now because they have just committed a checkpoint.
+    at_commit: BTreeSet<Token>,
+    /// From when these large waiting indices gather: one slice after they were first ahead in the order.
+    gathers_from: BTreeMap<IndexRef, Tick>,
     /// The GPU models of the cluster, and their values for the classes of the last cycle.
     models: Vec<String>,
     values: BTreeMap<(JobId, u32), Values>,

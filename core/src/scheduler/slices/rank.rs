@@ -31,8 +31,8 @@ impl Standing {
     }
 }
 
-/// The rank of each task. `fixed` are the other tasks of the queue, and `usable` the thousandths of GPUs
-/// beside theirs.
+/// The ranks of `tasks`, followed by those of `fixed`. These are the other tasks of the queue, and `usable`
+/// are the thousandths of GPUs beside theirs.
 pub(super) fn ranks(
     order: QueueOrder,
     tasks: &[Standing],
@@ -40,7 +40,7 @@ pub(super) fn ranks(
     usable: u64,
 ) -> Vec<(bool, u64)> {
     if order != QueueOrder::LeastRemaining {
-        return tasks.iter().map(|task| (false, task.attained())).collect();
+        return tasks.iter().chain(fixed).map(|task| (false, task.attained())).collect();
     }
     let gpus = u128::from(usable) + fixed.iter().map(|task| u128::from(task.gpu_milli)).sum::<u128>();
     let work = |task: &Standing| u128::from(task.remaining_ms()) * u128::from(task.gpu_milli);
@@ -52,7 +52,7 @@ pub(super) fn ranks(
         let is_long = all_ms.is_some_and(|all_ms| u128::from(ms) * LONG_PARTS > all_ms);
         (is_long, if is_long { u64::MAX - ms } else { ms })
     };
-    tasks.iter().map(rank).collect()
+    tasks.iter().chain(fixed).map(rank).collect()
 }
 
 #[cfg(test)]

@@ -3,13 +3,15 @@
 
 use super::super::opened::Opened;
 use super::super::plan::Facts;
+use super::super::reservations::is_large;
 use super::super::view::{Class, View};
+use super::gather::{ends_on_signal, ends_soon};
 use super::models::{Values, Want, assign};
 use super::rank::{Standing, ranks};
 use super::{Entry, Round, Slices, Stage};
 use crate::model::attempt::{Attempt, StopReason};
 use crate::model::checkpoint::Checkpoint;
-use crate::model::ids::{IndexRef, JobId};
+use crate::model::ids::{IndexRef, JobId, Token};
 use crate::model::job_spec::TaskCommon;
 use crate::model::queue::Counted;
 use crate::model::queue_order::stated_run_ms;
@@ -32,6 +34,10 @@ struct Tasks {
     standings: Vec<Standing>,
     /// The attempts that continue in any case.
     fixed: Vec<Standing>,
+    /// Those of them whose slices can end soon, with their priority and their position in `fixed`.
+    ending_soon: Vec<(Token, Reverse<u8>, usize)>,
+    /// The entries whose slices can only end at a commit.
+    at_commit: Vec<Token>,
     /// Thousandths of GPUs of each model that are free, or will be if the entries stop.
     usable: Vec<u64>,
 }
@@ -48,6 +54,7 @@ impl Tasks {
             target: None,
             is_chosen: false,
             may_take: false,
+            gathers: false,
             limited: None,
         });
         self.standings.push(standing);
@@ -71,6 +78,7 @@ impl View {
         let models: Vec<String> = self.capacity.models.keys().cloned().collect();
         let mut known = if models == old.models { old.values } else { BTreeMap::new() };
         let mut slices = Slices { is_on: true, not_before: old.not_before, models, ..Slices::default() };
+        slices.gathers_from = old.gathers_from;
         slices.resting = old.resting;
         slices.resting.retain(|_, until| now < *until);
         slices.resting.extend(old.ending.into_iter().map(|(at, ms)| (at, now.plus(ms))));
@@ -84,8 +92,9 @@ impl View {
             let step = (tasks.slicing.slice_ms / 2).max(1);
             let next = Tick(now.0 - now.0 % step).plus(step).max(slices.not_before);
             slices.look_at = Some(slices.look_at.map_or(next, |at| at.min(next)));
-            self.add_round(&mut slices, queue, tasks);
+            self.add_round(&mut slices, queue, tasks, now);
         }
+        slices.gathers_from.retain(|at, _| slices.by_index.contains_key(at));
         self.slices = slices;
     }
 
@@ -100,7 +109,15 @@ impl View {
             let slicing = self.specs.slicing(queue)?;
             let free = free.get_or_insert_with(|| self.free_resources());
             let usable = models.iter().map(|model| free.models.get(model).copied().unwrap_or(0)).collect();
-            Some(Tasks { slicing, entries: Vec::new(), standings: Vec::new(), fixed: Vec::new(), usable })
+            Some(Tasks {
+                slicing,
+                entries: Vec::new(),
+                standings: Vec::new(),
+                fixed: Vec::new(),
+                ending_soon: Vec::new(),
+                at_commit: Vec::new(),
+                usable,
+            })
         };
         let mut all: BTreeMap<&str, Option<Tasks>> = BTreeMap::new();
         for (token, live) in self.live.iter().filter(|(_, live)| !live.attempt.is_storing()) {
@@ -116,6 +133,9 @@ impl View {
             let is_preempted =
                 self.asked.contains_key(token) || attempt.stop.is_some_and(StopReason::is_preemption);
             if !is_usable || !(is_preempted || tasks.slicing.may_end(attempt, common, &live.kept, now)) {
+                if is_usable && ends_soon(tasks.slicing, live, common, now) {
+                    tasks.ending_soon.push((*token, class.0, tasks.fixed.len()));
+                }
                 tasks.fixed.push(standing);
                 continue;
             }
@@ -127,6 +147,9 @@ impl View {
                 tasks.add(at, class, Stage::Stops(*token), None, standing);
             } else {
                 tasks.add(at, class, Stage::Runs(*token), model, standing);
+                if !ends_on_signal(tasks.slicing, live, common, now) {
+                    tasks.at_commit.push(*token);
+                }
             }
         }
         let limit = (RANKED_MAX / self.lanes.walks().count().max(1)).max(RANKED_MIN);
@@ -159,15 +182,26 @@ impl View {
     }
 
     /// Sorts the tasks of a queue, and chooses those that should run.
-    fn add_round(&self, slices: &mut Slices, queue: &str, tasks: Tasks) {
-        let Tasks { slicing, entries, standings, fixed, usable } = tasks;
+    fn add_round(&self, slices: &mut Slices, queue: &str, tasks: Tasks, now: Tick) {
+        let Tasks { slicing, entries, standings, fixed, ending_soon, at_commit, usable } = tasks;
         let mut left: u64 = usable.iter().sum();
-        let ranks = ranks(slicing.order, &standings, &fixed, left);
+        let mut ranks = ranks(slicing.order, &standings, &fixed, left);
+        let fixed_ranks = ranks.split_off(standings.len());
         let mut ranked: Vec<_> = ranks.into_iter().zip(entries).collect();
         // Of equal tasks, the one that runs continues.
         ranked.sort_by_key(|(rank, entry)| {
             (entry.class.0, *rank, !matches!(entry.stage, Stage::Runs(_)), entry.at)
         });
+        let (first, number) = (slices.entries.len(), slices.rounds.len());
+        // The number of entries that are ahead of an attempt whose slice can end soon.
+        let mut ahead = 0;
+        for (token, priority, position) in ending_soon {
+            let own = (priority, fixed_ranks[position]);
+            let before = ranked.partition_point(|(rank, entry)| (entry.class.0, *rank) < own);
+            slices.ending_soon.insert(token, (number, first + before));
+            ahead = before.max(ahead);
+        }
+        slices.at_commit.extend(at_commit);
         let mut entries: Vec<Entry> = ranked.into_iter().map(|(_, entry)| entry).collect();
         for entry in &mut entries {
             entry.is_chosen = entry.size <= left;
@@ -175,7 +209,6 @@ impl View {
         }
         self.set_targets(slices, queue, &mut entries, usable);
         let last_holder = entries.iter().rposition(|entry| !matches!(entry.stage, Stage::Waits(_)));
-        let (first, number) = (slices.entries.len(), slices.rounds.len());
         let mut round = Round { entries: first..first + entries.len(), ..Round::default() };
         for (position, mut entry) in entries.into_iter().enumerate() {
             let place = first + position;
@@ -185,6 +218,11 @@ impl View {
             match entry.stage {
                 Stage::Waits(_) => {
                     slices.by_index.insert(entry.at, place);
+                    if position < ahead && is_large(self.common_of(&entry)) {
+                        let from = slices.gathers_from.entry(entry.at).or_insert(now.plus(slicing.slice_ms));
+                        entry.gathers = *from <= now && !slices.resting.contains_key(&entry.at);
+                        entry.may_take |= entry.gathers;
+                    }
                 }
                 Stage::Runs(token) => {
                     slices.by_token.insert(token, place);

@@ -202,6 +202,111 @@ fn slices_stop_no_task_for_the_reservation_of_one_that_comes_later() {
     }
 }
 
+/// A cluster with slices of 4 s, whose tasks commit checkpoints at a fixed interval.
+struct Trial {
+    test: TestState,
+    view: View,
+    commit_ms: u64,
+    /// The attempts, and when they started.
+    running: Vec<(Running, u64)>,
+}
+
+impl Trial {
+    const SLICE_MS: u64 = 4_000;
+    const STEP_MS: u64 = 500;
+
+    fn new(workers: u64, commit_ms: u64) -> Self {
+        let order = QueueSetting::Order(Some(QueueOrder::LeastAttained));
+        let mut test = cluster(4, &[order, QueueSetting::Slice(Some(Self::SLICE_MS))]);
+        for number in 2..=workers {
+            test.register(&format!("w{number}"), 4, "a", &[]);
+        }
+        Self { view: view_of(&test), test, commit_ms, running: Vec::new() }
+    }
+
+    /// Submits jobs at different times, and lets them take turns for a while.
+    fn fill(&mut self, job: &TestJob, count: usize) {
+        for _ in 0..count {
+            self.test.submit(job);
+            self.starts_within(0, 2_500);
+        }
+        self.starts_within(0, 40_000);
+    }
+
+    /// Runs cycles for this time, or until one of them places the job.
+    fn starts_within(&mut self, job: u64, ms: u64) -> bool {
+        (0..ms / Self::STEP_MS).any(|_| self.step(job))
+    }
+
+    fn step(&mut self, awaited: u64) -> bool {
+        let test = &mut self.test;
+        test.tick += Self::STEP_MS;
+        for (run, since) in std::mem::take(&mut self.running) {
+            if test.state.attempt(Token(run.token)).expect("live").stop.is_some() {
+                save_and_end(test, run);
+                continue;
+            }
+            if (test.tick - since).is_multiple_of(self.commit_ms) {
+                save(test, run);
+            }
+            self.running.push((run, since));
+        }
+        let planned = plan_after(test, &mut self.view);
+        for Preemption { at, tokens } in planned.preemptions {
+            let indices = tokens.len() as u64;
+            assert_eq!(test.apply(Command::Preempt { at, tokens }).reply, Reply::Changed { indices });
+        }
+        for placement in planned.placements {
+            let (job, worker) = (placement.at.job.0, placement.seats[0].worker.0);
+            if job == awaited {
+                return true;
+            }
+            let token = test.grant(placement).expect("placed");
+            test.start(worker, token, at(job, 0, 0));
+            self.running.push((Running { job, token, worker }, test.tick));
+        }
+        false
+    }
+}
+
+#[test]
+fn slices_that_end_at_different_times_give_a_large_task_its_turn() {
+    let kinds: [(fn() -> TestJob, u64); 3] = [(plain, 3_000), (plain, 10_000), (saving, 3_000)];
+    for (kind, commit_ms) in kinds {
+        // A gang behind tasks that fill a worker, and a task that fills a worker behind small ones.
+        for (workers, gpus, count, large) in
+            [(2, 4, 3, plain().gpus(4).workers(2, 2)), (1, 1, 6, plain().gpus(4))]
+        {
+            let mut trial = Trial::new(workers, commit_ms);
+            trial.fill(&kind().gpus(gpus).timeout(3_600_000), count);
+            let large = trial.test.submit(&large.timeout(60_000));
+            let bound_ms = 3 * Trial::SLICE_MS + commit_ms;
+            assert!(trial.starts_within(large, bound_ms), "{workers} workers, commits after {commit_ms} ms");
+        }
+    }
+}
+
+#[test]
+fn slices_keep_no_gpus_free_for_a_gang_that_waits_for_a_task_without_commits() {
+    for has_saved in [false, true] {
+        let mut trial = Trial::new(2, 3_000);
+        let job = trial.test.submit(&plain().gpus(4));
+        let token = trial.test.place_on(1, at(job, 0, 0), &[0, 1, 2, 3]).expect("placed");
+        trial.test.start(1, token, at(job, 0, 0));
+        if has_saved {
+            save(&mut trial.test, Running { job, token, worker: 1 });
+        }
+        // Its next checkpoint is long overdue.
+        trial.test.tick = 600_000;
+        trial.fill(&plain().gpus(4), 2);
+        let gang = trial.test.submit(&plain().gpus(4).workers(2, 2));
+        for _ in 0..60 {
+            assert!(!trial.step(gang));
+            assert_eq!(trial.running.len(), 1, "the second worker is in use");
+        }
+    }
+}
+
 #[test]
 fn slices_never_stop_a_task_that_would_lose_its_progress() {
     for (job, saves) in [(plain(), false), (saving(), false), (plain(), true)] {

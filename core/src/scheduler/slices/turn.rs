@@ -7,6 +7,7 @@ use super::super::opened::Opened;
 use super::super::plan::{Cycle, Facts, Then};
 use super::super::preempt::Preemption;
 use super::super::ranking::Ask;
+use super::super::reservations::is_large;
 use super::super::turns::Turn;
 use super::super::view::{Class, View};
 use super::{Entry, Slices, Stage};
@@ -54,10 +55,12 @@ impl Cycle {
         // The free GPUs are meant for tasks that are changing their model.
         let round = &slices.rounds[entry.round];
         let is_moving = |token| self.preemptions.is_stopping(token);
-        if !entry.is_chosen && (!round.upgrades.is_empty() || round.moving.iter().copied().any(is_moving)) {
+        let is_due = entry.is_chosen || entry.gathers;
+        if !is_due && (!round.upgrades.is_empty() || round.moving.iter().copied().any(is_moving)) {
             return Then::NextClass;
         }
-        if entry.is_chosen && entry.may_take {
+        // When the last attempt has stopped for a large task, no slice is left that it could end.
+        if is_due && (entry.may_take || is_large(turn.opened.common)) {
             self.release_behind(view, board, &turn.opened);
         }
         let mut then = Then::NextClass;
