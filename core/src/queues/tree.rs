@@ -333,6 +333,31 @@ impl QueueTree {
         quotas.min().unwrap_or(0)
     }
 
+    /// The queues on the path from this one whose siblings have to give back what they borrow for the
+    /// request: one bit for each, the lowest for the queue itself. The request fits in all quotas up to such
+    /// a queue, and one of them counts what [`Self::surplus`] counts, so it cannot be taken back in turn.
+    #[must_use]
+    pub fn owed_levels(&self, number: usize, asked: &InUse) -> u64 {
+        let (mut levels, mut has_quota) = (0, false);
+        for (level, at) in self.path(number).enumerate() {
+            let node = &self.nodes[at];
+            for (counted, nominal) in &node.nominal {
+                let step = self.amount(asked, counted);
+                if step > nominal.saturating_sub(self.amount(&node.in_use, counted)) {
+                    return levels;
+                }
+                let protects = match counted {
+                    Counted::Cpus => asked.gpu_milli == 0,
+                    Counted::Memory => false,
+                    Counted::Gpus | Counted::Model(_) => true,
+                };
+                has_quota |= protects && step > 0;
+            }
+            levels |= u64::from(has_quota) << level;
+        }
+        levels
+    }
+
     /// What others keep free for themselves instead of lending it to the queue.
     #[must_use]
     pub fn kept(&self, number: usize) -> BTreeMap<&Counted, u64> {

@@ -1,6 +1,6 @@
 //! Tests of quotas: what queues may use, and what they can take back from each other.
 
-use super::{InUse, QueueTree, Specs, Uses};
+use super::{Claim, InUse, QueueTree, Specs, Uses};
 use crate::model::queue::{Counted, QueueSetting, QueueSpec};
 use std::sync::Arc;
 
@@ -100,4 +100,32 @@ fn surplus_is_what_others_can_take_back() {
     tree.take(b, "ann", &gpus(2));
     assert_eq!((tree.surplus(a, c, &gpus(1)), tree.surplus(b, c, &gpus(1))), (Some(1_000), Some(0)));
     assert_eq!((tree.surplus(c, a, &gpus(1)), tree.surplus(a, a, &gpus(1))), (None, None), "without a quota");
+}
+
+#[test]
+fn claim_reaches_as_far_as_its_quotas_have_room() {
+    let queues = [
+        ("org", "", quota(8, None, None)),
+        ("v", "org", quota(4, None, None)),
+        ("n", "org", quota(4, None, None)),
+        ("x", "org", Vec::new()),
+        ("y", "org", Vec::new()),
+    ];
+    let mut tree = tree(&queues, 0);
+    let [org, vision, nlp, first, second, other] =
+        ["org", "v", "n", "x", "y", "other"].map(|name| tree.number(name));
+    let may_take = |tree: &QueueTree, queue: usize, asked: u64, holder: usize| {
+        Claim::new(tree, queue, 50, gpus(asked)).may_take(tree, holder, 50)
+    };
+    assert!(may_take(&tree, first, 1, other));
+    assert!(!may_take(&tree, first, 1, second), "each would preempt the other");
+
+    tree.take(vision, "ann", &gpus(8));
+    assert!([vision, org, first].into_iter().all(|holder| may_take(&tree, nlp, 4, holder)));
+    assert!(!may_take(&tree, nlp, 4, other), "the quota of org is used");
+    assert!(!may_take(&tree, nlp, 5, vision), "more than its own quota");
+
+    tree.give_back(vision, "ann", &gpus(6));
+    tree.take(nlp, "ann", &gpus(4));
+    assert!(!may_take(&tree, vision, 2, nlp), "it uses only its own quota");
 }

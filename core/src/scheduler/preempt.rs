@@ -9,7 +9,7 @@ use super::feasible::{can_take, fit};
 use super::opened::{ClassFacts, Opened};
 use super::plan::{Cycle, LOOKS_MAX};
 use super::reservations::Asker;
-use super::victims::{Victim, cheapest};
+use super::victims::{Victim, cheapest, freeing_limits};
 use super::view::View;
 use crate::command::Placement;
 use crate::model::ids::{IndexRef, Token, WorkerId};
@@ -103,6 +103,10 @@ impl Cycle {
         self.preemptions.searches += 1;
         let asker = Asker::of(opened, tree, queue);
         self.reservations.bar(&asker, self.now);
+        let is_limited = claim.is_owed()
+            && taker.is_none()
+            && common.deadline.is_none()
+            && tree.room(queue, &opened.job.user, &claim.asked, 1) == 0;
         // The quotas count attempts until they have stopped.
         let mut stopping: Vec<Victim> = Vec::new();
         if view.specs.has_limits() {
@@ -110,7 +114,11 @@ impl Cycle {
             stopping.extend(all.filter_map(|token| view.holder(tree, *token, self.now)));
         }
         stopping.iter().for_each(|v| tree.give_back(v.queue, &v.user, &v.in_use));
-        let choice = self.choose_victims(view, tree, &claim, (opened, common, facts), at);
+        let choice = if is_limited {
+            self.choose_within_limit(view, tree, &claim, (opened, common, facts), at)
+        } else {
+            self.choose_victims(view, tree, &claim, (opened, common, facts), at)
+        };
         stopping.iter().for_each(|v| tree.take(v.queue, &v.user, &v.in_use));
         let Some(Choice { mut victims, seats }) = choice else { return false };
         victims.sort_by_key(|victim| (victim.cost, victim.token));
@@ -126,6 +134,64 @@ impl Cycle {
             self.preemptions.planned.push(Preemption { at, tokens });
         }
         true
+    }
+
+    /// The choice for a task within its quota that a limit blocks, such as that of a queue above. Attempts
+    /// on any worker free the limit, and the task may start on another one.
+    fn choose_within_limit(
+        &mut self,
+        view: &View,
+        tree: &mut QueueTree,
+        claim: &Claim,
+        (opened, common, facts): (&Opened<'_>, &TaskCommon, &ClassFacts),
+        at: IndexRef,
+    ) -> Option<Choice> {
+        let user = opened.job.user.as_str();
+        // 1. Attempts that stop anyway may be enough.
+        let is_freed = tree.room(claim.queue, user, &claim.asked, 1) > 0;
+        if is_freed && let Some(seats) = self.seats_anywhere(view, (common, facts), &[], at) {
+            return Some(Choice { victims: Vec::new(), seats });
+        }
+        // 2. Attempts on the workers that the task gets.
+        let choice = self.choose_victims(view, tree, claim, (opened, common, facts), at);
+        if choice.is_some() || is_freed {
+            return choice;
+        }
+        // 3. Attempts on all workers.
+        let left = CONSIDERED_MAX.saturating_sub(self.preemptions.considered);
+        let running = view.levels.values().flatten().filter(|token| !self.preemptions.is_stopping(**token));
+        let tokens: Vec<Token> = running.take(left).copied().collect();
+        self.preemptions.considered += tokens.len();
+        let all = tokens.into_iter().filter_map(|token| view.victim(tree, claim, token, self.now)).collect();
+        let victims = freeing_limits(tree, claim, user, all)?;
+        let seats = self.seats_anywhere(view, (common, facts), &victims, at)?;
+        Some(Choice { victims, seats })
+    }
+
+    /// The seats of the index on any workers, once all stopping attempts and these have stopped.
+    fn seats_anywhere(
+        &mut self,
+        view: &View,
+        (common, facts): (&TaskCommon, &ClassFacts),
+        victims: &[Victim],
+        at: IndexRef,
+    ) -> Option<Vec<Seat>> {
+        if let Some(candidates) = &facts.candidates {
+            self.looks += candidates.len();
+            return self.gang_without(view, candidates, common, victims, at);
+        }
+        for worker in view.workers.keys().copied() {
+            self.looks += 1 + victims.len();
+            if self.looks > LOOKS_MAX {
+                break;
+            }
+            if self.may_run(view, worker, common, facts)
+                && let Some(devices) = self.devices_without(view, worker, common, victims)
+            {
+                return Some(vec![Seat { worker, devices }]);
+            }
+        }
+        None
     }
 
     fn choose_victims(

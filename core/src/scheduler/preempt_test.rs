@@ -162,6 +162,71 @@ fn preemption_gives_a_queue_its_quota_back() {
     assert_eq!(planned(&test).0, expected);
 }
 
+/// Queue `org` with a quota of 8 GPUs and this limit for borrowing, and `v` and `n` below it with 4 each.
+fn siblings(test: &mut TestState, borrow: Option<u64>) {
+    let nominal = |milli: u64| QueueSetting::Nominal(Counted::Gpus, Some(milli));
+    set_queue(test, "org", vec![nominal(8_000), QueueSetting::Borrow(Counted::Gpus, borrow)]);
+    for queue in ["v", "n"] {
+        set_queue(test, queue, vec![QueueSetting::Parent("org".to_owned()), nominal(4_000)]);
+    }
+}
+
+fn in_queue(queue: &str, gpus: u32, priority: u8) -> TestJob {
+    TestJob::new().task(&[]).gpus(gpus).priority(priority).queue(queue)
+}
+
+/// Starts tasks of `v` with two GPUs each, and fills one worker with 8 GPUs after the other.
+fn run_pairs(test: &mut TestState, count: u16) -> Vec<u64> {
+    let start = |number: u16| {
+        let first = number % 4 * 2;
+        run(test, &in_queue("v", 2, 90), 1 + u64::from(number / 4), &[first, first + 1])
+    };
+    (0..count).map(start).collect()
+}
+
+#[test]
+fn preemption_gives_a_queue_its_quota_back_from_a_sibling() {
+    for (borrow, running) in [(Some(0), 4), (Some(4_000), 6), (None, 8)] {
+        let mut test = cluster(8);
+        test.register("w2", 8, "a", &[]);
+        siblings(&mut test, borrow);
+        run_pairs(&mut test, running);
+        let waiting = test.submit(&in_queue("n", 4, 10));
+        test.tick = 60_000;
+        let counts: Vec<(u64, usize)> = planned(&test).0.iter().map(|(job, all)| (*job, all.len())).collect();
+        assert_eq!(counts, [(waiting, 2)], "{borrow:?}");
+        preempt(&mut test);
+        assert_eq!(planned(&test), (vec![], vec![]), "two are enough with {borrow:?}");
+    }
+}
+
+#[test]
+fn preemption_frees_the_limit_of_a_parent_on_several_workers() {
+    let mut test = cluster(2);
+    for name in ["w2", "w3", "w4"] {
+        test.register(name, 2, "a", &[]);
+    }
+    test.register("w5", 4, "a", &[]);
+    siblings(&mut test, Some(0));
+    let tokens = [1, 2, 3, 4].map(|worker| run(&mut test, &in_queue("v", 2, 90), worker, &[0, 1]));
+    let waiting = test.submit(&in_queue("n", 4, 10));
+    test.tick = 60_000;
+    assert_eq!(planned(&test), (vec![(waiting, vec![tokens[0], tokens[1]])], vec![]));
+    preempt(&mut test);
+    assert_eq!(planned(&test), (vec![], vec![]));
+}
+
+#[test]
+fn preempted_tasks_do_not_pass_the_sibling_that_is_within_its_quota() {
+    let mut test = cluster(8);
+    test.register("w2", 8, "a", &[]);
+    siblings(&mut test, Some(4_000));
+    run_pairs(&mut test, 4);
+    test.submit(&in_queue("v", 2, 90));
+    let owed = test.submit(&in_queue("n", 4, 10));
+    assert_eq!(planned(&test), (vec![], vec![owed]));
+}
+
 #[test]
 fn preemption_frees_all_workers_of_a_gang() {
     let mut test = cluster(0);

@@ -37,7 +37,8 @@ pub(super) struct Asker {
 
 impl Asker {
     pub fn of(opened: &Opened<'_>, tree: &QueueTree, queue: usize) -> Self {
-        let borrows = tree.guaranteed(queue, &opened.asked) == 0;
+        let borrows =
+            tree.guaranteed(queue, &opened.asked) == 0 && tree.owed_levels(queue, &opened.asked) == 0;
         Self { class: opened.class, spec: opened.job.spec.clone(), borrows }
     }
 

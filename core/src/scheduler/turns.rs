@@ -6,8 +6,8 @@
 //!    least for its weight.
 //! 4. Older jobs come first.
 //!
-//! In a tree of queues, the rules 3 and 4 apply among the queues with the same parent. The jobs of a queue
-//! with others below it take part as a queue of weight 1.
+//! In a tree of queues, the rules 1, 3 and 4 apply among the queues with the same parent. The jobs of a
+//! queue with others below it take part as a queue of weight 1 without a quota.
 //!
 //! The order is sorted again only where a queue has changed, so a turn costs the same with any number of
 //! tasks.
@@ -29,7 +29,10 @@ const WEIGHTS: u64 = WEIGHT_MAX as u64;
 /// What decides which queue is next, the most important first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// Whether the task needs more than the quota of its queue.
+    /// Whether the task has no quota that counts against the siblings of the ranked queue. Otherwise, tasks
+    /// that were preempted for it could take its place again.
+    borrows_here: bool,
+    /// Whether the task needs more than any quota from its queue to the top.
     borrows: bool,
     priority: Reverse<u8>,
     /// Whether the queue has at least half of its part.
@@ -37,6 +40,8 @@ struct Rank {
     /// Past and current use for each unit of weight.
     share: u64,
     first: Class,
+    /// [`QueueTree::owed_levels`] of the task, for the queues above the ranked one.
+    owed_above: u64,
 }
 
 /// Past use of a queue, and its part of the cluster.
@@ -148,11 +153,13 @@ impl<'a> Turns<'a> {
         let Fairness { own, .. } = &self.fairness[queue];
         let own_use = self.tree.own_use(queue);
         let rank = Rank {
+            borrows_here: true,
             borrows: self.tree.guaranteed(queue, &opened.asked) == 0,
             priority: opened.class.0,
             has_part: true,
             share: own.share(own_use, self.capacity, self.half_life_ms).saturating_mul(WEIGHTS),
             first: opened.class,
+            owed_above: self.tree.owed_levels(queue, &opened.asked),
         };
         self.count += usize::from(self.turns[queue].replace(turn).is_none());
         self.rank(queue, Some(rank));
@@ -186,6 +193,8 @@ impl<'a> Turns<'a> {
         let in_use = self.tree.in_use(queue);
         let share = past.share(in_use, self.capacity, self.half_life_ms).saturating_mul(WEIGHTS);
         Rank {
+            borrows_here: best.owed_above & 1 == 0,
+            owed_above: best.owed_above >> 1,
             has_part: share_now(in_use, self.capacity) >= *half,
             share: share / u64::from(self.tree.weight(queue)),
             ..*best

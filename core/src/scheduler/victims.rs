@@ -126,6 +126,38 @@ impl View {
     }
 }
 
+/// Cheap attempts among `all` without which the quotas and limits allow the claim of this user. None of them
+/// is superfluous. `None` if all that it can preempt together are not enough.
+pub(super) fn freeing_limits(
+    tree: &mut QueueTree,
+    claim: &Claim,
+    user: &str,
+    mut all: Vec<Victim>,
+) -> Option<Vec<Victim>> {
+    let fits = |tree: &QueueTree| tree.room(claim.queue, user, &claim.asked, 1) > 0;
+    all.sort_by_key(|victim| (victim.cost, victim.token));
+    all.retain(|victim| {
+        let stops = !fits(tree) && claim.may_take(tree, victim.queue, victim.priority);
+        if stops {
+            tree.give_back(victim.queue, &victim.user, &victim.in_use);
+        }
+        stops
+    });
+    let is_enough = fits(tree);
+    // The most expensive ones continue if the others are enough.
+    all.reverse();
+    all.retain(|victim| {
+        tree.take(victim.queue, &victim.user, &victim.in_use);
+        let is_needed = is_enough && !fits(tree);
+        if is_needed {
+            tree.give_back(victim.queue, &victim.user, &victim.in_use);
+        }
+        is_needed
+    });
+    all.iter().for_each(|victim| tree.take(victim.queue, &victim.user, &victim.in_use));
+    is_enough.then_some(all)
+}
+
 /// The choice with the lowest total cost below `limit` for which `fits` returns true, as positions in
 /// `costs`, and its cost. If a choice fits, it also fits with more. `None` if there is none.
 pub(super) fn cheapest(

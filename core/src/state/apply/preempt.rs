@@ -21,7 +21,7 @@ impl Apply<'_> {
             let is_running = attempt.stop.is_none() && !attempt.is_storing() && attempt.at.job != at.job;
             let may_stop = is_running
                 && self.state.queues.specs().is_preemptible(&job.spec.queue)
-                && claim.may_take(&tree, holder, job.spec.priority);
+                && claim.is_accepted(&tree, holder, job.spec.priority);
             if !may_stop {
                 continue;
             }
