@@ -88,6 +88,38 @@ async fn watched_save_before_an_interrupted_one_is_committed() {
 }
 
 #[tokio::test]
+async fn save_that_a_signal_has_closed_is_committed_only_if_its_writer_survived() {
+    // Whether the signal killed the writer, and whether the exit of the task looks like a complete save.
+    for (is_killed, complete, expected) in
+        [(true, false, &[1][..]), (true, true, &[1]), (false, false, &[1]), (false, true, &[1, 2])]
+    {
+        let rig = Rig::watching("step-*");
+        rig.saver.watch();
+        rig.saver.unwatched.cancel();
+        write(&rig, "step-1/w.bin", Duration::from_secs(60));
+        rig.saver.commit_watched(When::Ended { complete: true }).await;
+        write(&rig, "step-2/w.bin", Duration::from_secs(20));
+        signal(&rig, &["step-2/w.bin"]);
+        if is_killed {
+            Writing::read(rig.top.path()).unwrap().record_interrupted(rig.top.path()).unwrap();
+        }
+        // The file is closed, but an engine or a wrapper still runs, for longer than `settle`.
+        tokio::time::pause();
+        for _ in 0..2 {
+            rig.saver.commit_watched(When::Running).await;
+            tokio::time::advance(Duration::from_secs(6)).await;
+        }
+        tokio::time::resume();
+        assert_eq!(steps(&rig), [1], "{is_killed} {complete}");
+        assert!(rig.saver.finish(complete, PATIENCE).await);
+        let why = rig.saver.why_not_committed(None).await;
+        assert_eq!(steps(&rig), expected, "{is_killed} {complete}: {why:?}");
+        let is_named = why.is_some_and(|why| why.contains("still writing step-2/w.bin when it was stopped"));
+        assert_eq!(is_named, expected.len() == 1, "{is_killed} {complete}");
+    }
+}
+
+#[tokio::test]
 async fn scratch_file_that_is_older_than_the_committed_save_is_not_reported() {
     for is_older in [true, false] {
         let rig = Rig::watching("state.pkl");

@@ -4,14 +4,20 @@
 //! The shim writes this shortly before each signal of a stop, also while no agent runs. After the
 //! end of the task, it shows which saves the signal cannot have interrupted. Without it, nothing is
 //! assumed.
+//!
+//! `attempts/TOKEN/interrupted` has the same format. The shim writes it directly after a signal that has
+//! killed the writers of such files. The exit code of the task cannot tell this: a wrapper may go on.
 
 use muster_core::model::tree::times::Modified;
 use serde::{Deserialize, Serialize};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// The name of the file. It contains JSON.
 pub const FILE: &str = "writing";
+/// The name of the file that lists the files whose writers a signal has killed.
+pub const INTERRUPTED: &str = "interrupted";
 
 /// What the task was writing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +47,32 @@ impl Writing {
     #[must_use]
     pub fn read(root: &Path) -> Option<Self> {
         serde_json::from_slice(&std::fs::read(root.join(FILE)).ok()?).ok()
+    }
+
+    /// Records that a signal has killed the writers of these files.
+    ///
+    /// # Errors
+    /// Errors of the file system.
+    pub fn record_interrupted(&self, root: &Path) -> io::Result<()> {
+        std::fs::write(root.join(INTERRUPTED), serde_json::to_vec(self)?)
+    }
+
+    /// The files of the checkpoint directory `dir` whose writers a signal has killed, and that the task has
+    /// not written again.
+    #[must_use]
+    pub fn interrupted(root: &Path, dir: &Path) -> Vec<String> {
+        let bytes = std::fs::read(root.join(INTERRUPTED)).unwrap_or_default();
+        serde_json::from_slice::<Self>(&bytes).map(|record| record.unchanged(dir)).unwrap_or_default()
+    }
+
+    /// The files of the record that have not changed since. `dir`: the checkpoint directory.
+    #[must_use]
+    pub fn unchanged(mut self, dir: &Path) -> Vec<String> {
+        let at = (self.at.0, i64::from(self.at.1));
+        self.open.retain(|path| {
+            dir.join(path).metadata().is_ok_and(|found| (found.mtime(), found.mtime_nsec()) <= at)
+        });
+        self.open
     }
 }
 

@@ -93,8 +93,8 @@ fn asked(pids: &[i32], tree: &Tree) -> Vec<i32> {
 /// Sends a signal to all processes that do not have it yet, except to those that a program needs while
 /// it handles the signal. `done` has the processes that got it, and those that end by themselves
 /// after the program. Call this again when a process has ended: helpers without their program get
-/// the signal then.
-pub fn end(pids: &[i32], signal: i32, done: &mut HashSet<i32>) {
+/// the signal then. Returns the processes that the signal has killed.
+pub fn end(pids: &[i32], signal: i32, done: &mut HashSet<i32>) -> Vec<i32> {
     let tree = Tree::read(pids, signal);
     // What a shell with a trap has started since it got the signal is part of its trap, which may save.
     let trapped: HashSet<i32> = done.iter().copied().filter(|pid| tree.is_trapped(*pid)).collect();
@@ -108,7 +108,14 @@ pub fn end(pids: &[i32], signal: i32, done: &mut HashSet<i32>) {
     };
     let ended: Vec<i32> = pids.iter().copied().filter(is_due).collect();
     send(&ended, signal);
-    done.extend(ended);
+    done.extend(&ended);
+    ended.into_iter().filter(|pid| tree.is_killed(*pid)).collect()
+}
+
+/// Whether a general signal would kill the process at once.
+#[must_use]
+pub fn kills(pid: i32, signal: i32) -> bool {
+    Tree::read(&[pid], signal).is_killed(pid)
 }
 
 /// Sends a signal to all processes.
@@ -209,6 +216,10 @@ impl Tree {
 
     fn handles(&self, pid: i32) -> bool {
         self.0.get(&pid).is_some_and(|process| process.handles)
+    }
+
+    fn is_killed(&self, pid: i32) -> bool {
+        self.0.get(&pid).is_some_and(|process| !process.handles && !process.ignores)
     }
 
     fn is_launcher(&self, pid: i32) -> bool {
@@ -345,9 +356,8 @@ pub fn first(pids: &[i32]) -> Option<i32> {
 /// The number of processes that have not ended.
 #[must_use]
 pub fn count_running(pids: &[i32]) -> usize {
-    let is_running =
-        |pid: &&i32| field(&status(**pid), "State:").is_some_and(|state| !state.starts_with('Z'));
-    pids.iter().filter(is_running).count()
+    let runs = |pid: &&i32| field(&status(**pid), "State:").is_some_and(|state| !state.starts_with('Z'));
+    pids.iter().filter(runs).count()
 }
 
 fn send(pids: &[i32], signal: i32) {

@@ -1,11 +1,14 @@
 //! Finds the files of the checkpoint directory that an attempt has open for writing. A signal may
 //! leave these incomplete, and no others.
 
+use std::collections::HashSet;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use muster_core::model::tree::times::Modified;
 
 use super::signals::count_running;
 use crate::checkpoint::writing::Writing;
@@ -17,8 +20,19 @@ pub struct WrittenFiles {
     dir: Option<PathBuf>,
     /// The files, each with its process.
     open: Vec<(i32, String)>,
+    /// The files that are open at the current signal.
+    current: Vec<Held>,
     /// There was a signal before.
     pub is_noted: bool,
+}
+
+/// A file that a process has open for writing.
+#[derive(Debug, Clone)]
+struct Held {
+    pid: i32,
+    path: String,
+    /// The file is the standard output of the process.
+    is_output: bool,
 }
 
 impl WrittenFiles {
@@ -64,6 +78,42 @@ impl WrittenFiles {
         let _ = receiver.recv_timeout(patience);
     }
 
+    /// Another signal follows, for which the last look does not count.
+    pub fn outdate(&mut self) {
+        self.current.clear();
+    }
+
+    /// The processes that are writing files at the current signal.
+    #[must_use]
+    pub fn writers(&self) -> Vec<i32> {
+        let mut pids: Vec<i32> = self.current.iter().map(|held| held.pid).collect();
+        pids.dedup();
+        pids
+    }
+
+    /// Records the files that stay incomplete, because the current signal has killed these processes. Call
+    /// it directly after the signal.
+    ///
+    /// # Errors
+    /// Errors of the file system.
+    pub fn note_killed(&self, killed: &[i32]) -> io::Result<()> {
+        let killed: HashSet<&i32> = killed.iter().collect();
+        let (dead, alive): (Vec<&Held>, Vec<&Held>) =
+            self.current.iter().partition(|held| killed.contains(&held.pid));
+        let continued: HashSet<&String> = alive.iter().map(|held| &held.path).collect();
+        // A handler can finish a file that its children have only inherited. But a shell also holds the
+        // file to which it has redirected a command.
+        let cut = dead.into_iter().filter(|held| held.is_output || !continued.contains(&held.path));
+        let mut open: Vec<String> = cut.map(|held| held.path.clone()).collect();
+        let Some(dir) = self.dir.as_deref().filter(|_| !open.is_empty()) else { return Ok(()) };
+        let Some(root) = dir.parent() else { return Ok(()) };
+        let at = wall_time();
+        open.extend(Writing::interrupted(root, dir));
+        open.sort_unstable();
+        open.dedup();
+        Writing { at, open }.record_interrupted(root)
+    }
+
     /// What the processes are writing, and the directory for the record. `None` if they have saved
     /// nothing.
     fn look(&mut self, pids: &[i32]) -> io::Result<Option<(PathBuf, Writing)>> {
@@ -72,22 +122,28 @@ impl WrittenFiles {
         let Some(root) = dir.parent() else { return Ok(None) };
         // If this fails, the record of an earlier signal must not stay.
         Writing::forget(root);
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let at = wall_time();
         // Links in /proc have the real path.
         let real = dir.canonicalize()?;
         // What a process was writing when it ended stays incomplete.
         self.open.retain(|(pid, _)| count_running(&[*pid]) == 0);
+        self.current.clear();
         for pid in pids {
-            self.open.extend(written_by(*pid, &real)?.into_iter().map(|path| (*pid, path)));
+            self.current.extend(written_by(*pid, &real)?);
         }
-        let at = (i64::try_from(now.as_secs()).unwrap_or(i64::MAX), now.subsec_nanos());
+        self.open.extend(self.current.iter().map(|held| (held.pid, held.path.clone())));
         let open = self.open.iter().map(|(_, path)| path.clone()).collect();
         Ok(Some((root.to_owned(), Writing { at, open })))
     }
 }
 
+fn wall_time() -> Modified {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    (i64::try_from(now.as_secs()).unwrap_or(i64::MAX), now.subsec_nanos())
+}
+
 /// The files below `dir` that a process has open for writing, relative to `dir`.
-fn written_by(pid: i32, dir: &Path) -> io::Result<Vec<String>> {
+fn written_by(pid: i32, dir: &Path) -> io::Result<Vec<Held>> {
     let entries = match std::fs::read_dir(format!("/proc/{pid}/fd")) {
         Ok(entries) => entries,
         // A process that has ended writes nothing.
@@ -98,7 +154,8 @@ fn written_by(pid: i32, dir: &Path) -> io::Result<Vec<String>> {
         // The permissions of the link are those of the descriptor.
         let is_written = link.metadata().is_ok_and(|link| link.permissions().mode() & 0o200 != 0);
         let path = std::fs::read_link(link.path()).ok().filter(|_| is_written)?;
-        Some(path.strip_prefix(dir).ok()?.to_string_lossy().into_owned())
+        let path = path.strip_prefix(dir).ok()?.to_string_lossy().into_owned();
+        Some(Held { pid, path, is_output: link.file_name() == "1" })
     };
     Ok(entries.flatten().filter_map(written).collect())
 }
@@ -139,5 +196,35 @@ mod tests {
         writer.kill().unwrap();
         writer.wait().unwrap();
         assert_eq!(open(&own), ["step-6.pt"]);
+    }
+
+    #[test]
+    fn file_is_interrupted_if_no_survivor_can_finish_it() {
+        let top = tempfile::tempdir().unwrap();
+        let dir = top.path().join("ckpt");
+        std::fs::create_dir(&dir).unwrap();
+        let held = |(pid, path, is_output): (i32, &str, bool)| {
+            File::create(dir.join(path)).unwrap().set_modified(UNIX_EPOCH).unwrap();
+            Held { pid, path: path.to_owned(), is_output }
+        };
+        let current = [
+            (1, "handled", false),
+            (1, "inherited", false),
+            (1, "redirected", true),
+            (2, "inherited", false),
+            (2, "own", false),
+            (2, "redirected", true),
+        ];
+        let current = current.into_iter().map(held).collect();
+        let mut files = WrittenFiles { dir: Some(dir.clone()), current, ..WrittenFiles::default() };
+        assert_eq!(files.writers(), [1, 2]);
+        files.note_killed(&[2]).unwrap();
+        assert_eq!(Writing::interrupted(top.path(), &dir), ["own", "redirected"]);
+        // A trap saves one of them again, and a later signal finds nothing open.
+        let later = SystemTime::now() + Duration::from_secs(60);
+        File::create(dir.join("own")).unwrap().set_modified(later).unwrap();
+        files.outdate();
+        files.note_killed(&[1]).unwrap();
+        assert_eq!(Writing::interrupted(top.path(), &dir), ["redirected"]);
     }
 }

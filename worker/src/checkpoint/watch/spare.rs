@@ -8,12 +8,14 @@ use super::names::since_1970;
 use super::pace::EVERY_MIN;
 use super::pointers::Pointers;
 use super::seen::Due;
+use super::stalled::open_at_signal;
 use super::torn::is_closed;
 use super::{Next, Parts, Watch};
 use crate::checkpoint::CommitError;
 use crate::checkpoint::committed::content;
 use crate::checkpoint::protocol::Commit;
 use crate::checkpoint::saver::{Saver, Whose};
+use crate::checkpoint::writing::Writing;
 use crate::machine::free_disk;
 use muster_core::model::checkpoint::Sha256;
 use muster_core::model::tree::times::Modified;
@@ -143,7 +145,19 @@ impl Watch {
             settle: self.settle,
             last: self.spare.as_ref().map_or(due.saved.1, |spare| spare.due.saved.1.max(due.saved.1)),
         };
-        let copied = tokio::task::spawn_blocking(move || order.copy()).await;
+        let root = whose.root.clone();
+        let copy = move || {
+            let dir = order.dir.clone();
+            let copied = order.copy()?;
+            // A signal may have closed the files.
+            let cut = [open_at_signal(&root, &dir), Writing::interrupted(&root, &dir)].concat();
+            if copied.files.iter().any(|(path, _)| cut.contains(path)) {
+                links::remove(&dir, NEW);
+                return None;
+            }
+            Some(copied)
+        };
+        let copied = tokio::task::spawn_blocking(copy).await;
         let Some(copied) = copied.unwrap_or_default() else { return };
         // If the task ends during the copy, the last one stays.
         links::remove(&whose.dir, SPARE);

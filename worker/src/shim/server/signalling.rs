@@ -65,7 +65,8 @@ impl Server {
             let signal = if signals::is_general(signal) { signal } else { libc::SIGTERM };
             attempt.note_cut(&members, signal);
             attempt.ending = signal;
-            signals::end(&members, signal, &mut attempt.signalled);
+            let killed = signals::end(&members, signal, &mut attempt.signalled);
+            attempt.note_killed(&killed);
             if signal == libc::SIGTERM && grace_ms == 0 {
                 attempt.plan.skip_term();
             }
@@ -90,10 +91,14 @@ impl Server {
         }
         if attempt.ending == 0 {
             attempt.ending = libc::SIGTERM;
-            signals::end(&members, libc::SIGTERM, &mut attempt.signalled);
+            let killed = signals::end(&members, libc::SIGTERM, &mut attempt.signalled);
+            attempt.note_killed(&killed);
         } else {
             // The grace period is over.
+            let mut killed = attempt.written.writers();
+            killed.retain(|pid| signals::kills(*pid, libc::SIGTERM));
             signals::end_all(&members, libc::SIGTERM);
+            attempt.note_killed(&killed);
         }
         // At the end of a lease, SIGKILL must not be late, and a suspended program must not work again.
         if !attempt.plan.is_expiring(boot_ms()) {
@@ -113,7 +118,9 @@ impl Server {
         match attempt.asked {
             Some(signal) if signals::any_handles(&members, signal) => {}
             Some(_) => self.terminate(slot),
-            None if attempt.ending != 0 => signals::end(&members, attempt.ending, &mut attempt.signalled),
+            None if attempt.ending != 0 => {
+                signals::end(&members, attempt.ending, &mut attempt.signalled);
+            }
             None => {}
         }
     }
@@ -186,6 +193,7 @@ impl Attempt {
         let members = self.programs();
         let is_expiring = self.plan.is_expiring(now);
         self.shared_memory.note(&members, if is_expiring { Duration::ZERO } else { NOTE_PATIENCE });
+        self.written.outdate();
         if is_expiring {
             // Only the first signal matters, and SIGKILL must not be late.
             if !self.written.is_noted && self.can_note_files() {
@@ -197,6 +205,13 @@ impl Attempt {
             say(&format!("attempt {}: cannot record which checkpoints it is writing: {e}", self.token));
         }
         members
+    }
+
+    /// Notes the checkpoints that stay incomplete, because a signal has just killed these processes.
+    fn note_killed(&self, killed: &[i32]) {
+        if let Err(e) = self.written.note_killed(killed) {
+            say(&format!("attempt {}: cannot record which checkpoints are incomplete: {e}", self.token));
+        }
     }
 
     /// Whether the files that are not open for writing now are complete. A program that has ended

@@ -19,6 +19,8 @@ pub struct Open {
     at: Modified,
     /// By path relative to the checkpoint directory: since when each check has found it open.
     since: BTreeMap<String, Instant>,
+    /// Those whose writers a signal has killed. They count as open until the task writes them again.
+    interrupted: Vec<String>,
 }
 
 impl Open {
@@ -36,11 +38,16 @@ impl Seen {
             let first = self.open.since.get(&path).copied().unwrap_or(now);
             since.insert(path, first);
         }
-        self.open = Open { at, since };
+        self.open = Open { at, since, interrupted: std::mem::take(&mut self.open.interrupted) };
         self.learn_turns();
         if !self.newest().is_some_and(|newest| self.all_open(now).any(|open| self.has(&newest, open))) {
             self.learn_round(at);
         }
+    }
+
+    /// Records which of the open files have lost their writers.
+    pub fn set_interrupted(&mut self, interrupted: Vec<String>) {
+        self.open.interrupted = interrupted;
     }
 
     /// Whether the program was writing a file, or one in a directory, at the last check.
@@ -59,7 +66,9 @@ impl Seen {
         let is_idle = !is_gang && self.settles(due).is_some_and(|(since, _)| now - since >= patience);
         // The program has gone on since the last check.
         let is_later = has_ended && due.saved.1 > self.open.at;
-        !is_idle && !is_later && self.all_open(now).any(|open| self.has(due, open))
+        let counts =
+            |open: &str| (!is_idle && !is_later) || self.open.interrupted.iter().any(|path| path == open);
+        self.all_open(now).any(|open| counts(open) && self.has(due, open))
     }
 
     /// When the last check has found no file of the save open for writing, and whether it has found

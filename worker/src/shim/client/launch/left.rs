@@ -33,7 +33,7 @@ const LOST: &str = "lost";
 const PAUSE: Duration = Duration::from_millis(1);
 const PAUSES_MAX: u32 = 20;
 /// What Muster itself creates in the directory of an attempt. Everything else is from the task.
-const OWN: [&str; 27] = [
+const OWN: [&str; 28] = [
     "scratch",
     "out",
     "ckpt",
@@ -50,6 +50,7 @@ const OWN: [&str; 27] = [
     committed::FILE,
     "committed.new",
     writing::FILE,
+    writing::INTERRUPTED,
     SAVES,
     "saves.new",
     logs_upload::UNSENT,
