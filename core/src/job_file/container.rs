@@ -76,6 +76,12 @@ impl ContainerFile {
         let mut mounts = Vec::new();
         for text in written {
             match Mount::parse(text) {
+                Ok(mount) if is_reserved(&mount.target) => {
+                    fault(
+                        "mounts",
+                        format!("invalid mount {text:?}: /muster is reserved; use another target"),
+                    );
+                }
                 Ok(mount) => mounts.push(mount),
                 Err(message) => fault("mounts", message),
             }
@@ -105,6 +111,11 @@ impl ContainerFile {
         }
         container
     }
+}
+
+/// Whether a path in the container is `/muster` or inside it. The worker mounts its own programs there.
+fn is_reserved(target: &str) -> bool {
+    target.split('/').find(|part| !matches!(*part, "" | ".")) == Some("muster")
 }
 
 /// A path in the container that mounts with different sources have. Podman accepts a repeated mount.
@@ -229,6 +240,8 @@ mod tests {
             ("{image: a, mounts: ['/a:/b:r0']}", "mounts", "unknown mode \"r0\""),
             ("{image: a, mounts: ['/a:r0']}", "mounts", "/data:/mnt:ro"),
             ("{image: a, mounts: ['/a:/m', '/b:/m/:ro']}", "mounts", "two mounts have the target /m;"),
+            ("{image: a, mounts: ['/a:/muster']}", "mounts", "/muster is reserved"),
+            ("{image: a, mounts: ['/a://muster/bin/:ro']}", "mounts", "/muster is reserved"),
             ("{image: a, login: 'a b'}", "login", "cannot be the name of a secret"),
         ] {
             let errors = spec(&format!("tasks: {{a: {{run: x, container: {container}}}}}"));

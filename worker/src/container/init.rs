@@ -148,6 +148,9 @@ fn explain(name: &str, cwd: &str, error: &io::Error) -> String {
             || format!("the loader of \"{name}\" is not in the image"),
             |name| format!("the interpreter \"{name}\" in the `#!` line, or its loader, is not in the image"),
         ),
+        io::ErrorKind::NotFound if name == "/bin/sh" => {
+            format!("program \"{name}\" is not in the image; write `run` as a list, which needs no shell")
+        }
         io::ErrorKind::NotFound => format!("program \"{name}\" is not in the image"),
         // Only a relative path leads to a file that the user has sent.
         io::ErrorKind::PermissionDenied if name.contains('/') && !name.starts_with('/') => {
