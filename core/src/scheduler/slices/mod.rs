@@ -76,6 +76,8 @@ struct Round {
     upgrades: Vec<usize>,
     /// Chosen attempts that give up their GPUs for others.
     moving: Vec<Token>,
+    /// Whether the slice of one of its tasks has just ended. The free GPUs are then for the chosen tasks.
+    has_resting: bool,
 }
 
 /// The order of all queues with time slices, for one cycle.

@@ -218,6 +218,7 @@ impl View {
             match entry.stage {
                 Stage::Waits(_) => {
                     slices.by_index.insert(entry.at, place);
+                    round.has_resting |= slices.resting.contains_key(&entry.at);
                     if position < ahead && is_large(self.common_of(&entry)) {
                         let from = slices.gathers_from.entry(entry.at).or_insert(now.plus(slicing.slice_ms));
                         entry.gathers = *from <= now && !slices.resting.contains_key(&entry.at);

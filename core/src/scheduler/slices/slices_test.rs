@@ -202,6 +202,27 @@ fn slices_stop_no_task_for_the_reservation_of_one_that_comes_later() {
     }
 }
 
+#[test]
+fn slices_give_the_gpu_of_the_last_attempt_to_the_task_that_it_stopped_for() {
+    let mut test = cluster(1, &SLICES);
+    let old = run(&mut test, &saving(), 1);
+    test.tick = 600_000;
+    save_and_end(&mut test, old);
+    let running = run(&mut test, &saving(), 1);
+    save(&mut test, running);
+    test.tick = 670_000;
+    let new = test.submit(&saving());
+    let mut view = view_of(&test);
+    assert_eq!(plan_after(&test, &mut view).preemptions, [stop_for(new, running)]);
+    test.apply(Command::Preempt { at: at(new, 0, 0), tokens: vec![Token(running.token)] });
+    assert!(plan_after(&test, &mut view).preemptions.is_empty(), "it is stopping");
+    assert_eq!(view.task_reservations().len(), 1, "the old task has reserved the worker");
+
+    save_and_end(&mut test, running);
+    let planned = plan_after(&test, &mut view);
+    assert_eq!(planned.placements.iter().map(|one| one.at.job.0).collect::<Vec<_>>(), [new]);
+}
+
 /// A cluster with slices of 4 s, whose tasks commit checkpoints at a fixed interval.
 struct Trial {
     test: TestState,

@@ -59,8 +59,8 @@ impl Cycle {
         if !is_due && (!round.upgrades.is_empty() || round.moving.iter().copied().any(is_moving)) {
             return Then::NextClass;
         }
-        // When the last attempt has stopped for a large task, no slice is left that it could end.
-        if is_due && (entry.may_take || is_large(turn.opened.common)) {
+        // When the last attempt has stopped for a task, no slice is left that it could end.
+        if is_due && (entry.may_take || round.has_resting || is_large(turn.opened.common)) {
             self.release_behind(view, board, &turn.opened);
         }
         let mut then = Then::NextClass;
