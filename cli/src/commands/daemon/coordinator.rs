@@ -1,6 +1,7 @@
 //! `muster coordinator`: runs one member.
 
 use super::death::die;
+use super::fixed_settings::FixedSettings;
 use super::member_context::{follow, forget, learn};
 use super::reload::{Reload, Usage};
 use super::{ConfigArgs, asked_to_stop, block_on, restart, systemd, warn};
@@ -21,6 +22,7 @@ use muster_coordinator::config::CoordinatorConfig;
 use muster_coordinator::security::write_private;
 use muster_coordinator::{Running, StartError};
 use muster_proto::api::PrepareMemberRequest;
+use std::sync::Arc;
 
 /// Context that a new cluster gets if --context names none.
 pub const CONTEXT: &str = "default";
@@ -76,12 +78,21 @@ impl Args {
         log::start(settings.log.level.as_deref(), settings.log.format, "info");
         let name = global.context.clone().unwrap_or_else(|| CONTEXT.to_owned());
         let global = global.clone();
-        let (file, flags) = (self.config.config, self.settings);
+        let (file, flags) = (self.config.config, Arc::new(self.settings));
+        let compare = {
+            let (file, flags, fixed) = (file.clone(), Arc::clone(&flags), FixedSettings::of(&settings));
+            move || -> Result<(), String> {
+                // Errors in single keys are left to the installed program, which may know more keys.
+                let (next, _) = merge_valid::<CoordinatorFile>(file.as_deref(), &flags, std::env::vars())
+                    .map_err(|failure| format!("cannot compare its settings: {}", failure.message))?;
+                fixed.unchanged_in(&FixedSettings::of(&next.settings))
+            }
+        };
         let reload = Reload {
             tls: config.serves_tls().then(|| config.all_tls()),
             usage: Usage::Member,
             level: move || -> Result<Option<String>, Failure> {
-                Ok(merge(file.as_deref(), &flags, std::env::vars())?.settings.log.level)
+                Ok(merge::<CoordinatorFile>(file.as_deref(), &flags, std::env::vars())?.settings.log.level)
             },
             default_level: "info",
         };
@@ -90,7 +101,7 @@ impl Args {
             if fetch_token {
                 fetch_join_token(&config, &global).await?;
             }
-            serve(config, name).await
+            serve(config, name, compare).await
         })
     }
 }
@@ -130,7 +141,7 @@ async fn fetch_join_token(config: &CoordinatorConfig, global: &Global) -> Result
     write_private(file, &token).map_err(|error| Failure::new("IO", error.to_string()))
 }
 
-async fn serve(config: CoordinatorConfig, name: String) -> Done {
+async fn serve(config: CoordinatorConfig, name: String, compare: impl Fn() -> Result<(), String>) -> Done {
     let bootstrap = config.bootstrap;
     let start = systemd::Start::begin();
     // The start waits for ports, disks and other members, so a signal must end it too.
@@ -141,7 +152,7 @@ async fn serve(config: CoordinatorConfig, name: String) -> Done {
     introduce(&running, &name, bootstrap)?;
     start.without_limit().ends_after(running.caught_up(systemd::PATIENCE));
     tokio::spawn(follow(running.user_tokens.clone(), running.node_status()));
-    let (death, restart) = (running.asked_to_die(), restart::asked(running.restart_requests()));
+    let (death, restart) = (running.asked_to_die(), restart::asked(running.restart_requests(), compare));
     let mut restarts = false;
     let failed = tokio::select! {
         how = asked_to_stop() => {

@@ -5,6 +5,7 @@ pub mod coordinator;
 pub mod death;
 pub mod dev;
 pub mod dev_context;
+mod fixed_settings;
 pub mod member_context;
 mod reload;
 mod restart;

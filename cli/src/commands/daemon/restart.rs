@@ -18,10 +18,10 @@ const CHECK_WITHIN: Duration = Duration::from_secs(20);
 const ANSWER_MAX: usize = 1_000;
 
 /// Completes when this process has to restart. Rejects requests while the installed program would
-/// not start.
-pub async fn asked(mut requests: Receiver<RestartRequest>) {
+/// not start, or while `compare` finds a setting that must not change.
+pub async fn asked(mut requests: Receiver<RestartRequest>, compare: impl Fn() -> Result<(), String>) {
     while let Some(request) = requests.recv().await {
-        let checked = check().await;
+        let checked = check().await.and_then(|()| compare());
         let restarts = checked.is_ok();
         if let Err(reason) = &checked {
             tracing::warn!(reason, "an operator asked for a restart, but this process would not start again");
