@@ -12,6 +12,7 @@ use muster_core::api_types::{ClusterDoc, MemberDoc, parse_rfc3339};
 use muster_core::model::duration::Millis;
 use muster_proto::api::RestartMemberRequest;
 use serde_json::{Value, json};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 /// Time limit for the members that do not take part before a restart. It covers an election.
@@ -48,10 +49,10 @@ impl Args {
         let (_, cluster) = status::ask(&mut client).await?;
         let members = chosen(&cluster, &self.ids)?;
         let mut done = Vec::with_capacity(members.len());
-        for member in &members {
-            let restarted = self.restart(&mut client, member).await;
-            let document = restarted.map_err(|failure| left(failure, &members, &done))?;
-            done.push(document);
+        for (at, member) in members.iter().enumerate() {
+            let asked = ask(&mut client, member).await.map_err(|failure| left(failure, &members[at..]))?;
+            let back = self.wait(&mut client, member, asked).await;
+            done.push(back.map_err(|failure| left(failure, &members[at + 1..]))?);
         }
         if self.output.is_json() {
             output::data(&json!({ "members": done }).to_string())?;
@@ -59,28 +60,23 @@ impl Args {
         Ok(DONE)
     }
 
-    /// Restarts a member and waits until it takes part again. Returns its document.
-    async fn restart(&self, client: &mut Client, member: &MemberDoc) -> Result<Value, Failure> {
+    /// Waits until a restarted member takes part again. Returns its document.
+    async fn wait(&self, client: &mut Client, member: &MemberDoc, asked: Asked) -> Result<Value, Failure> {
+        let Asked { before, end, begun } = asked;
         let id = member.id;
-        // 1. All members must take part, because the cluster may need each of the others.
-        let cluster = until(client, COMPLETE_WITHIN, async |_, cluster| Ok(missing(cluster, 0))).await?;
-        let (end, begun) = (applied(&cluster), Instant::now());
         let is_it = |known: &&MemberDoc| known.id == id;
-        let before = cluster.members.iter().find(is_it).and_then(|known| known.started.clone());
-        // 2. Restart it. The time of its start makes the call safe to repeat.
-        let started_ms = before.as_deref().and_then(|at| parse_rfc3339(at).ok()?.try_into().ok());
-        let request = RestartMemberRequest { member: id, started_ms, user: user() };
-        let asked = client.call(async |api| api.restart_member(request.clone()).await).await;
-        asked.map_err(|failure| by_hand(failure, member))?;
-        // 3. Wait until it is back.
+        let is_back = AtomicBool::new(false);
         let cluster = until(client, self.timeout, async |_, cluster| {
             let known = cluster.members.iter().find(is_it);
+            let is_new = known.is_some_and(|known| known.started.is_some() && known.started != before);
+            is_back.store(is_new, Ordering::Relaxed);
             if known.is_some_and(|known| known.started.is_some() && known.started == before) {
                 return Ok(vec![format!("member {id} has not stopped yet")]);
             }
             Ok(missing(cluster, end))
         })
-        .await?;
+        .await
+        .map_err(|failure| after_restart(failure, member, is_back.load(Ordering::Relaxed)))?;
         let version =
             cluster.members.iter().find(is_it).map(|known| known.version.clone()).unwrap_or_default();
         let took = begun.elapsed();
@@ -91,6 +87,41 @@ impl Args {
         ));
         Ok(json!({"id": id, "address": member.address, "version": version, "seconds": took.as_secs_f64()}))
     }
+}
+
+/// The state before the restart of a member.
+struct Asked {
+    /// The time at which it had started.
+    before: Option<String>,
+    /// The last log entry that the leader had applied.
+    end: u64,
+    begun: Instant,
+}
+
+/// Tells a member to restart.
+async fn ask(client: &mut Client, member: &MemberDoc) -> Result<Asked, Failure> {
+    let id = member.id;
+    // 1. All members must take part, because the cluster may need each of the others.
+    let cluster = until(client, COMPLETE_WITHIN, async |_, cluster| Ok(missing(cluster, 0))).await?;
+    let (end, begun) = (applied(&cluster), Instant::now());
+    let is_it = |known: &&MemberDoc| known.id == id;
+    let before = cluster.members.iter().find(is_it).and_then(|known| known.started.clone());
+    // 2. Restart it. The time of its start makes the call safe to repeat.
+    let started_ms = before.as_deref().and_then(|at| parse_rfc3339(at).ok()?.try_into().ok());
+    let request = RestartMemberRequest { member: id, started_ms, user: user() };
+    let asked = client.call(async |api| api.restart_member(request.clone()).await).await;
+    asked.map_err(|failure| by_hand(failure, member))?;
+    Ok(Asked { before, end, begun })
+}
+
+/// Says that the failure came after the restart. `is_back`: the member has answered since.
+fn after_restart(failure: Failure, member: &MemberDoc, is_back: bool) -> Failure {
+    let restarted = format!("member {} ({}) was restarted", member.id, member.address);
+    if is_back || failure.code != "TIMEOUT" {
+        return Failure { message: format!("{restarted}; {}", failure.message), ..failure };
+    }
+    Failure { message: format!("{restarted} and did not come back; {}", failure.message), ..failure }
+        .hint("read its log on its machine: journalctl -u muster-coordinator")
 }
 
 /// The members to restart, in order.
@@ -117,8 +148,11 @@ fn by_hand(failure: Failure, member: &MemberDoc) -> Failure {
 }
 
 /// Adds the members that have not restarted to the failure of one of them.
-fn left(failure: Failure, members: &[MemberDoc], done: &[Value]) -> Failure {
-    let left: Vec<String> = members[done.len()..].iter().map(|member| member.id.to_string()).collect();
+fn left(failure: Failure, members: &[MemberDoc]) -> Failure {
+    if members.is_empty() {
+        return failure;
+    }
+    let left: Vec<String> = members.iter().map(|member| member.id.to_string()).collect();
     let message = format!("{}; not restarted: {}", failure.message, left.join(", "));
     Failure { message, ..failure }
 }
@@ -146,7 +180,18 @@ mod tests {
     #[test]
     fn restart_that_fails_names_the_members_that_are_left() {
         let members = chosen(&cluster(), &[]).unwrap();
-        let failure = left(Failure::new("TIMEOUT", "after 5m: no answer"), &members, &[Value::Null]);
+        let failure = left(Failure::new("TIMEOUT", "after 5m: no answer"), &members[1..]);
         assert_eq!(failure.message, "after 5m: no answer; not restarted: 3, 1");
+    }
+
+    #[test]
+    fn restart_names_the_log_of_a_member_that_does_not_come_back() {
+        let member = MemberDoc { id: 3, address: "m3:1".into(), ..MemberDoc::default() };
+        let timeout = || Failure::new("TIMEOUT", "after 5m: no answer");
+        let away = left(after_restart(timeout(), &member, false), &[]);
+        assert_eq!(away.message, "member 3 (m3:1) was restarted and did not come back; after 5m: no answer");
+        assert!(away.hint.is_some_and(|hint| hint.contains("journalctl")));
+        let back = after_restart(timeout(), &member, true);
+        assert_eq!(back.message, "member 3 (m3:1) was restarted; after 5m: no answer");
     }
 }
