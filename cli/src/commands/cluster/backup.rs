@@ -212,8 +212,17 @@ async fn confirm(client: &mut Client, verified: &Verified) {
 fn place(partial: &Path, file: &Path) -> Result<(), Failure> {
     // Another backup with the same name may exist by now. Unlike a rename, a link does not
     // overwrite it.
-    fs::hard_link(partial, file).map_err(|error| Failure::io("create", file, &error))?;
-    fs::remove_file(partial).map_err(|error| Failure::io("remove", partial, &error))?;
+    let linked = fs::hard_link(partial, file);
+    let removed = fs::remove_file(partial);
+    linked.map_err(|error| {
+        let failure = Failure::io("create", file, &error);
+        if error.kind() == std::io::ErrorKind::AlreadyExists {
+            failure.hint("another backup has just got this name; repeat the command in a second")
+        } else {
+            failure
+        }
+    })?;
+    removed.map_err(|error| Failure::io("remove", partial, &error))?;
     let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(|error| Failure::io("sync", dir, &error))
 }
@@ -222,4 +231,21 @@ fn place(partial: &Path, file: &Path) -> Result<(), Failure> {
 pub fn refused(error: BackupError) -> Failure {
     let hint = error.hint();
     Failure::new("BAD_BACKUP", crate::commands::daemon::chain(&error)).hint(hint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backup_whose_name_is_taken_leaves_no_partial_file() {
+        let file = std::env::temp_dir().join(format!("muster-taken-{}.backup", std::process::id()));
+        let written = partial(&file);
+        fs::write(&file, "first").unwrap();
+        fs::write(&written, "second").unwrap();
+        assert!(place(&written, &file).unwrap_err().hint.is_some());
+        assert!(!written.exists());
+        assert_eq!(fs::read_to_string(&file).unwrap(), "first");
+        fs::remove_file(&file).unwrap();
+    }
 }
