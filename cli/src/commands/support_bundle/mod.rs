@@ -1,4 +1,4 @@
-//! `muster support-bundle`: one archive with what a support request needs, without secrets.
+//! `muster support-bundle`: one archive with what a support request needs, without known forms of secrets.
 
 mod cluster;
 mod host;
@@ -20,9 +20,9 @@ use std::path::{Path, PathBuf};
 /// Collects the state of the cluster and of this machine in one file, for a support request.
 ///
 /// The archive has documents, events, metrics, logs, configuration files and the report of `muster
-/// doctor`. Tokens, passwords, private keys and signed URLs are removed; names of users, jobs and
-/// machines are not. A part that is missing, for example because no member answers, is listed in
-/// missing.txt.
+/// doctor`. Known forms of secrets are removed. Other secrets and the names of users, jobs and machines
+/// stay, so look through the bundle before you share it. A part that is missing, for example because no
+/// member answers, is listed in missing.txt.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  muster support-bundle\n  muster support-bundle bundle.tar.gz --config worker.toml --log worker.log"
@@ -50,7 +50,7 @@ pub struct Bundle {
 }
 
 impl Bundle {
-    /// Adds a text without its secrets.
+    /// Adds a text without the known forms of secrets.
     fn add(&mut self, name: &str, text: &str) {
         self.parts.push((name.trim_start_matches('/').to_owned(), redact(text)));
     }
@@ -116,8 +116,8 @@ impl Args {
         output::talk(&format!("{} files, {}", bundle.parts.len(), time::size(bytes)));
         bundle.missing.iter().for_each(|missing| output::talk(&format!("warning: not included: {missing}")));
         output::talk(
-            "secrets were removed, but names of users, jobs and machines were not: read the file before you \
-             send it",
+            "known forms of secrets were removed; other secrets and the names of users, jobs and machines \
+             were not: look through the bundle before you share it",
         );
         Ok(DONE)
     }
