@@ -15,7 +15,7 @@ use muster_proto::tls::date;
 use muster_worker::join::{Identity, JoinError, NEW_TOKEN};
 use muster_worker::{WorkerConfig, WorkerError, removal};
 use std::io::ErrorKind;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -51,6 +51,18 @@ pub fn of_member(config: &CoordinatorConfig, fetches_token: bool) -> Vec<Failure
         None => None,
     };
     cluster.into_iter().chain(read_only(dir)).chain(port(config)).collect()
+}
+
+/// The warning if `advertise` is a wildcard address. The member starts, but other machines cannot
+/// reach it.
+#[must_use]
+pub fn advertise_warning(config: &CoordinatorConfig) -> Option<String> {
+    let address: SocketAddr = config.advertise.as_deref()?.parse().ok()?;
+    address.ip().is_unspecified().then(|| {
+        format!(
+            "advertise is {address}, which other machines cannot reach; set it to an address of this machine"
+        )
+    })
 }
 
 /// Why a worker would not start.
@@ -171,6 +183,18 @@ mod tests {
         std::fs::write(dir.join("removed"), "w1 was removed by ann\n").unwrap();
         assert!(messages(of_worker(&with))[0].starts_with("w1 was removed by ann; its directory"));
         std::fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[test]
+    fn advertise_of_a_wildcard_address_is_a_warning() {
+        let warns = |address: &str| {
+            let config =
+                CoordinatorConfig { advertise: Some(address.into()), ..CoordinatorConfig::default() };
+            advertise_warning(&config).is_some()
+        };
+        assert!(warns("0.0.0.0:7070") && warns("[::]:7070"));
+        assert!(!warns("10.0.0.1:7070") && !warns("c1:7070"));
+        assert_eq!(advertise_warning(&CoordinatorConfig::default()), None);
     }
 
     #[test]

@@ -65,6 +65,9 @@ impl Args {
                 warn(&certificates.warnings(Some(&config.address())));
                 warn(certificates.ending().as_slice());
             }
+            if let Ok(config) = &checked {
+                warn(ready::advertise_warning(config).as_slice());
+            }
             let obstacles = checked.map(|config| ready::of_member(&config, fetch_token));
             ready::report(&obstacles.unwrap_or_default());
             return Ok(DONE);
