@@ -2,7 +2,18 @@
 //! quota of its queue. No task can take what another queue uses of its own quota.
 
 use super::in_use::InUse;
-use super::tree::{QueueTree, ROOT};
+use super::tree::QueueTree;
+
+/// A running attempt, as a claim sees it.
+#[derive(Debug, Clone, Copy)]
+pub struct Holder<'a> {
+    /// Number of its queue in the tree.
+    pub queue: usize,
+    pub priority: u8,
+    /// What it has asked for on each worker, and what it has got. They can differ in the models of GPUs.
+    pub asked: &'a InUse,
+    pub in_use: &'a InUse,
+}
 
 /// A waiting request that does not fit.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,32 +42,37 @@ impl Claim {
     /// Whether it fits in the quota of its queue, so that some others have to give back what they borrow.
     #[must_use]
     pub fn is_owed(&self) -> bool {
-        self.is_guaranteed || self.owed_levels != 0
+        self.owed_levels != 0
     }
 
     /// Whether it fits in the quotas on its path below the lowest queue that includes the holder too.
     fn is_owed_by(&self, tree: &QueueTree, holder: usize) -> bool {
         let apart = tree.path(self.queue).take_while(|at| tree.path(holder).all(|other| other != *at));
-        let Some((level, top)) = apart.enumerate().last() else { return false };
-        self.owed_levels & (1 << level) != 0 || (self.is_guaranteed && tree.parent(top) == ROOT)
+        apart.count().checked_sub(1).is_some_and(|level| self.owed_levels & (1 << level) != 0)
     }
 
-    /// Whether it may preempt a task of this queue with this priority.
+    /// Whether it may preempt the tasks of this queue with this priority that no quota protects.
     #[must_use]
-    pub fn may_take(&self, tree: &QueueTree, holder: usize, priority: u8) -> bool {
-        let may_want = priority < self.priority || (self.is_owed() && self.is_owed_by(tree, holder));
-        may_want && self.finds_surplus(tree, holder)
+    pub fn outranks(&self, tree: &QueueTree, holder: usize, priority: u8) -> bool {
+        priority < self.priority || (self.is_owed() && self.is_owed_by(tree, holder))
+    }
+
+    /// Whether it may preempt this attempt.
+    #[must_use]
+    pub fn may_take(&self, tree: &QueueTree, holder: Holder<'_>) -> bool {
+        self.outranks(tree, holder.queue, holder.priority) && !self.is_kept_from(tree, holder)
     }
 
     /// Whether the log accepts such a preemption. Older entries include some between queues that only have
     /// the quota of a queue above both. The scheduler plans none, because each would preempt the other.
     #[must_use]
-    pub fn is_accepted(&self, tree: &QueueTree, holder: usize, priority: u8) -> bool {
-        self.may_take(tree, holder, priority)
-            || (self.is_guaranteed && holder != self.queue && self.finds_surplus(tree, holder))
+    pub fn is_accepted(&self, tree: &QueueTree, holder: Holder<'_>) -> bool {
+        self.may_take(tree, holder)
+            || (self.is_guaranteed && holder.queue != self.queue && !self.is_kept_from(tree, holder))
     }
 
-    fn finds_surplus(&self, tree: &QueueTree, holder: usize) -> bool {
-        tree.surplus(holder, self.queue, &self.asked) != Some(0)
+    /// Whether a quota protects the attempt. Its request counts too, because it would preempt with that.
+    fn is_kept_from(&self, tree: &QueueTree, holder: Holder<'_>) -> bool {
+        [holder.in_use, holder.asked].into_iter().any(|task| tree.protects(holder.queue, self.queue, task))
     }
 }

@@ -13,7 +13,7 @@ mod tree;
 mod tree_test;
 
 pub use change::after_change;
-pub use claim::Claim;
+pub use claim::{Claim, Holder};
 pub use in_use::{InUse, Uses};
 pub use past_use::{PastUse, WHOLE_SHARE, share_now};
 pub use slicing::Slicing;

@@ -88,6 +88,18 @@ impl Bound<'_> {
     }
 }
 
+/// What the quota of one queue means for a task. A waiting task fits in it if the task is counted and there is
+/// room. Once that task runs, it is counted and nothing is exceeded, which protects it.
+struct Cover {
+    /// Whether the quota counts a resource of the task. For a task with GPUs, only these qualify: a quota of
+    /// CPUs gives no right to GPUs.
+    is_counted: bool,
+    /// How many more of these tasks fit.
+    room: u64,
+    /// Whether the queue uses more than its quota of a resource of the task.
+    is_exceeded: bool,
+}
+
 impl QueueTree {
     /// The tree of these queues. `free` returns the free resources of the cluster, and is only called if
     /// they matter.
@@ -319,41 +331,43 @@ impl QueueTree {
         Some(Limit { queue: self.nodes[number].name.clone(), user: None, counted, in_use: 0, limit: None })
     }
 
-    /// How many more of these requests fit in the quota that the queue can always get back. 0 without a
-    /// quota for any resource of the request.
+    /// The only comparison of a task with a quota, so that what may take resources back also keeps them.
+    fn cover(&self, number: usize, task: &InUse) -> Cover {
+        let node = &self.nodes[number];
+        let mut cover = Cover { is_counted: false, room: u64::MAX, is_exceeded: false };
+        for (counted, nominal) in &node.nominal {
+            let step = self.amount(task, counted);
+            let in_use = self.amount(&node.in_use, counted);
+            let Some(room) = nominal.saturating_sub(in_use).checked_div(step) else { continue };
+            cover.is_counted |= task.gpu_milli == 0 || matches!(counted, Counted::Gpus | Counted::Model(_));
+            cover.room = cover.room.min(room);
+            cover.is_exceeded |= in_use > *nominal;
+        }
+        cover
+    }
+
+    /// How many more of these requests fit in the quota that the queue can always get back. 0 if no quota
+    /// counts the request.
     #[must_use]
     pub fn guaranteed(&self, number: usize, each: &InUse) -> u64 {
-        let quotas = self.path(number).flat_map(|at| {
-            let node = &self.nodes[at];
-            node.nominal.iter().filter_map(move |(counted, nominal)| {
-                let step = self.amount(each, counted);
-                (step > 0).then(|| nominal.saturating_sub(self.amount(&node.in_use, counted)) / step)
-            })
-        });
-        quotas.min().unwrap_or(0)
+        let (mut room, mut is_counted) = (u64::MAX, false);
+        for cover in self.path(number).map(|at| self.cover(at, each)) {
+            room = room.min(cover.room);
+            is_counted |= cover.is_counted;
+        }
+        if is_counted { room } else { 0 }
     }
 
     /// The queues on the path from this one whose siblings have to give back what they borrow for the
     /// request: one bit for each, the lowest for the queue itself. The request fits in all quotas up to such
-    /// a queue, and one of them counts what [`Self::surplus`] counts, so it cannot be taken back in turn.
+    /// a queue, and one of them counts it. That one then [protects](Self::protects) it.
     #[must_use]
     pub fn owed_levels(&self, number: usize, asked: &InUse) -> u64 {
-        let (mut levels, mut has_quota) = (0, false);
-        for (level, at) in self.path(number).enumerate() {
-            let node = &self.nodes[at];
-            for (counted, nominal) in &node.nominal {
-                let step = self.amount(asked, counted);
-                if step > nominal.saturating_sub(self.amount(&node.in_use, counted)) {
-                    return levels;
-                }
-                let protects = match counted {
-                    Counted::Cpus => asked.gpu_milli == 0,
-                    Counted::Memory => false,
-                    Counted::Gpus | Counted::Model(_) => true,
-                };
-                has_quota |= protects && step > 0;
-            }
-            levels |= u64::from(has_quota) << level;
+        let covers = self.path(number).map(|at| self.cover(at, asked));
+        let (mut levels, mut is_counted) = (0, false);
+        for (level, cover) in covers.take_while(|cover| cover.room > 0).enumerate() {
+            is_counted |= cover.is_counted;
+            levels |= u64::from(is_counted) << level;
         }
         levels
     }
@@ -392,26 +406,12 @@ impl QueueTree {
         rooms.min().map(|(room, counted)| (counted, room))
     }
 
-    /// What a request of `claimant` could take from `holder`, in thousandths of GPUs, or of CPUs if the
-    /// request has no GPUs: what `holder` uses above the quota that it can always get back. `None` for
-    /// everything.
+    /// Whether a running task of `holder` is covered by a quota that does not include `claimant`. All other
+    /// tasks run on borrowed resources.
     #[must_use]
-    pub fn surplus(&self, holder: usize, claimant: usize, asked: &InUse) -> Option<u64> {
-        let shared: Vec<usize> = self.path(claimant).collect();
-        let others = self.path(holder).filter(|at| !shared.contains(at));
-        let surplus = others.filter_map(|at| {
-            let Node { nominal, in_use, .. } = &self.nodes[at];
-            if asked.gpu_milli == 0 {
-                return Some(in_use.cpu_milli.saturating_sub(*nominal.get(&Counted::Cpus)?));
-            }
-            if let Some(nominal) = nominal.get(&Counted::Gpus) {
-                return Some(in_use.gpu_milli.saturating_sub(*nominal));
-            }
-            let models = nominal.iter().filter(|(counted, _)| matches!(counted, Counted::Model(_)));
-            let over = models.map(|(c, nominal)| self.amount(in_use, c).saturating_sub(*nominal));
-            over.reduce(|a, b| a + b)
-        });
-        surplus.min()
+    pub fn protects(&self, holder: usize, claimant: usize, task: &InUse) -> bool {
+        let apart = self.path(holder).take_while(|at| self.path(claimant).all(|other| other != *at));
+        apart.map(|at| self.cover(at, task)).any(|cover| cover.is_counted && !cover.is_exceeded)
     }
 
     /// Whether a quota of this queue or of one above it counts single GPU models.

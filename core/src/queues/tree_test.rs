@@ -1,6 +1,6 @@
 //! Tests of quotas: what queues may use, and what they can take back from each other.
 
-use super::{Claim, InUse, QueueTree, Specs, Uses};
+use super::{Claim, Holder, InUse, QueueTree, Specs, Uses};
 use crate::model::queue::{Counted, QueueSetting, QueueSpec};
 use std::sync::Arc;
 
@@ -86,7 +86,7 @@ fn quota_that_is_not_lent_stays_free() {
 }
 
 #[test]
-fn surplus_is_what_others_can_take_back() {
+fn quota_protects_against_the_queues_outside_it() {
     let queues = [
         ("lab", "", quota(4, None, None)),
         ("a", "lab", quota(2, None, None)),
@@ -95,11 +95,56 @@ fn surplus_is_what_others_can_take_back() {
     let mut tree = tree(&queues, 0);
     let [a, b, c] = ["a", "b", "c"].map(|name| tree.number(name));
     tree.take(a, "ann", &gpus(3));
-    assert_eq!(tree.surplus(a, b, &gpus(1)), Some(1_000), "within the lab");
-    assert_eq!(tree.surplus(a, c, &gpus(1)), Some(0), "the lab uses less than its quota");
+    assert!(!tree.protects(a, b, &gpus(1)), "within the lab");
+    assert!(tree.protects(a, c, &gpus(1)), "the lab uses less than its quota");
     tree.take(b, "ann", &gpus(2));
-    assert_eq!((tree.surplus(a, c, &gpus(1)), tree.surplus(b, c, &gpus(1))), (Some(1_000), Some(0)));
-    assert_eq!((tree.surplus(c, a, &gpus(1)), tree.surplus(a, a, &gpus(1))), (None, None), "without a quota");
+    assert!(!tree.protects(a, c, &gpus(1)) && tree.protects(b, c, &gpus(1)));
+    assert!(!tree.protects(c, a, &gpus(1)), "without a quota");
+    assert!(!tree.protects(b, b, &gpus(1)), "against its own queue");
+}
+
+fn nominal(name: &str, number: u64) -> QueueSetting {
+    QueueSetting::Nominal(Counted::parse(name).expect("a resource"), Some(number * 1_000))
+}
+
+/// One CPU, and this number of GPUs of a model.
+fn task(model: &str, number: u64) -> InUse {
+    let models = (number > 0).then(|| (model.to_owned(), number * 1_000)).into_iter().collect();
+    InUse { cpu_milli: 1_000, models, ..gpus(number) }
+}
+
+#[test]
+fn quota_protects_exactly_the_tasks_that_fit_in_it() {
+    let tasks = [task("", 0), task("H100", 2), task("H100", 3), task("A100", 2)];
+    for (settings, covered) in [
+        (vec![], [false; 4]),
+        (vec![nominal("H100", 2)], [false, true, false, false]),
+        (vec![nominal("H100", 2), nominal("A100", 0)], [false, true, false, false]),
+        (vec![nominal("H100", 2), nominal("cpus", 8)], [true, true, false, false]),
+        (vec![nominal("cpus", 8)], [true, false, false, false]),
+        (vec![nominal("gpus", 4), nominal("H100", 2)], [false, true, false, true]),
+    ] {
+        for (task, is_covered) in tasks.iter().zip(covered) {
+            let mut tree = tree(&[("r", "", settings.clone())], 0);
+            let (own, other) = (tree.number("r"), tree.number("other"));
+            let reclaims = Claim::new(&tree, own, 0, task.clone()).outranks(&tree, other, 100);
+            let is_first = tree.guaranteed(own, task) > 0;
+            tree.take(own, "ann", task);
+            let found = [reclaims, is_first, tree.protects(own, other, task)];
+            assert_eq!(found, [is_covered; 3], "{settings:?} {task:?}");
+        }
+    }
+}
+
+#[test]
+fn task_that_fits_in_its_quota_is_protected_on_any_model() {
+    let mut tree = tree(&[("r", "", vec![nominal("gpus", 4), nominal("H100", 1)])], 0);
+    let (queue, other) = (tree.number("r"), tree.number("other"));
+    let in_use = task("H100", 2);
+    tree.take(queue, "ann", &in_use);
+    let claim = Claim::new(&tree, other, 100, gpus(1));
+    assert!(!claim.may_take(&tree, Holder { queue, priority: 0, asked: &gpus(2), in_use: &in_use }));
+    assert!(claim.may_take(&tree, Holder { queue, priority: 0, asked: &in_use, in_use: &in_use }));
 }
 
 #[test]
@@ -115,7 +160,9 @@ fn claim_reaches_as_far_as_its_quotas_have_room() {
     let [org, vision, nlp, first, second, other] =
         ["org", "v", "n", "x", "y", "other"].map(|name| tree.number(name));
     let may_take = |tree: &QueueTree, queue: usize, asked: u64, holder: usize| {
-        Claim::new(tree, queue, 50, gpus(asked)).may_take(tree, holder, 50)
+        let held = gpus(1);
+        let holder = Holder { queue: holder, priority: 50, asked: &held, in_use: &held };
+        Claim::new(tree, queue, 50, gpus(asked)).may_take(tree, holder)
     };
     assert!(may_take(&tree, first, 1, other));
     assert!(!may_take(&tree, first, 1, second), "each would preempt the other");

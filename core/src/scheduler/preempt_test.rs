@@ -162,6 +162,21 @@ fn preemption_gives_a_queue_its_quota_back() {
     assert_eq!(planned(&test).0, expected);
 }
 
+#[test]
+fn preemption_takes_what_the_quota_of_the_holder_does_not_count() {
+    let cpus = |priority: u8| TestJob::new().task(&[]).cpus(5_000).priority(priority);
+    for (held, devices, wanted) in [(gpu(0), vec![0], gpu(100)), (cpus(0), vec![], cpus(100))] {
+        let mut test = cluster(1);
+        let quota = QueueSetting::Nominal(Counted::Model("L4".to_owned()), Some(2_000));
+        set_queue(&mut test, "r", vec![quota]);
+        let token = run(&mut test, &held.queue("r"), 1, &devices);
+        let waiting = test.submit(&wanted);
+        test.tick = 60_000;
+        assert_eq!(planned(&test).0, [(waiting, vec![token])]);
+        preempt(&mut test);
+    }
+}
+
 /// Queue `org` with a quota of 8 GPUs and this limit for borrowing, and `v` and `n` below it with 4 each.
 fn siblings(test: &mut TestState, borrow: Option<u64>) {
     let nominal = |milli: u64| QueueSetting::Nominal(Counted::Gpus, Some(milli));

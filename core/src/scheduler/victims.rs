@@ -6,7 +6,7 @@ use crate::model::attempt::Attempt;
 use crate::model::ids::{Token, WorkerId};
 use crate::model::time::Tick;
 use crate::model::used_resources::Used;
-use crate::queues::{Claim, InUse, QueueTree};
+use crate::queues::{Claim, Holder, InUse, QueueTree};
 use crate::spot::RESTART_MS;
 use crate::state::LiveDelta;
 use std::cmp::Reverse;
@@ -28,6 +28,14 @@ pub(super) struct Victim {
     pub queue: usize,
     pub user: String,
     pub in_use: InUse,
+    /// What it has asked for on each worker.
+    pub asked: InUse,
+}
+
+impl Victim {
+    fn as_holder(&self) -> Holder<'_> {
+        Holder { queue: self.queue, priority: self.priority, asked: &self.asked, in_use: &self.in_use }
+    }
 }
 
 /// The work that an attempt loses if it stops now, in thousandths of GPUs × ms.
@@ -48,7 +56,9 @@ impl View {
         let queue = tree.number(&job.spec.queue);
         let in_use = self.in_use(&live.attempt);
         let (cost, priority) = (lost_work(live, &in_use, now), job.spec.priority);
-        Some(Victim { token, cost, priority, queue, user: job.user.clone(), in_use })
+        let task = &job.spec.tasks[live.attempt.at.task.0 as usize];
+        let asked = InUse::asked(&job.spec.common(task).resources, 1);
+        Some(Victim { token, cost, priority, queue, user: job.user.clone(), in_use, asked })
     }
 
     /// The attempt as a victim of this claim. `None` if it must not or cannot be preempted now, unless the
@@ -73,9 +83,12 @@ impl View {
         let queue = tree.number(&job.spec.queue);
         let may = has_run
             && self.specs.is_preemptible(&job.spec.queue)
-            && claim.may_take(tree, queue, job.spec.priority);
-        if may {
-            return self.holder(tree, token, now);
+            && claim.outranks(tree, queue, job.spec.priority);
+        if may
+            && let Some(victim) = self.holder(tree, token, now)
+            && claim.may_take(tree, victim.as_holder())
+        {
+            return Some(victim);
         }
         let cost = self.slices.later_cost(claim.taker, token)?;
         self.holder(tree, token, now).map(|victim| Victim { cost, ..victim })
@@ -113,7 +126,7 @@ impl View {
         all.sort_by_key(|victim| (victim.cost, victim.token));
         all.retain(|victim| {
             // The queue may have nothing left that it has borrowed.
-            let may = claim.may_take(tree, victim.queue, victim.priority)
+            let may = claim.may_take(tree, victim.as_holder())
                 || self.slices.cost(claim.taker, victim.token).is_some()
                 || victim.ends_later();
             if may {
@@ -137,7 +150,7 @@ pub(super) fn freeing_limits(
     let fits = |tree: &QueueTree| tree.room(claim.queue, user, &claim.asked, 1) > 0;
     all.sort_by_key(|victim| (victim.cost, victim.token));
     all.retain(|victim| {
-        let stops = !fits(tree) && claim.may_take(tree, victim.queue, victim.priority);
+        let stops = !fits(tree) && claim.may_take(tree, victim.as_holder());
         if stops {
             tree.give_back(victim.queue, &victim.user, &victim.in_use);
         }

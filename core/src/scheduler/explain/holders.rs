@@ -10,7 +10,7 @@ use crate::model::job::IndexState;
 use crate::model::job_spec::TaskCommon;
 use crate::model::time::Tick;
 use crate::model::worker::Worker;
-use crate::queues::{Claim, InUse};
+use crate::queues::{Claim, Holder, InUse};
 use crate::scheduler::feasible::fit;
 use crate::state::{Job, State};
 use std::collections::BTreeSet;
@@ -137,11 +137,14 @@ fn possible_preemption(
     for worker in busy {
         let mut victims = attempts_on(state, worker);
         victims.retain(|(attempt, other)| {
-            let holder = tree.number(&other.spec.queue);
+            let resources = &other.common(attempt.at.task).resources;
+            let in_use = InUse::of_attempt(attempt, resources, |id| state.worker(id).map(|w| &w.spec));
+            let (queue, asked) = (tree.number(&other.spec.queue), InUse::asked(resources, 1));
+            let holder = Holder { queue, priority: other.spec.priority, asked: &asked, in_use: &in_use };
             attempt.stop.is_none()
                 && !attempt.is_storing()
                 && (as_if_on || specs.is_preemptible(&other.spec.queue))
-                && claim.may_take(&tree, holder, other.spec.priority)
+                && claim.may_take(&tree, holder)
         });
         victims.sort_by_key(|&(attempt, other)| due(attempt, other));
         if let Some(count) = ends_needed(state, worker, common, &victims) {

@@ -4,7 +4,7 @@ use super::{Answer, Apply};
 use crate::model::attempt::StopReason;
 use crate::model::ids::{IndexRef, Token};
 use crate::model::job::IndexState;
-use crate::queues::{Claim, InUse, QueueTree};
+use crate::queues::{Claim, Holder, InUse, QueueTree};
 use crate::reply::Reply;
 use crate::state::job::Phase;
 
@@ -17,18 +17,20 @@ impl Apply<'_> {
         for token in tokens {
             let Some(attempt) = self.state.live.get(token) else { continue };
             let Some(job) = self.state.jobs.get(&attempt.at.job) else { continue };
-            let holder = tree.number(&job.spec.queue);
-            let is_running = attempt.stop.is_none() && !attempt.is_storing() && attempt.at.job != at.job;
-            let may_stop = is_running
-                && self.state.queues.specs().is_preemptible(&job.spec.queue)
-                && claim.is_accepted(&tree, holder, job.spec.priority);
-            if !may_stop {
-                continue;
-            }
+            let queue = tree.number(&job.spec.queue);
             let resources = &job.common(attempt.at.task).resources;
             let workers = &self.state.workers;
             let in_use = InUse::of_attempt(attempt, resources, |id| workers.get(&id).map(|w| &w.spec));
-            tree.give_back(holder, &job.user, &in_use);
+            let asked = InUse::asked(resources, 1);
+            let holder = Holder { queue, priority: job.spec.priority, asked: &asked, in_use: &in_use };
+            let is_running = attempt.stop.is_none() && !attempt.is_storing() && attempt.at.job != at.job;
+            let may_stop = is_running
+                && self.state.queues.specs().is_preemptible(&job.spec.queue)
+                && claim.is_accepted(&tree, holder);
+            if !may_stop {
+                continue;
+            }
+            tree.give_back(queue, &job.user, &in_use);
             indices += u64::from(self.stop_attempt(*token, StopReason::Preemption(at.job)));
         }
         Ok(Reply::Changed { indices })
