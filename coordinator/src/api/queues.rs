@@ -5,7 +5,7 @@ use super::service::Service;
 use crate::error::ApiError;
 use muster_core::api_types::{BorrowedDoc, QueueChangeDoc};
 use muster_core::command::{Command, Request};
-use muster_core::model::ids::JobId;
+use muster_core::model::ids::{JobId, TaskNo};
 use muster_core::model::queue::{ALL_QUEUES, Counted, QueueChange, QueueFault};
 use muster_core::queues::{InUse, QueueTree, Specs, after_change};
 use muster_core::reply::Rejection;
@@ -113,6 +113,25 @@ fn unnamed(state: &State, after: &Specs, jobs: &BTreeSet<JobId>, named: &[Borrow
     queues.into_iter().map(doc).collect()
 }
 
+/// A warning for each job with a task that the limits allow now, and never with these settings.
+fn size_warnings(state: &State, after: &Specs) -> Vec<String> {
+    let before = state.queue_settings().specs();
+    let mut blocked = state.jobs().filter_map(|job| {
+        let is_open = |common: usize| {
+            let mut tasks = (0..).map(TaskNo).zip(&job.spec.tasks);
+            tasks.any(|(no, task)| task.common as usize == common && job.task(no).outcome().is_none())
+        };
+        let fault = after.too_large(&job.spec, is_open)?;
+        before.too_large(&job.spec, is_open).is_none().then_some((job.id, fault))
+    });
+    let named = blocked.by_ref().take(JOBS_NAMED);
+    let mut warnings: Vec<String> =
+        named.map(|(id, fault)| format!("job {id} cannot start with these limits: {fault}")).collect();
+    let more = blocked.count();
+    warnings.extend((more > 0).then(|| format!("the same holds for {more} more")));
+    warnings
+}
+
 /// What the change means for running tasks: which of them use resources that other queues can take back.
 fn effect(state: &State, change: &QueueChange) -> Result<QueueChangeDoc, QueueFault> {
     let queues = state.queue_settings();
@@ -151,7 +170,7 @@ fn effect(state: &State, change: &QueueChange) -> Result<QueueChangeDoc, QueueFa
         queue: change.queue().to_owned(),
         dry_run: false,
         borrowed: new.map(doc).collect(),
-        warnings: model_warnings(state, change),
+        warnings: model_warnings(state, change).into_iter().chain(size_warnings(state, &after)).collect(),
     })
 }
 
@@ -160,7 +179,7 @@ mod tests {
     use super::*;
     use muster_core::command::Placement;
     use muster_core::job_file::{Format, SpecBytes, load};
-    use muster_core::model::ids::{IndexRef, TaskNo, WorkerId};
+    use muster_core::model::ids::{IndexRef, WorkerId};
     use muster_core::model::placement::Seat;
     use muster_core::model::queue::QueueSetting;
     use muster_core::model::time::Stamp;
@@ -209,5 +228,27 @@ mod tests {
         let without = BorrowedDoc { jobs: vec![], ..borrowed.clone() };
         assert_eq!((quota(1, true), quota(4, true)), (vec![borrowed], vec![]));
         assert_eq!(quota(1, false), [without], "its tasks continue");
+    }
+
+    #[test]
+    fn queue_change_warns_about_jobs_that_cannot_start() {
+        let file = b"queue: lab\ntasks: {a: {run: x, resources: {cpus: 4}}}";
+        let (_, job) = load(file, Format::Yaml, "x.yaml", &[] as &[&str]).expect("a job");
+        let command = Command::Submit {
+            request: Request { id: "r1".to_owned(), user: "ann".to_owned() },
+            spec: SpecBytes::encode(&job.spec),
+            parts: 0,
+            forecast_micro_usd: None,
+        };
+        let mut state = State::new();
+        state.apply(Entry { index: 1, stamp: Stamp::default(), command: &command });
+        let warnings = |cpus: u64| {
+            let settings = vec![QueueSetting::Borrow(Counted::Cpus, Some(cpus * 1_000))];
+            effect(&state, &QueueChange::Set { queue: "lab".to_owned(), settings }).expect("valid").warnings
+        };
+        assert!(warnings(4).is_empty());
+        assert!(
+            warnings(2)[0].starts_with("job 1 cannot start with these limits: task \"a\" asks for 4 CPUs")
+        );
     }
 }

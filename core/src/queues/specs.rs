@@ -1,8 +1,10 @@
 //! The settings of all queues by name. A queue without a setting has that of the nearest queue above it, and
 //! those at the top have that of all queues.
 
+use super::in_use::InUse;
 use super::slicing::Slicing;
-use crate::model::queue::{ALL_QUEUES, DEPTH_MAX, HALF_LIFE_MS, MIN_RUN_MS, QueueSpec};
+use crate::model::job_spec::JobSpec;
+use crate::model::queue::{ALL_QUEUES, Counted, DEPTH_MAX, HALF_LIFE_MS, MIN_RUN_MS, QueueFault, QueueSpec};
 use crate::model::queue_order::{QueueOrder, SLICE_MS};
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -78,6 +80,31 @@ impl Specs {
     #[must_use]
     pub fn half_life_ms(&self) -> u64 {
         self.0.get(ALL_QUEUES).and_then(|spec| spec.half_life_ms).unwrap_or(HALF_LIFE_MS)
+    }
+
+    /// A task that the limits of its queue would never let start. `is_checked` selects positions in
+    /// `job.commons`.
+    #[must_use]
+    pub fn too_large(&self, job: &JobSpec, is_checked: impl Fn(usize) -> bool) -> Option<QueueFault> {
+        for (queue, spec) in self.above(&job.queue) {
+            let of_queue = spec.quota.iter().map(|(counted, quota)| (counted, quota.limit(), ""));
+            let of_user = spec.user_limits.iter().map(|(counted, limit)| (counted, *limit, " of each user"));
+            let limits: Vec<(&Counted, u64, &str)> = of_queue.chain(of_user).collect();
+            for (number, common) in job.commons.iter().enumerate() {
+                let workers = common.gang.as_ref().map_or(1, |gang| u64::from(gang.min));
+                let asked = InUse::asked(&common.resources, workers);
+                let exceeded = limits.iter().find(|(counted, limit, _)| asked.of(counted) > *limit);
+                let Some((counted, limit, whose)) = exceeded.filter(|_| is_checked(number)) else { continue };
+                let task = job.tasks.iter().find(|task| task.common as usize == number);
+                return Some(QueueFault::TooLarge {
+                    queue: queue.to_owned(),
+                    task: task.map_or_else(String::new, |task| task.name.to_string()),
+                    asked: counted.text(asked.of(counted)),
+                    limit: format!("at most {}{whose}", counted.text(*limit)),
+                });
+            }
+        }
+        None
     }
 
     /// Whether a queue limits what it or its users use.

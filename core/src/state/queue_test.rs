@@ -4,6 +4,7 @@ use super::test_state::{TestJob, TestState, at, whole};
 use crate::command::{Command, Placement, Request};
 use crate::model::attempt::Outcome;
 use crate::model::ids::{JobId, WorkerId};
+use crate::model::job_change::{JobChange, JobUpdate};
 use crate::model::placement::Seat;
 use crate::model::queue::{ALL_QUEUES, Counted, QueueChange, QueueFault, QueueSetting};
 use crate::reply::{Rejection, Reply};
@@ -116,6 +117,17 @@ fn quota_is_checked_for_each_placement() {
     let has_jobs = QueueFault::HasJobs { queue: "lab".to_owned(), jobs: 1 };
     let removed = change(&mut test, QueueChange::Delete { queue: "lab".to_owned() });
     assert_eq!(removed, Reply::Rejected(Rejection::Queue(has_jobs)));
+}
+
+#[test]
+fn job_above_a_new_limit_can_get_another_priority() {
+    let mut test = cluster(4);
+    let job = test.submit(&TestJob::new().task(&[]).gpus(4).queue("lab"));
+    assert_eq!(set(&mut test, "lab", &[QueueSetting::Borrow(Counted::Gpus, Some(2_000))]), Reply::Done);
+    let change = Box::new(JobChange::Update(JobUpdate { priority: Some(80), ..JobUpdate::default() }));
+    let request = test.request();
+    let reply = test.apply(Command::ChangeJob { request, target: whole(job), change }).reply;
+    assert_eq!(reply, Reply::Changed { indices: 1 });
 }
 
 #[test]

@@ -170,21 +170,19 @@ impl Apply<'_> {
                 hint: "a job stays in its namespace; submit a new job to that queue".to_owned(),
             });
         }
-        let is_entry = |fault: &QueueFault| {
-            matches!(
-                fault,
-                QueueFault::UserJobs { .. } | QueueFault::NotCreated(_) | QueueFault::Submitter { .. }
-            )
-        };
-        let fault = self.queue_fault(spec, &job.user).or_else(|| {
-            self.queue_fault(spec, user).filter(|fault| matches!(fault, QueueFault::Submitter { .. }))
-        });
-        // A job that stays in its queue need not be admitted again, but its new values must be valid.
-        let fault = match fault {
-            Some(fault) if !moves && is_entry(&fault) => {
-                self.wrong_priority(spec).or_else(|| self.too_large(spec))
-            }
-            fault => fault,
+        let fault = if moves {
+            self.queue_fault(spec, &job.user).or_else(|| {
+                self.queue_fault(spec, user).filter(|fault| matches!(fault, QueueFault::Submitter { .. }))
+            })
+        } else {
+            // A job that stays in its queue need not be admitted again, but its new values must be valid.
+            let is_resized = |common: usize| {
+                job.spec.tasks.iter().zip(&spec.tasks).any(|(old, new)| {
+                    new.common as usize == common
+                        && job.spec.common(old).resources != spec.common(new).resources
+                })
+            };
+            self.wrong_priority(spec).or_else(|| self.state.queues.specs().too_large(spec, is_resized))
         };
         if let Some(fault) = fault {
             return Err(Rejection::Queue(fault));

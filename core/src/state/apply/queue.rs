@@ -4,7 +4,7 @@ use super::{Answer, Apply};
 use crate::command::Placement;
 use crate::model::ids::JobId;
 use crate::model::job_spec::JobSpec;
-use crate::model::queue::{ALL_QUEUES, Counted, QueueChange, QueueFault, QueueSpec};
+use crate::model::queue::{ALL_QUEUES, QueueChange, QueueFault, QueueSpec};
 use crate::queues::{InUse, PastUse, QueueTree, after_change};
 use crate::reply::{Rejection, Reply};
 use crate::version::QUEUES;
@@ -67,7 +67,7 @@ impl Apply<'_> {
                 });
             }
         }
-        self.too_large(job)
+        specs.too_large(job, |_| true)
     }
 
     /// A priority outside the range of the queue.
@@ -76,29 +76,6 @@ impl Apply<'_> {
         let priority = job.priority;
         let is_wrong = !(low..=high).contains(&priority);
         is_wrong.then(|| QueueFault::Priority { queue: job.queue.clone(), priority, low, high })
-    }
-
-    /// A task that the limits of its queue would never let start.
-    pub(super) fn too_large(&self, job: &JobSpec) -> Option<QueueFault> {
-        for (queue, spec) in self.state.queues.specs().above(&job.queue) {
-            let of_queue = spec.quota.iter().map(|(counted, quota)| (counted, quota.limit(), ""));
-            let of_user = spec.user_limits.iter().map(|(counted, limit)| (counted, *limit, " of each user"));
-            let limits: Vec<(&Counted, u64, &str)> = of_queue.chain(of_user).collect();
-            for (number, common) in job.commons.iter().enumerate() {
-                let workers = common.gang.as_ref().map_or(1, |gang| u64::from(gang.min));
-                let asked = InUse::asked(&common.resources, workers);
-                let exceeded = limits.iter().find(|(counted, limit, _)| asked.of(counted) > *limit);
-                let Some((counted, limit, whose)) = exceeded else { continue };
-                let task = job.tasks.iter().find(|task| task.common as usize == number);
-                return Some(QueueFault::TooLarge {
-                    queue: queue.to_owned(),
-                    task: task.map_or_else(String::new, |task| task.name.to_string()),
-                    asked: counted.text(asked.of(counted)),
-                    limit: format!("at most {}{whose}", counted.text(*limit)),
-                });
-            }
-        }
-        None
     }
 
     /// Takes the resources of a placement out of the quotas of its queue. Returns false if they do not allow
