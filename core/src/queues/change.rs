@@ -49,6 +49,7 @@ pub fn after_change(
         }
     }
     check_sums(&after)?;
+    check_models(&after)?;
     let tree = QueueTree::new(&after, uses, InUse::default);
     if let Some(limit) = tree.exceeded() {
         let of_user = limit.user.map_or_else(String::new, |user| format!(" of {user}"));
@@ -105,6 +106,47 @@ fn check_sums(specs: &Specs) -> Result<(), QueueFault> {
     Ok(())
 }
 
+/// The quota of GPUs of all models. A queue that only has a limit for borrowing has none.
+fn all_gpus(spec: &QueueSpec) -> Option<u64> {
+    spec.quota.get(&Counted::Gpus).map(|quota| quota.nominal).filter(|nominal| *nominal > 0)
+}
+
+fn models(spec: &QueueSpec) -> impl Iterator<Item = (&Counted, u64)> {
+    let models = spec.quota.iter().filter(|(counted, _)| matches!(counted, Counted::Model(_)));
+    models.map(|(counted, quota)| (counted, quota.nominal))
+}
+
+/// Checks that the quotas of models fit in the quota of all GPUs, of the same queue and of those above it.
+fn check_models(specs: &Specs) -> Result<(), QueueFault> {
+    let promised =
+        |spec: &QueueSpec| all_gpus(spec).unwrap_or_else(|| models(spec).map(|(_, nominal)| nominal).sum());
+    let mut sums: BTreeMap<&str, u64> = BTreeMap::new();
+    for (queue, spec) in specs.iter() {
+        if let Some(gpus) = all_gpus(spec)
+            && let Some((model, nominal)) = models(spec).find(|(_, nominal)| *nominal > gpus)
+        {
+            return Err(QueueFault::Invalid(format!(
+                "the quota of {} is more than the quota of {} in queue {queue:?}; `gpus` counts all models",
+                model.text(nominal),
+                Counted::Gpus.text(gpus)
+            )));
+        }
+        if let Some((above, _)) = specs.above(&spec.parent).find(|(_, above)| promised(above) > 0) {
+            *sums.entry(above).or_default() += promised(spec);
+        }
+    }
+    for (queue, sum) in sums {
+        if let Some(gpus) = specs.get(queue).and_then(|spec| all_gpus(spec)).filter(|gpus| *gpus < sum) {
+            return Err(QueueFault::SmallParent {
+                queue: queue.to_owned(),
+                sum: Counted::Gpus.text(sum),
+                nominal: Counted::Gpus.text(gpus),
+            });
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -134,6 +176,25 @@ mod tests {
     fn queue_change_keeps_other_settings() {
         let specs = specs(&[set("lab", &[gpus(8)]), set("lab", &[QueueSetting::Weight(3)])]);
         assert_eq!(specs["lab"].settings(), [QueueSetting::Weight(3), gpus(8)]);
+    }
+
+    #[test]
+    fn quota_of_a_model_has_to_fit_in_that_of_all_gpus() {
+        let h100 =
+            |number: u64| QueueSetting::Nominal(Counted::Model("H100".to_owned()), Some(number * 1_000));
+        let specs = specs(&[set("lab", &[gpus(2)]), set("team", &[parent("lab")])]);
+        let fault = |settings: &[QueueSetting]| {
+            let after = after_change(&specs, &Uses::default(), &set("a", settings), |_| 0);
+            after.err().map(|fault| fault.to_string()).unwrap_or_default()
+        };
+        for above in ["lab", "team"] {
+            assert!(fault(&[parent(above), h100(4)]).ends_with("4 GPUs together, and \"lab\" has 2 GPUs"));
+            assert_eq!(fault(&[parent(above), gpus(2), h100(2)]), "");
+        }
+        assert!(
+            fault(&[gpus(2), h100(4)]).starts_with("the quota of 4 H100 is more than the quota of 2 GPUs")
+        );
+        assert_eq!(fault(&[QueueSetting::Borrow(Counted::Gpus, Some(8_000)), h100(4)]), "");
     }
 
     #[test]
