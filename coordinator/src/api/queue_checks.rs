@@ -14,12 +14,16 @@ pub(super) fn amounts(texts: &[String]) -> Result<Vec<(Counted, Option<u64>)>, A
     let mut all = Vec::new();
     let mut names = BTreeSet::new();
     for text in texts {
+        // The name comes first, because it decides how the amount is read.
+        if let Some((name, _)) = text.split_once('=')
+            && let Ok(Counted::Model(name)) = Counted::parse(name)
+            && let Some(meant) = resource_like(&name)
+        {
+            return Err(ApiError::BadRequest(format!("unknown resource `{name}`: use {meant}")));
+        }
         let parsed = Counted::parse_amount(text);
         let (mut counted, amount) = parsed.map_err(|error| ApiError::BadRequest(error.to_string()))?;
         if let Counted::Model(name) = &mut counted {
-            if let Some(meant) = resource_like(name) {
-                return Err(ApiError::BadRequest(format!("unknown resource `{name}`: use {meant}")));
-            }
             *name = GpuName::parse(name).model;
         }
         let lacks_unit = text.trim_end().ends_with(|c: char| c.is_ascii_digit());
@@ -179,6 +183,8 @@ mod tests {
         for bad in ["gpu=1", "GPUs=1", "cpu=4", "mem=1", "memory=16", "gpus=1 gpus=2", "h100=1 H100-80GB=2"] {
             assert!(amounts(&texts(bad)).is_err(), "{bad}");
         }
+        let mistyped = amounts(&texts("mem=4GiB"));
+        assert!(matches!(mistyped, Err(ApiError::BadRequest(text)) if text.ends_with("use memory")));
         let good = texts("H100-80GB=1 memory=16GiB");
         let expected = [(Counted::Model("H100".to_owned()), Some(1_000)), (Counted::Memory, Some(16 << 30))];
         assert_eq!(amounts(&good).expect("valid"), expected);
