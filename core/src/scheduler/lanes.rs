@@ -107,6 +107,11 @@ impl Lanes {
         self.queues.iter().map(|(queue, waits)| (queue.as_str(), Walk::new(waits)))
     }
 
+    /// A walk over one queue. `None` if it has no waiting classes.
+    pub fn walk(&self, queue: &str) -> Option<Walk<'_>> {
+        self.queues.get(queue).map(Walk::new)
+    }
+
     /// Number of different requests.
     pub fn requests(&self) -> usize {
         self.requests.len()

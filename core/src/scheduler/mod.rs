@@ -13,6 +13,9 @@ mod demand_profile;
 mod explain;
 mod feasible;
 mod first_free;
+mod first_turns;
+#[cfg(test)]
+mod first_turns_test;
 pub mod forecast;
 mod gang;
 mod kept_reservations;

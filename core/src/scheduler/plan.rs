@@ -3,6 +3,7 @@
 
 use super::backfill::Searches;
 use super::capacity_index::CapacityIndex;
+use super::first_turns::FirstTurns;
 use super::gang::placement::Gangs;
 use super::opened::{ClassFacts, Opened};
 use super::preempt::{ASKED_MS, Preemption, Preemptions};
@@ -67,6 +68,7 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
     let mut cycle = Cycle {
         now,
         preemptions: Preemptions::new(view),
+        first_turns: FirstTurns::default(),
         look_at: view.asked.values().min().map(|at| at.plus(ASKED_MS)),
         gangs: Gangs::new(now),
         facts: Facts::default(),
@@ -90,6 +92,7 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
     //    in the next cycle.
     view.touched.extend(cycle.used.into_keys());
     view.board = board;
+    view.preemptors = cycle.first_turns.next;
     let preemptions = cycle.preemptions.planned;
     let asked = preemptions.iter().flat_map(|preemption| &preemption.tokens);
     view.asked.extend(asked.map(|token| (*token, now)));
@@ -130,6 +133,7 @@ pub(super) enum Then {
 pub(super) struct Cycle {
     pub(super) now: Tick,
     pub(super) preemptions: Preemptions,
+    pub(super) first_turns: FirstTurns,
     /// When the next task can be preempted for one that waits.
     pub(super) look_at: Option<Tick>,
     pub(super) gangs: Gangs,
@@ -137,7 +141,7 @@ pub(super) struct Cycle {
     /// Resources in use on workers that get placements in this cycle.
     pub(super) used: BTreeMap<WorkerId, Used>,
     /// Number of placed seats.
-    placed: usize,
+    pub(super) placed: usize,
     /// Number of workers that were checked individually.
     pub(super) looks: usize,
     /// Number of evicted attempts for which capacity was reserved or searched.
@@ -161,6 +165,7 @@ impl Cycle {
         let mut full: BTreeSet<u64> = BTreeSet::new();
         let mut turns = Turns::new(view, self.now);
         self.restore_reservations(view, board, &mut turns.tree);
+        self.take_first_turns(view, board, &mut turns, policy, &mut placements);
         while (full.len() < view.lanes.requests() || view.slices.is_on)
             && let Some(mut turn) = turns.take()
         {
@@ -207,7 +212,8 @@ impl Cycle {
         turn: &mut Turn<'a>,
         placements: &mut Vec<Placement>,
     ) -> Then {
-        let Some(at) = turn.opened.indices.next() else { return Then::NextClass };
+        let served = &self.first_turns.served;
+        let Some(at) = turn.opened.indices.find(|at| !served.contains(at)) else { return Then::NextClass };
         // 1. The first index of a class is always tried, so that no class waits forever.
         if let Some(facts) = &turn.opened.facts {
             self.looks += facts.looks;
@@ -270,7 +276,7 @@ impl Cycle {
                 self.release(view, board, opened.class);
                 return Then::NextIndex;
             }
-            if may_preempt {
+            if may_preempt && !self.first_turns.is_current {
                 let need = Need { at, asker: Asker::of(opened, tree, queue), ask: ask.into_owned() };
                 self.reserve_ahead(view, board, (&need, opened.request), placements);
             }

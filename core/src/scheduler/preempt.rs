@@ -1,8 +1,8 @@
 //! Preemption in a scheduling cycle: chooses running attempts that stop, so that a waiting task can start,
 //! and keeps their resources for it until they have stopped.
 //!
-//! Nothing is remembered between cycles. As long as attempts are stopping, each cycle finds again which
-//! tasks fit without them, and reserves the resources in the order of the queue.
+//! As long as attempts are stopping, each cycle finds again which tasks fit without them, and reserves the
+//! resources: first for the tasks that have preempted them (`first_turns`), then in the order of the queue.
 
 use super::capacity_index::CapacityIndex;
 use super::feasible::{can_take, fit};
@@ -130,6 +130,11 @@ impl Cycle {
         }
         tree.take(queue, &opened.job.user, &opened.asked);
         let tokens = view.slices.stopping_now(&victims);
+        // Within a queue with time slices, only its order decides who gets the resources.
+        let has_slices = view.slices.listed(&opened.job.spec.queue).is_some();
+        let preempts =
+            !tokens.is_empty() && victims.iter().any(|victim| !has_slices || victim.queue != queue);
+        self.first_turns.on_held(view, at, &seats, preempts);
         if !tokens.is_empty() {
             self.preemptions.planned.push(Preemption { at, tokens });
         }

@@ -165,6 +165,14 @@ impl<'a> Turns<'a> {
         self.rank(queue, Some(rank));
     }
 
+    /// What the queue uses has changed outside its turn.
+    pub fn rank_again(&mut self, queue: usize) {
+        if let Some(turn) = self.turns.get_mut(queue).and_then(Option::take) {
+            self.count -= 1;
+            self.put_back(turn);
+        }
+    }
+
     /// The queue has no more tasks that can be placed in this cycle.
     pub fn end(&mut self, queue: usize) {
         self.rank(queue, None);

@@ -6,6 +6,7 @@ mod updated_job;
 use super::avoided::Avoided;
 use super::backfill::Backfill;
 use super::capacity_index::CapacityIndex;
+use super::first_turns::Preemptor;
 use super::lanes::Lanes;
 use super::slices::Slices;
 use super::spared::Spared;
@@ -126,6 +127,8 @@ pub struct View {
     pub(super) stopping: BTreeSet<Token>,
     /// Attempts whose preemption was planned, and when. The log may not have the request to stop yet.
     pub(super) asked: BTreeMap<Token, Tick>,
+    /// Waiting indices that have the first turn, the oldest preemption first.
+    pub(super) preemptors: Vec<Preemptor>,
     /// When a task that has just started can be preempted for a waiting one.
     pub(super) look_at: Option<Tick>,
     /// Resources of all workers, and the models of their GPUs.
@@ -271,6 +274,7 @@ impl View {
         }
         let Some(live) = live else { return };
         self.offer(live.attempt.at, false);
+        self.preemptors.retain(|preemptor| preemptor.at != live.attempt.at);
         self.count(&live, true);
         self.live.insert(token, live);
         self.count_use(token, true);

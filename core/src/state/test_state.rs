@@ -89,6 +89,13 @@ impl TestJob {
         self
     }
 
+    /// Requests one GPU of this model for the last task.
+    pub(crate) fn one_gpu_of(self, model: &str) -> Self {
+        let mut job = self.gpus(1);
+        job.last().resources.gpus.get_or_insert_default().model = vec![model.to_owned()];
+        job
+    }
+
     /// Sets the required link between the GPUs of the last task.
     pub(crate) fn link(mut self, link: GpuLink) -> Self {
         self.last().resources.gpus.get_or_insert_default().link = link;
