@@ -10,7 +10,7 @@ pub struct Holder<'a> {
     /// Number of its queue in the tree.
     pub queue: usize,
     pub priority: u8,
-    /// What it has asked for on each worker, and what it has got. They can differ in the models of GPUs.
+    /// What it has asked for, and what it has got. Only the kinds of resources and the GPU models matter.
     pub asked: &'a InUse,
     pub in_use: &'a InUse,
 }

@@ -18,6 +18,7 @@ use crate::model::placement::{Seat, Share};
 use crate::model::used_resources::Used;
 use crate::queues::{Claim, QueueTree};
 use crate::state::LiveDelta;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of tasks for which a cycle looks for attempts to preempt.
@@ -169,6 +170,9 @@ impl Cycle {
         self.preemptions.considered += tokens.len();
         let all = tokens.into_iter().filter_map(|token| view.victim(tree, claim, token, self.now)).collect();
         let victims = freeing_limits(tree, claim, user, all)?;
+        if !view.may_stop_together(tree, claim, user, victims.iter()) {
+            return None;
+        }
         let seats = self.seats_anywhere(view, (common, facts), &victims, at)?;
         Some(Choice { victims, seats })
     }
@@ -219,35 +223,16 @@ impl Cycle {
         let ranks = common.gang.as_ref().map_or(1, |gang| gang.min as usize);
         let mut found: Vec<(u64, WorkerId, Vec<Victim>)> = Vec::new();
         let mut limit = u64::MAX;
-        let mut is_refused = false;
         for worker in self.workers_with_victims(view, tree, claim, common, facts) {
-            let later = self.later_on(view, worker).clone();
-            let victims = view.victims_on(tree, claim, worker, &self.preemptions.stopping, self.now);
-            let costs: Vec<u64> = victims.iter().map(|victim| victim.cost).collect();
-            let spec = &view.workers[&worker].worker.spec;
-            let fits = |chosen: &BTreeSet<usize>| {
-                let mut used = later.clone();
-                chosen.iter().for_each(|at| view.take_out(victims[*at].token, worker, &mut used));
-                let Some(devices) = fit(&common.resources, spec, &used) else { return false };
-                let stops = |token: Token| chosen.iter().any(|at| victims[*at].token == token);
-                if !self.leaves_room(view, (worker, &used), &stops, (common, &devices)) {
-                    is_refused = true;
-                    return false;
-                }
-                // A gang is checked as a whole.
-                ranks > 1 || fits_quota(tree, claim, user, chosen.iter().map(|at| &victims[*at]))
-            };
-            // Without any, a gang may have to wait for other workers.
-            if let Some((cost, chosen)) = cheapest(&costs, limit, fits).filter(|(cost, _)| *cost > 0) {
-                let chosen = chosen.iter().map(|at| victims[*at].clone()).collect();
+            if let Some((cost, chosen)) =
+                self.cheapest_on(view, tree, (claim, user, common), worker, &[], limit)
+            {
                 found.push((cost, worker, chosen));
                 if ranks == 1 {
                     limit = cost;
                 }
             }
         }
-        // An equal request with a shorter time limit may preempt there. Other requests need searches too.
-        self.reservations.has_refused |= is_refused && self.preemptions.searches < SEARCHES_MAX / 2;
         found.sort_by_key(|(cost, worker, _)| (*cost, *worker));
         if ranks > 1 {
             return self.choose_for_gang(view, tree, claim, (opened, common, facts), found, at);
@@ -255,6 +240,50 @@ impl Cycle {
         let (_, worker, victims) = found.into_iter().next()?;
         let devices = self.devices_without(view, worker, common, &victims)?;
         Some(Choice { victims, seats: vec![Seat { worker, devices }] })
+    }
+
+    /// The cheapest attempts that make room on a worker, and their cost, which is below `limit`. `taken` are
+    /// those that a gang preempts for its other workers.
+    fn cheapest_on(
+        &mut self,
+        view: &View,
+        tree: &mut QueueTree,
+        (claim, user, common): (&Claim, &str, &TaskCommon),
+        worker: WorkerId,
+        taken: &[Victim],
+        limit: u64,
+    ) -> Option<(u64, Vec<Victim>)> {
+        let is_taken = |token: Token| taken.iter().any(|victim| victim.token == token);
+        let is_gang = common.gang.as_ref().is_some_and(|gang| gang.min > 1);
+        let later = self.without(view, worker, taken);
+        let mut victims = view.victims_on(tree, claim, worker, &self.preemptions.stopping, self.now);
+        victims.retain(|victim| !is_taken(victim.token));
+        let costs: Vec<u64> = victims.iter().map(|victim| victim.cost).collect();
+        let spec = &view.workers[&worker].worker.spec;
+        let tree = RefCell::new(tree);
+        let mut is_refused = false;
+        let fits = |chosen: &BTreeSet<usize>| {
+            let mut used = later.clone();
+            chosen.iter().for_each(|at| view.take_out(victims[*at].token, worker, &mut used));
+            let Some(devices) = fit(&common.resources, spec, &used) else { return false };
+            let stops = |token: Token| is_taken(token) || chosen.iter().any(|at| victims[*at].token == token);
+            if !self.leaves_room(view, (worker, &used), &stops, (common, &devices)) {
+                is_refused = true;
+                return false;
+            }
+            // A gang is checked as a whole.
+            is_gang || fits_quota(&mut tree.borrow_mut(), claim, user, chosen.iter().map(|at| &victims[*at]))
+        };
+        let is_allowed = |chosen: &BTreeSet<usize>| {
+            let all = taken.iter().chain(chosen.iter().map(|at| &victims[*at]));
+            view.may_stop_together(&mut tree.borrow_mut(), claim, user, all)
+        };
+        let found = cheapest(&costs, limit, fits, is_allowed);
+        // An equal request with a shorter time limit may preempt there. Other requests need searches too.
+        self.reservations.has_refused |= is_refused && self.preemptions.searches < SEARCHES_MAX / 2;
+        // Without any, a gang may have to wait for other workers.
+        let (cost, chosen) = found.filter(|(cost, _)| *cost > 0)?;
+        Some((cost, chosen.iter().map(|at| victims[*at].clone()).collect()))
     }
 
     /// Chooses the workers of a gang, cheapest first, and then drops attempts that need not stop.
@@ -270,9 +299,17 @@ impl Cycle {
         let candidates = facts.candidates.as_ref()?;
         let mut victims: Vec<Victim> = Vec::new();
         let mut seats = None;
-        for (_, _, more) in found {
+        let user = opened.job.user.as_str();
+        for (_, worker, mut more) in found {
             let known: BTreeSet<Token> = victims.iter().map(|victim| victim.token).collect();
-            victims.extend(more.into_iter().filter(|victim| !known.contains(&victim.token)));
+            more.retain(|victim| !known.contains(&victim.token));
+            // A queue may have lost enough on the other workers.
+            if !view.may_stop_together(tree, claim, user, victims.iter().chain(&more)) {
+                self.looks += victims.len();
+                let others = self.cheapest_on(view, tree, (claim, user, common), worker, &victims, u64::MAX);
+                more = others.map(|(_, others)| others).unwrap_or_default();
+            }
+            victims.extend(more);
             self.looks += candidates.len();
             seats = self.gang_without(view, candidates, common, &victims, at);
             if seats.is_some() || self.looks > LOOKS_MAX {
@@ -292,7 +329,8 @@ impl Cycle {
                 (victims, seats) = (fewer, others);
             }
         }
-        let is_allowed = fits_quota(tree, claim, opened.job.user.as_str(), victims.iter());
+        let is_allowed = fits_quota(tree, claim, user, victims.iter())
+            && view.may_stop_together(tree, claim, user, victims.iter());
         is_allowed.then_some(Choice { victims, seats })
     }
 

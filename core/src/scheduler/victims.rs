@@ -28,8 +28,10 @@ pub(super) struct Victim {
     pub queue: usize,
     pub user: String,
     pub in_use: InUse,
-    /// What it has asked for on each worker.
+    /// What it needs to start again.
     pub asked: InUse,
+    /// A task with a deadline preempts no others.
+    pub has_deadline: bool,
 }
 
 impl Victim {
@@ -57,8 +59,10 @@ impl View {
         let in_use = self.in_use(&live.attempt);
         let (cost, priority) = (lost_work(live, &in_use, now), job.spec.priority);
         let task = &job.spec.tasks[live.attempt.at.task.0 as usize];
-        let asked = InUse::asked(&job.spec.common(task).resources, 1);
-        Some(Victim { token, cost, priority, queue, user: job.user.clone(), in_use, asked })
+        let common = job.spec.common(task);
+        let asked = InUse::asked(&common.resources, common.gang.as_ref().map_or(1, |gang| gang.min.into()));
+        let has_deadline = common.deadline.is_some();
+        Some(Victim { token, cost, priority, queue, user: job.user.clone(), in_use, asked, has_deadline })
     }
 
     /// The attempt as a victim of this claim. `None` if it must not or cannot be preempted now, unless the
@@ -137,6 +141,46 @@ impl View {
         all.iter().for_each(|victim| tree.take(victim.queue, &victim.user, &victim.in_use));
         all
     }
+
+    /// Whether the claim of this user may preempt all these attempts. No quota may protect one of them at its
+    /// turn, in the order in which the log stops them. And none may be able to preempt the claim once that
+    /// runs in their place, because this would repeat without end.
+    pub(super) fn may_stop_together<'a>(
+        &self,
+        tree: &mut QueueTree,
+        claim: &Claim,
+        user: &str,
+        victims: impl Iterator<Item = &'a Victim>,
+    ) -> bool {
+        let mut all: Vec<&Victim> = victims.collect();
+        if all.iter().all(|victim| tree.path(victim.queue).all(|at| tree.nominal(at).is_empty())) {
+            return true;
+        }
+        all.sort_by_key(|victim| (victim.cost, victim.token));
+        let mut may_take = true;
+        for victim in &all {
+            // Quotas do not matter within a queue, where time slices end too.
+            may_take &= victim.queue == claim.queue || claim.may_take(tree, victim.as_holder());
+            tree.give_back(victim.queue, &victim.user, &victim.in_use);
+        }
+        tree.take(claim.queue, user, &claim.asked);
+        let running = Holder {
+            queue: claim.queue,
+            priority: claim.priority,
+            asked: &claim.asked,
+            in_use: &claim.asked,
+        };
+        let is_undone = self.specs.is_preemptible(tree.name(claim.queue))
+            && all.iter().filter(|victim| victim.queue != claim.queue && !victim.has_deadline).any(
+                |victim| {
+                    Claim::new(tree, victim.queue, victim.priority, victim.asked.clone())
+                        .may_take(tree, running)
+                },
+            );
+        tree.give_back(claim.queue, user, &claim.asked);
+        all.iter().for_each(|victim| tree.take(victim.queue, &victim.user, &victim.in_use));
+        may_take && !is_undone
+    }
 }
 
 /// Cheap attempts among `all` without which the quotas and limits allow the claim of this user. None of them
@@ -171,12 +215,13 @@ pub(super) fn freeing_limits(
     is_enough.then_some(all)
 }
 
-/// The choice with the lowest total cost below `limit` for which `fits` returns true, as positions in
-/// `costs`, and its cost. If a choice fits, it also fits with more. `None` if there is none.
+/// The choice with the lowest total cost below `limit` that `fits` and `is_allowed`, as positions in `costs`,
+/// and its cost. If a choice fits, it also fits with more, but may not be allowed. `None` if there is none.
 pub(super) fn cheapest(
     costs: &[u64],
     limit: u64,
     mut fits: impl FnMut(&BTreeSet<usize>) -> bool,
+    mut is_allowed: impl FnMut(&BTreeSet<usize>) -> bool,
 ) -> Option<(u64, BTreeSet<usize>)> {
     let mut order: Vec<usize> = (0..costs.len()).collect();
     order.sort_by_key(|at| Reverse((costs[*at], *at)));
@@ -184,7 +229,15 @@ pub(super) fn cheapest(
     if !fits(&chosen) {
         return None;
     }
-    let mut search = Search { costs, order: &order, fits: &mut fits, checks: 1, limit, best: None };
+    let mut search = Search {
+        costs,
+        order: &order,
+        fits: &mut fits,
+        is_allowed: &mut is_allowed,
+        checks: 1,
+        limit,
+        best: None,
+    };
     search.decide(0, 0, chosen);
     search.best.map(|best| (search.limit, best))
 }
@@ -194,6 +247,7 @@ struct Search<'a> {
     costs: &'a [u64],
     order: &'a [usize],
     fits: &'a mut dyn FnMut(&BTreeSet<usize>) -> bool,
+    is_allowed: &'a mut dyn FnMut(&BTreeSet<usize>) -> bool,
     checks: usize,
     /// Only lower costs matter. That of `best`, if there is one.
     limit: u64,
@@ -208,7 +262,9 @@ impl Search<'_> {
             return;
         }
         let Some(at) = self.order.get(next).copied() else {
-            (self.limit, self.best) = (cost, Some(chosen));
+            if (self.is_allowed)(&chosen) {
+                (self.limit, self.best) = (cost, Some(chosen));
+            }
             return;
         };
         // 1. The attempt continues, if the others are enough.
@@ -252,7 +308,7 @@ mod tests {
                 let free = |of: fn(&(u64, u64, u64)) -> u64| choice.iter().map(|at| of(&attempts[*at])).sum::<u64>();
                 free(|attempt| attempt.1) >= cpus && free(|attempt| attempt.2) >= gpus
             };
-            let found = cheapest(&costs, u64::MAX, fits);
+            let found = cheapest(&costs, u64::MAX, fits, |_| true);
             prop_assert_eq!(found.as_ref().map(|(cost, _)| *cost), exhaustive(&costs, fits));
             if let Some((cost, choice)) = found {
                 prop_assert!(fits(&choice));
@@ -264,8 +320,16 @@ mod tests {
     #[test]
     fn cheapest_victims_cost_less_than_the_limit() {
         let fits = |choice: &BTreeSet<usize>| choice.len() > 1;
-        assert_eq!(cheapest(&[5, 1, 3], 5, fits), Some((4, BTreeSet::from([1, 2]))));
-        assert_eq!(cheapest(&[5, 1, 3], 4, fits), None);
-        assert_eq!(cheapest(&[5], 9, fits), None);
+        assert_eq!(cheapest(&[5, 1, 3], 5, fits, |_| true), Some((4, BTreeSet::from([1, 2]))));
+        assert_eq!(cheapest(&[5, 1, 3], 4, fits, |_| true), None);
+        assert_eq!(cheapest(&[5], 9, fits, |_| true), None);
+    }
+
+    #[test]
+    fn cheapest_victims_are_an_allowed_choice() {
+        let fits = |choice: &BTreeSet<usize>| choice.len() > 1;
+        let is_allowed = |choice: &BTreeSet<usize>| !choice.contains(&1) || !choice.contains(&2);
+        assert_eq!(cheapest(&[5, 1, 3], 9, fits, is_allowed), Some((6, BTreeSet::from([0, 1]))));
+        assert_eq!(cheapest(&[5, 1, 3], 9, fits, |_| false), None);
     }
 }

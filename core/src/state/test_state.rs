@@ -91,7 +91,12 @@ impl TestJob {
 
     /// Requests one GPU of this model for the last task.
     pub(crate) fn one_gpu_of(self, model: &str) -> Self {
-        let mut job = self.gpus(1);
+        self.gpus_of(1, model)
+    }
+
+    /// Requests GPUs of this model for the last task.
+    pub(crate) fn gpus_of(self, count: u32, model: &str) -> Self {
+        let mut job = self.gpus(count);
         job.last().resources.gpus.get_or_insert_default().model = vec![model.to_owned()];
         job
     }
