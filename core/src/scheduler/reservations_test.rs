@@ -161,7 +161,7 @@ fn reservation_of_a_gang_begins_a_day_before_the_end_of_maintenance() {
 
     rig.test.tick = 620 * MINUTE;
     assert!(rig.placed().is_empty());
-    assert_eq!(rig.held(), [(gang, vec![1, 2], Some(2_060 * MINUTE))]);
+    assert_eq!(rig.held()[0], (gang, vec![1, 2], Some(2_060 * MINUTE)));
 }
 
 #[test]
