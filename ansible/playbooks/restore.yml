@@ -3,6 +3,8 @@
 # use replace_member. The data of the old cluster on the hosts of the inventory is moved aside. With
 # -e workers_are_off=true, tasks start again at once: only if the machines of all old workers are off.
 #   ansible-playbook muster.cluster.restore -e backup=FILE -e recovery_key=FILE
+# It fails if the old cluster has used the store in the last 10 minutes. -e take_over_store=true
+# skips this check: only if the old cluster does not run any more.
 # Without the recovery key of the old cluster, the new one has another CA. The playbook site, which
 # runs at the end, gives it to the hosts of people and of Prometheus.
 - name: Check the request

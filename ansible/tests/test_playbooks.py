@@ -316,7 +316,7 @@ class Playbooks(unittest.TestCase):
             host.cut_power()
         self.hosts.start("c4", "w7")
         self.operator.inventory(["c4"], ["w7"])
-        self.play("restore", "--extra-vars", f"backup={backup} workers_are_off=true")
+        self.play("restore", "--extra-vars", f"backup={backup} workers_are_off=true take_over_store=true")
         self.assertIn("first", self.muster("show 1", "c4"))
         self.muster("run -- true", "c4")
 
