@@ -24,10 +24,6 @@
       ansible.builtin.include_role:
         name: muster.cluster.coordinator
         tasks_from: configure
-    - name: Find the leader, which is restarted last
-      ansible.builtin.include_role:
-        name: muster.cluster.coordinator
-        tasks_from: order
 
 - name: Continue only if no member has failed
   hosts: muster_members:muster_workers:muster_clients:muster_monitoring
@@ -37,6 +33,22 @@
       ansible.builtin.import_role:
         name: muster.cluster.common
         tasks_from: members
+
+# The next play waits for all members after each one, so none of them may still be stopped.
+- name: Start stopped members that have data, all at once
+  hosts: muster_members
+  become: true
+  gather_facts: false
+  max_fail_percentage: 0
+  tasks:
+    - name: Start the member if it is stopped
+      ansible.builtin.include_role:
+        name: muster.cluster.coordinator
+        tasks_from: resume
+    - name: Find the leader, which is restarted last
+      ansible.builtin.include_role:
+        name: muster.cluster.coordinator
+        tasks_from: order
 
 - name: Start new members and those with old files, one after another
   hosts: muster_members_in_order

@@ -287,7 +287,12 @@ class Playbooks(unittest.TestCase):
         self.hosts["c2"].wipe()
         self.hosts["c2"].start()
         self.hosts["c2"].await_boot()
+        # The same run first starts all members that are stopped and have data.
+        for host in ("c1", "c3"):
+            self.assertEqual(self.hosts[host].ssh("systemctl stop muster-coordinator").returncode, 0)
         self.refused("replace_member with -e member=c2", "site")
+        for host in ("c1", "c3"):
+            self.assertNotEqual(self.process(host, "muster-coordinator"), "0", f"{host} was not started")
         self.play("replace_member", "--extra-vars", "member=c2")
         self.assertEqual(sorted(self.members().values()), ["follower", "follower", "leader"])
         self.assertIn(f"{self.hosts['c2'].address}:7070", self.members())
