@@ -293,7 +293,12 @@ class Playbooks(unittest.TestCase):
         self.refused("replace_member with -e member=c2", "site")
         for host in ("c1", "c3"):
             self.assertNotEqual(self.process(host, "muster-coordinator"), "0", f"{host} was not started")
+        # The playbook site, which runs at the end, completes a first start that was interrupted.
+        settings = "/run/systemd/system/muster-coordinator.service.d"
+        left = f"{settings}/first-start.conf /etc/muster/join-token"
+        self.assertEqual(self.hosts["c3"].ssh(f"mkdir -p {settings} && touch {left}").returncode, 0)
         self.play("replace_member", "--extra-vars", "member=c2")
+        self.assertEqual(self.hosts["c3"].ssh(f"ls {left}").stdout, "")
         self.assertEqual(sorted(self.members().values()), ["follower", "follower", "leader"])
         self.assertIn(f"{self.hosts['c2'].address}:7070", self.members())
 

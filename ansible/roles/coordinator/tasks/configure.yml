@@ -30,3 +30,9 @@
       # Written at the end of the first start, so an interrupted one is completed.
       - /root/.config/muster/contexts.toml
   register: coordinator_unit
+# A host that was a member before has the context of root already.
+- name: Look for the settings of an interrupted first start
+  ansible.builtin.stat:
+    path: /run/systemd/system/muster-coordinator.service.d/first-start.conf
+    get_checksum: false
+  register: coordinator_first_start

@@ -13,12 +13,6 @@
   environment: "{{ settings_environment }}"
   changed_when: true
   when: coordinator_action != 'restart'
-- name: Create a context for root
-  ansible.builtin.command: >-
-    muster context create --from-data-dir {{ coordinator_data }}
-    --address {{ coordinator_addresses }}
-  changed_when: true
-  when: coordinator_action != 'restart'
 - name: Wait until all members take part
   ansible.builtin.command: muster cluster wait --healthy --timeout {{ muster_coordinator_timeout }}
   environment: "{{ settings_environment }}"
@@ -28,16 +22,6 @@
   until: coordinator_healthy.rc != 3
   retries: 60
   delay: 1
-- name: Delete the settings of the first start
-  ansible.builtin.file:
-    path: "{{ item }}"
-    state: absent
-  loop:
-    - /etc/muster/join-token
-    - /run/systemd/system/muster-coordinator.service.d/first-start.conf
-- name: Let systemd forget them
-  ansible.builtin.systemd_service:
-    daemon_reload: true
 - name: Look for the recovery key, which the first member has written
   ansible.builtin.stat:
     path: "{{ coordinator_data }}/recovery-key"
@@ -49,3 +33,20 @@
       Move {{ coordinator_data }}/recovery-key to a place outside the cluster. A cluster that is restored from a backup
       keeps its CA only with this key.
   when: coordinator_recovery_key.stat.exists
+# These steps are last, because configure.yml recognises an interrupted start by their files.
+- name: Delete the settings of the first start
+  ansible.builtin.file:
+    path: "{{ item }}"
+    state: absent
+  loop:
+    - /etc/muster/join-token
+    - /run/systemd/system/muster-coordinator.service.d/first-start.conf
+- name: Let systemd forget them
+  ansible.builtin.systemd_service:
+    daemon_reload: true
+- name: Create a context for root
+  ansible.builtin.command: >-
+    muster context create --from-data-dir {{ coordinator_data }}
+    --address {{ coordinator_addresses }}
+  changed_when: true
+  when: coordinator_action != 'restart'

@@ -17,6 +17,6 @@ coordinator_seeds: >-
 # What the next play has to do with this member.
 coordinator_action: >-
   {{ 'join' if coordinator_data ~ '/member.toml' in coordinator_unit.missing
-     else 'start' if not coordinator_unit.active or coordinator_unit.missing
+     else 'start' if not coordinator_unit.active or coordinator_unit.missing or coordinator_first_start.stat.exists
      else 'restart' if coordinator_unit.outdated or coordinator_files is changed
      else 'none' }}
