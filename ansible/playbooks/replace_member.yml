@@ -4,6 +4,20 @@
 #   ansible-playbook muster.cluster.replace_member -e member=c2
 # If the new machine has another address, also name the old one: -e replaces=10.0.0.2:7070, or its
 # ID.
+- name: Check the request
+  # All hosts fail, which ends the playbook.
+  hosts: all
+  gather_facts: false
+  tasks:
+    - name: Require a member of the inventory
+      ansible.builtin.assert:
+        that: member | default('') | string in groups['muster_members'] | default([])
+        fail_msg: >-
+          Name the new member with -e member=NAME. It must be a host of the group muster_members:
+          {{ groups['muster_members'] | default([]) | join(', ') }}.
+        quiet: true
+      run_once: true
+
 - name: Replace a member
   hosts: "{{ member | default('set_the_new_member_with_-e_member=NAME') }}"
   become: true
