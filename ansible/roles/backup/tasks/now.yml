@@ -2,7 +2,7 @@
 - name: Find a member that answers
   ansible.builtin.include_role:
     name: muster.cluster.coordinator
-    tasks_from: find
+    tasks_from: require
 - name: Write the backup
   ansible.builtin.command: muster cluster backup --dir /var/lib/muster/backups --output json
   environment: "{{ settings_environment }}"

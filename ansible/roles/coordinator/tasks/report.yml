@@ -1,13 +1,6 @@
 ---
-- name: Find a member that answers
-  ansible.builtin.include_tasks: find.yml
 - name: Require a member that answers
-  ansible.builtin.assert:
-    that: coordinator_admin != ''
-    fail_msg: >-
-      No member answers, or there is no majority of them.
-      {{ coordinator_answers.results | map(attribute='stderr', default='') | select | first | default('') }}
-    quiet: true
+  ansible.builtin.include_tasks: require.yml
 - name: Ask for the state of members and workers
   ansible.builtin.command: "muster {{ item }}"
   environment: "{{ settings_environment }}"
