@@ -103,6 +103,19 @@ fn preemption_wakes_when_the_last_victim_has_had_its_minimal_run_time() {
 }
 
 #[test]
+fn reservation_of_a_borrower_does_not_keep_its_queue_from_its_quota() {
+    let mut test = cluster(2);
+    let quota = QueueSetting::Nominal(Counted::Model("H100".to_owned()), Some(2_000));
+    set_queue(&mut test, "team", vec![quota]);
+    let task = || TestJob::new().task(&[]).timeout(3_600_000);
+    let victim = run(&mut test, &task().gpus(2), 1, &[0, 1]);
+    test.submit(&task().gpus(2).queue("team"));
+    let owed = test.submit(&task().gpus_of(2, "H100").queue("team"));
+    test.tick = 50_000;
+    assert_eq!(planned(&test).0, [(owed, vec![victim])]);
+}
+
+#[test]
 fn preemption_follows_updated_priorities() {
     let mut test = cluster(2);
     run(&mut test, &gpu(50), 1, &[0]);

@@ -107,10 +107,11 @@ impl TaskReservation {
 
     /// Whether the asker comes after the task that holds this reservation.
     pub(super) fn binds(&self, asker: &Asker) -> bool {
-        if self.follows.contains(&asker.class) {
+        let holder = &self.need.asker;
+        // No task that borrows keeps a queue from its quota, not even an earlier one of that queue.
+        if self.follows.contains(&asker.class) || (holder.borrows && !asker.borrows) {
             return false;
         }
-        let holder = &self.need.asker;
         if holder.spec.queue == asker.spec.queue {
             return asker.class > holder.class;
         }
