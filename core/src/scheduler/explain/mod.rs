@@ -39,7 +39,7 @@ use avoided_worker::{has_failed, is_avoided};
 use blocker::{Obstacle, obstacle};
 use checkpoint::advice;
 use holders::{awaits_slice, endless, later_preemption, own_preemption, past_preemption, preemption_off};
-use queue::{FullModels, models, of_queue, preempted};
+use queue::{FullModels, lacks_model, models, of_queue, preempted};
 use reserved::Reserved;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -159,6 +159,7 @@ pub fn explain_to(
         suggested().filter(|change| only_lacks_room || !change.starts_with(WAIT_FOR))
     };
     if is_short && found.may_end {
+        notes.extend(lacks_model(state, job, no));
         notes.extend(reserved.own(job, no));
     }
     Explanation {

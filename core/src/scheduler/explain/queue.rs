@@ -6,6 +6,8 @@ use super::{Blocker, NAMED_MAX, needed};
 use crate::model::attempt::StopReason;
 use crate::model::ids::{JobId, TaskNo};
 use crate::model::job_spec::TaskCommon;
+use crate::model::queue::Counted;
+use crate::model::resources::{GpuAmount, model_matches};
 use crate::model::worker::Worker;
 use crate::queues::{InUse, QueueTree};
 use crate::state::{Job, State};
@@ -22,6 +24,35 @@ pub(super) fn of_queue(tree: &mut QueueTree, job: &Job, no: TaskNo) -> Option<Bl
     }
     let amount = limit.counted.number(asked.of(&limit.counted));
     Some(Blocker::new(format!("{limit}; the task needs {amount}"), 0))
+}
+
+/// A note for a task that only borrows because it does not ask for the model that a quota counts.
+pub(super) fn lacks_model(state: &State, job: &Job, no: TaskNo) -> Option<String> {
+    let common = job.common(no);
+    let request = common.resources.gpus.as_ref().filter(|request| request.model.len() != 1)?;
+    let asked = InUse::asked(&common.resources, needed(common));
+    let mut tree = state.queue_tree();
+    let queue = tree.number(&job.spec.queue);
+    if tree.owed_levels(queue, &asked) != 0 {
+        return None;
+    }
+    let would_be_owed = |model: &str| {
+        let models = BTreeMap::from([(model.to_owned(), asked.gpu_milli)]);
+        let is_wanted = request.model.is_empty() || request.model.iter().any(|own| model_matches(model, own));
+        is_wanted && tree.owed_levels(queue, &InUse { models, ..asked.clone() }) != 0
+    };
+    let (owner, model) = tree.path(queue).find_map(|at| {
+        tree.nominal(at).keys().find_map(|counted| {
+            let Counted::Model(model) = counted else { return None };
+            would_be_owed(model).then(|| (tree.name(at), model))
+        })
+    })?;
+    let count =
+        if let GpuAmount::Whole(count) = request.amount { format!("{count}x") } else { String::new() };
+    Some(format!(
+        "the quota of queue {owner} counts only GPUs that are requested by model, so this task borrows: \
+         ask for {count}{model} to take the quota back"
+    ))
 }
 
 /// The GPU models of the cluster.
@@ -99,6 +130,27 @@ mod tests {
             let job = test.state.job(JobId(waiting)).expect("there");
             let notes = explain(&test.state, job, TaskNo(0), None, Tick(0)).notes;
             assert_eq!(notes.iter().any(|text| text == note), is_owed, "{notes:?}");
+        }
+    }
+
+    #[test]
+    fn explain_says_that_a_task_without_a_model_borrows() {
+        let mut test = TestState::with_worker(1);
+        test.apply(Command::SetVersion { version: CURRENT });
+        let settings = vec![QueueSetting::Nominal(Counted::Model("H100".to_owned()), Some(1_000))];
+        let change = Box::new(QueueChange::Set { queue: "lab".to_owned(), settings });
+        let request = test.request();
+        test.apply(Command::ChangeQueue { request, change });
+        let task = || TestJob::new().task(&[]);
+        let borrower = test.submit(&task().gpus(1));
+        test.place(at(borrower, 0, 0), &[0]).expect("placed");
+        let note = "the quota of queue lab counts only GPUs that are requested by model, so this task \
+                    borrows: ask for 1xH100 to take the quota back";
+        for (job, has_note) in [(task().gpus(1), true), (task().one_gpu_of("H100"), false)] {
+            let waiting = test.submit(&job.queue("lab"));
+            let job = test.state.job(JobId(waiting)).expect("there");
+            let notes = explain(&test.state, job, TaskNo(0), None, Tick(0)).notes;
+            assert_eq!(notes.iter().any(|text| text == note), has_note, "{notes:?}");
         }
     }
 
