@@ -60,7 +60,12 @@ impl Args {
 }
 
 fn text(doc: &PlanDoc) -> String {
-    let verdict = if doc.starts_now { "start now" } else { "wait" };
+    let preempts = !doc.preempts.is_empty() || doc.preempts_hidden > 0;
+    let verdict = match (doc.starts_now, preempts) {
+        (true, _) => "start now",
+        (false, true) => "start after a preemption",
+        (false, false) => "wait",
+    };
     let mut out = format!("job {} would {verdict} in queue {}\n", doc.name, doc.queue);
     let mut victims: Vec<String> = doc.preempts.iter().map(|id| format!("job {id}")).collect();
     if doc.preempts_hidden > 0 {
@@ -87,7 +92,12 @@ fn text(doc: &PlanDoc) -> String {
             };
             continue;
         }
-        explain::of_task(&mut out, explanation, "would be");
+        // A job that makes room for itself need not ask for less.
+        let mut explanation = explanation.clone();
+        if preempts {
+            explanation.smallest_change = None;
+        }
+        explain::of_task(&mut out, &explanation, "would be");
         if !workers.is_empty() {
             let _ = writeln!(out, "it could start on {workers}");
         }

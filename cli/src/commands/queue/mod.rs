@@ -47,13 +47,16 @@ pub(super) fn effect(change: &QueueChangeDoc, done: &str) -> String {
     let mut text = format!("{subject}: {done}");
     for borrowed in &change.borrowed {
         let jobs: Vec<String> = borrowed.jobs.iter().map(u64::to_string).collect();
-        let effect = match jobs.len() {
-            0 => "its tasks continue, because preemption is off".to_owned(),
-            1 => format!("tasks of job {} can be preempted", jobs[0]),
-            _ => format!("tasks of jobs {} can be preempted", jobs.join(", ")),
-        };
+        let tasks = format!("tasks of {} {}", if jobs.len() == 1 { "job" } else { "jobs" }, jobs.join(", "));
         let (queue, in_use, quota) = (&borrowed.queue, &borrowed.in_use, &borrowed.quota);
-        let _ = write!(text, "\nqueue {queue} uses {in_use}, and its quota is {quota}: {effect}");
+        let usage = format!("queue {queue} uses {in_use}, and its quota is {quota}");
+        let _ = if jobs.is_empty() {
+            write!(text, "\n{usage}: its tasks continue, because preemption is off")
+        } else if exceeds_a_quota(in_use, quota) {
+            write!(text, "\n{usage}: {tasks} can be preempted")
+        } else {
+            write!(text, "\n{tasks} in queue {queue} can be preempted")
+        };
     }
     for warning in &change.warnings {
         let _ = write!(text, "\nwarning: {warning}");
@@ -61,10 +64,30 @@ pub(super) fn effect(change: &QueueChangeDoc, done: &str) -> String {
     text
 }
 
+/// Whether there is a quota, and the use is above it. Both are texts such as `12 GPUs`.
+fn exceeds_a_quota(in_use: &str, quota: &str) -> bool {
+    let number = |text: &str| text.split(' ').next()?.parse::<f64>().ok();
+    let (Some(used), Some(allowed)) = (number(in_use), number(quota)) else { return true };
+    // Sizes may differ in their units, and are only reported if they exceed the quota.
+    allowed > 0.0 && (used > allowed || quota.ends_with("of memory"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use muster_core::api_types::BorrowedDoc;
+
+    #[test]
+    fn queue_effect_names_only_a_quota_that_is_exceeded() {
+        for quota in ["0 GPUs", "12 GPUs", "16 GPUs"] {
+            let (queue, in_use) = ("lab".into(), "12 GPUs".into());
+            let borrowed = vec![BorrowedDoc { queue, in_use, quota: quota.into(), jobs: vec![9, 8] }];
+            let change = QueueChangeDoc { borrowed, ..QueueChangeDoc::default() };
+            let expected = "all queues: changed\ntasks of jobs 9, 8 in queue lab can be preempted";
+            assert_eq!(effect(&change, "changed"), expected);
+        }
+        assert!(exceeds_a_quota("1.5 TiB of memory", "512.0 GiB of memory"));
+    }
 
     #[test]
     fn queue_effect_names_the_jobs_that_can_be_preempted() {
