@@ -45,6 +45,10 @@ impl Asker {
     pub fn common(&self) -> &TaskCommon {
         &self.spec.commons[self.class.2 as usize]
     }
+
+    fn names_model(&self) -> bool {
+        self.common().resources.gpus.as_ref().is_some_and(|gpus| !gpus.model.is_empty())
+    }
 }
 
 /// Whether the task needs several workers or several GPUs.
@@ -108,12 +112,17 @@ impl TaskReservation {
     /// Whether the asker comes after the task that holds this reservation.
     pub(super) fn binds(&self, asker: &Asker) -> bool {
         let holder = &self.need.asker;
-        // No task that borrows keeps a queue from its quota, not even an earlier one of that queue.
-        if self.follows.contains(&asker.class) || (holder.borrows && !asker.borrows) {
+        let is_owed = holder.borrows && !asker.borrows;
+        if self.follows.contains(&asker.class) {
             return false;
         }
         if holder.spec.queue == asker.spec.queue {
-            return asker.class > holder.class;
+            // A task without a model must not keep its queue from the quota of a model. A task that is only
+            // larger than the quota keeps its place, because small ones would pass it for ever.
+            return asker.class > holder.class && !(is_owed && asker.names_model() && !holder.names_model());
+        }
+        if is_owed {
+            return false;
         }
         // Equal small tasks cannot starve each other, so only the current shares decide between them.
         let (own, other) = (holder.common(), asker.common());
