@@ -109,7 +109,7 @@ fn plan_says_where_and_when_a_job_would_start_and_submits_nothing() {
     assert_eq!(doc["tasks"][0]["workers"].as_array().map(Vec::len), Some(2), "{doc}");
     assert!(doc["cost_usd"].is_number(), "{doc}");
     let text = dev.cli.run(&["plan", &file]).ok();
-    assert!(text.starts_with("job gang would start now in queue default\npreempts now: nothing\n"), "{text}");
+    assert!(text.starts_with("job gang would start now in queue default\npreempts: nothing\n"), "{text}");
 
     let one = dev.file("one", &json!({"t": {"run": "true"}}));
     let text = dev.cli.run(&["plan", &one, "--gpus", "8", "--array", "0-9", "--time", "30m"]).ok();

@@ -72,7 +72,7 @@ fn text(doc: &PlanDoc) -> String {
         victims.push(format!("{} of other namespaces", super::plural(doc.preempts_hidden, "job")));
     }
     let victims = if victims.is_empty() { "nothing".to_owned() } else { victims.join(", ") };
-    let _ = writeln!(out, "preempts now: {victims}");
+    let _ = writeln!(out, "preempts: {victims}");
     let _ = match doc.cost_usd {
         Some(cost) => writeln!(out, "cost: {} USD if each task uses all of its time", usd(cost)),
         None => writeln!(
