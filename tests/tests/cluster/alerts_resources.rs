@@ -24,7 +24,7 @@ const STORE_DELAY: Duration = Duration::from_millis(5_500);
 /// Age from which a backup is too old.
 const BACKUP_AGE: Duration = Duration::from_secs(4);
 /// Distance of the memory threshold from the memory of an idle member, in bytes.
-const MEMORY_MARGIN: u64 = 64 << 20;
+const MEMORY_MARGIN: u64 = 48 << 20;
 
 /// Waits until the rules were evaluated with values of this metric. Before that, every alert is silent.
 fn until_evaluated(prometheus: &Prometheus, metric: &str) {
@@ -206,7 +206,7 @@ fn alerts_fire_for_a_slow_store_an_old_backup_much_memory_and_many_open_files() 
     });
 
     // 3. Large jobs fill the memory, far enough that freed buffers do not end the alert.
-    fires_after(&prometheus, "MusterMemoryHigh", || grow_memory(&cluster, memory + MEMORY_MARGIN));
+    fires_after(&prometheus, "MusterMemoryHigh", || grow_memory(&cluster, memory + MEMORY_MARGIN / 2));
 
     // 4. The limit of open files is too low for the clients. With that many, the rest suffices for work.
     let _clients: Vec<TcpStream> = (0..200).map(|_| idle_client(&cluster)).collect();
