@@ -46,8 +46,9 @@
         coordinator_backup: "{{ backup }}"
         coordinator_recovery_key: "{{ recovery_key | default('') }}"
 
+# Ansible ends a playbook if all hosts of a play fail. The members are listed, because all workers may be off.
 - name: Put the old workers aside
-  hosts: muster_workers
+  hosts: muster_workers:muster_members
   become: true
   gather_facts: false
   tasks:
@@ -59,6 +60,7 @@
         common_service: muster-worker
         common_data: /var/lib/muster/worker
         common_identity: worker.toml
+      when: "'muster_workers' in group_names"
 
 - name: Put the old members aside
   hosts: muster_members

@@ -284,6 +284,8 @@ class Playbooks(unittest.TestCase):
     def test_40_lost_member_is_replaced(self) -> None:
         self.hosts["c2"].cut_power()
         self.refused("c2", "site", "--limit", "c2")
+        # Playbooks that need only one member still work.
+        self.play("backup", "--limit", "c1", "--extra-vars", "directory=without-c2")
         self.hosts["c2"].wipe()
         self.hosts["c2"].start()
         self.hosts["c2"].await_boot()

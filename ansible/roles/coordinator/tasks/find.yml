@@ -12,6 +12,8 @@
   changed_when: false
   failed_when: false
   ignore_unreachable: true
+  # Without it, run_once makes an unreachable member fatal for all hosts of the play.
+  ignore_errors: true
   check_mode: false
   run_once: true
 - name: Choose a member

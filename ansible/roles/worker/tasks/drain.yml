@@ -3,7 +3,7 @@
 - name: Find a member that answers
   ansible.builtin.include_role:
     name: muster.cluster.coordinator
-    tasks_from: find
+    tasks_from: require
 - name: Read the tasks of the worker
   ansible.builtin.command: muster worker show {{ muster_worker_name }} --output json
   environment: "{{ settings_environment }}"

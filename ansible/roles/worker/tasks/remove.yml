@@ -2,7 +2,7 @@
 - name: Find a member that answers
   ansible.builtin.include_role:
     name: muster.cluster.coordinator
-    tasks_from: find
+    tasks_from: require
 - name: Stop the worker
   ansible.builtin.systemd_service:
     name: muster-worker.service
