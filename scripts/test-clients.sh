@@ -38,7 +38,8 @@ scripts/doc_examples.py docs/src/reference/grpc.md || failed=1
 if ! command -v java >/dev/null 2>&1; then
     echo "openapi-generator: skipped, it needs Java (apt-get install default-jre-headless)" >&2
 else
-    PATH="$(scripts/python-env.sh generator):$PATH:$node/node_modules/.bin"
+    PATH="$(scripts/python-env.sh generator):$PATH"
+    if node=$(scripts/node-env.sh typescript); then PATH+=:$node/.bin; fi
     export PATH
     PYTHONPATH=tests/real python3 -m unittest --verbose tests/clients/test_generated.py || failed=1
 fi
