@@ -1,17 +1,44 @@
 ---
 # Reboots workers one after another. Each is drained first, and takes tasks again afterwards.
 #   ansible-playbook muster.cluster.drain_and_reboot -e workers=w1,w2 -e muster_drain_deadline=10m
+- name: Check the request
+  # All hosts fail, which ends the playbook.
+  hosts: all
+  gather_facts: false
+  tasks:
+    - name: Require hosts of the inventory
+      ansible.builtin.import_role:
+        name: muster.cluster.common
+        tasks_from: require_hosts
+      vars:
+        common_variable: workers
+        common_pattern: "{{ workers | default('') }}"
+
 - name: Drain and reboot workers
   hosts: "{{ workers | default('set_workers_with_-e_workers=NAME') }}"
   become: true
   gather_facts: false
   serial: "{{ at_once | default(1) }}"
   max_fail_percentage: 0
+  roles:
+    - muster.cluster.settings
   tasks:
+    - name: Require that at most one member is rebooted at a time
+      ansible.builtin.assert:
+        that: ansible_play_batch | intersect(groups['muster_members']) | length < 2
+        fail_msg: >-
+          {{ ansible_play_batch | intersect(groups['muster_members']) | join(', ') }} are members too.
+          Reboot them with -e at_once=1.
+        quiet: true
     - name: Drain the worker
       ansible.builtin.include_role:
         name: muster.cluster.worker
         tasks_from: drain
+    - name: Wait until the cluster can lose the member of this host
+      ansible.builtin.command: muster cluster wait --healthy --timeout 5m
+      environment: "{{ settings_environment }}"
+      changed_when: false
+      when: inventory_hostname in groups['muster_members']
     - name: Reboot the machine
       ansible.builtin.reboot:
         msg: Reboot by Ansible, after the Muster worker was drained

@@ -311,6 +311,7 @@ class Playbooks(unittest.TestCase):
         self.assertEqual(self.workers()["w1"], "ready")
 
     def test_51_worker_is_removed(self) -> None:
+        self.refused("The inventory has no host w44", "remove_worker", "--extra-vars", "workers=w4,w44")
         self.play("remove_worker", "--extra-vars", "workers=w4")
         self.assertNotIn("w4", self.workers())
         self.operator.inventory(MEMBERS, WORKERS)

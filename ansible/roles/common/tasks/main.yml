@@ -13,6 +13,9 @@
       {{ dict(common_files | map('regex_replace', '^', '/') | zip(query('ansible.builtin.file', *common_files, rstrip=false))) }}
   when: muster_binary != ''
   notify: [Apply the kernel parameters, Reload logind]
+# A later failure would drop the handlers, and the next run would not change the files again.
+- name: Apply the settings of the system
+  ansible.builtin.meta: flush_handlers
 - name: Create the user
   ansible.builtin.command: systemd-sysusers muster.conf
   register: common_user

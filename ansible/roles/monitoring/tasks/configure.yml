@@ -52,6 +52,8 @@
     block: "{{ lookup('ansible.builtin.template', 'scrape.yaml.j2') }}"
     validate: "{{ monitoring_validate }}"
   notify: Reload Prometheus
+- name: Reload Prometheus before a later task can fail
+  ansible.builtin.meta: flush_handlers
 - name: Look for Grafana
   ansible.builtin.stat:
     path: /etc/grafana/provisioning/dashboards
