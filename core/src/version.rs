@@ -101,6 +101,9 @@ pub const UNJOINED_MACHINES_COST: ClusterVersion = ClusterVersion(2);
 pub const JOB_CHANGES: ClusterVersion = ClusterVersion(2);
 /// From this version on, an outage does not postpone the deadline of a drain or a reservation.
 pub const PROMISED_TIMES_ARE_KEPT: ClusterVersion = ClusterVersion(2);
+/// From this version on, the log has definitions of jobs with their schedules and triggers, and templates
+/// have `run`.
+pub const DEFINITIONS: ClusterVersion = ClusterVersion(2);
 /// The newest version that this program supports.
 pub const CURRENT: ClusterVersion = ClusterVersion(2);
 

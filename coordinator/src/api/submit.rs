@@ -7,6 +7,7 @@ use super::visible::{check_queue, sees_queue};
 use crate::error::ApiError;
 use crate::proposer::BATCH_BYTES_MAX;
 use crate::store_patience::{deadline, patiently};
+use crate::util::clock::wall_ms;
 use muster_core::command::{Command, Request, Target};
 use muster_core::job_file::{self, Checked, Format, SpecBytes, SpecWarning};
 use muster_core::model::blob::BlobId;
@@ -14,12 +15,13 @@ use muster_core::model::budget::Scope;
 use muster_core::model::ids::JobId;
 use muster_core::model::job_spec::JobSpec;
 use muster_core::model::resources::Resources;
+use muster_core::model::run_facts::RunFacts;
 use muster_core::model::worker::WorkerSpec;
 use muster_core::reply::Reply;
 use muster_core::scheduler::cost_forecast::forecast;
 use muster_core::scheduler::{could_ever_fit, fits_empty, nearest, request_warnings};
 use muster_core::state::State;
-use muster_core::version::HELD_SUBMISSIONS;
+use muster_core::version::{DEFINITIONS, HELD_SUBMISSIONS};
 use muster_failpoint::{Point, pass};
 use std::collections::BTreeMap;
 
@@ -74,7 +76,8 @@ impl Service {
             ApiError::BadRequest("the first message of a submission must contain the request".to_owned())
         })?;
         // 1. Validate the job file on a blocking thread, because a large file takes a while.
-        let check = self.checker(job, format, params, workdir);
+        let run = self.run_facts(&request);
+        let check = self.checker(job, format, params, workdir, run);
         let forward = self.forward.clone();
         let (Checked { spec: resolved, warnings: file_warnings }, bytes) =
             tokio::task::spawn_blocking(move || {
@@ -90,6 +93,9 @@ impl Service {
             .map_err(|error| ApiError::Stopped(error.to_string()))??;
         self.forward.read(|state| check_queue(state, &resolved.queue))?;
         self.check_created(&resolved.queue)?;
+        if RunFacts::of(&resolved).is_some() {
+            super::versions::require(&self.forward, DEFINITIONS).await?;
+        }
         self.check_secrets(&resolved).await?;
         // 2. Reject a job that could never run.
         if let Some(workdir) = resolved.workdir {
@@ -125,6 +131,15 @@ impl Service {
         Ok(Submitted { job, tasks, indices, name: resolved.name, warnings, file_warnings })
     }
 
+    /// The logical time of a submission. A repeated request keeps that of its job.
+    pub(super) fn run_facts(&self, request: &Request) -> RunFacts {
+        let earlier = self.forward.read(|state| match state.answer_to(request)? {
+            Reply::Submitted { job, .. } => RunFacts::of(&state.job(*job)?.spec),
+            _ => None,
+        });
+        earlier.unwrap_or_else(|| RunFacts::at(wall_ms()))
+    }
+
     /// The check of a job file, for a blocking thread.
     pub(super) fn checker(
         &self,
@@ -132,10 +147,12 @@ impl Service {
         format: Format,
         params: BTreeMap<String, String>,
         workdir: Option<BlobId>,
+        run: RunFacts,
     ) -> impl FnOnce() -> Result<Checked, ApiError> + Send + use<> {
         let forward = self.forward.clone();
         move || -> Result<Checked, ApiError> {
             let mut file = job_file::parse(&job, format, "job").map_err(ApiError::Spec)?;
+            file.run_facts = run;
             let has_priority = file.priority.is_some();
             if workdir.is_none() && file.workdir_path().is_some() {
                 return Err(ApiError::WorkdirNotSent);

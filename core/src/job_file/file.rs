@@ -20,6 +20,7 @@ use super::secrets::SecretsFile;
 use super::timeout::TimeoutFile;
 use super::value::{NeedsFile, Ordered, RunFile, Texts, WorkdirFile, null_is_absent};
 use crate::model::duration::Millis;
+use crate::model::run_facts::RunFacts;
 
 /// A job: a DAG of tasks with their settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -61,6 +62,13 @@ pub struct JobFile {
     /// Maximum cost of the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub budget: Option<BudgetFile>,
+    /// The logical date, which templates get as `run.date`: `2026-12-01`, or a time in RFC 3339. Default:
+    /// the time of the submission in UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub date: Option<String>,
+    /// The values of `run` without a `date`. The member that takes the submission sets them.
+    #[serde(skip)]
+    pub run_facts: RunFacts,
     /// When the job is submitted again automatically. Not supported yet: a job with this field is
     /// rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]

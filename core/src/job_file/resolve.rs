@@ -23,6 +23,7 @@ use crate::model::blob::BlobId;
 use crate::model::ids::TaskNo;
 use crate::model::job_spec::{ArraySpec, JobSpec, Need, NeedWhen, Run, TaskCommon, TaskExtra, TaskSpec};
 use crate::model::plain_text::{is_template, typed};
+use crate::model::run_facts::RunFacts;
 
 /// Maximum number of tasks in a hint.
 const TASKS_SHOWN: usize = 10;
@@ -116,9 +117,11 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     let unsupported = unsupported::scan(file);
     faults.extend(unsupported.errors);
 
-    let mut resolver = Resolver::new(file, faults);
+    let run = run_facts(file, &mut faults);
+    let mut resolver = Resolver::new(file, &run, faults);
     let tasks = resolver.tasks();
     resolver.whole_job(&tasks);
+    let has_run = resolver.templates.uses_run() || file.date.is_some() || !run.definition.is_empty();
     let (mut faults, commons) = (resolver.faults, resolver.commons.into_vec());
     if !faults.is_empty() {
         let mut seen = std::collections::BTreeSet::new();
@@ -126,7 +129,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
         faults.truncate(limits::ERRORS);
         return Err(SpecErrors(faults));
     }
-    let spec = JobSpec {
+    let mut spec = JobSpec {
         name: file.name.clone().unwrap_or_else(|| "job".to_owned()),
         queue: file.queue.clone().unwrap_or_else(|| "default".to_owned()),
         priority: file.priority.and_then(|p| u8::try_from(p).ok()).unwrap_or(50),
@@ -139,6 +142,9 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
         commons,
         tasks,
     };
+    if has_run {
+        run.write(&mut spec);
+    }
     let faults = when_trial::faults(&spec);
     if !faults.is_empty() {
         return Err(SpecErrors(faults));
@@ -150,25 +156,35 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     Ok(Checked { spec, warnings })
 }
 
+/// The values of `run` in the job's templates.
+fn run_facts(file: &JobFile, faults: &mut Vec<SpecError>) -> RunFacts {
+    let Some(date) = &file.date else { return file.run_facts.clone() };
+    RunFacts::parse(date).unwrap_or_else(|| {
+        let error = SpecError::at(SpecCode::InvalidValue, "date", format!("invalid date {date:?}"));
+        faults.push(error.hint("write 2026-12-01, or a time as in 2026-12-01T03:00:00+01:00"));
+        RunFacts::default()
+    })
+}
+
 pub(super) struct Resolver<'a> {
     pub(super) file: &'a JobFile,
     /// Position of each task by name.
     pub(super) numbers: BTreeMap<&'a str, u32>,
     commons: Commons<'a>,
-    templates: Checker<'a>,
+    pub(super) templates: Checker<'a>,
     params: Vec<&'a str>,
     env_templates: bool,
     pub(super) faults: Vec<SpecError>,
 }
 
 impl<'a> Resolver<'a> {
-    fn new(file: &'a JobFile, faults: Vec<SpecError>) -> Self {
+    fn new(file: &'a JobFile, run: &RunFacts, faults: Vec<SpecError>) -> Self {
         let job_templates = file.env.values().any(|v| is_template(v));
         Self {
             file,
             numbers: BTreeMap::new(),
             commons: Commons::new(file.defaults.as_ref(), &file.env),
-            templates: Checker::new(file.name.as_deref().unwrap_or("job"), &file.params),
+            templates: Checker::new(file.name.as_deref().unwrap_or("job"), &file.params).with_run(run),
             params: file.params.keys().map(String::as_str).collect(),
             env_templates: job_templates
                 || file.defaults.iter().any(|d| d.env.values().any(|v| is_template(v))),

@@ -5,6 +5,7 @@
 //! Texts without `{{` are not passed to the template engine. A fuel limit bounds the work for one
 //! text. An undefined name is an error, not an empty text.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
@@ -24,6 +25,7 @@ use super::written_values::{
 use crate::model::ids::{JobId, TaskNo};
 use crate::model::job_spec::{ArraySpec, Indices, JobSpec, JsonText, Run, TaskSpec};
 use crate::model::plain_text::{is_template, typed};
+use crate::model::run_facts::{RUN_FIELDS, RUN_VARIABLE, RunFacts};
 
 /// Fuel for one text. An operation costs 1, and so do 64 bytes that are created or copied. Four
 /// times the maximum length leaves enough for filters.
@@ -162,7 +164,9 @@ impl Renderer {
         for (name, value) in
             spec.env.iter().filter(|(name, _)| !common.env.contains_key(*name)).chain(&common.env)
         {
-            env.insert(name.clone(), text(&format!("env {name}"), value)?);
+            if name != RUN_VARIABLE {
+                env.insert(name.clone(), text(&format!("env {name}"), value)?);
+            }
         }
         Ok(Rendered { run, env })
     }
@@ -208,7 +212,9 @@ impl Renderer {
         if cache.len() >= CACHED_JOBS && !cache.contains_key(&job) {
             cache.clear();
         }
-        let params = cache.entry(job).or_insert_with(|| Values::of(&spec.params));
+        let params = cache
+            .entry(job)
+            .or_insert_with(|| Values::of(&spec.params).with_run(RunFacts::of(spec).as_ref()));
         context(params, &spec.name, job, task.array(), position)
     }
 }
@@ -217,6 +223,8 @@ impl Renderer {
 struct Values {
     numbers: Value,
     written: Value,
+    /// `run`, beside the parameters of a job that has it.
+    run: Value,
 }
 
 impl Values {
@@ -226,11 +234,18 @@ impl Values {
             numbers.insert(name.to_string(), number(value));
             texts.insert(name.to_string(), written(value));
         }
-        Self { numbers: numbers.into(), written: texts.into() }
+        Self { numbers: numbers.into(), written: texts.into(), run: Value::default() }
+    }
+
+    fn with_run(self, facts: Option<&RunFacts>) -> Self {
+        let fields = |facts: &RunFacts| -> BTreeMap<&'static str, Value> {
+            RUN_FIELDS.into_iter().zip(facts.values().map(Value::from)).collect()
+        };
+        Self { run: facts.map(fields).map_or_else(Value::default, Value::from), ..self }
     }
 }
 
-/// The names that templates can use: `params`, `job`, and in arrays `index` and `matrix`.
+/// The names that templates can use: `params`, `job`, `run`, and in arrays `index` and `matrix`.
 fn context(params: &Values, name: &str, job: JobId, array: Option<&ArraySpec>, position: u32) -> Value {
     let [(numbers, texts), (matrix_numbers, matrix_texts)] = ROOTS;
     let job = BTreeMap::from([("id", Value::from(job.0)), ("name", Value::from(name))]);
@@ -238,6 +253,7 @@ fn context(params: &Values, name: &str, job: JobId, array: Option<&ArraySpec>, p
         (numbers, params.numbers.clone()),
         (texts, params.written.clone()),
         ("job", Value::from(job)),
+        ("run", params.run.clone()),
     ]);
     if let Some(array) = array {
         names.insert("index", array.index(position).map_or_else(Value::default, Value::from));
@@ -257,12 +273,23 @@ pub(super) struct Checker<'a> {
     params: &'a BTreeMap<String, ParamFile>,
     values: Values,
     job: &'a str,
+    uses_run: Cell<bool>,
 }
 
 impl<'a> Checker<'a> {
     pub fn new(job: &'a str, params: &'a BTreeMap<String, ParamFile>) -> Self {
         let values = Values::of(params.iter().map(|(name, value)| (name, &value.0)));
-        Self { renderer: Renderer::new(), params, values, job }
+        Self { renderer: Renderer::new(), params, values, job, uses_run: Cell::new(false) }
+    }
+
+    /// Sets the values of `run`.
+    pub fn with_run(self, facts: &RunFacts) -> Self {
+        Self { values: self.values.with_run(Some(facts)), ..self }
+    }
+
+    /// Whether a checked text uses `run`.
+    pub fn uses_run(&self) -> bool {
+        self.uses_run.get()
     }
 
     /// Checks a text of a task with this array.
@@ -270,21 +297,32 @@ impl<'a> Checker<'a> {
     /// # Errors
     /// The first error in the template.
     pub fn check(&self, place: &str, text: &str, array: Option<&ArraySpec>) -> Result<(), TemplateError> {
-        if !is_template(text) {
-            return Ok(());
-        }
+        if is_template(text) { self.render(place, text, array).map(drop) } else { Ok(()) }
+    }
+
+    /// Checks a template, and renders it for the first index of job 1.
+    ///
+    /// # Errors
+    /// The first error in the template.
+    pub fn render(
+        &self,
+        place: &str,
+        text: &str,
+        array: Option<&ArraySpec>,
+    ) -> Result<String, TemplateError> {
         let fault = |e: &Error| TemplateError::Evaluate { place: place.to_owned(), reason: reason(e) };
         let template = self.renderer.engine.template_from_str(text).map_err(|e| {
             if is_unclosed(text) { TemplateError::Unclosed { place: place.to_owned() } } else { fault(&e) }
         })?;
         let names: BTreeSet<String> = template.undeclared_variables(true).into_iter().collect();
         for name in &names {
+            self.uses_run.set(self.uses_run.get() || name.split('.').next() == Some("run"));
             if let Some(hint) = self.unknown(name, array) {
                 return Err(TemplateError::Undefined { place: place.to_owned(), name: name.clone(), hint });
             }
         }
         let context = context(&self.values, self.job, JobId(1), array, 0);
-        self.renderer.text(place, text, &context).map(drop)
+        self.renderer.text(place, text, &context)
     }
 
     /// The hint for an unknown `name`, such as `params.epochs`. `None` if the name exists in a task
@@ -314,7 +352,8 @@ impl<'a> Checker<'a> {
                 among(field, "params.", self.params.keys().map(String::as_str).collect())
             }
             ("job", Some(field)) => among(field, "job.", vec!["id", "name"]),
-            ("params" | "job", None) => None,
+            ("run", Some(field)) => among(field, "run.", RUN_FIELDS.to_vec()),
+            ("params" | "job" | "run", None) => None,
             ("index", _) if array.is_some() => None,
             ("index", _) => Some("`index` exists only in a task with an `array`".into()),
             ("matrix", _) if axes.is_none() => {
@@ -331,7 +370,7 @@ impl<'a> Checker<'a> {
                 Some("a task writes its outputs to $MUSTER_OUTPUT_DIR".into())
             }
             _ => {
-                let mut known = vec!["params", "job"];
+                let mut known = vec!["params", "job", "run"];
                 known.extend(array.map(|_| "index"));
                 known.extend(axes.map(|_| "matrix"));
                 let hint = among(root, "", known)?;

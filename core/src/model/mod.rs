@@ -44,6 +44,7 @@ pub mod reservation;
 pub mod resources;
 pub mod retry;
 pub mod row_key;
+pub mod run_facts;
 pub mod saving;
 pub mod secret;
 pub mod size;

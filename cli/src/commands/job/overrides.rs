@@ -19,6 +19,9 @@ pub struct Overrides {
     /// Priority from 0 to 100.
     #[arg(long)]
     priority: Option<String>,
+    /// Logical date, which templates get as run.date: 2026-12-01, or a time in RFC 3339 [default: now].
+    #[arg(long)]
+    date: Option<String>,
     /// Environment variable of all tasks; K alone takes the value from this shell.
     #[arg(long = "env", short, value_name = "K=V")]
     env: Vec<String>,
@@ -92,6 +95,7 @@ impl Overrides {
         job.queue = new.queue.or(job.queue.take());
         job.priority = new.priority.or(job.priority);
         job.labels.extend(new.labels);
+        job.date = self.date.clone().or(job.date.take());
         // 2. Variables of all tasks. A task or the defaults may set the same one, which would win.
         for (name, value) in wanted.env {
             let defaults = job.defaults.iter_mut().map(|defaults| &mut defaults.env);
