@@ -408,6 +408,7 @@ impl ApiError {
             }
             Self::Rejected(Rejection::NoUser(_)) => "`muster user list` lists the users",
             Self::Rejected(Rejection::Unchangeable { hint, .. }) => return Some(hint.clone()),
+            Self::Rejected(Rejection::Artifact(fault)) => return Some(fault.hint.clone()),
             Self::Rejected(Rejection::Queue(fault)) => return fault.hint(),
             Self::Rejected(Rejection::Reservation(fault)) => return Some(fault.hint()),
             Self::Rejected(Rejection::Secret(SecretFault::Outdated)) => "repeat the command",
@@ -430,6 +431,8 @@ impl ApiError {
 
     pub(crate) fn grpc(&self) -> Code {
         match self {
+            Self::Rejected(Rejection::Artifact(fault)) if fault.is_unknown() => Code::NotFound,
+            Self::Rejected(Rejection::Artifact(fault)) if fault.is_invalid() => Code::InvalidArgument,
             Self::Rejected(
                 Rejection::NoJob(_)
                 | Rejection::NoTask { .. }

@@ -2,13 +2,15 @@
 //! number, and are not listed here.
 
 use muster_core::model::blob::BlobId;
+use muster_core::model::job_spec::TaskCommon;
 use muster_core::state::Job;
 
-/// The manifests of the job's working directory and artifacts. Each names further blobs.
+/// The manifests of the job's working directory, artifacts and inputs. Each names further blobs.
 pub fn manifests(job: &Job) -> impl Iterator<Item = BlobId> {
     let artifacts = job.tasks().iter().flat_map(|task| {
         let indices = &task.indices;
         indices.with_artifacts().flat_map(move |i| indices.artifacts(i)).map(|artifact| artifact.manifest)
     });
-    job.spec.workdir.into_iter().chain(artifacts)
+    let inputs = job.spec.commons.iter().flat_map(TaskCommon::pinned_inputs).filter_map(|i| i.manifest());
+    job.spec.workdir.into_iter().chain(artifacts).chain(inputs)
 }

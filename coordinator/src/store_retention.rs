@@ -3,7 +3,7 @@
 //!
 //! An object is deleted only if it is older than the limit and no job needs it. Jobs that have not ended,
 //! or have ended since the limit, need everything that they refer to. Blobs are shared by their hash, so
-//! all manifests of these jobs are read first.
+//! all manifests of these jobs are read first. The versions of collections are needed until they are deleted.
 //!
 //! A new job can refer to an old blob. Its writer renews the blob before (`store/src/reuse.rs`), so the blob
 //! is no longer old. Attempts that still store their results are respected in the same way: no blob is
@@ -91,6 +91,7 @@ impl Needed {
             all.jobs.insert(job.id.0);
             all.manifests.extend(manifests(job));
         }
+        all.manifests.extend(state.catalog().versions().values().map(|version| version.manifest));
         for attempt in state.live() {
             // Rank 0 of a gang may have stored its results already.
             all.manifests.extend(attempt.artifacts.iter().map(|artifact| artifact.manifest));

@@ -68,6 +68,7 @@ fn job_of(event: &Event) -> Option<JobId> {
         | Event::CheckpointCommitted { at, .. }
         | Event::AttemptIdle { at, .. }
         | Event::AttemptEnded { at, .. } => Some(at.job),
+        Event::ArtifactPublished { job, .. } => *job,
         Event::BudgetPassed { scope: Scope::Job(job), .. } => Some(*job),
         Event::WorkerChanged { .. } | Event::BudgetPassed { .. } => None,
     }

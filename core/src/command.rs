@@ -11,6 +11,7 @@ use crate::model::artifact::Artifact;
 use crate::model::attempt::{Outcome, StopReason};
 use crate::model::audit::AuditCommand;
 use crate::model::budget::{Budget, Scope};
+use crate::model::catalog::{CatalogChange, CollectionId};
 use crate::model::checkpoint::Saved;
 use crate::model::cluster_event::Happened;
 use crate::model::device_event::Judged;
@@ -414,4 +415,10 @@ pub enum Command {
     },
     /// The ticks have stood still: drains and reservations return to their wall-clock times.
     CountOutage,
+    /// Changes the versions, aliases or limits of a collection of artifacts.
+    ChangeCatalog {
+        request: Request,
+        collection: CollectionId,
+        change: Box<CatalogChange>,
+    },
 }

@@ -75,4 +75,11 @@ pub enum Event {
         spent: u64,
         budget: Budget,
     },
+    /// A collection has a new version. `job` is `None` for an upload.
+    ArtifactPublished {
+        namespace: String,
+        collection: String,
+        version: u64,
+        job: Option<JobId>,
+    },
 }

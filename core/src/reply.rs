@@ -1,5 +1,6 @@
 //! Replies to commands. A rejection is a value, not an error.
 
+use crate::model::artifact_fault::ArtifactFault;
 use crate::model::budget::usd;
 use crate::model::identity::JoinTokenFault;
 use crate::model::ids::{JobId, MemberId, Token, WorkerId};
@@ -40,6 +41,11 @@ pub enum Reply {
     Rejected(Rejection),
     Admitted {
         member: MemberId,
+    },
+    /// The version of a collection that was uploaded or got an alias.
+    ArtifactVersion {
+        number: u64,
+        is_new: bool,
     },
 }
 
@@ -112,6 +118,8 @@ pub enum Rejection {
     Unchangeable { why: String, hint: String },
     #[error("{0}")]
     Reservation(ReservationFault),
+    #[error("{0}")]
+    Artifact(ArtifactFault),
 }
 
 /// The user who did something, as the end of a sentence. Empty if unknown.
@@ -151,6 +159,7 @@ impl Rejection {
             Self::RequestIdReused { .. } => "REQUEST_ID_REUSED",
             Self::WrongState { .. } | Self::Unchangeable { .. } => "WRONG_STATE",
             Self::BadSpec(_) => "BAD_SPEC",
+            Self::Artifact(fault) => fault.code(),
             Self::MissingParts { .. } => "SUBMISSION_INCOMPLETE",
             Self::OldIncarnation { .. } => "OLD_INCARNATION",
             Self::Fenced { .. } => "FENCED",

@@ -89,6 +89,8 @@ pub const MACHINE_IDENTITIES: ClusterVersion = ClusterVersion(2);
 pub const USERS_AND_AUDIT: ClusterVersion = ClusterVersion(2);
 /// From this version on, the log has secrets, and tasks can use them.
 pub const SECRETS: ClusterVersion = ClusterVersion(2);
+/// From this version on, the log has collections of artifacts, and tasks can have inputs from outside.
+pub const ARTIFACT_CATALOG: ClusterVersion = ClusterVersion(2);
 /// From this version on, queues have settings and past use, and tasks can be preempted.
 pub const QUEUES: ClusterVersion = ClusterVersion(2);
 /// From this version on, operators and waiting tasks can reserve workers.
@@ -149,6 +151,7 @@ pub fn needed_by(command: &Command) -> ClusterVersion {
         Command::ChangeAccess { .. } | Command::Audit(_) => USERS_AND_AUDIT,
         Command::ChangeJob { .. } => JOB_CHANGES,
         Command::ChangeSecret { .. } => SECRETS,
+        Command::ChangeCatalog { .. } => ARTIFACT_CATALOG,
         Command::ChangeQueue { .. } | Command::Preempt { .. } => QUEUES,
         Command::ChangeReservation { .. } => RESERVATIONS,
         Command::ChargeMachine { .. } => UNJOINED_MACHINES_COST,

@@ -2,6 +2,7 @@
 
 use muster_core::command::{Command, Target};
 use muster_core::model::access::AccessChange;
+use muster_core::model::catalog::{CatalogChange, CollectionId};
 use muster_core::model::identity::IdentityChange;
 use muster_core::model::ids::WorkerId;
 use muster_core::model::job_change::{JobChange, signal_text};
@@ -44,6 +45,7 @@ fn object(state: &State, command: &Command) -> Option<String> {
         Command::RecordEvent { event, .. } => event.subject.clone(),
         Command::ChangeAccess { change, .. } => changed_access(change),
         Command::ChangeIdentity { change, .. } => changed_identity(change),
+        Command::ChangeCatalog { collection, change, .. } => changed_catalog(collection, change),
         Command::ChangeSecret { change, .. } => changed_secret(change),
         Command::ChangeQueue { change, .. } if change.queue() == ALL_QUEUES => "all queues".to_owned(),
         Command::ChangeQueue { change, .. } => format!("queue {}", change.queue()),
@@ -97,6 +99,18 @@ fn changed_identity(change: &IdentityChange) -> String {
         IdentityChange::EndPreviousSecret => "the previous secret of the cluster".to_owned(),
         IdentityChange::UseProof { .. } => "an identity token".to_owned(),
     }
+}
+
+fn changed_catalog(id: &CollectionId, change: &CatalogChange) -> String {
+    let part = match change {
+        CatalogChange::Put { alias: Some(alias), .. } | CatalogChange::RemoveAlias { alias } => {
+            format!("@{alias}")
+        }
+        CatalogChange::SetAlias { alias, to } => format!("@{alias} to {to}"),
+        CatalogChange::DeleteVersion { number } => format!("@{number}"),
+        CatalogChange::Put { .. } | CatalogChange::DeleteAll | CatalogChange::Keep(_) => String::new(),
+    };
+    format!("artifact {}{part}, namespace {}", id.name, id.namespace)
 }
 
 fn changed_secret(change: &SecretChange) -> String {

@@ -3,6 +3,7 @@
 use crate::storage::keys;
 use muster_core::model::breaker::BreakerKey;
 use muster_core::model::budget::Scope;
+use muster_core::model::catalog::{CatalogKey, CollectionId};
 use muster_core::model::identity::IdentityKey;
 use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_core::model::row_key::Key;
@@ -42,6 +43,7 @@ fn samples() -> Vec<Key> {
         Key::Events,
         Key::Archived(JobId(324)),
         Key::Identity(IdentityKey::JoinToken(text("7f3a"))),
+        Key::Catalog(CatalogKey::Version(CollectionId::new("vision", "models/digits"), 325)),
         Key::User(text("bob")),
         Key::UserToken(text("4f9a2c1e")),
         Key::Namespace(text("research")),
@@ -97,7 +99,8 @@ fn golden_encoding_of_row_keys() {
             Login,
             Queue,
             PastUse,
-            Reservation
+            Reservation,
+            Catalog
         },
         samples()
     );

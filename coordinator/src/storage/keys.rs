@@ -4,6 +4,7 @@
 
 use muster_core::model::breaker::BreakerKey;
 use muster_core::model::budget::Scope;
+use muster_core::model::catalog::{CatalogKey, CollectionId};
 use muster_core::model::identity::IdentityKey;
 use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_core::model::row_key::Key;
@@ -35,6 +36,9 @@ const SPENT: u8 = 0x17;
 const BUDGET: u8 = 0x18;
 const VERSION: u8 = 0x19;
 const REMOVED_WORKER: u8 = 0x20;
+const COLLECTION: u8 = 0x21;
+const ARTIFACT_VERSION: u8 = 0x22;
+const ARTIFACT_ALIAS: u8 = 0x23;
 const EVENTS: u8 = 0x1a;
 const ARCHIVED: u8 = 0x2a;
 const SECRETS_KEY: u8 = 0x2c;
@@ -74,6 +78,10 @@ impl Bytes {
     fn short(mut self, n: u32) -> Self {
         self.0.extend(n.to_be_bytes());
         self
+    }
+    /// Names contain no zero byte.
+    fn collection(self, id: &CollectionId) -> Self {
+        self.text(&id.namespace).text("\0").text(&id.name).text("\0")
     }
     fn text(mut self, text: &str) -> Self {
         self.0.extend(text.as_bytes());
@@ -117,6 +125,9 @@ pub fn encode(key: &Key) -> Vec<u8> {
         Key::Identity(IdentityKey::JoinToken(id)) => Bytes::of(JOIN_TOKEN).text(id),
         Key::Identity(IdentityKey::Secret) => Bytes::of(SHARED_SECRET),
         Key::Identity(IdentityKey::UsedProof(id)) => Bytes::of(USED_PROOF).text(id),
+        Key::Catalog(CatalogKey::Collection(id)) => Bytes::of(COLLECTION).collection(id),
+        Key::Catalog(CatalogKey::Version(id, n)) => Bytes::of(ARTIFACT_VERSION).collection(id).long(*n),
+        Key::Catalog(CatalogKey::Alias(id, alias)) => Bytes::of(ARTIFACT_ALIAS).collection(id).text(alias),
         Key::User(name) => Bytes::of(USER).text(name),
         Key::UserToken(id) => Bytes::of(USER_TOKEN).text(id),
         Key::Namespace(queue) => Bytes::of(NAMESPACE).text(queue),
@@ -180,6 +191,16 @@ pub fn decode(bytes: &[u8]) -> Option<Key> {
         POOL => Key::Pool(text(rest)?),
         FLEET => Key::Fleet,
         REMOVED_WORKER => Key::RemovedWorker(text(rest)?),
+        COLLECTION | ARTIFACT_VERSION | ARTIFACT_ALIAS => {
+            let mut parts = rest.splitn(3, |byte| *byte == 0);
+            let id = CollectionId { namespace: text(parts.next()?)?, name: text(parts.next()?)? };
+            Key::Catalog(match (*kind, parts.next()?) {
+                (COLLECTION, []) => CatalogKey::Collection(id),
+                (ARTIFACT_VERSION, n) => CatalogKey::Version(id, u64::from_be_bytes(n.try_into().ok()?)),
+                (ARTIFACT_ALIAS, alias) => CatalogKey::Alias(id, text(alias)?),
+                _ => return None,
+            })
+        }
         USER => Key::User(text(rest)?),
         USER_TOKEN => Key::UserToken(text(rest)?),
         LOGIN => Key::Login(text(rest)?),
@@ -312,6 +333,9 @@ mod tests {
             Key::Version,
             Key::Events,
             Key::RemovedWorker("w1/00000001".into()),
+            Key::Catalog(CatalogKey::Collection(CollectionId::new("vision", "a/b"))),
+            Key::Catalog(CatalogKey::Version(CollectionId::new("vision", "a/b"), 256)),
+            Key::Catalog(CatalogKey::Alias(CollectionId::new("vision", "a/b"), "prod".into())),
             Key::Archived(job),
             Key::SecretsKey,
             Key::Secret(SecretId { namespace: "vision".into(), name: "HF_TOKEN".into() }),

@@ -7,6 +7,7 @@
 //! documents are filled, and the texts of tables.
 
 mod access;
+mod artifact;
 mod audit_row;
 mod checkpoint;
 mod cluster;
@@ -37,6 +38,10 @@ mod worker;
 pub use access::{
     AuditDoc, AuditEntryDoc, AuditHeadDoc, AuditVerifiedDoc, CanIDoc, GrantDoc, SessionDoc, TokenDoc,
     TokensDoc, UserDoc, UsersDoc,
+};
+pub use artifact::{
+    ArtifactChangeDoc, ArtifactDoc, ArtifactInputDoc, ArtifactOriginDoc, ArtifactsDoc, CollectionDoc,
+    LineageDoc, LineageEdgeDoc, LineageNodeDoc,
 };
 pub use checkpoint::{CheckpointDoc, CheckpointsDoc};
 pub use cluster::{ClusterDoc, MemberDoc, NoMajority};

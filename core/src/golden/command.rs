@@ -228,7 +228,8 @@ fn commands() -> Vec<(&'static str, Command)> {
             ChargeMachine,
             ChangeJob,
             ChangeReservation,
-            CountOutage
+            CountOutage,
+            ChangeCatalog
         },
         [
             of_jobs(),
@@ -236,6 +237,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             of_the_cluster(),
             identity::commands(),
             of_users(),
+            vec![super::catalog::command()],
             secret::commands(),
             super::reservation::commands(),
             queue::commands()

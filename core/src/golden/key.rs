@@ -41,6 +41,7 @@ pub fn keys() -> Vec<(&'static str, Key)> {
         Key::Events,
         Key::Archived(JobId(829)),
         Key::Identity(IdentityKey::JoinToken(text("7f3a"))),
+        Key::Catalog(crate::model::catalog::CatalogKey::Collection(super::catalog::id())),
         Key::User(text("bob")),
         Key::UserToken(text("4f9a2c1e")),
         Key::Namespace(text("research")),
@@ -93,7 +94,8 @@ pub fn keys() -> Vec<(&'static str, Key)> {
             Login,
             Queue,
             PastUse,
-            Reservation
+            Reservation,
+            Catalog
         },
         samples
     )

@@ -1,5 +1,6 @@
 //! Golden samples of replies, which are sent between members, and stored for repeated requests.
 
+use crate::model::artifact_fault::ArtifactFault;
 use crate::model::identity::JoinTokenFault;
 use crate::model::ids::{JobId, MemberId, Token, WorkerId};
 use crate::model::queue::QueueFault;
@@ -18,8 +19,12 @@ pub fn replies() -> Vec<(&'static str, Reply)> {
         Reply::Reported { settled: vec![Token(608)], fenced: 609 },
         Reply::Rejected(Rejection::NoJob(JobId(610))),
         Reply::Admitted { member: MemberId(611) },
+        Reply::ArtifactVersion { number: 1_518, is_new: true },
     ];
-    variants!(Reply { Done, Changed, Submitted, Registered, Placed, Reported, Rejected, Admitted }, samples)
+    variants!(
+        Reply { Done, Changed, Submitted, Registered, Placed, Reported, Rejected, Admitted, ArtifactVersion },
+        samples
+    )
 }
 
 fn rejections() -> Vec<(&'static str, Rejection)> {
@@ -51,6 +56,7 @@ fn rejections() -> Vec<(&'static str, Rejection)> {
         Rejection::TooManyBudgets { limit: 645 },
         Rejection::WorkerRemoved { worker: text("w9"), by: text("ann") },
         Rejection::BadJoinToken(JoinTokenFault::Used),
+        Rejection::Artifact(ArtifactFault::unknown("no version", "list them")),
         Rejection::NoUser(text("bob")),
         Rejection::NoUserToken(text("4f9a2c1e")),
         Rejection::LastAdmin { user: text("admin") },
@@ -89,7 +95,8 @@ fn rejections() -> Vec<(&'static str, Rejection)> {
             Secret,
             Queue,
             Unchangeable,
-            Reservation
+            Reservation,
+            Artifact
         },
         samples
     )

@@ -75,6 +75,7 @@ fn rows() -> Vec<(&'static str, Row)> {
         Row::Archived(Box::new(job_row::archived_job())),
         Row::ExtendedWorker(Box::new(worker::worker()), worker::earlier(), true, false),
         Row::Identity(Box::new(IdentityRow::RevokedWorker(831))),
+        Row::Catalog(crate::model::catalog::CatalogRow::Alias(1_500)),
         Row::User(access::user()),
         Row::UserToken(Box::new(access::token())),
         Row::Namespace("vision".to_owned()),
@@ -135,7 +136,8 @@ fn rows() -> Vec<(&'static str, Row)> {
             PastUse,
             FleetOffers,
             ChangedJob,
-            Reservation
+            Reservation,
+            Catalog
         },
         samples
     )

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::catalog;
 use super::error::{SpecCode, SpecError};
 use super::file::TaskFile;
 use super::names;
@@ -33,13 +34,16 @@ impl Resolver<'_> {
                 );
                 self.faults.push(SpecError::at(SpecCode::Duplicate, path(), message));
             }
+            if catalog::is_external(source) {
+                continue;
+            }
             let Some((producer, output)) = source.split_once('.') else {
                 let error = SpecError::at(
                     SpecCode::InvalidValue,
                     path(),
                     format!("\"{source}\" does not name an output of a task"),
                 );
-                self.faults.push(error.hint("write TASK.OUTPUT, as in prepare.data"));
+                self.faults.push(error.hint("write TASK.OUTPUT, as in prepare.data, or COLLECTION@latest"));
                 continue;
             };
             let Some(&found) = self.numbers.get(producer) else {

@@ -115,7 +115,8 @@ pub struct TaskFile {
     /// CEL expression. The task is skipped if it is false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub when: Option<String>,
-    /// Artifacts that the task reads: name and `task.output`.
+    /// Artifacts that the task reads: name and `task.output`, `JOB.task.output`,
+    /// `collection@version` or `s3://bucket/key#sha256=…`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_is_absent")]
     #[schemars(with = "Option<TextMap>")]
     pub inputs: BTreeMap<String, String>,
@@ -242,6 +243,10 @@ pub struct DefaultsFile {
 pub struct OutputFile {
     /// File or directory, relative to `$MUSTER_OUTPUT_DIR`.
     pub path: String,
+    /// Collection that gets the artifact as a new version when the task succeeds, optionally with an
+    /// alias, as in `models/digits` or `datasets/raw@{{ run.date }}`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub publish: Option<String>,
     /// Command that checks the artifact and must succeed. Not supported yet: a job with this field
     /// is rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -16,8 +16,8 @@ use super::template_numbers::NEEDS_NUMBER;
 use super::text::{explain_lookalikes, read_text};
 use super::value::{RunFile, WhenEnd};
 use super::{
-    array, graph, joined_lines, limits, names, params, rule_use, run_text, shell_use, slurm_use, tree,
-    unsupported, valid_rest, when_trial,
+    array, catalog, graph, joined_lines, limits, names, params, rule_use, run_text, shell_use, slurm_use,
+    tree, unsupported, valid_rest, when_trial,
 };
 use crate::model::blob::BlobId;
 use crate::model::ids::TaskNo;
@@ -121,6 +121,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     let mut resolver = Resolver::new(file, &run, faults);
     let tasks = resolver.tasks();
     resolver.whole_job(&tasks);
+    let artifacts = catalog::resolve(file, &tasks, &resolver.templates, &mut resolver.faults);
     let has_run = resolver.templates.uses_run() || file.date.is_some() || !run.definition.is_empty();
     let (mut faults, commons) = (resolver.faults, resolver.commons.into_vec());
     if !faults.is_empty() {
@@ -145,6 +146,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     if has_run {
         run.write(&mut spec);
     }
+    spec.set_artifacts(&artifacts);
     let faults = when_trial::faults(&spec);
     if !faults.is_empty() {
         return Err(SpecErrors(faults));

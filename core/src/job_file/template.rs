@@ -171,6 +171,17 @@ impl Renderer {
         Ok(Rendered { run, env })
     }
 
+    /// The name of an artifact. The job has no ID yet, so the renderer must be used for one job only.
+    pub(super) fn at_submission(
+        &self,
+        spec: &JobSpec,
+        task: &TaskSpec,
+        position: u32,
+        text: &str,
+    ) -> Result<String, TemplateError> {
+        self.text("the name", text, &self.context(spec, JobId(0), task, position))
+    }
+
     fn text(&self, place: &str, text: &str, context: &Value) -> Result<String, TemplateError> {
         let fault = |e: &Error| TemplateError::Evaluate {
             place: place.to_owned(),
@@ -323,6 +334,12 @@ impl<'a> Checker<'a> {
         }
         let context = context(&self.values, self.job, JobId(1), array, 0);
         self.renderer.text(place, text, &context)
+    }
+
+    /// Whether the template uses a name such as `job.id`.
+    pub fn uses(&self, text: &str, name: &str) -> bool {
+        let template = self.renderer.engine.template_from_str(text);
+        template.is_ok_and(|template| template.undeclared_variables(true).contains(name))
     }
 
     /// The hint for an unknown `name`, such as `params.epochs`. `None` if the name exists in a task

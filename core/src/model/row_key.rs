@@ -2,6 +2,7 @@
 
 use super::breaker::BreakerKey;
 use super::budget::Scope;
+use super::catalog::CatalogKey;
 use super::identity::IdentityKey;
 use super::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use super::secret::SecretId;
@@ -79,4 +80,6 @@ pub enum Key {
     PastUse(String),
     /// A reservation of an operator, by its name.
     Reservation(String),
+    /// A collection of artifacts, a version or an alias.
+    Catalog(CatalogKey),
 }

@@ -18,6 +18,7 @@ use crate::model::pool::PoolRecord;
 use crate::model::queue::QueueSpec;
 use crate::model::reservation::Reservation;
 use crate::model::row_key::Key;
+use crate::model::task_artifacts::PinnedInput;
 use crate::model::time::Tick;
 use crate::model::worker::Worker;
 use crate::queues::PastUse;
@@ -260,6 +261,7 @@ impl State {
                     manifests: manifests.collect(),
                 });
             }
+            inputs.extend(job.common(attempt.at.task).pinned_inputs().iter().filter_map(PinnedInput::order));
         }
         LiveDelta { attempt: attempt.clone(), inputs, kept: self.checkpoints(attempt.at).to_vec() }
     }

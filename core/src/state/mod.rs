@@ -17,6 +17,7 @@ mod audit_test;
 mod breaker_test;
 #[cfg(test)]
 mod budget_test;
+mod catalog;
 #[cfg(test)]
 mod checkpoint_test;
 mod cluster_events;
@@ -44,6 +45,7 @@ mod member_test;
 mod notice_test;
 #[cfg(test)]
 mod outage_test;
+mod publish;
 #[cfg(test)]
 mod queue_test;
 mod queues;
@@ -66,6 +68,7 @@ mod unfinished;
 pub use access::Access;
 pub use apply::{Applied, Entry, command_key};
 pub use audit::AUDIT_REMOVED_MAX;
+pub use catalog::{Catalog, Readers};
 pub use cluster_events::ended_attempts;
 pub use delta::{Delta, JobDelta, LiveDelta, TaskDelta, WhenDelta};
 pub use job::{Job, Phase, TaskRun, indices};

@@ -90,6 +90,7 @@ impl State {
             Key::Events => (*self.events != EventsRow::default()).then(|| Row::Events(*self.events)),
             Key::Archived(id) => self.archived.get(id).map(|job| Row::Archived(Box::new(job.clone()))),
             Key::Identity(key) => self.identities.row(key).map(|row| Row::Identity(Box::new(row))),
+            Key::Catalog(key) => self.catalog.row(key).map(Row::Catalog),
             Key::User(name) => self.access.users.get(name).cloned().map(Row::User),
             Key::UserToken(id) => self.access.tokens.get(id).map(|t| Row::UserToken(Box::new(t.clone()))),
             Key::Namespace(queue) => self.access.namespaces.get(queue).cloned().map(Row::Namespace),
@@ -231,6 +232,11 @@ impl State {
             (Key::Archived(id), Row::Archived(job)) => self.insert_archived(id, *job),
             (Key::Identity(inner), Row::Identity(row)) => {
                 if !self.identities.restore(inner, *row) {
+                    return Err(RestoreError::WrongKind { key });
+                }
+            }
+            (Key::Catalog(inner), Row::Catalog(row)) => {
+                if !self.catalog.restore(inner, row) {
                     return Err(RestoreError::WrongKind { key });
                 }
             }

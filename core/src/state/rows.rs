@@ -13,6 +13,7 @@ use crate::model::attempt::{Attempt, Cause};
 use crate::model::audit::{AuditHead, AuditRow};
 use crate::model::breaker::Breaker;
 use crate::model::budget::BudgetRow;
+use crate::model::catalog::CatalogRow;
 use crate::model::checkpoint::Checkpoint;
 use crate::model::cluster_event::ClusterEvent;
 use crate::model::device_record::DeviceRecord;
@@ -93,6 +94,7 @@ pub enum Row {
     /// A job that was updated, requeued or signalled. Other jobs are a [`Row::Job`].
     ChangedJob(Box<JobRow>, Vec<JobNote>),
     Reservation(Box<Reservation>),
+    Catalog(CatalogRow),
 }
 
 impl Row {

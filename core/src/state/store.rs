@@ -3,6 +3,7 @@
 use super::access::Access;
 use super::archive::{ArchivedJob, Ranked};
 use super::audit::Audit;
+use super::catalog::Catalog;
 use super::cluster_events::Seen;
 use super::identity::Identities;
 use super::job::{Job, Jobs};
@@ -60,6 +61,7 @@ pub struct State {
     pub(super) access: Access,
     pub(super) audit: Audit,
     pub(super) secrets: Secrets,
+    pub(super) catalog: Catalog,
     pub(super) queues: Queues,
     pub(super) reservations: Table<String, Reservation>,
     // Derived maps, never stored.
@@ -375,6 +377,7 @@ impl State {
         keys.extend(self.access.keys());
         keys.extend((*self.audit.head != AuditHead::default()).then_some(Key::Audit));
         keys.extend(self.secrets.keys());
+        keys.extend(self.catalog.keys());
         keys.extend(self.queues.keys());
         keys.extend(self.reservations.keys().cloned().map(Key::Reservation));
         keys
@@ -413,6 +416,7 @@ impl State {
         keys.extend(self.access.take_changed());
         keys.extend(self.audit.head.take_changed().then_some(Key::Audit));
         keys.extend(self.secrets.take_changed());
+        keys.extend(self.catalog.take_changed());
         keys.extend(self.queues.take_changed());
         keys.extend(self.reservations.take_changed().map(Key::Reservation));
         keys.into_iter().collect()

@@ -113,6 +113,9 @@ impl Apply<'_> {
         let run = job.task(at.task);
         let is_over = run.indices.is_over();
         let waits = run.phase == Phase::Waiting;
+        if next.state == IndexState::Succeeded && !artifacts.is_empty() {
+            self.events.extend(self.state.publish_outputs(at, Some((attempt.number, token)), self.stamp));
+        }
         if next.state == IndexState::Failed {
             self.note_failure(at.job, &cause);
         }

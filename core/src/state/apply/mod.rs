@@ -4,6 +4,7 @@
 mod access;
 mod breaker;
 mod budget;
+mod catalog;
 mod checkpoint;
 mod device;
 mod doubt;
@@ -248,6 +249,9 @@ impl Apply<'_> {
                 let asked = Box::new(change.asked());
                 let asked = Command::ChangeSecret { request: request.clone(), change: asked };
                 self.once(request, &asked, |a| a.change_secret(change, &request.user))
+            }
+            Command::ChangeCatalog { request, collection, change } => {
+                self.once(request, command, |a| a.change_catalog(collection, change, &request.user))
             }
             Command::ChangeQueue { request, change } => {
                 self.once(request, command, |a| a.change_queue(change))

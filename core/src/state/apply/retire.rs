@@ -55,6 +55,7 @@ impl Apply<'_> {
         for key in parts {
             self.state.parts.remove(&key);
         }
+        self.state.trim_all();
         self.forget_breakers();
         self.state.ledger.drop_old();
         self.forget_past_use();

@@ -34,6 +34,7 @@ impl Apply<'_> {
             return Err(Rejection::BadSpec("it refers to tasks that do not exist".to_owned()));
         }
         self.check_queue(&spec, &request.user)?;
+        self.check_artifacts(&spec)?;
         self.admit(&spec, forecast)?;
         self.drop_parts(&request_key(request));
         let meta = self.state.meta.edit();

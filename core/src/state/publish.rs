@@ -1,0 +1,200 @@
+//! Publishes versions, and deletes those that the limits of their collection no longer keep.
+
+use super::catalog::Readers;
+use super::job::Job;
+use super::store::State;
+use crate::event::Event;
+use crate::model::artifact_name::{Selector, publication};
+use crate::model::blob::BlobId;
+use crate::model::catalog::{CollectionId, Origin, PARAM_BYTES, RECORDED_MAX, Retention, UsedInput, Version};
+use crate::model::container::CONTAINER_VARIABLE;
+use crate::model::ids::{IndexRef, TaskNo, Token};
+use crate::model::job::IndexState;
+use crate::model::job_spec::JsonText;
+use crate::model::time::Stamp;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+impl State {
+    /// Publishes the outputs with `publish` of an index that has succeeded, after its artifacts are set.
+    /// `attempt` has the number and the token of the attempt, and is `None` for outputs that are reused.
+    /// Returns an event for each new version.
+    pub(super) fn publish_outputs(
+        &mut self,
+        at: IndexRef,
+        attempt: Option<(u32, Token)>,
+        stamp: Stamp,
+    ) -> Vec<Event> {
+        let Some(job) = self.jobs.get(&at.job) else { return Vec::new() };
+        let Some(wanted) = job.common(at.task).artifacts() else { return Vec::new() };
+        let indices = &job.task(at.task).indices;
+        if indices.state(at.index) != Some(IndexState::Succeeded) {
+            return Vec::new();
+        }
+        let mut new = Vec::new();
+        for output in &wanted.outputs {
+            let artifact = indices.artifacts(at.index).iter().find(|artifact| artifact.name == output.output);
+            let name = output.name(at.index).and_then(|name| publication(name).ok());
+            let (Some(artifact), Some((collection, alias))) = (artifact, name) else { continue };
+            let origin = Some(job.origin(at.task, at.index, &output.output, attempt));
+            let (manifest, size, user) = (artifact.manifest, artifact.size, job.user.clone());
+            let version = Version { manifest, size, created: stamp, user, origin };
+            new.push((CollectionId::new(&wanted.namespace, collection), alias, version));
+        }
+        new.into_iter().filter_map(|(id, alias, version)| self.publish(&id, alias, version).1).collect()
+    }
+
+    /// Adds a version, unless it would only repeat the one that its name means already. Returns the number,
+    /// and an event if the version is new.
+    pub(super) fn publish(
+        &mut self,
+        id: &CollectionId,
+        alias: Option<&str>,
+        version: Version,
+    ) -> (u64, Option<Event>) {
+        let (number, event) = match self.equal_version(id, alias, version.manifest) {
+            Some(number) => (number, None),
+            None => {
+                let collection = self.catalog.collections.entry(id.clone()).or_default();
+                collection.last += 1;
+                let number = collection.last;
+                let event = Event::ArtifactPublished {
+                    namespace: id.namespace.clone(),
+                    collection: id.name.clone(),
+                    version: number,
+                    job: version.origin.as_ref().map(|origin| origin.job),
+                };
+                self.catalog.versions.insert((id.clone(), number), Arc::new(version));
+                (number, Some(event))
+            }
+        };
+        if let Some(alias) = alias {
+            self.catalog.aliases.insert((id.clone(), alias.to_owned()), number);
+        }
+        self.trim(id, &mut None);
+        (number, event)
+    }
+
+    /// The version that has this content and this name already. Another alias gets a version of its own, so
+    /// that each date has its own origin and its own event.
+    fn equal_version(&self, id: &CollectionId, alias: Option<&str>, manifest: BlobId) -> Option<u64> {
+        let catalog = &self.catalog;
+        let newest = catalog.versions_of(id).next_back().filter(|(_, version)| version.manifest == manifest);
+        let newest = newest.map(|(number, _)| number);
+        let Some(alias) = alias else { return newest };
+        if catalog.aliases.contains_key(&(id.clone(), alias.to_owned()))
+            && let Ok((number, version)) = catalog.select(id, &Selector::Alias(alias.to_owned()))
+            && version.manifest == manifest
+        {
+            return Some(number);
+        }
+        newest.filter(|newest| catalog.aliases_of(id).all(|(_, number)| number != *newest))
+    }
+
+    /// Applies the limits of all collections: versions have aged, and jobs that read them have ended.
+    pub(super) fn trim_all(&mut self) {
+        let limited = self.catalog.collections.iter().filter(|(_, found)| found.keep != Retention::default());
+        let limited: Vec<CollectionId> = limited.map(|(id, _)| id.clone()).collect();
+        let mut readers = None;
+        for id in &limited {
+            self.trim(id, &mut readers);
+        }
+    }
+
+    /// Applies the limits of a collection. `readers` is filled when it is first needed.
+    pub(super) fn trim(&mut self, id: &CollectionId, readers: &mut Option<Readers>) {
+        let keep = self.catalog.collections.get(id).map(|collection| collection.keep).unwrap_or_default();
+        if keep == Retention::default() {
+            return;
+        }
+        let aliased: BTreeSet<u64> = self.catalog.aliases_of(id).map(|(_, number)| number).collect();
+        let add = |(count, bytes): (u64, u64), size: u64| (count + 1, bytes.saturating_add(size));
+        let (mut count, mut bytes) = self.catalog.versions_of(id).map(|(_, v)| v.size).fold((0, 0), add);
+        let mut older = self.catalog.versions_of(id);
+        older.next_back();
+        let mut gone = Vec::new();
+        for (number, version) in older.filter(|(number, _)| !aliased.contains(number)) {
+            let is_surplus = keep.versions.is_some_and(|most| count > most)
+                || keep.bytes.is_some_and(|most| bytes > most)
+                || keep.age_ms.is_some_and(|most| self.tick().since(version.created.tick) > most);
+            if !is_surplus {
+                break;
+            }
+            let key = (id.clone(), number);
+            if !readers.get_or_insert_with(|| self.version_readers()).contains_key(&key) {
+                (count, bytes) = (count - 1, bytes.saturating_sub(version.size));
+                gone.push(key);
+            }
+        }
+        for key in &gone {
+            self.catalog.versions.remove(key);
+        }
+    }
+}
+
+impl Job {
+    /// What made an output of the index at `position`.
+    #[must_use]
+    pub fn origin(&self, no: TaskNo, position: u32, output: &str, attempt: Option<(u32, Token)>) -> Origin {
+        let task = &self.spec.tasks[no.0 as usize];
+        let image = self.common(no).env.get(CONTAINER_VARIABLE);
+        let code =
+            postcard::to_extend(&(&task.run, image, self.spec.workdir), Vec::new()).unwrap_or_default();
+        let of_matrix = task.array().map(|array| array.value(position)).unwrap_or_default();
+        let of_matrix =
+            of_matrix.into_iter().map(|(name, value)| (format!("matrix.{name}"), recorded(value)));
+        let of_job = self.spec.params.iter().map(|(name, value)| (name.clone(), recorded(value)));
+        Origin {
+            job: self.id,
+            job_name: self.spec.name.clone(),
+            task: task.name.to_string(),
+            index: task.array().and_then(|array| array.index(position)),
+            output: output.to_owned(),
+            attempt,
+            code: BlobId::of(&code),
+            params: of_matrix.chain(of_job).take(RECORDED_MAX).collect(),
+            inputs: self.used_inputs(no),
+        }
+    }
+
+    /// The inputs of a task, then those of the tasks that made them.
+    fn used_inputs(&self, first: TaskNo) -> Vec<UsedInput> {
+        let (mut used, mut seen, mut work) = (Vec::new(), BTreeSet::from([first]), VecDeque::from([first]));
+        while let Some(no) = work.pop_front().filter(|_| used.len() < RECORDED_MAX) {
+            let task = &self.spec.tasks[no.0 as usize];
+            let mut add = |name: &str, reference: String, digest: String| {
+                used.push(UsedInput {
+                    task: task.name.to_string(),
+                    name: name.to_owned(),
+                    reference,
+                    digest,
+                });
+            };
+            for input in self.common(no).pinned_inputs() {
+                add(&input.name, input.reference, input.digest);
+            }
+            for input in task.inputs().iter().take(RECORDED_MAX) {
+                let producer = &self.spec.tasks[input.task.0 as usize];
+                let made =
+                    self.task(input.task).indices.artifacts(0).iter().find(|a| *a.name == *input.output);
+                let digest = made.filter(|_| producer.array().is_none()).map(|a| a.manifest.to_string());
+                let reference = format!("{}.{}.{}", self.id, producer.name, input.output);
+                add(&input.name, reference, digest.unwrap_or_default());
+                if seen.insert(input.task) {
+                    work.push_back(input.task);
+                }
+            }
+        }
+        used.truncate(RECORDED_MAX);
+        used
+    }
+}
+
+/// A parameter as text. A long value is replaced by its hash, because versions are in memory.
+fn recorded(value: &JsonText) -> String {
+    if value.0.len() > PARAM_BYTES {
+        format!("blake3:{}", BlobId::of(value.0.as_bytes()))
+    } else {
+        value.plain()
+    }
+}
