@@ -3,8 +3,15 @@
 use std::path::PathBuf;
 
 /// The files of the interfaces that clients may call. They are also served by reflection.
-const PUBLIC: [&str; 6] =
-    ["access.proto", "api.proto", "externalscaler.proto", "queue.proto", "reservation.proto", "secret.proto"];
+const PUBLIC: [&str; 7] = [
+    "access.proto",
+    "api.proto",
+    "externalscaler.proto",
+    "queue.proto",
+    "reservation.proto",
+    "secret.proto",
+    "usage.proto",
+];
 /// Messages with the value of a secret. `src/redacted.rs` prints them without it.
 const REDACTED: [&str; 3] = [
     ".muster.api.v1.SetSecretRequest",

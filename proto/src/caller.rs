@@ -7,6 +7,7 @@ use crate::api::api_client::ApiClient;
 use crate::api::queues_client::QueuesClient;
 use crate::api::reservations_client::ReservationsClient;
 use crate::api::secrets_client::SecretsClient;
+use crate::api::usage_client::UsageClient;
 use crate::channel::{Bearer, ChannelError, MESSAGE_BYTES_MAX, Tls, dial};
 use crate::hanging::{self, Check};
 use crate::tls::Fault;
@@ -33,6 +34,7 @@ pub struct Api {
     pub access: AccessClient<Connection>,
     pub queues: QueuesClient<Connection>,
     pub reservations: ReservationsClient<Connection>,
+    pub usage: UsageClient<Connection>,
     pub secrets: SecretsClient<Connection>,
 }
 
@@ -226,6 +228,8 @@ impl Caller {
         Ok(Api {
             api: api.max_decoding_message_size(MESSAGE_BYTES_MAX),
             access: access.max_decoding_message_size(MESSAGE_BYTES_MAX),
+            usage: UsageClient::with_interceptor(channel.clone(), headers.clone())
+                .max_decoding_message_size(MESSAGE_BYTES_MAX),
             queues: QueuesClient::with_interceptor(channel.clone(), headers.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
             reservations: ReservationsClient::with_interceptor(channel.clone(), headers.clone())

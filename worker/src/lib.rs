@@ -42,6 +42,7 @@ mod skip;
 pub mod srun;
 mod stored_log;
 mod telemetry;
+mod usage;
 
 pub use config::{ConfigError, WorkerConfig};
 pub use run::{Shutdown, WorkerError, run};

@@ -15,6 +15,7 @@ pub mod reflection;
 pub mod reservations;
 pub mod secrets;
 pub mod timeout;
+pub mod usage;
 
 use super::events::{EVENTS_PAGE_MAX, EventFilter};
 use super::service::{Service, Verb, request};

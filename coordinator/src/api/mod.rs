@@ -55,6 +55,7 @@ pub mod submit;
 pub mod telemetry;
 mod unmet;
 mod unreachable;
+pub mod usage;
 pub mod users;
 pub mod versions;
 pub mod views;

@@ -19,6 +19,7 @@ use crate::api::grpc::health::Probes;
 use crate::api::grpc::queues::QueueCalls;
 use crate::api::grpc::reservations::ReservationCalls;
 use crate::api::grpc::secrets::SecretCalls;
+use crate::api::grpc::usage::UsageCalls;
 use crate::api::grpc::{Grpc, reflection, timeout};
 use crate::api::guard::{self, Guard, Uses};
 use crate::api::heartbeats::LastHeard;
@@ -490,6 +491,7 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
         .add_service(SecretCalls::server(service.clone()))
         .add_service(QueueCalls::server(service.clone()))
         .add_service(ReservationCalls::server(service.clone()))
+        .add_service(UsageCalls::server(service.clone()))
         .add_service(Grpc::server(service));
     let public = guard::guarded(reflection::add(public).into_axum_router(), guard);
     let public = timeout::respected(public);

@@ -33,6 +33,7 @@ mod signal;
 mod states;
 mod store;
 mod time;
+mod usage;
 mod worker;
 
 pub use access::{
@@ -67,4 +68,9 @@ pub use signal::{PoolSignalDoc, SignalsDoc, UnmetDoc, UseDoc};
 pub use states::{JobStateWord, TASK_STATES};
 pub use store::{StoreJobDoc, StoreKindDoc, StorePruneDoc, StoreUsageDoc};
 pub use time::{BadTime, parse_local, parse_rfc3339, rfc3339};
+pub use usage::{
+    AttemptUsageDoc, GpuPointDoc, GpuSamplesDoc, GpuUsageDoc, MachinePointDoc, MeanPeakDoc, MeasuredDoc,
+    MetricPointDoc, TaskMetricDoc, UnusedDoc, UnusedTaskDoc, UsageDoc, UsagePointDoc, UsageSummaryDoc,
+    WorkerSamplesDoc,
+};
 pub use worker::{GpuDoc, LeaseDoc, LinkDoc, NoticeDoc, WorkerDoc, WorkersDoc};

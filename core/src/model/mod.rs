@@ -57,5 +57,6 @@ pub mod task_artifacts;
 pub mod telemetry;
 pub mod time;
 pub mod tree;
+pub mod usage;
 pub mod used_resources;
 pub mod worker;

@@ -145,6 +145,8 @@ pub struct Local {
     pub ended: CancellationToken,
     /// Boot time (ms) of the start. `None` until the attempt has started.
     pub started: Option<u64>,
+    /// The first process. `None` until the attempt has started.
+    pub pid: Option<u32>,
     /// Commits the attempt's checkpoints.
     pub saver: Arc<Saver>,
     /// Boot time (ms) of the last request to save.
@@ -236,6 +238,7 @@ impl Local {
             logs,
             ended: CancellationToken::new(),
             started: None,
+            pid: None,
             saver,
             asked: None,
             deadline: None,

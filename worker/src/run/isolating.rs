@@ -44,6 +44,8 @@ impl Preparer {
         account: &Account,
     ) -> Result<Box<Isolation>, Outcome> {
         let dirs = &task.dirs;
+        crate::usage::give_metrics_file(&dirs.root, account.uid, account.gid)
+            .map_err(|error| refused("its file of metrics", error))?;
         let own = [dirs.scratch.clone(), dirs.out.clone(), dirs.ckpt.clone()];
         let task = Task {
             root: &dirs.root,

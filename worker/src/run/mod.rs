@@ -43,6 +43,7 @@ use crate::outage::Outage;
 use crate::session::{Members, Session};
 use crate::shim::client::{Dirs, Held, HostEnv, ShimClient, ShimConfig};
 use crate::telemetry::Gauge;
+use crate::usage::recent::Recent;
 use crate::{last_boot, machine, removal, secrets, shim};
 use actions::{ActionRunner, Internal};
 use inventory::DiskOffer;
@@ -276,6 +277,7 @@ pub async fn run(
         heard: Instant::now(),
         opened,
         gauge,
+        recent: Recent::default(),
         offer: DiskOffer::default(),
         board,
         given_up,
@@ -324,6 +326,7 @@ struct Worker {
     /// The worker's devices. No other worker of the machine can use them.
     opened: Opened,
     gauge: Gauge,
+    recent: Recent,
     offer: DiskOffer,
     /// Shows the state of this worker in its metrics.
     board: Board,
@@ -349,6 +352,7 @@ impl Worker {
         let vanished: Vec<(u64, bool)> =
             open.filter(is_unheard).map(|token| (token, held.may_have_run(token))).collect();
         for running in held.running {
+            runner.runs_as(running.token, running.pid);
             runner.started(running.token, running.started_boot_ms);
             inputs.push(Input::Started { token: Token(running.token) });
         }
@@ -397,8 +401,10 @@ impl Worker {
     fn measure(&mut self) {
         let heard = (self.register.started == 0).then_some(self.heard.into_std());
         self.board.publish(Sample { is_connected: self.session.is_some(), heard, ..self.runner.sample() });
+        let measured = self.gauge.measure(&*self.opened.devices);
+        self.recent.add(&measured);
+        self.runner.sample_attempts(&measured);
         if let Some(session) = &self.session {
-            let measured = self.gauge.measure(&*self.opened.devices);
             let given_up = self.given_up.recent();
             session.outbox.send(Up::Telemetry(Telemetry {
                 telemetry: pack(&measured),

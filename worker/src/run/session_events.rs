@@ -5,6 +5,7 @@ use super::event_loop::Opening;
 use crate::session::{Session, SessionError};
 use crate::{last_boot, removal};
 use muster_agent::Input;
+use muster_core::model::usage::SAMPLES_TOKEN;
 use muster_proto::convert::unpack;
 use muster_proto::worker::{MemberMessage, Register, member_message::Kind as Down};
 use tokio::time::Instant;
@@ -108,6 +109,11 @@ impl Worker {
                     }
                     Err(error) => tracing::error!(%error,
                         "cannot decode instructions from the coordinator; upgrade the worker"),
+                }
+            }
+            Some(Down::Log(request)) if request.token == SAMPLES_TOKEN => {
+                if let Some(session) = &self.session {
+                    self.recent.send(request.id, session.outbox.logs.clone());
                 }
             }
             Some(Down::Log(request)) => {

@@ -9,7 +9,8 @@ impl Worker {
     pub(super) fn shim_said(&mut self, events: &mut Vec<ShimEvent>, inputs: &mut Vec<Input>) {
         for event in events.drain(..) {
             match event {
-                ShimEvent::Started { token, boot_ms, .. } => {
+                ShimEvent::Started { token, pid, boot_ms, .. } => {
+                    self.runner.runs_as(token, pid);
                     self.runner.started(token, boot_ms);
                     inputs.push(Input::Started { token: Token(token) });
                 }

@@ -12,6 +12,7 @@ mod silent;
 mod stream;
 mod unavailable;
 mod waits;
+mod whole;
 
 use super::service::Service;
 use crate::error::ApiError;

@@ -49,6 +49,7 @@ mod query;
 mod session;
 mod transfer;
 mod undeclared;
+mod usage;
 mod wait;
 mod workdirs;
 mod workers;
@@ -95,6 +96,7 @@ fn api() -> Api {
         pools::routes,
         autoscale::routes,
         cost::routes,
+        usage::routes,
         cluster::routes,
         events::routes,
         login::routes,

@@ -66,6 +66,9 @@ pub(super) static RULES: &[Rule] = &[
     read(&["cost report"], VIEW, &["Api/GetCost", "GET /v1/cost"]),
     read(&["budget show"], VIEW, &["Api/ListBudgets", "GET /v1/budgets"]),
     change(&["budget set"], Needs::InNamespace(&[Role::Operator]), &["Api/SetBudget"]),
+    // Measurements over time.
+    read(&[], VIEW, &["Usage/OfAttempts", "GET /v1/jobs/{id}/usage", "Usage/Unused", "GET /v1/cost/unused"]),
+    read(&[], SEE_MACHINES, &["Usage/OfWorker", "GET /v1/workers/{id}/samples"]),
     // Reservations.
     read(
         &["reservation list", "reservation show"],

@@ -6,6 +6,7 @@ mod disk_use;
 mod isolated;
 mod journaling;
 mod leases;
+mod measuring;
 mod reading;
 mod shim_ends;
 mod stopping;
@@ -111,6 +112,7 @@ pub struct ActionRunner {
     /// The shims that do not answer, by their only attempt.
     hanging: BTreeSet<Option<u64>>,
     shim_ends: ShimEnds,
+    measuring: measuring::Measuring,
     uploads: Arc<Semaphore>,
     prepare_permits: Arc<Semaphore>,
     term: u64,
@@ -153,6 +155,7 @@ impl ActionRunner {
             kept_for_readers: BTreeSet::new(),
             hanging: BTreeSet::new(),
             shim_ends: ShimEnds::default(),
+            measuring: measuring::Measuring::default(),
             uploads: Arc::new(Semaphore::new(UPLOADING_MAX)),
             prepare_permits: Arc::new(Semaphore::new(PREPARING_MAX)),
             term,
@@ -421,6 +424,7 @@ impl ActionRunner {
     fn finish(&mut self, exit: &Exit, ended: Outcome) -> Option<Input> {
         let token = exit.token;
         self.write_remark(token);
+        let measured = self.store_measurements(exit);
         let local = self.attempts.get_mut(&token)?;
         self.preparer.vacated(token);
         let may_leave = self.preparer.dirs.ended(token, &local.more.name);
@@ -430,7 +434,7 @@ impl ActionRunner {
         // Starts the watch also if an earlier agent started the attempt.
         local.saver.watch();
         let has_results = may_leave || !outputs.is_empty() || !local.logs.is_empty();
-        if !has_results && held.is_empty() && !local.saver.is_busy() {
+        if !has_results && measured.is_none() && held.is_empty() && !local.saver.is_busy() {
             local.ended.cancel();
             local.saver.end();
             local.phase = Phase::Over;
@@ -449,6 +453,7 @@ impl ActionRunner {
             left: may_leave.then(|| (self.preparer.clone(), local.more.name.clone())),
             logs: local.logs.clone(),
             logged: local.ended.clone(),
+            measured,
             held,
         };
         let saved = checkpoint::last_of(local, exit);

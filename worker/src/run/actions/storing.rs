@@ -11,6 +11,7 @@ use crate::logs_upload::AttemptLogs;
 use crate::run::gpu_cleanup::{HeldDevice, vacate};
 use crate::run::prepare::Preparer;
 use futures::FutureExt;
+use futures::future::OptionFuture;
 use muster_core::model::attempt::Outcome;
 use muster_core::model::ids::IndexRef;
 use std::path::PathBuf;
@@ -48,6 +49,8 @@ pub(super) struct Results {
     pub logs: Arc<AttemptLogs>,
     /// Cancelled when the logs are complete.
     pub logged: CancellationToken,
+    /// Stores the measurements. It continues after the end is reported.
+    pub measured: Option<tokio::task::JoinHandle<()>>,
     /// The devices that must be free before the end is reported.
     pub held: Vec<HeldDevice>,
 }
@@ -62,8 +65,20 @@ pub(super) async fn store(
     give_up: CancellationToken,
     internal: UnboundedSender<Internal>,
 ) {
-    let Results { token, name: attempt, whose, outcome, ran_ms, out, outputs, left, logs, logged, held } =
-        results;
+    let Results {
+        token,
+        name: attempt,
+        whose,
+        outcome,
+        ran_ms,
+        out,
+        outputs,
+        left,
+        logs,
+        logged,
+        measured,
+        held,
+    } = results;
     // The readers of the logs also end if storing is given up.
     let logged = logged.drop_guard();
     let saved = tokio::spawn(saved).map(drop).shared();
@@ -88,7 +103,8 @@ pub(super) async fn store(
         }
         drop(logged);
         // The end of the attempt does not wait for long, because others may depend on it.
-        let _ = tokio::time::timeout(LOGS_WITHIN, logs.upload_last(&store)).await;
+        let last = futures::future::join(logs.upload_last(&store), OptionFuture::from(measured));
+        let _ = tokio::time::timeout(LOGS_WITHIN, last).await;
         collected
     };
     let stopped = async {

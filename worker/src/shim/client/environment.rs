@@ -261,6 +261,7 @@ fn places(task: &TaskEnv, env: &mut Environment) {
     env.path("MUSTER_OUTPUT_DIR", &dirs.out);
     env.path("MUSTER_CHECKPOINT_DIR", &dirs.ckpt);
     env.path("MUSTER_DEADLINE_FILE", &dirs.deadline_file());
+    env.path("MUSTER_METRICS_FILE", &dirs.root.join(crate::usage::METRICS_FILE));
     for (name, path) in &task.inputs {
         env.path(&input_variable(name), path);
     }
@@ -383,7 +384,7 @@ mod tests {
         let text: Vec<String> = build(&task(), &host()).iter().map(|(n, v)| format!("{n}={v}")).collect();
         let expected = "CUDA_VISIBLE_DEVICES=\nHOME=/root\nLANG=C\nMUSTER_ATTEMPT=2\nMUSTER_CHECKPOINT_DIR=/d/attempts/99/ckpt\n\
             MUSTER_CPUS=\nMUSTER_DEADLINE_FILE=/d/attempts/99/deadline\nMUSTER_FENCING_TOKEN=99\nMUSTER_GPU_COUNT=0\nMUSTER_GPU_UUIDS=\nMUSTER_INDEX=\n\
-            MUSTER_JOB_ID=42\nMUSTER_MEMORY=\nMUSTER_OUTPUT_DIR=/d/attempts/99/out\nMUSTER_POOL=spot\nMUSTER_QUEUE=default\nMUSTER_RESTART_COUNT=1\n\
+            MUSTER_JOB_ID=42\nMUSTER_MEMORY=\nMUSTER_METRICS_FILE=/d/attempts/99/metrics.jsonl\nMUSTER_OUTPUT_DIR=/d/attempts/99/out\nMUSTER_POOL=spot\nMUSTER_QUEUE=default\nMUSTER_RESTART_COUNT=1\n\
             MUSTER_RESUME_FROM=\nMUSTER_RESUME_STEP=\nMUSTER_SCRATCH_DIR=/d/attempts/99/scratch\nMUSTER_SOCKET=\nMUSTER_SPOT=1\n\
             MUSTER_TASK=train\nMUSTER_WORKDIR=/d/attempts/99/scratch\nMUSTER_WORKER=w1\nNVIDIA_VISIBLE_DEVICES=void\nPATH=/opt/muster:/bin";
         assert_eq!(text.join("\n"), expected);

@@ -33,7 +33,7 @@ const LOST: &str = "lost";
 const PAUSE: Duration = Duration::from_millis(1);
 const PAUSES_MAX: u32 = 20;
 /// What Muster itself creates in the directory of an attempt. Everything else is from the task.
-const OWN: [&str; 28] = [
+const OWN: [&str; 29] = [
     "scratch",
     "out",
     "ckpt",
@@ -54,6 +54,7 @@ const OWN: [&str; 28] = [
     SAVES,
     "saves.new",
     logs_upload::UNSENT,
+    crate::usage::METRICS_FILE,
     PLACED,
     LEFT,
     PREPARING,

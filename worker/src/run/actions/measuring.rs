@@ -1,0 +1,91 @@
+//! Takes the samples of running attempts, and stores the measurements of ended ones.
+
+use super::ActionRunner;
+use crate::clock::boot_ms;
+use crate::run::attempt::Phase;
+use crate::shim::client::Exit;
+use crate::usage::{self, Gpu, Recorder, Running};
+use muster_core::model::telemetry::Telemetry;
+use muster_core::model::usage::{MEASURED_FROM_MS, usage_key};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::task::JoinHandle;
+
+/// Minimum age of an attempt for a sample, ms. Most attempts end earlier.
+const YOUNG_MS: u64 = 2_000;
+
+/// The attempts that are measured.
+#[derive(Debug)]
+pub(super) struct Measuring {
+    /// Boot time (ms) at which this agent started.
+    since: u64,
+    recorders: BTreeMap<u64, Arc<Recorder>>,
+    /// The last round of samples.
+    round: Option<JoinHandle<()>>,
+}
+
+impl Default for Measuring {
+    fn default() -> Self {
+        Self { since: boot_ms(), recorders: BTreeMap::new(), round: None }
+    }
+}
+
+impl ActionRunner {
+    /// Records the first process of an attempt.
+    pub fn runs_as(&mut self, token: u64, pid: u32) {
+        if let Some(local) = self.attempts.get_mut(&token) {
+            local.pid = Some(pid);
+        }
+    }
+
+    /// Takes a sample of each running attempt, one round at a time.
+    pub fn sample_attempts(&mut self, telemetry: &Telemetry) {
+        if self.measuring.round.as_ref().is_some_and(|round| !round.is_finished()) {
+            return;
+        }
+        let (now, mut running) = (boot_ms(), Vec::new());
+        let mut earlier = std::mem::take(&mut self.measuring.recorders);
+        for (token, local) in self.attempts.iter().filter(|(_, local)| matches!(local.phase, Phase::Launched))
+        {
+            let (Some(pid), Some(started)) = (local.pid, local.started) else { continue };
+            let age_ms = now.saturating_sub(started);
+            if age_ms >= YOUNG_MS
+                && let Some(recorder) = earlier.remove(token).or_else(|| self.recorder(*token, started))
+            {
+                self.measuring.recorders.insert(*token, recorder.clone());
+                running.push(Running { recorder, pid, age_ms });
+            }
+        }
+        if !running.is_empty() {
+            let round = usage::sample(running, telemetry.devices.clone(), telemetry.at, self.store.clone());
+            self.measuring.round = Some(tokio::spawn(round));
+        }
+    }
+
+    /// Starts to store the measurements of an ended attempt. `None` if it was short and has no metrics.
+    pub(super) fn store_measurements(&mut self, exit: &Exit) -> Option<JoinHandle<()>> {
+        let recorder = self.measuring.recorders.remove(&exit.token);
+        let is_long = exit.ended_boot_ms.saturating_sub(exit.started_boot_ms) >= MEASURED_FROM_MS;
+        let is_measured = is_long && recorder.is_some();
+        if !is_measured && !usage::has_metrics(&self.preparer.dirs.of(exit.token).root) {
+            return None;
+        }
+        let recorder = recorder.or_else(|| self.recorder(exit.token, exit.started_boot_ms))?;
+        Some(tokio::spawn(recorder.finish(exit.max_rss_bytes, self.store.clone())))
+    }
+
+    fn recorder(&self, token: u64, started: u64) -> Option<Arc<Recorder>> {
+        let kept = &self.attempts.get(&token)?.kept;
+        let inventory = self.preparer.inventory.borrow().clone();
+        let gpus = kept.devices.iter().map(|held| {
+            let device = inventory.devices.iter().find(|device| device.uuid == held.uuid);
+            Gpu {
+                uuid: held.uuid.clone(),
+                is_shared: held.shared,
+                memory: device.map_or(0, |d| d.memory_bytes),
+            }
+        });
+        let (key, root) = (usage_key(kept.at, kept.number, kept.rank), self.preparer.dirs.of(token).root);
+        Some(Arc::new(Recorder::new(key, root, gpus.collect(), started < self.measuring.since)))
+    }
+}
