@@ -3,6 +3,7 @@
 
 pub mod beside;
 pub mod home;
+mod schemas;
 mod slurm_surroundings;
 
 use crate::failure::Failure;
@@ -198,9 +199,11 @@ pub fn load(source: &str, args: &InputArgs) -> Result<Loaded, Failure> {
         InputFormat::Json => with(bytes, Format::Json, source, base, args)?,
     };
     let own = || job.workdir_path().map(|dir| home::directory(base, Path::new(dir)));
+    let workdir = args.workdir()?.or_else(own);
+    workdir.as_deref().map_or(Ok(()), |workdir| schemas::check(&job, workdir, source))?;
     Ok(Loaded {
         source: source.to_owned(),
-        workdir: args.workdir()?.or_else(own),
+        workdir,
         ignore: job.ignore_globs(),
         gitignore: job.gitignore(),
         json: job.to_json(),

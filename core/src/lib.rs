@@ -17,6 +17,7 @@
 //! - `model`: data types
 //! - `change_tracking`: containers that record their own changes
 //! - `job_file`: conversion of a job file to the model
+//! - `contract`: what an output must contain
 //! - `dag`: which tasks become ready
 //! - `command`, `reply`, `event`: input, answer and events of the state
 //! - `state`: the replicated state
@@ -36,6 +37,7 @@ pub mod api_types;
 pub mod autoscale;
 pub mod change_tracking;
 pub mod command;
+pub mod contract;
 pub mod dag;
 pub mod event;
 #[cfg(test)]

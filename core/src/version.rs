@@ -106,6 +106,8 @@ pub const PROMISED_TIMES_ARE_KEPT: ClusterVersion = ClusterVersion(2);
 /// From this version on, the log has definitions of jobs with their schedules and triggers, and templates
 /// have `run`.
 pub const DEFINITIONS: ClusterVersion = ClusterVersion(2);
+/// From this version on, outputs can have contracts, and rejected outputs are kept.
+pub const CONTRACTS: ClusterVersion = ClusterVersion(2);
 /// The newest version that this program supports.
 pub const CURRENT: ClusterVersion = ClusterVersion(2);
 

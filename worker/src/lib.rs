@@ -14,6 +14,7 @@ pub mod clock;
 pub mod cloud;
 pub mod config;
 pub mod container;
+pub mod contract;
 pub mod data_dir;
 mod file_id;
 #[cfg(test)]

@@ -9,6 +9,7 @@ pub mod checkpoint;
 pub mod cluster;
 pub mod container_init;
 pub mod context;
+pub mod contract_run;
 pub mod cost;
 pub mod daemon;
 pub mod doctor;

@@ -4,6 +4,7 @@
 mod publish;
 #[cfg(test)]
 mod sample;
+mod schemas;
 
 use super::service::Service;
 use crate::error::ApiError;
@@ -88,7 +89,7 @@ impl Service {
                 return Err(ApiError::BadRequest(message));
             }
             let artifacts = job.task(no).indices.artifacts(found.target.index.unwrap_or(0));
-            let artifact = artifacts.iter().find(|artifact| artifact.name == *name);
+            let artifact = artifacts.iter().find(|artifact| artifact.output() == name.as_str());
             let manifest = artifact.ok_or_else(|| wanted.missing(&known(artifacts)))?.manifest;
             let ended = (job.ended.unwrap_or(job.submitted).wall.0.div_euclid(1_000), 0);
             Ok(Accepted { manifest, job_name: job.spec.name.clone(), ended })
@@ -187,7 +188,7 @@ impl OutputName {
 
 /// Describes the existing outputs.
 fn known(artifacts: &[Artifact]) -> String {
-    let names: Vec<&str> = artifacts.iter().map(|artifact| artifact.name.as_str()).collect();
+    let names: Vec<&str> = artifacts.iter().map(Artifact::output).collect();
     if names.is_empty() {
         return "it has not succeeded, or its job file has no `outputs`".to_owned();
     }

@@ -108,6 +108,7 @@ impl Service {
                 return Err(ApiError::NoWorkdir);
             }
         }
+        self.check_contracts(&resolved).await?;
         self.refuse_impossible(&resolved)?;
         let warnings =
             self.forward.read(|state| request_warnings(state, &resolved, |queue| sees_queue(state, queue)));

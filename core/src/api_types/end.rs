@@ -139,6 +139,9 @@ impl<'a> EndFacts<'a> {
                 "exited with 0 but did not write its output \"{what}\" ($MUSTER_OUTPUT_DIR/{path})"
             );
         }
+        if let Some((name, violation)) = crate::contract::violation_of(what) {
+            return format!("its output \"{name}\" violates its contract: {violation}");
+        }
         match what.split_once(": ") {
             Some((name, reason)) => {
                 format!("exited with 0, but its output \"{name}\" could not be stored: {reason}")

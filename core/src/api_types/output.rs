@@ -9,7 +9,7 @@ pub struct OutputsDoc {
     pub outputs: Vec<OutputDoc>,
 }
 
-/// An output of a task or an index that succeeded.
+/// An output of a task or an index that succeeded, or that violated a contract.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct OutputDoc {
     /// Task, index and name, as in `train.model` or `train[7].model`.
@@ -26,4 +26,7 @@ pub struct OutputDoc {
     /// Path of the download, for example `/v1/jobs/42/outputs/train/model`. The same token is valid
     /// for it.
     pub url: String,
+    /// The attempt has violated a contract. The output is kept only for inspection.
+    #[serde(default)]
+    pub rejected: bool,
 }

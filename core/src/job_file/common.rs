@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::container;
+use super::contract;
 use super::deadline;
 use super::error::{SpecCode, SpecError};
 use super::expr::{self, Scope};
@@ -17,6 +18,7 @@ use super::resources::resources;
 use super::secrets;
 use super::speeds;
 use super::timeout::TimeoutFile;
+use crate::contract::CONTRACTS_VARIABLE;
 use crate::model::container::CONTAINER_VARIABLE;
 use crate::model::duration::Millis;
 use crate::model::job_spec::{
@@ -54,7 +56,8 @@ impl<'a> Commons<'a> {
 
     /// Position of the settings of `task`. Adds errors in them, relative to `path`, to `faults`.
     pub fn of(&mut self, task: &TaskFile, path: impl Fn() -> String, faults: &mut Vec<SpecError>) -> u32 {
-        let is_plain = has_default_settings(task);
+        let has_contract = task.outputs.values().any(|output| output.contract().is_some());
+        let is_plain = has_default_settings(task) && !has_contract;
         if is_plain && let Some(plain) = self.plain {
             return plain;
         }
@@ -136,6 +139,9 @@ impl<'a> Commons<'a> {
         }
         if let Some(expected) = task.expected.filter(|_| task.deadline.is_none()) {
             env.insert(EXPECTED_VARIABLE.to_owned(), expected.get().to_string());
+        }
+        if let Some(contracts) = contract::resolve(task, faults) {
+            env.insert(CONTRACTS_VARIABLE.to_owned(), contracts);
         }
         let gang = gang::resolve(task, defaults, faults).map(Box::new);
         let common = TaskCommon {

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::array_file::ArrayFile;
 use super::budget::BudgetFile;
 use super::container::ContainerFile;
+use super::contract::{ColumnFile, RowsFile};
 use super::future_fields::{NotifyFile, ScheduleFile, TriggerFile};
 use super::gang::{ElasticFile, TopologyFile};
 use super::param_file::ParamFile;
@@ -19,6 +20,7 @@ use super::schema::{OutputMap, ParamMap, TextMap};
 use super::secrets::SecretsFile;
 use super::timeout::TimeoutFile;
 use super::value::{NeedsFile, Ordered, RunFile, Texts, WorkdirFile, null_is_absent};
+use crate::contract::{DataFormat, SchemaSource};
 use crate::model::duration::Millis;
 use crate::model::run_facts::RunFacts;
 
@@ -247,14 +249,21 @@ pub struct OutputFile {
     /// alias, as in `models/digits` or `datasets/raw@{{ run.date }}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub publish: Option<String>,
-    /// Command that checks the artifact and must succeed. Not supported yet: a job with this field
-    /// is rejected.
+    /// Command for /bin/sh that checks the artifact at `$MUSTER_OUTPUT` and must succeed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<String>,
-    /// JSON Schema that the artifact must match. Not supported yet: a job with this field is
-    /// rejected.
+    /// JSON Schema that the document or each row must match: a file of the workdir, or the schema.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub schema: Option<String>,
+    pub schema: Option<SchemaSource>,
+    /// The number of rows that the artifact must have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rows: Option<RowsFile>,
+    /// Columns that the artifact must have, with their types or rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub columns: Option<BTreeMap<String, ColumnFile>>,
+    /// The format of its files. Default: the one that their names show.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<DataFormat>,
 }
 
 impl JobFile {

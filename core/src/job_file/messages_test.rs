@@ -132,15 +132,12 @@ fn field_that_no_task_may_have_is_rejected_at_once() {
 fn field_that_is_not_available_is_rejected_whatever_its_value() {
     let job = |field: &str| format!("{field}\ntasks: {{a: {{run: x}}}}");
     let task = |field: &str| format!("tasks: {{a: {{run: x, {field}}}}}");
-    let output = |field: &str| task(&format!("outputs: {{o: {{path: p, {field}}}}}"));
     for (name, text) in [
         ("schedule", job("schedule: daily")),
         ("schedule", job("schedule: {every: 1d}")),
         ("schedule", task("schedule: daily")),
         ("on", job("on: push")),
         ("cache", task("cache: always")),
-        ("check", output("check: [a]")),
-        ("schema", output("schema: {type: object}")),
     ] {
         let found = errors(&text);
         let expected = format!("this version of Muster does not support `{name}` yet / remove it");

@@ -114,6 +114,7 @@ fn located(mut errors: Vec<SpecError>, root: &tree::Node) -> Vec<SpecError> {
 pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErrors> {
     let mut faults = names::job_faults(file);
     faults.extend(params::faults(file));
+    faults.extend(super::contract::schema_faults(file, workdir.is_some()));
     let unsupported = unsupported::scan(file);
     faults.extend(unsupported.errors);
 

@@ -195,8 +195,6 @@ mod tests {
             "/properties/notify",
             "/$defs/TaskFile/properties/cache",
             "/$defs/DefaultsFile/properties/cache",
-            "/$defs/OutputFile/properties/check",
-            "/$defs/OutputFile/properties/schema",
             "/$defs/RetryFile/properties/log_rules",
         ] {
             assert!(about(path).is_some_and(|about| about.contains("Not supported yet")), "{path}");

@@ -41,21 +41,15 @@ pub(super) fn refusal(path: &str, name: &str) -> Option<SpecError> {
         "schedule" => "remove it and submit the job when it is due, for example from cron",
         "on" => "remove it and submit the job when its cause occurs",
         "cache" => "remove it, or set cache: false: the task runs each time in this version",
-        "check" | "schema" => "remove it, and let the task exit with an error when its output is invalid",
         _ => return None,
     };
     let message = format!("this version of Muster does not support `{name}` yet");
     Some(SpecError::at(SpecCode::Unsupported, path, message).hint(hint))
 }
 
-/// The error for a `field` of a job or a task, such as `outputs.model.check`, whatever its value should
-/// be. `None` if this version supports the field, or if the value turns it off.
-pub(super) fn refused(path: &str, field: &str, value: &Kind) -> Option<SpecError> {
-    let name = match field.split_once('.') {
-        None if !matches!(field, "check" | "schema") => field,
-        Some(("outputs", output)) => output.split_once('.').map(|(_, name)| name)?,
-        _ => return None,
-    };
+/// The error for a field of a job or a task, whatever its value should be.
+/// `None` if this version supports the field, or if the value turns it off.
+pub(super) fn refused(path: &str, name: &str, value: &Kind) -> Option<SpecError> {
     let is_off = match value {
         Kind::Null => true,
         Kind::Bool(truth) => name == "cache" && !truth,
@@ -140,15 +134,6 @@ fn task_fields(name: &str, t: &TaskFile, defaults: Option<&DefaultsFile>, found:
     }
     if checkpoint.settle.is_some() && checkpoint.watch.is_none() {
         found.warn(&format!("tasks.{name}"), "checkpoint.settle", "`settle` has no effect without `watch`");
-    }
-    for (output, file) in &t.outputs {
-        let path = || format!("tasks.{name}.outputs.{output}");
-        if file.check.is_some() {
-            found.refuse(&path(), "check");
-        }
-        if file.schema.is_some() {
-            found.refuse(&path(), "schema");
-        }
     }
 }
 

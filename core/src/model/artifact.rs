@@ -14,6 +14,29 @@ pub struct Artifact {
     pub size: u64,
 }
 
+/// The end of the name of a rejected artifact. No output has such a name, so nothing that looks for an output
+/// finds it by accident.
+const REJECTED: &str = "!rejected";
+
+impl Artifact {
+    /// The same artifact, of an attempt that has violated a contract. It is kept only for inspection.
+    #[must_use]
+    pub fn rejected(self) -> Self {
+        Self { name: self.name + REJECTED, ..self }
+    }
+
+    #[must_use]
+    pub fn is_rejected(&self) -> bool {
+        self.name.ends_with(REJECTED)
+    }
+
+    /// The name of its output, whether it is rejected or not.
+    #[must_use]
+    pub fn output(&self) -> &str {
+        self.name.strip_suffix(REJECTED).unwrap_or(&self.name)
+    }
+}
+
 /// One input: the artifacts of the indices of the task that produces it. The input of an array is a
 /// directory with one subdirectory for each index.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

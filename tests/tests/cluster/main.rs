@@ -24,6 +24,7 @@ mod container_removal;
 mod container_reruns;
 mod containers;
 mod contexts;
+mod contracts;
 mod cost;
 mod crash;
 mod dashboard;

@@ -12,6 +12,7 @@ use crate::checkpoint::Savers;
 use crate::container::Containers;
 use crate::container::images::Image;
 use crate::container::tools::Tools;
+use crate::contract;
 use crate::gpu::nodes::{self, Majors};
 use crate::gpu::{Device, Inventory, mps, visible};
 use crate::isolation::Isolator;
@@ -21,6 +22,7 @@ use crate::shim::client::launch::{argv, begin_preparing, end_preparing, mark};
 use crate::shim::client::{AttemptDirs, Dirs, GangEnv, HostEnv, Launch, Run, TaskEnv, environment};
 use crate::srun;
 use muster_agent::StartOrder;
+use muster_core::contract::CONTRACTS_VARIABLE;
 use muster_core::health::DISK_FULL;
 use muster_core::leader::instruction::{DeviceOrder, GangOrder};
 use muster_core::model::artifact::InputOrder;
@@ -197,13 +199,16 @@ impl Preparer {
         let host = account.as_ref().map(|account| login_of(&self.host, account, &root));
         let given = secrets::give(&what.env, files.secrets, &root, account.as_ref());
         let given = given.map_err(Outcome::Launch)?;
-        let user = given.env.into_iter().filter(|(name, _)| name != CONTAINER_VARIABLE).collect();
+        let is_hidden = |name: &str| name == CONTAINER_VARIABLE || name == CONTRACTS_VARIABLE;
+        let user = given.env.into_iter().filter(|(name, _)| !is_hidden(name)).collect();
         let (socket, tools) = if files.image.is_some() {
             (socket(), Some(PathBuf::from(Tools::path())))
         } else {
             (self.savers.socket().to_owned(), self.host.muster_dir.clone())
         };
         let muster = tools.map(|dir| dir.join("muster"));
+        let argv = contract::around(argv, what, (&root, &dirs.out), muster.as_deref(), account.as_ref());
+        let argv = argv.map_err(|error| refused("its contracts", error))?;
         let first = what.gang.as_ref().and_then(|gang| {
             let first = gang.hosts.first()?.address.clone();
             Some(srun::Gang { first, port: gang.port })

@@ -265,6 +265,11 @@ fn remedy(cause: &str, worker: &str) -> Option<String> {
     }
     // An output that was written but not stored has a reason after its name.
     let output = cause.strip_prefix("contract(output: ").and_then(|text| text.strip_suffix(')'));
+    if output.and_then(muster_core::contract::violation_of).is_some() {
+        return Some(
+            "the output is kept as rejected; `muster artifact get JOB.TASK.OUTPUT` fetches it".to_owned(),
+        );
+    }
     if output.is_some_and(|output| !output.contains(": ")) {
         return Some("write the file to $MUSTER_OUTPUT_DIR, not to the current directory".to_owned());
     }

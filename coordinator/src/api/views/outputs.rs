@@ -59,9 +59,9 @@ fn outputs(job: &Job, only: Option<TaskNo>, after: Option<&Place>, limit: usize)
     for (no, run) in tasks.filter(|(no, _)| only.is_none_or(|only| only == *no)) {
         for position in run.indices.with_artifacts() {
             let mut artifacts: Vec<&Artifact> = run.indices.artifacts(position).iter().collect();
-            artifacts.sort_by(|a, b| a.name.cmp(&b.name));
+            artifacts.sort_by(|a, b| a.output().cmp(b.output()));
             for artifact in artifacts {
-                let place = (no.0, position, artifact.name.clone());
+                let place = (no.0, position, artifact.output().to_owned());
                 if after.is_some_and(|after| place <= *after) {
                     continue;
                 }
@@ -77,12 +77,13 @@ fn outputs(job: &Job, only: Option<TaskNo>, after: Option<&Place>, limit: usize)
 
 fn output_doc(job: &Job, no: TaskNo, position: u32, artifact: &Artifact) -> OutputDoc {
     let task = job.spec.task(no).map_or_else(String::new, |task| task.name.to_string());
-    let (index, name) = (user_index(&job.spec, no, position), artifact.name.clone());
+    let (index, name) = (user_index(&job.spec, no, position), artifact.output().to_owned());
     // Names of tasks and outputs have no characters that need an encoding.
     let url = format!("/v1/jobs/{}/outputs/{task}/{name}", job.id);
     let (id, url) = match index {
         Some(index) => (format!("{task}[{index}].{name}"), format!("{url}?index={index}")),
         None => (format!("{task}.{name}"), url),
     };
-    OutputDoc { id, task, index, name, size: artifact.size, hash: artifact.manifest.to_string(), url }
+    let (size, hash, rejected) = (artifact.size, artifact.manifest.to_string(), artifact.is_rejected());
+    OutputDoc { id, task, index, name, size, hash, url, rejected }
 }

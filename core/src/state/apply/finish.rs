@@ -89,6 +89,13 @@ impl Apply<'_> {
         if let Some(reason) = &next.reason {
             job.task_mut(at.task).reason = Some(reason.as_str().into());
         }
+        if matches!(cause, Cause::Contract(_)) && artifacts.iter().any(Artifact::is_rejected) {
+            job.set_artifacts(
+                at.task,
+                at.index,
+                artifacts.iter().filter(|a| a.is_rejected()).cloned().collect(),
+            );
+        }
         match next.state {
             IndexState::Succeeded => {
                 job.forget(at.task, at.index);

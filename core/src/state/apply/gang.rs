@@ -50,6 +50,9 @@ impl Apply<'_> {
                 attempt.artifacts = artifacts.to_vec();
             }
         } else {
+            if rank == 0 && artifacts.iter().any(Artifact::is_rejected) {
+                attempt.artifacts = artifacts.to_vec();
+            }
             // The first rank that fails determines the cause. There is one exception: if a machine
             // fails under a running rank, the other ranks notice it first and exit with an error,
             // which is not the task's fault.

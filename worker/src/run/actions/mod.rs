@@ -2,6 +2,7 @@
 
 mod checkpoint;
 mod contained;
+mod contract;
 mod disk_use;
 mod isolated;
 mod journaling;
@@ -414,6 +415,7 @@ impl ActionRunner {
         let (exit, unstarted) = contained::recorded(&self.preparer, exit);
         let ended = unstarted.unwrap_or_else(|| outcome(&exit, &local.more, self.stopping));
         let ended = leases::outcome_after_timeout(local, ended);
+        let ended = contract::outcome(local, &self.preparer.dirs.of(token), ended);
         if local.remark.is_none() && !exit.stopped && matches!(ended, Outcome::Exit(code) if code != 0) {
             local.remark = isolated::remark(&self.preparer.dirs.of(token), self.preparer.log_cap);
         }
@@ -429,7 +431,8 @@ impl ActionRunner {
         self.preparer.vacated(token);
         let may_leave = self.preparer.dirs.ended(token, &local.more.name);
         let ran_ms = exit.ended_boot_ms.saturating_sub(exit.started_boot_ms);
-        let outputs = if ended == Outcome::Exit(0) { local.kept.outputs.clone() } else { Vec::new() };
+        let is_stored = ended == Outcome::Exit(0) || contract::is_violation(&ended);
+        let outputs = if is_stored { local.kept.outputs.clone() } else { Vec::new() };
         let held = local.kept.devices.clone();
         // Starts the watch also if an earlier agent started the attempt.
         local.saver.watch();

@@ -12,6 +12,7 @@ use crate::run::gpu_cleanup::{HeldDevice, vacate};
 use crate::run::prepare::Preparer;
 use futures::FutureExt;
 use futures::future::OptionFuture;
+use muster_core::model::artifact::Artifact;
 use muster_core::model::attempt::Outcome;
 use muster_core::model::ids::IndexRef;
 use std::path::PathBuf;
@@ -90,7 +91,19 @@ pub(super) async fn store(
     };
     let stored = async {
         let file = logs.file(true);
-        let collecting = collect(&attempt, &out, &outputs, &store, &uploads, file);
+        let collecting = async {
+            if !super::contract::is_violation(&outcome) {
+                return collect(&attempt, &out, &outputs, &store, &uploads, file).await;
+            }
+            // The violation stays the cause, also if another output is missing.
+            let mut all = Collected::default();
+            for output in outputs.chunks(1) {
+                let one = collect(&attempt, &out, output, &store, &uploads, file).await.unwrap_or_default();
+                all.artifacts.extend(one.artifacts.into_iter().map(Artifact::rejected));
+                all.whole.extend(one.whole);
+            }
+            Ok(all)
+        };
         // What the last checkpoint contains is not left.
         let (collected, ()) = tokio::join!(collecting, saved.clone());
         let (collected, whole) = match collected {

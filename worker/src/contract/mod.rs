@@ -1,0 +1,124 @@
+//! Checks the contracts of outputs. The agent never parses an output and never runs a check: for a task with
+//! a contract it starts `muster contract-run`, which runs the task's program and then the checks. They thus
+//! have the user, the sandbox, the container and the limits of the task.
+//!
+//! Code map: this file has the two files between the agent and that process · `process` the process ·
+//! `rules` the rules for rows · `text` CSV and JSON · `parquet` and `arrow` · `output` the files of an output.
+
+mod arrow;
+mod output;
+#[cfg(test)]
+mod output_test;
+mod parquet;
+mod process;
+mod rules;
+mod text;
+
+pub use output::schema_in;
+pub use process::run;
+
+use crate::isolation::Account;
+use crate::shim::protocol::LaunchFailure;
+use muster_core::contract::{CONTRACTS_VARIABLE, Contract, Contracts};
+use muster_core::leader::instruction::LaunchOrder;
+use serde::{Deserialize, Serialize};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{OpenOptionsExt, fchown};
+use std::path::{Path, PathBuf};
+
+/// The hidden verb of `muster` that runs a task and checks its outputs.
+pub const VERB: &str = "contract-run";
+/// The files in the directory of the attempt.
+const PLAN: &str = "contracts";
+const VERDICT: &str = "verdict";
+/// Maximum length of a violation, in characters.
+const VIOLATION_MAX: usize = 1_000;
+
+/// An output with a contract.
+#[derive(Debug, Serialize, Deserialize)]
+struct Promised {
+    name: String,
+    path: PathBuf,
+    contract: Contract,
+}
+
+/// The result of the checks.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Verdict {
+    Holds,
+    Violated {
+        output: String,
+        violation: String,
+    },
+    /// This output does not exist.
+    Missing(String),
+    /// The program of the task was not started.
+    Unstarted(LaunchFailure),
+}
+
+/// The command line that runs `argv` and then checks the outputs in `out`. It is `argv` itself if no output has
+/// a contract. `root` is the directory of the attempt, and `muster` this program as the task finds it.
+///
+/// # Errors
+/// Errors of the file system.
+pub fn around(
+    argv: Vec<String>,
+    order: &LaunchOrder,
+    (root, out): (&Path, &Path),
+    muster: Option<&Path>,
+    account: Option<&Account>,
+) -> io::Result<Vec<String>> {
+    // Only rank 0 of a gang has outputs.
+    let found = order.env.iter().find(|(name, _)| !order.outputs.is_empty() && name == CONTRACTS_VARIABLE);
+    let Some((_, text)) = found else { return Ok(argv) };
+    let muster = muster.ok_or_else(|| io::Error::other("the path of the program `muster` is unknown"))?;
+    let mut contracts: Contracts = serde_json::from_str(text)?;
+    let promised = |(name, path): &(String, String)| {
+        Some(Promised { name: name.clone(), path: out.join(path), contract: contracts.remove(name)? })
+    };
+    let plan: Vec<Promised> = order.outputs.iter().filter_map(promised).collect();
+    for (name, bytes) in [(PLAN, serde_json::to_vec(&plan)?), (VERDICT, Vec::new())] {
+        // A repeated launch finds the file.
+        let _ = std::fs::remove_file(root.join(name));
+        let mut file =
+            std::fs::File::options().write(true).create_new(true).mode(0o600).open(root.join(name))?;
+        file.write_all(&bytes)?;
+        if let Some(account) = account {
+            fchown(&file, Some(account.uid), Some(account.gid))?;
+        }
+    }
+    let own = [muster.display().to_string(), VERB.to_owned(), root.display().to_string()];
+    Ok(own.into_iter().chain(argv).collect())
+}
+
+impl Verdict {
+    /// The verdict about the attempt in `root`, whose process has ended with 0. `None` if it has no contract.
+    /// Without a readable verdict, the contract of the `first` output does not hold.
+    #[must_use]
+    pub fn of(root: &Path, first: &str) -> Option<Self> {
+        root.join(PLAN).symlink_metadata().ok()?;
+        // The task can replace the file.
+        let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
+        let file = std::fs::File::options().read(true).custom_flags(flags).open(root.join(VERDICT));
+        let mut bytes = Vec::new();
+        let _ = file.and_then(|file| file.take(16 << 10).read_to_end(&mut bytes));
+        Some(match serde_json::from_slice(&bytes) {
+            Ok(Self::Violated { output, violation }) => {
+                Self::Violated { output: one_line(&output), violation: one_line(&violation) }
+            }
+            Ok(Self::Missing(output)) => Self::Missing(one_line(&output)),
+            Ok(verdict) => verdict,
+            Err(_) => {
+                Self::Violated { output: first.to_owned(), violation: "the checks left no result".into() }
+            }
+        })
+    }
+}
+
+/// A text from an output or a command, as a part of a message.
+fn one_line(text: &str) -> String {
+    let mut chars = text.chars().map(|c| if c.is_control() { ' ' } else { c });
+    let mut line: String = chars.by_ref().take(VIOLATION_MAX).collect();
+    line.extend(chars.next().map(|_| '…'));
+    line
+}

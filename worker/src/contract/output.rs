@@ -1,0 +1,95 @@
+//! Checks the files of an output against its contract.
+
+use super::rules::{Rules, count_fault};
+use super::{arrow, parquet, text};
+use muster_core::contract::schema::{FILE_BYTES, Schema};
+use muster_core::contract::{Contract, DataFormat, SchemaSource};
+use std::fs::File;
+use std::io::Read;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+
+const FORMATS: &str = "set `format` to csv, json, jsonl, parquet or arrow";
+
+/// Compiles a schema whose files are in `workdir`. A link must not lead out of it.
+///
+/// # Errors
+/// Why this is no schema.
+pub fn schema_in(workdir: &Path, source: &SchemaSource) -> Result<Schema, String> {
+    Schema::load(source, |path| {
+        let file = workdir.join(path).canonicalize().ok().filter(|file| file.is_file());
+        let file = file.ok_or_else(|| format!("the workdir has no file {path}"))?;
+        if !workdir.canonicalize().is_ok_and(|workdir| file.starts_with(workdir)) {
+            return Err(format!("{path} is a link to a file outside the workdir; copy the file there"));
+        }
+        let mut bytes = Vec::new();
+        let read = File::open(file).and_then(|file| file.take(FILE_BYTES + 1).read_to_end(&mut bytes));
+        read.map(|_| bytes).map_err(|error| format!("cannot read {path}: {error}"))
+    })
+}
+
+/// Checks everything but the command. The error is the first violation.
+pub(super) fn check(output: &Path, contract: &Contract, schema: Option<&Schema>) -> Result<(), String> {
+    if !contract.reads() {
+        return Ok(());
+    }
+    let name = |file: &Path| {
+        file.strip_prefix(output.parent().unwrap_or(output)).unwrap_or(file).display().to_string()
+    };
+    let mut total = 0;
+    for (file, format) in files(output, contract.format).map_err(|why| format!("{}: {why}", name(output)))? {
+        let mut rules = Rules::new(name(&file), contract, schema);
+        // The readers of binary formats panic on some damaged files.
+        let read = catch_unwind(AssertUnwindSafe(|| match format {
+            DataFormat::Csv => text::csv(&file, &mut rules),
+            DataFormat::Json => text::json(&file, &mut rules),
+            DataFormat::Jsonl => text::json_lines(&file, &mut rules),
+            DataFormat::Parquet => parquet::read(&file, &mut rules),
+            DataFormat::Arrow => arrow::read(&file, &mut rules),
+        }));
+        read.unwrap_or_else(
+            |_| Err(rules.of_file("the file is damaged, or has a type that cannot be read")),
+        )?;
+        if let Some(fault) = schema.and_then(|schema| count_fault(rules.rows, schema.rows)) {
+            return Err(rules.of_file(fault));
+        }
+        total += rules.rows;
+    }
+    let fault = contract.rows.and_then(|range| count_fault(total, range));
+    fault.map_or(Ok(()), |fault| Err(format!("{}: {fault}", name(output))))
+}
+
+/// The files of an output that have rows.
+fn files(output: &Path, format: Option<DataFormat>) -> Result<Vec<(PathBuf, DataFormat)>, String> {
+    let named = |file: &Path| DataFormat::of_name(&file.file_name()?.to_string_lossy());
+    if output.is_file() {
+        let format = format.or_else(|| named(output));
+        let format = format.ok_or_else(|| format!("the name shows no format; {FORMATS}"))?;
+        return Ok(vec![(output.to_owned(), format)]);
+    }
+    // Such as `_SUCCESS`, `_metadata` and `.part-0.crc`.
+    let is_data = |entry: &walkdir::DirEntry| {
+        entry.depth() == 0 || !entry.file_name().to_string_lossy().starts_with(['.', '_'])
+    };
+    let mut all = Vec::new();
+    for entry in walkdir::WalkDir::new(output).sort_by_file_name().into_iter().filter_entry(is_data) {
+        let file = entry.map_err(|error| error.to_string())?.into_path();
+        all.extend(file.is_file().then(|| (named(&file), file)));
+    }
+    let mut found: Vec<(PathBuf, DataFormat)> = Vec::new();
+    for (of_name, file) in &all {
+        found.extend(of_name.filter(|own| format.is_none_or(|f| f == *own)).map(|own| (file.clone(), own)));
+    }
+    if let Some(format) = format.filter(|_| found.is_empty()) {
+        found
+            .extend(all.into_iter().filter(|(of_name, _)| of_name.is_none()).map(|(_, file)| (file, format)));
+    }
+    match found.first() {
+        None if format.is_some() => Err("there is no file of this format".to_owned()),
+        None => Err(format!("there is no file whose name shows a format; {FORMATS}")),
+        Some((_, first)) if found.iter().any(|(_, other)| other != first) => {
+            Err(format!("the directory has files of several formats; {FORMATS}"))
+        }
+        Some(_) => Ok(found),
+    }
+}

@@ -1,0 +1,182 @@
+//! Contracts against files of each format.
+
+use super::output::{check, schema_in};
+use arrow_array::{ArrayRef, Float32Array, Int32Array, RecordBatch, StringArray};
+use muster_core::contract::{Contract, SchemaSource};
+use parquet::data_type::Int32Type;
+use parquet::file::writer::SerializedFileWriter;
+use serde_json::{Value, json};
+use std::io::Write;
+use std::sync::Arc;
+
+/// The violation, or an empty text. The first part of the first path is the output.
+fn violation(contract: &Value, files: &[(&str, &[u8])]) -> String {
+    let top = tempfile::tempdir().unwrap();
+    for (name, bytes) in files {
+        let path = top.path().join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, bytes).unwrap();
+    }
+    let contract: Contract = serde_json::from_value(contract.clone()).unwrap();
+    let schema = contract.schema.as_ref().map(|source| schema_in(top.path(), source).unwrap());
+    let output = top.path().join(files[0].0.split('/').next().unwrap());
+    check(&output, &contract, schema.as_ref()).err().unwrap_or_default()
+}
+
+fn of(contract: &Value, name: &str, text: &str) -> String {
+    violation(contract, &[(name, text.as_bytes())])
+}
+
+#[test]
+fn contract_gives_the_same_result_for_each_form_of_csv() {
+    let by_columns =
+        json!({"rows": {"min": 2, "max": 2}, "columns": {"id": {"type": "string"}, "kg": {"max": 9}}});
+    let by_schema = json!({"rows": {"max": 2}, "schema": {"required": ["id", "kg"], "properties": {
+        "id": {"type": "string", "pattern": "^0"}, "kg": {"type": "number", "maximum": 9}
+    }}});
+    for (form, line) in [
+        ("id,kg\n01,1.5\n02,X\n", 3),
+        ("\u{feff}id,kg\r\n01,1.5\r\n02,X", 3),
+        ("id,kg\r01,1.5\r02,X\r", 3),
+        ("id;kg\r\n01;1,5\r\n02;X\r\n;\r\n;\r\n", 3),
+        ("sep=;\n\"id\";\"kg\"\n\"01\";\"1,5\"\n\"02\";\"X\"\n", 4),
+        ("\nid\tkg\n01\t1.5\n\n02\tX\n\n", 5),
+        ("id, kg\n\"01\n\", 1.5,\n02, X\n", 4),
+    ] {
+        for contract in [&by_columns, &by_schema] {
+            assert_eq!(of(contract, "d.csv", &form.replace('X', "9")), "", "{form:?}");
+            let expected = format!("d.csv, row 2 (line {line}), column \"kg\": 10 is above the maximum 9");
+            assert_eq!(of(contract, "d.csv", &form.replace('X', "10")), expected, "{form:?}");
+        }
+    }
+    let mut zipped = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    zipped.write_all(b"id,kg\n01,1\n").unwrap();
+    assert_eq!(
+        violation(&by_columns, &[("d.csv.gz", &zipped.finish().unwrap())]),
+        "d.csv.gz: 1 row, expected 2"
+    );
+}
+
+#[test]
+fn contract_names_what_is_wrong_in_csv() {
+    let contract = json!({"columns": {
+        "a": {"type": "uint8"}, "b": {"type": "number", "nullable": true}, "c": {"values": ["NA", 7]}
+    }});
+    assert_eq!(of(&contract, "d.csv", "a,b,c\n3.0,NA,NA\n0,,7\n"), "");
+    for (text, expected) in [
+        ("", "d.csv: the file is empty"),
+        ("Report\na,b,c\n", "d.csv: column \"a\" is missing; the columns are \"Report\""),
+        ("a,b,c,a\n", "d.csv: there are several columns \"a\""),
+        ("a,b,c\n1,2\n", "d.csv, row 1 (line 2): 2 fields, but the header has 3"),
+        ("a,b,c\n256,2,7\n", "column \"a\": 256 is not of type uint8"),
+        ("a,b,c\n1,x,7\n", "column \"b\": \"x\" is not of type number"),
+        ("a,b,c\n1,2,8\n", "column \"c\": 8 is not one of [\"NA\",7]"),
+        ("a,b,c\n,,\n1,2,7\n", "row 1 (line 2), column \"a\": the value is missing"),
+        ("a;b;c\n1;2,5;7\n1;1.234;7\n", "1.234 has \".\", but earlier numbers have \",\""),
+    ] {
+        let found = of(&contract, "d.csv", text);
+        assert!(found.contains(expected), "{text:?}: {found}");
+    }
+}
+
+#[test]
+fn contract_checks_json_by_row_or_as_a_document() {
+    let row = json!({"type": "object", "required": ["a"], "properties": {"a": {"minimum": 0}}});
+    let (rows, list) =
+        (json!({"schema": row}), json!({"schema": {"type": "array", "items": row, "minItems": 1}}));
+    let unique = json!({"schema": {"type": "array", "items": row, "uniqueItems": true}});
+    let below = "column \"a\": -1 is below the minimum 0";
+    for (contract, name, text, expected) in [
+        (&rows, "d.jsonl", "{\"a\": 1}\r\n\r\n{\"a\": -1}", format!("d.jsonl, row 2 (line 3), {below}")),
+        (&list, "d.jsonl", "{}", "d.jsonl, row 1, column \"a\": the value is missing".into()),
+        (&rows, "d.jsonl", "", String::new()),
+        (&list, "d.json", " [{\"a\": 1}, {\"a\": -1}]", format!("d.json, row 2, {below}")),
+        (&unique, "d.json", "[{\"a\": 1}, {\"a\": -1}]", format!("d.json, row 2, {below}")),
+        (&list, "d.json", "[]", "d.json: 0 rows, expected at least 1".into()),
+        (&rows, "d.json", "{\"a\": -1}", "d.json, field \"a\": -1 is below the minimum 0".into()),
+        (&rows, "d.json", "\u{feff}{\"a\": 1}", String::new()),
+    ] {
+        assert_eq!(of(contract, name, text), expected, "{text}");
+    }
+    assert!(of(&list, "d.json", "[{\"a\": 1}").contains("the file is not JSON"));
+    assert!(of(&rows, "d.jsonl", "{\"a\": NaN}").contains("row 1: \"{\\\"a\\\": NaN}\" is not JSON"));
+    assert!(of(&unique, "d.csv", "a\n1\n").contains("needs all rows at once"));
+}
+
+fn parquet_with(ages: &[i32]) -> Vec<u8> {
+    let schema = parquet::schema::parser::parse_message_type("message m { required int32 age; }").unwrap();
+    let mut bytes = Vec::new();
+    let mut writer = SerializedFileWriter::new(&mut bytes, Arc::new(schema), Arc::default()).unwrap();
+    for age in ages {
+        let mut group = writer.next_row_group().unwrap();
+        let mut column = group.next_column().unwrap().unwrap();
+        column.typed::<Int32Type>().write_batch(&[*age], None, None).unwrap();
+        column.close().unwrap();
+        group.close().unwrap();
+    }
+    writer.close().unwrap();
+    bytes
+}
+
+fn arrow_with(ages: &[i32]) -> Vec<u8> {
+    let columns: [(&str, ArrayRef); 3] = [
+        ("age", Arc::new(Int32Array::from(ages.to_vec()))),
+        ("name", Arc::new(StringArray::from(vec!["x"; ages.len()]))),
+        ("share", Arc::new(Float32Array::from(vec![0.1; ages.len()]))),
+    ];
+    let batch = RecordBatch::try_from_iter(columns).unwrap();
+    let mut writer = arrow_ipc::writer::FileWriter::try_new(Vec::new(), &batch.schema()).unwrap();
+    writer.write(&batch).unwrap();
+    writer.into_inner().unwrap()
+}
+
+#[test]
+fn contract_checks_types_and_values_of_parquet_and_arrow() {
+    for (name, bytes) in [("d.parquet", parquet_with(&[4, -1])), ("d.arrow", arrow_with(&[4, -1]))] {
+        for (contract, expected) in [
+            (json!({"columns": {"age": {"type": "integer"}}, "rows": {"max": 2}}), ""),
+            (json!({"rows": {"min": 3}}), ": 2 rows, expected at least 3"),
+            (
+                json!({"columns": {"age": {"type": "int64"}}}),
+                ": column \"age\" has the type int32, not int64",
+            ),
+            (json!({"columns": {"age": {"min": 0}}}), ", row 2, column \"age\": -1 is below the minimum 0"),
+            (json!({"schema": {"required": ["b"]}}), ", row 1, column \"b\": the value is missing"),
+        ] {
+            assert_eq!(violation(&contract, &[(name, &bytes)]).replace(name, ""), expected, "{name}");
+        }
+        for length in [0, bytes.len() / 2] {
+            let found = violation(&json!({"rows": {"min": 0}}), &[(name, &bytes[..length])]);
+            assert!(found.contains("is not valid"), "{found}");
+        }
+    }
+    let others = json!({"columns": {"share": {"type": "float32", "max": 0.1}, "name": {"values": ["x"]}}});
+    assert_eq!(violation(&others, &[("d.feather", &arrow_with(&[1]))]), "");
+}
+
+#[test]
+fn contract_of_a_directory_covers_all_its_data_files() {
+    let mut files: Vec<(&str, &[u8])> =
+        vec![("d/0.csv", b"a\n1\n"), ("d/x/1.csv", b"a\n2\n"), ("d/_SUCCESS", b""), ("d/README.md", b"")];
+    assert_eq!(violation(&json!({"rows": {"min": 3}}), &files), "d: 2 rows, expected at least 3");
+    let small = json!({"columns": {"a": {"max": 1}}});
+    assert_eq!(
+        violation(&small, &files),
+        "d/x/1.csv, row 1 (line 2), column \"a\": 2 is above the maximum 1"
+    );
+    files.push(("d/state.json", b"{}"));
+    assert!(violation(&small, &files).contains("several formats"));
+    assert_eq!(violation(&json!({"format": "csv", "rows": {"max": 2}}), &files), "");
+    assert!(of(&small, "d.bin", "").contains("the name shows no format"));
+}
+
+#[test]
+fn contract_schema_is_never_read_through_a_link_out_of_the_workdir() {
+    let top = tempfile::tempdir().unwrap();
+    let workdir = top.path().join("work");
+    std::fs::create_dir(&workdir).unwrap();
+    std::fs::write(top.path().join("other.json"), r#"{"type": "object"}"#).unwrap();
+    std::os::unix::fs::symlink("../other.json", workdir.join("row.json")).unwrap();
+    let error = schema_in(&workdir, &SchemaSource::File("row.json".into())).err().unwrap();
+    assert!(error.contains("outside the workdir"), "{error}");
+}

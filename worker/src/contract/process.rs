@@ -1,0 +1,162 @@
+//! `muster contract-run`: runs the program of a task and, if it succeeds, the checks of its outputs.
+//!
+//! The shim signals each process of an attempt itself. This one ignores signals while the program runs, and
+//! ends as the program did, so a contract changes neither a stop nor an exit code.
+
+use super::output::{check, schema_in};
+use super::{PLAN, Promised, VERDICT, Verdict, one_line};
+use crate::shim::protocol::LaunchFailure;
+use muster_core::contract::schema::Schema;
+use muster_core::model::job_spec::{EXIT_ZERO_DONE, EXIT_ZERO_VARIABLE};
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
+
+/// Exit code if the files of the agent cannot be used.
+const UNUSABLE: i32 = 125;
+/// How long the output of a check is read after its end. A process that it has left may keep the pipe open.
+const OUTPUT_WITHIN: Duration = Duration::from_secs(1);
+
+/// Runs with these arguments: the directory of the attempt, then the program. Returns the exit code.
+pub fn run(mut args: impl Iterator<Item = OsString>) -> i32 {
+    // SAFETY: the call only has numbers and a text as arguments.
+    unsafe { libc::prctl(libc::PR_SET_NAME, c"muster-contract".as_ptr()) };
+    let root = PathBuf::from(args.next().unwrap_or_default());
+    supervise(&root, &args.collect::<Vec<_>>()).unwrap_or_else(|error| {
+        let _ = writeln!(io::stderr(), "muster: cannot check the contracts in {}: {error}", root.display());
+        UNUSABLE
+    })
+}
+
+fn supervise(root: &Path, argv: &[OsString]) -> io::Result<i32> {
+    let plan: Vec<Promised> = serde_json::from_slice(&std::fs::read(root.join(PLAN))?)?;
+    let mut file = File::options().write(true).open(root.join(VERDICT))?;
+    // Before the program, which may change the files of the workdir.
+    let workdir = PathBuf::from(std::env::var_os("MUSTER_WORKDIR").unwrap_or_default());
+    let schemas: Vec<_> = plan
+        .iter()
+        .map(|one| one.contract.schema.as_ref().map(|source| schema_in(&workdir, source)))
+        .collect();
+    set_signals(libc::SIG_IGN);
+    let verdict = match program(argv) {
+        Err(failure) => Verdict::Unstarted(failure),
+        Ok(status) if !status.success() => return Ok(end_as(status)),
+        Ok(_) => {
+            // If 0 is a success after a stop too, the checks may use the grace period.
+            if !std::env::var(EXIT_ZERO_VARIABLE).is_ok_and(|value| value == EXIT_ZERO_DONE) {
+                for signal in [libc::SIGTERM, libc::SIGINT] {
+                    // SAFETY: the call only changes this process.
+                    unsafe { libc::signal(signal, libc::SIG_DFL) };
+                }
+            }
+            let mut verdicts = plan.iter().zip(schemas).map(|(one, schema)| verdict(one, schema));
+            verdicts.find(|verdict| *verdict != Verdict::Holds).unwrap_or(Verdict::Holds)
+        }
+    };
+    file.write_all(&serde_json::to_vec(&verdict)?)?;
+    Ok(0)
+}
+
+/// Sets the action of all signals, except the one that waiting needs.
+fn set_signals(action: libc::sighandler_t) {
+    for signal in (1..=64).filter(|signal| *signal != libc::SIGCHLD) {
+        // SAFETY: the action is no handler, and the call fails for signals that cannot be changed.
+        unsafe { libc::signal(signal, action) };
+    }
+}
+
+/// A command whose process is like the first one of an attempt.
+fn command(program: &OsString) -> Command {
+    let mut command = Command::new(program);
+    // SAFETY: these calls are safe after fork.
+    unsafe {
+        command.pre_exec(|| {
+            set_signals(libc::SIG_DFL);
+            libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as libc::c_ulong);
+            libc::setsid();
+            Ok(())
+        });
+    }
+    command
+}
+
+fn program(argv: &[OsString]) -> Result<ExitStatus, LaunchFailure> {
+    let (name, arguments) = argv.split_first().ok_or(LaunchFailure::Empty)?;
+    command(name).args(arguments).status().map_err(|error| {
+        let program = name.to_string_lossy().into_owned();
+        match error.raw_os_error() {
+            Some(libc::EACCES | libc::EPERM | libc::EISDIR) => LaunchFailure::NotExecutable { program },
+            Some(libc::ENOENT) if program.contains('/') && Path::new(name).is_file() => {
+                LaunchFailure::NoInterpreter { program }
+            }
+            Some(libc::ENOENT | libc::ENOTDIR) => LaunchFailure::NotFound { program },
+            _ => LaunchFailure::System { step: "executing the program".into(), error: error.to_string() },
+        }
+    })
+}
+
+/// Returns the exit code of the program, or ends by the signal that ended it.
+fn end_as(status: ExitStatus) -> i32 {
+    let Some(signal) = status.signal() else { return status.code().unwrap_or(UNUSABLE) };
+    let none = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: the calls only change this process, and the pointer is valid.
+    unsafe {
+        libc::setrlimit(libc::RLIMIT_CORE, &none);
+        libc::signal(signal, libc::SIG_DFL);
+        libc::raise(signal);
+    }
+    128 + signal
+}
+
+fn verdict(promised: &Promised, schema: Option<Result<Schema, String>>) -> Verdict {
+    let Promised { name, path, contract } = promised;
+    if !path.exists() {
+        return Verdict::Missing(name.clone());
+    }
+    let checked = schema.transpose().and_then(|schema| check(path, contract, schema.as_ref()));
+    match checked.and_then(|()| contract.check.as_ref().map_or(Ok(()), |text| run_check(text, path))) {
+        Ok(()) => Verdict::Holds,
+        Err(violation) => Verdict::Violated { output: name.clone(), violation: one_line(&violation) },
+    }
+}
+
+/// Runs the command of a contract. The violation has the last line that it printed.
+fn run_check(text: &str, output: &Path) -> Result<(), String> {
+    let failed = |error: io::Error| format!("cannot run the check: {error}");
+    let mut shell = command(&"/bin/sh".into());
+    shell.args(["-c", text]).env("MUSTER_OUTPUT", output).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = shell.spawn().map_err(failed)?;
+    let errors = child.stderr.take().map(|pipe| copy(pipe, io::stderr()));
+    let others = child.stdout.take().map(|pipe| copy(pipe, io::stdout()));
+    let status = child.wait().map_err(failed)?;
+    let lines = [errors, others].map(|last| last.and_then(|last| last.recv_timeout(OUTPUT_WITHIN).ok()));
+    let end = match (status.code(), status.signal()) {
+        (Some(0), _) => return Ok(()),
+        (Some(code), _) => format!("exited with code {code}"),
+        (None, signal) => format!("was ended by signal {}", signal.unwrap_or_default()),
+    };
+    let said = lines.into_iter().flatten().find(|line| !line.is_empty());
+    Err(format!("the check {end}{}", said.map_or_else(String::new, |line| format!(": {line}"))))
+}
+
+/// Copies the output of a check to the log. The channel gets its last line with text.
+fn copy(pipe: impl Read + Send + 'static, mut log: impl Write + Send + 'static) -> mpsc::Receiver<String> {
+    let (sender, receiver) = mpsc::channel();
+    std::thread::spawn(move || {
+        let (mut pipe, mut line, mut last) = (BufReader::new(pipe), Vec::new(), Vec::new());
+        while pipe.by_ref().take(64 << 10).read_until(b'\n', &mut line).is_ok_and(|count| count > 0) {
+            let _ = log.write_all(&line).and_then(|()| log.flush());
+            if !line.trim_ascii().is_empty() {
+                std::mem::swap(&mut line, &mut last);
+            }
+            line.clear();
+        }
+        let _ = sender.send(String::from_utf8_lossy(last.trim_ascii()).into_owned());
+    });
+    receiver
+}
