@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 
 /// The files of the interfaces that clients may call. They are also served by reflection.
-const PUBLIC: [&str; 7] = [
+const PUBLIC: [&str; 8] = [
     "access.proto",
     "api.proto",
     "externalscaler.proto",
     "queue.proto",
+    "rerun.proto",
     "reservation.proto",
     "secret.proto",
     "usage.proto",

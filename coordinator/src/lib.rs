@@ -23,6 +23,7 @@ pub mod api;
 mod audit;
 pub mod autoscale;
 pub mod backup;
+mod cache_retention;
 mod checkpoint_gc;
 pub mod config;
 pub mod core_machine;

@@ -10,6 +10,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use muster_core::command::{Batch, Command, Placement, Report, ReportKind};
 use muster_core::model::attempt::Outcome;
+use muster_core::model::cache::CacheCommand;
 use muster_core::model::device_event::Judged;
 use muster_core::model::queue::{QueueChange, QueueSetting};
 use muster_core::model::secret::SecretChange;
@@ -71,6 +72,7 @@ pub fn weight(commands: &[Command]) -> usize {
                 let texts = new.workers.iter().chain(new.labels.keys()).chain(new.labels.values());
                 512 + new.reason.len() + texts.map(|text| text.len() + 4).sum::<usize>()
             }
+            Command::Cache(CacheCommand::LookUp { own, .. }) => 64 + own.len() * 50,
             Command::SetPoolLeases { leases } => 64 + leases.len() * 96,
             Command::ChangeSecret { change, .. } => 512 + secrets(change),
             _ => 512,

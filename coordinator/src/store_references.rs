@@ -12,5 +12,6 @@ pub fn manifests(job: &Job) -> impl Iterator<Item = BlobId> {
         indices.with_artifacts().flat_map(move |i| indices.artifacts(i)).map(|artifact| artifact.manifest)
     });
     let inputs = job.spec.commons.iter().flat_map(TaskCommon::pinned_inputs).filter_map(|i| i.manifest());
-    job.spec.workdir.into_iter().chain(artifacts).chain(inputs)
+    let code = job.spec.commons.iter().filter_map(TaskCommon::code_tree);
+    job.spec.workdir.into_iter().chain(code).chain(artifacts).chain(inputs)
 }

@@ -83,6 +83,14 @@ impl Needed {
     /// What the jobs need that have not ended before `limit`.
     #[must_use]
     pub fn of(state: &State, limit: SystemTime) -> Self {
+        let mut all = Self::without_old_results(state, limit);
+        all.manifests.extend(state.cached_manifests().map(|(_, manifest)| manifest));
+        all
+    }
+
+    /// What is needed once the results that no task has used since `limit` have left the cache.
+    #[must_use]
+    pub fn without_old_results(state: &State, limit: SystemTime) -> Self {
         let needed = state.jobs().filter(|job| {
             !job.state().is_terminal() || job.ended.is_none_or(|ended| time(ended.wall.0) >= limit)
         });
@@ -90,8 +98,14 @@ impl Needed {
         for job in needed {
             all.jobs.insert(job.id.0);
             all.manifests.extend(manifests(job));
+            // A rerun has yet to copy the results of the old job.
+            let old: BTreeSet<_> = job.spec.commons.iter().filter_map(|task| task.kept_from()).collect();
+            let old = old.into_iter().filter(|_| job.ended.is_none()).filter_map(|id| state.job(id));
+            all.manifests.extend(old.flat_map(manifests));
         }
         all.manifests.extend(state.catalog().versions().values().map(|version| version.manifest));
+        let cached = state.cached_manifests().filter(|(used, _)| time(used.0) >= limit);
+        all.manifests.extend(cached.map(|(_, manifest)| manifest));
         for attempt in state.live() {
             // Rank 0 of a gang may have stored its results already.
             all.manifests.extend(attempt.artifacts.iter().map(|artifact| artifact.manifest));

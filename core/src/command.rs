@@ -11,6 +11,7 @@ use crate::model::artifact::Artifact;
 use crate::model::attempt::{Outcome, StopReason};
 use crate::model::audit::AuditCommand;
 use crate::model::budget::{Budget, Scope};
+use crate::model::cache::CacheCommand;
 use crate::model::catalog::{CatalogChange, CollectionId};
 use crate::model::checkpoint::Saved;
 use crate::model::cluster_event::Happened;
@@ -421,4 +422,6 @@ pub enum Command {
         collection: CollectionId,
         change: Box<CatalogChange>,
     },
+    /// Looks up results in the cache, or forgets old ones.
+    Cache(CacheCommand),
 }

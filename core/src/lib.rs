@@ -29,6 +29,7 @@
 //! - `accounting`: the ledger of time and cost
 //! - `queues`: use, quotas and fair share of queues
 //! - `past`: past states, rebuilt from attempts and events
+//! - `rerun`: which tasks a rerun with changes affects
 //! - `api_types`: API documents
 //! - `version`: cluster versions for rolling upgrades
 
@@ -51,6 +52,7 @@ pub mod model;
 pub mod past;
 pub mod queues;
 pub mod reply;
+pub mod rerun;
 pub mod scheduler;
 pub mod spot;
 pub mod state;

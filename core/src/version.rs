@@ -108,6 +108,8 @@ pub const PROMISED_TIMES_ARE_KEPT: ClusterVersion = ClusterVersion(2);
 pub const DEFINITIONS: ClusterVersion = ClusterVersion(2);
 /// From this version on, outputs can have contracts, and rejected outputs are kept.
 pub const CONTRACTS: ClusterVersion = ClusterVersion(2);
+/// From this version on, tasks can reuse results and name their code.
+pub const CACHE: ClusterVersion = ClusterVersion(2);
 /// The newest version that this program supports.
 pub const CURRENT: ClusterVersion = ClusterVersion(2);
 
@@ -157,6 +159,7 @@ pub fn needed_by(command: &Command) -> ClusterVersion {
         Command::ChangeQueue { .. } | Command::Preempt { .. } => QUEUES,
         Command::ChangeReservation { .. } => RESERVATIONS,
         Command::ChargeMachine { .. } => UNJOINED_MACHINES_COST,
+        Command::Cache(_) => CACHE,
         Command::CountOutage => PROMISED_TIMES_ARE_KEPT,
         _ => FIRST,
     }

@@ -5,6 +5,7 @@
 use crate::api::access_client::AccessClient;
 use crate::api::api_client::ApiClient;
 use crate::api::queues_client::QueuesClient;
+use crate::api::reruns_client::RerunsClient;
 use crate::api::reservations_client::ReservationsClient;
 use crate::api::secrets_client::SecretsClient;
 use crate::api::usage_client::UsageClient;
@@ -33,6 +34,7 @@ pub struct Api {
     /// Users, roles, tokens, and the audit log.
     pub access: AccessClient<Connection>,
     pub queues: QueuesClient<Connection>,
+    pub reruns: RerunsClient<Connection>,
     pub reservations: ReservationsClient<Connection>,
     pub usage: UsageClient<Connection>,
     pub secrets: SecretsClient<Connection>,
@@ -232,6 +234,7 @@ impl Caller {
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
             queues: QueuesClient::with_interceptor(channel.clone(), headers.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
+            reruns: RerunsClient::with_interceptor(channel.clone(), headers.clone()),
             reservations: ReservationsClient::with_interceptor(channel.clone(), headers.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
             secrets: SecretsClient::with_interceptor(channel, headers)

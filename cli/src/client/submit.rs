@@ -11,6 +11,13 @@ use std::collections::HashMap;
 /// Maximum size of the JSON text in one message, bytes.
 const PART_BYTES: usize = 1 << 20;
 
+/// Settings of a submission that are no part of the job file.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct How {
+    pub hold: bool,
+    pub no_cache: bool,
+}
+
 /// Submits a job of the user, and prints the warnings of the server, such as a request that the cluster
 /// cannot satisfy. If the caller `follows` the job, Ctrl-C cancels it.
 ///
@@ -21,10 +28,10 @@ pub async fn submit(
     job: &str,
     workdir: Option<BlobId>,
     request_id: &str,
-    hold: bool,
+    how: How,
     follows: bool,
 ) -> Result<SubmitReply, Failure> {
-    let reply = send(client, job, workdir, request_id, hold).await?;
+    let reply = send(client, job, workdir, request_id, how).await?;
     // The warnings about the file were printed before the submission.
     for JobWarning { message, .. } in &reply.warnings {
         crate::output::talk(&format!("warning: {message}"));
@@ -82,9 +89,9 @@ pub async fn send(
     job: &str,
     workdir: Option<BlobId>,
     request_id: &str,
-    hold: bool,
+    how: How,
 ) -> Result<SubmitReply, Failure> {
-    let submitted = call(client, job, workdir, request_id, hold).await;
+    let submitted = call(client, job, workdir, request_id, how).await;
     submitted.map_err(|failure| {
         if client.may_have_effect(&failure) {
             unconfirmed_job(failure, request_id)
@@ -105,7 +112,7 @@ async fn call(
     job: &str,
     workdir: Option<BlobId>,
     request_id: &str,
-    hold: bool,
+    how: How,
 ) -> Result<SubmitReply, Failure> {
     let workdir = bytes::Bytes::from(workdir.map(|id| id.0.to_vec()).unwrap_or_default());
     let user = user();
@@ -117,7 +124,7 @@ async fn call(
                 first.params = HashMap::new();
                 first.user.clone_from(&user);
                 first.workdir.clone_from(&workdir);
-                first.hold = hold;
+                (first.hold, first.no_cache) = (how.hold, how.no_cache);
             }
             api.submit(tokio_stream::iter(parts)).await
         })

@@ -6,7 +6,7 @@ use crate::failure::Failure;
 const STATES: [&str; 6] = ["pending", "running", "succeeded", "failed", "cancelled", "held"];
 
 /// Options that a submission sets and a rerun keeps.
-const OF_SUBMISSION: [&str; 6] = ["--cpus", "--lease", "--env", "--param", "--priority", "--attempts"];
+const OF_SUBMISSION: [&str; 5] = ["--cpus", "--lease", "--env", "--priority", "--attempts"];
 
 /// The error for `argument`, which the command `verb` does not have. `None` for commands and
 /// arguments without a known replacement.
@@ -26,13 +26,13 @@ pub fn explained(verb: &str, argument: &str) -> Option<Failure> {
         }
         ("logs", "--since" | "--until", _) => "use --timestamps, or --tail N for the last lines".to_owned(),
         ("logs", "--lines", _) => "use --tail N for the last N lines".to_owned(),
-        ("rerun", "--time" | "--memory" | "--gpus", _) => format!(
+        ("rerun", "--time" | "--gpus", _) => format!(
             "run `muster update ID {option} VALUE`, then `muster rerun ID --failed`; the job keeps its checkpoints"
         ),
         ("rerun", _, _) if OF_SUBMISSION.contains(&option) => {
             let option = if option == "--attempts" { "`retry` in the job file" } else { option };
             format!(
-                "a rerun cannot change a job: submit a new one with {option}; it does not use the checkpoints \
+                "a rerun cannot change this: submit a new job with {option}; it does not use the checkpoints \
                  of this one"
             )
         }
@@ -62,14 +62,14 @@ mod tests {
             ("cancel --running", "`muster cancel` has no option --running", "use --state running"),
             ("logs 4 --failed", "`muster logs` has no option --failed", "`muster show ID --failed`"),
             (
-                "rerun 4 --failed --memory 1GiB",
-                "`muster rerun` has no option --memory",
-                "run `muster update ID --memory VALUE`, then `muster rerun ID --failed`",
+                "rerun 4 --failed --time 1h",
+                "`muster rerun` has no option --time",
+                "run `muster update ID --time VALUE`, then `muster rerun ID --failed`",
             ),
             (
                 "rerun 4 --failed --cpus 2",
                 "`muster rerun` has no option --cpus",
-                "a rerun cannot change a job",
+                "a rerun cannot change this",
             ),
             ("workers w1", "`muster workers` has no argument w1", "use `muster worker show w1`"),
             ("run --gpus -- true", "--gpus needs a value", "--gpus <GPUS>: Number of GPUs"),

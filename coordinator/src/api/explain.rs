@@ -93,6 +93,7 @@ impl Service {
                 blockers: first.blockers,
                 position: first.position,
                 smallest_change: first.smallest_change,
+                reuse: super::views::reuse::reasons(job, target),
                 tasks,
                 ..ExplainDoc::default()
             };

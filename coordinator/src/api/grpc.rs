@@ -12,6 +12,7 @@ mod logs;
 mod page;
 pub mod queues;
 pub mod reflection;
+pub mod reruns;
 pub mod reservations;
 pub mod secrets;
 pub mod timeout;
@@ -123,6 +124,7 @@ impl Grpc {
             job: first.job.to_vec(),
             format: Format::Json,
             hold: first.hold,
+            no_cache: first.no_cache,
         };
         let file = self.0.guard.job_file();
         file.add(submission.job.len()).map_err(ApiError::from)?;

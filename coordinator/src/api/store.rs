@@ -98,7 +98,11 @@ impl Service {
             ));
         }
         self.forward.catch_up().await?;
-        let look = |limit| self.forward.read(|state| Needed::of(state, limit));
+        if !dry_run {
+            crate::cache_retention::forget(&self.forward, age).await?;
+        }
+        let needed = if dry_run { Needed::without_old_results } else { Needed::of };
+        let look = |limit| self.forward.read(|state| needed(state, limit));
         Ok(prune(&self.store, age, dry_run, look).await?)
     }
 

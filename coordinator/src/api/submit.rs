@@ -42,6 +42,8 @@ pub struct Submission {
     /// The format of the job file.
     pub format: Format,
     pub hold: bool,
+    /// Whether tasks with `cache: true` run in any case.
+    pub no_cache: bool,
 }
 
 /// The result of a submission.
@@ -71,7 +73,7 @@ impl Service {
     /// # Errors
     /// Those of [`ApiError`]. No job was created.
     pub async fn submit(&self, submission: Submission) -> Result<Submitted, ApiError> {
-        let Submission { request, params, workdir, job, format, hold } = submission;
+        let Submission { request, params, workdir, job, format, hold, no_cache } = submission;
         let request = request.ok_or_else(|| {
             ApiError::BadRequest("the first message of a submission must contain the request".to_owned())
         })?;
@@ -79,13 +81,14 @@ impl Service {
         let run = self.run_facts(&request);
         let check = self.checker(job, format, params, workdir, run);
         let forward = self.forward.clone();
-        let (Checked { spec: resolved, warnings: file_warnings }, bytes) =
+        let (Checked { spec: mut resolved, warnings: file_warnings }, mut bytes) =
             tokio::task::spawn_blocking(move || {
                 let mut checked = check()?;
                 // The job keeps its secrets if its queue moves to another namespace.
                 let queue = &checked.spec.queue;
                 let namespace = forward.read(|state| state.access().namespace_of(queue).to_owned());
                 checked.spec.commons.iter_mut().for_each(|task| task.set_secrets_namespace(&namespace));
+                checked.spec.commons.iter_mut().for_each(|task| task.set_refresh(no_cache));
                 let bytes = SpecBytes::encode(&checked.spec);
                 Ok::<_, ApiError>((checked, bytes))
             })
@@ -107,6 +110,9 @@ impl Service {
             if !patiently(deadline(), look).await? {
                 return Err(ApiError::NoWorkdir);
             }
+        }
+        if self.resolve_code(&mut resolved).await? {
+            bytes = SpecBytes::encode(&resolved);
         }
         self.check_contracts(&resolved).await?;
         self.refuse_impossible(&resolved)?;
@@ -168,7 +174,7 @@ impl Service {
         }
     }
 
-    async fn propose_job(
+    pub(super) async fn propose_job(
         &self,
         request: &Request,
         spec: SpecBytes,

@@ -53,6 +53,7 @@ fn samples() -> Vec<Key> {
         Key::Login(text("l4f9a2c1")),
         Key::Queue(text("research")),
         Key::PastUse(text("night")),
+        Key::Cache(muster_core::model::cache::CacheKey::Lookup(JobId(2_401), TaskNo(2_402), 2_403)),
         Key::Reservation(text("fans")),
     ]
 }
@@ -100,7 +101,8 @@ fn golden_encoding_of_row_keys() {
             Queue,
             PastUse,
             Reservation,
-            Catalog
+            Catalog,
+            Cache
         },
         samples()
     );

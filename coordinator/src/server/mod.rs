@@ -17,6 +17,7 @@ use crate::api::estimates::Forecasts;
 use crate::api::grpc::access::AccessCalls;
 use crate::api::grpc::health::Probes;
 use crate::api::grpc::queues::QueueCalls;
+use crate::api::grpc::reruns::RerunCalls;
 use crate::api::grpc::reservations::ReservationCalls;
 use crate::api::grpc::secrets::SecretCalls;
 use crate::api::grpc::usage::UsageCalls;
@@ -360,6 +361,7 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
     let forward = Forward::new(node.clone(), proposer, peers, leadership, member, room);
     // Only a CA that was created together with its cluster has this setting.
     let is_upgraded = authority.get().is_none_or(|authority| !authority.record().isolates);
+    tokio::spawn(crate::cache_retention::run(forward.clone(), keep));
     tokio::spawn(versions::run(forward.clone(), is_upgraded));
     tokio::spawn(leaderless::run(forward.clone(), dir.clone()));
     tokio::spawn(outages::run(forward.clone(), clock));
@@ -490,6 +492,7 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
         .add_service(AccessCalls::server(service.clone()))
         .add_service(SecretCalls::server(service.clone()))
         .add_service(QueueCalls::server(service.clone()))
+        .add_service(RerunCalls::server(service.clone()))
         .add_service(ReservationCalls::server(service.clone()))
         .add_service(UsageCalls::server(service.clone()))
         .add_service(Grpc::server(service));

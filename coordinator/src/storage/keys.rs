@@ -4,6 +4,8 @@
 
 use muster_core::model::breaker::BreakerKey;
 use muster_core::model::budget::Scope;
+use muster_core::model::cache::CacheKey;
+use muster_core::model::cache_key::Digest;
 use muster_core::model::catalog::{CatalogKey, CollectionId};
 use muster_core::model::identity::IdentityKey;
 use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
@@ -40,6 +42,8 @@ const COLLECTION: u8 = 0x21;
 const ARTIFACT_VERSION: u8 = 0x22;
 const ARTIFACT_ALIAS: u8 = 0x23;
 const EVENTS: u8 = 0x1a;
+/// A second byte follows for the kind of row.
+const CACHE: u8 = 0x24;
 const ARCHIVED: u8 = 0x2a;
 const SECRETS_KEY: u8 = 0x2c;
 const SECRET: u8 = 0x2d;
@@ -135,6 +139,11 @@ pub fn encode(key: &Key) -> Vec<u8> {
         Key::SecretsKey => Bytes::of(SECRETS_KEY),
         // Names contain no zero byte.
         Key::Secret(id) => Bytes::of(SECRET).text(&id.namespace).text("\0").text(&id.name),
+        Key::Cache(CacheKey::Result(key)) => Bytes([&[CACHE, 0][..], &key.0[..]].concat()),
+        Key::Cache(CacheKey::Last(name)) => Bytes([&[CACHE, 1][..], &name.0[..]].concat()),
+        Key::Cache(CacheKey::Lookup(job, task, chunk)) => {
+            Bytes(vec![CACHE, 2]).long(job.0).short(task.0).short(u32::from(*chunk))
+        }
         Key::Login(id) => Bytes::of(LOGIN).text(id),
         Key::Queue(name) => Bytes::of(QUEUE).text(name),
         Key::PastUse(name) => Bytes::of(PAST_USE).text(name),
@@ -203,6 +212,14 @@ pub fn decode(bytes: &[u8]) -> Option<Key> {
         }
         USER => Key::User(text(rest)?),
         USER_TOKEN => Key::UserToken(text(rest)?),
+        CACHE => Key::Cache(match rest.split_first()? {
+            (0, key) => CacheKey::Result(Digest(key.try_into().ok()?)),
+            (1, name) => CacheKey::Last(Digest(name.try_into().ok()?)),
+            (2, numbers) if numbers.len() == 16 => {
+                CacheKey::Lookup(JobId(long(1)?), TaskNo(short(9)?), u16::try_from(short(13)?).ok()?)
+            }
+            _ => return None,
+        }),
         LOGIN => Key::Login(text(rest)?),
         QUEUE => Key::Queue(text(rest)?),
         PAST_USE => Key::PastUse(text(rest)?),
@@ -336,6 +353,9 @@ mod tests {
             Key::Catalog(CatalogKey::Collection(CollectionId::new("vision", "a/b"))),
             Key::Catalog(CatalogKey::Version(CollectionId::new("vision", "a/b"), 256)),
             Key::Catalog(CatalogKey::Alias(CollectionId::new("vision", "a/b"), "prod".into())),
+            Key::Cache(CacheKey::Result(Digest([7; 16]))),
+            Key::Cache(CacheKey::Last(Digest([7; 16]))),
+            Key::Cache(CacheKey::Lookup(job, task, 300)),
             Key::Archived(job),
             Key::SecretsKey,
             Key::Secret(SecretId { namespace: "vision".into(), name: "HF_TOKEN".into() }),

@@ -1,5 +1,6 @@
 //! API document that explains why a job waits.
 
+use super::cache::ReuseDoc;
 use super::past::PastDoc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -52,6 +53,9 @@ pub struct ExplainDoc {
     /// How the failed tasks ended, at most 20 of them, with one entry for each cause.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ends: Vec<EndDoc>,
+    /// Why tasks have reused results, or why not. At most 100 reasons.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reuse: Vec<ReuseDoc>,
 }
 
 /// How good the estimates of the answering member were.

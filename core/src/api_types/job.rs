@@ -126,6 +126,12 @@ pub struct TaskDoc {
     /// The indices that failed, at most the first 1,000. Empty for a task without an array.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed: Vec<u32>,
+    /// Number of indices that have the result of an earlier job, so that no attempt ran.
+    #[serde(default)]
+    pub reused: u64,
+    /// The jobs from which these results come, at most the newest 10.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reused_from: Vec<u64>,
     /// The requested index, if the ID names one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selected: Option<IndexDoc>,

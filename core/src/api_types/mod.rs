@@ -9,6 +9,7 @@
 mod access;
 mod artifact;
 mod audit_row;
+mod cache;
 mod checkpoint;
 mod cluster;
 mod cost;
@@ -44,6 +45,7 @@ pub use artifact::{
     ArtifactChangeDoc, ArtifactDoc, ArtifactInputDoc, ArtifactOriginDoc, ArtifactsDoc, CollectionDoc,
     LineageDoc, LineageEdgeDoc, LineageNodeDoc,
 };
+pub use cache::{AffectedDoc, RerunDoc, ReuseDoc};
 pub use checkpoint::{CheckpointDoc, CheckpointsDoc};
 pub use cluster::{ClusterDoc, MemberDoc, NoMajority};
 pub use cost::{BudgetDoc, BudgetsDoc, ClassesDoc, CostDoc, CostRowDoc};

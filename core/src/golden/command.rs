@@ -229,7 +229,8 @@ fn commands() -> Vec<(&'static str, Command)> {
             ChangeJob,
             ChangeReservation,
             CountOutage,
-            ChangeCatalog
+            ChangeCatalog,
+            Cache
         },
         [
             of_jobs(),
@@ -238,6 +239,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             identity::commands(),
             of_users(),
             vec![super::catalog::command()],
+            super::cache::commands(),
             secret::commands(),
             super::reservation::commands(),
             queue::commands()

@@ -51,6 +51,7 @@ pub fn keys() -> Vec<(&'static str, Key)> {
         Key::Login(text("l4f9a2c1")),
         Key::Queue(text("research")),
         Key::PastUse(text("night")),
+        Key::Cache(super::cache::key()),
         Key::Reservation(text("fans")),
     ];
     samples.extend(breaker_keys().into_iter().map(|(_, key)| Key::Breaker(key)));
@@ -95,7 +96,8 @@ pub fn keys() -> Vec<(&'static str, Key)> {
             Queue,
             PastUse,
             Reservation,
-            Catalog
+            Catalog,
+            Cache
         },
         samples
     )

@@ -8,6 +8,7 @@ mod access;
 mod attempt;
 mod basic;
 mod budget;
+mod cache;
 mod catalog;
 mod checkpoint;
 mod cluster_event;

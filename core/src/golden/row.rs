@@ -90,6 +90,7 @@ fn rows() -> Vec<(&'static str, Row)> {
             Box::new(job_row::job_row()),
             vec![JobNote { number: 931, at: stamp(932), verb: "requeue".to_owned(), text: "ada".to_owned() }],
         ),
+        Row::Cache(Box::new(super::cache::row())),
         Row::Reservation(Box::new(super::reservation::reservation())),
     ];
     variants!(
@@ -137,7 +138,8 @@ fn rows() -> Vec<(&'static str, Row)> {
             FleetOffers,
             ChangedJob,
             Reservation,
-            Catalog
+            Catalog,
+            Cache
         },
         samples
     )

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::cache;
 use super::container;
 use super::contract;
 use super::deadline;
@@ -115,6 +116,7 @@ impl<'a> Commons<'a> {
         if !uses.is_empty() {
             env.insert(SECRETS_VARIABLE.to_owned(), write_uses(&uses));
         }
+        cache::resolve(task, defaults, &mut env, faults);
         if let Some(lease_ms) = lease::resolve(task, defaults, faults) {
             env.insert(LEASE_VARIABLE.to_owned(), lease_ms.to_string());
         }

@@ -176,10 +176,14 @@ pub struct TaskFile {
     /// How close together the workers of a gang must be.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topology: Option<Box<TopologyFile>>,
-    /// Whether the outputs of an earlier equal task are reused. Not supported yet: a job with
-    /// `true` is rejected.
+    /// Whether the task reuses the outputs of an earlier one with the same name, command, code, inputs,
+    /// environment and image, instead of running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<bool>,
+    /// Files and directories of `workdir`. The task gets only these, and only these count for `cache`.
+    /// Default: the whole `workdir`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<Texts>,
     /// Container in which the task runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container: Option<Box<ContainerFile>>,
@@ -228,7 +232,7 @@ pub struct DefaultsFile {
     /// Default topology of gangs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topology: Option<TopologyFile>,
-    /// Default for the reuse of outputs. Not supported yet: a job with `true` is rejected.
+    /// Default for the reuse of outputs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<bool>,
     /// Container of tasks that have none of their own.

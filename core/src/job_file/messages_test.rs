@@ -117,18 +117,6 @@ fn constraint_on_a_label_gets_the_correct_notation() {
 }
 
 #[test]
-fn field_that_no_task_may_have_is_rejected_at_once() {
-    let refusal = "this version of Muster does not support `cache` yet";
-    let hint = "remove it, or set cache: false: the task runs each time in this version";
-    let task = "tasks: {a: {run: x}}";
-    assert_eq!(errors(&format!("cache: true\n{task}")), [format!("{refusal} / {hint}")]);
-    assert_eq!(
-        errors("tasks: {a: {run: x, cached: true}}"),
-        [format!("unknown field \"cached\" / `cache` is similar, but {refusal}: {hint}")]
-    );
-}
-
-#[test]
 fn field_that_is_not_available_is_rejected_whatever_its_value() {
     let job = |field: &str| format!("{field}\ntasks: {{a: {{run: x}}}}");
     let task = |field: &str| format!("tasks: {{a: {{run: x, {field}}}}}");
@@ -137,7 +125,6 @@ fn field_that_is_not_available_is_rejected_whatever_its_value() {
         ("schedule", job("schedule: {every: 1d}")),
         ("schedule", task("schedule: daily")),
         ("on", job("on: push")),
-        ("cache", task("cache: always")),
     ] {
         let found = errors(&text);
         let expected = format!("this version of Muster does not support `{name}` yet / remove it");

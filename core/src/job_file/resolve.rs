@@ -16,8 +16,8 @@ use super::template_numbers::NEEDS_NUMBER;
 use super::text::{explain_lookalikes, read_text};
 use super::value::{RunFile, WhenEnd};
 use super::{
-    array, catalog, graph, joined_lines, limits, names, params, rule_use, run_text, shell_use, slurm_use,
-    tree, unsupported, valid_rest, when_trial,
+    array, cache, catalog, graph, joined_lines, limits, names, new_params, params, rule_use, run_text,
+    shell_use, slurm_use, tree, unsupported, valid_rest, when_trial,
 };
 use crate::model::blob::BlobId;
 use crate::model::ids::TaskNo;
@@ -148,6 +148,8 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
         run.write(&mut spec);
     }
     spec.set_artifacts(&artifacts);
+    new_params::note_axes(file, &mut spec);
+    cache::complete(&mut spec).map_err(|error| SpecErrors(vec![error]))?;
     let faults = when_trial::faults(&spec);
     if !faults.is_empty() {
         return Err(SpecErrors(faults));

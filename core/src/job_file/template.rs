@@ -25,6 +25,7 @@ use super::written_values::{
 use crate::model::ids::{JobId, TaskNo};
 use crate::model::job_spec::{ArraySpec, Indices, JobSpec, JsonText, Run, TaskSpec};
 use crate::model::plain_text::{is_template, typed};
+use crate::model::reuse;
 use crate::model::run_facts::{RUN_FIELDS, RUN_VARIABLE, RunFacts};
 
 /// Fuel for one text. An operation costs 1, and so do 64 bytes that are created or copied. Four
@@ -164,7 +165,7 @@ impl Renderer {
         for (name, value) in
             spec.env.iter().filter(|(name, _)| !common.env.contains_key(*name)).chain(&common.env)
         {
-            if name != RUN_VARIABLE {
+            if name != RUN_VARIABLE && !reuse::is_setting(name) {
                 env.insert(name.clone(), text(&format!("env {name}"), value)?);
             }
         }

@@ -162,7 +162,6 @@ fn job_file_is_equal_in_yaml_json_and_toml() {
 fn unsupported_fields_are_reported_by_name() {
     let full = DIGITS
         .replace("defaults:", "budget: {usd: 25, on_exceed: hold}\nschedule: {cron: \"0 3 * * *\", timezone: Europe/Madrid, overlap: skip, backfill: {from: 2026-01-01}}\non: [{artifact: raw-images}, {job: ingest, when: succeeded}, {webhook: nightly}]\nnotify: [{webhook: \"https://x\", events: [failed, succeeded, budget]}]\ndefaults:")
-        .replace("data: {path: data.npz}", "data: {path: data.npz}\n    cache: true")
         .replace("workers: 1", "elastic: {min: 2, max: 8}\n    topology: {prefer: rack}\n    container: {image: pytorch.sif, runtime: apptainer}\n    secrets: [HF_TOKEN]");
     let errors = yaml(&full).expect_err("refused");
     let fields: Vec<&str> = errors
@@ -171,7 +170,7 @@ fn unsupported_fields_are_reported_by_name() {
         .filter(|e| e.code == SpecCode::Unsupported)
         .filter_map(|e| e.field.as_deref())
         .collect();
-    assert_eq!(fields, ["schedule", "on", "tasks.prepare.cache",]);
+    assert_eq!(fields, ["schedule", "on"]);
     assert_eq!(errors.0.len(), fields.len());
     assert_eq!(errors.0[0].line, Some(10));
 }

@@ -40,7 +40,6 @@ pub(super) fn refusal(path: &str, name: &str) -> Option<SpecError> {
     let hint = match name {
         "schedule" => "remove it and submit the job when it is due, for example from cron",
         "on" => "remove it and submit the job when its cause occurs",
-        "cache" => "remove it, or set cache: false: the task runs each time in this version",
         _ => return None,
     };
     let message = format!("this version of Muster does not support `{name}` yet");
@@ -52,7 +51,6 @@ pub(super) fn refusal(path: &str, name: &str) -> Option<SpecError> {
 pub(super) fn refused(path: &str, name: &str, value: &Kind) -> Option<SpecError> {
     let is_off = match value {
         Kind::Null => true,
-        Kind::Bool(truth) => name == "cache" && !truth,
         Kind::List(items) => name == "on" && items.is_empty(),
         _ => false,
     };
@@ -92,7 +90,6 @@ pub(super) fn scan(job: &JobFile) -> Found {
             // Only tasks can be gangs, so the defaults give no warning about this.
             gang: true,
             topology: false,
-            cache: d.cache,
             retry: d.retry.as_ref(),
         };
         rare.scan(&mut found, || "defaults".to_owned());
@@ -108,7 +105,6 @@ fn task_fields(name: &str, t: &TaskFile, defaults: Option<&DefaultsFile>, found:
     let rare = Rare {
         gang: t.elastic.is_some() || workers.is_some_and(|n| n > 1),
         topology: t.topology.is_some(),
-        cache: t.cache,
         retry: t.retry.as_deref(),
     };
     rare.scan(found, || format!("tasks.{name}"));
@@ -147,7 +143,6 @@ fn is_fixed(watch: &str) -> bool {
 struct Rare<'a> {
     gang: bool,
     topology: bool,
-    cache: Option<bool>,
     retry: Option<&'a RetryFile>,
 }
 
@@ -155,9 +150,6 @@ impl Rare<'_> {
     fn scan(&self, found: &mut Found, path: impl Fn() -> String) {
         if self.topology && !self.gang {
             found.warn(&path(), "topology", "`topology` has no effect on a task that runs on one worker");
-        }
-        if self.cache == Some(true) {
-            found.refuse(&path(), "cache");
         }
         if self.retry.and_then(|r| r.log_rules.as_ref()).is_some_and(|rules| !rules.is_empty()) {
             found.warn(&path(), "retry.log_rules", NO_LOG_RULES);

@@ -32,6 +32,7 @@ impl Leader {
         for when in delta.whens.drain(..) {
             self.conditions.on_due(when.job, when.task, when.facts);
         }
+        self.lookups.on_due(delta.lookups.drain(..));
         // 1. Compare with the view while it still shows the old state.
         let attempts = self.compare_attempts(&delta);
         let noticed = self.compare_workers(now, &delta);

@@ -26,6 +26,7 @@ mod leader_test;
 #[cfg(test)]
 mod lease_test;
 mod leases;
+mod lookups;
 mod missing_attempts;
 mod preemption;
 #[cfg(test)]

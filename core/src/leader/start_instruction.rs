@@ -67,14 +67,14 @@ impl Leader {
             cpu_milli: common.resources.cpu_milli,
             memory: common.resources.memory,
             disk: common.resources.disk,
-            workdir: spec.workdir,
+            workdir: common.code_tree().or(spec.workdir),
             inputs: live.inputs.clone(),
             // Only rank 0 of a gang has outputs.
             outputs: task
                 .outputs()
                 .iter()
                 .filter(|_| rank == 0)
-                .map(|o| (o.name.to_string(), o.path.to_string()))
+                .map(|o| (o.name.to_string(), common.ordered_path(&o.name, &o.path)))
                 .collect(),
             restart_count: attempt.number - 1,
             resume: resume(live, rank)?,

@@ -7,6 +7,7 @@ use super::gpu::{ForeignProcesses, GpuHealth, IdleGpus};
 use super::instruction::Instruction;
 use super::io::{Input, Output};
 use super::leases::{Heartbeat, Leases};
+use super::lookups::Lookups;
 use super::missing_attempts::MissingAttempts;
 use super::preemption::Preemption;
 use super::proposals::Proposals;
@@ -42,6 +43,7 @@ pub struct Leader {
     pub(super) silences: Silences,
     pub(super) reports: Reports,
     pub(super) conditions: Conditions,
+    pub(super) lookups: Lookups,
     pub(super) timeouts: Timeouts,
     pub(super) missing: MissingAttempts,
     pub(super) proposals: Proposals,
@@ -201,6 +203,7 @@ impl Leader {
         let tick = self.tick(now);
         let mut commands = if self.lacks_majority { Vec::new() } else { self.due(now, tick) };
         commands.extend(self.conditions.resolve(&self.view));
+        commands.extend(self.lookups.take_commands(&self.view, &self.renderer));
         let waits_for_plan = self.must_plan && self.view.has_ready();
         let cycle = Cycle { now, tick, term, view: &self.view, waits_for_plan };
         self.scaling.run(cycle, &mut commands, &mut outputs);

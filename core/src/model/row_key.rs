@@ -2,6 +2,7 @@
 
 use super::breaker::BreakerKey;
 use super::budget::Scope;
+use super::cache::CacheKey;
 use super::catalog::CatalogKey;
 use super::identity::IdentityKey;
 use super::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
@@ -82,4 +83,6 @@ pub enum Key {
     Reservation(String),
     /// A collection of artifacts, a version or an alias.
     Catalog(CatalogKey),
+    /// A row of the cache of results.
+    Cache(CacheKey),
 }

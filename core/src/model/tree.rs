@@ -6,6 +6,7 @@
 //! nothing is written through a link.
 
 mod list;
+mod select;
 pub mod times;
 
 pub use list::{Manifest, PART_BYTES};

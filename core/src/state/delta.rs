@@ -38,6 +38,8 @@ pub struct Delta {
     pub live: Vec<(Token, Option<LiveDelta>)>,
     pub workers: Vec<(WorkerId, Option<Worker>)>,
     pub whens: Vec<WhenDelta>,
+    /// Chunks of the indices of tasks that have to be looked up in the cache.
+    pub lookups: Vec<(JobId, TaskNo, u16)>,
     /// Signals to send now. The delta of the whole state has none.
     pub signals: Vec<SignalOrder>,
     /// Run time that the newest checkpoint preserves, ms. Only for indices with a deadline or with time
@@ -173,7 +175,7 @@ impl State {
         for job in self.jobs().filter(|j| j.open > 0 || j.live > 0) {
             delta.jobs.push(self.job_delta(job.id));
             for no in 0..job.tasks().len() as u32 {
-                if matches!(job.task(TaskNo(no)).phase, Phase::Open | Phase::Asking) {
+                if matches!(job.task(TaskNo(no)).phase, Phase::Open | Phase::Asking | Phase::Looking(_)) {
                     self.task_delta(job.id, TaskNo(no), &mut delta);
                 }
             }
@@ -231,6 +233,12 @@ impl State {
         }
         if run.phase == Phase::Asking {
             delta.whens.push(WhenDelta { job: id, task: no, facts: self.when_facts(id) });
+        }
+        if let Phase::Looking(chunk) = run.phase
+            && !job.held
+            && !run.held
+        {
+            delta.lookups.push((id, no, chunk));
         }
         match delta.tasks.last_mut() {
             Some(before)

@@ -17,6 +17,9 @@ mod audit_test;
 mod breaker_test;
 #[cfg(test)]
 mod budget_test;
+mod cache;
+#[cfg(test)]
+mod cache_test;
 mod catalog;
 #[cfg(test)]
 mod checkpoint_test;

@@ -99,6 +99,7 @@ impl State {
                 (self.secrets.key.number > 0).then(|| Row::SecretsKey((*self.secrets.key).clone()))
             }
             Key::Secret(id) => self.secrets.all.get(id).map(|s| Row::Secret(Box::new(s.clone()))),
+            Key::Cache(key) => self.cache_row(*key).map(|row| Row::Cache(Box::new(row))),
             Key::Login(id) => self.access.logins.get(id).cloned().map(Row::Login),
             Key::Queue(name) => self.queues.row(name).map(Row::Queue),
             Key::PastUse(name) => self.queues.past.get(name).copied().map(Row::PastUse),
@@ -237,6 +238,11 @@ impl State {
             }
             (Key::Catalog(inner), Row::Catalog(row)) => {
                 if !self.catalog.restore(inner, row) {
+                    return Err(RestoreError::WrongKind { key });
+                }
+            }
+            (Key::Cache(inner), Row::Cache(row)) => {
+                if !self.restore_cache(inner, *row) {
                     return Err(RestoreError::WrongKind { key });
                 }
             }

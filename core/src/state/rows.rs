@@ -13,6 +13,7 @@ use crate::model::attempt::{Attempt, Cause};
 use crate::model::audit::{AuditHead, AuditRow};
 use crate::model::breaker::Breaker;
 use crate::model::budget::BudgetRow;
+use crate::model::cache::CacheRow;
 use crate::model::catalog::CatalogRow;
 use crate::model::checkpoint::Checkpoint;
 use crate::model::cluster_event::ClusterEvent;
@@ -95,6 +96,7 @@ pub enum Row {
     ChangedJob(Box<JobRow>, Vec<JobNote>),
     Reservation(Box<Reservation>),
     Catalog(CatalogRow),
+    Cache(Box<CacheRow>),
 }
 
 impl Row {

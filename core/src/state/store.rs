@@ -3,6 +3,7 @@
 use super::access::Access;
 use super::archive::{ArchivedJob, Ranked};
 use super::audit::Audit;
+use super::cache::Cache;
 use super::catalog::Catalog;
 use super::cluster_events::Seen;
 use super::identity::Identities;
@@ -60,6 +61,7 @@ pub struct State {
     pub(super) identities: Identities,
     pub(super) access: Access,
     pub(super) audit: Audit,
+    pub(super) cache: Cache,
     pub(super) secrets: Secrets,
     pub(super) catalog: Catalog,
     pub(super) queues: Queues,
@@ -376,6 +378,7 @@ impl State {
         keys.extend(self.identities.keys().map(Key::Identity));
         keys.extend(self.access.keys());
         keys.extend((*self.audit.head != AuditHead::default()).then_some(Key::Audit));
+        keys.extend(self.cache.keys());
         keys.extend(self.secrets.keys());
         keys.extend(self.catalog.keys());
         keys.extend(self.queues.keys());
@@ -415,6 +418,7 @@ impl State {
         keys.extend(self.identities.take_changed().into_iter().map(Key::Identity));
         keys.extend(self.access.take_changed());
         keys.extend(self.audit.head.take_changed().then_some(Key::Audit));
+        keys.extend(self.cache.take_changed());
         keys.extend(self.secrets.take_changed());
         keys.extend(self.catalog.take_changed());
         keys.extend(self.queues.take_changed());

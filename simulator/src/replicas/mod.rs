@@ -209,6 +209,7 @@ fn first_phase(spec: &JobSpec, no: TaskNo) -> Phase {
     match spec.task(no) {
         Some(task) if !task.needs.is_empty() => Phase::Waiting,
         Some(task) if task.when().is_some() => Phase::Asking,
+        Some(task) if spec.common(task).looks_up() => Phase::Looking(0),
         _ => Phase::Open,
     }
 }

@@ -103,6 +103,7 @@ fn grpc_reflection_replaces_the_proto_files() {
         "muster.api.v1.Access",
         "muster.api.v1.Api",
         "muster.api.v1.Queues",
+        "muster.api.v1.Reruns",
         "muster.api.v1.Reservations",
         "muster.api.v1.Secrets",
         "muster.api.v1.Usage",

@@ -12,6 +12,7 @@ use crate::isolation::with_rights_of;
 use crate::logs::LogFile;
 use muster_core::model::artifact::Artifact;
 use muster_core::model::attempt::Outcome;
+use muster_core::model::reuse::WITHOUT_TIMES;
 use muster_failpoint::{Point, pass};
 use remarks::Remarks;
 use std::path::Path;
@@ -69,7 +70,7 @@ pub async fn collect(
         remarks.add(name, &stored.warnings);
         pass(Point::CollectAfter);
         if !stored.warnings.iter().any(Warning::is_loss) {
-            collected.whole.push(path.clone());
+            collected.whole.push(plain(path).to_owned());
         }
         let (manifest, size) = (stored.manifest, stored.tree.size());
         collected.artifacts.push(Artifact { name: name.clone(), manifest, size });
@@ -84,7 +85,8 @@ async fn packed(
     below: &str,
     changing_since: Option<SystemTime>,
 ) -> Result<Packed, Outcome> {
-    let (top, path) = (out.to_owned(), below.to_owned());
+    let (top, path) = (out.to_owned(), plain(below).to_owned());
+    let has_times = path == below;
     // An output can be a link to any place. The bytes that are read later must have the same hash.
     let pack = move || {
         with_rights_of(&top, || {
@@ -99,6 +101,7 @@ async fn packed(
                 None => pack_output(&top, &path),
                 Some(since) => repack_output(&top, &path, since),
             };
+            let packed = if has_times { packed } else { packed.and_then(|all| Ok(all.without_times()?)) };
             packed.map_err(|error| match error {
                 BlobError::Absent { .. } => broken_link(&top, &path),
                 error => Some(error.to_string()),
@@ -111,6 +114,11 @@ async fn packed(
         Ok(Err(Some(reason))) => Err(Outcome::ContractOutput(format!("{name}: {reason}"))),
         Err(error) => Err(Outcome::Launch(format!("output {name}: {error}"))),
     }
+}
+
+/// The path of an output as in the job file.
+fn plain(below: &str) -> &str {
+    below.strip_prefix(WITHOUT_TIMES).unwrap_or(below)
 }
 
 /// Names the broken link that the output `below` is or lies behind. `None` if there is no such link.

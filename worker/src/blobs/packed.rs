@@ -62,6 +62,16 @@ impl Packed {
         }
     }
 
+    /// The same tree without modification times, so that its manifest depends only on its content.
+    ///
+    /// # Errors
+    /// [`BadTree`] if the list of files is too long.
+    pub fn without_times(mut self) -> Result<Self, BadTree> {
+        let (chunks, times) = (self.tree.chunks(), vec![None; self.times.len()]);
+        self.blobs.retain(|id, _| chunks.contains(id));
+        Self::new(self.tree, times, self.blobs, self.warnings)
+    }
+
     /// One tree with the entries of both. An entry of `added` replaces one with the same path. The
     /// times of `added` have no meaning, because Muster wrote its files just now.
     ///

@@ -21,6 +21,7 @@ use crate::isolation::Account;
 use crate::shim::protocol::LaunchFailure;
 use muster_core::contract::{CONTRACTS_VARIABLE, Contract, Contracts};
 use muster_core::leader::instruction::LaunchOrder;
+use muster_core::model::reuse::WITHOUT_TIMES;
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{OpenOptionsExt, fchown};
@@ -74,6 +75,7 @@ pub fn around(
     let muster = muster.ok_or_else(|| io::Error::other("the path of the program `muster` is unknown"))?;
     let mut contracts: Contracts = serde_json::from_str(text)?;
     let promised = |(name, path): &(String, String)| {
+        let path = path.strip_prefix(WITHOUT_TIMES).unwrap_or(path);
         Some(Promised { name: name.clone(), path: out.join(path), contract: contracts.remove(name)? })
     };
     let plan: Vec<Promised> = order.outputs.iter().filter_map(promised).collect();

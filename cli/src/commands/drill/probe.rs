@@ -37,7 +37,7 @@ pub async fn probe(mut client: Client, drill: &str, alone: bool, done: &Cell<boo
     let mut report = Report::default();
     let mut last = Instant::now();
     while !done.get() {
-        match crate::client::submit::send(&mut client, &job, None, &id, false).await {
+        match crate::client::submit::send(&mut client, &job, None, &id, Default::default()).await {
             Ok(reply) => {
                 report.acknowledged += 1;
                 report.jobs.insert(reply.job);

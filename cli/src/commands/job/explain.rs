@@ -139,6 +139,7 @@ fn text(doc: &ExplainDoc) -> String {
             None => of_task(&mut out, task, "is"),
         }
     }
+    out.push_str(&super::reuse::reasons(&doc.reuse));
     estimate::chain(&mut out, &doc.chain);
     estimate::past(&mut out, doc.past_estimates.as_ref());
     out

@@ -19,6 +19,8 @@ pub mod ps;
 pub mod release;
 pub mod requeue;
 pub mod rerun;
+mod rerun_from;
+mod reuse;
 pub mod run;
 pub mod show;
 mod show_parts;

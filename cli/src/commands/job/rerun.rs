@@ -1,5 +1,6 @@
 //! `muster rerun ID --failed`: runs failed, skipped and cancelled indices again.
 
+use super::rerun_from::Changes;
 use crate::args::Global;
 use crate::client::Client;
 use crate::client::job_name::resolve_for_change;
@@ -22,15 +23,22 @@ const TASKS_MAX: usize = 10;
 ///
 /// Succeeded indices are kept, except in tasks that depend on an index that runs again: their inputs
 /// change, so they run again too.
+///
+/// With changes instead of --failed, the rerun is a new job, whose ID is printed on stdout. It runs what
+/// failed or is affected by a change, and reuses the results of all other tasks.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Example:\n  muster rerun 42 --failed")]
+#[command(
+    after_help = "Examples:\n  muster rerun 42 --failed\n  muster rerun 42 --param epochs=5\n  muster rerun 42 --from train --memory 32GiB --workdir ."
+)]
 pub struct Args {
-    /// Rerun only what did not succeed. Required, so that the command cannot be mistaken for a
-    /// rerun of the whole job.
-    #[arg(long, required = true)]
+    /// Rerun only what did not succeed, in the same job. Required without changes, so that the command
+    /// cannot be mistaken for a rerun of the whole job.
+    #[arg(long, required_unless_present_any = ["from", "params", "memory", "workdir", "no_cache"])]
     failed: bool,
     #[command(flatten)]
     mutate: MutateArgs,
+    #[command(flatten)]
+    changes: Changes,
 }
 
 /// The tasks that the user named, by job. Empty for the whole job.
@@ -40,6 +48,15 @@ impl Args {
     /// # Errors
     /// As for [`mutate`].
     pub async fn run(mut self, global: &Global) -> Done {
+        if !self.failed {
+            return self.changes.run(&self.mutate, global).await;
+        }
+        if self.changes != Changes::default() {
+            return Err(Failure::usage("--failed reruns the job as it is, so it takes no changes").hint(
+                "leave out --failed for a new job with the changes; for more memory with the same \
+                 checkpoints, run `muster update ID --memory SIZE`, then `muster rerun ID --failed`",
+            ));
+        }
         // The code below needs the numbers of the jobs.
         resolve_for_change(global, &mut self.mutate.ids, Verb::Rerun).await?;
         let named = named(&self.mutate.ids);

@@ -179,7 +179,7 @@ impl Args {
         };
         // 3. Submit the job. An interrupt waits for its ID, because the job may already exist.
         let json = file.to_json();
-        let submitting = submit::submit(&mut client, &json, workdir, &id, false, !detach);
+        let submitting = submit::submit(&mut client, &json, workdir, &id, submit::How::default(), !detach);
         let submitted = with_id(submitting, &mut interrupts).await;
         let submitted = submitted.map_err(|failure| {
             if client.may_have_effect(&failure) { or_cancel(failure, name.as_deref()) } else { failure }

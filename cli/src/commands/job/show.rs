@@ -220,6 +220,7 @@ fn job_text(job: &JobDoc, now_ms: i64) -> String {
         Table::new(&["TASK", "*STATE", ">DONE", ">ATTEMPTS", "~LAST", "~WORKERS", "~NEEDS", "~REASON"]);
     for task in &job.tasks {
         let last = decisive_attempt(task);
+        let why = task.reason.as_deref().or(task.blocker.as_deref()).map(localized);
         table.row([
             task.name.clone(),
             task.state.clone(),
@@ -231,7 +232,7 @@ fn job_text(job: &JobDoc, now_ms: i64) -> String {
             .unwrap_or_default(),
             workers(task),
             joined(&task.needs.iter().map(|n| n.task.as_str()).collect::<Vec<_>>()),
-            task.reason.as_deref().or(task.blocker.as_deref()).map(localized).unwrap_or_default(),
+            why.or_else(|| super::reuse::origin(task)).unwrap_or_default(),
         ]);
     }
     out.push_str(&table.render());
@@ -339,6 +340,7 @@ fn task_text(heading: &str, job: &JobDoc, task: &TaskDoc, devices: &Devices, now
     }
     let run = task.selected.as_ref().map_or(&task.run, |selected| &selected.run);
     out.push_str(&command(run));
+    out.extend(super::reuse::origin(task).map(|origin| origin + "\n"));
     if let Some(requests) = &task.requests {
         let _ = writeln!(out, "{}", visible(requests));
     }

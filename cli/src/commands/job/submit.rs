@@ -35,6 +35,9 @@ pub struct Args {
     /// Submit the job held: it does not start before `muster release`.
     #[arg(long)]
     hold: bool,
+    /// Run the tasks with `cache: true` in any case. Their results replace those in the cache.
+    #[arg(long)]
+    no_cache: bool,
     /// Request ID: repeated calls with the same one and the same job return the same job. Only with
     /// a single FILE.
     #[arg(long, value_name = "ID")]
@@ -91,7 +94,8 @@ impl Args {
             };
             let id = request_id(self.request_id.as_deref());
             let hold = self.hold || job.hold;
-            let submitted = submit::submit(&mut client, &job.json, workdir, &id, hold, false).await;
+            let how = submit::How { hold, no_cache: self.no_cache };
+            let submitted = submit::submit(&mut client, &job.json, workdir, &id, how, false).await;
             let reply = submitted.map_err(|failure| {
                 let is_one_of_many = self.files.len() > 1 && client.may_have_effect(&failure);
                 if is_one_of_many { alone(failure, file, &id) } else { failure }

@@ -23,15 +23,19 @@ impl Service {
         versions::require(&self.forward, CONTRACTS).await?;
         let (mut commons, mut sources, mut schemas) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
         for task in spec.tasks.iter().filter(|task| commons.insert(task.common)) {
+            let Some(files) = spec.common(task).code_tree().or(spec.workdir) else { continue };
             for (name, contract) in contracts_of(spec.common(task)) {
-                let new = contract.schema.filter(|source| sources.insert(format!("{source:?}")));
-                schemas
-                    .extend(new.map(|source| (format!("tasks.{}.outputs.{name}.schema", task.name), source)));
+                let new = contract.schema.filter(|source| sources.insert((files, format!("{source:?}"))));
+                let field = format!("tasks.{}.outputs.{name}.schema", task.name);
+                schemas.extend(new.map(|source| (files, field, source)));
             }
         }
-        let Some(workdir) = spec.workdir.filter(|_| !schemas.is_empty()) else { return Ok(()) };
-        let tree = self.tree(workdir).await?;
-        for (field, source) in schemas {
+        schemas.sort_by_key(|(files, ..)| *files);
+        let (mut read, mut tree) = (None, Tree::default());
+        for (files, field, source) in schemas {
+            if read.replace(files) != Some(files) {
+                tree = self.tree(files).await?;
+            }
             if let Some(reason) = self.schema_fault(&tree, source).await? {
                 return Err(ApiError::Spec(SpecError::at(SpecCode::InvalidValue, field, reason).into()));
             }
@@ -68,7 +72,11 @@ impl Service {
                 Some((own, EntryKind::File { chunks, .. })) if *own == path => self.joined(chunks).await?,
                 // Only the client and the worker know where a link leads.
                 Some((_, EntryKind::Symlink { .. })) => return Ok(None),
-                _ => return Ok(Some(format!("the shipped workdir has no file {path}; it may be ignored"))),
+                _ => {
+                    return Ok(Some(format!(
+                        "the shipped workdir has no file {path}; it may be ignored, or not in `code`"
+                    )));
+                }
             };
             known.1.insert(path, bytes);
         }

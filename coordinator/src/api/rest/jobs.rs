@@ -77,6 +77,9 @@ struct How {
     /// Submit the job on hold: it does not start before it is released.
     #[serde(default)]
     hold: bool,
+    /// Tasks with `cache: true` run in any case. Their results replace those in the cache.
+    #[serde(default)]
+    no_cache: bool,
     /// The working directory: an ID from `PUT /v1/workdirs`.
     #[schemars(regex(pattern = "^[0-9a-f]{64}$"))]
     workdir: Option<String>,
@@ -385,7 +388,15 @@ async fn submit_job(
     let file = service.guard.job_file();
     let job: Vec<u8> = read_body(file.count(request), &()).await?.into();
     let sent = Sent::of(&job, format)?;
-    let submission = Submission { request: Some(call), params, workdir, job, format, hold: how.hold };
+    let submission = Submission {
+        request: Some(call),
+        params,
+        workdir,
+        job,
+        format,
+        hold: how.hold,
+        no_cache: how.no_cache,
+    };
     let done = service.submit(submission).await.map_err(|error| match error {
         ApiError::Spec(errors) => sent.explain(Problem::from(ApiError::Spec(errors.clone())), &errors),
         error => error.into(),

@@ -46,6 +46,7 @@ mod pools;
 mod problem;
 mod publish;
 mod query;
+mod rerun;
 mod session;
 mod transfer;
 mod undeclared;
@@ -86,6 +87,7 @@ fn api() -> Api {
         indices::routes,
         changes::routes,
         job_change::routes,
+        rerun::routes,
         logs::routes,
         outputs::routes,
         publish::routes,

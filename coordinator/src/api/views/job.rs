@@ -268,6 +268,7 @@ fn task_doc<'a>(
         notes: advice(state, job, no, state.tick()),
         ..brief_doc(state, job, no)
     };
+    super::reuse::mark(&mut doc, job, no, wanted.filter(|at| at.task == no).map(|at| at.index));
     doc.notes.extend(saving::notes(state, job, no, listed.iter()));
     // An attempt that has just ended may be in the history and in the state.
     let live: BTreeSet<Token> = state.live_of_task(job.id, no).map(|attempt| attempt.token).collect();

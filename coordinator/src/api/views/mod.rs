@@ -14,6 +14,7 @@ mod left_saves;
 mod outputs;
 mod pools;
 mod queues;
+pub(super) mod reuse;
 mod saving;
 mod task_page;
 mod timeline;

@@ -33,6 +33,7 @@ pub(super) static RULES: &[Rule] = &[
     change(&["hold"], SUBMIT, &["Api/Hold", "POST /v1/jobs/{id}/hold", "POST /v1/jobs/hold"]),
     change(&["release"], SUBMIT, &["Api/Release", "POST /v1/jobs/{id}/release", "POST /v1/jobs/release"]),
     change(&["rerun"], SUBMIT, &["Api/Rerun", "POST /v1/jobs/{id}/rerun", "POST /v1/jobs/rerun"]),
+    change(&[], SUBMIT, &["Reruns/RerunFrom", "POST /v1/jobs/{id}/rerun-from"]),
     change(&["update"], SUBMIT, &["Api/Update", "POST /v1/jobs/{id}/update"]),
     change(&["requeue"], SUBMIT, &["Api/Requeue", "POST /v1/jobs/{id}/requeue"]),
     change(&["signal"], SUBMIT, &["Api/Signal", "POST /v1/jobs/{id}/signal"]),

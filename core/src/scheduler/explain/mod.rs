@@ -395,6 +395,7 @@ fn of_job(
     match run.phase {
         Phase::Waiting => return Some((parents(cluster, job, no), None)),
         Phase::Asking => return one("the `when:` condition is being evaluated".to_owned()),
+        Phase::Looking(_) => return one("earlier results are being looked up".to_owned()),
         Phase::Open | Phase::Done(_) => {}
     }
     let count = |state| run.indices.count(state);

@@ -23,9 +23,12 @@ impl<'a> Progress<'a> {
         Self { dags, succeeded: BTreeMap::new(), parents: BTreeMap::new(), waiting: waiting.collect() }
     }
 
-    /// The tasks that only wait for their condition.
+    /// The tasks that only wait for their condition, or for a lookup in the cache.
     pub fn asking(&self) -> Vec<TaskDelta> {
-        let of_job = |job: &Job| tasks_in(job, Phase::Asking).map(|no| opened(job, no)).collect::<Vec<_>>();
+        let of_job = |job: &Job| {
+            let asking = tasks_in(job, Phase::Asking).chain(tasks_in(job, Phase::Looking(0)));
+            asking.map(|no| opened(job, no)).collect::<Vec<_>>()
+        };
         self.dags.values().flat_map(of_job).collect()
     }
 

@@ -68,7 +68,8 @@ impl Snapshot {
         snapshot.settle();
         let (spec, user) = (Some(job.spec.clone()), job.user.clone());
         let added = JobDelta { id: job.id, spec, held: false, submitted: self.now, user };
-        let open = tasks_in(job, Phase::Open).map(|no| opened(job, no));
+        let open =
+            tasks_in(job, Phase::Open).chain(tasks_in(job, Phase::Looking(0))).map(|no| opened(job, no));
         let delta = Delta { tick: self.now, jobs: vec![added], tasks: open.collect(), ..Delta::default() };
         snapshot.view.learn(delta);
         snapshot.count(job);
@@ -103,7 +104,11 @@ impl Snapshot {
         if pending > 0 {
             self.gangs += job.spec.commons.iter().filter(|common| common.gang.is_some()).count() as u64;
         }
-        if job.tasks().iter().any(|run| matches!(run.phase, Phase::Waiting | Phase::Asking)) {
+        if job
+            .tasks()
+            .iter()
+            .any(|run| matches!(run.phase, Phase::Waiting | Phase::Asking | Phase::Looking(_)))
+        {
             self.dags.insert(job.id, job.clone());
         }
     }

@@ -123,6 +123,9 @@ impl Apply<'_> {
         if next.state == IndexState::Succeeded && !artifacts.is_empty() {
             self.events.extend(self.state.publish_outputs(at, Some((attempt.number, token)), self.stamp));
         }
+        if next.state == IndexState::Succeeded {
+            self.store_result(&attempt, artifacts);
+        }
         if next.state == IndexState::Failed {
             self.note_failure(at.job, &cause);
         }

@@ -4,6 +4,7 @@
 mod access;
 mod breaker;
 mod budget;
+mod cache;
 mod catalog;
 mod checkpoint;
 mod device;
@@ -212,6 +213,7 @@ impl Apply<'_> {
             Command::IdleAttempts { tokens, action, after_ms } => {
                 self.idle_attempts(tokens, *action, *after_ms)
             }
+            Command::Cache(change) => self.change_cache(change),
             Command::CountOutage => self.count_outage(),
             Command::Settle => self.look_at_budgets(),
             Command::SetVersion { version } => {

@@ -5,6 +5,7 @@ use super::{Answer, Apply};
 use crate::event::Event;
 use crate::model::attempt::Attempt;
 use crate::model::ids::{Token, WorkerId};
+use crate::model::time::Wall;
 use crate::model::worker::{Incarnation, WorkerState};
 use crate::reply::Reply;
 use crate::state::State;
@@ -49,6 +50,8 @@ impl Apply<'_> {
             self.state.members.edit().admissions.clear();
         }
         self.forget_identities();
+        // The old cluster may have deleted their files since the backup.
+        self.forget_cached(Wall(i64::MAX));
         Ok(Reply::Done)
     }
 

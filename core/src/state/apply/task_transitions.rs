@@ -30,8 +30,19 @@ impl Apply<'_> {
         }
     }
 
-    /// Opens the task, so that its indices may be placed.
+    /// Opens the task, after the lookup of earlier results if it can reuse any.
     pub(super) fn open(&mut self, id: JobId, no: TaskNo) {
+        let Some(job) = self.state.jobs.get_mut(id) else { return };
+        if job.common(no).looks_up() {
+            job.task_mut(no).phase = Phase::Looking(0);
+            self.changes.reread(id, no);
+        } else {
+            self.make_ready(id, no);
+        }
+    }
+
+    /// Lets the indices of the task be placed.
+    pub(super) fn make_ready(&mut self, id: JobId, no: TaskNo) {
         let Some(job) = self.state.jobs.get_mut(id) else { return };
         job.task_mut(no).phase = Phase::Open;
         self.changes.reread(id, no);

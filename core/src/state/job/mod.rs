@@ -7,6 +7,7 @@ use self::indices::{Indices, Memory, block_of};
 use crate::dag::{Parents, Verdict, verdict};
 use crate::model::artifact::Artifact;
 use crate::model::attempt::Cause;
+use crate::model::cache::{CacheKey, Lookup};
 use crate::model::ids::{JobId, TaskNo};
 use crate::model::job::{Counts, IndexState, JobState, TaskOutcome};
 use crate::model::job_change::JobNote;
@@ -18,7 +19,7 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// Phase of a task: waiting → (asking →) open → done. In `Asking` the parents allow the task to
+/// Phase of a task: waiting → (asking →) (looking →) open → done. In `Asking` the parents allow the task to
 /// run, but its `when:` condition is not evaluated yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Phase {
@@ -26,12 +27,15 @@ pub enum Phase {
     Asking,
     Open,
     Done(TaskOutcome),
+    /// The task may run, but earlier results have to be looked up, next for this chunk of its indices.
+    Looking(u16),
 }
 
 /// The phase of a task after the submission.
 pub(super) fn first_phase(spec: &JobSpec, task: &TaskSpec) -> Phase {
     match verdict(spec.common(task).rule, &task.needs, &Parents::default()) {
         Verdict::Run if task.when().is_some() => Phase::Asking,
+        Verdict::Run if spec.common(task).looks_up() => Phase::Looking(0),
         Verdict::Run => Phase::Open,
         Verdict::Wait | Verdict::Skip => Phase::Waiting,
     }
@@ -106,6 +110,8 @@ pub struct Job {
     pub open: u32,
     /// Number of live attempts. Derived, never stored.
     pub live: u32,
+    /// What was looked up in the cache, by task and chunk.
+    lookups: BTreeMap<(TaskNo, u16), Lookup>,
     children: Children,
     changed: Vec<Key>,
 }
@@ -124,6 +130,7 @@ impl PartialEq for Job {
         (self.id, self.open, self.live) == (other.id, other.open, other.live)
             && self.facts == other.facts
             && self.tasks == other.tasks
+            && self.lookups == other.lookups
             && self.spec == other.spec
     }
 }
@@ -188,6 +195,7 @@ impl Job {
         };
         Self {
             id,
+            lookups: BTreeMap::new(),
             children: Children::of(&spec),
             spec,
             facts,
@@ -263,6 +271,17 @@ impl Job {
         self.tasks[no.0 as usize].indices.set_artifacts(i, artifacts);
     }
 
+    pub(in crate::state) fn set_lookup(&mut self, no: TaskNo, chunk: u16, lookup: Lookup) {
+        self.record(Key::Cache(CacheKey::Lookup(self.id, no, chunk)));
+        self.lookups.insert((no, chunk), lookup);
+    }
+
+    /// The last lookup of a chunk of the indices of a task.
+    #[must_use]
+    pub fn lookup(&self, no: TaskNo, chunk: u16) -> Option<&Lookup> {
+        self.lookups.get(&(no, chunk))
+    }
+
     /// Restores a stored block of indices.
     pub(in crate::state) fn restore_block(&mut self, no: TaskNo, number: u32, row: indices::BlockRow) {
         self.record(Key::Block(self.id, no, number));
@@ -278,7 +297,12 @@ impl Job {
             let artifacts = run.indices.with_artifacts().map(|i| Key::Artifacts(id, no, i));
             std::iter::once(Key::Task(id, no)).chain(blocks).chain(artifacts).collect::<Vec<Key>>()
         };
-        [Key::Spec(id), Key::Job(id)].into_iter().chain(self.tasks.iter().enumerate().flat_map(of_task))
+        let lookups =
+            self.lookups.keys().map(move |(no, chunk)| Key::Cache(CacheKey::Lookup(id, *no, *chunk)));
+        [Key::Spec(id), Key::Job(id)]
+            .into_iter()
+            .chain(self.tasks.iter().enumerate().flat_map(of_task))
+            .chain(lookups)
     }
 
     /// All tasks by number.
@@ -332,8 +356,11 @@ impl Job {
 
     /// Whether nothing can be placed because all open tasks are held.
     fn is_stuck(&self) -> bool {
-        let mut open =
-            self.tasks.iter().filter(|t| matches!(t.phase, Phase::Open | Phase::Asking)).peekable();
+        let mut open = self
+            .tasks
+            .iter()
+            .filter(|t| matches!(t.phase, Phase::Open | Phase::Asking | Phase::Looking(_)))
+            .peekable();
         open.peek().is_some()
             && open.all(|t| {
                 t.held || (t.indices.count(IndexState::Pending) == 0 && t.indices.count(IndexState::Held) > 0)
@@ -397,7 +424,7 @@ impl Job {
             Phase::Done(TaskOutcome::Cancelled) => "cancelled",
             _ if run.indices.count(IndexState::Live) > 0 => "running",
             _ if self.held || run.held || run.indices.count(IndexState::Pending) == 0 => "held",
-            Phase::Waiting | Phase::Asking => "waiting",
+            Phase::Waiting | Phase::Asking | Phase::Looking(_) => "waiting",
             Phase::Open => "ready",
         }
     }

@@ -1,0 +1,95 @@
+//! `muster rerun ID --from TASK`: submits a job again with changes, and keeps the results that they do not
+//! affect.
+
+use crate::args::Global;
+use crate::client::change::keeps_times;
+use crate::client::job_name::resolve_target;
+use crate::client::mutate::MutateArgs;
+use crate::client::{Client, parse, request_id, ship, user};
+use crate::failure::{DONE, Done, Failure};
+use crate::output;
+use muster_core::api_types::RerunDoc;
+use muster_proto::api::RerunFromRequest;
+use std::path::PathBuf;
+
+/// Maximum number of tasks that are named in each list.
+const TASKS_MAX: usize = 10;
+
+/// Changes with which a rerun is a new job.
+#[derive(Debug, Default, PartialEq, Eq, clap::Args)]
+#[command(next_help_heading = "As a new job, with changes")]
+pub struct Changes {
+    /// Run this task again, and all that depend on it. Can be repeated.
+    #[arg(long, value_name = "TASK")]
+    from: Vec<String>,
+    /// Set a parameter. The tasks that use it run again.
+    #[arg(long = "param", value_name = "K=V")]
+    params: Vec<String>,
+    /// Memory of the tasks of --from, or else of those that failed, e.g. 16GiB.
+    #[arg(long, value_name = "SIZE")]
+    memory: Option<String>,
+    /// Ship this directory instead of the job's files. The tasks whose code differs run again.
+    #[arg(long, value_name = "DIR")]
+    workdir: Option<PathBuf>,
+    /// Take nothing from the cache. Without --from, all tasks run again.
+    #[arg(long)]
+    no_cache: bool,
+}
+
+impl Changes {
+    /// Submits the new job, and prints its ID.
+    ///
+    /// # Errors
+    /// The arguments do not name one job, the server rejects the changes, or no coordinator is reachable.
+    pub async fn run(self, args: &MutateArgs, global: &Global) -> Done {
+        let hint = "write `muster rerun 42 --from train`";
+        let [id] = args.ids.as_slice() else {
+            return Err(Failure::usage("a rerun with changes takes one job").hint(hint));
+        };
+        let mut client = Client::new(global)?;
+        let target = resolve_target(&mut client, id).await?;
+        if target.task.is_some() {
+            return Err(Failure::usage("a rerun with changes takes a job, not a task").hint(hint));
+        }
+        let given = args.request_id.as_deref();
+        let mut workdir = Vec::new();
+        if let Some(dir) = &self.workdir {
+            let files = ship::Workdir { dir, ignore: &[], gitignore: false, times: keeps_times(given) };
+            workdir = ship::workdir(&mut client, &files).await?.0.to_vec();
+        }
+        let request = RerunFromRequest {
+            request_id: request_id(given),
+            user: user(),
+            job: target.job,
+            from: self.from,
+            params: self.params,
+            memory: self.memory,
+            workdir: workdir.into(),
+            no_cache: self.no_cache,
+        };
+        let json = client.change(async |api| api.reruns.rerun_from(request.clone()).await).await?.json;
+        let doc: RerunDoc = parse(&json)?;
+        if args.output.is_json() {
+            output::document(&json)?;
+        } else {
+            output::data(&doc.job.to_string())?;
+        }
+        lines(&doc).iter().for_each(|line| output::talk(line));
+        Ok(DONE)
+    }
+}
+
+fn lines(doc: &RerunDoc) -> Vec<String> {
+    let more = |count: u64| count.checked_sub(TASKS_MAX as u64).filter(|more| *more > 0);
+    let mut lines = vec![format!("submitted the new job {} as a rerun of job {}", doc.job, doc.rerun_of)];
+    let affected = doc.affected.iter().take(TASKS_MAX);
+    lines.extend(affected.map(|task| format!("{} runs again: {}", task.task, task.reason)));
+    lines.extend(more(doc.affected_count).map(|more| format!("{more} more tasks run again")));
+    if !doc.kept.is_empty() {
+        let names = doc.kept[..doc.kept.len().min(TASKS_MAX)].join(", ");
+        let more = more(doc.kept_count).map(|more| format!(" and {more} more")).unwrap_or_default();
+        lines.push(format!("reused from job {}: {names}{more}", doc.rerun_of));
+    }
+    lines.extend(doc.warnings.iter().map(|warning| format!("warning: {warning}")));
+    lines
+}

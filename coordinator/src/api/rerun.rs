@@ -1,0 +1,203 @@
+//! A rerun with changes, which is a new job. `muster_core::rerun` decides which tasks keep their results.
+
+use super::job_change::Settings;
+use super::service::Service;
+use super::visible::check_queue;
+use crate::error::ApiError;
+use crate::store::StoreError;
+use crate::store_retention::is_complete;
+use crate::util::clock::wall_ms;
+use muster_core::api_types::{AffectedDoc, RerunDoc};
+use muster_core::command::Request;
+use muster_core::job_file::{SpecBytes, render_artifacts, with_params};
+use muster_core::model::blob::BlobId;
+use muster_core::model::ids::TaskNo;
+use muster_core::model::job::TaskOutcome;
+use muster_core::model::job_change::JobChange;
+use muster_core::model::job_spec::JobSpec;
+use muster_core::reply::{Rejection, Reply};
+use muster_core::rerun::{Changes, Why, plan};
+use muster_core::scheduler::request_warnings;
+use muster_core::state::Job;
+use muster_core::version::CACHE;
+use muster_store::limits::RENEW_AFTER;
+use std::collections::BTreeSet;
+
+/// Maximum number of tasks in each list of the document.
+const LISTED_MAX: usize = 1_000;
+
+/// What a user changes.
+#[derive(Debug, Clone, Default)]
+pub struct RerunFrom {
+    /// Tasks that run again in any case.
+    pub from: Vec<String>,
+    /// Each as `NAME=VALUE`.
+    pub params: Vec<String>,
+    /// For the tasks in `from`, or else for those that failed.
+    pub memory: Option<String>,
+    pub workdir: Option<BlobId>,
+    pub no_cache: bool,
+}
+
+fn refused(why: String, hint: String) -> ApiError {
+    Rejection::Unchangeable { why, hint }.into()
+}
+
+impl Service {
+    /// Submits a job that has ended again, with changes.
+    ///
+    /// # Errors
+    /// The job has not ended, a change is invalid or affects no task, or those of a submission.
+    pub async fn rerun_from(
+        &self,
+        request: Request,
+        id: u64,
+        asked: RerunFrom,
+    ) -> Result<RerunDoc, ApiError> {
+        let stopped = |error: tokio::task::JoinError| ApiError::Stopped(error.to_string());
+        // 1. Change a copy of the specification.
+        let old = self.ended_job(id).await?;
+        super::versions::require(&self.forward, CACHE).await?;
+        let find = |name: &String| {
+            let known = || old.spec.tasks.iter().map(|task| task.name.to_string()).collect();
+            old.spec.find(name).ok_or_else(|| ApiError::NoTask {
+                job: id,
+                task: name.clone(),
+                known: known(),
+            })
+        };
+        let from = asked.from.iter().map(find).collect::<Result<BTreeSet<TaskNo>, _>>()?;
+        let (original, params) = (old.spec.clone(), asked.params);
+        let changed = tokio::task::spawn_blocking(move || with_params(&original, &params));
+        let mut spec = changed.await.map_err(stopped)?.map_err(ApiError::Spec)?;
+        if asked.memory.is_some() {
+            spec = with_memory(&old, &spec, &from, asked.memory)?;
+        }
+        let namespace = self.forward.read(|state| state.access().namespace_of(&spec.queue).to_owned());
+        spec.commons.iter_mut().for_each(|task| task.set_secrets_namespace(&namespace));
+        let artifacts = render_artifacts(&spec, &namespace).map_err(Rejection::Artifact)?;
+        spec.set_artifacts(&artifacts);
+        // 2. Compare the files.
+        spec.workdir = asked.workdir.or(spec.workdir);
+        if let Some(workdir) = spec.workdir.filter(|_| asked.workdir.is_none())
+            && !self.has_workdir(workdir).await?
+        {
+            let hint = "send its files again with --workdir DIR".to_owned();
+            return Err(refused(format!("the store no longer has the files of job {id}"), hint));
+        }
+        self.resolve_code(&mut spec).await?;
+        let has_new_files = !self.has_same_files(old.spec.workdir, spec.workdir).await?;
+        let changes = Changes { from, has_new_files, no_cache: asked.no_cache, lost: self.lost(&old).await? };
+        // 3. Decide what runs again.
+        let planned = tokio::task::spawn_blocking(move || {
+            let all =
+                plan(&old, &mut spec, &changes).map_err(|error| ApiError::BadRequest(error.to_string()))?;
+            let doc = describe(&old, &spec, &all, &changes);
+            Ok::<_, ApiError>((spec, doc))
+        });
+        let (mut spec, mut doc) = planned.await.map_err(stopped)??;
+        if doc.affected_count == 0 {
+            let hint = "name the first task that has to run again with --from TASK".to_owned();
+            return Err(refused(
+                format!("no task of job {id} has changed or failed; nothing to rerun"),
+                hint,
+            ));
+        }
+        // 4. Submit the job.
+        self.forward.read(|state| check_queue(state, &spec.queue))?;
+        self.check_created(&spec.queue)?;
+        self.check_secrets(&spec).await?;
+        self.check_contracts(&spec).await?;
+        self.refuse_impossible(&spec)?;
+        let sees = super::visible::sees_queue;
+        let warnings = self.forward.read(|state| request_warnings(state, &spec, |queue| sees(state, queue)));
+        doc.warnings.extend(warnings.into_iter().map(|warning| warning.message));
+        match self.propose_job(&request, SpecBytes::encode(&spec), self.forecast(&spec), false).await? {
+            Reply::Submitted { job, .. } => Ok(RerunDoc { job: job.0, ..doc }),
+            _ => Err(ApiError::Stopped("unexpected reply to a submission".to_owned())),
+        }
+    }
+
+    /// A copy of a job in memory that has ended.
+    async fn ended_job(&self, id: u64) -> Result<Job, ApiError> {
+        let found = self.find(&id.to_string()).await?;
+        if found.archived.is_some() {
+            let hint = "submit its job file again; tasks with `cache: true` reuse their results".to_owned();
+            return Err(refused(format!("job {id} is archived, so it cannot run again"), hint));
+        }
+        let job = self.forward.read(|state| found.job(state).cloned())?;
+        if job.ended.is_none() {
+            let hint = format!("wait with `muster wait {id}`, or end it with `muster cancel {id}`");
+            return Err(refused(format!("job {id} has not ended, so its results can still change"), hint));
+        }
+        Ok(job)
+    }
+
+    /// The tasks whose outputs the store no longer has. Retention has not touched those of a recent job.
+    async fn lost(&self, job: &Job) -> Result<BTreeSet<TaskNo>, StoreError> {
+        let mut lost = BTreeSet::new();
+        let age_ms = wall_ms().saturating_sub(job.ended.map_or(0, |ended| ended.wall.0));
+        if i128::from(age_ms) < RENEW_AFTER.as_millis() as i128 {
+            return Ok(lost);
+        }
+        for (no, task) in (0..).zip(job.tasks()) {
+            let artifacts = task.indices.with_artifacts().flat_map(|i| task.indices.artifacts(i));
+            let manifests: Vec<BlobId> = artifacts.map(|artifact| artifact.manifest).collect();
+            for manifest in manifests {
+                if !is_complete(&self.store, manifest).await? {
+                    lost.insert(TaskNo(no));
+                    break;
+                }
+            }
+        }
+        Ok(lost)
+    }
+}
+
+/// The job with this memory for the tasks in `from`, or else for those that failed.
+fn with_memory(
+    old: &Job,
+    spec: &JobSpec,
+    from: &BTreeSet<TaskNo>,
+    memory: Option<String>,
+) -> Result<JobSpec, ApiError> {
+    let has_failed = |no: &TaskNo| old.task(*no).outcome() == Some(TaskOutcome::Failed);
+    let tasks: Vec<TaskNo> = if from.is_empty() {
+        (0..spec.tasks.len() as u32).map(TaskNo).filter(has_failed).collect()
+    } else {
+        from.iter().copied().collect()
+    };
+    match (Settings { memory, ..Settings::default() }).change()? {
+        JobChange::Update(update) if !tasks.is_empty() => Ok(update.applied_to(spec, &tasks)),
+        _ => Err(refused(
+            format!("no task of job {} has failed, so the new memory applies to none", old.id),
+            "name the task with --from TASK".to_owned(),
+        )),
+    }
+}
+
+/// The document, without the ID of the new job.
+fn describe(old: &Job, spec: &JobSpec, all: &[Option<Why>], changes: &Changes) -> RerunDoc {
+    let mut doc = RerunDoc { rerun_of: old.id.0, ..RerunDoc::default() };
+    let mut has_unknown_code = false;
+    for ((task, why), run) in spec.tasks.iter().zip(all).zip(old.tasks()) {
+        if let Some(why) = why {
+            doc.affected_count += 1;
+            if doc.affected.len() < LISTED_MAX {
+                doc.affected.push(AffectedDoc { task: task.name.to_string(), reason: why.text(spec) });
+            }
+        } else if run.outcome() == Some(TaskOutcome::Succeeded) {
+            doc.kept_count += 1;
+            if doc.kept.len() < LISTED_MAX {
+                doc.kept.push(task.name.to_string());
+            }
+            has_unknown_code |= spec.common(task).code().is_none();
+        }
+    }
+    if changes.has_new_files && has_unknown_code {
+        let warning = "the workdir has changed, but tasks without `code` keep the results of the old files; \
+                       without --from, they run again too";
+        doc.warnings.push(warning.to_owned());
+    }
+    doc
+}
