@@ -9,6 +9,7 @@
 //! so a seed reproduces a run exactly.
 
 mod accounts;
+mod cache;
 mod clients;
 mod cloud;
 mod disks;

@@ -57,6 +57,8 @@ pub struct Options {
     pub long_leases: bool,
     /// Disks of members and workers become full, if the run has faults.
     pub full_disks: bool,
+    /// Most jobs repeat an earlier one, with cached tasks.
+    pub cached: bool,
     /// The options were created by [`Options::hostile`].
     pub hostile: bool,
     /// The bug to plant.
@@ -88,6 +90,7 @@ impl Options {
             quiet_ms: if seed.is_multiple_of(10) { IDLE_MS } else { QUIET_MS },
             long_leases: Rng::new(seed, "leases").chance(300),
             full_disks: Rng::new(seed, "full disks").chance(300),
+            cached: Rng::new(seed, "cached").chance(200),
             hostile: false,
             plant: None,
         }
@@ -127,7 +130,8 @@ impl Options {
     #[must_use]
     pub fn planted(seed: u64, plant: Plant) -> Self {
         let cloud = plant.invariant() == "I13";
-        let plain = Self { plant: Some(plant), full_disks: false, ..Self::hostile(seed) };
+        let cached = plant.invariant() == "I25";
+        let plain = Self { plant: Some(plant), full_disks: false, cached, ..Self::hostile(seed) };
         if cloud { plain.clouded(true) } else { Self { cloud, ..plain } }
     }
 }

@@ -64,6 +64,7 @@ pub struct Oracle {
     pub leaving: invariants::i13_scale_in::Leaving,
     pub tried: invariants::i22_blame::Tried,
     pub audited: invariants::i23_audit::Audited,
+    pub results: invariants::i25_cache::Results,
     pub ended: BTreeSet<Token>,
     pub succeeded: BTreeMap<IndexRef, Token>,
     /// Indices that have ended and stay ended until a rerun.
@@ -155,6 +156,7 @@ impl World {
                     invariants::i13_scale_in::on_granted(self, *token, &seats);
                     invariants::i9_gangs::on_granted(self, *at, *token, &seats);
                     invariants::i22_blame::on_granted(self, m, *at, &seats);
+                    invariants::i25_cache::on_placed(self, m, *at, *token);
                     invariants::i5_parents::on_placed(self, *at);
                     invariants::i6_reservations::on_placed(self, m, *at, *token);
                     invariants::i10_final::on_placed(self, *at);
@@ -192,6 +194,7 @@ impl World {
                     invariants::i3_one_process::on_ended(self, *at, *token, cause);
                     invariants::i2_results::on_ended(self, *at, *token, cause);
                     invariants::i10_final::on_ended(self, *at, *token, cause);
+                    invariants::i25_cache::on_ended(self, m, *at, *token, cause);
                     invariants::i20_clock::on_ended(self, *at, *token, cause);
                     invariants::i11_liveness::on_ended(self, *at, cause);
                     invariants::i7_resume::on_ended(self, m, *at, *token);
@@ -211,6 +214,7 @@ impl World {
                 _ => {}
             }
         }
+        invariants::i25_cache::on_applied(self, m, command);
         invariants::i21_ledger::on_applied(self, m, command);
         invariants::i22_blame::on_applied(self, m, command);
         invariants::i23_audit::on_applied(self, command, applied);

@@ -1,6 +1,7 @@
 //! The workload: random DAGs with arrays, rules, retries, timeouts and GPUs, and the calls of users
 //! and operators during the run.
 
+use crate::cache::Repeaters;
 use crate::event::Event;
 use crate::queues::with_queue;
 use crate::replicas::Origin;
@@ -32,8 +33,10 @@ impl World {
         let mut holds = Rng::new(self.options.seed, "holds");
         let mut leases = Rng::new(self.options.seed, "lengths");
         let mut queues = Rng::new(self.options.seed, "queues");
+        let mut repeaters = Repeaters::new(&self.options);
         for number in 0..self.options.jobs {
             let job_spec = with_keeps(&mut keeps, with_gangs(&mut gangs, job(&mut rng, number)));
+            let job_spec = repeaters.repeat(job_spec);
             let job_spec = with_leases(&mut leases, job_spec, self.options.long_leases);
             let job_spec = with_queue(&mut queues, job_spec);
             let spec = SpecBytes::encode(&job_spec);

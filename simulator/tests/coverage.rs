@@ -16,6 +16,8 @@ fn workload_reaches_every_command_and_cause() {
         "Rerun",
         "ChangeJob",
         "ResolveWhen",
+        "Cache",
+        "Reused",
         "ApplyPlan",
         "Reports",
         "Register",

@@ -94,6 +94,7 @@ pub enum Plant {
     ForgetsQuotas,
     ForgetsReservations,
     InvertsPriorities,
+    IgnoresEnvironment,
 }
 
 /// Plant, name, invariant that must catch it, description.
@@ -303,6 +304,7 @@ const TABLE: &[(Plant, &str, &str, &str)] = &[
         "leader and state keep no worker for a reservation",
     ),
     (Plant::InvertsPriorities, "inverts-priorities", "I6", "tasks preempt those with a higher priority"),
+    (Plant::IgnoresEnvironment, "ignores-environment", "I25", "the key of a result lacks the environment"),
 ];
 
 impl Plant {

@@ -9,6 +9,8 @@ use muster_core::event::Event;
 use muster_core::job_file::SpecBytes;
 use muster_core::model::attempt::{AttemptState, Outcome, StopReason};
 use muster_core::model::breaker::Failure;
+use muster_core::model::cache::CacheCommand;
+use muster_core::model::cache_key::Digest;
 use muster_core::model::device_record::DeviceHealth;
 use muster_core::model::earlier_incarnations::EarlierIncarnations;
 use muster_core::model::ids::{JobId, Token};
@@ -84,6 +86,12 @@ impl World {
                     let is_advised = |id| state.worker(id).is_some_and(|worker| worker.notice.is_some());
                     let workers = workers.into_iter().filter(|(id, _)| !is_advised(*id)).collect();
                     changed.push(Command::ScaleIn { workers, deadline_ms, reason });
+                }
+                Command::Cache(CacheCommand::LookUp { job, task, chunk, mut own })
+                    if self.planted.is(Plant::IgnoresEnvironment) =>
+                {
+                    own.iter_mut().flatten().for_each(|own| own.environment = Digest::default());
+                    changed.push(Command::Cache(CacheCommand::LookUp { job, task, chunk, own }));
                 }
                 Command::Audit(_) if self.planted.is(Plant::OmitsCalls) => {}
                 other => changed.push(other),
