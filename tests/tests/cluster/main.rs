@@ -12,6 +12,7 @@ mod autoscale;
 mod backups;
 mod bad_input;
 mod breakers;
+mod cache;
 mod checkpoints;
 mod client_limits;
 mod clients;
