@@ -6,6 +6,7 @@ use std::path::PathBuf;
 const PUBLIC: [&str; 8] = [
     "access.proto",
     "api.proto",
+    "enter.proto",
     "externalscaler.proto",
     "queue.proto",
     "rerun.proto",

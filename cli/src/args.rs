@@ -1,5 +1,6 @@
 //! The command line: verbs, and the options that all of them share. No behaviour.
 
+use crate::commands::enter;
 use crate::commands::{
     audit, auth, autoscale, bench, budget, checkpoint, cluster, context, cost, daemon, doctor, drill, events,
     gpus, job, login, logout, meta, pool, queue, quota, reservation, role, secret, store, support_bundle,
@@ -62,6 +63,10 @@ pub enum Command {
     Update(job::update::Args),
     Requeue(job::requeue::Args),
     Signal(job::signal::Args),
+    Exec(enter::exec::Args),
+    Attach(enter::attach::Args),
+    Forward(enter::forward::Args),
+    Cp(enter::cp::Args),
     Workers(worker::list::Args),
     Checkpoint(checkpoint::Args),
     Gpus(gpus::Args),

@@ -46,6 +46,9 @@ fn main() -> ExitCode {
     if raw.get(1).is_some_and(|verb| verb == muster_worker::contract::VERB) {
         return commands::contract_run::run(raw.into_iter().skip(2));
     }
+    if let Some(code) = commands::enter::hidden(&raw) {
+        return code;
+    }
     if raw.get(1).is_some_and(|verb| verb == muster_worker::srun::VERB) {
         return commands::slurm_step::run(raw.into_iter().skip(2));
     }

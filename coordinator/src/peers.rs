@@ -62,6 +62,12 @@ impl Peers {
         Ok(client(self.channel(Lane::Calls, address)?, bearer))
     }
 
+    /// What a connection of its own to another member needs.
+    #[must_use]
+    pub fn credentials(&self) -> (Bearer, Option<Tls>) {
+        (self.bearer.clone(), self.tls.clone())
+    }
+
     fn channel(&self, lane: Lane, address: &str) -> Result<Channel, ChannelError> {
         let mut channels = self.channels.lock();
         let key = (address.to_owned(), lane);

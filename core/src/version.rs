@@ -101,6 +101,8 @@ pub const POOL_OFFERS: ClusterVersion = ClusterVersion(2);
 pub const UNJOINED_MACHINES_COST: ClusterVersion = ClusterVersion(2);
 /// From this version on, jobs can be updated, requeued and signalled.
 pub const JOB_CHANGES: ClusterVersion = ClusterVersion(2);
+/// Workers open tunnels into running attempts.
+pub const ENTERING_TASKS: ClusterVersion = ClusterVersion(2);
 /// From this version on, an outage does not postpone the deadline of a drain or a reservation.
 pub const PROMISED_TIMES_ARE_KEPT: ClusterVersion = ClusterVersion(2);
 /// From this version on, the log has definitions of jobs with their schedules and triggers, and templates

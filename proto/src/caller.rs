@@ -8,6 +8,7 @@ use crate::api::queues_client::QueuesClient;
 use crate::api::reruns_client::RerunsClient;
 use crate::api::reservations_client::ReservationsClient;
 use crate::api::secrets_client::SecretsClient;
+use crate::api::tasks_client::TasksClient;
 use crate::api::usage_client::UsageClient;
 use crate::channel::{Bearer, ChannelError, MESSAGE_BYTES_MAX, Tls, dial};
 use crate::hanging::{self, Check};
@@ -38,6 +39,7 @@ pub struct Api {
     pub reservations: ReservationsClient<Connection>,
     pub usage: UsageClient<Connection>,
     pub secrets: SecretsClient<Connection>,
+    pub tasks: TasksClient<Connection>,
 }
 
 impl Deref for Api {
@@ -230,6 +232,7 @@ impl Caller {
         Ok(Api {
             api: api.max_decoding_message_size(MESSAGE_BYTES_MAX),
             access: access.max_decoding_message_size(MESSAGE_BYTES_MAX),
+            tasks: TasksClient::with_interceptor(channel.clone(), headers.clone()),
             usage: UsageClient::with_interceptor(channel.clone(), headers.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
             queues: QueuesClient::with_interceptor(channel.clone(), headers.clone())

@@ -12,6 +12,7 @@ pub mod convert;
 mod hanging;
 mod redacted;
 pub mod tls;
+pub mod tunnel;
 
 /// Descriptors of [`api`] and [`externalscaler`] with their comments, for clients that ask for them
 /// by reflection.

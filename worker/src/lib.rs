@@ -20,6 +20,7 @@ mod file_id;
 #[cfg(test)]
 mod golden;
 pub mod gpu;
+pub mod guest;
 pub mod isolation;
 pub mod join;
 pub mod journal;
@@ -43,6 +44,7 @@ mod skip;
 pub mod srun;
 mod stored_log;
 mod telemetry;
+mod tunnels;
 mod usage;
 
 pub use config::{ConfigError, WorkerConfig};

@@ -14,6 +14,7 @@ pub mod cost;
 pub mod daemon;
 pub mod doctor;
 pub mod drill;
+pub mod enter;
 pub mod events;
 pub mod gpus;
 pub mod job;
@@ -81,6 +82,10 @@ fn perform(command: Command, global: &Global) -> Done {
         Command::Update(args) => block_on(args.run(global)),
         Command::Requeue(args) => block_on(args.run(global)),
         Command::Signal(args) => block_on(args.run(global)),
+        Command::Exec(args) => block_on(args.run(global)),
+        Command::Attach(args) => block_on(args.run(global)),
+        Command::Forward(args) => block_on(args.run(global)),
+        Command::Cp(args) => block_on(args.run(global)),
         Command::Workers(args) => block_on(args.run(global)),
         Command::Checkpoint(args) => args.run(global),
         Command::Gpus(args) => block_on(args.run(global)),

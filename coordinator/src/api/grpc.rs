@@ -4,6 +4,7 @@
 pub mod access;
 mod blobs;
 mod change;
+pub mod enter;
 pub mod health;
 mod identities;
 mod job_change;

@@ -32,6 +32,9 @@ use turns::Turns;
 /// Time after which a call is repeated if only the caller's other calls matter.
 const RETRY: Duration = Duration::from_secs(1);
 
+/// The call whose request is what a person types. The pings of HTTP/2 find a client that has gone.
+const INTERACTIVE: &str = "/muster.api.v1.Tasks/Enter";
+
 /// A call that was refused or ended because of a limit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Limited {
@@ -209,7 +212,8 @@ impl Admission {
         request: Request,
         answer: impl FnOnce(Request) -> F,
     ) -> Response {
-        let request = request.map(|body| slow_request::prompt(body, self));
+        let may_pause = request.uri().path() == INTERACTIVE;
+        let request = if may_pause { request } else { request.map(|body| slow_request::prompt(body, self)) };
         self.limits.0.turns.take(answer(request)).await
     }
 

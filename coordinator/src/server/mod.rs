@@ -15,6 +15,7 @@ mod signals_test;
 use crate::api::drill::Drills;
 use crate::api::estimates::Forecasts;
 use crate::api::grpc::access::AccessCalls;
+use crate::api::grpc::enter::TaskCalls;
 use crate::api::grpc::health::Probes;
 use crate::api::grpc::queues::QueueCalls;
 use crate::api::grpc::reruns::RerunCalls;
@@ -28,6 +29,7 @@ use crate::api::keda::Keda;
 use crate::api::member::Members;
 use crate::api::name_conflict::Names;
 use crate::api::secrets::Secrets;
+use crate::api::tunnels::TunnelCalls;
 use crate::api::worker::Workers;
 use crate::api::{Service, requests, rest, versions};
 use crate::audit::{self, Denials, Heads, Reads};
@@ -491,6 +493,7 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
         .add_service(Keda::server(service.clone()))
         .add_service(AccessCalls::server(service.clone()))
         .add_service(SecretCalls::server(service.clone()))
+        .add_service(TaskCalls::server(service.clone()))
         .add_service(QueueCalls::server(service.clone()))
         .add_service(RerunCalls::server(service.clone()))
         .add_service(ReservationCalls::server(service.clone()))
@@ -499,6 +502,7 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
     let public = guard::guarded(reflection::add(public).into_axum_router(), guard);
     let public = timeout::respected(public);
     let routes = Routes::from(public)
+        .add_service(TunnelCalls::server(workers.clone()))
         .add_service(workers.server())
         .add_service(members.server())
         .add_service(node.service());

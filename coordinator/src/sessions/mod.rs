@@ -5,3 +5,4 @@ pub mod forwarder;
 pub mod registration;
 pub mod registry;
 pub mod relay;
+pub mod tunnels;

@@ -1,6 +1,7 @@
 //! The workers that are connected to this member: their message channels, and readers of logs on
 //! these workers. This module makes no decisions.
 
+use super::tunnels::Asked;
 use bytes::Bytes;
 use muster_core::model::ids::WorkerId;
 use muster_proto::worker::{LogData, LogRequest, MemberMessage, member_message};
@@ -54,6 +55,7 @@ struct Inner {
     held: Mutex<HashMap<WorkerId, Held>>,
     readers: Mutex<HashMap<u64, Reader>>,
     next: AtomicU64,
+    tunnels: Asked,
 }
 
 /// The registration of a worker's session. It is removed when this value is dropped.
@@ -94,6 +96,19 @@ impl Sessions {
     #[must_use]
     pub fn holds(&self, worker: WorkerId) -> bool {
         self.0.held.lock().contains_key(&worker)
+    }
+
+    /// Sends a message to a worker. Returns false if it is not connected to this member.
+    #[must_use]
+    pub fn tell(&self, worker: WorkerId, message: member_message::Kind) -> bool {
+        let message = MemberMessage { kind: Some(message) };
+        self.0.held.lock().get(&worker).is_some_and(|held| held.send.send(Ok(message)).is_ok())
+    }
+
+    /// The tunnels that workers were asked for.
+    #[must_use]
+    pub fn tunnels(&self) -> &Asked {
+        &self.0.tunnels
     }
 
     /// Requests an attempt's output from a worker. `None` if the worker is not connected to this

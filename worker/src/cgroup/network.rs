@@ -76,11 +76,17 @@ impl Network {
                 old.programs.iter().for_each(|program| drop(program.detach(&old.group)));
             }
         }
-        let join = self.blocked.as_ref().and_then(|blocked| blocked.join.as_ref());
+        let join = self.join();
         let copy = |join: &OwnedFd| {
             join.try_clone().map_err(|error| CgroupError::file("cannot open", &self.dir, error))
         };
         join.map(copy).transpose()
+    }
+
+    /// The file with which a further process of an attempt joins the group whose connections are filtered.
+    #[must_use]
+    pub fn join(&self) -> Option<&OwnedFd> {
+        self.blocked.as_ref().and_then(|blocked| blocked.join.as_ref())
     }
 
     /// Blocks the same addresses in the group of a container with this path. With v1, the program that

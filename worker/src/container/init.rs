@@ -16,8 +16,11 @@ use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
 
 use super::program::{Program, Record};
+use crate::cgroup::none::descendants;
+use crate::guest;
 use crate::shim::plan::{REST_KILL_MS, REST_TERM_MS, STOP_KILL_MS};
 use crate::shim::protocol::ExitStatus;
+use crate::shim::visitors;
 
 /// Exit code if the program was not executed. Engines have the same codes for programs.
 const NOT_EXECUTED: i32 = 127;
@@ -54,6 +57,9 @@ pub fn run(file: &Path) -> i32 {
         }
     };
     note(Record::STARTED);
+    // Without the socket, the task runs anyway.
+    let root = program.record.parent().unwrap_or(Path::new("/"));
+    let _ = guest::socket::listen(root, super::VERB, environment(&program, of_image()), program.cwd.clone());
     let mut life = Life { main, program: &program, kills, status: None, since: None, out_of_memory: false };
     let status = life.watch(&signals);
     if life.out_of_memory || oom_kills(&program) > kills {
@@ -102,11 +108,8 @@ fn start(program: &Program) -> Result<i32, String> {
         // SAFETY: the call only has a number as its argument.
         unsafe { libc::umask(umask) };
     }
-    let of_image = std::env::vars_os();
-    let of_image =
-        of_image.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let mut command = Command::new(name);
-    command.args(arguments).current_dir(&program.cwd).env_clear().envs(environment(program, of_image));
+    command.args(arguments).current_dir(&program.cwd).env_clear().envs(environment(program, of_image()));
     // SAFETY: these calls are safe after fork.
     unsafe {
         command.pre_exec(|| {
@@ -120,6 +123,11 @@ fn start(program: &Program) -> Result<i32, String> {
     }
     let started = command.spawn().map_err(|error| explain(name, &program.cwd, &error));
     started.and_then(|child| i32::try_from(child.id()).map_err(|error| error.to_string()))
+}
+
+fn of_image() -> impl Iterator<Item = (String, String)> {
+    std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
 /// The variables of the image, replaced by those of the task.
@@ -197,6 +205,8 @@ impl Life<'_> {
                 if !is_any_left || !is_namespace || passed >= kill {
                     return status;
                 }
+                // Visitors do not get the grace period of a stop.
+                let _ = visitors::dismiss(&descendants());
                 if passed >= term && !std::mem::replace(&mut term_sent, true) {
                     send_all(libc::SIGTERM);
                 }

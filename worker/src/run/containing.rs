@@ -10,6 +10,7 @@ use crate::container::program::Program;
 use crate::container::tools::{PLACE, SOCKET, Tools};
 use crate::container::{engine, leftovers};
 use crate::gpu::Device;
+use crate::guest;
 use crate::isolation::{Account, Isolator, special_devices};
 use crate::secrets;
 use crate::shim::client::environment::{self, PASSED_ON};
@@ -140,6 +141,7 @@ impl Preparer {
             outputs: order.launch.outputs.iter().map(|(_, path)| task.dirs.out.join(path)).collect(),
         };
         program.write(&file, account).map_err(|error| refused("its program", error))?;
+        guest::socket::prepare(root, account).map_err(|error| refused("its directories", error))?;
         // 3. Let the shim start the engine.
         containers.images.assign(image, root);
         let room = launch.isolation.as_ref().and_then(|isolation| isolation.room.as_ref());

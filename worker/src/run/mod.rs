@@ -43,6 +43,7 @@ use crate::outage::Outage;
 use crate::session::{Members, Session};
 use crate::shim::client::{Dirs, Held, HostEnv, ShimClient, ShimConfig};
 use crate::telemetry::Gauge;
+use crate::tunnels::Tunnels;
 use crate::usage::recent::Recent;
 use crate::{last_boot, machine, removal, secrets, shim};
 use actions::{ActionRunner, Internal};
@@ -235,6 +236,7 @@ pub async fn run(
     let open_nodes = client.backend().devices_open.clone().filter(|_| isolator.level() != Level::Sandbox);
     let (connection, connected) = watch::channel(None);
     let bearer = Bearer::new(&identity.token);
+    let tunnels = Tunnels::new(client.clone(), dirs.clone(), bearer.clone());
     let preparer = Preparer {
         worker: spec.name.clone(),
         pool: spec.pool.clone(),
@@ -271,6 +273,7 @@ pub async fn run(
         register,
         session: None,
         connection,
+        tunnels: tunnels.clone(),
         dialed: String::new(),
         outage: Outage::default(),
         pauses: Pauses::default(),
@@ -317,6 +320,7 @@ struct Worker {
     session: Option<Session>,
     /// The connection of the session, for attempts that are being prepared.
     connection: watch::Sender<Option<Channel>>,
+    tunnels: Arc<Tunnels>,
     /// The member of the last attempt to open a session.
     dialed: String,
     outage: Outage,

@@ -41,6 +41,7 @@ impl Worker {
         last_boot::forget(&self.config.data_dir);
         self.opened.devices.registered(&self.inventory);
         self.connection.send_replace(Some(session.connection.clone()));
+        self.tunnels.connected(session.member.clone(), self.members.tls());
         self.session = Some(session);
         inputs.push(Input::SessionOpened);
     }
@@ -121,6 +122,7 @@ impl Worker {
                     self.runner.log_requested(request, &session.outbox);
                 }
             }
+            Some(Down::Tunnel(request)) => self.tunnels.requested(request),
             Some(Down::Quarantined(message)) => self.opened.devices.close(&message.devices),
             Some(Down::Refused(refused)) => {
                 tracing::error!(reason = refused.reason, "the member rejected the worker")

@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 
-use super::protocol::{Event, Frames, write_frame};
+use super::protocol::{Frames, write_frame};
 
 /// Maximum number of unsent bytes. A connection that exceeds it is closed, because the agent does
 /// not read. The agent gets the whole state again when it reconnects.
@@ -57,7 +57,7 @@ impl Connection {
     }
 
     /// Adds an event to the next write.
-    pub fn send(&mut self, event: &Event) {
+    pub fn send(&mut self, event: &impl serde::Serialize) {
         // Only a list of hundreds of thousands of records can exceed the frame size. The agent then
         // asks again.
         let _ = write_frame(&mut self.out, event);

@@ -89,9 +89,24 @@ fn requests() -> Vec<(&'static str, Request)> {
         Request::List,
         Request::LaunchIsolated(Box::new(launch()), Box::new(isolation())),
         Request::Deliver { token: 321, signal: 10 },
+        Request::Enter { token: 322 },
+        Request::Members { token: 323 },
     ];
     variants!(
-        Request { Hello, Launch, Renew, Stop, Kill, Signal, Release, List, LaunchIsolated, Deliver },
+        Request {
+            Hello,
+            Launch,
+            Renew,
+            Stop,
+            Kill,
+            Signal,
+            Release,
+            List,
+            LaunchIsolated,
+            Deliver,
+            Enter,
+            Members
+        },
         samples
     )
 }

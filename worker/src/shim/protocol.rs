@@ -18,7 +18,7 @@ use crate::isolation::Isolation;
 pub type Token = u64;
 
 /// The newest version that this code supports. Version 2 adds [`Request::LaunchIsolated`],
-/// [`Request::Deliver`] and attempts in containers.
+/// [`Request::Deliver`], guests and attempts in containers.
 pub const NEWEST: u16 = 2;
 /// The oldest version that this code supports: `NEWEST - 1` from version 2 on.
 pub const OLDEST: u16 = 1;
@@ -84,6 +84,24 @@ pub enum Request {
         token: Token,
         signal: i32,
     },
+    /// Start a guest in an attempt, see `crate::guest`. This is the only frame of a connection, in place of
+    /// `Hello`. The answer is an [`Admission`].
+    Enter { token: Token },
+    /// As `Enter`, but only list the processes of the attempt.
+    Members { token: Token },
+}
+
+/// The answer to [`Request::Enter`] and [`Request::Members`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Admission {
+    /// The connection now leads to a guest.
+    Entered,
+    /// The processes of the attempt. After `Enter`: the first process of its container starts the guest.
+    Members(Vec<i32>),
+    /// The attempt does not run.
+    Absent,
+    /// Why the guest was not started.
+    Failed(String),
 }
 
 /// An attempt to start. All strings are used unchanged: nothing is expanded or added.

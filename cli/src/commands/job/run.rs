@@ -12,6 +12,7 @@ use crate::client::change::keeps_times;
 use crate::client::interrupt::{Interrupt, Interrupts};
 use crate::client::watch::Ended;
 use crate::client::{Client, follow, request_id, ship, stdin, submit, user, watch};
+use crate::commands::enter::pty;
 use crate::failure::{DONE, Done, Failure, UNREACHABLE};
 use crate::job_input::{beside, home};
 use crate::output;
@@ -35,7 +36,7 @@ const CALL_MAX: Duration = Duration::from_secs(120);
 /// ends before it: by Ctrl-C, SIGTERM, a closed terminal, or because its output is no longer read.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  muster run -- sh -c 'echo hi; exit 7'\n  muster run --gpus 2 --time 2h --workdir . -- python3 train.py\n  muster run --array 0-99%10 -- sh -c 'echo $MUSTER_INDEX'\n  muster run --stdin -- sort < names.txt"
+    after_help = "Examples:\n  muster run -- sh -c 'echo hi; exit 7'\n  muster run --gpus 2 --time 2h --workdir . -- python3 train.py\n  muster run --array 0-99%10 -- sh -c 'echo $MUSTER_INDEX'\n  muster run --stdin -- sort < names.txt\n  muster run --gpus 1 --pty -- bash"
 )]
 pub struct Args {
     /// Name of the job.
@@ -107,6 +108,9 @@ pub struct Args {
     /// Pass stdin to the command. It is read to its end first, at most 5 GiB.
     #[arg(long, short = 'i')]
     stdin: bool,
+    /// Give the command this terminal, as for a shell. Its output is not kept.
+    #[arg(long, conflicts_with_all = ["stdin", "detach", "array", "workers", "attempts"])]
+    pty: bool,
     /// Submit the job, print its ID and return; the job continues.
     #[arg(long, short)]
     detach: bool,
@@ -138,6 +142,7 @@ impl Args {
         let times = keeps_times(self.request_id.as_deref());
         let (passes_stdin, detach, array) = (self.stdin, self.detach, self.array.is_some());
         let (command, name) = (self.command.join(" "), self.name.clone());
+        let has_terminal = self.pty;
         let named = beside::file_in(&command, Path::new("."));
         let file = self.job()?;
         for warning in &job_file::check(&file, None).map_err(of_options)?.warnings {
@@ -152,7 +157,7 @@ impl Args {
         if let Some(script) = beside::script_in(&command, dir.as_deref().unwrap_or(Path::new("."))) {
             output::talk(&format!("warning: {}", beside::of_directives(&script)));
         }
-        if !passes_stdin && stdin::is_left_unread() {
+        if !passes_stdin && !has_terminal && stdin::is_left_unread() {
             output::talk("hint: stdin is not passed to the command; add --stdin to pass it");
         }
         // 2. Ship the files. Until the submission, a signal simply ends this process; only the copy of
@@ -195,6 +200,12 @@ impl Args {
             output::data(&job.to_string())?;
             output::talk(&format!("submitted job {job}; `muster logs {job} -f` prints its output"));
             return Ok(DONE);
+        }
+        if has_terminal {
+            return match pty::run(global, &mut client, job, &mut interrupts).await {
+                Ok(done) => done,
+                Err(interrupt) => Ok(cancel(global, job, interrupt, &mut interrupts, None).await),
+            };
         }
         // 4. Print its output until it ends.
         let mut printer = follow::Printer::new(false, array && follow::Printer::for_people());
@@ -260,6 +271,7 @@ impl Args {
             ..job_file::RunOptions::default()
         };
         let command = if self.stdin { stdin::command(self.command) } else { self.command };
+        let command = if self.pty { pty::command(command) } else { command };
         Ok(options.job(job_file::RunFile::Exec(command)).map_err(of_options)?)
     }
 }

@@ -38,6 +38,8 @@ pub(super) static RULES: &[Rule] = &[
     change(&["requeue"], SUBMIT, &["Api/Requeue", "POST /v1/jobs/{id}/requeue"]),
     change(&["signal"], SUBMIT, &["Api/Signal", "POST /v1/jobs/{id}/signal"]),
     change(&[], SUBMIT, &["Api/Change"]),
+    // Only for the owner of the job and for admins, which the use case checks.
+    change(&["exec", "attach", "forward", "cp"], SUBMIT, &["Tasks/Enter"]),
     read(&["plan"], SUBMIT, &["Api/Plan", "POST /v1/plan"]),
     read(&["ps"], VIEW, &["Api/ListJobs", "GET /v1/jobs"]),
     read(
@@ -204,6 +206,8 @@ pub(super) static RULES: &[Rule] = &[
             "muster.worker.v1.WorkerApi/Session",
             "muster.worker.v1.WorkerApi/Renew",
             "muster.worker.v1.WorkerApi/Secrets",
+            "muster.worker.v1.Tunnels/Answer",
+            "muster.worker.v1.Tunnels/Open",
         ],
     ),
     change(
@@ -228,6 +232,7 @@ pub(super) static RULES: &[Rule] = &[
             "muster.member.v1.MemberApi/PrepareSecret",
             "muster.member.v1.MemberApi/AuditReads",
             "muster.member.v1.MemberApi/RestoreAdmin",
+            "muster.worker.v1.Tunnels/Relay",
             "muster.raft.v1.Raft/Append",
             "muster.raft.v1.Raft/Vote",
             "muster.raft.v1.Raft/PreVote",

@@ -289,6 +289,15 @@ impl ShimClient {
         }
     }
 
+    /// The directory of the shim that runs an attempt.
+    #[must_use]
+    pub fn dir_of(&self, token: Token) -> PathBuf {
+        match &*self.links() {
+            Links::Resident(_) => self.inner.config.dir.clone(),
+            Links::Single(_) => self.inner.config.dir.join(SINGLES).join(token.to_string()),
+        }
+    }
+
     fn to(&self, token: Token, request: Request) {
         match &*self.links() {
             Links::Resident(link) => link.send([request]),

@@ -68,6 +68,9 @@ pub(super) struct Attempt {
     /// When to check next whether the attempt is over, and the interval after that.
     pub look_at: u64,
     pub look_pause: u64,
+    /// How it was started, for its guests, and whether it has had one.
+    pub launch: Option<Box<Launch>>,
+    pub has_guests: bool,
 }
 
 /// The end of the first process. What happens to the others later does not change the result of the
@@ -177,6 +180,8 @@ impl Server {
             secrets: secrets::root_of(&launch.env),
             look_at: 0,
             look_pause: 1,
+            launch: None,
+            has_guests: false,
         };
         let event = started(&attempt);
         self.slots[slot] = Some(attempt);
@@ -255,6 +260,7 @@ impl Server {
         };
         if is_left {
             attempt.plan.end_rest(now);
+            attempt.dismiss_visitors(now);
             // The engine has given up its container, whose first process ignores SIGTERM.
             if attempt.is_stopped_idle {
                 attempt.plan.kill(now);

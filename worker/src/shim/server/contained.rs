@@ -12,6 +12,7 @@ use crate::cgroup::{CgroupError, Group};
 use crate::shim::engine::{CGROUP, runtime_of};
 use crate::shim::protocol::{Launch, LaunchFailure};
 use crate::shim::signals;
+use crate::shim::visitors;
 
 /// Maximum grace period of a container without a program, ms. The engine uses it to remove the container.
 const IDLE_GRACE_MS: u64 = 1_000;
@@ -70,7 +71,8 @@ impl Attempt {
     /// The processes that get signals.
     pub(super) fn programs(&self) -> Vec<i32> {
         let members = self.group.members.list();
-        if self.is_contained { signals::in_container(&members) } else { members }
+        let programs = if self.is_contained { signals::in_container(&members) } else { members };
+        if self.has_guests { visitors::without(&programs) } else { programs }
     }
 
     /// The first program of the attempt, of which `programs` has the processes.

@@ -3,6 +3,7 @@
 
 mod attempts;
 mod contained;
+mod guests;
 mod isolating;
 mod requests;
 mod signalling;

@@ -45,6 +45,8 @@ impl Server {
                     self.hello(newest, oldest);
                 }
             }
+            Ok(Some(Request::Enter { token })) => self.admit(newcomer, token, true),
+            Ok(Some(Request::Members { token })) => self.admit(newcomer, token, false),
             Ok(Some(_)) | Err(_) => {}
         }
     }
@@ -108,11 +110,12 @@ impl Server {
     pub(super) fn request(&mut self, request: Request) {
         let now = boot_ms();
         match request {
-            // A `Hello` is only valid as the first frame of a connection.
-            Request::Hello { .. } => {}
-            Request::Launch(launch) => self.launch(&launch, now),
-            Request::LaunchIsolated(launch, isolation) => {
-                self.launch(&Launch { isolation: Some(isolation), ..*launch }, now);
+            // These are only valid as the first frame of a connection.
+            Request::Hello { .. } | Request::Enter { .. } | Request::Members { .. } => {}
+            Request::Launch(launch) => self.launch(launch, now),
+            Request::LaunchIsolated(mut launch, isolation) => {
+                launch.isolation = Some(isolation);
+                self.launch(launch, now);
             }
             Request::Renew { deadline_boot_ms, except } => self.renew(deadline_boot_ms, &except),
             Request::Stop { token, signal, grace_ms } => self.stop(token, signal, grace_ms, now),
@@ -136,7 +139,7 @@ impl Server {
         }
     }
 
-    pub(super) fn launch(&mut self, launch: &Launch, now: u64) {
+    pub(super) fn launch(&mut self, launch: Box<Launch>, now: u64) {
         let token = launch.token;
         if let Some(held) = self.by_token.get(&token).and_then(|slot| self.slots[*slot].as_ref()) {
             let again = started(held);
@@ -145,8 +148,13 @@ impl Server {
         if let Some(exit) = self.exits.get(token).cloned() {
             return self.say(&Event::Exited(exit));
         }
-        match self.try_launch(launch, now) {
-            Ok(event) => self.say(&event),
+        match self.try_launch(&launch, now) {
+            Ok(event) => {
+                if let Some(attempt) = self.by_token.get(&token).and_then(|slot| self.slots[*slot].as_mut()) {
+                    attempt.launch = Some(launch);
+                }
+                self.say(&event);
+            }
             Err(reason) => self.say(&Event::LaunchFailed { token, reason }),
         }
     }

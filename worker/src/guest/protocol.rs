@@ -1,0 +1,117 @@
+//! The messages between a caller and a guest. The two can have different versions, so variants are only added,
+//! at the end. Bytes of streams and files follow a message as its payload.
+
+use crate::shim::protocol::ExitStatus;
+use serde::{Deserialize, Serialize};
+
+/// Maximum number of bytes in one payload.
+pub const BLOCK: usize = 64 << 10;
+
+/// Names and values of variables.
+pub type Variables = Vec<(String, String)>;
+
+/// What a caller wants. The guest answers with [`News::Ready`] or [`News::Failed`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Open {
+    /// Start processes. [`Order`] and [`News`] follow.
+    Run(Run),
+    /// Connect to this port on loopback. `super::port` has what follows.
+    Connect(u16),
+    /// Send this file or directory. `super::copy` has what follows.
+    Send(String),
+    /// Receive a file or directory. If `path` is a directory, it gets `name` in there.
+    Receive { path: String, name: Option<String> },
+    /// Connect to the task of `muster run --pty`, which then reads the next `Open`.
+    Host,
+}
+
+/// Processes that start together.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Run {
+    pub processes: Vec<Process>,
+    /// The environment. `None` for that of the task.
+    pub env: Option<Variables>,
+    /// The working directory. `None` for the one in which the task has started.
+    pub directory: Option<String>,
+    /// Whether the processes do the work of the task, so that they get its signals and its time to save.
+    pub is_step: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Process {
+    /// Program and arguments. Empty for a shell, or for the command of `muster run --pty`.
+    pub argv: Vec<String>,
+    /// Further variables.
+    pub env: Variables,
+    /// The size of its terminal. `None` if it has pipes.
+    pub terminal: Option<Size>,
+    /// Its CPU affinity. Empty for that of the task.
+    pub cpus: Vec<u32>,
+    /// The variable that gets the descriptor of [`Stream::Channel`]. `None` if the process has no channel.
+    pub channel: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Size {
+    pub rows: u16,
+    pub columns: u16,
+}
+
+/// What a process writes to. A terminal is `Output`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Stream {
+    Output,
+    Errors,
+    /// A socket for a protocol between the process and the caller.
+    Channel,
+}
+
+/// A message of the caller. Numbers of processes are positions in [`Run::processes`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Order {
+    /// The payload is input of this process. An empty one is the end. The caller needs a [`super::Credit`].
+    Input(u32),
+    /// The payload is for the channel of this process.
+    Channel(u32),
+    /// The new size of the terminal.
+    Resize(Size),
+    /// Send a signal to the process groups of all processes.
+    Signal(i32),
+}
+
+/// A message of the guest.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum News {
+    Ready,
+    /// The guest gives up. `code` is the exit code that a shell would have.
+    Failed {
+        message: String,
+        code: u8,
+    },
+    /// This process wrote the payload.
+    Wrote(u32, Stream),
+    /// This many bytes of input have left the guest.
+    Taken(u32),
+    /// This process has ended. Some of its output may follow.
+    Ended(u32, ExitStatus),
+    /// All processes have ended, and all output was sent.
+    Done,
+}
+
+impl News {
+    /// The failure with this message.
+    #[must_use]
+    pub fn failed(message: impl ToString) -> Self {
+        Self::Failed { message: message.to_string(), code: 1 }
+    }
+}
+
+/// The exit code that a shell would return.
+#[must_use]
+pub fn code_of(status: ExitStatus) -> u8 {
+    let code = match status {
+        ExitStatus::Code(code) => code,
+        ExitStatus::Signal(signal) => signal.saturating_add(128),
+    };
+    u8::try_from(code).unwrap_or(u8::MAX)
+}

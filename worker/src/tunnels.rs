@@ -1,0 +1,180 @@
+//! The agent's part of a tunnel: asks the shim for a guest, and passes its bytes to a member, over a new
+//! connection. The agent reads none of them. `crate::guest` has the whole path.
+
+use crate::guest::socket;
+use crate::shim::client::{Dirs, ShimClient};
+use crate::shim::protocol::{Admission, FRAME_MAX, Request, write_frame};
+use bytes::Bytes;
+use futures::TryStreamExt;
+use muster_proto::channel::{Bearer, Tls, dial};
+use muster_proto::tunnel::{outgoing, pump};
+use muster_proto::worker::tunnels_client::TunnelsClient;
+use muster_proto::worker::{TunnelHead, TunnelPiece, TunnelRequest};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::io;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tonic::Status;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Channel;
+
+/// Maximum number of open tunnels into one attempt.
+const TUNNELS_MAX: usize = 256;
+/// Time in which the shim has to answer.
+const SHIM_WITHIN: Duration = Duration::from_secs(5);
+
+/// The tunnels of a worker.
+pub struct Tunnels {
+    shim: ShimClient,
+    dirs: Arc<Dirs>,
+    bearer: Bearer,
+    /// The member of the last session.
+    member: Mutex<Option<(String, Option<Tls>)>>,
+    /// A shim keeps only the newest connection that has not sent its request.
+    turn: tokio::sync::Mutex<()>,
+    /// For each attempt, a value of which each of its tunnels has a clone.
+    open: Mutex<HashMap<u64, Weak<()>>>,
+}
+
+/// The answer if there is no guest.
+fn refusal(reason: impl ToString, hint: &str) -> TunnelHead {
+    TunnelHead { refusal: reason.to_string(), hint: hint.to_owned(), ..TunnelHead::default() }
+}
+
+fn early() -> TunnelHead {
+    let refusal =
+        refusal("the task is still starting, or has just ended", "`muster show ID` shows its state");
+    TunnelHead { is_early: true, ..refusal }
+}
+
+fn first(head: TunnelHead) -> TunnelPiece {
+    TunnelPiece { head: Some(head), data: Bytes::new() }
+}
+
+fn piece(data: Bytes) -> TunnelPiece {
+    TunnelPiece { head: None, data }
+}
+
+impl Tunnels {
+    /// `bearer`: with the token of the worker.
+    pub fn new(shim: ShimClient, dirs: Arc<Dirs>, bearer: Bearer) -> Arc<Self> {
+        let (member, open) = (Mutex::default(), Mutex::default());
+        Arc::new(Self { shim, dirs, bearer, member, turn: tokio::sync::Mutex::default(), open })
+    }
+
+    /// Notes the member that has the session.
+    pub fn connected(&self, member: String, tls: Option<Tls>) {
+        *self.member.lock() = Some((member, tls));
+    }
+
+    /// Serves the request of a member in the background.
+    pub fn requested(self: &Arc<Self>, request: TunnelRequest) {
+        let (this, token) = (self.clone(), request.token);
+        tokio::spawn(async move {
+            if let Err(status) = this.answer(request.id, token).await {
+                tracing::debug!(token, reason = status.message(), "a tunnel has ended");
+            }
+        });
+    }
+
+    async fn member(&self) -> Result<TunnelsClient<InterceptedService<Channel, Bearer>>, Status> {
+        let member = self.member.lock().clone();
+        let (address, tls) = member.ok_or_else(|| Status::unavailable("the worker has no session"))?;
+        let channel =
+            dial(&address, tls.as_ref()).await.map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok(TunnelsClient::with_interceptor(channel, self.bearer.clone()))
+    }
+
+    async fn answer(&self, id: u64, token: u64) -> Result<(), Status> {
+        let (member, entered) = tokio::join!(self.member(), self.enter(token));
+        let head = entered.as_ref().err().cloned().unwrap_or_default();
+        let (sender, messages) = outgoing(first(TunnelHead { id, ..head }), piece);
+        let incoming = member?.answer(messages).await?.into_inner();
+        let Ok((guest, _counted)) = entered else { return Ok(()) };
+        pump(guest, incoming.map_ok(|piece| piece.data), sender).await
+    }
+
+    /// The socket of a new guest, and the value that counts its tunnel.
+    async fn enter(&self, token: u64) -> Result<(UnixStream, Arc<()>), TunnelHead> {
+        let full = format!("the task has {TUNNELS_MAX} open connections, which is the maximum");
+        let counted = self.count(token).ok_or_else(|| refusal(full, "close one of them"))?;
+        let guest = match self.ask(token, &Request::Enter { token }).await {
+            Ok((Admission::Entered, guest)) => guest,
+            Ok((Admission::Members(members), _)) => {
+                let root = self.dirs.of(token).root;
+                socket::connect(&root, &members).await.map_err(|error| match error.kind() {
+                    io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => early(),
+                    _ => refusal(format!("cannot enter the container of the task: {error}"), ""),
+                })?
+            }
+            Ok((Admission::Absent, _)) => return Err(early()),
+            Ok((Admission::Failed(reason), _)) => {
+                return Err(refusal(format!("cannot start a process in the task: {reason}"), ""));
+            }
+            Err(error) => return Err(of_shim(&error)),
+        };
+        Ok((guest, counted))
+    }
+
+    fn count(&self, token: u64) -> Option<Arc<()>> {
+        let mut open = self.open.lock();
+        open.retain(|_, counted| counted.strong_count() > 0);
+        let counted = open.get(&token).and_then(Weak::upgrade).unwrap_or_default();
+        open.insert(token, Arc::downgrade(&counted));
+        (Arc::strong_count(&counted) <= TUNNELS_MAX).then_some(counted)
+    }
+
+    /// Sends a request to the shim of an attempt, on a new connection.
+    async fn ask(&self, token: u64, request: &Request) -> io::Result<(Admission, UnixStream)> {
+        let asked = async {
+            let _turn = self.turn.lock().await;
+            let dir = self.shim.dir_of(token);
+            // The call blocks if a shim that hangs has a full backlog.
+            let shim = tokio::task::spawn_blocking(move || crate::shim::socket::connect(&dir)).await??;
+            shim.set_nonblocking(true)?;
+            exchange(UnixStream::from_std(shim)?, request).await
+        };
+        tokio::time::timeout(SHIM_WITHIN, asked).await?
+    }
+}
+
+/// Reads nothing beyond the answer, because the bytes of the guest follow.
+async fn exchange(mut shim: UnixStream, request: &Request) -> io::Result<(Admission, UnixStream)> {
+    let mut frame = Vec::new();
+    write_frame(&mut frame, request).map_err(io::Error::other)?;
+    shim.write_all(&frame).await?;
+    frame.resize((shim.read_u32_le().await? as usize).min(FRAME_MAX), 0);
+    shim.read_exact(&mut frame).await?;
+    Ok((postcard::from_bytes(&frame).map_err(io::Error::other)?, shim))
+}
+
+/// The answer if the shim gives none.
+fn of_shim(error: &io::Error) -> TunnelHead {
+    match error.kind() {
+        // Without cgroups, the shim starts with its attempt.
+        io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => early(),
+        // A shim closes a connection with a request that it does not know.
+        io::ErrorKind::UnexpectedEof => refusal(
+            "the task runs under the shim of an earlier version of Muster, which cannot start further processes",
+            "the worker replaces that shim as soon as it has no tasks; `muster worker drain NAME` empties it",
+        ),
+        _ => refusal(format!("the shim of the task does not answer: {error}"), "see `muster workers`"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn shim_of_the_released_version_gives_a_clear_error() {
+        let (agent, mut shim) = UnixStream::pair().expect("sockets");
+        tokio::spawn(async move { shim.read(&mut [0; 64]).await });
+        let error = exchange(agent, &Request::Enter { token: 7 }).await.expect_err("no answer");
+        let answer = of_shim(&error);
+        assert!(answer.refusal.contains("shim of an earlier version") && !answer.is_early, "{answer:?}");
+    }
+}
