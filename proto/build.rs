@@ -8,6 +8,7 @@ const PUBLIC: [&str; 8] = [
     "api.proto",
     "enter.proto",
     "externalscaler.proto",
+    "notify.proto",
     "queue.proto",
     "rerun.proto",
     "reservation.proto",

@@ -3,8 +3,8 @@
 use crate::commands::enter;
 use crate::commands::{
     audit, auth, autoscale, bench, budget, checkpoint, cluster, context, cost, daemon, doctor, drill, events,
-    gpus, job, login, logout, meta, pool, queue, quota, reservation, role, secret, store, support_bundle,
-    token, user, worker,
+    gpus, job, login, logout, meta, notify, pool, queue, quota, reservation, role, secret, store,
+    support_bundle, token, user, worker,
 };
 use crate::failure::Failure;
 use crate::usage_errors::{self, context_text};
@@ -67,6 +67,8 @@ pub enum Command {
     Attach(enter::attach::Args),
     Forward(enter::forward::Args),
     Cp(enter::cp::Args),
+    Approve(job::approve::Approve),
+    Reject(job::approve::Reject),
     Workers(worker::list::Args),
     Checkpoint(checkpoint::Args),
     Gpus(gpus::Args),
@@ -80,6 +82,7 @@ pub enum Command {
     Store(store::Args),
     Cluster(cluster::Args),
     Events(events::Args),
+    Notify(notify::Args),
     Doctor(doctor::Args),
     Drill(drill::Args),
     SupportBundle(support_bundle::Args),

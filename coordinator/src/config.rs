@@ -3,6 +3,7 @@
 
 use crate::autoscale::pool_config::{PoolsConfig, PoolsError};
 use crate::limits::LimitsConfig;
+use crate::notify::NotifyConfig;
 use crate::secret_source::{SecretsConfig, SecretsConfigError};
 use crate::security::authority::Files;
 use crate::security::oidc::{self, OidcError, ProviderConfig};
@@ -123,6 +124,9 @@ pub struct CoordinatorConfig {
     /// The program that prints secrets which the cluster does not store. Use the same one for all members.
     #[serde(skip)]
     pub secrets: SecretsConfig,
+    /// How notifications are sent.
+    #[serde(skip)]
+    pub notify: NotifyConfig,
 }
 
 impl Default for CoordinatorConfig {
@@ -154,6 +158,7 @@ impl Default for CoordinatorConfig {
             traces: TracesConfig::default(),
             limits: LimitsConfig::default(),
             secrets: SecretsConfig::default(),
+            notify: NotifyConfig::default(),
         }
     }
 }
@@ -190,6 +195,8 @@ pub enum ConfigError {
     NoStore(SocketAddr),
     #[error("{0}")]
     BadStore(String),
+    #[error("{0}")]
+    BadNotify(String),
     #[error("store.keep is {0} days; it must be at least 14 days")]
     ShortKeep(u64),
     #[error("traces.endpoint is {0:?}, which is not a URL")]
@@ -230,6 +237,9 @@ impl ConfigError {
             Self::NoStore(_) => {
                 "set store.url to a location that all machines can reach: file:///shared/directory, \
                 s3://bucket/prefix, gs://bucket/prefix or az://container/prefix"
+            }
+            Self::BadNotify(_) => {
+                "correct the setting; `muster coordinator --print-config` describes all of them"
             }
             Self::BadTraces(_) => "write the address of an OTLP collector, as in http://collector:4318",
             Self::ShortKeep(_) => "write an age such as 90d, or remove the setting to keep everything",
@@ -321,6 +331,7 @@ impl CoordinatorConfig {
             faults.extend(self.traces.endpoint.clone().map(ConfigError::BadTraces));
         }
         faults.extend(self.limits.faults());
+        faults.extend(self.notify.faults().into_iter().map(ConfigError::BadNotify));
         faults.extend(self.pools.faults().into_iter().map(ConfigError::from));
         faults.extend(self.secrets.faults().into_iter().map(ConfigError::from));
         faults.extend(oidc::faults(&self.oidc).into_iter().map(ConfigError::from));

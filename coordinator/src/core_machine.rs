@@ -13,6 +13,7 @@ use muster_core::command::{Batch, Command};
 use muster_core::event::Event;
 use muster_core::model::budget::usd;
 use muster_core::model::cluster_event::EVENTS_MAX;
+use muster_core::model::notify::JOB_EVENTS_MAX;
 use muster_core::model::time::Tick;
 use muster_core::reply::Replies;
 use muster_core::state::{Changes, Delta, Entry, State};
@@ -194,6 +195,11 @@ impl Machine for CoreMachine {
                 .iter()
                 .map(|ended| (keys::history(ended.at, ended.number), Some(rows::encode(ended)))),
         );
+        for event in std::mem::take(&mut changes.job_events) {
+            touched.push((keys::job_event(event.number), Some(rows::encode(&event))));
+            let old = event.number.checked_sub(JOB_EVENTS_MAX).filter(|old| *old > 0);
+            touched.extend(old.map(|old| (keys::job_event(old), None)));
+        }
         for event in &changes.cluster_events {
             touched.push((keys::event(event.number), Some(rows::encode(event))));
             let old = event.number.checked_sub(EVENTS_MAX).filter(|old| *old > 0);

@@ -407,7 +407,9 @@ impl ApiError {
                 "revoke tokens that are not used: `muster token list` shows when each was used last"
             }
             Self::Rejected(Rejection::NoUser(_)) => "`muster user list` lists the users",
-            Self::Rejected(Rejection::Unchangeable { hint, .. }) => return Some(hint.clone()),
+            Self::Rejected(Rejection::Unchangeable { hint, .. } | Rejection::NoRule { hint, .. }) => {
+                return Some(hint.clone());
+            }
             Self::Rejected(Rejection::Artifact(fault)) => return Some(fault.hint.clone()),
             Self::Rejected(Rejection::Queue(fault)) => return fault.hint(),
             Self::Rejected(Rejection::Reservation(fault)) => return Some(fault.hint()),
@@ -440,6 +442,7 @@ impl ApiError {
                 | Rejection::NoWorker(_)
                 | Rejection::NoDevice(_)
                 | Rejection::NoUser(_)
+                | Rejection::NoRule { .. }
                 | Rejection::NoUserToken(_)
                 | Rejection::Secret(SecretFault::Unknown(_))
                 | Rejection::Reservation(ReservationFault::Unknown(_))

@@ -6,6 +6,7 @@ use crate::storage::{keys, rows};
 use muster_core::model::audit::AuditRow;
 use muster_core::model::cluster_event::ClusterEvent;
 use muster_core::model::ids::{JobId, TaskNo};
+use muster_core::model::notify::JobEvent;
 use muster_core::state::archive::{Archive, unarchive};
 use muster_core::state::{History, Job};
 use serde::de::DeserializeOwned;
@@ -44,6 +45,14 @@ impl HistoryReader {
     /// Those of [`HistoryReader::visit`].
     pub fn visit_events(&self, first: u64, each: &mut dyn FnMut(ClusterEvent) -> bool) -> io::Result<()> {
         self.scan(keys::event_range(first), each)
+    }
+
+    /// As [`HistoryReader::visit_events`], for the events of jobs.
+    ///
+    /// # Errors
+    /// Those of [`HistoryReader::visit`].
+    pub fn visit_job_events(&self, first: u64, each: &mut dyn FnMut(JobEvent) -> bool) -> io::Result<()> {
+        self.scan(keys::job_event_range(first), each)
     }
 
     /// Visits the entries of the audit log from this number on, until `each` returns false. Blocks

@@ -41,6 +41,7 @@ pub mod membership;
 #[cfg(test)]
 mod memory_rows;
 pub mod metrics;
+pub mod notify;
 pub mod peers;
 pub mod proposer;
 pub mod raft;

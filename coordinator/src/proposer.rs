@@ -73,6 +73,7 @@ pub fn weight(commands: &[Command]) -> usize {
                 512 + new.reason.len() + texts.map(|text| text.len() + 4).sum::<usize>()
             }
             Command::Cache(CacheCommand::LookUp { own, .. }) => 64 + own.len() * 50,
+            Command::ChangeNotify { .. } => 16 << 10,
             Command::SetPoolLeases { leases } => 64 + leases.len() * 96,
             Command::ChangeSecret { change, .. } => 512 + secrets(change),
             _ => 512,

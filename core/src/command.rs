@@ -22,6 +22,7 @@ use crate::model::idle::IdleAction;
 use crate::model::ids::{IndexRef, JobId, MemberId, TaskNo, Token, WorkerId};
 use crate::model::job_change::JobChange;
 use crate::model::notice::Notice;
+use crate::model::notify::NotifyChange;
 use crate::model::placement::Seat;
 use crate::model::queue::QueueChange;
 use crate::model::reservation::NewReservation;
@@ -424,4 +425,9 @@ pub enum Command {
     },
     /// Looks up results in the cache, or forgets old ones.
     Cache(CacheCommand),
+    /// Changes subscriptions, deliveries or approvals. `request` is `None` if the leader does it by itself.
+    ChangeNotify {
+        request: Option<Request>,
+        change: Box<NotifyChange>,
+    },
 }

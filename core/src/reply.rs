@@ -120,6 +120,9 @@ pub enum Rejection {
     Reservation(ReservationFault),
     #[error("{0}")]
     Artifact(ArtifactFault),
+    /// A subscription or a service level that does not exist.
+    #[error("{why}")]
+    NoRule { why: String, hint: String },
 }
 
 /// The user who did something, as the end of a sentence. Empty if unknown.
@@ -172,6 +175,7 @@ impl Rejection {
             Self::TooManyBudgets { .. } => "TOO_MANY_BUDGETS",
             Self::WorkerRemoved { .. } => "WORKER_REMOVED",
             Self::BadJoinToken(_) => "BAD_JOIN_TOKEN",
+            Self::NoRule { .. } => "RULE_NOT_FOUND",
             Self::NoUser(_) => "USER_NOT_FOUND",
             Self::NoUserToken(_) => "TOKEN_NOT_FOUND",
             Self::LastAdmin { .. } => "LAST_ADMIN",

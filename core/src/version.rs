@@ -91,6 +91,8 @@ pub const USERS_AND_AUDIT: ClusterVersion = ClusterVersion(2);
 pub const SECRETS: ClusterVersion = ClusterVersion(2);
 /// From this version on, the log has collections of artifacts, and tasks can have inputs from outside.
 pub const ARTIFACT_CATALOG: ClusterVersion = ClusterVersion(2);
+/// From this version on, jobs have events, notifications, approvals and service levels.
+pub const NOTIFICATIONS: ClusterVersion = ClusterVersion(2);
 /// From this version on, queues have settings and past use, and tasks can be preempted.
 pub const QUEUES: ClusterVersion = ClusterVersion(2);
 /// From this version on, operators and waiting tasks can reserve workers.
@@ -156,6 +158,7 @@ pub fn needed_by(command: &Command) -> ClusterVersion {
         Command::ChangeIdentity { .. } | Command::UseJoinToken { .. } => MACHINE_IDENTITIES,
         Command::ChangeAccess { .. } | Command::Audit(_) => USERS_AND_AUDIT,
         Command::ChangeJob { .. } => JOB_CHANGES,
+        Command::ChangeNotify { .. } => NOTIFICATIONS,
         Command::ChangeSecret { .. } => SECRETS,
         Command::ChangeCatalog { .. } => ARTIFACT_CATALOG,
         Command::ChangeQueue { .. } | Command::Preempt { .. } => QUEUES,

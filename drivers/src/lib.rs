@@ -13,6 +13,7 @@ mod exec;
 mod gcp_mig;
 mod group;
 mod http;
+pub mod notify;
 pub mod process;
 mod protected;
 mod slurm;

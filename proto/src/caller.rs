@@ -4,6 +4,7 @@
 
 use crate::api::access_client::AccessClient;
 use crate::api::api_client::ApiClient;
+use crate::api::notifications_client::NotificationsClient;
 use crate::api::queues_client::QueuesClient;
 use crate::api::reruns_client::RerunsClient;
 use crate::api::reservations_client::ReservationsClient;
@@ -34,6 +35,7 @@ pub struct Api {
     api: ApiClient<Connection>,
     /// Users, roles, tokens, and the audit log.
     pub access: AccessClient<Connection>,
+    pub notifications: NotificationsClient<Connection>,
     pub queues: QueuesClient<Connection>,
     pub reruns: RerunsClient<Connection>,
     pub reservations: ReservationsClient<Connection>,
@@ -238,6 +240,8 @@ impl Caller {
             queues: QueuesClient::with_interceptor(channel.clone(), headers.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
             reruns: RerunsClient::with_interceptor(channel.clone(), headers.clone()),
+            notifications: NotificationsClient::with_interceptor(channel.clone(), headers.clone())
+                .max_decoding_message_size(MESSAGE_BYTES_MAX),
             reservations: ReservationsClient::with_interceptor(channel.clone(), headers.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
             secrets: SecretsClient::with_interceptor(channel, headers)

@@ -22,6 +22,7 @@ mod join_token;
 pub mod login;
 pub mod logout;
 pub mod meta;
+pub mod notify;
 pub mod pool;
 pub mod queue;
 pub mod quota;
@@ -86,6 +87,9 @@ fn perform(command: Command, global: &Global) -> Done {
         Command::Attach(args) => block_on(args.run(global)),
         Command::Forward(args) => block_on(args.run(global)),
         Command::Cp(args) => block_on(args.run(global)),
+        Command::Approve(args) => block_on(args.run(global)),
+        Command::Reject(args) => block_on(args.run(global)),
+        Command::Notify(args) => block_on(args.run(global)),
         Command::Workers(args) => block_on(args.run(global)),
         Command::Checkpoint(args) => args.run(global),
         Command::Gpus(args) => block_on(args.run(global)),

@@ -4,12 +4,13 @@
 use super::faults;
 use super::flags::Settings;
 use super::log::LogConfig;
-use super::setting::{NO_FLAG, Section, list, number, switch, text};
+use super::setting::{NO_FLAG, Section, list, number, pairs, switch, text};
 use super::shared::{LOG, STORE, TLS};
 use crate::failure::Failure;
 use muster_coordinator::autoscale::pool_config::{AutoscaleConfig, PoolConfig, PoolsConfig, QuotaConfig};
 use muster_coordinator::config::{ConfigError, CoordinatorConfig, StoreConfig};
 use muster_coordinator::limits::LimitsConfig;
+use muster_coordinator::notify::NotifyConfig;
 use muster_coordinator::secret_source::SecretsConfig;
 use muster_coordinator::security::oidc::{self, ProviderConfig, Providers};
 use muster_coordinator::traces::TracesConfig;
@@ -35,6 +36,7 @@ pub struct CoordinatorFile {
     pub traces: TracesConfig,
     pub limits: LimitsConfig,
     pub secrets: SecretsConfig,
+    pub notify: NotifyConfig,
     pub health: HealthSection,
     pub idle: IdleSection,
     /// Pools that are scaled to demand.
@@ -127,6 +129,7 @@ impl Settings for CoordinatorFile {
         AUTOSCALE,
         TRACES,
         SECRETS,
+        NOTIFY,
         STORE,
         TLS,
         LOG,
@@ -290,6 +293,31 @@ const SECRETS: Section = Section {
     ],
 };
 
+const NOTIFY: Section = Section {
+    heading: None,
+    settings: &[
+        text("notify.public_url", NO_FLAG)
+            .example("https://muster.example")
+            .help("URL at which people reach the cluster, for links; without it, that of the leader"),
+        switch("notify.allow_loopback", NO_FLAG)
+            .help("Let webhooks of users reach the loopback addresses of the members"),
+        pairs("notify.programs", NO_FLAG)
+            .example("kafka=/usr/local/bin/to-kafka")
+            .help("Programs that get events on stdin, by the names that users write"),
+        text("notify.smtp_server", NO_FLAG)
+            .example("mail.example:587")
+            .help("SMTP server for e-mail, as host:port"),
+        text("notify.smtp_tls", NO_FLAG)
+            .default("starttls")
+            .help("Protection of SMTP: `starttls`, `tls` or `none`"),
+        text("notify.smtp_user", NO_FLAG).example("muster").help("User at the SMTP server"),
+        text("notify.smtp_password_file", NO_FLAG)
+            .example("/etc/muster/smtp-password")
+            .help("File with the password of that user"),
+        text("notify.mail_from", NO_FLAG).example("muster@example.org").help("Address of the sender"),
+    ],
+};
+
 impl CoordinatorFile {
     /// Checks the settings and returns the coordinator's configuration. `file` is the source of the
     /// pools.
@@ -323,6 +351,7 @@ impl CoordinatorFile {
             traces: self.traces.clone(),
             limits: self.limits.clone(),
             secrets: self.secrets.clone(),
+            notify: self.notify.clone(),
             ..self.coordinator.clone()
         };
         if let Some(name) = config.listen_name.take() {

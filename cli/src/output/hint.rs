@@ -9,6 +9,7 @@ static CONTEXT: OnceLock<String> = OnceLock::new();
 
 /// Verbs that call the cluster.
 const VERBS: &[&str] = &[
+    "approve",
     "audit",
     "auth",
     "autoscale",
@@ -26,11 +27,13 @@ const VERBS: &[&str] = &[
     "login",
     "logout",
     "logs",
+    "notify",
     "plan",
     "pool",
     "ps",
     "queue",
     "quota",
+    "reject",
     "release",
     "requeue",
     "rerun",

@@ -29,7 +29,7 @@ pub struct EventFilter {
     pub limit: usize,
 }
 
-fn event_doc(event: &ClusterEvent) -> EventDoc {
+pub(super) fn event_doc(event: &ClusterEvent) -> EventDoc {
     EventDoc {
         number: event.number,
         time: time(event.at),

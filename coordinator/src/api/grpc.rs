@@ -10,6 +10,7 @@ mod identities;
 mod job_change;
 mod job_events;
 mod logs;
+pub mod notify;
 mod page;
 pub mod queues;
 pub mod reflection;

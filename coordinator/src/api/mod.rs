@@ -3,6 +3,7 @@
 //!
 //! Architecture invariant: only the adapters use wire types.
 
+mod approvals;
 mod archived;
 pub mod audit;
 mod availability;
@@ -17,6 +18,7 @@ mod drain;
 pub mod drill;
 mod enter;
 pub mod estimates;
+pub mod event_stream;
 pub mod events;
 pub mod explain;
 mod explain_at;
@@ -35,6 +37,7 @@ pub mod member;
 pub mod membership;
 pub mod name_conflict;
 mod new_cluster;
+mod notify;
 mod open_settings;
 pub mod outputs;
 mod plan;

@@ -49,6 +49,7 @@ pub struct Service {
     pub gate: Gate,
     pub guard: Guard,
     pub secrets: Secrets,
+    pub notify: Arc<crate::notify::NotifyConfig>,
     pub telemetries: Telemetries,
     pub last_heard: LastHeard,
     pub leader: LeaderHandle,

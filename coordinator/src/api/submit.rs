@@ -100,6 +100,7 @@ impl Service {
             super::versions::require(&self.forward, DEFINITIONS).await?;
         }
         self.check_secrets(&resolved).await?;
+        let unsent = self.admit_notify(&mut resolved, &mut bytes).await?;
         // 2. Reject a job that could never run.
         if let Some(workdir) = resolved.workdir {
             let look = || async {
@@ -116,8 +117,9 @@ impl Service {
         }
         self.check_contracts(&resolved).await?;
         self.refuse_impossible(&resolved)?;
-        let warnings =
+        let mut warnings =
             self.forward.read(|state| request_warnings(state, &resolved, |queue| sees_queue(state, queue)));
+        warnings.extend(unsent);
         // 3. Write the job to the log.
         let forecast = self.forecast(&resolved);
         // A member with the first cluster version does not know jobs that are submitted on hold.

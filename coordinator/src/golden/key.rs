@@ -6,6 +6,7 @@ use muster_core::model::budget::Scope;
 use muster_core::model::catalog::{CatalogKey, CollectionId};
 use muster_core::model::identity::IdentityKey;
 use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
+use muster_core::model::notify::NotifyKey;
 use muster_core::model::row_key::Key;
 use muster_core::model::secret::SecretId;
 use muster_golden::{Codec, variants};
@@ -55,6 +56,7 @@ fn samples() -> Vec<Key> {
         Key::PastUse(text("night")),
         Key::Cache(muster_core::model::cache::CacheKey::Lookup(JobId(2_401), TaskNo(2_402), 2_403)),
         Key::Reservation(text("fans")),
+        Key::Notify(NotifyKey::Waiting(1_500)),
     ]
 }
 
@@ -102,7 +104,8 @@ fn golden_encoding_of_row_keys() {
             PastUse,
             Reservation,
             Catalog,
-            Cache
+            Cache,
+            Notify
         },
         samples()
     );

@@ -128,6 +128,26 @@ impl ClusterSecret {
         self.token("mj", &format!("{cluster}{claims}.{end}"))
     }
 
+    /// The key that signs the webhooks of a namespace.
+    #[must_use]
+    pub fn webhook_key(&self, namespace: &str) -> [u8; 32] {
+        *self.mac("webhook", namespace).as_bytes()
+    }
+
+    /// The signed part of a link that answers an approval.
+    #[must_use]
+    pub fn approval_token(&self, subject: &str) -> String {
+        self.token("ma", subject)
+    }
+
+    /// Verifies the signed part of a link and returns its subject.
+    ///
+    /// # Errors
+    /// Any other token.
+    pub fn verify_approval<'a>(&self, token: &'a str) -> Result<&'a str, TokenError> {
+        self.subject("ma", token)
+    }
+
     /// A key for `purpose` that follows from the secret.
     pub(super) fn derive(&self, purpose: &str) -> [u8; 32] {
         blake3::derive_key(purpose, &self.0)

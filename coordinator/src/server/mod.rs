@@ -17,6 +17,7 @@ use crate::api::estimates::Forecasts;
 use crate::api::grpc::access::AccessCalls;
 use crate::api::grpc::enter::TaskCalls;
 use crate::api::grpc::health::Probes;
+use crate::api::grpc::notify::NotifyCalls;
 use crate::api::grpc::queues::QueueCalls;
 use crate::api::grpc::reruns::RerunCalls;
 use crate::api::grpc::reservations::ReservationCalls;
@@ -438,6 +439,7 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
         gate: gate.clone(),
         guard: guard.clone(),
         secrets: task_secrets.clone(),
+        notify: crate::notify::start(&config.notify, &forward, &gate, (&advertised, serves_tls)),
         requests: answered.clone(),
         telemetries: leader.telemetries().clone(),
         last_heard: last_heard.clone(),
@@ -494,6 +496,7 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
         .add_service(AccessCalls::server(service.clone()))
         .add_service(SecretCalls::server(service.clone()))
         .add_service(TaskCalls::server(service.clone()))
+        .add_service(NotifyCalls::server(service.clone()))
         .add_service(QueueCalls::server(service.clone()))
         .add_service(RerunCalls::server(service.clone()))
         .add_service(ReservationCalls::server(service.clone()))

@@ -44,6 +44,7 @@ const ARTIFACT_ALIAS: u8 = 0x23;
 const EVENTS: u8 = 0x1a;
 /// A second byte follows for the kind of row.
 const CACHE: u8 = 0x24;
+const NOTIFY: u8 = 0x28;
 const ARCHIVED: u8 = 0x2a;
 const SECRETS_KEY: u8 = 0x2c;
 const SECRET: u8 = 0x2d;
@@ -68,6 +69,8 @@ const EVENT: u8 = 0x41;
 const AUDIT_ENTRY: u8 = 0x48;
 /// The rows of archived jobs, one value for each job.
 const ARCHIVE: u8 = 0x4a;
+/// Events of jobs.
+const JOB_EVENT: u8 = 0x4d;
 
 struct Bytes(Vec<u8>);
 
@@ -135,6 +138,7 @@ pub fn encode(key: &Key) -> Vec<u8> {
         Key::User(name) => Bytes::of(USER).text(name),
         Key::UserToken(id) => Bytes::of(USER_TOKEN).text(id),
         Key::Namespace(queue) => Bytes::of(NAMESPACE).text(queue),
+        Key::Notify(key) => Bytes(postcard::to_extend(key, vec![NOTIFY]).unwrap_or_default()),
         Key::Audit => Bytes::of(AUDIT),
         Key::SecretsKey => Bytes::of(SECRETS_KEY),
         // Names contain no zero byte.
@@ -177,6 +181,7 @@ pub fn decode(bytes: &[u8]) -> Option<Key> {
         MEMBERS => Key::Members,
         VERSION => Key::Version,
         EVENTS => Key::Events,
+        NOTIFY => postcard::from_bytes(rest).ok().map(Key::Notify).filter(|key| encode(key) == bytes)?,
         AUDIT => Key::Audit,
         SECRETS_KEY => Key::SecretsKey,
         SECRET => {
@@ -281,6 +286,18 @@ pub fn event(number: u64) -> Vec<u8> {
 #[must_use]
 pub fn event_range(first: u64) -> (Vec<u8>, Vec<u8>) {
     (event(first), after(&[EVENT]))
+}
+
+/// The key of an event of a job.
+#[must_use]
+pub fn job_event(number: u64) -> Vec<u8> {
+    Bytes::of(JOB_EVENT).long(number).0
+}
+
+/// The range (from, to) of the events of jobs from this number on.
+#[must_use]
+pub fn job_event_range(first: u64) -> (Vec<u8>, Vec<u8>) {
+    (job_event(first), after(&[JOB_EVENT]))
 }
 
 /// The key of an entry of the audit log.

@@ -21,6 +21,7 @@ mod explain;
 mod index;
 mod job;
 mod join_token;
+mod notify;
 mod output;
 mod past;
 mod plan;
@@ -57,6 +58,10 @@ pub use explain::{BlockerDoc, ChainDoc, EndDoc, ExplainDoc, PastEstimatesDoc, Ru
 pub use index::{IndexAttemptsDoc, IndicesDoc};
 pub use job::{AttemptDoc, IndexDoc, JobDoc, JobSummary, JobsDoc, NeedDoc, RankDoc, TaskDoc, TimelineDoc};
 pub use join_token::JoinTokenDoc;
+pub use notify::{
+    AnswerDoc, ApprovalDoc, ApprovalsDoc, DeliveriesDoc, DeliveryDoc, JobEventDoc, SubscriptionDoc,
+    SubscriptionsDoc, WebhookSecretDoc,
+};
 pub use output::{OutputDoc, OutputsDoc};
 pub use past::{PastDoc, PastHolderDoc};
 pub use plan::{PlanDoc, PlannedTaskDoc};

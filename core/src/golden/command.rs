@@ -230,7 +230,8 @@ fn commands() -> Vec<(&'static str, Command)> {
             ChangeReservation,
             CountOutage,
             ChangeCatalog,
-            Cache
+            Cache,
+            ChangeNotify
         },
         [
             of_jobs(),
@@ -242,6 +243,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             super::cache::commands(),
             secret::commands(),
             super::reservation::commands(),
+            vec![super::notify::command()],
             queue::commands()
         ]
         .into_iter()

@@ -127,9 +127,15 @@ fn job_row_encoding_is_stable() {
     ];
     let states = variants!(JobState { Pending, Running, Held, Succeeded, Failed, Cancelled }, states);
     golden.variants("job_state", &states);
-    let phases =
-        [Phase::Waiting, Phase::Asking, Phase::Open, Phase::Done(TaskOutcome::Skipped), Phase::Looking(3)];
-    golden.variants("phase", &variants!(Phase { Waiting, Asking, Open, Done, Looking }, phases));
+    let phases = [
+        Phase::Waiting,
+        Phase::Asking,
+        Phase::Open,
+        Phase::Done(TaskOutcome::Skipped),
+        Phase::Looking(3),
+        Phase::Gated,
+    ];
+    golden.variants("phase", &variants!(Phase { Waiting, Asking, Open, Done, Looking, Gated }, phases));
     let states =
         variants!(IndexState { Pending, Live, Held, Succeeded, Failed, Skipped, Cancelled }, IndexState::ALL);
     golden.variants("index_state", &states);

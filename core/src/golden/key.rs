@@ -5,6 +5,7 @@ use super::budget::scopes;
 use crate::model::breaker::BreakerKey;
 use crate::model::identity::IdentityKey;
 use crate::model::ids::{JobId, TaskNo, Token, WorkerId};
+use crate::model::notify::NotifyKey;
 use crate::model::row_key::Key;
 use muster_golden::variants;
 
@@ -53,6 +54,7 @@ pub fn keys() -> Vec<(&'static str, Key)> {
         Key::PastUse(text("night")),
         Key::Cache(super::cache::key()),
         Key::Reservation(text("fans")),
+        Key::Notify(NotifyKey::Waiting(1_500)),
     ];
     samples.extend(breaker_keys().into_iter().map(|(_, key)| Key::Breaker(key)));
     samples.extend(scopes().into_iter().map(|(_, scope)| Key::Budget(scope)));
@@ -97,7 +99,8 @@ pub fn keys() -> Vec<(&'static str, Key)> {
             PastUse,
             Reservation,
             Catalog,
-            Cache
+            Cache,
+            Notify
         },
         samples
     )

@@ -23,6 +23,7 @@ mod key;
 mod ledger;
 mod log_times;
 mod notice;
+mod notify;
 mod pool;
 mod queue;
 mod reply;

@@ -64,6 +64,7 @@ fn rejections() -> Vec<(&'static str, Rejection)> {
         Rejection::Secret(SecretFault::Outdated),
         Rejection::Queue(QueueFault::TooDeep { limit: 646 }),
         Rejection::Unchangeable { why: text("it runs"), hint: text("stop it") },
+        Rejection::NoRule { why: text("none"), hint: text("list them") },
         Rejection::Reservation(ReservationFault::TooMany { limit: 647 }),
     ];
     variants!(
@@ -96,7 +97,8 @@ fn rejections() -> Vec<(&'static str, Rejection)> {
             Queue,
             Unchangeable,
             Reservation,
-            Artifact
+            Artifact,
+            NoRule
         },
         samples
     )

@@ -92,6 +92,7 @@ fn rows() -> Vec<(&'static str, Row)> {
         ),
         Row::Cache(Box::new(super::cache::row())),
         Row::Reservation(Box::new(super::reservation::reservation())),
+        Row::Notify(Box::new(crate::model::notify::NotifyRow::Head(Default::default()))),
     ];
     variants!(
         Row {
@@ -139,7 +140,8 @@ fn rows() -> Vec<(&'static str, Row)> {
             ChangedJob,
             Reservation,
             Catalog,
-            Cache
+            Cache,
+            Notify
         },
         samples
     )

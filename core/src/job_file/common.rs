@@ -20,6 +20,7 @@ use super::secrets;
 use super::speeds;
 use super::timeout::TimeoutFile;
 use crate::contract::CONTRACTS_VARIABLE;
+use crate::model::approval::APPROVE_VARIABLE;
 use crate::model::container::CONTAINER_VARIABLE;
 use crate::model::duration::Millis;
 use crate::model::job_spec::{
@@ -117,6 +118,9 @@ impl<'a> Commons<'a> {
             env.insert(SECRETS_VARIABLE.to_owned(), write_uses(&uses));
         }
         cache::resolve(task, defaults, &mut env, faults);
+        if let Some(approval) = super::notify::approval(task, faults) {
+            env.insert(APPROVE_VARIABLE.to_owned(), approval);
+        }
         if let Some(lease_ms) = lease::resolve(task, defaults, faults) {
             env.insert(LEASE_VARIABLE.to_owned(), lease_ms.to_string());
         }

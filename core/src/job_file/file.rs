@@ -11,8 +11,9 @@ use super::array_file::ArrayFile;
 use super::budget::BudgetFile;
 use super::container::ContainerFile;
 use super::contract::{ColumnFile, RowsFile};
-use super::future_fields::{NotifyFile, ScheduleFile, TriggerFile};
+use super::future_fields::{ScheduleFile, TriggerFile};
 use super::gang::{ElasticFile, TopologyFile};
+use super::notify::{ApproveFile, NotifyFile};
 use super::param_file::ParamFile;
 use super::policy::{CheckpointFile, RetryFile, RuleFile, SpotFile};
 use super::request::ResourcesFile;
@@ -79,8 +80,7 @@ pub struct JobFile {
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_absent")]
     #[schemars(with = "Option<Vec<TriggerFile>>")]
     pub on: Vec<TriggerFile>,
-    /// Notifications about the job. Not supported yet: nothing is sent, and the submission returns
-    /// a warning.
+    /// Receivers of the events of the job.
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_absent")]
     #[schemars(with = "Option<Vec<NotifyFile>>")]
     pub notify: Vec<NotifyFile>,
@@ -117,6 +117,9 @@ pub struct TaskFile {
     /// CEL expression. The task is skipped if it is false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub when: Option<String>,
+    /// An approval that the task waits for. A task with it needs no `run`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub approve: Option<Box<ApproveFile>>,
     /// Artifacts that the task reads: name and `task.output`, `JOB.task.output`,
     /// `collection@version` or `s3://bucket/key#sha256=…`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_is_absent")]

@@ -4,7 +4,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::value::{Texts, WhenEnd};
+use super::value::WhenEnd;
 
 /// When a job is submitted again automatically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -66,15 +66,4 @@ pub struct TriggerFile {
     /// A call of this webhook.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook: Option<String>,
-}
-
-/// A notification.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NotifyFile {
-    /// URL that receives the notification.
-    pub webhook: String,
-    /// Events to send. Default: all.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub events: Option<Texts>,
 }

@@ -134,8 +134,7 @@ fn field_that_is_not_available_is_rejected_whatever_its_value() {
     let off = "container: null, cache: false, retry: {on: {exit_codes: [1]}}, gpus: 1";
     assert_eq!(errors(&task(off)).len(), 1);
     let notify = errors(&job("notify: me@example.org"));
-    let expected =
-        "expected a list, found \"me@example.org\" / remove it: this version sends no notifications";
+    let expected = "expected a list, found \"me@example.org\"";
     assert!(notify.len() == 1 && notify[0].starts_with(expected), "{notify:?}");
 }
 

@@ -117,6 +117,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     faults.extend(super::contract::schema_faults(file, workdir.is_some()));
     let unsupported = unsupported::scan(file);
     faults.extend(unsupported.errors);
+    let subscriptions = super::notify::subscriptions(file, &mut faults);
 
     let run = run_facts(file, &mut faults);
     let mut resolver = Resolver::new(file, &run, faults);
@@ -150,6 +151,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     spec.set_artifacts(&artifacts);
     new_params::note_axes(file, &mut spec);
     cache::complete(&mut spec).map_err(|error| SpecErrors(vec![error]))?;
+    spec.set_subscriptions(&subscriptions);
     let faults = when_trial::faults(&spec);
     if !faults.is_empty() {
         return Err(SpecErrors(faults));
@@ -296,6 +298,7 @@ impl<'a> Resolver<'a> {
             self.faults.push(if hint.is_empty() { error } else { error.hint(hint) });
         };
         match &task.run {
+            None if task.approve.is_some() => Run::Shell("".into()),
             None => {
                 let error = SpecError::at(
                     SpecCode::MissingField,

@@ -192,7 +192,6 @@ mod tests {
         for path in [
             "/properties/schedule",
             "/properties/on",
-            "/properties/notify",
             "/$defs/TaskFile/properties/cache",
             "/$defs/DefaultsFile/properties/cache",
             "/$defs/RetryFile/properties/log_rules",

@@ -162,9 +162,7 @@ impl Renderer {
             Run::Exec(words) => Run::Exec(words.iter().map(|w| text("run", w)).collect::<Result<_, _>>()?),
         };
         let mut env = BTreeMap::new();
-        for (name, value) in
-            spec.env.iter().filter(|(name, _)| !common.env.contains_key(*name)).chain(&common.env)
-        {
+        for (name, value) in spec.task_env(common) {
             if name != RUN_VARIABLE && !reuse::is_setting(name) {
                 env.insert(name.clone(), text(&format!("env {name}"), value)?);
             }

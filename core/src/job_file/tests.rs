@@ -438,7 +438,7 @@ fn warnings_name_unsupported_settings() {
     let (_, checked) = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect("job");
     let fields: Vec<&str> = checked.warnings.iter().map(|w| w.field.as_str()).collect();
     assert_eq!(checked.spec.budget.map(|budget| budget.micro_usd), Some(5_000_000));
-    assert_eq!(fields, ["notify", "tasks.a.topology", "tasks.a.retry.log_rules", "tasks.a.checkpoint.every"]);
+    assert_eq!(fields, ["tasks.a.topology", "tasks.a.retry.log_rules", "tasks.a.checkpoint.every"]);
     for (checkpoint, expected) in [
         ("every: 10m, signal: SIGUSR1", None),
         ("every: 6s, signal: SIGUSR1, watch: m.pt", None),

@@ -57,8 +57,6 @@ pub(super) fn refused(path: &str, name: &str, value: &Kind) -> Option<SpecError>
     if is_off { None } else { refusal(path, name) }
 }
 
-const NO_NOTIFICATIONS: &str = "this version sends no notifications: use `muster wait` or `submit --wait`";
-
 const NO_STEP: &str = "no checkpoint is committed: in a gang, each name needs a step number, as in \
                        `watch: \"step-*\"` for `step-500.pt`";
 
@@ -67,7 +65,6 @@ const NO_LOG_RULES: &str = "stored but not used: this version does not search lo
 /// Why a `field` has no effect in this version. `None` for other fields.
 pub(super) fn unused(field: &str) -> Option<&'static str> {
     match field.split('[').next() {
-        Some("notify") => Some(NO_NOTIFICATIONS),
         Some("retry.log_rules") => Some(NO_LOG_RULES),
         _ => None,
     }
@@ -81,9 +78,6 @@ pub(super) fn scan(job: &JobFile) -> Found {
     }
     if !job.on.is_empty() {
         found.refuse("", "on");
-    }
-    if !job.notify.is_empty() {
-        found.warn("", "notify", NO_NOTIFICATIONS);
     }
     if let Some(d) = &job.defaults {
         let rare = Rare {

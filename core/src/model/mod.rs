@@ -1,6 +1,7 @@
 //! The data types of the core, one file for each.
 
 pub mod access;
+pub mod approval;
 pub mod array_spec;
 pub mod artifact;
 pub mod artifact_fault;
@@ -38,6 +39,7 @@ pub mod log_times;
 pub mod month;
 pub mod name;
 pub mod notice;
+pub mod notify;
 pub mod offer;
 pub mod placement;
 pub mod plain_text;

@@ -6,6 +6,7 @@ use super::cache::CacheKey;
 use super::catalog::CatalogKey;
 use super::identity::IdentityKey;
 use super::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
+use super::notify::NotifyKey;
 use super::secret::SecretId;
 use serde::{Deserialize, Serialize};
 
@@ -85,4 +86,6 @@ pub enum Key {
     Catalog(CatalogKey),
     /// A row of the cache of results.
     Cache(CacheKey),
+    /// Subscriptions, deliveries and approvals.
+    Notify(NotifyKey),
 }

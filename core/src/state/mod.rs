@@ -46,6 +46,7 @@ mod ledger_test;
 mod member_test;
 #[cfg(test)]
 mod notice_test;
+mod notify;
 #[cfg(test)]
 mod outage_test;
 mod publish;
@@ -75,6 +76,7 @@ pub use catalog::{Catalog, Readers};
 pub use cluster_events::ended_attempts;
 pub use delta::{Delta, JobDelta, LiveDelta, TaskDelta, WhenDelta};
 pub use job::{Job, Phase, TaskRun, indices};
+pub use notify::Notifications;
 pub use queues::Queues;
 pub use restore::RestoreError;
 pub use rows::{Admission, Changes, History, Row};

@@ -91,6 +91,7 @@ impl State {
             Key::Archived(id) => self.archived.get(id).map(|job| Row::Archived(Box::new(job.clone()))),
             Key::Identity(key) => self.identities.row(key).map(|row| Row::Identity(Box::new(row))),
             Key::Catalog(key) => self.catalog.row(key).map(Row::Catalog),
+            Key::Notify(key) => self.notify.row(key).map(|row| Row::Notify(Box::new(row))),
             Key::User(name) => self.access.users.get(name).cloned().map(Row::User),
             Key::UserToken(id) => self.access.tokens.get(id).map(|t| Row::UserToken(Box::new(t.clone()))),
             Key::Namespace(queue) => self.access.namespaces.get(queue).cloned().map(Row::Namespace),
@@ -243,6 +244,11 @@ impl State {
             }
             (Key::Cache(inner), Row::Cache(row)) => {
                 if !self.restore_cache(inner, *row) {
+                    return Err(RestoreError::WrongKind { key });
+                }
+            }
+            (Key::Notify(inner), Row::Notify(row)) => {
+                if !self.notify.restore(inner, *row) {
                     return Err(RestoreError::WrongKind { key });
                 }
             }

@@ -25,6 +25,7 @@ use crate::model::ids::{IndexRef, JobId, MemberId, TaskNo, Token};
 use crate::model::job::IndexState;
 use crate::model::job_change::JobNote;
 use crate::model::lease::LEASE_MS;
+use crate::model::notify::{JobEvent, NotifyRow};
 use crate::model::offer::Offer;
 use crate::model::placement::Seat;
 use crate::model::pool::PoolRecord;
@@ -97,6 +98,7 @@ pub enum Row {
     Reservation(Box<Reservation>),
     Catalog(CatalogRow),
     Cache(Box<CacheRow>),
+    Notify(Box<NotifyRow>),
 }
 
 impl Row {
@@ -274,6 +276,8 @@ pub struct Changes {
     pub history: Vec<History>,
     /// New events of the cluster.
     pub cluster_events: Vec<ClusterEvent>,
+    /// New events of jobs.
+    pub job_events: Vec<JobEvent>,
     /// New entries of the audit log by number, and removed ones.
     pub audit: BTreeMap<u64, Option<AuditRow>>,
     /// Jobs that were archived, with their rows, and archived jobs that were removed.
@@ -302,6 +306,7 @@ impl Changes {
         self.keys.extend(later.keys);
         self.history.append(&mut later.history);
         self.cluster_events.append(&mut later.cluster_events);
+        self.job_events.append(&mut later.job_events);
         self.audit.append(&mut later.audit);
         self.archives.append(&mut later.archives);
         for (job, tasks) in later.reread {

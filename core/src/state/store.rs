@@ -8,6 +8,7 @@ use super::catalog::Catalog;
 use super::cluster_events::Seen;
 use super::identity::Identities;
 use super::job::{Job, Jobs};
+use super::notify::Notifications;
 use super::queues::Queues;
 use super::rows::{Admission, EventsRow, MembersRow, Meta, PartRow, RequestRow, Row};
 use super::secret::Secrets;
@@ -62,6 +63,7 @@ pub struct State {
     pub(super) access: Access,
     pub(super) audit: Audit,
     pub(super) cache: Cache,
+    pub(super) notify: Notifications,
     pub(super) secrets: Secrets,
     pub(super) catalog: Catalog,
     pub(super) queues: Queues,
@@ -377,6 +379,7 @@ impl State {
         keys.extend(self.archived.keys().map(|id| Key::Archived(*id)));
         keys.extend(self.identities.keys().map(Key::Identity));
         keys.extend(self.access.keys());
+        keys.extend(self.notify.keys().into_iter().map(Key::Notify));
         keys.extend((*self.audit.head != AuditHead::default()).then_some(Key::Audit));
         keys.extend(self.cache.keys());
         keys.extend(self.secrets.keys());
@@ -417,6 +420,7 @@ impl State {
         keys.extend(self.archived.take_changed().map(Key::Archived));
         keys.extend(self.identities.take_changed().into_iter().map(Key::Identity));
         keys.extend(self.access.take_changed());
+        keys.extend(self.notify.take_changed().into_iter().map(Key::Notify));
         keys.extend(self.audit.head.take_changed().then_some(Key::Audit));
         keys.extend(self.cache.take_changed());
         keys.extend(self.secrets.take_changed());

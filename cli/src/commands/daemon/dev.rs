@@ -22,6 +22,7 @@ use crate::failure::{DONE, Done, Failure};
 use crate::output;
 use muster_coordinator::StartError;
 use muster_coordinator::config::{CoordinatorConfig, StoreConfig};
+use muster_coordinator::notify::NotifyConfig;
 use muster_coordinator::storage::{DirLock, Holder, StorageError};
 use muster_core::api_types::{WorkerDoc, WorkersDoc};
 use muster_core::model::lease::{KILL_BEFORE_MS, LEASE_DEFAULT_MS, worker_lease_ms};
@@ -121,6 +122,7 @@ impl Args {
             listen,
             bootstrap: true,
             staging: true,
+            notify: NotifyConfig { allow_loopback: true, ..NotifyConfig::default() },
             cors_origins: self.cors_origins.clone(),
             store: StoreConfig {
                 url: Some(format!("file://{}", dir.join("store").display())),

@@ -1,5 +1,6 @@
 //! Verbs for jobs.
 
+pub mod approve;
 pub mod cancel;
 pub mod cause;
 mod estimate;

@@ -2,16 +2,20 @@
 //! were denied. Both lists have numbers that only grow, and begin with the newest entries.
 
 use super::super::events::EventFilter;
+use super::super::notify::forbidden;
 use super::super::service::Service;
+use super::accept::preferred;
 use super::doc::Doc;
 use super::extract::{Query, since_ms};
+use super::log_events::EVENT_STREAM;
 use super::openapi::Api;
 use super::operation::Operation;
 use super::page;
 use super::problem::Problem;
 use crate::audit::AuditFilter;
+use crate::security::access::call;
 use axum::extract::State;
-use axum::http::Uri;
+use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use muster_core::api_types::{AuditDoc, EventsDoc};
 use schemars::JsonSchema;
@@ -59,7 +63,9 @@ struct Calls {
 
 pub(super) fn routes(api: Api) -> Api {
     let events = "What happened to the cluster, oldest first.\nElections, members, workers, drains, GPUs and \
-        pools, with the user who asked for it. With `after` or `since`, the header `Link` contains the next page.";
+        pools, with the user who asked for it. With `after` or `since`, the header `Link` contains the next page. \
+        With `Accept: text/event-stream`, the answer is a stream of the events of the cluster and of the caller's \
+        jobs. Only that stream needs no role in the whole cluster.";
     let calls = "Calls that changed something or were denied, oldest first.\nEach entry has the hash of all \
         entries up to it. With `after` or `since`, the header `Link` contains the next page.";
     api.get(
@@ -67,6 +73,12 @@ pub(super) fn routes(api: Api) -> Api {
         list_events,
         Operation::new("cluster", "listEvents", events)
             .query::<Events>()
+            .header(
+                "Last-Event-ID",
+                "Where a stream continues; 0 for the oldest event",
+                serde_json::json!({ "type": "string" }),
+            )
+            .text("A stream of events", EVENT_STREAM)
             .pages::<EventsDoc, u64>("A page of events"),
     )
     .get(
@@ -81,8 +93,20 @@ pub(super) fn routes(api: Api) -> Api {
 async fn list_events(
     State(service): State<Service>,
     uri: Uri,
+    headers: HeaderMap,
     Query(asked): Query<Events>,
 ) -> Result<Response, Problem> {
+    if preferred(&headers, &["application/json", EVENT_STREAM]) == EVENT_STREAM {
+        if asked.limit.is_some() || asked.after.is_some() || asked.since.is_some() {
+            let problem = Problem::bad_request("a stream of events takes no parameters");
+            return Err(problem.hint("send the header Last-Event-ID; 0 begins with the oldest event"));
+        }
+        let last = headers.get("last-event-id").map(|id| id.to_str().unwrap_or_default());
+        return super::event_stream::follow(service, last).await;
+    }
+    if !call::sees_all() {
+        return Err(forbidden("the role viewer in the whole cluster").into());
+    }
     let (limit, since_ms) = (page::limit(asked.limit)?, since_ms(asked.since.as_deref())?);
     // The pages begin at that time. The cluster keeps only the last events.
     let after = asked.after.or(since_ms.map(|_| 0));

@@ -9,6 +9,7 @@
 //! gets it with a login.
 
 mod accept;
+mod approvals;
 mod as_text;
 mod autoscale;
 mod behind_proxy;
@@ -23,6 +24,7 @@ mod cookies;
 mod cost;
 mod devices;
 mod doc;
+mod event_stream;
 mod events;
 mod extract;
 mod health;
@@ -38,6 +40,7 @@ mod logs;
 mod machines;
 mod metrics;
 mod not_a_job;
+mod notify;
 pub mod openapi;
 mod operation;
 mod outputs;
@@ -101,6 +104,8 @@ fn api() -> Api {
         usage::routes,
         cluster::routes,
         events::routes,
+        notify::routes,
+        approvals::routes,
         login::routes,
         session::routes,
         metrics::routes,

@@ -134,6 +134,19 @@ impl Api {
         self
     }
 
+    /// Adds a `POST` call that needs no token. Its handler verifies a signature.
+    #[must_use]
+    pub fn post_public<T: 'static>(
+        mut self,
+        path: &str,
+        handler: impl Handler<T, Service>,
+        operation: Operation,
+    ) -> Self {
+        self.describe("post", path, &operation.public());
+        self.public = self.public.route(path, post(handler));
+        self
+    }
+
     fn describe(&mut self, method: &str, path: &str, operation: &Operation) {
         let mut doc = operation.doc(&mut self.inputs, &mut self.outputs);
         let parameters = doc.get_mut("parameters").and_then(Value::as_array_mut);

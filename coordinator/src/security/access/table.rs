@@ -64,6 +64,39 @@ pub(super) static RULES: &[Rule] = &[
     read(&["secret list"], SUBMIT, &["Secrets/List"]),
     change(&["secret set", "secret delete"], SUBMIT, &["Secrets/Set", "Secrets/Delete"]),
     change(&["secret rotate-key"], ADMINISTER, &["Secrets/RotateKey"]),
+    // Notifications and approvals. The use cases ask for further roles.
+    read(
+        &["notify list", "notify deliveries"],
+        VIEW,
+        &[
+            "Notifications/ListSubscriptions",
+            "Notifications/ListDeliveries",
+            "Notifications/ListApprovals",
+            "GET /v1/subscriptions",
+            "GET /v1/deliveries",
+            "GET /v1/approvals",
+        ],
+    ),
+    read(&["notify secret"], SUBMIT, &["Notifications/GetWebhookSecret", "GET /v1/webhook-secret"]),
+    change(
+        &["notify set", "notify delete", "notify retry"],
+        SUBMIT,
+        &[
+            "Notifications/Subscribe",
+            "Notifications/RetryDeliveries",
+            "POST /v1/subscriptions/{name}",
+            "POST /v1/subscriptions/{name}/delete",
+            "POST /v1/deliveries/retry",
+        ],
+    ),
+    change(
+        &["approve", "reject"],
+        SUBMIT,
+        &["Notifications/Answer", "POST /v1/jobs/{id}/approve", "POST /v1/jobs/{id}/reject"],
+    ),
+    // The signature of a link is its credential.
+    read(&[], Needs::Nothing, &["GET /v1/approvals/{link}"]),
+    change(&[], Needs::Nothing, &["POST /v1/approvals/{link}"]),
     // Queues, costs and budgets.
     read(&["queue list", "queue show", "quota list"], VIEW, &["Api/ListQueues", "GET /v1/queues"]),
     read(&["cost report"], VIEW, &["Api/GetCost", "GET /v1/cost"]),
@@ -144,7 +177,9 @@ pub(super) static RULES: &[Rule] = &[
         SEE_MACHINES,
         &["Api/ClusterStatus", "GET /v1/cluster"],
     ),
-    read(&["events"], Needs::InCluster(&[Role::Viewer]), &["Api/ListEvents", "GET /v1/events"]),
+    read(&["events"], Needs::InCluster(&[Role::Viewer]), &["Api/ListEvents"]),
+    // Only its stream is for users of a namespace.
+    read(&[], VIEW, &["GET /v1/events"]),
     read(&[], Needs::InCluster(&[Role::Metrics, Role::Viewer]), &["GET /metrics"]),
     read(&["store usage"], OPERATE, &["Api/StoreUsage"]),
     change(&["store prune"], OPERATE, &["Api/PruneStore"]),

@@ -36,9 +36,12 @@ fn access_table_has_each_call_and_verb_once() {
 }
 
 #[test]
-fn access_table_opens_only_the_probes() {
+fn access_table_opens_only_probes_and_signed_calls() {
     let open = RULES.iter().filter(|rule| rule.needs == Needs::Nothing).flat_map(|rule| rule.calls);
-    assert_eq!(open.copied().collect::<Vec<_>>(), ["GET /healthz", "GET /readyz"]);
+    assert_eq!(
+        open.copied().collect::<Vec<_>>(),
+        ["GET /v1/approvals/{link}", "POST /v1/approvals/{link}", "GET /healthz", "GET /readyz"]
+    );
     let is_read = |call: &&&str| call.starts_with("GET ");
     let gets = RULES.iter().filter(|rule| rule.effect != Effect::Read).flat_map(|rule| rule.calls);
     assert_eq!(gets.filter(is_read).count(), 0);

@@ -396,6 +396,10 @@ fn of_job(
         Phase::Waiting => return Some((parents(cluster, job, no), None)),
         Phase::Asking => return one("the `when:` condition is being evaluated".to_owned()),
         Phase::Looking(_) => return one("earlier results are being looked up".to_owned()),
+        Phase::Gated => {
+            let blocker = Blocker::new(job.common(no).approval()?.reason(), 1);
+            return Some((vec![blocker], Some(format!("muster approve {}.{}", job.id, spec.name))));
+        }
         Phase::Open | Phase::Done(_) => {}
     }
     let count = |state| run.indices.count(state);

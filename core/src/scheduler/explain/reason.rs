@@ -75,7 +75,10 @@ impl<'a> Reasons<'a> {
             run.phase == Phase::Open && !run.held && run.indices.count(IndexState::Pending) > 0
         };
         // A task that can run next is more informative than tasks that depend on it.
-        let next = all().find(is_ready).or_else(|| all().find(|no| job.task(*no).outcome().is_none()))?;
+        let next = all()
+            .find(is_ready)
+            .or_else(|| all().find(|no| job.task(*no).phase == Phase::Gated))
+            .or_else(|| all().find(|no| job.task(*no).outcome().is_none()))?;
         self.of_task(job, next)
     }
 

@@ -2,6 +2,7 @@
 //! this file contains the dispatch and what the families share.
 
 mod access;
+mod approval;
 mod breaker;
 mod budget;
 mod cache;
@@ -21,6 +22,7 @@ mod job_change;
 mod ledger;
 mod member;
 mod notice;
+mod notify;
 mod outage;
 mod place;
 mod pool;
@@ -50,6 +52,7 @@ use crate::command::{Command, Request};
 use crate::event::Event;
 use crate::job_file::SpecBytes;
 use crate::model::cluster_event::Happened;
+use crate::model::ids::JobId;
 use crate::model::row_key::Key;
 use crate::model::time::Stamp;
 use crate::reply::{Rejection, Reply};
@@ -83,6 +86,8 @@ pub(super) struct Apply<'a> {
     changes: Changes,
     /// The event of the cluster that the command contains.
     recorded: Option<Happened>,
+    /// Jobs whose first attempt the command has placed.
+    started_jobs: Vec<JobId>,
     /// How long the program of the attempt ran whose end is applied now, as its worker reports it.
     ran_ms: u64,
     /// Whether an earlier command with the same request ID had the effect.
@@ -107,6 +112,7 @@ impl State {
             events: Vec::new(),
             changes: Changes::default(),
             recorded: None,
+            started_jobs: Vec::new(),
             ran_ms: 0,
             is_repeated: false,
         };
@@ -114,6 +120,7 @@ impl State {
         if apply.events.iter().any(|event| matches!(event, Event::WorkerChanged { .. })) {
             apply.keep_last_worker_open();
         }
+        apply.announce_events();
         let Apply { events, mut changes, recorded, is_repeated, .. } = apply;
         let again = std::mem::replace(&mut changes.keys, self.take_changed());
         changes.keys.extend(again);
@@ -178,6 +185,10 @@ impl Apply<'_> {
                 self.once(request, command, |a| a.change_identity(change, &request.user))
             }
             Command::ChangeIdentity { request: None, change } => self.change_identity(change, ""),
+            Command::ChangeNotify { request: Some(request), change } => {
+                self.once(request, command, |a| a.change_notify(change, &request.user))
+            }
+            Command::ChangeNotify { request: None, change } => self.change_notify(change, ""),
             Command::UseJoinToken { id, machine, role, pool } => {
                 self.use_join_token(id, machine, *role, pool.as_deref())
             }

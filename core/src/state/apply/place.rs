@@ -104,6 +104,7 @@ impl Apply<'_> {
         if let Some(job) = self.state.jobs.get_mut(at.job) {
             if job.started.is_none() {
                 job.facts_mut().started = Some(stamp);
+                self.started_jobs.push(at.job);
             }
             number += job.task(at.task).indices.memory(at.index).map_or(0, |m| m.attempts);
             job.set_index(at.task, at.index, IndexState::Live);

@@ -122,6 +122,7 @@ impl Apply<'_> {
         // A checkpoint contains progress with the old inputs. Those of live attempts are removed at
         // their end, because an attempt may commit more until then.
         for no in dependents {
+            self.forget_gate(id, no);
             let of_task = IndexRef::new(id, no, 0)..=IndexRef::new(id, no, u32::MAX);
             let saved: Vec<IndexRef> = self.state.checkpoints.range(of_task).map(|(at, _)| *at).collect();
             for at in saved {

@@ -20,7 +20,7 @@ impl Apply<'_> {
             return;
         }
         match verdict(spec.common(task).rule, &task.needs, &run.parents) {
-            Verdict::Wait => {}
+            Verdict::Wait => self.forget_gate(id, no),
             Verdict::Run if task.when().is_some() => {
                 job.task_mut(no).phase = Phase::Asking;
                 self.changes.reread(id, no);
@@ -32,6 +32,9 @@ impl Apply<'_> {
 
     /// Opens the task, after the lookup of earlier results if it can reuse any.
     pub(super) fn open(&mut self, id: JobId, no: TaskNo) {
+        if self.waits_at_gate(id, no) {
+            return;
+        }
         let Some(job) = self.state.jobs.get_mut(id) else { return };
         if job.common(no).looks_up() {
             job.task_mut(no).phase = Phase::Looking(0);
@@ -66,7 +69,7 @@ impl Apply<'_> {
         self.end_waiting(id, no, IndexState::Failed, Some(reason));
     }
 
-    fn end_waiting(&mut self, id: JobId, no: TaskNo, state: IndexState, reason: Option<&str>) {
+    pub(super) fn end_waiting(&mut self, id: JobId, no: TaskNo, state: IndexState, reason: Option<&str>) {
         let Some(job) = self.state.jobs.get_mut(id) else { return };
         job.set_indices(no, state, waits);
         let is_live = job.task(no).indices.count(IndexState::Live) > 0;

@@ -29,12 +29,15 @@ pub enum Phase {
     Done(TaskOutcome),
     /// The task may run, but earlier results have to be looked up, next for this chunk of its indices.
     Looking(u16),
+    /// The task could open, but waits for an approval.
+    Gated,
 }
 
 /// The phase of a task after the submission.
 pub(super) fn first_phase(spec: &JobSpec, task: &TaskSpec) -> Phase {
     match verdict(spec.common(task).rule, &task.needs, &Parents::default()) {
         Verdict::Run if task.when().is_some() => Phase::Asking,
+        Verdict::Run if spec.common(task).needs_approval() => Phase::Gated,
         Verdict::Run if spec.common(task).looks_up() => Phase::Looking(0),
         Verdict::Run => Phase::Open,
         Verdict::Wait | Verdict::Skip => Phase::Waiting,
@@ -424,7 +427,7 @@ impl Job {
             Phase::Done(TaskOutcome::Cancelled) => "cancelled",
             _ if run.indices.count(IndexState::Live) > 0 => "running",
             _ if self.held || run.held || run.indices.count(IndexState::Pending) == 0 => "held",
-            Phase::Waiting | Phase::Asking | Phase::Looking(_) => "waiting",
+            Phase::Waiting | Phase::Asking | Phase::Looking(_) | Phase::Gated => "waiting",
             Phase::Open => "ready",
         }
     }

@@ -1,0 +1,184 @@
+//! The rows of notifications: subscriptions, the outbox, and requests for approval. `apply/notify.rs` fills
+//! them.
+
+use super::store::State;
+use crate::change_tracking::{Single, Table};
+use crate::model::approval::Gate;
+use crate::model::ids::{JobId, TaskNo};
+use crate::model::notify::{
+    Delivery, FAILED_MAX, NotifyHead, NotifyKey, NotifyRow, OUTBOX_MAX, Receiver, Subscribed, Subscriber,
+};
+use crate::model::time::Tick;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Number of deliveries that a full outbox gives up at once, so that it rarely searches all receivers.
+const GIVEN_UP_AT_ONCE: usize = 100;
+
+/// Subscriptions, deliveries and approvals.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Notifications {
+    pub(super) head: Single<NotifyHead>,
+    pub(super) subscriptions: Table<(Subscriber, String), Subscribed>,
+    waiting: Table<u64, Delivery>,
+    pub(super) failed: Table<u64, Delivery>,
+    pub(super) due: Table<JobId, Tick>,
+    pub(super) gates: Table<(JobId, TaskNo), Gate>,
+    /// The waiting deliveries of each receiver. Derived, never stored.
+    lanes: BTreeMap<Receiver, BTreeSet<u64>>,
+}
+
+impl State {
+    #[must_use]
+    pub fn notifications(&self) -> &Notifications {
+        &self.notify
+    }
+}
+
+impl Notifications {
+    #[must_use]
+    pub fn head(&self) -> NotifyHead {
+        *self.head
+    }
+
+    /// The subscriptions of queues and users, by name.
+    #[must_use]
+    pub fn subscriptions(&self) -> &BTreeMap<(Subscriber, String), Subscribed> {
+        &self.subscriptions
+    }
+
+    /// The deliveries that wait, oldest first.
+    #[must_use]
+    pub fn waiting(&self) -> &BTreeMap<u64, Delivery> {
+        &self.waiting
+    }
+
+    /// The newest deliveries that were given up.
+    #[must_use]
+    pub fn failed(&self) -> &BTreeMap<u64, Delivery> {
+        &self.failed
+    }
+
+    /// The numbers of the waiting deliveries of each receiver that has any.
+    #[must_use]
+    pub fn lanes(&self) -> &BTreeMap<Receiver, BTreeSet<u64>> {
+        &self.lanes
+    }
+
+    /// The requests for approval of unfinished tasks.
+    #[must_use]
+    pub fn gates(&self) -> &BTreeMap<(JobId, TaskNo), Gate> {
+        &self.gates
+    }
+
+    /// Whether a job has waited long enough for an event.
+    #[must_use]
+    pub fn is_due(&self, now: Tick) -> bool {
+        self.due.values().any(|due| *due <= now)
+    }
+
+    pub(super) fn of(&self, of: Subscriber) -> impl Iterator<Item = &Subscribed> {
+        let from = self.subscriptions.range((of.clone(), String::new())..);
+        from.take_while(move |((whose, _), _)| *whose == of).map(|(_, subscribed)| subscribed)
+    }
+
+    /// Adds a delivery. A full outbox gives up the oldest ones of the receiver that has the most.
+    pub(super) fn enqueue(&mut self, delivery: Delivery) {
+        if self.waiting.len() >= OUTBOX_MAX {
+            let longest = self.lanes.values().max_by_key(|lane| lane.len());
+            let oldest: Vec<u64> = longest.into_iter().flatten().take(GIVEN_UP_AT_ONCE).copied().collect();
+            oldest.into_iter().for_each(|number| self.give_up(number, "the outbox was full"));
+        }
+        self.head.edit().last_delivery += 1;
+        self.insert(self.head.last_delivery, delivery);
+    }
+
+    fn insert(&mut self, number: u64, delivery: Delivery) {
+        self.lanes.entry(delivery.receiver.clone()).or_default().insert(number);
+        self.waiting.insert(number, delivery);
+    }
+
+    pub(super) fn dequeue(&mut self, number: u64) -> Option<Delivery> {
+        let delivery = self.waiting.remove(&number)?;
+        if let Some(lane) = self.lanes.get_mut(&delivery.receiver) {
+            lane.remove(&number);
+            if lane.is_empty() {
+                self.lanes.remove(&delivery.receiver);
+            }
+        }
+        Some(delivery)
+    }
+
+    /// Counts a failed try. Returns its receiver.
+    pub(super) fn count_try(&mut self, number: u64, error: &str) -> Option<Receiver> {
+        let delivery = self.waiting.get_mut(&number)?;
+        delivery.tries = delivery.tries.saturating_add(1);
+        error.clone_into(&mut delivery.error);
+        Some(delivery.receiver.clone())
+    }
+
+    pub(super) fn give_up(&mut self, number: u64, error: &str) {
+        let Some(delivery) = self.dequeue(number) else { return };
+        self.head.edit().failed += 1;
+        if let Some(oldest) = self.failed.keys().next().copied().filter(|_| self.failed.len() >= FAILED_MAX) {
+            self.failed.remove(&oldest);
+        }
+        self.failed.insert(number, Delivery { error: error.to_owned(), ..delivery });
+    }
+
+    pub(super) fn keys(&self) -> Vec<NotifyKey> {
+        let mut keys = Vec::new();
+        keys.extend((*self.head != NotifyHead::default()).then_some(NotifyKey::Head));
+        keys.extend(self.subscriptions.keys().cloned().map(|(of, name)| NotifyKey::Subscription(of, name)));
+        keys.extend(self.waiting.keys().copied().map(NotifyKey::Waiting));
+        keys.extend(self.failed.keys().copied().map(NotifyKey::Failed));
+        keys.extend(self.due.keys().copied().map(NotifyKey::Due));
+        keys.extend(self.gates.keys().map(|(job, task)| NotifyKey::Gate(*job, *task)));
+        keys
+    }
+
+    pub(super) fn take_changed(&mut self) -> Vec<NotifyKey> {
+        let mut keys = Vec::new();
+        keys.extend(self.head.take_changed().then_some(NotifyKey::Head));
+        keys.extend(self.subscriptions.take_changed().map(|(of, name)| NotifyKey::Subscription(of, name)));
+        keys.extend(self.waiting.take_changed().map(NotifyKey::Waiting));
+        keys.extend(self.failed.take_changed().map(NotifyKey::Failed));
+        keys.extend(self.due.take_changed().map(NotifyKey::Due));
+        keys.extend(self.gates.take_changed().map(|(job, task)| NotifyKey::Gate(job, task)));
+        keys
+    }
+
+    pub(super) fn row(&self, key: &NotifyKey) -> Option<NotifyRow> {
+        match key {
+            NotifyKey::Head => (*self.head != NotifyHead::default()).then(|| NotifyRow::Head(*self.head)),
+            NotifyKey::Subscription(of, name) => {
+                self.subscriptions.get(&(of.clone(), name.clone())).cloned().map(NotifyRow::Subscription)
+            }
+            NotifyKey::Waiting(number) => self.waiting.get(number).cloned().map(NotifyRow::Delivery),
+            NotifyKey::Failed(number) => self.failed.get(number).cloned().map(NotifyRow::Delivery),
+            NotifyKey::Due(job) => self.due.get(job).copied().map(NotifyRow::Due),
+            NotifyKey::Gate(job, task) => self.gates.get(&(*job, *task)).copied().map(NotifyRow::Gate),
+        }
+    }
+
+    /// Adds a stored row. Returns whether it has the kind that its key names.
+    pub(super) fn restore(&mut self, key: NotifyKey, row: NotifyRow) -> bool {
+        match (key, row) {
+            (NotifyKey::Head, NotifyRow::Head(head)) => *self.head.edit() = head,
+            (NotifyKey::Subscription(of, name), NotifyRow::Subscription(row)) => {
+                self.subscriptions.insert((of, name), row);
+            }
+            (NotifyKey::Waiting(number), NotifyRow::Delivery(row)) => self.insert(number, row),
+            (NotifyKey::Failed(number), NotifyRow::Delivery(row)) => {
+                self.failed.insert(number, row);
+            }
+            (NotifyKey::Due(job), NotifyRow::Due(tick)) => {
+                self.due.insert(job, tick);
+            }
+            (NotifyKey::Gate(job, task), NotifyRow::Gate(gate)) => {
+                self.gates.insert((job, task), gate);
+            }
+            _ => return false,
+        }
+        true
+    }
+}
