@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 /// The files of the interfaces that clients may call. They are also served by reflection.
-const PUBLIC: [&str; 8] = [
+const PUBLIC: &[&str] = &[
     "access.proto",
     "api.proto",
     "enter.proto",
@@ -44,7 +44,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure().bytes(".").skip_debug(REDACTED).compile_fds(descriptors)?;
     let mut public = protox::Compiler::new([&dir])?;
     // With the comments, which clients show as documentation.
-    public.include_source_info(true).include_imports(true).open_files(PUBLIC.map(|file| dir.join(file)))?;
+    public
+        .include_source_info(true)
+        .include_imports(true)
+        .open_files(PUBLIC.iter().map(|file| dir.join(file)))?;
     std::fs::write(out.join("public.bin"), public.encode_file_descriptor_set())?;
     Ok(())
 }

@@ -4,8 +4,8 @@ use crate::client::Target;
 use crate::measurement::{Finished, Measurement};
 use crate::options::Options;
 use crate::{
-    apply, container, dag, dispatch, estimate, evict, failover, gangs, herd, latency, plan, queue, raft,
-    readopt, recover, rolling, store, submit,
+    apply, attach, container, dag, dispatch, estimate, evict, failover, gangs, herd, latency, plan, queue,
+    raft, readopt, recover, rolling, store, submit,
 };
 use anyhow::{Result, bail};
 use clap::Subcommand;
@@ -18,6 +18,8 @@ pub enum Verb {
     Dispatch(dispatch::DispatchArgs),
     /// Latency of one command from start to exit, and with a client that is already connected.
     Latency(latency::LatencyArgs),
+    /// Round trip of a key to a terminal in a task, and the start of a command there.
+    Attach(attach::AttachArgs),
     /// Time for layers of tasks with random parents, and for one task before and after thousands.
     Dag(dag::DagArgs),
     /// Large submissions: time until acceptance, memory and bytes written.
@@ -75,6 +77,7 @@ pub fn run(verb: Verb, options: &Options, target: Option<Target>) -> Result<Fini
     match verb {
         Verb::Dispatch(args) => runtime.block_on(dispatch::run(args, &env, record)),
         Verb::Latency(args) => runtime.block_on(latency::run(args, &env, record)),
+        Verb::Attach(args) => runtime.block_on(attach::run(args, &env, record)),
         Verb::Dag(args) => runtime.block_on(dag::run(args, &env, record)),
         Verb::Submit(args) => runtime.block_on(submit::run(args, &env, record)),
         Verb::Apply(args) => apply::run(args, record),
@@ -109,6 +112,7 @@ impl Verb {
         match self {
             Self::Dispatch(_) => "dispatch",
             Self::Latency(_) => "latency",
+            Self::Attach(_) => "attach",
             Self::Dag(_) => "dag",
             Self::Submit(_) => "submit",
             Self::Apply(_) => "apply",

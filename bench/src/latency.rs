@@ -91,7 +91,7 @@ fn timed(command: &mut Command) -> Result<f64> {
     Ok(ms)
 }
 
-fn figures(record: &mut Recorder, name: &str, mut ms: Vec<f64>) {
+pub fn figures(record: &mut Recorder, name: &str, mut ms: Vec<f64>) {
     ms.sort_by(f64::total_cmp);
     for percent in [50, 99] {
         record.figure(format!("{name}_p{percent}"), percentile(&ms, percent), "ms");

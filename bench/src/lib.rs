@@ -9,7 +9,7 @@
 //! `simulated` a worker without programs · `procfs` CPU, memory and bytes written · `drive`
 //! closed-loop callers · `bare` the bare loop · `etcd` the other store · `pace` open-loop writes ·
 //! `tls` a test CA · `dispatch`, `latency`, `dag`, `submit`, `apply`, `gangs`, `raft`, `failover`,
-//! `rolling`, `recover`, `readopt`, `evict`, `plan`, `queue`, `store`, `container`, `estimate` one
+//! `rolling`, `recover`, `readopt`, `evict`, `plan`, `queue`, `store`, `container`, `estimate`, `attach` one
 //! file for each verb, `herd` a folder.
 //!
 //! Shared with `bench/research`: `options` · `measurement`, `report`, `ranges`, `machine` figures
@@ -19,6 +19,7 @@
 //! Out of scope: measurements across machines.
 
 mod apply;
+mod attach;
 mod bare;
 mod cli;
 mod client;

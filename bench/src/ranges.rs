@@ -54,6 +54,7 @@ impl Ranges {
         let text = match verb {
             "dispatch" => include_str!("../ranges/dispatch.toml"),
             "latency" => include_str!("../ranges/latency.toml"),
+            "attach" => include_str!("../ranges/attach.toml"),
             "container" => include_str!("../ranges/container.toml"),
             "dag" => include_str!("../ranges/dag.toml"),
             "store" => include_str!("../ranges/store.toml"),
@@ -97,6 +98,7 @@ mod tests {
         for verb in [
             "dispatch",
             "latency",
+            "attach",
             "dag",
             "submit",
             "apply",

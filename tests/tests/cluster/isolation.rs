@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
 
 /// A cluster with one worker of this level. `None` if this machine does not allow the level.
-fn isolated(level: &str, env: &[(&str, &str)]) -> Option<Cluster> {
+pub(crate) fn isolated(level: &str, env: &[(&str, &str)]) -> Option<Cluster> {
     if !geteuid().is_root() {
         muster_tests::skip("only root can isolate tasks");
         return None;

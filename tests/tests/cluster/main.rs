@@ -34,6 +34,7 @@ mod devices;
 mod disk;
 mod doctor;
 mod drills;
+mod enter;
 mod estimates;
 mod evictions;
 mod failover;

@@ -47,6 +47,12 @@ fn rolling_upgrade_loses_no_job_and_keeps_running_tasks() {
     submissions.wait_more(6);
     upgrade_worker(&mut cluster, "w1");
     wait_version(&cluster, 1, &[0, 1], &["w2"]);
+    let enter = |cluster: &Cluster, job: u64| {
+        let upgraded = cluster.member_address(2);
+        cluster.cli.run(&["exec", "--address", &upgraded, &job.to_string(), "--", "true"]).stderr
+    };
+    let refused = enter(&cluster, long[1]);
+    assert!(refused.contains("runs version 0.1.0"), "{refused}");
     submissions.wait_more(6);
 
     transfer_leader(&cluster, 0);
@@ -60,6 +66,8 @@ fn rolling_upgrade_loses_no_job_and_keeps_running_tasks() {
     restart_member(&mut cluster, 0);
     wait_version(&cluster, 2, &[], &[]);
     submissions.wait_more(6);
+    let refused = enter(&cluster, long[1]);
+    assert!(refused.contains("shim of an earlier version"), "{refused}");
     end_long_task(&cluster, "w2", long[1]);
 
     // Each of these commands has waited for the end of its job.
