@@ -18,9 +18,9 @@ use nix::unistd::Pid;
 use super::program::{Program, Record};
 use crate::cgroup::none::descendants;
 use crate::guest;
+use crate::guest::visitors;
 use crate::shim::plan::{REST_KILL_MS, REST_TERM_MS, STOP_KILL_MS};
 use crate::shim::protocol::ExitStatus;
-use crate::shim::visitors;
 
 /// Exit code if the program was not executed. Engines have the same codes for programs.
 const NOT_EXECUTED: i32 = 127;

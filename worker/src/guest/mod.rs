@@ -10,7 +10,8 @@
 //! does not trust what it receives.
 //!
 //! Code map: `protocol` and `link` the frames · `serve` the guest's main function · `run` processes · `terminal`
-//! their terminal · `copy` files · `port` connections · `socket` guests in containers.
+//! their terminal · `copy` files · `port` connections · `socket` guests in containers · `visitors` what the
+//! shim knows about guests.
 
 pub mod copy;
 mod link;
@@ -20,10 +21,11 @@ mod run;
 mod serve;
 pub mod socket;
 pub mod terminal;
+pub mod visitors;
 
-pub use crate::shim::visitors::VERB;
 pub use link::{Credit, Link};
 pub use serve::{command, host, serve};
+pub use visitors::VERB;
 
 /// The hidden verb that is the task of `muster run --pty`. Its arguments are the command.
 pub const HOST_VERB: &str = "await-terminal";

@@ -1,7 +1,6 @@
 //! The messages between a caller and a guest. The two can have different versions, so variants are only added,
 //! at the end. Bytes of streams and files follow a message as its payload.
 
-use crate::shim::protocol::ExitStatus;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of bytes in one payload.
@@ -104,6 +103,13 @@ impl News {
     pub fn failed(message: impl ToString) -> Self {
         Self::Failed { message: message.to_string(), code: 1 }
     }
+}
+
+/// How a process ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ExitStatus {
+    Code(i32),
+    Signal(i32),
 }
 
 /// The exit code that a shell would return.

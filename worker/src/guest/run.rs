@@ -1,11 +1,10 @@
 //! The processes of a guest: starts them, and passes their input, output, signals and ends through the link. When
 //! they have ended, or the link has, nothing that they have started remains.
 
-use super::protocol::{BLOCK, News, Order, Process, Run, Stream, Variables, code_of};
+use super::protocol::{BLOCK, ExitStatus, News, Order, Process, Run, Stream, Variables, code_of};
 use super::{Link, terminal};
 use crate::cgroup::none::{descendants, kill_descendants};
-use crate::shim::protocol::ExitStatus;
-use crate::shim::visitors;
+use crate::guest::visitors;
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::sys::signal::{SigSet, Signal};
 use parking_lot::Mutex;

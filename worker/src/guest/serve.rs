@@ -2,7 +2,7 @@
 
 use super::protocol::{News, Open, Variables};
 use super::{Link, copy, port, run, socket};
-use crate::shim::visitors::{self, PREFIX, VERB, environment};
+use crate::guest::visitors::{self, PREFIX, VERB, environment};
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Write};

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The directory in that of the attempt, and the socket in it.
-const DIR: &str = "guests";
+pub const DIR: &str = "guests";
 const SOCKET: &str = "socket";
 
 /// Binds or connects to the socket `name` in `dir`, whose path may be too long for an address.

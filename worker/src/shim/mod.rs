@@ -35,7 +35,6 @@ pub mod signals;
 pub mod socket;
 mod spawn;
 mod start;
-pub mod visitors;
 mod watchdog;
 mod written_files;
 

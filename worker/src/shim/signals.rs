@@ -141,7 +141,7 @@ pub fn receivers(pids: &[i32], signal: i32) -> Vec<i32> {
 /// save before it ends. The workers of a data loader do not count: they only end. Blocks.
 #[must_use]
 pub fn can_save(variable: &str, signals: [i32; 2]) -> bool {
-    let members = super::visitors::without(&with_variable(variable));
+    let members = crate::guest::visitors::without(&with_variable(variable));
     let is_worker = |pid: i32, tree: &Tree| {
         let line = command_line(pid);
         PYTHON_WORKERS.iter().any(|part| line.contains(part))

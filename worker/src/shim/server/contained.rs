@@ -9,10 +9,10 @@ use muster_core::model::container::Runtime;
 use super::attempts::Attempt;
 use super::{Server, chain};
 use crate::cgroup::{CgroupError, Group};
+use crate::guest::visitors;
 use crate::shim::engine::{CGROUP, runtime_of};
 use crate::shim::protocol::{Launch, LaunchFailure};
 use crate::shim::signals;
-use crate::shim::visitors;
 
 /// Maximum grace period of a container without a program, ms. The engine uses it to remove the container.
 const IDLE_GRACE_MS: u64 = 1_000;

@@ -7,12 +7,12 @@ use rustix::event::epoll;
 use super::Server;
 use super::attempts::Attempt;
 use crate::cgroup::Kind;
+use crate::guest::visitors;
 use crate::isolation::Entry;
 use crate::shim::connection::Connection;
 use crate::shim::plan::REST_KILL_MS;
 use crate::shim::protocol::{Admission, Launch, Token};
 use crate::shim::spawn::Place;
-use crate::shim::visitors;
 
 impl Server {
     /// Answers the only request of a connection. With `enters`, the connection then belongs to a guest.

@@ -33,7 +33,7 @@ const LOST: &str = "lost";
 const PAUSE: Duration = Duration::from_millis(1);
 const PAUSES_MAX: u32 = 20;
 /// What Muster itself creates in the directory of an attempt. Everything else is from the task.
-const OWN: [&str; 29] = [
+const OWN: [&str; 30] = [
     "scratch",
     "out",
     "ckpt",
@@ -63,6 +63,7 @@ const OWN: [&str; 29] = [
     PROGRAM,
     RECORD,
     srun::DIR,
+    crate::guest::socket::DIR,
 ];
 /// Logs have several files, whose names begin like this.
 const LOGS: [&str; 2] = ["stdout.log", "stderr.log"];

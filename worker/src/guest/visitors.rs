@@ -1,4 +1,4 @@
-//! What the shim knows about guests (`crate::guest`): how one is started, and which are visitors.
+//! What the shim knows about guests: how one is started, and which are visitors.
 //!
 //! Visitors are guests, with their descendants, that are not part of the task. A shell must not take the signal that
 //! asks the task to save, and must not delay a stop. Visitors are recognised by the name of the guest, so that
