@@ -4,12 +4,12 @@ use crate::commands::enter;
 use crate::commands::{
     audit, auth, autoscale, bench, budget, checkpoint, cluster, context, cost, daemon, doctor, drill, events,
     gpus, job, login, logout, meta, notify, pool, queue, quota, reservation, role, secret, store,
-    support_bundle, token, user, worker,
+    support_bundle, token, top, user, worker,
 };
 use crate::failure::Failure;
 use crate::usage_errors::{self, context_text};
 use clap::error::{ContextKind, ErrorKind};
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use muster_core::job_file::nearest;
 use std::ffi::OsString;
 
@@ -26,6 +26,9 @@ pub struct Cli {
     pub global: Global,
     #[command(subcommand)]
     pub command: Command,
+    /// With `--watch`: the command line, from which the verb is made again for each run.
+    #[arg(skip)]
+    pub watched: Option<ArgMatches>,
 }
 
 /// Options that select the cluster.
@@ -51,6 +54,7 @@ pub enum Command {
     Validate(job::validate::Args),
     Plan(job::plan::Args),
     Ps(job::ps::Args),
+    Top(top::Args),
     Show(job::show::Args),
     Explain(job::explain::Args),
     Graph(job::graph::Args),
@@ -104,7 +108,7 @@ pub enum Command {
 /// The definition of the whole command line, for completions and man pages.
 #[must_use]
 pub fn command() -> clap::Command {
-    Cli::command()
+    crate::watch::add_option(Cli::command())
 }
 
 /// Parses the command line. Help and version are printed and end the process with exit code 0.
@@ -114,7 +118,11 @@ pub fn command() -> clap::Command {
 pub fn parse(raw: &[OsString], json: bool) -> Result<Cli, Failure> {
     let separated = usage_errors::separated(raw, command);
     let raw = &*separated;
-    let error = match Cli::try_parse_from(raw) {
+    let parsed = command().try_get_matches_from(raw).and_then(|matches| {
+        let cli = Cli::from_arg_matches(&matches)?;
+        Ok(Cli { watched: crate::watch::is_wanted(&matches).then_some(matches), ..cli })
+    });
+    let error = match parsed {
         Ok(cli) => return Ok(cli),
         Err(error) => error,
     };

@@ -22,6 +22,7 @@ mod failure;
 mod job_input;
 mod output;
 mod usage_errors;
+mod watch;
 
 use std::process::ExitCode;
 

@@ -7,7 +7,7 @@ mod verb;
 use crate::args::Cli;
 use crate::failure::Failure;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{CommandFactory, Parser};
+use clap::Parser;
 use muster_core::job_file::nearest;
 use std::error::Error;
 use std::ffi::OsString;
@@ -21,7 +21,7 @@ pub const SUBMIT_AGAIN: &str = "to run the whole job again, submit it again with
 /// The error with its next step. `None` if clap's text is clear enough.
 pub fn explained(error: &clap::Error, raw: &[OsString]) -> Option<Failure> {
     let words: Vec<String> = raw.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    let definition = Cli::command();
+    let definition = crate::args::command();
     let verb = Verb::of(&definition, &words);
     match error.kind() {
         ErrorKind::UnknownArgument => {

@@ -35,6 +35,7 @@ pub mod slurm_step;
 pub mod store;
 pub mod support_bundle;
 pub mod token;
+pub mod top;
 pub mod user;
 pub mod worker;
 
@@ -42,13 +43,14 @@ use crate::args::{Cli, Command, Global};
 use crate::client::act_as;
 use crate::failure::{Done, Failure};
 use crate::output::hint::choose_context;
+use clap::FromArgMatches;
 
 /// Runs the verb.
 ///
 /// # Errors
 /// The verb fails.
 pub fn run(cli: Cli) -> Done {
-    let Cli { global, command } = cli;
+    let Cli { global, command, watched } = cli;
     if let Some(name) = &global.context {
         choose_context(name);
     }
@@ -57,7 +59,13 @@ pub fn run(cli: Cli) -> Done {
     if let Some(context) = crate::context::resolve(&global).ok().filter(|_| !is_daemon) {
         act_as(&context.token);
     }
-    let done = perform(command, &global);
+    let done = match watched {
+        Some(matches) => crate::watch::repeat(|| {
+            let again = Cli::from_arg_matches(&matches).map_err(|error| Failure::usage(error.to_string()))?;
+            perform(again.command, &global)
+        }),
+        None => perform(command, &global),
+    };
     if is_daemon { done } else { done.map_err(|failure| rejected_token::explained(failure, &global)) }
 }
 
@@ -71,6 +79,7 @@ fn perform(command: Command, global: &Global) -> Done {
         Command::Validate(args) => args.run(),
         Command::Plan(args) => block_on(args.run(global)),
         Command::Ps(args) => block_on(args.run(global)),
+        Command::Top(args) => block_on(args.run(global)),
         Command::Show(args) => block_on(args.run(global)),
         Command::Explain(args) => block_on(args.run(global)),
         Command::Graph(args) => block_on(args.run(global)),

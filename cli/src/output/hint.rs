@@ -46,6 +46,7 @@ const VERBS: &[&str] = &[
     "store",
     "submit",
     "token",
+    "top",
     "update",
     "user",
     "wait",

@@ -1,5 +1,6 @@
 //! Output: data on stdout, messages on stderr. Tables for people, documents for programs.
 
+pub mod capture;
 pub mod devices;
 mod fit;
 pub mod hint;
@@ -62,6 +63,9 @@ pub fn json_wanted(raw: &[OsString]) -> bool {
 /// # Errors
 /// stdout is closed, which ends the verb silently with success, or full.
 pub fn bytes(bytes: &[u8]) -> Result<(), Failure> {
+    if capture::takes(bytes) {
+        return Ok(());
+    }
     let mut out = std::io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| stdout_failure(&error))
 }
@@ -105,6 +109,9 @@ pub fn talk(line: &str) {
             Some(warning) => tracing::warn!("{warning}"),
             None => tracing::info!("{line}"),
         }
+        return;
+    }
+    if capture::takes(format!("{}\n", hint::complete(line)).as_bytes()) {
         return;
     }
     let mut stderr = std::io::stderr().lock();

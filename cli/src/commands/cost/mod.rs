@@ -2,6 +2,7 @@
 
 pub mod month;
 pub mod report;
+mod unused;
 
 use crate::args::Global;
 use crate::failure::Done;

@@ -1,13 +1,14 @@
 //! `muster cost report`: GPU time and money, grouped by job, user, queue, pool or label.
 
 use super::month::Month;
+use super::unused;
 use crate::args::Global;
 use crate::client::Client;
 use crate::failure::{DONE, Done, Failure};
 use crate::output::{self, money::usd, table::Table};
 use clap::ValueEnum;
-use muster_core::api_types::{ClassesDoc, CostDoc, CostRowDoc};
-use muster_proto::api::CostRequest;
+use muster_core::api_types::{ClassesDoc, CostDoc, CostRowDoc, UnusedDoc};
+use muster_proto::api::{CostRequest, ListRequest};
 
 /// What a row stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
@@ -49,7 +50,7 @@ enum CostFormat {
 /// unhealthy. Together they are the total GPU time of the workers.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  muster cost report\n  muster cost report --by user --from 2026-10 --to 2026-11\n  muster cost report --by label --label team --output csv > team.csv"
+    after_help = "Examples:\n  muster cost report\n  muster cost report --by user --from 2026-10 --to 2026-11\n  muster cost report --by label --label team --output csv > team.csv\n  muster cost report --unused"
 )]
 pub struct Args {
     /// What each row stands for.
@@ -64,6 +65,10 @@ pub struct Args {
     /// Last month, UTC [default: the current one].
     #[arg(long, value_name = "MONTH")]
     to: Option<Month>,
+    /// List the tasks that used little of their GPUs or memory instead, with the request that would
+    /// have been enough.
+    #[arg(long, conflicts_with_all = ["by", "label", "from", "to"])]
+    unused: bool,
     /// Output format.
     #[arg(long, short, value_enum, value_name = "FORMAT", default_value = "table")]
     output: CostFormat,
@@ -85,10 +90,27 @@ impl Args {
         }
     }
 
+    async fn print_unused(&self, client: &mut Client) -> Done {
+        let (json, doc) =
+            client.document::<UnusedDoc>(async |api| api.usage.unused(ListRequest {}).await).await?;
+        match self.output {
+            CostFormat::Json => output::document(&json)?,
+            CostFormat::Csv => output::data(&unused::csv(&doc))?,
+            CostFormat::Table => {
+                output::data(&unused::table(&doc))?;
+                output::talk(&unused::note(&doc));
+            }
+        }
+        Ok(DONE)
+    }
+
     /// # Errors
     /// The options contradict each other, or no coordinator is reachable.
     pub async fn run(self, global: &Global) -> Done {
         self.check()?;
+        if self.unused {
+            return self.print_unused(&mut Client::new(global)?).await;
+        }
         let month = |month: &Option<Month>| month.as_ref().map(|m| m.as_str().to_owned()).unwrap_or_default();
         let request = CostRequest {
             by: self.by.as_str().to_owned(),
@@ -284,6 +306,7 @@ usd_waiting_for_peers,usd_starting,usd_restarting,usd_lost,usd_unhealthy,usd_tot
             from: Some(from.parse().unwrap()),
             to: Some(to.parse().unwrap()),
             output: CostFormat::Table,
+            unused: false,
         };
         assert_eq!(args("2026-10", "2026-10", By::Label, Some("team")).check(), Ok(()));
         let error = args("2026-11", "2026-10", By::Queue, None).check().unwrap_err();

@@ -28,6 +28,7 @@ mod show_parts;
 pub mod signal;
 pub mod submit;
 pub mod update;
+mod usage;
 pub mod validate;
 pub mod wait;
 pub mod waiting;

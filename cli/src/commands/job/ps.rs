@@ -8,7 +8,6 @@ use crate::output::{self, OutputArgs, screen, summary, table::Table, time, zone}
 use muster_core::api_types::{JobsDoc, parse_local, parse_rfc3339};
 use muster_core::model::duration::Millis;
 use muster_proto::api::ListJobsRequest;
-use std::time::Duration;
 
 /// Jobs in one page of the list.
 const PAGE: u32 = 1000;
@@ -17,10 +16,6 @@ const JOBS_MAX: usize = 1000;
 /// Lines of a terminal that are no jobs: the heading, the columns that are left out, the number of listed
 /// jobs, and the prompt.
 const LINES_AROUND: usize = 4;
-/// Time between two lists of `--watch`.
-const WATCH_PAUSE: Duration = Duration::from_secs(2);
-/// Clears a terminal and moves the cursor to its first line.
-const CLEAR: &[u8] = b"\x1b[H\x1b[2J";
 
 /// Lists jobs, newest first, including finished ones.
 #[derive(Debug, clap::Args)]
@@ -54,9 +49,6 @@ pub struct Args {
     /// Maximum number of jobs [default: what fits on the terminal, else 1000].
     #[arg(long, short = 'n', value_name = "N")]
     limit: Option<usize>,
-    /// Print the list again every 2 s, until Ctrl-C. Only on a terminal.
-    #[arg(long, conflicts_with = "output")]
-    watch: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
@@ -94,21 +86,10 @@ impl Args {
         let limit = self
             .limit
             .unwrap_or_else(|| lines.map_or(JOBS_MAX, |lines| lines.saturating_sub(LINES_AROUND).max(5)));
-        if self.watch && lines.is_none() {
-            return Err(Failure::usage("--watch needs a terminal").hint("`muster wait ID` waits for a job"));
-        }
-        loop {
-            let list = list(&mut client, request.clone(), limit).await?;
-            if self.watch {
-                output::bytes(CLEAR)?;
-            }
-            output::data(&table(&list.jobs, time::now_ms()))?;
-            list.report_rest();
-            if !self.watch {
-                return Ok(DONE);
-            }
-            tokio::time::sleep(WATCH_PAUSE).await;
-        }
+        let list = list(&mut client, request, limit).await?;
+        output::data(&table(&list.jobs, time::now_ms()))?;
+        list.report_rest();
+        Ok(DONE)
     }
 }
 

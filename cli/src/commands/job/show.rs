@@ -2,7 +2,7 @@
 
 use super::failed::{failed_line, keep_failed};
 use super::show_parts::{command, heading};
-use super::{get_task, plural};
+use super::{get_task, plural, usage};
 use crate::args::Global;
 use crate::client::Client;
 use crate::client::job_name::resolve;
@@ -28,7 +28,7 @@ const NAMES_MAX: usize = 100;
 /// Shows one job, task, index or attempt with its timeline.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  muster show 42\n  muster show last --failed\n  muster show '42.train[7]' --output json"
+    after_help = "Examples:\n  muster show 42\n  muster show last --failed\n  muster show 42 --best accuracy\n  muster show '42.train[7]' --output json"
 )]
 pub struct Args {
     /// Job (42), task (42.train), index (42.train[7]) or attempt (42.train[7]#2). A job can also be
@@ -50,6 +50,8 @@ pub struct Args {
     #[arg(long, conflicts_with = "limit")]
     all: bool,
     #[command(flatten)]
+    measured: usage::UsageArgs,
+    #[command(flatten)]
     output: OutputArgs,
 }
 
@@ -60,6 +62,10 @@ impl Args {
         let mut client = Client::new(global)?;
         let id = resolve(&mut client, &self.id).await?;
         let name = target_or_attempt(&id)?;
+        if self.measured.is_wanted() {
+            let limit = if self.all { Some(u32::MAX) } else { self.limit };
+            return self.measured.run(&mut client, &id, limit, self.output.is_json()).await;
+        }
         let Some(wanted) = &name.task else { return self.show_job(&mut client, name.job).await };
         // The answer has only this task. With an index, it has its command and parameters, too.
         let mut job = get_task(&mut client, &id).await?;
@@ -86,6 +92,7 @@ impl Args {
         } else {
             let devices = devices(&mut client, &task).await;
             output::data(&task_text(&heading, &job, &task, &devices, time::now_ms()))?;
+            usage::print_brief(&mut client, &id).await?;
         }
         Ok(DONE)
     }
@@ -118,6 +125,7 @@ impl Args {
             output::data(&failed_text(&job))?;
         } else {
             output::data(&job_text(&job, time::now_ms()))?;
+            usage::print_brief(client, &job.id.to_string()).await?;
         }
         if job.tasks_omitted > 0 {
             output::talk(&omitted_line(&job));

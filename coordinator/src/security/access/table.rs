@@ -41,7 +41,7 @@ pub(super) static RULES: &[Rule] = &[
     // Only for the owner of the job and for admins, which the use case checks.
     change(&["exec", "attach", "forward", "cp"], SUBMIT, &["Tasks/Enter"]),
     read(&["plan"], SUBMIT, &["Api/Plan", "POST /v1/plan"]),
-    read(&["ps"], VIEW, &["Api/ListJobs", "GET /v1/jobs"]),
+    read(&["ps", "top"], VIEW, &["Api/ListJobs", "GET /v1/jobs"]),
     read(
         &["show", "graph"],
         VIEW,

@@ -1,0 +1,90 @@
+//! `muster cost report --unused`: tasks that have used little of their GPUs or their memory.
+
+use crate::output::plural::plural;
+use crate::output::{table::Table, time::size};
+use muster_core::api_types::{UnusedDoc, UnusedTaskDoc};
+
+pub(super) fn table(doc: &UnusedDoc) -> String {
+    let mut table = Table::new(&[
+        "TASK",
+        "NAME",
+        "=USER",
+        ">GPUS",
+        ">GPU USE",
+        "?GPU PEAK",
+        ">UNUSED GPU-H",
+        ">MEMORY",
+        ">PEAK",
+        "ENOUGH",
+    ]);
+    for task in &doc.tasks {
+        let or_empty = |bytes: Option<u64>| bytes.map_or_else(String::new, size);
+        table.row([
+            format!("{}.{}", task.job, task.task),
+            task.name.clone(),
+            task.user.clone(),
+            task.gpus.to_string(),
+            task.gpu_permille.map_or_else(String::new, |permille| format!("{}%", (permille + 5) / 10)),
+            or_empty(task.gpu_memory_peak),
+            format!("{:.2}", task.unused_gpu_seconds / 3_600.0),
+            or_empty(Some(task.memory).filter(|bytes| *bytes > 0)),
+            or_empty(task.memory_peak),
+            enough(task),
+        ]);
+    }
+    table.render()
+}
+
+/// The smaller request, as in a job file.
+fn enough(task: &UnusedTaskDoc) -> String {
+    let gpus = task.enough_gpus.map(|gpus| format!("gpus: {gpus}"));
+    let memory = task.enough_memory.map(|bytes| format!("memory: {}", size(bytes)));
+    let parts: Vec<String> = gpus.into_iter().chain(memory).collect();
+    parts.join(", ") + if task.running { " (so far)" } else { "" }
+}
+
+/// What the report covers.
+pub(super) fn note(doc: &UnusedDoc) -> String {
+    let older = if doc.more { "; older jobs were not examined" } else { "" };
+    format!("examined {} that ran for at least 10 s{older}", plural(doc.jobs_examined, "job"))
+}
+
+/// One line for each task, with the fields of the document.
+pub(super) fn csv(doc: &UnusedDoc) -> String {
+    let mut out =
+        "job,task,queue,gpus,gpu_permille,enough_gpus,unused_gpu_seconds,memory,memory_peak,enough_memory\n"
+            .to_owned();
+    let or_empty = |value: Option<u64>| value.map_or_else(String::new, |value| value.to_string());
+    for task in &doc.tasks {
+        // The names of tasks and queues need no quotes.
+        let cells = [
+            task.job.to_string(),
+            task.task.clone(),
+            task.queue.clone(),
+            task.gpus.to_string(),
+            or_empty(task.gpu_permille),
+            task.enough_gpus.map_or_else(String::new, |gpus| gpus.to_string()),
+            format!("{:.0}", task.unused_gpu_seconds),
+            task.memory.to_string(),
+            or_empty(task.memory_peak),
+            or_empty(task.enough_memory),
+        ];
+        out += &(cells.join(",") + "\n");
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unused_report_names_the_request_that_is_enough() {
+        let (enough_gpus, enough_memory) = (Some(0.25), Some(2 << 30));
+        let task =
+            UnusedTaskDoc { job: 7, task: "fit".into(), enough_gpus, enough_memory, ..Default::default() };
+        let doc = UnusedDoc { tasks: vec![task], jobs_examined: 1, more: false };
+        assert!(table(&doc).ends_with("gpus: 0.25, memory: 2GiB\n"), "{}", table(&doc));
+        assert!(csv(&doc).ends_with("\n7,fit,,0,,0.25,0,0,,2147483648\n"), "{}", csv(&doc));
+    }
+}
