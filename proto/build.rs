@@ -6,6 +6,7 @@ use std::path::PathBuf;
 const PUBLIC: &[&str] = &[
     "access.proto",
     "api.proto",
+    "definition.proto",
     "enter.proto",
     "externalscaler.proto",
     "notify.proto",

@@ -23,6 +23,9 @@ report "core and worker/agent must be pure: no runtime, network, disk, clock, ra
     code 'core/src/*.rs' 'worker/agent/src/*.rs' \
         | grep -E '\b(tokio|tonic|rocksdb|openraft)\b|SystemTime::now|Instant::now|thread_rng|std::(fs|net)\b|\bHash(Map|Set)\b'
 )"
+report "the state must not use the rules of time zones, which differ between programs" "$(
+    code 'core/src/state/*.rs' | grep -E '\bCalendar\b'
+)"
 # 2. Only one folder uses openraft.
 report "only coordinator/src/raft/ may use openraft" "$(
     code '*.rs' | grep -E '\bopenraft\b' | grep -vE '^coordinator/src/raft(/|\.rs:)'

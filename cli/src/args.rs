@@ -2,9 +2,9 @@
 
 use crate::commands::enter;
 use crate::commands::{
-    audit, auth, autoscale, bench, budget, checkpoint, cluster, context, cost, daemon, doctor, drill, events,
-    gpus, job, login, logout, meta, notify, pool, queue, quota, reservation, role, secret, store,
-    support_bundle, token, top, user, worker,
+    audit, auth, autoscale, bench, budget, checkpoint, cluster, context, cost, daemon, definition, doctor,
+    drill, events, gpus, job, login, logout, meta, notify, pool, queue, quota, reservation, role, secret,
+    store, support_bundle, token, top, user, worker,
 };
 use crate::failure::Failure;
 use crate::usage_errors::{self, context_text};
@@ -73,6 +73,9 @@ pub enum Command {
     Cp(enter::cp::Args),
     Approve(job::approve::Approve),
     Reject(job::approve::Reject),
+    Job(definition::JobArgs),
+    Schedule(definition::ScheduleArgs),
+    Backfill(Box<definition::backfill::Args>),
     Workers(worker::list::Args),
     Checkpoint(checkpoint::Args),
     Gpus(gpus::Args),

@@ -2,6 +2,7 @@
 //! the coordinator's code.
 
 pub mod beside;
+pub mod definition;
 pub mod home;
 mod schemas;
 mod slurm_surroundings;
@@ -104,6 +105,8 @@ pub struct Loaded {
     pub ignored: Vec<String>,
     /// Whether a script asks to be submitted on hold.
     pub hold: bool,
+    /// Whether the job has a schedule or triggers.
+    pub is_automatic: bool,
     /// Whether a script expects the variables of this shell.
     needs_environment: bool,
     /// Whether the file is a script that has its own directives.
@@ -157,8 +160,11 @@ impl Loaded {
 /// The source is a directory, missing, too large, not UTF-8 or invalid. Each error has a hint.
 pub fn load(source: &str, args: &InputArgs) -> Result<Loaded, Failure> {
     check_params(&args.params)?;
-    let bytes = read(source)?;
-    let text = job_file::read_text(&bytes, source)?;
+    load_bytes(source, &read(source)?, args)
+}
+
+fn load_bytes(source: &str, bytes: &[u8], args: &InputArgs) -> Result<Loaded, Failure> {
+    let text = job_file::read_text(bytes, source)?;
     let bytes = text.as_bytes();
     let format = args.format.map_or_else(|| format_of(source, bytes), Ok)?;
     let base =
@@ -211,6 +217,7 @@ pub fn load(source: &str, args: &InputArgs) -> Result<Loaded, Failure> {
         warnings: checked.warnings,
         ignored,
         hold,
+        is_automatic: job.is_automatic(),
         needs_environment,
         is_script: matches!(format, InputFormat::Script),
     })
@@ -236,7 +243,8 @@ fn with(
     base: &Path,
     args: &InputArgs,
 ) -> Result<(job_file::JobFile, job_file::Checked), Failure> {
-    let loaded = job_file::load(bytes, format, source, &args.params);
+    let loaded =
+        job_file::load_with(bytes, format, source, &args.params, &|path| definition::import(base, path));
     let missing = match &loaded {
         Ok((job, _)) => missing_workdir(job, base),
         Err(_) => job_file::parse(bytes, format, source).ok().and_then(|job| missing_workdir(&job, base)),

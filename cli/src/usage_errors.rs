@@ -6,8 +6,8 @@ mod verb;
 
 use crate::args::Cli;
 use crate::failure::Failure;
-use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::Parser;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use muster_core::job_file::nearest;
 use std::error::Error;
 use std::ffi::OsString;

@@ -9,6 +9,7 @@ use crate::security::{TokenError, refused};
 use crate::store::StoreError;
 use muster_core::api_types::NoMajority;
 use muster_core::job_file::SpecErrors;
+use muster_core::model::definition::DefinitionFault;
 use muster_core::model::queue::QueueFault;
 use muster_core::model::reservation::ReservationFault;
 use muster_core::model::secret::SecretFault;
@@ -411,6 +412,7 @@ impl ApiError {
                 return Some(hint.clone());
             }
             Self::Rejected(Rejection::Artifact(fault)) => return Some(fault.hint.clone()),
+            Self::Rejected(Rejection::Definition(fault)) => return fault.hint(),
             Self::Rejected(Rejection::Queue(fault)) => return fault.hint(),
             Self::Rejected(Rejection::Reservation(fault)) => return Some(fault.hint()),
             Self::Rejected(Rejection::Secret(SecretFault::Outdated)) => "repeat the command",
@@ -444,6 +446,7 @@ impl ApiError {
                 | Rejection::NoUser(_)
                 | Rejection::NoRule { .. }
                 | Rejection::NoUserToken(_)
+                | Rejection::Definition(DefinitionFault::Unknown(_))
                 | Rejection::Secret(SecretFault::Unknown(_))
                 | Rejection::Reservation(ReservationFault::Unknown(_))
                 | Rejection::Queue(QueueFault::Unknown(_) | QueueFault::NotCreated(_)),

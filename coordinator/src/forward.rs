@@ -141,7 +141,7 @@ impl Forward {
             matches!(
                 command,
                 Command::Submit { .. } | Command::SubmitHeld { .. } | Command::SubmitPart { .. }
-            )
+            ) || matches!(command, Command::Fire(step) if step.submits())
         };
         if !commands.iter().any(grows) {
             return Ok(());

@@ -74,6 +74,8 @@ pub fn weight(commands: &[Command]) -> usize {
             }
             Command::Cache(CacheCommand::LookUp { own, .. }) => 64 + own.len() * 50,
             Command::ChangeNotify { .. } => 16 << 10,
+            Command::ChangeDefinition { change, .. } => change.weight(),
+            Command::Fire(step) => step.weight(),
             Command::SetPoolLeases { leases } => 64 + leases.len() * 96,
             Command::ChangeSecret { change, .. } => 512 + secrets(change),
             _ => 512,

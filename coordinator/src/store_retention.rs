@@ -106,6 +106,7 @@ impl Needed {
         all.manifests.extend(state.catalog().versions().values().map(|version| version.manifest));
         let cached = state.cached_manifests().filter(|(used, _)| time(used.0) >= limit);
         all.manifests.extend(cached.map(|(_, manifest)| manifest));
+        all.manifests.extend(state.definitions().workdirs());
         for attempt in state.live() {
             // Rank 0 of a gang may have stored its results already.
             all.manifests.extend(attempt.artifacts.iter().map(|artifact| artifact.manifest));

@@ -15,6 +15,7 @@ use crate::model::cache::CacheCommand;
 use crate::model::catalog::{CatalogChange, CollectionId};
 use crate::model::checkpoint::Saved;
 use crate::model::cluster_event::Happened;
+use crate::model::definition::{DefinitionChange, DefinitionId, FiringStep};
 use crate::model::device_event::Judged;
 use crate::model::fleet::{Fleet, PoolLease, PoolScale};
 use crate::model::identity::{IdentityChange, JoinRole};
@@ -430,4 +431,12 @@ pub enum Command {
         request: Option<Request>,
         change: Box<NotifyChange>,
     },
+    /// Stores, deletes, pauses or backfills a job definition.
+    ChangeDefinition {
+        request: Request,
+        id: DefinitionId,
+        change: Box<DefinitionChange>,
+    },
+    /// A step from a date or an event to the job of a definition.
+    Fire(Box<FiringStep>),
 }

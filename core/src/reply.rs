@@ -2,6 +2,7 @@
 
 use crate::model::artifact_fault::ArtifactFault;
 use crate::model::budget::usd;
+use crate::model::definition::DefinitionFault;
 use crate::model::identity::JoinTokenFault;
 use crate::model::ids::{JobId, MemberId, Token, WorkerId};
 use crate::model::queue::QueueFault;
@@ -123,6 +124,8 @@ pub enum Rejection {
     /// A subscription or a service level that does not exist.
     #[error("{why}")]
     NoRule { why: String, hint: String },
+    #[error("{0}")]
+    Definition(DefinitionFault),
 }
 
 /// The user who did something, as the end of a sentence. Empty if unknown.
@@ -183,6 +186,8 @@ impl Rejection {
             Self::Secret(SecretFault::Unknown(_)) => "SECRET_NOT_FOUND",
             Self::Secret(SecretFault::Outdated) => "SECRET_CHANGED",
             Self::Secret(SecretFault::TooMany { .. } | SecretFault::TooLarge { .. }) => "TOO_MANY_SECRETS",
+            Self::Definition(DefinitionFault::Unknown(_)) => "DEFINITION_NOT_FOUND",
+            Self::Definition(_) => "BAD_DEFINITION",
             Self::Queue(QueueFault::Unknown(_) | QueueFault::NotCreated(_)) => "QUEUE_NOT_FOUND",
             Self::Queue(QueueFault::HasJobs { .. } | QueueFault::HasChildren { .. }) => "QUEUE_IN_USE",
             Self::Queue(QueueFault::InUse { .. }) => "QUOTA_IN_USE",

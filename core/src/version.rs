@@ -159,6 +159,7 @@ pub fn needed_by(command: &Command) -> ClusterVersion {
         Command::ChangeAccess { .. } | Command::Audit(_) => USERS_AND_AUDIT,
         Command::ChangeJob { .. } => JOB_CHANGES,
         Command::ChangeNotify { .. } => NOTIFICATIONS,
+        Command::ChangeDefinition { .. } | Command::Fire(_) => DEFINITIONS,
         Command::ChangeSecret { .. } => SECRETS,
         Command::ChangeCatalog { .. } => ARTIFACT_CATALOG,
         Command::ChangeQueue { .. } | Command::Preempt { .. } => QUEUES,

@@ -4,6 +4,7 @@
 
 use crate::api::access_client::AccessClient;
 use crate::api::api_client::ApiClient;
+use crate::api::definitions_client::DefinitionsClient;
 use crate::api::notifications_client::NotificationsClient;
 use crate::api::queues_client::QueuesClient;
 use crate::api::reruns_client::RerunsClient;
@@ -36,6 +37,7 @@ pub struct Api {
     /// Users, roles, tokens, and the audit log.
     pub access: AccessClient<Connection>,
     pub notifications: NotificationsClient<Connection>,
+    pub definitions: DefinitionsClient<Connection>,
     pub queues: QueuesClient<Connection>,
     pub reruns: RerunsClient<Connection>,
     pub reservations: ReservationsClient<Connection>,
@@ -241,6 +243,8 @@ impl Caller {
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
             reruns: RerunsClient::with_interceptor(channel.clone(), headers.clone()),
             notifications: NotificationsClient::with_interceptor(channel.clone(), headers.clone())
+                .max_decoding_message_size(MESSAGE_BYTES_MAX),
+            definitions: DefinitionsClient::with_interceptor(channel.clone(), headers.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
             reservations: ReservationsClient::with_interceptor(channel.clone(), headers.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),

@@ -12,6 +12,7 @@ pub mod context;
 pub mod contract_run;
 pub mod cost;
 pub mod daemon;
+pub mod definition;
 pub mod doctor;
 pub mod drill;
 pub mod enter;
@@ -103,6 +104,9 @@ fn perform(command: Command, global: &Global) -> Done {
         Command::Checkpoint(args) => args.run(global),
         Command::Gpus(args) => block_on(args.run(global)),
         Command::Queue(args) => block_on(args.run(global)),
+        Command::Job(args) => block_on(args.run(global)),
+        Command::Schedule(args) => block_on(args.run(global)),
+        Command::Backfill(args) => block_on(args.run(global)),
         Command::Quota(args) => block_on(args.run(global)),
         Command::Reservation(args) => block_on(args.run(global)),
         Command::Pool(args) => block_on(args.run(global)),

@@ -4,6 +4,7 @@
 pub mod access;
 mod blobs;
 mod change;
+pub mod definitions;
 pub mod enter;
 pub mod health;
 mod identities;

@@ -13,6 +13,7 @@ pub mod cluster;
 mod cluster_secret;
 mod code;
 mod connected;
+pub mod definitions;
 pub mod devices;
 mod drain;
 pub mod drill;

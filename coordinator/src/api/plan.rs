@@ -34,7 +34,8 @@ impl Service {
         let Submission { request, params, job, format, .. } = submission;
         let request = request.ok_or_else(|| ApiError::BadRequest("a plan needs a request".to_owned()))?;
         self.forward.catch_up().await?;
-        let check = self.checker(job, format, params, Some(BlobId([0; 32])), self.run_facts(&request));
+        let check =
+            self.checker(job, format, params, Some(BlobId([0; 32])), (self.run_facts(&request), true));
         let checked = tokio::task::spawn_blocking(check).await;
         let spec = checked.map_err(|error| ApiError::Stopped(error.to_string()))??.spec;
         self.forward.read(|state| check_queue(state, &spec.queue))?;

@@ -12,6 +12,7 @@ use muster_core::command::{Command, Request, Target};
 use muster_core::job_file::{self, Checked, Format, SpecBytes, SpecWarning};
 use muster_core::model::blob::BlobId;
 use muster_core::model::budget::Scope;
+use muster_core::model::definition::{DefinitionFault, DefinitionId, FiringStep};
 use muster_core::model::ids::JobId;
 use muster_core::model::job_spec::JobSpec;
 use muster_core::model::resources::Resources;
@@ -46,6 +47,14 @@ pub struct Submission {
     pub no_cache: bool,
 }
 
+/// What a job of a definition has in addition to its file.
+pub(super) struct OfDefinition {
+    pub facts: RunFacts,
+    pub namespace: String,
+    /// The waiting run that gets the job. `None` if a user submits it.
+    pub firing: Option<(DefinitionId, u64)>,
+}
+
 /// The result of a submission.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Submitted {
@@ -67,19 +76,41 @@ fn fit_priority(state: &State, job: &mut JobSpec) {
     }
 }
 
+/// Rejects the job of a definition whose queue has left the namespace of the definition.
+fn check_namespace(state: &State, queue: &str, namespace: &str) -> Result<(), DefinitionFault> {
+    let now = state.access().namespace_of(queue);
+    if now == namespace {
+        return Ok(());
+    }
+    let message = format!("queue {queue:?} has moved from namespace {namespace:?} to {now:?}");
+    Err(DefinitionFault::invalid(
+        message,
+        "store the job again with `muster job put`, and delete this definition",
+    ))
+}
+
 impl Service {
     /// Creates a job. The same request ID always returns the same job.
     ///
     /// # Errors
     /// Those of [`ApiError`]. No job was created.
     pub async fn submit(&self, submission: Submission) -> Result<Submitted, ApiError> {
+        self.submit_of(submission, None).await
+    }
+
+    /// As [`Service::submit`], also for the job of a definition.
+    pub(super) async fn submit_of(
+        &self,
+        submission: Submission,
+        of: Option<OfDefinition>,
+    ) -> Result<Submitted, ApiError> {
         let Submission { request, params, workdir, job, format, hold, no_cache } = submission;
         let request = request.ok_or_else(|| {
             ApiError::BadRequest("the first message of a submission must contain the request".to_owned())
         })?;
         // 1. Validate the job file on a blocking thread, because a large file takes a while.
-        let run = self.run_facts(&request);
-        let check = self.checker(job, format, params, workdir, run);
+        let run = of.as_ref().map_or_else(|| self.run_facts(&request), |of| of.facts.clone());
+        let check = self.checker(job, format, params, workdir, (run, of.is_some()));
         let forward = self.forward.clone();
         let (Checked { spec: mut resolved, warnings: file_warnings }, mut bytes) =
             tokio::task::spawn_blocking(move || {
@@ -94,6 +125,9 @@ impl Service {
             })
             .await
             .map_err(|error| ApiError::Stopped(error.to_string()))??;
+        if let Some(of) = &of {
+            self.forward.read(|state| check_namespace(state, &resolved.queue, &of.namespace))?;
+        }
         self.forward.read(|state| check_queue(state, &resolved.queue))?;
         self.check_created(&resolved.queue)?;
         if RunFacts::of(&resolved).is_some() {
@@ -124,7 +158,15 @@ impl Service {
         let forecast = self.forecast(&resolved);
         // A member with the first cluster version does not know jobs that are submitted on hold.
         let is_held = hold && self.forward.read(State::version) >= HELD_SUBMISSIONS;
-        let reply = self.propose_job(&request, bytes, forecast, is_held).await?;
+        let reply = match of.and_then(|of| of.firing) {
+            Some((id, number)) => {
+                let user = request.user.clone();
+                let step =
+                    FiringStep::Submit { id, number, user, spec: bytes.0, forecast_micro_usd: forecast };
+                self.forward.one(Command::Fire(Box::new(step))).await?
+            }
+            None => self.propose_job(&request, bytes, forecast, is_held).await?,
+        };
         let Reply::Submitted { job, tasks, indices } = reply else {
             return Err(ApiError::Stopped("unexpected reply to a submission".to_owned()));
         };
@@ -149,19 +191,24 @@ impl Service {
         earlier.unwrap_or_else(|| RunFacts::at(wall_ms()))
     }
 
-    /// The check of a job file, for a blocking thread.
+    /// The check of a job file, for a blocking thread. Only a definition or a plan `may_be_automatic`.
     pub(super) fn checker(
         &self,
         job: Vec<u8>,
         format: Format,
         params: BTreeMap<String, String>,
         workdir: Option<BlobId>,
-        run: RunFacts,
+        (run, may_be_automatic): (RunFacts, bool),
     ) -> impl FnOnce() -> Result<Checked, ApiError> + Send + use<> {
         let forward = self.forward.clone();
         move || -> Result<Checked, ApiError> {
             let mut file = job_file::parse(&job, format, "job").map_err(ApiError::Spec)?;
             file.run_facts = run;
+            if file.is_automatic() && !may_be_automatic {
+                let message = "a job with `schedule` or `on` is submitted by the cluster";
+                let hint = "store it with `POST /v1/definitions` or `muster job put FILE`";
+                return Err(DefinitionFault::invalid(message, hint).into());
+            }
             let has_priority = file.priority.is_some();
             if workdir.is_none() && file.workdir_path().is_some() {
                 return Err(ApiError::WorkdirNotSent);

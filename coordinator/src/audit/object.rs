@@ -3,6 +3,7 @@
 use muster_core::command::{Command, Target};
 use muster_core::model::access::AccessChange;
 use muster_core::model::catalog::{CatalogChange, CollectionId};
+use muster_core::model::definition::FiringStep;
 use muster_core::model::identity::IdentityChange;
 use muster_core::model::ids::WorkerId;
 use muster_core::model::job_change::{JobChange, signal_text};
@@ -49,6 +50,13 @@ fn object(state: &State, command: &Command) -> Option<String> {
         Command::ChangeSecret { change, .. } => changed_secret(change),
         Command::ChangeQueue { change, .. } if change.queue() == ALL_QUEUES => "all queues".to_owned(),
         Command::ChangeQueue { change, .. } => format!("queue {}", change.queue()),
+        Command::ChangeDefinition { id, .. } => format!("definition {}, namespace {}", id.name, id.namespace),
+        Command::Fire(step) => match &**step {
+            FiringStep::Hook { namespace, name, call } => {
+                format!("call {call} of {name}, namespace {namespace}")
+            }
+            _ => return None,
+        },
         Command::ChangeReservation { name, .. } => format!("reservation {name}"),
         _ => return None,
     })

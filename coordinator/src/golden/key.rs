@@ -4,6 +4,7 @@ use crate::storage::keys;
 use muster_core::model::breaker::BreakerKey;
 use muster_core::model::budget::Scope;
 use muster_core::model::catalog::{CatalogKey, CollectionId};
+use muster_core::model::definition::{DefinitionId, DefinitionKey};
 use muster_core::model::identity::IdentityKey;
 use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_core::model::notify::NotifyKey;
@@ -55,6 +56,10 @@ fn samples() -> Vec<Key> {
         Key::Queue(text("research")),
         Key::PastUse(text("night")),
         Key::Cache(muster_core::model::cache::CacheKey::Lookup(JobId(2_401), TaskNo(2_402), 2_403)),
+        Key::Definition(Box::new(DefinitionKey::Firing(
+            DefinitionId { namespace: text("vision"), name: text("nightly") },
+            326,
+        ))),
         Key::Reservation(text("fans")),
         Key::Notify(NotifyKey::Waiting(1_500)),
     ]
@@ -105,7 +110,8 @@ fn golden_encoding_of_row_keys() {
             Reservation,
             Catalog,
             Cache,
-            Notify
+            Notify,
+            Definition
         },
         samples()
     );

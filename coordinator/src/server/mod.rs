@@ -15,6 +15,7 @@ mod signals_test;
 use crate::api::drill::Drills;
 use crate::api::estimates::Forecasts;
 use crate::api::grpc::access::AccessCalls;
+use crate::api::grpc::definitions::DefinitionCalls;
 use crate::api::grpc::enter::TaskCalls;
 use crate::api::grpc::health::Probes;
 use crate::api::grpc::notify::NotifyCalls;
@@ -456,6 +457,7 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
         creates_queues: config.creates_queues,
         providers,
     };
+    tokio::spawn(crate::api::definitions::firings::run(service.clone()));
     let workers = Workers {
         forward: forward.clone(),
         sessions: sessions.clone(),
@@ -497,6 +499,7 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
         .add_service(SecretCalls::server(service.clone()))
         .add_service(TaskCalls::server(service.clone()))
         .add_service(NotifyCalls::server(service.clone()))
+        .add_service(DefinitionCalls::server(service.clone()))
         .add_service(QueueCalls::server(service.clone()))
         .add_service(RerunCalls::server(service.clone()))
         .add_service(ReservationCalls::server(service.clone()))

@@ -7,6 +7,7 @@ use muster_core::model::budget::Scope;
 use muster_core::model::cache::CacheKey;
 use muster_core::model::cache_key::Digest;
 use muster_core::model::catalog::{CatalogKey, CollectionId};
+use muster_core::model::definition::{DefinitionId, DefinitionKey};
 use muster_core::model::identity::IdentityKey;
 use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_core::model::row_key::Key;
@@ -45,6 +46,9 @@ const EVENTS: u8 = 0x1a;
 /// A second byte follows for the kind of row.
 const CACHE: u8 = 0x24;
 const NOTIFY: u8 = 0x28;
+const DEFINITION: u8 = 0x25;
+const DEFINITION_VERSION: u8 = 0x26;
+const FIRING: u8 = 0x27;
 const ARCHIVED: u8 = 0x2a;
 const SECRETS_KEY: u8 = 0x2c;
 const SECRET: u8 = 0x2d;
@@ -88,6 +92,10 @@ impl Bytes {
     }
     /// Names contain no zero byte.
     fn collection(self, id: &CollectionId) -> Self {
+        self.text(&id.namespace).text("\0").text(&id.name).text("\0")
+    }
+    /// Names contain no zero byte.
+    fn definition(self, id: &DefinitionId) -> Self {
         self.text(&id.namespace).text("\0").text(&id.name).text("\0")
     }
     fn text(mut self, text: &str) -> Self {
@@ -150,6 +158,11 @@ pub fn encode(key: &Key) -> Vec<u8> {
         }
         Key::Login(id) => Bytes::of(LOGIN).text(id),
         Key::Queue(name) => Bytes::of(QUEUE).text(name),
+        Key::Definition(key) => match &**key {
+            DefinitionKey::Head(id) => Bytes::of(DEFINITION).definition(id),
+            DefinitionKey::Version(id, n) => Bytes::of(DEFINITION_VERSION).definition(id).short(*n),
+            DefinitionKey::Firing(id, n) => Bytes::of(FIRING).definition(id).long(*n),
+        },
         Key::PastUse(name) => Bytes::of(PAST_USE).text(name),
         Key::Reservation(name) => Bytes::of(RESERVATION).text(name),
         Key::Checkpoints(at) => Bytes::of(CHECKPOINTS).long(at.job.0).short(at.task.0).short(at.index),
@@ -227,6 +240,16 @@ pub fn decode(bytes: &[u8]) -> Option<Key> {
         }),
         LOGIN => Key::Login(text(rest)?),
         QUEUE => Key::Queue(text(rest)?),
+        DEFINITION | DEFINITION_VERSION | FIRING => {
+            let mut parts = rest.splitn(3, |byte| *byte == 0);
+            let id = DefinitionId { namespace: text(parts.next()?)?, name: text(parts.next()?)? };
+            Key::Definition(Box::new(match (*kind, parts.next()?) {
+                (DEFINITION, []) => DefinitionKey::Head(id),
+                (DEFINITION_VERSION, n) => DefinitionKey::Version(id, u32::from_be_bytes(n.try_into().ok()?)),
+                (FIRING, n) => DefinitionKey::Firing(id, u64::from_be_bytes(n.try_into().ok()?)),
+                _ => return None,
+            }))
+        }
         PAST_USE => Key::PastUse(text(rest)?),
         RESERVATION => Key::Reservation(text(rest)?),
         NAMESPACE => Key::Namespace(text(rest)?),

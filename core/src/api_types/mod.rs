@@ -14,6 +14,7 @@ mod checkpoint;
 mod cluster;
 mod cost;
 mod counts;
+mod definition;
 mod device;
 mod end;
 mod event;
@@ -51,6 +52,10 @@ pub use checkpoint::{CheckpointDoc, CheckpointsDoc};
 pub use cluster::{ClusterDoc, MemberDoc, NoMajority};
 pub use cost::{BudgetDoc, BudgetsDoc, ClassesDoc, CostDoc, CostRowDoc};
 pub use counts::CountsDoc;
+pub use definition::{
+    BackfillDateDoc, BackfillDoc, DefinitionChangedDoc, DefinitionDetailsDoc, DefinitionDoc,
+    DefinitionRunDoc, DefinitionScheduleDoc, DefinitionVersionDoc, DefinitionsDoc,
+};
 pub use device::{BreakerDoc, DeviceDoc, DeviceNoteDoc, DevicesDoc, HolderDoc};
 pub use end::{EndFacts, LIMIT_IS_NOW};
 pub use event::{EventDoc, EventsDoc};

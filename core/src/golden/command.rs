@@ -231,7 +231,9 @@ fn commands() -> Vec<(&'static str, Command)> {
             CountOutage,
             ChangeCatalog,
             Cache,
-            ChangeNotify
+            ChangeNotify,
+            ChangeDefinition,
+            Fire
         },
         [
             of_jobs(),
@@ -242,6 +244,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             vec![super::catalog::command()],
             super::cache::commands(),
             secret::commands(),
+            super::definition::commands(),
             super::reservation::commands(),
             vec![super::notify::command()],
             queue::commands()

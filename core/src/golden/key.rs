@@ -53,6 +53,7 @@ pub fn keys() -> Vec<(&'static str, Key)> {
         Key::Queue(text("research")),
         Key::PastUse(text("night")),
         Key::Cache(super::cache::key()),
+        Key::Definition(Box::new(crate::model::definition::DefinitionKey::Head(super::definition::id()))),
         Key::Reservation(text("fans")),
         Key::Notify(NotifyKey::Waiting(1_500)),
     ];
@@ -100,7 +101,8 @@ pub fn keys() -> Vec<(&'static str, Key)> {
             Reservation,
             Catalog,
             Cache,
-            Notify
+            Notify,
+            Definition
         },
         samples
     )

@@ -13,6 +13,7 @@ mod catalog;
 mod checkpoint;
 mod cluster_event;
 mod command;
+mod definition;
 mod device;
 mod digest;
 mod identity;

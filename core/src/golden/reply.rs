@@ -65,6 +65,7 @@ fn rejections() -> Vec<(&'static str, Rejection)> {
         Rejection::Queue(QueueFault::TooDeep { limit: 646 }),
         Rejection::Unchangeable { why: text("it runs"), hint: text("stop it") },
         Rejection::NoRule { why: text("none"), hint: text("list them") },
+        Rejection::Definition(crate::model::definition::DefinitionFault::Stale),
         Rejection::Reservation(ReservationFault::TooMany { limit: 647 }),
     ];
     variants!(
@@ -98,7 +99,8 @@ fn rejections() -> Vec<(&'static str, Rejection)> {
             Unchangeable,
             Reservation,
             Artifact,
-            NoRule
+            NoRule,
+            Definition
         },
         samples
     )

@@ -91,6 +91,7 @@ fn rows() -> Vec<(&'static str, Row)> {
             vec![JobNote { number: 931, at: stamp(932), verb: "requeue".to_owned(), text: "ada".to_owned() }],
         ),
         Row::Cache(Box::new(super::cache::row())),
+        Row::Definition(Box::new(super::definition::head())),
         Row::Reservation(Box::new(super::reservation::reservation())),
         Row::Notify(Box::new(crate::model::notify::NotifyRow::Head(Default::default()))),
     ];
@@ -141,7 +142,8 @@ fn rows() -> Vec<(&'static str, Row)> {
             Reservation,
             Catalog,
             Cache,
-            Notify
+            Notify,
+            Definition
         },
         samples
     )

@@ -40,10 +40,6 @@ impl Walk {
             return;
         }
         let field = field_name(path);
-        if let Some(error) = field.and_then(|field| unsupported::refused(path, field, &node.kind)) {
-            self.push(line, error);
-            return;
-        }
         let variants = variants(schema);
         let fitting: Vec<&Value> = variants.iter().copied().filter(|s| accepts_kind(s, &node.kind)).collect();
         let Some(&best) = fitting.first() else {
@@ -122,13 +118,6 @@ impl Walk {
             match (known.get(&entry.key), rest) {
                 (Some(schema), _) => self.value(&entry.value, entry.line, schema, &at),
                 (None, Some(Value::Bool(false))) => {
-                    // A field of the job in a task, for example.
-                    let is_task = field_name(path).is_none() || path == "defaults";
-                    let refused = unsupported::refused(&at, &entry.key, &entry.value.kind);
-                    if let Some(error) = refused.filter(|_| is_task) {
-                        self.push(entry.line, error);
-                        continue;
-                    }
                     let error = SpecError::at(
                         SpecCode::UnknownField,
                         &at,
@@ -184,15 +173,7 @@ impl Walk {
         let fields = task.map(fields).unwrap_or_default();
         let is_misplaced =
             |entry: &&Entry| !known.contains_key(&entry.key) && fields.contains(&entry.key.as_str());
-        let mut misplaced: Vec<&Entry> = entries.iter().filter(is_misplaced).collect();
-        let all: Vec<&str> = misplaced.iter().map(|entry| entry.key.as_str()).collect();
-        misplaced.retain(|entry| match unsupported::refused(&entry.key, &entry.key, &entry.value.kind) {
-            Some(error) => {
-                self.push(entry.line, error);
-                false
-            }
-            None => true,
-        });
+        let misplaced: Vec<&Entry> = entries.iter().filter(is_misplaced).collect();
         let names: Vec<&str> = misplaced.iter().map(|entry| entry.key.as_str()).collect();
         if let Some(first) = misplaced.first() {
             let message = format!(
@@ -204,7 +185,7 @@ impl Walk {
                 format!("put {} below a task: tasks: {{main: {{{}: …}}}}", it(&names), names.join(": …, "));
             self.push(first.line, SpecError::at(SpecCode::UnknownField, names[0], message).hint(hint));
         }
-        all
+        names
     }
 
     fn scalar(&mut self, node: &Node, line: u32, fitting: &[&Value], path: &str) {
@@ -318,6 +299,8 @@ fn example(field: Option<&str>) -> Option<&'static str> {
         Some("inputs") => "inputs: {data: prepare.data}",
         Some("labels") => "labels: {team: vision}",
         Some("outputs") => "outputs: {model: {path: model.pt}}",
+        Some("schedule") => "schedule: {cron: \"0 3 * * *\", timezone: Europe/Madrid}",
+        Some("imports") => "imports: {lib: tasks.yaml}",
         Some("params") => "params: {epochs: 20}",
         Some("resources") => "resources: {cpus: 2, memory: 4GiB}",
         Some("retry") => "retry: {attempts: 3}",
@@ -350,14 +333,6 @@ fn unknown_hint(
         return error
             .hint(format!("`{key}` belongs to the job: put it at the top of the file, next to `tasks`"));
     }
-    // `retry` has a field with the same name as the job.
-    let refusal = |name: &str| unsupported::refusal(name, name).filter(|_| is_job || name != "on");
-    // Without this, the next error would be about the suggested field.
-    let refused = |near: &str| {
-        let refusal = refusal(near)?;
-        let meant = if near == key { String::new() } else { format!("`{near}` is similar, but ") };
-        Some(format!("{meant}{}: {}", refusal.message, refusal.hint.unwrap_or_default()))
-    };
     if key == "image" && known.contains_key("container") {
         return error.hint("write container: {image: …}");
     }
@@ -372,7 +347,7 @@ fn unknown_hint(
         }
     }
     if let Some(near) = nearest_field(key, &names) {
-        return error.hint(refused(near).unwrap_or_else(|| format!("did you mean \"{near}\"?")));
+        return error.hint(format!("did you mean \"{near}\"?"));
     }
     let resources = known.get("resources").map(fields).unwrap_or_default();
     if let Some(near) = nearest_field(key, &resources) {
@@ -383,11 +358,9 @@ fn unknown_hint(
     }
     let task = known.get("tasks").and_then(|tasks| tasks.get("additionalProperties"));
     if let Some(near) = nearest_field(key, &task.map(fields).unwrap_or_default()) {
-        let below = || format!("put it below a task: tasks: {{main: {{{near}: …}}}}");
-        return error.hint(refused(near).unwrap_or_else(below));
+        return error.hint(format!("put it below a task: tasks: {{main: {{{near}: …}}}}"));
     }
-    let supported: Vec<&str> = names.into_iter().filter(|name| refusal(name).is_none()).collect();
-    error.hint(format!("known fields: {}", supported.join(", ")))
+    error.hint(format!("known fields: {}", names.join(", ")))
 }
 
 /// The alternatives of a schema.

@@ -8,10 +8,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::array_file::ArrayFile;
+use super::automation::{ScheduleFile, TriggerFile};
 use super::budget::BudgetFile;
 use super::container::ContainerFile;
 use super::contract::{ColumnFile, RowsFile};
-use super::future_fields::{ScheduleFile, TriggerFile};
 use super::gang::{ElasticFile, TopologyFile};
 use super::notify::{ApproveFile, NotifyFile};
 use super::param_file::ParamFile;
@@ -72,11 +72,10 @@ pub struct JobFile {
     /// The values of `run` without a `date`. The member that takes the submission sets them.
     #[serde(skip)]
     pub run_facts: RunFacts,
-    /// When the job is submitted again automatically. Not supported yet: a job with this field is
-    /// rejected.
+    /// When the cluster submits the job. A file with this field is stored as a definition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleFile>,
-    /// Events that submit the job. Not supported yet: a job with this field is rejected.
+    /// Events that submit the job. A file with this field is stored as a definition.
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_absent")]
     #[schemars(with = "Option<Vec<TriggerFile>>")]
     pub on: Vec<TriggerFile>,
@@ -84,6 +83,10 @@ pub struct JobFile {
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_absent")]
     #[schemars(with = "Option<Vec<NotifyFile>>")]
     pub notify: Vec<NotifyFile>,
+    /// Files with tasks for `uses`, by a name: paths relative to the job file. `muster` reads them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_is_absent")]
+    #[schemars(with = "Option<TextMap>")]
+    pub imports: BTreeMap<String, String>,
     /// Default settings of tasks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defaults: Option<DefaultsFile>,
@@ -108,6 +111,9 @@ pub struct TaskFile {
     /// shell. May be a template.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<RunFile>,
+    /// A task of an imported file, as in `lib.train`, whose fields this task has unless it sets them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uses: Option<String>,
     /// The tasks that this task waits for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub needs: Option<NeedsFile>,

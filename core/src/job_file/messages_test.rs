@@ -117,19 +117,11 @@ fn constraint_on_a_label_gets_the_correct_notation() {
 }
 
 #[test]
-fn field_that_is_not_available_is_rejected_whatever_its_value() {
+fn field_of_the_wrong_form_gets_the_next_step() {
     let job = |field: &str| format!("{field}\ntasks: {{a: {{run: x}}}}");
     let task = |field: &str| format!("tasks: {{a: {{run: x, {field}}}}}");
-    for (name, text) in [
-        ("schedule", job("schedule: daily")),
-        ("schedule", job("schedule: {every: 1d}")),
-        ("schedule", task("schedule: daily")),
-        ("on", job("on: push")),
-    ] {
-        let found = errors(&text);
-        let expected = format!("this version of Muster does not support `{name}` yet / remove it");
-        assert!(found.len() == 1 && found[0].starts_with(&expected), "{text}: {found:?}");
-    }
+    assert!(errors(&job("schedule: daily"))[0].contains("write schedule: {cron:"));
+    assert!(errors(&task("schedule: daily"))[0].contains("`schedule` belongs to the job"));
     // A file with another error is compared with the schema, too.
     let off = "container: null, cache: false, retry: {on: {exit_codes: [1]}}, gpus: 1";
     assert_eq!(errors(&task(off)).len(), 1);

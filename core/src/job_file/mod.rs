@@ -10,10 +10,12 @@
 mod array;
 mod array_file;
 mod artifacts;
+mod automation;
 mod brackets;
 mod budget;
 mod bytes;
 mod cache;
+mod calendar;
 mod catalog;
 mod common;
 mod container;
@@ -25,11 +27,11 @@ mod expr;
 mod expr_facts;
 mod expr_syntax;
 mod file;
-mod future_fields;
 #[cfg(test)]
 mod fuzz;
 mod gang;
 mod graph;
+mod imports;
 mod joined_lines;
 mod lease;
 pub mod limits;
@@ -79,8 +81,10 @@ mod when_trial;
 mod written_values;
 
 pub use array_file::{ArrayFile, AxisFile, MatrixFile};
+pub use automation::{BackfillFile, ScheduleFile, TriggerFile, check_definition};
 pub use budget::BudgetFile;
 pub use bytes::{SpecBytes, SpecBytesError};
+pub use calendar::Calendar;
 pub use catalog::{CATALOG_USES_MAX, render_artifacts};
 pub use container::{ContainerFile, ContainerPull, ContainerRuntime};
 pub use contract::{ColumnFile, RowsFile};
@@ -88,8 +92,8 @@ pub use error::{SpecCode, SpecError, SpecErrors, SpecWarning, nearest};
 pub use expr::{ExprError, Expressions};
 pub use expr_facts::{TaskFacts, WhenFacts, WorkerFacts, WorkerValue};
 pub use file::{CompatFile, DefaultsFile, JobFile, OutputFile, TaskFile};
-pub use future_fields::{BackfillFile, Overlap, ScheduleFile, TriggerFile};
 pub use gang::{ElasticFile, TopologyFile};
+pub use imports::ReadImport;
 pub use new_params::with_params;
 pub use notify::{ApproveFile, NotifyFile};
 pub use options::RunOptions;
@@ -101,7 +105,7 @@ pub use policy::{
     SpotFile,
 };
 pub use request::{Fraction, GpuTable, GpusFile, LinkFile, ResourcesFile};
-pub use resolve::{Checked, check, line_of, load};
+pub use resolve::{Checked, check, line_of, load, load_with};
 pub use schema::job_schema;
 pub use script::is_script;
 pub use secrets::SecretsFile;

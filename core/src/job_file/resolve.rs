@@ -10,6 +10,7 @@ use super::diagnose::TASKS;
 use super::error::{SpecCode, SpecError, SpecErrors, SpecWarning, nearest};
 use super::expr::{self, ExprError, Names, Scope};
 use super::file::{JobFile, TaskFile};
+use super::imports::{self, ReadImport};
 use super::parse::{Format, parse};
 use super::template::{Checker, TemplateError};
 use super::template_numbers::NEEDS_NUMBER;
@@ -48,6 +49,20 @@ pub fn load(
     file: &str,
     params: &[impl AsRef<str>],
 ) -> Result<(JobFile, Checked), SpecErrors> {
+    load_with(bytes, format, file, params, &|_| Err("only a job file can have imports".to_owned()))
+}
+
+/// As [`load`], for a file that may have imports.
+///
+/// # Errors
+/// All errors, with file, line and field.
+pub fn load_with(
+    bytes: &[u8],
+    format: Format,
+    file: &str,
+    params: &[impl AsRef<str>],
+    read: ReadImport<'_>,
+) -> Result<(JobFile, Checked), SpecErrors> {
     let mut job = match parse(bytes, format, file) {
         Ok(job) => job,
         Err(mut errors) => {
@@ -60,6 +75,7 @@ pub fn load(
             return Err(errors.in_file(file));
         }
     };
+    job.resolve_imports(file, read)?;
     // Errors in `params` are not errors in the file.
     let mut errors = job.set_params(params).err().map_or_else(Vec::new, |errors| errors.0);
     match check(&job, None) {
@@ -115,8 +131,11 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     let mut faults = names::job_faults(file);
     faults.extend(params::faults(file));
     faults.extend(super::contract::schema_faults(file, workdir.is_some()));
+    faults.extend(super::automation::faults(file));
+    if let Some(error) = imports::unresolved(file) {
+        return Err(error.into());
+    }
     let unsupported = unsupported::scan(file);
-    faults.extend(unsupported.errors);
     let subscriptions = super::notify::subscriptions(file, &mut faults);
 
     let run = run_facts(file, &mut faults);

@@ -189,14 +189,9 @@ mod tests {
     fn schema_names_the_fields_that_are_not_supported_yet() {
         let schema = job_schema();
         let about = |path: &str| schema.pointer(path).and_then(|field| field["description"].as_str());
-        for path in [
-            "/properties/schedule",
-            "/properties/on",
-            "/$defs/TaskFile/properties/cache",
-            "/$defs/DefaultsFile/properties/cache",
-            "/$defs/RetryFile/properties/log_rules",
-        ] {
-            assert!(about(path).is_some_and(|about| about.contains("Not supported yet")), "{path}");
-        }
+        assert!(
+            about("/$defs/RetryFile/properties/log_rules")
+                .is_some_and(|about| about.contains("Not supported yet"))
+        );
     }
 }

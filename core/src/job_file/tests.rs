@@ -159,20 +159,11 @@ fn job_file_is_equal_in_yaml_json_and_toml() {
 }
 
 #[test]
-fn unsupported_fields_are_reported_by_name() {
+fn fields_of_pipelines_are_accepted() {
     let full = DIGITS
         .replace("defaults:", "budget: {usd: 25, on_exceed: hold}\nschedule: {cron: \"0 3 * * *\", timezone: Europe/Madrid, overlap: skip, backfill: {from: 2026-01-01}}\non: [{artifact: raw-images}, {job: ingest, when: succeeded}, {webhook: nightly}]\nnotify: [{webhook: \"https://x\", events: [failed, succeeded, budget]}]\ndefaults:")
         .replace("workers: 1", "elastic: {min: 2, max: 8}\n    topology: {prefer: rack}\n    container: {image: pytorch.sif, runtime: apptainer}\n    secrets: [HF_TOKEN]");
-    let errors = yaml(&full).expect_err("refused");
-    let fields: Vec<&str> = errors
-        .0
-        .iter()
-        .filter(|e| e.code == SpecCode::Unsupported)
-        .filter_map(|e| e.field.as_deref())
-        .collect();
-    assert_eq!(fields, ["schedule", "on"]);
-    assert_eq!(errors.0.len(), fields.len());
-    assert_eq!(errors.0[0].line, Some(10));
+    assert!(yaml(&full).is_ok(), "{:?}", yaml(&full).err());
 }
 
 #[test]

@@ -1,60 +1,27 @@
-//! Fields that this version parses but does not support. If ignoring the field would change the
-//! result, the job is rejected. Otherwise it is accepted with a warning. The table in
-//! `docs/src/reference/job-file.md` lists the same fields.
+//! Warnings about fields that have no effect: in this version, or together with other fields.
 
-use super::error::{SpecCode, SpecError, SpecWarning};
+use super::error::SpecWarning;
 use super::file::{DefaultsFile, JobFile, TaskFile};
 use super::limits;
 use super::policy::{RetryFile, merge_checkpoint, signal_number};
-use super::tree::Kind;
 use crate::model::job_spec::CheckpointSpec;
 
 /// This signal always ends a task, so it cannot ask for a checkpoint.
 const SIGTERM: i32 = 15;
 
-/// The errors and warnings that were found.
+/// The warnings that were found.
 #[derive(Default)]
 pub(super) struct Found {
-    pub errors: Vec<SpecError>,
     pub warnings: Vec<SpecWarning>,
 }
 
 impl Found {
-    fn refuse(&mut self, path: &str, field: &str) {
-        if self.errors.len() < limits::ERRORS {
-            let path = if path.is_empty() { field.to_owned() } else { format!("{path}.{field}") };
-            self.errors.extend(refusal(&path, field));
-        }
-    }
-
     fn warn(&mut self, path: &str, field: &str, message: &str) {
         if self.warnings.len() < limits::ERRORS {
             let field = if path.is_empty() { field.to_owned() } else { format!("{path}.{field}") };
             self.warnings.push(SpecWarning { field, message: message.to_owned() });
         }
     }
-}
-
-/// The error for the field `name` at `path`. `None` if this version supports the field.
-pub(super) fn refusal(path: &str, name: &str) -> Option<SpecError> {
-    let hint = match name {
-        "schedule" => "remove it and submit the job when it is due, for example from cron",
-        "on" => "remove it and submit the job when its cause occurs",
-        _ => return None,
-    };
-    let message = format!("this version of Muster does not support `{name}` yet");
-    Some(SpecError::at(SpecCode::Unsupported, path, message).hint(hint))
-}
-
-/// The error for a field of a job or a task, whatever its value should be.
-/// `None` if this version supports the field, or if the value turns it off.
-pub(super) fn refused(path: &str, name: &str, value: &Kind) -> Option<SpecError> {
-    let is_off = match value {
-        Kind::Null => true,
-        Kind::List(items) => name == "on" && items.is_empty(),
-        _ => false,
-    };
-    if is_off { None } else { refusal(path, name) }
 }
 
 const NO_STEP: &str = "no checkpoint is committed: in a gang, each name needs a step number, as in \
@@ -73,12 +40,6 @@ pub(super) fn unused(field: &str) -> Option<&'static str> {
 /// Checks all fields of planned features.
 pub(super) fn scan(job: &JobFile) -> Found {
     let mut found = Found::default();
-    if job.schedule.is_some() {
-        found.refuse("", "schedule");
-    }
-    if !job.on.is_empty() {
-        found.refuse("", "on");
-    }
     if let Some(d) = &job.defaults {
         let rare = Rare {
             // Only tasks can be gangs, so the defaults give no warning about this.

@@ -30,6 +30,9 @@ pub(super) fn faults(root: &Node, known: &[SpecError]) -> Vec<SpecError> {
         }
     }
     let Ok(job) = serde_json::from_value::<JobFile>(Value::Object(job)) else { return Vec::new() };
+    if super::imports::unresolved(&job).is_some() {
+        return Vec::new();
+    }
     let Err(errors) = check(&job, None) else { return Vec::new() };
     let is_consequence = |error: &SpecError| {
         let field = error.field.as_deref().unwrap_or_default();

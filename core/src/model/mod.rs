@@ -18,6 +18,7 @@ pub mod checkpoint;
 pub mod cluster_event;
 pub mod container;
 pub mod container_fault;
+pub mod definition;
 pub mod device_event;
 pub mod device_record;
 pub mod duration;

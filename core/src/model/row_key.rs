@@ -4,6 +4,7 @@ use super::breaker::BreakerKey;
 use super::budget::Scope;
 use super::cache::CacheKey;
 use super::catalog::CatalogKey;
+use super::definition::DefinitionKey;
 use super::identity::IdentityKey;
 use super::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use super::notify::NotifyKey;
@@ -88,4 +89,6 @@ pub enum Key {
     Cache(CacheKey),
     /// Subscriptions, deliveries and approvals.
     Notify(NotifyKey),
+    /// A job definition, one of its versions, or one of its runs.
+    Definition(Box<DefinitionKey>),
 }

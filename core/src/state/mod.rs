@@ -27,6 +27,9 @@ mod cluster_events;
 #[cfg(test)]
 mod cluster_events_test;
 pub mod cost_report;
+#[cfg(test)]
+mod definition_test;
+mod definitions;
 mod delta;
 #[cfg(test)]
 mod device_test;
@@ -74,6 +77,7 @@ pub use apply::{Applied, Entry, command_key};
 pub use audit::AUDIT_REMOVED_MAX;
 pub use catalog::{Catalog, Readers};
 pub use cluster_events::ended_attempts;
+pub use definitions::Definitions;
 pub use delta::{Delta, JobDelta, LiveDelta, TaskDelta, WhenDelta};
 pub use job::{Job, Phase, TaskRun, indices};
 pub use notify::Notifications;

@@ -102,6 +102,7 @@ impl State {
             Key::Secret(id) => self.secrets.all.get(id).map(|s| Row::Secret(Box::new(s.clone()))),
             Key::Cache(key) => self.cache_row(*key).map(|row| Row::Cache(Box::new(row))),
             Key::Login(id) => self.access.logins.get(id).cloned().map(Row::Login),
+            Key::Definition(key) => self.definitions.row(key).map(|row| Row::Definition(Box::new(row))),
             Key::Queue(name) => self.queues.row(name).map(Row::Queue),
             Key::PastUse(name) => self.queues.past.get(name).copied().map(Row::PastUse),
             Key::Reservation(name) => {
@@ -268,6 +269,11 @@ impl State {
             }
             (Key::Login(id), Row::Login(login)) => {
                 self.access.logins.insert(id, login);
+            }
+            (Key::Definition(inner), Row::Definition(row)) => {
+                if !self.definitions.restore((*inner).clone(), *row) {
+                    return Err(RestoreError::WrongKind { key: Key::Definition(inner) });
+                }
             }
             (Key::Queue(name), Row::Queue(settings)) => {
                 self.queues.put(name, Some(Arc::new(QueueSpec::of(&settings))));

@@ -17,6 +17,7 @@ use crate::model::cache::CacheRow;
 use crate::model::catalog::CatalogRow;
 use crate::model::checkpoint::Checkpoint;
 use crate::model::cluster_event::ClusterEvent;
+use crate::model::definition::DefinitionRow;
 use crate::model::device_record::DeviceRecord;
 use crate::model::earlier_incarnations::EarlierIncarnations;
 use crate::model::fleet::{Fleet, PoolLease, PoolScale};
@@ -99,6 +100,7 @@ pub enum Row {
     Catalog(CatalogRow),
     Cache(Box<CacheRow>),
     Notify(Box<NotifyRow>),
+    Definition(Box<DefinitionRow>),
 }
 
 impl Row {

@@ -6,6 +6,7 @@ use super::audit::Audit;
 use super::cache::Cache;
 use super::catalog::Catalog;
 use super::cluster_events::Seen;
+use super::definitions::Definitions;
 use super::identity::Identities;
 use super::job::{Job, Jobs};
 use super::notify::Notifications;
@@ -67,6 +68,7 @@ pub struct State {
     pub(super) secrets: Secrets,
     pub(super) catalog: Catalog,
     pub(super) queues: Queues,
+    pub(super) definitions: Definitions,
     pub(super) reservations: Table<String, Reservation>,
     // Derived maps, never stored.
     pub(super) names: BTreeMap<String, WorkerId>,
@@ -384,6 +386,7 @@ impl State {
         keys.extend(self.cache.keys());
         keys.extend(self.secrets.keys());
         keys.extend(self.catalog.keys());
+        keys.extend(self.definitions.keys());
         keys.extend(self.queues.keys());
         keys.extend(self.reservations.keys().cloned().map(Key::Reservation));
         keys
@@ -425,6 +428,7 @@ impl State {
         keys.extend(self.cache.take_changed());
         keys.extend(self.secrets.take_changed());
         keys.extend(self.catalog.take_changed());
+        keys.extend(self.definitions.take_changed());
         keys.extend(self.queues.take_changed());
         keys.extend(self.reservations.take_changed().map(Key::Reservation));
         keys.into_iter().collect()

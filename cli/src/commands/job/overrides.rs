@@ -53,6 +53,15 @@ pub struct Overrides {
 }
 
 impl Overrides {
+    /// The date for the submission of a definition.
+    ///
+    /// # Errors
+    /// Another option is set.
+    pub fn date_alone(&self) -> Result<Option<String>, Failure> {
+        let is_alone = *self == Self { date: self.date.clone(), ..Self::default() };
+        is_alone.then(|| self.date.clone()).ok_or_else(crate::job_input::definition::fixed_definition)
+    }
+
     /// Replaces the fields of a loaded job, and checks the job again.
     ///
     /// # Errors

@@ -6,22 +6,25 @@ use crate::args::Global;
 use crate::client::change::keeps_times;
 use crate::client::interrupt::Interrupts;
 use crate::client::{Client, follow, request_id, ship, submit, watch};
+use crate::commands::definition::put;
 use crate::failure::{DONE, Done, Failure};
+use crate::job_input::definition::Storable;
 use crate::job_input::{self, InputArgs};
 use crate::output::status::StatusLine;
 use crate::output::{self, OutputArgs};
-use muster_proto::api::LogsRequest;
+use muster_proto::api::{LogsRequest, SubmitDefinitionRequest};
 use serde_json::json;
 
 /// Submits job files (.yaml, .toml, .json) or scripts with #MUSTER directives.
 ///
-/// Prints the ID of each job on stdout.
+/// Prints the ID of each job on stdout. A file with `schedule` or `on` is stored as a definition instead, as
+/// by `muster job put`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  muster submit job.yaml --param epochs=3\n  muster submit job.yaml --queue research --env SEED=7\n  muster submit examples/digits/job.yaml --wait\n  muster submit --compat slurm --workdir . train.sh 0.1\n  generate-job | muster submit -"
+    after_help = "Examples:\n  muster submit job.yaml --param epochs=3\n  muster submit @nightly --date 2026-12-01\n  muster submit job.yaml --queue research --env SEED=7\n  muster submit examples/digits/job.yaml --wait\n  muster submit --compat slurm --workdir . train.sh 0.1\n  generate-job | muster submit -"
 )]
 pub struct Args {
-    /// Job files or scripts; `-` reads stdin.
+    /// Job files or scripts; `-` reads stdin. @NAME or @NAME@VERSION is a stored definition.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<String>,
     #[command(flatten)]
@@ -38,6 +41,9 @@ pub struct Args {
     /// Run the tasks with `cache: true` in any case. Their results replace those in the cache.
     #[arg(long)]
     no_cache: bool,
+    /// Namespace of @NAME [default: the only one that has this name].
+    #[arg(long, value_name = "NAME")]
+    namespace: Option<String>,
     /// Request ID: repeated calls with the same one and the same job return the same job. Only with
     /// a single FILE.
     #[arg(long, value_name = "ID")]
@@ -46,6 +52,12 @@ pub struct Args {
     output: OutputArgs,
     #[command(flatten)]
     overrides: Overrides,
+}
+
+/// What a FILE stands for.
+enum Source {
+    File(Box<job_input::Loaded>),
+    Definition(SubmitDefinitionRequest),
 }
 
 /// The next step if one of several files may have been accepted. The option is only valid for one file.
@@ -72,30 +84,37 @@ impl Args {
         }
         // Reads and checks all files before the first submission, so that an invalid file prevents
         // all of them.
-        let load = |file: &String| -> Result<job_input::Loaded, Failure> {
-            let mut loaded = job_input::load(file, &self.input)?;
-            self.overrides.apply(&mut loaded)?;
-            loaded.compare_with_here()?;
-            Ok(loaded)
-        };
-        let loaded = self.files.iter().map(load).collect::<Result<Vec<_>, _>>()?;
+        let loaded = self.files.iter().map(|file| self.load(file)).collect::<Result<Vec<_>, _>>()?;
         let mut client = Client::new(global)?;
         let mut jobs = Vec::with_capacity(loaded.len());
-        for (file, job) in self.files.iter().zip(&loaded) {
-            job.print_warnings();
-            let workdir = match &job.workdir {
-                Some(dir) => {
-                    let (ignore, gitignore) = (&job.ignore, job.gitignore);
-                    let times = keeps_times(self.request_id.as_deref());
-                    let files = ship::Workdir { dir, ignore, gitignore, times };
-                    Some(ship::workdir(&mut client, &files).await?)
-                }
-                None => None,
-            };
+        for (file, source) in self.files.iter().zip(loaded) {
             let id = request_id(self.request_id.as_deref());
-            let hold = self.hold || job.hold;
-            let how = submit::How { hold, no_cache: self.no_cache };
-            let submitted = submit::submit(&mut client, &job.json, workdir, &id, how, false).await;
+            let hold = self.hold || matches!(&source, Source::File(job) if job.hold);
+            let submitted = match source {
+                Source::File(job) if job.is_automatic => {
+                    put::put(&mut client, &Storable::from(&*job), self.request_id.as_deref(), self.output)
+                        .await?;
+                    continue;
+                }
+                Source::File(job) => {
+                    job.print_warnings();
+                    let workdir = match &job.workdir {
+                        Some(dir) => {
+                            let (ignore, gitignore) = (&job.ignore, job.gitignore);
+                            let times = keeps_times(self.request_id.as_deref());
+                            let files = ship::Workdir { dir, ignore, gitignore, times };
+                            Some(ship::workdir(&mut client, &files).await?)
+                        }
+                        None => None,
+                    };
+                    let how = submit::How { hold, no_cache: self.no_cache };
+                    submit::submit(&mut client, &job.json, workdir, &id, how, false).await
+                }
+                Source::Definition(request) => {
+                    put::submit(&mut client, SubmitDefinitionRequest { request_id: id.clone(), ..request })
+                        .await
+                }
+            };
             let reply = submitted.map_err(|failure| {
                 let is_one_of_many = self.files.len() > 1 && client.may_have_effect(&failure);
                 if is_one_of_many { alone(failure, file, &id) } else { failure }
@@ -135,6 +154,36 @@ impl Args {
             }
         }
         Ok(code)
+    }
+
+    fn load(&self, file: &str) -> Result<Source, Failure> {
+        if let Some(name) = file.strip_prefix('@') {
+            return Ok(Source::Definition(SubmitDefinitionRequest {
+                name: name.to_owned(),
+                namespace: self.namespace.clone().unwrap_or_default(),
+                params: self.input.params_alone()?,
+                date: self.overrides.date_alone()?,
+                hold: self.hold,
+                no_cache: self.no_cache,
+                ..SubmitDefinitionRequest::default()
+            }));
+        }
+        if self.namespace.is_some() {
+            let message = format!("--namespace is only valid with @NAME, and {file} is a file");
+            return Err(Failure::usage(message).hint("a job has the namespace of its queue: use --queue"));
+        }
+        let mut loaded = job_input::load(file, &self.input)?;
+        self.overrides.apply(&mut loaded)?;
+        loaded.compare_with_here()?;
+        if loaded.is_automatic && (self.wait || self.follow || self.hold || self.no_cache) {
+            let message = format!("{file} has `schedule` or `on`, so it is stored and no job starts now");
+            let hint = format!(
+                "run `muster job put {file}`, then `muster submit @{}` with these options",
+                loaded.spec.name
+            );
+            return Err(Failure::usage(message).hint(hint));
+        }
+        Ok(Source::File(Box::new(loaded)))
     }
 
     async fn wait_for_end(&self, client: &mut Client, job: u64) -> Result<watch::Ended, Failure> {

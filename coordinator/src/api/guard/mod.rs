@@ -169,7 +169,7 @@ impl Guard {
     /// The token is not valid, or its roles do not allow the call.
     pub fn check(&self, path: &str, token: Result<&str, TokenError>, from: String) -> Result<Call, Denied> {
         let (name, rule) = rule_of(path).unwrap_or((UNKNOWN_NAME, &UNKNOWN));
-        if rule.needs == Needs::Provider {
+        if matches!(rule.needs, Needs::Provider | Needs::Signature) {
             return Ok(Call::new(name, rule, Identity::unknown(), from));
         }
         let caller = self.identify(token).map_err(Denied::Token)?;

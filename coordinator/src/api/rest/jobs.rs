@@ -1,7 +1,7 @@
 //! `/v1/jobs`: submission of jobs, and their status.
 
 use super::super::service::{Service, Verb};
-use super::super::submit::Submission;
+use super::super::submit::{Submission, Submitted};
 use super::super::views::{JobFilter, TaskPage};
 use super::doc::{Changed, Doc};
 use super::extract::{Id, Mutation, Query, media_type, read_body, since_ms, unsupported};
@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Content types of a job file.
-const JOB_FILES: &[(&str, Format)] =
+pub(super) const JOB_FILES: &[(&str, Format)] =
     &[("application/json", Format::Json), ("application/yaml", Format::Yaml)];
 
 /// Other names for YAML that programs send.
@@ -143,7 +143,7 @@ struct Explained {
 /// The created job.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "Submitted")]
-struct SubmittedDoc {
+pub(super) struct SubmittedDoc {
     /// ID of the job, as in the other documents.
     id: u64,
     /// The same as `id`.
@@ -331,7 +331,7 @@ async fn list_jobs(
 }
 
 /// The format of the job file in the body.
-fn format_of(request: &Request) -> Result<Format, Problem> {
+pub(super) fn format_of(request: &Request) -> Result<Format, Problem> {
     let media = media_type(request.headers());
     let media =
         media.map(|media| if YAML.contains(&media.as_str()) { JOB_FILES[1].0.to_owned() } else { media });
@@ -402,6 +402,11 @@ async fn submit_job(
         error => error.into(),
     })?;
     drop(file);
+    Ok(created(done))
+}
+
+/// The answer to a submission.
+pub(super) fn created(done: Submitted) -> Response {
     let doc = SubmittedDoc {
         id: done.job.0,
         job: done.job.0,
@@ -419,7 +424,7 @@ async fn submit_job(
     if let Ok(location) = HeaderValue::try_from(format!("/v1/jobs/{}", done.job)) {
         response.headers_mut().insert(LOCATION, location);
     }
-    Ok(response)
+    response
 }
 
 /// The working directory that the query names.

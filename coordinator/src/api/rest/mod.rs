@@ -6,7 +6,7 @@
 //!
 //! Architecture invariant: every call except `/healthz` and `/readyz` needs a token whose roles allow
 //! it, and a client certificate if the operator has set a CA. A browser sends its token in a cookie, and
-//! gets it with a login.
+//! gets it with a login. The call of a webhook has a signature instead of a token.
 
 mod accept;
 mod approvals;
@@ -22,6 +22,7 @@ mod cluster;
 mod connections;
 mod cookies;
 mod cost;
+mod definitions;
 mod devices;
 mod doc;
 mod event_stream;
@@ -90,6 +91,7 @@ fn api() -> Api {
         indices::routes,
         changes::routes,
         job_change::routes,
+        definitions::routes,
         rerun::routes,
         logs::routes,
         outputs::routes,

@@ -366,9 +366,19 @@ mod tests {
         without_key.sort_unstable();
         assert_eq!(
             whole_lists,
-            ["listBudgets", "listCheckpoints", "listPools", "listQueues", "listReservations"]
+            [
+                "listBudgets",
+                "listCheckpoints",
+                "listDefinitions",
+                "listPools",
+                "listQueues",
+                "listReservations"
+            ]
         );
-        assert_eq!(without_key, ["closeSession", "openSession", "planJob", "publishOutput", "uploadWorkdir"]);
+        assert_eq!(
+            without_key,
+            ["callHook", "closeSession", "openSession", "planJob", "publishOutput", "uploadWorkdir"]
+        );
     }
 
     #[test]

@@ -37,7 +37,7 @@ impl Secrets {
         try_join_all(ids.into_iter().map(|id| self.value(id))).await
     }
 
-    async fn value(&self, id: SecretId) -> Result<(String, SecretValue), ApiError> {
+    pub(in crate::api) async fn value(&self, id: SecretId) -> Result<(String, SecretValue), ApiError> {
         let stored = self.forward.read(|state| {
             let secret = state.secrets().get(&id)?;
             Some(self.sealer(state).and_then(|sealer| sealer.value(&id, secret).ok()))

@@ -51,6 +51,12 @@ impl Secrets {
         known.map(open).find_map(Result::ok)
     }
 
+    /// Whether the secret is stored, or the program of the operator may print it.
+    #[must_use]
+    pub fn may_have(&self, state: &State, id: &SecretId) -> bool {
+        state.secrets().contains_key(id) || self.source.has_command()
+    }
+
     /// The number of secrets that were encrypted with a lost key.
     #[must_use]
     pub fn unreadable(&self, state: &State) -> usize {

@@ -17,6 +17,8 @@ pub enum Needs {
     Login,
     /// What an identity provider says about the user. The use case verifies it.
     Provider,
+    /// A signature with a secret of a namespace. The use case verifies it.
+    Signature,
     /// One of these roles, or one that includes it, in a namespace. The use case checks that of the
     /// object.
     InNamespace(&'static [Role]),
@@ -70,7 +72,9 @@ impl Rule {
             (Needs::InNamespace(_), None) => self.any(grants, |grant, role| grant.role.includes(role)),
             (Needs::InNamespace(_), _) => self.any(grants, |grant, role| grant.covers(role, namespace)),
             (Needs::InCluster(_), _) => self.any(grants, |grant, role| grant.covers(role, None)),
-            (Needs::Provider | Needs::Member | Needs::Worker | Needs::JoinToken, _) => false,
+            (Needs::Provider | Needs::Signature | Needs::Member | Needs::Worker | Needs::JoinToken, _) => {
+                false
+            }
         }
     }
 
@@ -88,6 +92,7 @@ impl Rule {
             Needs::Nothing => "nothing".to_owned(),
             Needs::Login => "a valid token".to_owned(),
             Needs::Provider => "a login with an identity provider".to_owned(),
+            Needs::Signature => "a valid signature".to_owned(),
             Needs::InNamespace(_) => format!("the role {roles}"),
             Needs::InCluster(_) => format!("the role {roles} in the whole cluster"),
             Needs::Member => "the credential of a member".to_owned(),

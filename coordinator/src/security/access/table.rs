@@ -60,6 +60,16 @@ pub(super) static RULES: &[Rule] = &[
     read(&[], VIEW, &["GET /v1/jobs/{id}/outputs", "GET /v1/jobs/{id}/outputs/{task}/{name}"]),
     // A copy replaces an earlier one with its name.
     change(&[], SUBMIT, &["POST /v1/jobs/{id}/outputs/{task}/{name}/publish"]),
+    // Definitions, schedules and triggers.
+    read(&["job list", "schedule list"], VIEW, &["Definitions/List", "GET /v1/definitions"]),
+    read(&["job show", "schedule show"], VIEW, &["Definitions/Get", "GET /v1/definitions/{name}"]),
+    change(&["job put"], SUBMIT, &["Definitions/Put", "POST /v1/definitions"]),
+    change(&["job delete"], SUBMIT, &["Definitions/Delete", "DELETE /v1/definitions/{name}"]),
+    change(&["schedule pause"], SUBMIT, &["Definitions/Pause", "POST /v1/definitions/{name}/pause"]),
+    change(&["schedule resume"], SUBMIT, &["Definitions/Resume", "POST /v1/definitions/{name}/resume"]),
+    change(&["schedule run"], SUBMIT, &["Definitions/Submit", "POST /v1/definitions/{name}/submit"]),
+    change(&["backfill"], SUBMIT, &["Definitions/Backfill", "POST /v1/definitions/{name}/backfill"]),
+    change(&[], Needs::Signature, &["POST /v1/hooks/{name}"]),
     // Secrets. The jobs of a submitter can read all those of the namespace anyway.
     read(&["secret list"], SUBMIT, &["Secrets/List"]),
     change(&["secret set", "secret delete"], SUBMIT, &["Secrets/Set", "Secrets/Delete"]),

@@ -8,10 +8,12 @@ mod budget;
 mod cache;
 mod catalog;
 mod checkpoint;
+mod definition;
 mod device;
 mod doubt;
 mod failure_evidence;
 mod finish;
+mod firing;
 mod fleet;
 mod gang;
 mod identity;
@@ -117,6 +119,7 @@ impl State {
             is_repeated: false,
         };
         let reply = apply.command(entry.command).unwrap_or_else(Reply::Rejected);
+        apply.follow_definitions(entry.command, &reply);
         if apply.events.iter().any(|event| matches!(event, Event::WorkerChanged { .. })) {
             apply.keep_last_worker_open();
         }
@@ -266,6 +269,12 @@ impl Apply<'_> {
             Command::ChangeCatalog { request, collection, change } => {
                 self.once(request, command, |a| a.change_catalog(collection, change, &request.user))
             }
+            Command::ChangeDefinition { request, id, change } => {
+                let (by, asked) = (request.clone(), Box::new(change.asked()));
+                let asked = Command::ChangeDefinition { request: by, id: id.clone(), change: asked };
+                self.once(request, &asked, |a| a.change_definition(id, change))
+            }
+            Command::Fire(step) => self.fire(step, command),
             Command::ChangeQueue { request, change } => {
                 self.once(request, command, |a| a.change_queue(change))
             }

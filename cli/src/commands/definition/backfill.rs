@@ -1,0 +1,116 @@
+//! `muster backfill NAME`: lets the cluster run past dates of a definition.
+
+use super::put::parsed;
+use super::{Named, result};
+use crate::args::Global;
+use crate::client::{Client, request_id, user};
+use crate::failure::{DONE, Done};
+use crate::output::{self, OutputArgs, table::Table};
+use muster_core::api_types::BackfillDoc;
+use muster_proto::api::BackfillRequest;
+
+/// Runs past dates of a job definition: those of its schedule, or else each day.
+///
+/// The cluster submits the jobs, so the command returns at once.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  muster backfill nightly --from 2026-11-01 --to 2026-11-30 --dry-run\n  muster backfill nightly --from 2026-11-01 --reprocess failed --max-running 2"
+)]
+pub struct Args {
+    #[command(flatten)]
+    named: Named,
+    /// First day in the time zone of the schedule, or a time in RFC 3339.
+    #[arg(long, value_name = "DATE", required_unless_present = "cancel")]
+    from: Option<String>,
+    /// Last day or time [default: now].
+    #[arg(long, value_name = "DATE")]
+    to: Option<String>,
+    /// Number of jobs that run at once [default: 4].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    max_running: Option<u32>,
+    /// Run the newest date first.
+    #[arg(long)]
+    reverse: bool,
+    /// Which dates that already have a job run again [default: none].
+    #[arg(long, value_name = "WHICH", value_parser = ["none", "failed", "all"])]
+    reprocess: Option<String>,
+    /// List the dates, and run nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Drop the runs of backfills that still wait. Submitted jobs continue.
+    #[arg(long, conflicts_with_all = ["from", "to", "max_running", "reverse", "reprocess", "dry_run"])]
+    cancel: bool,
+    /// Request ID: repeated calls with the same one take effect only once.
+    #[arg(long, value_name = "ID")]
+    request_id: Option<String>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+impl Args {
+    /// # Errors
+    /// The definition does not exist, the range is invalid, or no coordinator is reachable.
+    pub async fn run(self, global: &Global) -> Done {
+        let Self {
+            named,
+            from,
+            to,
+            max_running,
+            reverse,
+            reprocess,
+            dry_run,
+            cancel,
+            request_id: id,
+            output: format,
+        } = self;
+        let ((name, namespace), request_id, user) = (named.fields(), request_id(id.as_deref()), user());
+        let request = BackfillRequest {
+            request_id,
+            user,
+            name,
+            namespace,
+            from,
+            to,
+            max_running,
+            reverse,
+            reprocess,
+            dry_run,
+            cancel,
+        };
+        let mut client = Client::new(global)?;
+        let json = client.change(async |api| api.definitions.backfill(request.clone()).await).await?.json;
+        let doc: BackfillDoc = parsed(&json)?;
+        if format.is_json() {
+            output::document(&json)?;
+        } else if dry_run {
+            output::data(&table(&doc))?;
+        }
+        let (name, runs, all) = (&named.name, doc.runs, doc.dates.len() as u64);
+        output::talk(&match (cancel, dry_run) {
+            (true, _) => format!("{name}: dropped {runs} waiting runs"),
+            (_, true) => format!("{name}: would run {runs} of {all} dates"),
+            _ => format!(
+                "{name}: runs {runs} of {all} dates; `muster schedule show {name}` shows the progress"
+            ),
+        });
+        if runs < all {
+            output::talk(
+                "the other dates wait, run or have run; --reprocess chooses the ended ones that run again",
+            );
+        }
+        Ok(DONE)
+    }
+}
+
+fn table(doc: &BackfillDoc) -> String {
+    let mut table = Table::new(&["TIME", "RUNS", "EARLIER"]);
+    for date in &doc.dates {
+        let runs = if date.runs { "yes" } else { "no" };
+        table.row([
+            date.time.clone(),
+            runs.to_owned(),
+            date.earlier.as_ref().map(result).unwrap_or_default(),
+        ]);
+    }
+    table.render()
+}

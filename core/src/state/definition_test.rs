@@ -1,0 +1,202 @@
+//! Tests of definitions: versions, overlaps, triggers and backfills.
+
+use super::State;
+use super::test_state::{TestJob, TestState, at};
+use crate::command::Command;
+use crate::job_file::SpecBytes;
+use crate::model::attempt::Outcome;
+use crate::model::definition::{
+    Automation, CHAIN_MAX, CatchUp, DefinitionChange, DefinitionFault, DefinitionId, FiringState, FiringStep,
+    Overlap, Owner, RUNS_KEPT, Reprocess, Schedule, Trigger, VERSIONS_KEPT,
+};
+use crate::model::run_facts::RunFacts;
+use crate::model::time::Wall;
+use crate::reply::{Rejection, Reply};
+use crate::version::CURRENT;
+
+const STALE: Reply = Reply::Rejected(Rejection::Definition(DefinitionFault::Stale));
+
+fn id(name: &str) -> DefinitionId {
+    DefinitionId { namespace: "default".to_owned(), name: name.to_owned() }
+}
+
+fn on(triggers: &[Trigger]) -> Automation {
+    Automation { triggers: triggers.to_vec(), ..Automation::default() }
+}
+
+fn after(job: &str, succeeded: Option<bool>) -> Trigger {
+    Trigger::Job { name: job.to_owned(), succeeded }
+}
+
+fn hourly(overlap: Overlap) -> Automation {
+    let (cron, timezone) = ("0 * * * *".to_owned(), "UTC".to_owned());
+    let schedule = Schedule { cron, timezone, overlap, catch_up: CatchUp::Last, backfill: String::new() };
+    Automation { schedule: Some(schedule), ..Automation::default() }
+}
+
+struct Test(TestState);
+
+impl Test {
+    fn with(name: &str, automation: Automation) -> Self {
+        let mut test = Self(TestState::with_worker(0));
+        test.0.apply(Command::SetVersion { version: CURRENT });
+        test.put(name, "{}", automation);
+        test
+    }
+
+    fn change(&mut self, name: &str, change: DefinitionChange) -> Reply {
+        let request = self.0.request();
+        self.0.apply(Command::ChangeDefinition { request, id: id(name), change: Box::new(change) }).reply
+    }
+
+    fn put(&mut self, name: &str, file: &str, automation: Automation) -> Reply {
+        let (file, owner) = (file.to_owned(), Owner::default());
+        self.change(
+            name,
+            DefinitionChange::Put { file, workdir: None, owner, automation, backfill: Vec::new() },
+        )
+    }
+
+    fn step(&mut self, step: FiringStep) -> Reply {
+        self.0.apply(Command::Fire(Box::new(step))).reply
+    }
+
+    fn due(&mut self, after: i64, time: i64) -> Reply {
+        let (after, times) = (Wall(after), vec![Wall(time)]);
+        self.step(FiringStep::Due { id: id("a"), version: 1, after, missed: None, times })
+    }
+
+    fn hook(&mut self, call: &str) {
+        let [namespace, name, call] = ["default", "h", call].map(str::to_owned);
+        self.step(FiringStep::Hook { namespace, name, call });
+    }
+
+    /// Submits the runs that are ready, each twice as two leaders would, and returns their number.
+    fn fire(&mut self, name: &str) -> usize {
+        let ready: Vec<u64> = self.0.state.definitions().ready(&id(name)).collect();
+        for number in ready.iter().copied() {
+            let (user, spec) = ("ann".to_owned(), TestJob::new().named(name).task(&[]).bytes().0);
+            let step = FiringStep::Submit { id: id(name), number, user, spec, forecast_micro_usd: None };
+            assert!(matches!(self.step(step.clone()), Reply::Submitted { .. }));
+            assert_eq!(self.step(step), STALE);
+        }
+        ready.len()
+    }
+
+    fn end(&mut self, job: u64, code: i32) {
+        self.0.run(at(job, 0, 0), Outcome::Exit(code));
+    }
+
+    /// The first words of the states of all runs, which a restart must keep.
+    fn runs(&self, name: &str) -> String {
+        let state = &self.0.state;
+        let rows = state.keys().into_iter().filter_map(|key| state.row(&key).map(|row| (key, row)));
+        assert_eq!(State::restore(rows).expect("restored").definitions(), state.definitions());
+        let word = |state: &FiringState| format!("{state:?}").split('(').next().unwrap_or("").to_owned();
+        state.definitions().firings(&id(name)).map(|(_, run)| word(&run.state)).collect::<Vec<_>>().join(" ")
+    }
+}
+
+#[test]
+fn definition_gets_a_version_only_when_it_changes() {
+    let mut test = Test::with("a", Automation::default());
+    assert_eq!(test.put("a", "{}", Automation::default()), Reply::Changed { indices: 1 });
+    for n in 0..VERSIONS_KEPT {
+        test.put("a", &n.to_string(), Automation::default());
+    }
+    assert_eq!(test.0.state.definitions().versions(&id("a")).next().map(|(n, _)| n), Some(2));
+    test.change("a", DefinitionChange::Delete);
+    assert_eq!(test.0.state.definitions(), State::new().definitions());
+}
+
+#[test]
+fn schedule_fires_each_date_once_and_follows_its_overlap() {
+    for (overlap, runs) in [
+        (Overlap::Skip, "Running Skipped"),
+        (Overlap::Queue, "Running Pending"),
+        (Overlap::Allow, "Running Running"),
+        (Overlap::Replace, "Cancelled Running"),
+    ] {
+        let mut test = Test::with("a", hourly(overlap));
+        assert_eq!([test.due(0, 10), test.due(0, 10)], [Reply::Done, STALE]);
+        test.fire("a");
+        test.due(10, 20);
+        test.fire("a");
+        assert_eq!(test.runs("a"), runs);
+        if overlap == Overlap::Queue {
+            test.end(1, 0);
+            assert_eq!((test.fire("a"), test.runs("a").as_str()), (1, "Succeeded Running"));
+        }
+    }
+}
+
+#[test]
+fn trigger_fires_for_the_end_that_it_names() {
+    let mut test = Test::with("good", on(&[after("x", Some(true))]));
+    test.put("any", "{}", on(&[after("x", None), after("x", Some(false))]));
+    for (name, code) in [("x", 0), ("x", 1), ("y", 0)] {
+        let job = test.0.submit(&TestJob::new().named(name).task(&[]));
+        test.end(job, code);
+    }
+    assert_eq!([test.runs("good"), test.runs("any")], ["Pending", "Pending Pending"]);
+}
+
+#[test]
+fn trigger_cycle_is_refused_with_its_links() {
+    let mut test = Test::with("a", on(&[Trigger::Artifact("raw".to_owned())]));
+    test.put("b", "{}", on(&[after("a", None)]));
+    let closing = Automation { publishes: vec!["raw".to_owned()], ..on(&[after("b", Some(true))]) };
+    let Reply::Rejected(cycle) = test.put("c", "{}", closing) else { panic!("accepted") };
+    let links = "c publishes raw, which starts a, the end of a starts b, the end of b starts c";
+    assert!(cycle.to_string().ends_with(links), "{cycle}");
+    assert!(matches!(test.put("d", "{}", on(&[after("d", None)])), Reply::Rejected(_)));
+}
+
+#[test]
+fn trigger_chain_is_bounded() {
+    let mut test = Test::with("a", on(&[after("x", None)]));
+    for (job, depth) in [(1, CHAIN_MAX - 1), (2, CHAIN_MAX)] {
+        let mut spec = TestJob::new().named("x").task(&[]).bytes().decode().expect("a job");
+        RunFacts { depth, ..RunFacts::default() }.write(&mut spec);
+        let (request, spec) = (test.0.request(), SpecBytes::encode(&spec));
+        test.0.apply(Command::Submit { request, spec, parts: 0, forecast_micro_usd: None });
+        test.end(job, 0);
+    }
+    assert_eq!(test.runs("a"), "Pending Refused");
+}
+
+#[test]
+fn webhook_fires_once_for_each_id_and_not_during_a_pause() {
+    let mut test = Test::with("a", on(&[Trigger::Webhook("h".to_owned())]));
+    test.hook("1");
+    test.hook("1");
+    test.change("a", DefinitionChange::Pause);
+    test.hook("2");
+    assert_eq!((test.fire("a"), test.runs("a").as_str()), (0, "Pending Skipped"));
+    (0..RUNS_KEPT).for_each(|n| test.hook(&format!("more-{n}")));
+    assert_eq!(test.0.state.definitions().firings(&id("a")).count(), RUNS_KEPT + 1);
+    test.change("a", DefinitionChange::Resume);
+    assert_eq!(test.fire("a"), 1);
+}
+
+#[test]
+fn backfill_respects_its_limit_and_earlier_results() {
+    let mut test = Test::with("a", Automation::default());
+    let backfill = |test: &mut Test, reprocess| {
+        let (times, owner) = (vec![Wall(1), Wall(2), Wall(3)], Owner::default());
+        match test.change("a", DefinitionChange::Backfill { times, reprocess, max_running: 2, owner }) {
+            Reply::Changed { indices } => indices,
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!([backfill(&mut test, Reprocess::None), backfill(&mut test, Reprocess::All)], [3, 0]);
+    assert_eq!([test.fire("a"), test.fire("a")], [2, 0]);
+    test.end(1, 0);
+    test.end(2, 1);
+    test.change("a", DefinitionChange::CancelBackfill);
+    assert_eq!(test.runs("a"), "Succeeded Failed");
+    assert_eq!(
+        [Reprocess::None, Reprocess::Failed, Reprocess::All].map(|it| backfill(&mut test, it)),
+        [1; 3]
+    );
+}

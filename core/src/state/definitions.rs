@@ -1,0 +1,216 @@
+//! The tables of definitions, and which of their runs can be submitted now.
+
+use super::store::State;
+use crate::change_tracking::Table;
+use crate::model::blob::BlobId;
+use crate::model::definition::{
+    Definition, DefinitionId, DefinitionKey, DefinitionRow, DefinitionVersion, Firing, FiringState, Overlap,
+    Reason, Reprocess,
+};
+use crate::model::ids::JobId;
+use crate::model::row_key::Key;
+use crate::model::time::Wall;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// All definitions with their versions and runs.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Definitions {
+    pub(super) heads: Table<DefinitionId, Definition>,
+    pub(super) versions: Table<(DefinitionId, u32), DefinitionVersion>,
+    firings: Table<(DefinitionId, u64), Firing>,
+    // Derived from `firings`.
+    numbers: BTreeMap<DefinitionId, Numbers>,
+    by_job: BTreeMap<JobId, (DefinitionId, u64)>,
+    open: usize,
+}
+
+/// The runs of one definition.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+struct Numbers {
+    /// The reason of each run that waits or runs, and whether it runs.
+    open: BTreeMap<u64, (Reason, bool)>,
+    ended: BTreeSet<u64>,
+}
+
+impl State {
+    #[must_use]
+    pub fn definitions(&self) -> &Definitions {
+        &self.definitions
+    }
+}
+
+impl Definitions {
+    #[must_use]
+    pub fn heads(&self) -> &BTreeMap<DefinitionId, Definition> {
+        &self.heads
+    }
+
+    /// The definitions of a namespace.
+    pub fn of_namespace<'a>(
+        &'a self,
+        namespace: &'a str,
+    ) -> impl Iterator<Item = (&'a DefinitionId, &'a Definition)> {
+        let first = DefinitionId { namespace: namespace.to_owned(), name: String::new() };
+        self.heads.range(first..).take_while(move |(id, _)| id.namespace == namespace)
+    }
+
+    #[must_use]
+    pub fn version(&self, id: &DefinitionId, version: u32) -> Option<&DefinitionVersion> {
+        self.versions.get(&(id.clone(), version))
+    }
+
+    /// The kept versions of a definition, oldest first.
+    pub fn versions(&self, id: &DefinitionId) -> impl DoubleEndedIterator<Item = (u32, &DefinitionVersion)> {
+        self.versions.range((id.clone(), 0)..=(id.clone(), u32::MAX)).map(|((_, n), found)| (*n, found))
+    }
+
+    /// The working directories of all versions. The store has to keep them.
+    pub fn workdirs(&self) -> impl Iterator<Item = BlobId> {
+        self.versions.values().filter_map(|version| version.workdir)
+    }
+
+    #[must_use]
+    pub fn firing(&self, id: &DefinitionId, number: u64) -> Option<&Firing> {
+        self.firings.get(&(id.clone(), number))
+    }
+
+    /// The kept runs of a definition, oldest first.
+    pub fn firings(&self, id: &DefinitionId) -> impl DoubleEndedIterator<Item = (u64, &Firing)> {
+        self.firings.range((id.clone(), 0)..=(id.clone(), u64::MAX)).map(|((_, n), found)| (*n, found))
+    }
+
+    /// Number and reason of each run of a definition that waits or runs, and whether it runs.
+    pub fn open(&self, id: &DefinitionId) -> impl Iterator<Item = (u64, Reason, bool)> {
+        let open = self.numbers.get(id).into_iter().flat_map(|numbers| &numbers.open);
+        open.map(|(number, (reason, runs))| (*number, *reason, *runs))
+    }
+
+    /// The numbers of runs that wait or run: of a definition, and of all.
+    #[must_use]
+    pub fn open_counts(&self, id: &DefinitionId) -> (usize, usize) {
+        (self.numbers.get(id).map_or(0, |numbers| numbers.open.len()), self.open)
+    }
+
+    /// The runs of a definition that can be submitted now, oldest first.
+    pub fn ready(&self, id: &DefinitionId) -> impl Iterator<Item = u64> {
+        let head = self.heads.get(id);
+        let free = |of: Reason, most: usize| {
+            most.saturating_sub(self.open(id).filter(|(_, reason, runs)| *runs && *reason == of).count())
+        };
+        let schedule = head.and_then(|head| head.automation.schedule.as_ref());
+        let queues = schedule.is_some_and(|schedule| schedule.overlap == Overlap::Queue);
+        let mut dates = free(Reason::Schedule, if queues { 1 } else { usize::MAX });
+        let most = head.and_then(|head| head.backfill.as_ref()).map_or(0, |(_, most)| *most as usize);
+        let mut backfills = free(Reason::Backfill, most);
+        let is_paused = head.is_none_or(|head| head.paused);
+        let take = |left: &mut usize| std::mem::replace(left, left.saturating_sub(1)) > 0;
+        let ready = self.open(id).filter(move |(_, reason, runs)| match reason {
+            _ if *runs => false,
+            Reason::Backfill => take(&mut backfills),
+            _ if is_paused => false,
+            Reason::Schedule => take(&mut dates),
+            _ => true,
+        });
+        ready.map(|(number, ..)| number)
+    }
+
+    /// For each date: whether a backfill runs it, and its last run that waits or has a job.
+    #[must_use]
+    pub fn backfill_plan(
+        &self,
+        id: &DefinitionId,
+        times: &[Wall],
+        reprocess: Reprocess,
+    ) -> Vec<(bool, Option<&Firing>)> {
+        let counted = self.firings(id).filter(|(_, run)| run.state.is_open() || run.state.job().is_some());
+        let last: BTreeMap<Wall, &Firing> = counted.map(|(_, run)| (run.time, run)).collect();
+        let plan = |time: &Wall| {
+            let run = last.get(time).copied();
+            let runs = match run.map(|run| &run.state) {
+                None => true,
+                Some(FiringState::Succeeded(_)) => reprocess == Reprocess::All,
+                Some(state) => !state.is_open() && reprocess != Reprocess::None,
+            };
+            (runs, run)
+        };
+        times.iter().map(plan).collect()
+    }
+
+    /// The run of a job.
+    pub(super) fn run_of(&self, job: JobId) -> Option<&(DefinitionId, u64)> {
+        self.by_job.get(&job)
+    }
+
+    /// The oldest ended run of a definition that has more than `kept` of them.
+    pub(super) fn surplus(&self, id: &DefinitionId, kept: usize) -> Option<u64> {
+        self.numbers.get(id).filter(|numbers| numbers.ended.len() > kept)?.ended.first().copied()
+    }
+
+    /// Stores a run, or replaces it.
+    pub(super) fn put_firing(&mut self, id: &DefinitionId, number: u64, firing: Firing) {
+        self.remove_firing(id, number);
+        let numbers = self.numbers.entry(id.clone()).or_default();
+        if firing.state.is_open() {
+            numbers.open.insert(number, (firing.reason, firing.state.job().is_some()));
+            self.open += 1;
+        } else {
+            numbers.ended.insert(number);
+        }
+        self.by_job.extend(firing.state.job().map(|job| (job, (id.clone(), number))));
+        self.firings.insert((id.clone(), number), firing);
+    }
+
+    pub(super) fn remove_firing(&mut self, id: &DefinitionId, number: u64) {
+        let Some(old) = self.firings.remove(&(id.clone(), number)) else { return };
+        if let Some(job) = old.state.job() {
+            self.by_job.remove(&job);
+        }
+        let Some(numbers) = self.numbers.get_mut(id) else { return };
+        self.open -= usize::from(numbers.open.remove(&number).is_some());
+        numbers.ended.remove(&number);
+        if numbers.open.is_empty() && numbers.ended.is_empty() {
+            self.numbers.remove(id);
+        }
+    }
+
+    pub(super) fn row(&self, key: &DefinitionKey) -> Option<DefinitionRow> {
+        match key {
+            DefinitionKey::Head(id) => self.heads.get(id).cloned().map(DefinitionRow::Head),
+            DefinitionKey::Version(id, n) => self.version(id, *n).cloned().map(DefinitionRow::Version),
+            DefinitionKey::Firing(id, n) => self.firing(id, *n).cloned().map(DefinitionRow::Firing),
+        }
+    }
+
+    /// Restores a row. Returns false if it does not belong to this kind of key.
+    pub(super) fn restore(&mut self, key: DefinitionKey, row: DefinitionRow) -> bool {
+        match (key, row) {
+            (DefinitionKey::Head(id), DefinitionRow::Head(head)) => {
+                self.heads.insert(id, head);
+            }
+            (DefinitionKey::Version(id, n), DefinitionRow::Version(version)) => {
+                self.versions.insert((id, n), version);
+            }
+            (DefinitionKey::Firing(id, n), DefinitionRow::Firing(firing)) => self.put_firing(&id, n, firing),
+            _ => return false,
+        }
+        true
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
+        keys(self.heads.keys().cloned(), self.versions.keys().cloned(), self.firings.keys().cloned())
+    }
+
+    pub(super) fn take_changed(&mut self) -> impl Iterator<Item = Key> + use<> {
+        keys(self.heads.take_changed(), self.versions.take_changed(), self.firings.take_changed())
+    }
+}
+
+fn keys(
+    heads: impl Iterator<Item = DefinitionId>,
+    versions: impl Iterator<Item = (DefinitionId, u32)>,
+    firings: impl Iterator<Item = (DefinitionId, u64)>,
+) -> impl Iterator<Item = Key> {
+    let versions = versions.map(|(id, n)| DefinitionKey::Version(id, n));
+    let firings = firings.map(|(id, n)| DefinitionKey::Firing(id, n));
+    heads.map(DefinitionKey::Head).chain(versions).chain(firings).map(|key| Key::Definition(Box::new(key)))
+}
