@@ -6,7 +6,7 @@ process that it started, even after an error. It uses only the standard library.
 
   MUSTER_BIN        the binary (default target/release/muster)
   MUSTER_DEMO_DIR   parent of the demo's directory (default: the system's temporary directory)
-  MUSTER_DEMO_KEEP  1: keep data directories and logs even after a success
+  MUSTER_DEMO_KEEP  1: after a success, the cluster runs on until Ctrl-C, and its data and logs are kept
 """
 
 import contextlib
@@ -23,6 +23,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
+from urllib.parse import urlsplit
 
 import demo_programs
 
@@ -234,6 +235,8 @@ def play(cluster):
     started = time.monotonic()
     job = cluster.json("submit", JOB_FILE, "--param", f"report_path={cluster.results / report.name}")["job"]
     info(f"demo: submitted {JOB_FILE.relative_to(REPOSITORY)} as job {job}")
+    info(f"demo: watch it at {dashboard(cluster, job, member)}")
+    info("demo: the browser warns about the certificate, because the cluster has its own CA")
 
     killed = follow(cluster, job, started)
     try:
@@ -257,6 +260,21 @@ def play(cluster):
     verified = cluster.json("audit", "verify")["members"]
     info(f"demo: the audit log is verified on {len(verified)} members")
     return report, f"tasks {run} run, {retried} retried, {lost} lost, leader killed once, time {seconds:.1f} s"
+
+
+def dashboard(cluster: Cluster, job: int, avoided: int) -> str:
+    """A link to the page of the job, on another member than `avoided`, which the demo kills."""
+    members = cluster.json("cluster", "status")["members"]
+    address = next(member["address"] for member in members if member["id"] != avoided)
+    return urlsplit(cluster.json("dashboard", job)["url"])._replace(netloc=address).geturl()
+
+
+def run_on(cluster: Cluster) -> None:
+    """Waits for Ctrl-C or a signal, so that the user can look at the cluster."""
+    info(f"demo: the cluster runs on until Ctrl-C; for commands: export MUSTER_CONFIG_DIR={cluster.root / 'config'}")
+    with contextlib.suppress(KeyboardInterrupt, SystemExit):
+        while True:
+            signal.pause()
 
 
 def show_protections(cluster):
@@ -334,11 +352,15 @@ def main():
         os.makedirs(parent, exist_ok=True)
     # The path is short because it contains the workers' sockets, whose paths are limited to 108 bytes.
     root = pathlib.Path(tempfile.mkdtemp(prefix="muster-demo-", dir=parent)).resolve()
-    cluster = Cluster(root)
+    cluster, keeps = Cluster(root), os.environ.get("MUSTER_DEMO_KEEP") == "1"
     for each in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(each, lambda *_: sys.exit(1))
     try:
         report, line = play(cluster)
+        info(f"demo: the report is {report}")
+        info(line)
+        if keeps:
+            run_on(cluster)
     except KeyboardInterrupt:
         print("demo: interrupted", file=sys.stderr)
         return 130
@@ -351,12 +373,10 @@ def main():
         return 1
     finally:
         cluster.stop()
-    if os.environ.get("MUSTER_DEMO_KEEP") != "1":
+    if not keeps:
         for entry in root.iterdir():
             if entry != report:
                 shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
-    info(f"demo: the report is {report}")
-    info(line)
     return 0
 
 

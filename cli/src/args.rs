@@ -2,9 +2,9 @@
 
 use crate::commands::enter;
 use crate::commands::{
-    audit, auth, autoscale, bench, budget, checkpoint, cluster, context, cost, daemon, definition, doctor,
-    drill, events, gpus, job, login, logout, meta, notify, pool, queue, quota, reservation, role, secret,
-    store, support_bundle, token, top, user, worker,
+    audit, auth, autoscale, bench, budget, checkpoint, cluster, context, cost, daemon, dashboard, definition,
+    doctor, drill, events, gpus, job, login, logout, meta, notify, pool, queue, quota, reservation, role,
+    secret, store, support_bundle, token, top, user, worker,
 };
 use crate::failure::Failure;
 use crate::usage_errors::{self, context_text};
@@ -93,6 +93,7 @@ pub enum Command {
     Doctor(doctor::Args),
     Drill(drill::Args),
     SupportBundle(support_bundle::Args),
+    Dashboard(dashboard::Args),
     Login(login::Args),
     Logout(logout::Args),
     Token(token::Args),

@@ -13,6 +13,7 @@
 //! - [`sessions`]: connections of workers and their route to the leader
 //! - [`autoscale`]: pools and their providers
 //! - [`api`], [`security`], [`limits`]: calls from outside, their authentication and limits
+//! - `web`: the pages of the dashboard
 //! - [`secret_source`]: a program of the operator that reads secrets, as from Vault
 //! - [`watch`], [`history`], [`store`]: events, ended attempts and the object store
 //! - [`backup`]: backups and new clusters from them
@@ -62,6 +63,7 @@ pub mod traces;
 mod unrenewed;
 pub mod util;
 pub mod watch;
+mod web;
 
 pub use config::{ConfigError, CoordinatorConfig, StoreConfig};
 pub use server::{Running, StartError, run, start};

@@ -69,6 +69,12 @@ impl Client {
         Self { caller, told: false, context: None, may_be_dev }
     }
 
+    /// The address of the member that gets the next call.
+    #[must_use]
+    pub fn address(&self) -> &str {
+        self.caller.current()
+    }
+
     /// Drops the connection and selects the next address.
     pub fn turn(&mut self) {
         self.caller.turn();

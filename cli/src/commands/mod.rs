@@ -12,6 +12,7 @@ pub mod context;
 pub mod contract_run;
 pub mod cost;
 pub mod daemon;
+pub mod dashboard;
 pub mod definition;
 pub mod doctor;
 pub mod drill;
@@ -119,6 +120,7 @@ fn perform(command: Command, global: &Global) -> Done {
         Command::Doctor(args) => block_on(args.run(global)),
         Command::Drill(args) => block_on(args.run(global)),
         Command::SupportBundle(args) => block_on(args.run(global)),
+        Command::Dashboard(args) => block_on(args.run(global)),
         Command::Login(args) => block_on(args.run(global)),
         Command::Logout(args) => block_on(args.run(global)),
         Command::Token(args) => block_on(args.run(global)),

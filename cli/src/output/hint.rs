@@ -19,6 +19,7 @@ const VERBS: &[&str] = &[
     "checkpoint",
     "cluster",
     "cost",
+    "dashboard",
     "drill",
     "events",
     "explain",

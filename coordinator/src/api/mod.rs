@@ -29,7 +29,7 @@ pub mod grpc;
 pub mod guard;
 pub mod heartbeats;
 mod identities;
-mod job_change;
+pub(crate) mod job_change;
 pub mod keda;
 mod kept_reservations;
 mod lease_ends;

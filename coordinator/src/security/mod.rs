@@ -11,6 +11,7 @@ pub mod access;
 pub mod authority;
 mod gate;
 mod join_claims;
+pub mod link;
 pub mod oidc;
 pub mod sealing;
 mod secrets;

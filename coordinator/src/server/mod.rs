@@ -492,7 +492,8 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
     };
     let stop = CancellationToken::new();
     // REST and gRPC share one port, with one routing table.
-    let public = Routes::from(rest::router(service.clone()))
+    let dashboard = crate::web::router(service.clone(), stop.clone());
+    let public = Routes::from(rest::router(service.clone()).merge(dashboard))
         .add_service(Probes::server(service.clone()))
         .add_service(Keda::server(service.clone()))
         .add_service(AccessCalls::server(service.clone()))

@@ -99,6 +99,15 @@ pub struct SessionDoc {
     pub csrf: Option<String>,
 }
 
+/// Output of `muster dashboard`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct DashboardLinkDoc {
+    /// The link, which works once.
+    pub url: String,
+    /// When the link ends. RFC 3339, UTC.
+    pub expires: String,
+}
+
 /// Output of `muster audit list`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct AuditDoc {

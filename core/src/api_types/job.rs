@@ -85,6 +85,9 @@ pub struct JobDoc {
     /// Whether files were shipped with the job. Every attempt uses them as they were submitted.
     #[serde(default)]
     pub has_workdir: bool,
+    /// Parameters of the job, as templates insert them. Absent in a summary, and in `muster show`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub params: BTreeMap<String, String>,
 }
 
 /// One task of a job.
@@ -118,6 +121,10 @@ pub struct TaskDoc {
     /// The requested GPUs and the time limit for people, as in `GPUs 2 (H100), time limit 1h`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requests: Option<String>,
+    /// Names of the variables that the job file sets, if the ID names the task. Values can be credentials, so
+    /// they are not shown.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub variables: Vec<String>,
     /// Whether the task is an array. Its attempts have an index.
     #[serde(default)]
     pub array: bool,
@@ -193,6 +200,10 @@ pub struct AttemptDoc {
     /// not known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_rank: Option<u32>,
+    /// When the attempt got its workers. RFC 3339, UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "date-time"))]
+    pub placed: Option<String>,
     /// RFC 3339, UTC.
     #[schemars(extend("format" = "date-time"))]
     pub started: Option<String>,

@@ -40,8 +40,8 @@ mod usage;
 mod worker;
 
 pub use access::{
-    AuditDoc, AuditEntryDoc, AuditHeadDoc, AuditVerifiedDoc, CanIDoc, GrantDoc, SessionDoc, TokenDoc,
-    TokensDoc, UserDoc, UsersDoc,
+    AuditDoc, AuditEntryDoc, AuditHeadDoc, AuditVerifiedDoc, CanIDoc, DashboardLinkDoc, GrantDoc, SessionDoc,
+    TokenDoc, TokensDoc, UserDoc, UsersDoc,
 };
 pub use artifact::{
     ArtifactChangeDoc, ArtifactDoc, ArtifactInputDoc, ArtifactOriginDoc, ArtifactsDoc, CollectionDoc,

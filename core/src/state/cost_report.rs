@@ -6,6 +6,7 @@ use crate::accounting::amount::{Amount, Amounts};
 use crate::accounting::books::Owner;
 use crate::accounting::class::Class;
 use crate::api_types::{ClassesDoc, CostDoc, CostRowDoc};
+use crate::model::ids::JobId;
 use crate::model::month::Month;
 use crate::model::time::Stamp;
 use std::collections::BTreeMap;
@@ -178,6 +179,20 @@ impl State {
             capacity_gpu_seconds: capacity,
             note,
         }
+    }
+
+    /// The rows of these jobs in the report by job. Jobs that are not in memory have none.
+    #[must_use]
+    pub fn cost_of_jobs(&self, ids: &[u64], now: Stamp, sees: &dyn Fn(&str) -> bool) -> Vec<CostRowDoc> {
+        let jobs = ids.iter().filter_map(|id| self.job(JobId(*id))).filter(|job| sees(&job.spec.queue));
+        let mut rows: BTreeMap<JobId, (String, Amounts)> =
+            jobs.map(|job| (job.id, (job.spec.name.clone(), self.ledger().job(job.id)))).collect();
+        self.visit_open(now, &mut |owner, _, class, amount| {
+            if let Some((_, amounts)) = owner.job.and_then(|job| rows.get_mut(&job)) {
+                amounts.add(class, amount);
+            }
+        });
+        rows.into_iter().map(|(id, (name, amounts))| row(&id.to_string(), Some(name), &amounts)).collect()
     }
 
     /// Values of the metrics `muster_gpu_seconds_total{state}`,

@@ -63,8 +63,7 @@ const WORKERS_WITHIN: Duration = Duration::from_secs(10);
 ///
 /// One process contains a member and its workers, and listens on loopback only. It writes the
 /// context `dev` (mode 0600), so that the other commands work in another terminal without flags. A
-/// second cluster gets the context `dev-2`.
-/// The dashboard follows in a later version.
+/// second cluster gets the context `dev-2`. It prints a link to the dashboard.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  muster dev\n  muster dev --data-dir /tmp/m --workers 2 --gpus 8xH100-80GB\nthen, in another terminal:\n  muster run -- echo hello"
@@ -214,7 +213,9 @@ impl Args {
             });
         }
         await_ready(&mut client, usize::from(self.workers), &mut workers).await?;
-        output::data(&format!("address: {address}"))?;
+        let link = crate::commands::dashboard::link(&mut client, false).await?;
+        // One write, because a script may close the pipe after the first line.
+        output::data(&format!("address: {address}\ndashboard: {}", link.url))?;
         let Written { name, current } = written;
         output::talk(&format!("{} in {}", plural(self.workers.into(), "worker"), dir.display()));
         if name == current {

@@ -64,7 +64,7 @@ pub async fn log_in(client: &mut Client, provider: &str) -> Result<FinishLoginRe
 }
 
 /// Starts the browser. The user can also open the address by hand, so a failure is no error.
-fn open(page: &str) {
+pub fn open(page: &str) {
     let program = env("BROWSER").unwrap_or_else(|| "xdg-open".to_owned());
     let mut browser = Command::new(program);
     let _ = browser.arg(page).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();

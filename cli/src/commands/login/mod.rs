@@ -1,6 +1,6 @@
 //! `muster login`: gets a token with an identity provider of the cluster, and writes it into a context.
 
-mod browser;
+pub(super) mod browser;
 mod device;
 mod stored;
 

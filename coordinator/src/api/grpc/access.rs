@@ -79,6 +79,11 @@ impl Access for AccessCalls {
         document(&can_i(&current.caller, &verb, namespace.as_deref())?)
     }
 
+    async fn dashboard_link(&self, _: Request<ListRequest>) -> Result<Response<Document>, Status> {
+        let current = call::current().ok_or_else(|| Status::internal("the call has no caller"))?;
+        document(&self.0.dashboard_link(&current.caller))
+    }
+
     async fn begin_login(
         &self,
         call: Request<BeginLoginRequest>,

@@ -17,7 +17,7 @@ const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// The path prefix of the request, with a slash only at its beginning, which proxies may leave out. Empty
 /// without a valid one.
-pub(super) fn prefix(headers: &HeaderMap) -> String {
+pub(crate) fn prefix(headers: &HeaderMap) -> String {
     let prefix = headers.get(PREFIX).and_then(|prefix| prefix.to_str().ok()).unwrap_or_default();
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-_.~".contains(&byte);
     // Two slashes at the beginning would name another host.
@@ -29,7 +29,7 @@ pub(super) fn prefix(headers: &HeaderMap) -> String {
 }
 
 /// Prepares the response for a proxy.
-pub(super) async fn on_request(request: Request, next: Next) -> Response {
+pub(crate) async fn on_request(request: Request, next: Next) -> Response {
     let prefix = prefix(request.headers());
     let mut response = next.run(request).await;
     if response.body().size_hint().exact().is_none() {

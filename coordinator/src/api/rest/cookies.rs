@@ -42,7 +42,7 @@ fn text<'r>(headers: &'r HeaderMap, name: &HeaderName) -> Option<&'r str> {
 }
 
 /// Whether the browser uses TLS, with this member or with a proxy before it.
-pub(super) fn is_secure(request: &Request) -> bool {
+pub(crate) fn is_secure(request: &Request) -> bool {
     let connection = request.extensions().get::<Connection>();
     connection.is_some_and(|connection| !connection.is_clear)
         || text(request.headers(), &FORWARDED_PROTO) == Some("https")
@@ -78,15 +78,16 @@ pub(super) fn csrf(session: &str) -> blake3::Hash {
     blake3::Hash::from_bytes(blake3::derive_key("muster 2026-12 sessions: csrf v1", session.as_bytes()))
 }
 
-/// Checks that a page of this cluster makes a change with the cookie of a session.
+fn refused(detail: String, hint: &str) -> Result<(), Problem> {
+    Err(Problem::new(StatusCode::FORBIDDEN, "CSRF", detail).hint(hint))
+}
+
+/// Checks that no page of another origin has caused the request.
 ///
 /// # Errors
 /// 403 with the reason.
-pub(super) fn check(request: &Request, session: &str) -> Result<(), Problem> {
+pub(crate) fn check_origin(request: &Request) -> Result<(), Problem> {
     let headers = request.headers();
-    let refused = |detail: String, hint: &str| {
-        Err(Problem::new(StatusCode::FORBIDDEN, "CSRF", detail).hint(hint.to_owned()))
-    };
     let own = origin(request);
     let is_foreign = match (text(headers, &FETCH_SITE), text(headers, &ORIGIN)) {
         (Some(site), _) => !["same-origin", "none"].contains(&site),
@@ -98,7 +99,16 @@ pub(super) fn check(request: &Request, session: &str) -> Result<(), Problem> {
         let hint = "pages of other origins need a token in the header `Authorization`, not a session";
         return refused("a page of another origin cannot use the session".to_owned(), hint);
     }
-    let given = text(headers, &CSRF).and_then(|given| blake3::Hash::from_hex(given).ok());
+    Ok(())
+}
+
+/// Checks that a page of this cluster makes a change with the cookie of a session.
+///
+/// # Errors
+/// 403 with the reason.
+pub(super) fn check(request: &Request, session: &str) -> Result<(), Problem> {
+    check_origin(request)?;
+    let given = text(request.headers(), &CSRF).and_then(|given| blake3::Hash::from_hex(given).ok());
     // `blake3::Hash` compares in constant time.
     if given != Some(csrf(session)) {
         let hint = "send the field `csrf` of `GET /v1/session` in this header";

@@ -65,7 +65,7 @@ pub(super) fn routes(api: Api) -> Api {
 
 /// Whether this is a path of this host. Browsers take two slashes, or a slash and a backslash, as the
 /// beginning of another host, and ignore control characters.
-fn is_local(path: &str) -> bool {
+pub(crate) fn is_local(path: &str) -> bool {
     let is_plain = path.bytes().all(|byte| byte.is_ascii_graphic());
     path.starts_with('/') && is_plain && !path[1..].starts_with(['/', '\\'])
 }

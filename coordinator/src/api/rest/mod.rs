@@ -76,9 +76,19 @@ pub use connections::bounded;
 pub use machines::{Machines, verify_machines};
 use openapi::Api;
 use operation::Operation;
-use problem::Problem;
+pub(crate) use problem::Problem;
 use serde_json::{Map, Value};
 use std::sync::Arc;
+
+// The dashboard has the same sessions, and treats proxies and compression in the same way.
+pub(crate) use {
+    behind_proxy::{on_request as for_proxy, prefix},
+    cookies::{check_origin, is_secure},
+    extract::read_body,
+    login::is_local,
+    session::{cookie as session_cookie, csrf, no_cookie as no_session_cookie, of as session_of},
+    transfer::reduce,
+};
 
 /// Default size limit of a body in bytes. Most bodies have only a few fields.
 const BODY_BYTES_MAX: usize = 64 << 10;
@@ -170,7 +180,7 @@ fn token(headers: &HeaderMap) -> Result<&str, TokenError> {
 }
 
 /// The token in the headers of a request, or in the cookie of a session.
-fn credential(request: &Request) -> Result<&str, TokenError> {
+pub(crate) fn credential(request: &Request) -> Result<&str, TokenError> {
     session::of(request).map_or_else(|| token(request.headers()), Ok)
 }
 
@@ -203,7 +213,7 @@ async fn admit(State(guard): State<Guard>, request: Request, next: Next) -> Resp
 }
 
 /// Answers a call that needs no token.
-async fn limit(State(guard): State<Guard>, request: Request, next: Next) -> Response {
+pub(crate) async fn limit(State(guard): State<Guard>, request: Request, next: Next) -> Response {
     // This answer takes no time, and a supervisor restarts a member that does not give it.
     if request.uri().path() == health::PATHS[0] {
         return next.run(request).await;

@@ -104,7 +104,7 @@ impl Problem {
     }
 
     /// The problem document.
-    #[cfg(test)]
+    #[must_use]
     pub fn doc(&self) -> &ProblemDoc {
         &self.doc
     }

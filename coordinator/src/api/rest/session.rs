@@ -38,13 +38,18 @@ pub(super) fn routes(api: Api) -> Api {
 }
 
 /// The session of a request. A token in the header has precedence over the cookie.
-pub(super) fn of(request: &Request) -> Option<&str> {
+pub(crate) fn of(request: &Request) -> Option<&str> {
     cookies::read(request, Kind::Session).filter(|_| !request.headers().contains_key(AUTHORIZATION))
 }
 
 /// The cookie with the token of a session.
-pub(super) fn cookie(token: &NewToken, valid: Millis, is_secure: bool) -> Option<HeaderValue> {
+pub(crate) fn cookie(token: &NewToken, valid: Millis, is_secure: bool) -> Option<HeaderValue> {
     cookies::set(Kind::Session, &token.text, valid.0 / 1_000, is_secure)
+}
+
+/// The cookie that removes that of a session.
+pub(crate) fn no_cookie(is_secure: bool) -> Option<HeaderValue> {
+    cookies::set(Kind::Session, "", 0, is_secure)
 }
 
 fn current() -> Result<Arc<Call>, Problem> {
@@ -53,7 +58,7 @@ fn current() -> Result<Arc<Call>, Problem> {
 }
 
 /// The value of the header `Muster-Csrf` for a session.
-fn csrf(session: &str) -> String {
+pub(crate) fn csrf(session: &str) -> String {
     cookies::csrf(session).to_hex().to_string()
 }
 
@@ -81,7 +86,7 @@ async fn end(State(service): State<Service>, asked: Request) -> Result<Response,
     };
     service.revoke_user_token(request(String::new(), call.caller.user.clone())?, id).await?;
     let mut response = StatusCode::NO_CONTENT.into_response();
-    let cookie = cookies::set(Kind::Session, "", 0, is_secure);
+    let cookie = no_cookie(is_secure);
     response.headers_mut().extend(cookie.map(|cookie| (SET_COOKIE, cookie)));
     Ok(response)
 }

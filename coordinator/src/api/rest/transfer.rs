@@ -34,7 +34,7 @@ pub(super) fn live(response: impl IntoResponse) -> Response {
 }
 
 /// Answers a read with 304 if the client has the document, and compresses text.
-pub(super) async fn reduce(request: Request, next: Next) -> Response {
+pub(crate) async fn reduce(request: Request, next: Next) -> Response {
     let is_read = [Method::GET, Method::HEAD].contains(request.method());
     let headers = request.headers();
     let (has_gzip, known) = (accepts_gzip(headers), headers.get(IF_NONE_MATCH).cloned());

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Lifetime of a browser session that was opened with a token. It never lasts longer than that token.
-const SESSION_LIFE: Millis = Millis::from_secs(12 * 3_600);
+pub(super) const SESSION_LIFE: Millis = Millis::from_secs(12 * 3_600);
 /// The calls that add a token, as the audit log names them. The redirect of a browser is a `GET`, which has
 /// no entries.
 pub const BY_COMMAND: &str = "Access/FinishLogin";
@@ -154,7 +154,12 @@ impl Service {
         Ok((self.add_login(request, login, SESSION_LIFE).await?, SESSION_LIFE))
     }
 
-    async fn add_login(&self, request: Request, login: Login, life: Millis) -> Result<NewToken, ApiError> {
+    pub(super) async fn add_login(
+        &self,
+        request: Request,
+        login: Login,
+        life: Millis,
+    ) -> Result<NewToken, ApiError> {
         let token = NewToken::for_login(&self.gate.secret(), &request.user, &request.id);
         let (id, user, hash) = (token.id.clone(), request.user.clone(), token.hash);
         let change = Box::new(AccessChange::AddLogin { id, user, hash, ttl_ms: life.0, login });

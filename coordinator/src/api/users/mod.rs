@@ -2,6 +2,7 @@
 
 mod can_i;
 mod first_admin;
+mod links;
 pub mod login;
 mod namespaces;
 #[cfg(test)]

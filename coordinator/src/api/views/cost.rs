@@ -5,7 +5,7 @@ use super::super::visible::{check_job, check_queue, sees_queue};
 use crate::error::ApiError;
 use crate::security::access::call;
 use crate::util::clock::wall_ms;
-use muster_core::api_types::{BudgetDoc, BudgetsDoc, CostDoc};
+use muster_core::api_types::{BudgetDoc, BudgetsDoc, CostDoc, CostRowDoc};
 use muster_core::command::{Command, Request};
 use muster_core::model::budget::{Budget, BudgetRow, OnExceed, Scope, USD_MAX};
 use muster_core::model::time::{Stamp, Wall};
@@ -13,6 +13,16 @@ use muster_core::state::State;
 use muster_core::state::cost_report::Query;
 
 impl Service {
+    /// The rows of these jobs in the report by job, as this member knows them now. Its cost does not depend on
+    /// the number of other jobs.
+    #[must_use]
+    pub fn cost_of_jobs(&self, ids: &[u64]) -> Vec<CostRowDoc> {
+        let wall = Wall(wall_ms());
+        self.forward.read_now(|state, tick| {
+            state.cost_of_jobs(ids, Stamp { wall, tick }, &|queue: &str| sees_queue(state, queue))
+        })
+    }
+
     /// `muster cost report`. Running attempts are counted until now, based on this member's clock
     /// since the last log entry.
     ///

@@ -138,6 +138,9 @@ impl Service {
                 return Ok(None);
             }
             let mut reasons = Reasons::new(state, now).with_reservations(&kept);
+            // They have no size limit that a message of gRPC could rely on.
+            let has_settings = page.is_none_or(|page| !page.fits_message && !page.brief);
+            let params = job.spec.params.iter().filter(|_| has_settings);
             let (mut tasks, mut bytes) = (Vec::with_capacity(limit), 0);
             for no in &order[..limit] {
                 let mut doc = if is_brief {
@@ -146,6 +149,11 @@ impl Service {
                     let listed = ended.remove(no).unwrap_or_default();
                     task_doc(state, job, *no, &mut reasons, (&listed, wanted), outage.as_deref())
                 };
+                if has_settings && target.task == Some(*no) {
+                    let names = job.spec.env.keys().chain(job.common(*no).env.keys());
+                    let own: BTreeSet<&String> = names.filter(|name| !name.starts_with("MUSTER_")).collect();
+                    doc.variables = own.into_iter().cloned().collect();
+                }
                 if page.is_some_and(|page| page.fits_message) {
                     bytes += fit_task(&mut doc);
                     if bytes > LIST_BYTES_MAX && !tasks.is_empty() {
@@ -160,6 +168,7 @@ impl Service {
                 timeline: if is_brief { Vec::new() } else { timeline(state, job, &order, &tasks) },
                 tasks_omitted: (order.len() - tasks.len()) as u64,
                 tasks,
+                params: params.map(|(name, value)| (name.clone(), value.plain())).collect(),
                 ..head(state, job)
             };
             Ok(Some((doc, next)))
@@ -203,6 +212,7 @@ fn head(state: &State, job: &Job) -> JobDoc {
         tasks: Vec::new(),
         exit_code: job.exit_code(),
         has_workdir: job.spec.workdir.is_some(),
+        params: BTreeMap::new(),
     }
 }
 

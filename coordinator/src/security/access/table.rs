@@ -218,6 +218,8 @@ pub(super) static RULES: &[Rule] = &[
     read(&[], Needs::Provider, &["Access/BeginLogin", "GET /v1/login", "GET /v1/login/callback"]),
     change(&[], Needs::Provider, &["Access/FinishLogin"]),
     read(&[], Needs::Login, &["GET /v1/session"]),
+    // A link changes nothing. Its use is in the audit log, as `POST /v1/session`.
+    read(&["dashboard"], Needs::Login, &["Access/DashboardLink"]),
     change(&[], Needs::Login, &["POST /v1/session", "DELETE /v1/session"]),
     // Users, roles and tokens. An admin of a namespace manages those of that namespace, and each user the
     // own tokens.

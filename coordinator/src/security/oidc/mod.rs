@@ -37,6 +37,11 @@ impl Providers {
         Ok(Self(providers.iter().map(Provider::open).collect::<Result<_, _>>()?))
     }
 
+    /// The names of all providers.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|provider| provider.config().name.as_str())
+    }
+
     /// The provider with this name. The first one if the name is empty.
     ///
     /// # Errors

@@ -1,0 +1,60 @@
+//! `muster dashboard`: a one-time link that signs a browser in.
+
+use super::login::browser;
+use crate::args::Global;
+use crate::client::{Client, parse};
+use crate::context;
+use crate::failure::{DONE, Done, Failure};
+use crate::output::{self, OutputArgs};
+use muster_core::api_types::DashboardLinkDoc;
+use muster_proto::api::ListRequest;
+
+/// Prints a link to the dashboard, and opens it if this machine has a browser.
+///
+/// The link signs you in with the roles of your token. It works once, within 15 minutes, and with
+/// the address of any member.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  muster dashboard\n  muster dashboard 42 --no-browser")]
+pub struct Args {
+    /// ID of the job whose page is opened.
+    #[arg(value_name = "ID")]
+    job: Option<u64>,
+    /// Only print the link.
+    #[arg(long)]
+    no_browser: bool,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// A link to the member that answers.
+///
+/// # Errors
+/// The token is not valid, or no member is reachable.
+pub async fn link(client: &mut Client, has_tls: bool) -> Result<DashboardLinkDoc, Failure> {
+    let json = client.call(async |api| api.access.dashboard_link(ListRequest::default()).await).await?.json;
+    let link: DashboardLinkDoc = parse(&json)?;
+    let scheme = if has_tls { "https" } else { "http" };
+    Ok(DashboardLinkDoc { url: format!("{scheme}://{}{}", client.address(), link.url), ..link })
+}
+
+impl Args {
+    /// # Errors
+    /// The token is not valid, or no member is reachable.
+    pub async fn run(self, global: &Global) -> Done {
+        let has_tls = context::resolve(global)?.tls.is_some();
+        let mut link = link(&mut Client::new(global)?, has_tls).await?;
+        if let Some(job) = self.job {
+            link.url += &format!("&to=/jobs/{job}");
+        }
+        if self.output.is_json() {
+            output::document(&serde_json::json!(link).to_string())?;
+            return Ok(DONE);
+        }
+        output::data(&link.url)?;
+        if !self.no_browser && browser::is_here() {
+            browser::open(&link.url);
+        }
+        output::talk("the link works once, within 15 minutes");
+        Ok(DONE)
+    }
+}

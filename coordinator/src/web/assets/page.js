@@ -1,0 +1,161 @@
+// What pages gain with JavaScript: updates, local times, and "select all". They work without it.
+"use strict";
+
+const main = document.querySelector("main");
+const liveButton = document.getElementById("live");
+const offline = document.getElementById("offline");
+// The member sends an event at least every 10 s.
+const SILENCE_MS = 25000;
+const RETRY_MS = 1500;
+
+document.documentElement.classList.add("js");
+
+const clock = { hour: "2-digit", minute: "2-digit", hourCycle: "h23" };
+const today = new Intl.DateTimeFormat(undefined, { ...clock, second: "2-digit" });
+const thisYear = new Intl.DateTimeFormat(undefined, { ...clock, month: "short", day: "numeric" });
+const otherYear = new Intl.DateTimeFormat(undefined, { dateStyle: "medium" });
+
+function showLocalTimes(root) {
+  const now = new Date();
+  for (const element of root.querySelectorAll("time[datetime]")) {
+    const time = new Date(element.dateTime);
+    if (Number.isNaN(time.getTime())) continue;
+    const sameYear = time.getFullYear() === now.getFullYear();
+    const format = time.toDateString() === now.toDateString() ? today : sameYear ? thisYear : otherYear;
+    element.title = element.textContent;
+    element.textContent = format.format(time);
+  }
+}
+
+// Changes `old` until it equals `fresh`. Elements that stay keep their focus, input and scroll position. An
+// element with an ID is only ever matched with that ID, so a selection never moves to another job.
+function update(old, fresh) {
+  if (old.isEqualNode(fresh)) return;
+  if (old.nodeType !== Node.ELEMENT_NODE) {
+    old.nodeValue = fresh.nodeValue;
+    return;
+  }
+  for (const name of old.getAttributeNames()) {
+    if (!fresh.hasAttribute(name) && name !== "open") old.removeAttribute(name);
+  }
+  for (const { name, value } of fresh.attributes) {
+    if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+  }
+  updateChildren(old, fresh);
+}
+
+function updateChildren(old, fresh) {
+  const wanted = new Set([...fresh.children].map((child) => child.id));
+  const byId = new Map();
+  for (const child of [...old.children].filter((child) => child.id)) {
+    if (wanted.has(child.id)) byId.set(child.id, child);
+    else child.remove();
+  }
+  let next = old.firstChild;
+  for (const child of [...fresh.childNodes]) {
+    const candidate = child.id ? byId.get(child.id) : next?.id ? null : next;
+    const match = candidate?.nodeName === child.nodeName ? candidate : null;
+    if (match && match === next) next = next.nextSibling;
+    else old.insertBefore(match ?? child, next);
+    if (match) update(match, child);
+  }
+  while (next) {
+    const last = next;
+    next = next.nextSibling;
+    last.remove();
+  }
+}
+
+function scrollLogToEnd() {
+  const log = document.getElementById("lines");
+  if (log) log.scrollTop = log.scrollHeight;
+}
+
+function show(content) {
+  // An update would take away the text that the user is about to copy, or reads further up.
+  const log = document.getElementById("lines");
+  const isAtEnd = !log || log.scrollHeight - log.scrollTop - log.clientHeight < 30;
+  const selection = getSelection();
+  const isSelected = log && !selection.isCollapsed && log.contains(selection.anchorNode);
+  const template = document.createElement("template");
+  template.innerHTML = content;
+  showLocalTimes(template.content);
+  if (!isAtEnd || isSelected) template.content.getElementById("lines")?.replaceWith(log.cloneNode(true));
+  updateChildren(main, template.content);
+  if (isAtEnd) scrollLogToEnd();
+}
+
+let source = null;
+let timer = null;
+let failures = 0;
+let isPaused = false;
+
+function setState(state) {
+  liveButton.textContent = state;
+  liveButton.dataset.state = state;
+  offline.hidden = state !== "Offline";
+}
+
+function disconnect() {
+  source?.close();
+  source = null;
+  clearTimeout(timer);
+}
+
+function heard() {
+  failures = 0;
+  setState("Live");
+  clearTimeout(timer);
+  timer = setTimeout(lost, SILENCE_MS);
+}
+
+async function lost() {
+  // The browser closes the source if the member answers with an error, and not if it is away.
+  const wasRefused = source.readyState === EventSource.CLOSED;
+  disconnect();
+  failures += 1;
+  if (failures > 1) setState("Offline");
+  timer = setTimeout(connect, RETRY_MS * Math.min(failures, wasRefused ? 10 : 2));
+  if (wasRefused) {
+    const answer = await fetch("v1/session").catch(() => null);
+    if (answer?.status === 401) location.reload();
+  }
+}
+
+// A hidden tab has no connection. Browsers allow only six to one host.
+function connect() {
+  disconnect();
+  if (isPaused || document.hidden) return;
+  source = new EventSource(location.pathname + location.search);
+  source.addEventListener("alive", heard);
+  source.addEventListener("page", (event) => {
+    heard();
+    show(JSON.parse(event.data));
+  });
+  source.addEventListener("error", lost);
+  timer = setTimeout(lost, SILENCE_MS);
+}
+
+showLocalTimes(document);
+scrollLogToEnd();
+
+document.addEventListener("change", ({ target }) => {
+  if (!target.matches("[data-all]")) return;
+  for (const box of target.form.querySelectorAll("input[name=id]")) box.checked = target.checked;
+});
+
+if (main.hasAttribute("data-live")) {
+  const page = location.pathname.slice(new URL(document.baseURI).pathname.length) + location.search;
+  for (const link of offline.querySelectorAll("[data-member]")) {
+    link.href = `${location.protocol}//${link.dataset.member}/${page}`;
+  }
+  liveButton.hidden = false;
+  liveButton.addEventListener("click", () => {
+    isPaused = !isPaused;
+    setState(isPaused ? "Paused" : "Live");
+    connect();
+  });
+  document.addEventListener("visibilitychange", connect);
+  addEventListener("pagehide", disconnect);
+  addEventListener("pageshow", connect);
+}
