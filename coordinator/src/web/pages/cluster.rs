@@ -81,7 +81,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let cost =
         visit.read_if_allowed("GET /v1/cost", service.cost("pool", None, Some(&month), Some(&month))).await?;
     let newest = EventFilter { limit: LISTED as usize, ..EventFilter::default() };
-    let happened = visit.read_if_allowed("GET /v1/events", service.events(newest, Duration::ZERO)).await?;
+    let happened = visit.read_if_allowed("Api/ListEvents", service.events(newest, Duration::ZERO)).await?;
     let pending: Vec<u64> =
         waiting.jobs.iter().filter(|job| job.state == "pending").map(|job| job.id).collect();
     let mut explained: Vec<ExplainDoc> = Vec::new();
