@@ -72,6 +72,7 @@ mod replay;
 mod reservations;
 mod rest;
 mod results;
+mod samples;
 mod secrets;
 mod shims;
 mod size;
