@@ -2,8 +2,7 @@
 
 use crate::isolation::isolated;
 use muster_fake_nvml::{Scenario, install};
-use muster_tests::http::Http;
-use muster_tests::{Cluster, until};
+use muster_tests::{Cluster, Http, until};
 use nix::pty::{Winsize, openpty};
 use serde_json::{Value, json};
 use std::fs::File;
