@@ -7,6 +7,7 @@ const PUBLIC: &[&str] = &[
     "access.proto",
     "api.proto",
     "definition.proto",
+    "artifact.proto",
     "enter.proto",
     "externalscaler.proto",
     "notify.proto",

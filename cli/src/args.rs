@@ -2,9 +2,9 @@
 
 use crate::commands::enter;
 use crate::commands::{
-    audit, auth, autoscale, bench, budget, checkpoint, cluster, context, cost, daemon, dashboard, definition,
-    doctor, drill, events, gpus, job, login, logout, meta, notify, pool, queue, quota, reservation, role,
-    secret, store, support_bundle, token, top, user, worker,
+    artifact, audit, auth, autoscale, bench, budget, checkpoint, cluster, context, cost, daemon, dashboard,
+    definition, doctor, drill, events, gpus, job, login, logout, meta, notify, pool, queue, quota,
+    reservation, role, secret, store, support_bundle, token, top, user, worker,
 };
 use crate::failure::Failure;
 use crate::usage_errors::{self, context_text};
@@ -78,6 +78,8 @@ pub enum Command {
     Backfill(Box<definition::backfill::Args>),
     Workers(worker::list::Args),
     Checkpoint(checkpoint::Args),
+    Artifact(artifact::Args),
+    Lineage(artifact::lineage::Args),
     Gpus(gpus::Args),
     Queue(queue::Args),
     Quota(quota::Args),

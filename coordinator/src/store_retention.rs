@@ -292,6 +292,28 @@ pub async fn is_complete(store: &Store, manifest: BlobId) -> Result<bool, StoreE
     Ok(true)
 }
 
+/// Renews all blobs of a tree, also in a bucket, where old ones are written again. False if one is missing.
+///
+/// # Errors
+/// An error of the store, or an unreadable manifest.
+pub async fn renew(store: &Store, manifest: BlobId) -> Result<bool, StoreError> {
+    let one = |id: BlobId| async move {
+        if store.reuse(id).await? {
+            return Ok(true);
+        }
+        let Some(bytes) = unless_lost(store.get(id).await)? else { return Ok(false) };
+        store.put_at(&id.store_key(), bytes).await.map(|()| true)
+    };
+    let all: Vec<_> = content(store, manifest).await?.into_iter().map(one).collect();
+    let mut all = futures::stream::iter(all).buffer_unordered(AT_ONCE);
+    while let Some(found) = all.next().await {
+        if !found? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 fn unless_lost<T>(read: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
     match read {
         Ok(read) => Ok(Some(read)),

@@ -21,6 +21,7 @@
 //! - `dag`: which tasks become ready
 //! - `command`, `reply`, `event`: input, answer and events of the state
 //! - `state`: the replicated state
+//! - `lineage`: what was made from what
 //! - `scheduler`: placement of tasks
 //! - `leader`: the leader's scheduling cycle, leases, reconciliation and timers
 //! - `health`: policy for device faults
@@ -48,6 +49,7 @@ mod golden;
 pub mod health;
 pub mod job_file;
 pub mod leader;
+pub mod lineage;
 pub mod model;
 pub mod past;
 pub mod queues;

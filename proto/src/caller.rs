@@ -4,6 +4,7 @@
 
 use crate::api::access_client::AccessClient;
 use crate::api::api_client::ApiClient;
+use crate::api::artifacts_client::ArtifactsClient;
 use crate::api::definitions_client::DefinitionsClient;
 use crate::api::notifications_client::NotificationsClient;
 use crate::api::queues_client::QueuesClient;
@@ -36,6 +37,7 @@ pub struct Api {
     api: ApiClient<Connection>,
     /// Users, roles, tokens, and the audit log.
     pub access: AccessClient<Connection>,
+    pub artifacts: ArtifactsClient<Connection>,
     pub notifications: NotificationsClient<Connection>,
     pub definitions: DefinitionsClient<Connection>,
     pub queues: QueuesClient<Connection>,
@@ -236,6 +238,8 @@ impl Caller {
         Ok(Api {
             api: api.max_decoding_message_size(MESSAGE_BYTES_MAX),
             access: access.max_decoding_message_size(MESSAGE_BYTES_MAX),
+            artifacts: ArtifactsClient::with_interceptor(channel.clone(), headers.clone())
+                .max_decoding_message_size(MESSAGE_BYTES_MAX),
             tasks: TasksClient::with_interceptor(channel.clone(), headers.clone()),
             usage: UsageClient::with_interceptor(channel.clone(), headers.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),

@@ -9,7 +9,8 @@
 //! Code map: `address` store URLs · `open` creates a client from a URL · `store`, `listing` the calls ·
 //! `upload`, `download` large files in a cloud · `local`, `copy` large files in a directory ·
 //! `marker`, `owned` to which cluster a store belongs · `private` who can read it · `staged` durable files of a directory, one or
-//! many · `reuse` blobs that exist · `target` a file that appears atomically · `calls` metrics · `error` ·
+//! many · `reuse` blobs that exist ·
+//! `foreign` buckets of users · `target` a file that appears atomically · `calls` metrics · `error` ·
 //! `limits` all constants.
 //!
 //! Out of scope: the keys and their meaning; failpoints, which each user of the store has itself.
@@ -19,6 +20,7 @@ mod calls;
 mod copy;
 mod download;
 mod error;
+mod foreign;
 pub mod limits;
 mod listing;
 mod local;

@@ -71,6 +71,20 @@ pub async fn workdir_with(
     repeated(client, workdir, Some(more)).await
 }
 
+/// Uploads the missing blobs of an artifact.
+///
+/// # Errors
+/// A file has changed since it was packed, the server rejects a call, or no coordinator is reachable.
+pub async fn artifact(client: &mut Client, packed: &Packed) -> Result<(), Failure> {
+    let missing = missing(client, packed).await?;
+    send(client, "artifact", packed, &missing).await.map_err(|error| match error {
+        Unshipped::File(error) => {
+            Failure::new("IO", error.to_string()).hint("repeat the command when no program writes the files")
+        }
+        Unshipped::Call(failure) => failure,
+    })
+}
+
 /// Checks that a directory can be shipped, without reading its files.
 ///
 /// # Errors
@@ -119,7 +133,7 @@ async fn ship(
         }
     }
     if !missing.is_empty() {
-        send(client, &packed, &missing).await?;
+        send(client, "workdir", &packed, &missing).await?;
     }
     Ok(packed.manifest)
 }
@@ -187,8 +201,13 @@ async fn missing(client: &mut Client, packed: &Packed) -> Result<Vec<BlobId>, Fa
     Ok(missing)
 }
 
-async fn send(client: &mut Client, packed: &Packed, missing: &[BlobId]) -> Result<(), Unshipped> {
-    let bar = progress(packed, missing);
+async fn send(
+    client: &mut Client,
+    what: &'static str,
+    packed: &Packed,
+    missing: &[BlobId],
+) -> Result<(), Unshipped> {
+    let bar = progress(what, packed, missing);
     let mut rest = missing;
     while !rest.is_empty() {
         let mut call = Vec::new();
@@ -209,9 +228,9 @@ async fn send(client: &mut Client, packed: &Packed, missing: &[BlobId]) -> Resul
     Ok(())
 }
 
-fn progress(packed: &Packed, missing: &[BlobId]) -> ProgressBar {
+fn progress(what: &'static str, packed: &Packed, missing: &[BlobId]) -> ProgressBar {
     let sources = missing.iter().filter_map(|id| packed.blobs.get(id));
-    progress::bar("workdir", sources.map(|source: &Source| source.length() as u64).sum())
+    progress::bar(what, sources.map(|source: &Source| source.length() as u64).sum())
 }
 
 fn unpackable(dir: &Path, error: &BlobError) -> Failure {

@@ -1,5 +1,6 @@
 //! The verbs, one file each. Verbs that call a coordinator run on one thread, with one connection.
 
+pub mod artifact;
 pub mod audit;
 pub mod auth;
 pub mod autoscale;
@@ -103,6 +104,8 @@ fn perform(command: Command, global: &Global) -> Done {
         Command::Notify(args) => block_on(args.run(global)),
         Command::Workers(args) => block_on(args.run(global)),
         Command::Checkpoint(args) => args.run(global),
+        Command::Artifact(args) => block_on(args.run(global)),
+        Command::Lineage(args) => block_on(args.run(global)),
         Command::Gpus(args) => block_on(args.run(global)),
         Command::Queue(args) => block_on(args.run(global)),
         Command::Job(args) => block_on(args.run(global)),

@@ -10,6 +10,7 @@ static CONTEXT: OnceLock<String> = OnceLock::new();
 /// Verbs that call the cluster.
 const VERBS: &[&str] = &[
     "approve",
+    "artifact",
     "audit",
     "auth",
     "autoscale",
@@ -27,6 +28,7 @@ const VERBS: &[&str] = &[
     "graph",
     "hold",
     "job",
+    "lineage",
     "login",
     "logout",
     "logs",

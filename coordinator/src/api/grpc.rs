@@ -2,6 +2,7 @@
 //! cases. The submodules contain the services and rules that gRPC itself defines.
 
 pub mod access;
+pub mod artifacts;
 mod blobs;
 mod change;
 pub mod definitions;

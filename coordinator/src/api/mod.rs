@@ -5,6 +5,7 @@
 
 mod approvals;
 mod archived;
+pub mod artifacts;
 pub mod audit;
 mod availability;
 pub mod backup;

@@ -107,8 +107,21 @@ impl Service {
         let index = index.map_or_else(String::new, |index| format!("[{index}]"));
         call::reads(format!("output {name} of {job}.{task}{index}"));
         // 2. Read the list of its files.
-        let lost = |error: StoreError| wanted.lost(error);
-        let tree = self.tree(hash).await.map_err(lost)?;
+        self.open_tree(hash, name, path.as_ref(), modified).await.map_err(|error| match error {
+            ApiError::Store(error) => wanted.lost(error),
+            error => error,
+        })
+    }
+
+    /// The content of a tree, or of one file in it. `modified` is the time of entries without one.
+    pub(super) async fn open_tree(
+        &self,
+        hash: BlobId,
+        name: &str,
+        path: Option<&String>,
+        modified: Modified,
+    ) -> Result<StoredOutput, ApiError> {
+        let tree = self.tree(hash).await?;
         let store = self.store.clone();
         let file = match (tree.single_name(), path) {
             (Some(single), None) => Some(single.to_owned()),
@@ -116,7 +129,7 @@ impl Service {
             (None, None) => None,
         };
         let Some(file) = file else {
-            let (entries, times) = self.dated(tree).await.map_err(lost)?;
+            let (entries, times) = self.dated(tree).await?;
             let content = Content::Archive { entries, times, modified };
             return Ok(StoredOutput { file_name: format!("{name}.tar"), hash, size: None, content, store });
         };
@@ -126,12 +139,12 @@ impl Service {
                 let file_name = file.rsplit('/').next().unwrap_or_default().to_owned();
                 Ok(StoredOutput { file_name, hash, size: Some(size), content: Content::File(chunks), store })
             }
-            _ => Err(ApiError::NoOutputFile { name: name.clone(), path: file }),
+            _ => Err(ApiError::NoOutputFile { name: name.to_owned(), path: file }),
         }
     }
 
     /// Reads the list of files of an output.
-    async fn tree(&self, manifest: BlobId) -> Result<Tree, StoreError> {
+    pub(super) async fn tree(&self, manifest: BlobId) -> Result<Tree, StoreError> {
         let bad = |error: BadTree| StoreError::Damaged {
             key: manifest.store_key(),
             reason: format!("no manifest: {error}"),
@@ -151,7 +164,10 @@ impl Service {
     }
 
     /// The entries of a directory and their times, without the file that contains the times.
-    async fn dated(&self, tree: Tree) -> Result<(Vec<Entry>, BTreeMap<String, Modified>), StoreError> {
+    pub(super) async fn dated(
+        &self,
+        tree: Tree,
+    ) -> Result<(Vec<Entry>, BTreeMap<String, Modified>), StoreError> {
         let file = tree.entries.iter().find(|entry| tree.has_times() && entry.path == times::NAME);
         let chunks = file.and_then(|file| match &file.kind {
             EntryKind::File { chunks, .. } => Some(chunks.clone()),

@@ -12,6 +12,7 @@ use muster_core::job_file::SpecBytes;
 use muster_core::model::blob::BlobId;
 use muster_core::model::ids::{JobId, TaskNo, WorkerId};
 use muster_core::model::job::IndexState;
+use muster_core::model::task_artifacts::ARTIFACTS_VARIABLE;
 use muster_core::model::time::{Stamp, Wall};
 use muster_core::reply::Reply;
 use muster_core::scheduler::cost_forecast::forecast;
@@ -37,8 +38,13 @@ impl Service {
         let check =
             self.checker(job, format, params, Some(BlobId([0; 32])), (self.run_facts(&request), true));
         let checked = tokio::task::spawn_blocking(check).await;
-        let spec = checked.map_err(|error| ApiError::Stopped(error.to_string()))??.spec;
+        let mut spec = checked.map_err(|error| ApiError::Stopped(error.to_string()))??.spec;
         self.forward.read(|state| check_queue(state, &spec.queue))?;
+        // The inputs must exist, but the copy of the state below has no artifacts.
+        self.pin_artifacts(&request, &mut spec).await?;
+        for common in &mut spec.commons {
+            common.env.remove(ARTIFACTS_VARIABLE);
+        }
         self.refuse_impossible(&spec)?;
         let forecast_micro_usd = self.forecast(&spec);
         let (mut copy, tick) = self.forward.read_now(|state, now| (state.for_admission(), now));

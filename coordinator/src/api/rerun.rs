@@ -9,7 +9,7 @@ use crate::store_retention::is_complete;
 use crate::util::clock::wall_ms;
 use muster_core::api_types::{AffectedDoc, RerunDoc};
 use muster_core::command::Request;
-use muster_core::job_file::{SpecBytes, render_artifacts, with_params};
+use muster_core::job_file::{SpecBytes, with_params};
 use muster_core::model::blob::BlobId;
 use muster_core::model::ids::TaskNo;
 use muster_core::model::job::TaskOutcome;
@@ -75,8 +75,7 @@ impl Service {
         }
         let namespace = self.forward.read(|state| state.access().namespace_of(&spec.queue).to_owned());
         spec.commons.iter_mut().for_each(|task| task.set_secrets_namespace(&namespace));
-        let artifacts = render_artifacts(&spec, &namespace).map_err(Rejection::Artifact)?;
-        spec.set_artifacts(&artifacts);
+        self.pin_artifacts(&request, &mut spec).await?;
         // 2. Compare the files.
         spec.workdir = asked.workdir.or(spec.workdir);
         if let Some(workdir) = spec.workdir.filter(|_| asked.workdir.is_none())

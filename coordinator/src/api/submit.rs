@@ -146,7 +146,8 @@ impl Service {
                 return Err(ApiError::NoWorkdir);
             }
         }
-        if self.resolve_code(&mut resolved).await? {
+        let is_pinned = self.pin_artifacts(&request, &mut resolved).await?;
+        if self.resolve_code(&mut resolved).await? || is_pinned {
             bytes = SpecBytes::encode(&resolved);
         }
         self.check_contracts(&resolved).await?;

@@ -15,6 +15,7 @@ mod signals_test;
 use crate::api::drill::Drills;
 use crate::api::estimates::Forecasts;
 use crate::api::grpc::access::AccessCalls;
+use crate::api::grpc::artifacts::ArtifactCalls;
 use crate::api::grpc::definitions::DefinitionCalls;
 use crate::api::grpc::enter::TaskCalls;
 use crate::api::grpc::health::Probes;
@@ -503,6 +504,7 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
         .add_service(DefinitionCalls::server(service.clone()))
         .add_service(QueueCalls::server(service.clone()))
         .add_service(RerunCalls::server(service.clone()))
+        .add_service(ArtifactCalls::server(service.clone()))
         .add_service(ReservationCalls::server(service.clone()))
         .add_service(UsageCalls::server(service.clone()))
         .add_service(Grpc::server(service));

@@ -6,9 +6,11 @@ use super::step::Leader;
 use super::terms;
 use crate::model::attempt::Attempt;
 use crate::model::ids::Token;
-use crate::model::job_spec::{CheckpointSpec, Run, SUBMITTER_VARIABLE, TaskCommon};
+use crate::model::job_spec::{CheckpointSpec, OutputSpec, Run, SUBMITTER_VARIABLE, TaskCommon};
 use crate::model::placement::Share;
+use crate::model::reuse::WITHOUT_TIMES;
 use crate::model::slurm::SlurmProcess;
+use crate::model::task_artifacts::ARTIFACTS_VARIABLE;
 use crate::spot::effective_every;
 use crate::state::LiveDelta;
 
@@ -41,6 +43,20 @@ impl Leader {
             Run::Exec(words) => (None, words.iter().map(str::to_owned).collect()),
         };
         let mut env = rendered.env;
+        // The worker needs the variable only for objects in buckets.
+        let artifacts = common.artifacts().unwrap_or_default();
+        if artifacts.inputs.iter().all(|input| input.manifest().is_some()) {
+            env.remove(ARTIFACTS_VARIABLE);
+        }
+        // Without the times of its files, equal content is recognised and adds no version.
+        let path = |output: &OutputSpec| {
+            let is_published = artifacts.outputs.iter().any(|published| *published.output == *output.name);
+            if is_published {
+                format!("{WITHOUT_TIMES}{}", output.path)
+            } else {
+                common.ordered_path(&output.name, &output.path)
+            }
+        };
         if spec.compat_slurm {
             let (job, position, workers) = (at.job, at.index, attempt.seats.len());
             let restarts = attempt.number - 1;
@@ -74,7 +90,7 @@ impl Leader {
                 .outputs()
                 .iter()
                 .filter(|_| rank == 0)
-                .map(|o| (o.name.to_string(), common.ordered_path(&o.name, &o.path)))
+                .map(|o| (o.name.to_string(), path(o)))
                 .collect(),
             restart_count: attempt.number - 1,
             resume: resume(live, rank)?,

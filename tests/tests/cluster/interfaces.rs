@@ -122,7 +122,9 @@ fn rest_calls_refuse_unknown_parameters_and_fields_by_name() {
             assert!(refused.status == 400 && is_named, "{method} {path}: {}", refused.text());
         }
         // An archive has no fields.
-        if method != "GET" && operation["operationId"] != "uploadWorkdir" {
+        if method != "GET"
+            && !["uploadWorkdir", "uploadArtifact"].iter().any(|call| operation["operationId"] == *call)
+        {
             let sent = ask(&cluster, &method, &path).body("application/json", r#"{"no_such_name": 1}"#);
             let refused = sent.send();
             let is_named = refused.text().contains("no_such_name");
@@ -248,6 +250,7 @@ fn rest_documents_have_only_declared_fields() {
         let names: Vec<&str> = parameters.filter_map(|parameter| parameter["name"].as_str()).collect();
         let query = match names.as_slice() {
             ["job"] => "?job=1",
+            ["name", "namespace"] => "?name=1.fit%5B0%5D.loss",
             names if names.contains(&"limit") => "?limit=1",
             _ => "",
         };

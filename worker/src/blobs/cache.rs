@@ -78,6 +78,12 @@ impl Cache {
         Ok(Self { dir, store, bytes_max, state: Mutex::new(state) })
     }
 
+    /// The store from which it downloads.
+    #[must_use]
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
     /// Places the tree `manifest` at `to`: a directory, or for a single file a directory that
     /// contains the file. Returns the path for the task.
     ///

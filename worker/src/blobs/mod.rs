@@ -34,7 +34,7 @@ pub use packed::Packed;
 pub use read::Source;
 pub use retry::{STORE_PATIENCE, outage_reason, patiently};
 pub use store::Store;
-pub use unpack::unpack;
+pub use unpack::{unpack, unpack_from};
 pub use upload::upload;
 pub use waiting::Waiting;
 pub use warning::Warning;

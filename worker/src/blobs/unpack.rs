@@ -37,6 +37,35 @@ pub async fn unpack(tree: &Tree, to: &Path, store: &Store) -> Result<(), BlobErr
     temporary.keep_as(to)
 }
 
+/// As [`unpack`], with the chunks of all files from `next`, in the order of the entries. A single file
+/// becomes `to` itself, and replaces a file there. Blocks.
+///
+/// # Errors
+/// That of `next`, or an error of the file system.
+pub fn unpack_from(
+    tree: &Tree,
+    to: &Path,
+    mut next: impl FnMut() -> Result<Bytes, BlobError>,
+) -> Result<(), BlobError> {
+    let temporary = Temporary::beside(to)?;
+    make_dirs(tree, &temporary.0)?;
+    for entry in &tree.entries {
+        let EntryKind::File { chunks, .. } = &entry.kind else { continue };
+        let path = temporary.0.join(&entry.path);
+        let mut file = create(&path)?;
+        for _ in chunks {
+            file.write_all(&next()?).map_err(BlobError::file("write", &path))?;
+        }
+        set_mode(&path, entry.mode)?;
+    }
+    if let Some(name) = tree.single_name() {
+        return std::fs::rename(temporary.0.join(name), to).map_err(BlobError::file("write", to));
+    }
+    make_links_and_modes(tree, &temporary.0)?;
+    times::restore(tree, &temporary.0)?;
+    temporary.keep_as(to)
+}
+
 /// As [`unpack`], for [`copy`]: the file of the times stays, and the times are not set.
 pub(super) async fn unpack_stored(tree: &Tree, to: &Path, store: &Store) -> Result<(), BlobError> {
     let temporary = Temporary::beside(to)?;

@@ -16,6 +16,7 @@ mod golden;
 mod gpu_cleanup;
 mod inventory;
 mod isolating;
+mod objects;
 mod pause;
 mod prepare;
 mod session_events;

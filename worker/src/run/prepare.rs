@@ -29,6 +29,7 @@ use muster_core::model::artifact::InputOrder;
 use muster_core::model::attempt::Outcome;
 use muster_core::model::container::{CONTAINER_VARIABLE, Runtime};
 use muster_core::model::placement::{Share, WHOLE};
+use muster_core::model::task_artifacts::ARTIFACTS_VARIABLE;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -81,7 +82,10 @@ struct Files {
 pub fn is_quick(order: &StartOrder) -> bool {
     let what = &order.launch;
     let has_files = what.workdir.is_some() || !what.inputs.is_empty() || what.resume.is_some();
-    !has_files && !secrets::are_needed(&what.env) && container_of(order).is_none()
+    !has_files
+        && !super::objects::are_needed(order)
+        && !secrets::are_needed(&what.env)
+        && container_of(order).is_none()
 }
 
 impl Preparer {
@@ -123,6 +127,7 @@ impl Preparer {
             let path = placed.map_err(|e| unplaced(&format!("input {}", input.name), &e))?;
             files.inputs.push((input.name.clone(), path));
         }
+        files.inputs.extend(self.place_objects(order, &dirs, cancel).await?);
         if let Some(resume) = &order.launch.resume {
             let to = dirs.resume();
             self.savers.fetch(order.token, order.at, resume, &to).await?;
@@ -199,7 +204,8 @@ impl Preparer {
         let host = account.as_ref().map(|account| login_of(&self.host, account, &root));
         let given = secrets::give(&what.env, files.secrets, &root, account.as_ref());
         let given = given.map_err(Outcome::Launch)?;
-        let is_hidden = |name: &str| name == CONTAINER_VARIABLE || name == CONTRACTS_VARIABLE;
+        let is_hidden =
+            |name: &str| [CONTAINER_VARIABLE, CONTRACTS_VARIABLE, ARTIFACTS_VARIABLE].contains(&name);
         let user = given.env.into_iter().filter(|(name, _)| !is_hidden(name)).collect();
         let (socket, tools) = if files.image.is_some() {
             (socket(), Some(PathBuf::from(Tools::path())))

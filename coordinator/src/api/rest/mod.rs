@@ -10,6 +10,7 @@
 
 mod accept;
 mod approvals;
+mod artifacts;
 mod as_text;
 mod autoscale;
 mod behind_proxy;
@@ -106,6 +107,7 @@ fn api() -> Api {
         logs::routes,
         outputs::routes,
         publish::routes,
+        artifacts::routes,
         workdirs::routes,
         checkpoints::routes,
         workers::routes,

@@ -211,6 +211,7 @@ const ABOUT: &str = "REST API of a Muster cluster. Every member accepts all call
 /// The groups of calls.
 const TAGS: &[(&str, &str)] = &[
     ("jobs", "Jobs, their tasks and their output"),
+    ("artifacts", "Collections of artifacts, outputs of jobs, and their lineage"),
     ("workers", "Machines and their devices"),
     ("scaling", "Pools and their desired number of workers, cost and budgets"),
     ("cluster", "Members, queues, health and metrics"),

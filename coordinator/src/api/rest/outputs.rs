@@ -1,6 +1,6 @@
 //! `/v1/jobs/{id}/outputs`: the stored outputs of a job, and their content.
 
-use super::super::outputs::OutputName;
+use super::super::outputs::{OutputName, StoredOutput};
 use super::super::service::Service;
 use super::super::views::OutputPage;
 use super::behind_proxy;
@@ -13,6 +13,8 @@ use super::operation::Operation;
 use super::page;
 use super::problem::Problem;
 use super::transfer::is_known;
+use crate::error::ApiError;
+use crate::store::StoreError;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::{
@@ -28,8 +30,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::ops::Range;
 
-const FILE: &str = "application/octet-stream";
-const ARCHIVE: &str = "application/x-tar";
+pub(super) const FILE: &str = "application/octet-stream";
+pub(super) const ARCHIVE: &str = "application/x-tar";
 
 /// The query of a list of outputs.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -109,9 +111,17 @@ async fn download(
     Query(asked): Query<Which>,
 ) -> Result<Response, Problem> {
     let wanted = OutputName { job: job_id(&id)?, task, index: asked.index, name, path: asked.path };
-    let stored = service.open_output(&wanted).await?;
+    send(service.open_output(&wanted).await?, &headers, |error| wanted.lost(error)).await
+}
+
+/// Sends the content, or the part that the headers request. `lost` describes an error of the store.
+pub(super) async fn send(
+    stored: StoredOutput,
+    headers: &HeaderMap,
+    lost: impl FnOnce(StoreError) -> ApiError,
+) -> Result<Response, Problem> {
     let tag = format!("\"{}\"", stored.hash);
-    if is_known(&headers, &tag) {
+    if is_known(headers, &tag) {
         return Ok(with(StatusCode::NOT_MODIFIED.into_response(), &[(ETAG, tag)]));
     }
     // 1. Find out which part is requested. Only files have parts.
@@ -143,7 +153,7 @@ async fn download(
     // 3. Send it. An error before the first byte is returned as a problem document. A later one
     // aborts the connection, so that clients do not mistake a part for the whole.
     let mut content = stored.read(part.unwrap_or(whole));
-    let first = content.next().await.transpose().map_err(|error| wanted.lost(error))?;
+    let first = content.next().await.transpose().map_err(lost)?;
     let body = Body::from_stream(stream::iter(first.map(Ok)).chain(content));
     Ok(with((status, body).into_response(), &described))
 }

@@ -70,6 +70,19 @@ pub(super) static RULES: &[Rule] = &[
     change(&["schedule run"], SUBMIT, &["Definitions/Submit", "POST /v1/definitions/{name}/submit"]),
     change(&["backfill"], SUBMIT, &["Definitions/Backfill", "POST /v1/definitions/{name}/backfill"]),
     change(&[], Needs::Signature, &["POST /v1/hooks/{name}"]),
+    // Artifacts.
+    read(&["artifact list"], VIEW, &["Artifacts/List", "GET /v1/artifacts"]),
+    read(&["artifact show"], VIEW, &["Artifacts/Show", "GET /v1/artifacts/info"]),
+    read(&["artifact get"], VIEW, &["Artifacts/Download", "GET /v1/artifacts/content"]),
+    read(&["lineage"], VIEW, &["Artifacts/Lineage", "GET /v1/lineage"]),
+    change(&["artifact put"], SUBMIT, &["Artifacts/Put", "PUT /v1/artifacts/content"]),
+    change(
+        &["artifact alias"],
+        SUBMIT,
+        &["Artifacts/Alias", "POST /v1/artifacts/alias", "POST /v1/artifacts/unalias"],
+    ),
+    change(&["artifact delete"], SUBMIT, &["Artifacts/Delete", "POST /v1/artifacts/delete"]),
+    change(&["artifact keep"], SUBMIT, &["Artifacts/Keep", "POST /v1/artifacts/keep"]),
     // Secrets. The jobs of a submitter can read all those of the namespace anyway.
     read(&["secret list"], SUBMIT, &["Secrets/List"]),
     change(&["secret set", "secret delete"], SUBMIT, &["Secrets/Set", "Secrets/Delete"]),

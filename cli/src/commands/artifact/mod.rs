@@ -1,0 +1,49 @@
+//! Verbs for artifacts: versions of collections, and outputs of jobs.
+
+mod change;
+mod get;
+pub mod lineage;
+mod list;
+mod put;
+mod show;
+
+use crate::args::Global;
+use crate::failure::Done;
+
+/// Lists, downloads and uploads results, and names their versions.
+///
+/// An artifact is an output of a job, as in 42.train.model, or a version of a collection, as in
+/// models/digits@3, models/digits@latest or models/digits@prod.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Example:\n  muster artifact get 42.train.model ./model")]
+pub struct Args {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Verb {
+    List(list::Args),
+    Show(show::Args),
+    Get(get::Args),
+    Put(put::Args),
+    Alias(change::AliasArgs),
+    Delete(change::DeleteArgs),
+    Keep(change::KeepArgs),
+}
+
+impl Args {
+    /// # Errors
+    /// The verb fails.
+    pub async fn run(self, global: &Global) -> Done {
+        match self.verb {
+            Verb::List(args) => args.run(global).await,
+            Verb::Show(args) => args.run(global).await,
+            Verb::Get(args) => args.run(global).await,
+            Verb::Put(args) => args.run(global).await,
+            Verb::Alias(args) => args.run(global).await,
+            Verb::Delete(args) => args.run(global).await,
+            Verb::Keep(args) => args.run(global).await,
+        }
+    }
+}

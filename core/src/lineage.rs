@@ -1,0 +1,190 @@
+//! Lineage: the graph in which data flows from artifacts to tasks, from tasks to their outputs, and from
+//! outputs to the versions that they became. It is built on demand from the specifications of the jobs in
+//! memory and from what each version records, so the part that leads to a version outlives its jobs.
+//!
+//! An array is one task, and its outputs are one node.
+
+use crate::api_types::{LineageDoc, LineageEdgeDoc, LineageNodeDoc};
+use crate::model::artifact_name::ArtifactName;
+use crate::model::catalog::{CollectionId, Version};
+use crate::model::ids::JobId;
+use crate::model::job_spec::JobSpec;
+use crate::state::State;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+/// Maximum number of nodes of the root, and in each of the two directions.
+pub const NODES_MAX: usize = 1_000;
+
+/// What a lineage starts from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Root {
+    /// As in `models/digits@3`.
+    Version(String),
+    /// The URL of an object.
+    Object(String),
+    Job(JobId),
+    Task(JobId, String),
+    Output(JobId, String, String),
+}
+
+/// The jobs and versions of a namespace.
+#[derive(Debug, Clone, Default)]
+pub struct Sources {
+    pub jobs: BTreeMap<JobId, Arc<JobSpec>>,
+    versions: Vec<(String, u64, Arc<Version>)>,
+}
+
+impl Sources {
+    /// Takes them from the state, so that the graph can be built without it.
+    #[must_use]
+    pub fn of(state: &State, namespace: &str) -> Self {
+        let jobs = state.jobs().filter(|job| state.access().namespace_of(&job.spec.queue) == namespace);
+        let versions = state.catalog().versions().range((CollectionId::new(namespace, ""), 0)..);
+        let versions = versions.take_while(|((id, _), _)| id.namespace == namespace);
+        Self {
+            jobs: jobs.map(|job| (job.id, job.spec.clone())).collect(),
+            versions: versions
+                .map(|((id, number), found)| (id.name.clone(), *number, found.clone()))
+                .collect(),
+        }
+    }
+
+    /// The nodes upstream and downstream of `root`, without their states and aliases.
+    #[must_use]
+    pub fn lineage(&self, root: &Root) -> LineageDoc {
+        let (name, job) = match root {
+            Root::Version(name) | Root::Object(name) => (name.clone(), None),
+            Root::Job(job) => (job.to_string(), Some(*job)),
+            Root::Task(job, task) => (format!("{job}.{task}"), Some(*job)),
+            Root::Output(job, task, output) => (format!("{job}.{task}.{output}"), Some(*job)),
+        };
+        let graph = self.graph(job);
+        let first: Vec<String> = match root {
+            Root::Job(job) => {
+                let tasks = self.jobs.get(job).into_iter().flat_map(|spec| &spec.tasks);
+                tasks.take(NODES_MAX + 1).map(|task| format!("{job}.{}", task.name)).collect()
+            }
+            _ => vec![name.clone()],
+        };
+        let mut truncated = first.len() > NODES_MAX;
+        let first = &first[..first.len().min(NODES_MAX)];
+        let mut depths: BTreeMap<&str, i32> = first.iter().map(|id| (id.as_str(), 0)).collect();
+        // Downstream comes first, so that the outputs of a job are not counted as its inputs.
+        truncated |= walk(&graph.after, first, 1, &mut depths);
+        truncated |= walk(&graph.before, first, -1, &mut depths);
+        let mut edges = Vec::new();
+        for from in depths.keys() {
+            let listed =
+                graph.after.get(*from).into_iter().flatten().filter(|to| depths.contains_key(to.as_str()));
+            edges.extend(listed.map(|to| LineageEdgeDoc { from: (*from).to_owned(), to: to.clone() }));
+        }
+        let mut nodes: Vec<LineageNodeDoc> =
+            depths.iter().map(|(id, depth)| graph.node(id, *depth)).collect();
+        nodes.sort_by_key(|node| node.depth);
+        LineageDoc { root: name, namespace: String::new(), nodes, edges, truncated }
+    }
+
+    /// The graph of all versions, of the job `root`, and of the jobs that are connected with others.
+    fn graph(&self, root: Option<JobId>) -> Graph {
+        let mut graph = Graph::default();
+        let mut wanted: BTreeSet<JobId> = root.into_iter().collect();
+        for (id, spec) in self.jobs.iter().filter(|(_, spec)| spec.uses_catalog()) {
+            wanted.insert(*id);
+            for task in &spec.tasks {
+                for input in spec.common(task).pinned_inputs() {
+                    wanted.extend(graph.read(&input.reference, format!("{id}.{}", task.name)));
+                }
+            }
+        }
+        for (collection, number, version) in &self.versions {
+            let Some(origin) = &version.origin else { continue };
+            let (job, task) = (origin.job, &origin.task);
+            graph.names.insert(job, origin.job_name.clone());
+            graph.read(&format!("{job}.{task}.{}", origin.output), format!("{collection}@{number}"));
+            for input in &origin.inputs {
+                wanted.extend(graph.read(&input.reference, format!("{job}.{}", input.task)));
+            }
+        }
+        for (id, spec) in wanted.iter().filter_map(|id| self.jobs.get_key_value(id)) {
+            graph.names.insert(*id, spec.name.clone());
+            for task in &spec.tasks {
+                let node = format!("{id}.{}", task.name);
+                for output in task.outputs() {
+                    graph.add(node.clone(), format!("{node}.{}", output.name));
+                }
+                for input in task.inputs() {
+                    let producer = &spec.tasks[input.task.0 as usize].name;
+                    graph.add(format!("{id}.{producer}.{}", input.output), node.clone());
+                }
+            }
+        }
+        graph
+    }
+}
+
+type Edges = BTreeMap<String, BTreeSet<String>>;
+
+#[derive(Default)]
+struct Graph {
+    after: Edges,
+    before: Edges,
+    names: BTreeMap<JobId, String>,
+}
+
+impl Graph {
+    fn add(&mut self, from: String, to: String) {
+        self.after.entry(from.clone()).or_default().insert(to.clone());
+        self.before.entry(to).or_default().insert(from);
+    }
+
+    /// Adds an edge from an artifact. For an output, also adds its task, and returns its job.
+    fn read(&mut self, reference: &str, to: String) -> Option<JobId> {
+        let Ok(ArtifactName::Output { job, task, output, .. }) = ArtifactName::parse(reference) else {
+            self.add(reference.to_owned(), to);
+            return None;
+        };
+        let node = format!("{job}.{task}.{output}");
+        self.add(format!("{job}.{task}"), node.clone());
+        self.add(node, to);
+        Some(JobId(job))
+    }
+
+    fn node(&self, id: &str, depth: i32) -> LineageNodeDoc {
+        let job: Option<u64> = id.split_once('.').and_then(|(job, _)| job.parse().ok());
+        let kind = match job {
+            Some(_) if id.matches('.').count() == 1 => "task",
+            Some(_) => "output",
+            None if id.contains("://") => "object",
+            None => "version",
+        };
+        let job_name = job.and_then(|job| self.names.get(&JobId(job)).cloned());
+        LineageNodeDoc {
+            id: id.to_owned(),
+            kind: kind.to_owned(),
+            depth,
+            job,
+            job_name,
+            ..Default::default()
+        }
+    }
+}
+
+/// Adds the nearest nodes in one direction. Returns whether there are more.
+fn walk<'a>(edges: &'a Edges, first: &'a [String], step: i32, depths: &mut BTreeMap<&'a str, i32>) -> bool {
+    let mut seen: BTreeSet<&str> = first.iter().map(String::as_str).collect();
+    let mut work: VecDeque<(&str, i32)> = first.iter().map(|id| (id.as_str(), 0)).collect();
+    while let Some((id, depth)) = work.pop_front() {
+        for next in edges.get(id).into_iter().flatten() {
+            if !seen.insert(next.as_str()) {
+                continue;
+            }
+            if seen.len() > first.len() + NODES_MAX {
+                return true;
+            }
+            depths.entry(next.as_str()).or_insert(depth + step);
+            work.push_back((next.as_str(), depth + step));
+        }
+    }
+    false
+}
