@@ -80,6 +80,9 @@ impl World {
         self.clients.ops[op].tries += 1;
         let tries = self.clients.ops[op].tries;
         let via = self.clients.rng.index(MEMBERS);
+        if tries == 1 {
+            self.curators.pin(&self.members[via].state, &mut self.clients.ops[op].command);
+        }
         let delay = self.network.delay();
         self.at(delay, Event::Call { op, via });
         if self.clients.rng.chance(self.network.duplicate_permille) {
@@ -99,6 +102,7 @@ impl World {
             let mut entry = self.accounts.entry(&[op], vec![command], &self.oracle.audited.rows);
             entry.extend(self.queue_admins.change());
             entry.extend(self.reservers.change(&self.members[leader].state));
+            entry.extend(self.curators.change(&self.members[leader].state));
             entry.extend(self.secret_admins.change(&self.members[leader].state));
             self.propose(leader, entry, Origin::Client { op, via });
         }

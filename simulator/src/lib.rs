@@ -10,6 +10,7 @@
 
 mod accounts;
 mod cache;
+mod catalog;
 mod clients;
 mod cloud;
 mod disks;

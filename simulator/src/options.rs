@@ -59,6 +59,8 @@ pub struct Options {
     pub full_disks: bool,
     /// Most jobs repeat an earlier one, with cached tasks.
     pub cached: bool,
+    /// Jobs publish and read versions of collections, which users change.
+    pub publishing: bool,
     /// The options were created by [`Options::hostile`].
     pub hostile: bool,
     /// The bug to plant.
@@ -91,6 +93,7 @@ impl Options {
             long_leases: Rng::new(seed, "leases").chance(300),
             full_disks: Rng::new(seed, "full disks").chance(300),
             cached: Rng::new(seed, "cached").chance(200),
+            publishing: Rng::new(seed, "publishing").chance(250),
             hostile: false,
             plant: None,
         }
@@ -131,7 +134,8 @@ impl Options {
     pub fn planted(seed: u64, plant: Plant) -> Self {
         let cloud = plant.invariant() == "I13";
         let cached = plant.invariant() == "I25";
-        let plain = Self { plant: Some(plant), full_disks: false, cached, ..Self::hostile(seed) };
+        let publishing = plant.invariant() == "I24";
+        let plain = Self { plant: Some(plant), full_disks: false, cached, publishing, ..Self::hostile(seed) };
         if cloud { plain.clouded(true) } else { Self { cloud, ..plain } }
     }
 }

@@ -64,6 +64,7 @@ pub struct Oracle {
     pub leaving: invariants::i13_scale_in::Leaving,
     pub tried: invariants::i22_blame::Tried,
     pub audited: invariants::i23_audit::Audited,
+    pub published: invariants::i24_artifacts::Published,
     pub results: invariants::i25_cache::Results,
     pub ended: BTreeSet<Token>,
     pub succeeded: BTreeMap<IndexRef, Token>,
@@ -215,6 +216,7 @@ impl World {
             }
         }
         invariants::i25_cache::on_applied(self, m, command);
+        invariants::i24_artifacts::on_applied(self, m, command, applied);
         invariants::i21_ledger::on_applied(self, m, command);
         invariants::i22_blame::on_applied(self, m, command);
         invariants::i23_audit::on_applied(self, command, applied);

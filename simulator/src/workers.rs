@@ -479,6 +479,6 @@ fn falls_off(uuid: &str) -> bool {
     uuid.ends_with(['0', '2'])
 }
 
-fn artifact(token: Token) -> Artifact {
+pub(crate) fn artifact(token: Token) -> Artifact {
     Artifact { name: "out".to_owned(), manifest: BlobId::of(&token.0.to_be_bytes()), size: token.0 }
 }

@@ -3,6 +3,7 @@
 //! neighbouring file documents its model.
 
 use crate::accounts::Accounts;
+use crate::catalog::Curators;
 use crate::clients::Clients;
 use crate::cloud::Cloud;
 use crate::disks::Disks;
@@ -63,6 +64,7 @@ pub struct World {
     pub(crate) accounts: Accounts,
     pub(crate) queue_admins: QueueAdmins,
     pub(crate) reservers: Reservers,
+    pub(crate) curators: Curators,
     pub(crate) secret_admins: SecretAdmins,
     pub(crate) reads: Reads,
     pub(crate) faults: Faults,
@@ -98,6 +100,7 @@ impl World {
             accounts: Accounts::new(options.seed),
             queue_admins: QueueAdmins::new(options.seed),
             reservers: Reservers::new(options.seed),
+            curators: Curators::new(&options),
             secret_admins: SecretAdmins::new(options.seed),
             reads: Reads::default(),
             faults: Faults::new(&options),

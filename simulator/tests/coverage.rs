@@ -18,6 +18,8 @@ fn workload_reaches_every_command_and_cause() {
         "ResolveWhen",
         "Cache",
         "Reused",
+        "ChangeCatalog",
+        "VersionDeleted",
         "ApplyPlan",
         "Reports",
         "Register",

@@ -22,6 +22,8 @@ mod cache;
 mod cache_test;
 mod catalog;
 #[cfg(test)]
+mod catalog_test;
+#[cfg(test)]
 mod checkpoint_test;
 mod cluster_events;
 #[cfg(test)]

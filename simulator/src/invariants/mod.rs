@@ -14,6 +14,7 @@ pub mod i20_clock;
 pub mod i21_ledger;
 pub mod i22_blame;
 pub mod i23_audit;
+pub mod i24_artifacts;
 pub mod i25_cache;
 pub mod i2_results;
 pub mod i3_one_process;

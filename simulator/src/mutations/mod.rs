@@ -8,6 +8,7 @@
 //! users, their tokens and secrets.
 
 mod accounts;
+mod catalog;
 mod checkpoint;
 mod hunt;
 mod leader;
@@ -94,6 +95,8 @@ pub enum Plant {
     ForgetsQuotas,
     ForgetsReservations,
     InvertsPriorities,
+    ForgetsReaders,
+    PublishesStale,
     IgnoresEnvironment,
 }
 
@@ -304,6 +307,8 @@ const TABLE: &[(Plant, &str, &str, &str)] = &[
         "leader and state keep no worker for a reservation",
     ),
     (Plant::InvertsPriorities, "inverts-priorities", "I6", "tasks preempt those with a higher priority"),
+    (Plant::ForgetsReaders, "forgets-readers", "I24", "retention does not see the inputs of unfinished jobs"),
+    (Plant::PublishesStale, "publishes-stale", "I24", "the output of an earlier attempt is published"),
     (Plant::IgnoresEnvironment, "ignores-environment", "I25", "the key of a result lacks the environment"),
 ];
 

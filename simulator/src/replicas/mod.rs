@@ -381,7 +381,8 @@ impl World {
         let mut replies = Vec::with_capacity(batch.commands.len());
         let mut changes = Changes::default();
         for command in &batch.commands {
-            let (stamp, command) = self.plant_in_entry(m, batch.stamp, command);
+            let (stamp, mut command) = self.plant_in_entry(m, batch.stamp, command);
+            self.plant_in_catalog(m, &mut command);
             let entry = Entry { index, stamp, command: &command };
             self.plant_before_apply(m, entry);
             let is_first = index > self.oracle.applied;
