@@ -6,6 +6,7 @@
 #   scripts/python-env.sh           examples/digits, for the demo and `make test`
 #   scripts/python-env.sh moto      the AWS emulator for tests of the store and the drivers (S3, Auto Scaling)
 #   scripts/python-env.sh api       tools that test the REST API against its OpenAPI document
+#   scripts/python-env.sh lineage   the reference client of OpenLineage, for `make test`
 #   scripts/python-env.sh clients   the generator of the Python client, for `make test`
 #   scripts/python-env.sh generator the generator of other clients, for `make test-clients`
 #   scripts/python-env.sh airflow   Airflow, for `make test-clients`
@@ -33,6 +34,11 @@ api)
     venv="$MUSTER_CACHE/venv-api"
     requirements=(tests/rest/requirements.txt)
     what="schemathesis and openapi-spec-validator for tests of the REST API into $venv (about 90 MB, once)"
+    ;;
+lineage)
+    venv="$MUSTER_CACHE/venv-lineage"
+    requirements=(tests/lineage/requirements.txt)
+    what="openlineage-python into $venv (about 30 MB, once)"
     ;;
 clients)
     venv="$MUSTER_CACHE/venv-clients"
@@ -71,7 +77,7 @@ torch)
     ;;
 *)
     echo "error: unknown environment \"$1\"" >&2
-    echo "hint: scripts/python-env.sh [digits|moto|api|ansible|clients|generator|airflow|k8s|pytest|torch]" >&2
+    echo "hint: scripts/python-env.sh [digits|moto|api|ansible|clients|generator|airflow|k8s|lineage|pytest|torch]" >&2
     exit 2
     ;;
 esac

@@ -18,6 +18,8 @@ export MUSTER_MOTO
 MUSTER_API_CHECKS="$(scripts/python-env.sh api)" || MUSTER_API_CHECKS=""
 MUSTER_PROMTOOL="$(scripts/promtool.sh)" || MUSTER_PROMTOOL=""
 export MUSTER_API_CHECKS MUSTER_PROMTOOL
+MUSTER_OPENLINEAGE="$(scripts/python-env.sh lineage)" || MUSTER_OPENLINEAGE=""
+export MUSTER_OPENLINEAGE
 # An identity provider, for tests of logins.
 MUSTER_OIDC="$(scripts/node-env.sh oidc)" || MUSTER_OIDC=""
 export MUSTER_OIDC

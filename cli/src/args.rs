@@ -4,7 +4,7 @@ use crate::commands::enter;
 use crate::commands::{
     artifact, audit, auth, autoscale, bench, budget, checkpoint, cluster, context, cost, daemon, dashboard,
     definition, doctor, drill, events, gpus, job, login, logout, meta, notify, pool, queue, quota,
-    reservation, role, secret, store, support_bundle, token, top, user, worker,
+    reservation, role, secret, slo, store, support_bundle, token, top, user, worker,
 };
 use crate::failure::Failure;
 use crate::usage_errors::{self, context_text};
@@ -92,6 +92,7 @@ pub enum Command {
     Cluster(cluster::Args),
     Events(events::Args),
     Notify(notify::Args),
+    Slo(slo::Args),
     Doctor(doctor::Args),
     Drill(drill::Args),
     SupportBundle(support_bundle::Args),

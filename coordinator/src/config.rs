@@ -3,7 +3,7 @@
 
 use crate::autoscale::pool_config::{PoolsConfig, PoolsError};
 use crate::limits::LimitsConfig;
-use crate::notify::NotifyConfig;
+use crate::notify::{LineageConfig, NotifyConfig};
 use crate::secret_source::{SecretsConfig, SecretsConfigError};
 use crate::security::authority::Files;
 use crate::security::oidc::{self, OidcError, ProviderConfig};
@@ -127,6 +127,9 @@ pub struct CoordinatorConfig {
     /// How notifications are sent.
     #[serde(skip)]
     pub notify: NotifyConfig,
+    /// Where OpenLineage events are sent.
+    #[serde(skip)]
+    pub lineage: LineageConfig,
 }
 
 impl Default for CoordinatorConfig {
@@ -159,6 +162,7 @@ impl Default for CoordinatorConfig {
             limits: LimitsConfig::default(),
             secrets: SecretsConfig::default(),
             notify: NotifyConfig::default(),
+            lineage: LineageConfig::default(),
         }
     }
 }
@@ -331,7 +335,9 @@ impl CoordinatorConfig {
             faults.extend(self.traces.endpoint.clone().map(ConfigError::BadTraces));
         }
         faults.extend(self.limits.faults());
-        faults.extend(self.notify.faults().into_iter().map(ConfigError::BadNotify));
+        faults.extend(
+            self.notify.faults().into_iter().chain(self.lineage.faults()).map(ConfigError::BadNotify),
+        );
         faults.extend(self.pools.faults().into_iter().map(ConfigError::from));
         faults.extend(self.secrets.faults().into_iter().map(ConfigError::from));
         faults.extend(oidc::faults(&self.oidc).into_iter().map(ConfigError::from));

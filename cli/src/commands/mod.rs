@@ -34,6 +34,7 @@ pub mod reservation;
 pub mod role;
 pub mod secret;
 pub mod shim;
+pub mod slo;
 pub mod slurm_step;
 pub mod store;
 pub mod support_bundle;
@@ -102,6 +103,7 @@ fn perform(command: Command, global: &Global) -> Done {
         Command::Approve(args) => block_on(args.run(global)),
         Command::Reject(args) => block_on(args.run(global)),
         Command::Notify(args) => block_on(args.run(global)),
+        Command::Slo(args) => block_on(args.run(global)),
         Command::Workers(args) => block_on(args.run(global)),
         Command::Checkpoint(args) => args.run(global),
         Command::Artifact(args) => block_on(args.run(global)),

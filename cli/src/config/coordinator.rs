@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use muster_coordinator::autoscale::pool_config::{AutoscaleConfig, PoolConfig, PoolsConfig, QuotaConfig};
 use muster_coordinator::config::{ConfigError, CoordinatorConfig, StoreConfig};
 use muster_coordinator::limits::LimitsConfig;
-use muster_coordinator::notify::NotifyConfig;
+use muster_coordinator::notify::{LineageConfig, NotifyConfig};
 use muster_coordinator::secret_source::SecretsConfig;
 use muster_coordinator::security::oidc::{self, ProviderConfig, Providers};
 use muster_coordinator::traces::TracesConfig;
@@ -37,6 +37,7 @@ pub struct CoordinatorFile {
     pub limits: LimitsConfig,
     pub secrets: SecretsConfig,
     pub notify: NotifyConfig,
+    pub lineage: LineageConfig,
     pub health: HealthSection,
     pub idle: IdleSection,
     /// Pools that are scaled to demand.
@@ -130,6 +131,7 @@ impl Settings for CoordinatorFile {
         TRACES,
         SECRETS,
         NOTIFY,
+        LINEAGE,
         STORE,
         TLS,
         LOG,
@@ -293,6 +295,24 @@ const SECRETS: Section = Section {
     ],
 };
 
+const LINEAGE: Section = Section {
+    heading: None,
+    settings: &[
+        text("lineage.url", NO_FLAG)
+            .example("http://marquez:5000")
+            .help("Service that gets OpenLineage events; without a path, at `/api/v1/lineage`"),
+        text("lineage.api_key_file", NO_FLAG)
+            .example("/etc/muster/lineage-key")
+            .help("File with the API key of that service"),
+        text("lineage.file", NO_FLAG)
+            .example("/var/lib/muster/lineage.jsonl")
+            .help("File to which the leader appends OpenLineage events"),
+        text("lineage.namespace", NO_FLAG)
+            .example("muster://prod")
+            .help("Beginning of the OpenLineage namespaces; without it, `muster://` and the cluster's ID"),
+    ],
+};
+
 const NOTIFY: Section = Section {
     heading: None,
     settings: &[
@@ -352,6 +372,7 @@ impl CoordinatorFile {
             limits: self.limits.clone(),
             secrets: self.secrets.clone(),
             notify: self.notify.clone(),
+            lineage: self.lineage.clone(),
             ..self.coordinator.clone()
         };
         if let Some(name) = config.listen_name.take() {

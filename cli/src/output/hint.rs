@@ -49,6 +49,7 @@ const VERBS: &[&str] = &[
     "secret",
     "show",
     "signal",
+    "slo",
     "store",
     "submit",
     "token",

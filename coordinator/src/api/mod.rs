@@ -57,6 +57,7 @@ mod secure;
 pub mod service;
 mod shim_ends;
 pub mod signals;
+mod slo;
 pub mod stale;
 pub mod store;
 pub mod submit;

@@ -10,7 +10,7 @@ use muster_core::api_types::{
     DeliveriesDoc, DeliveryDoc, SubscriptionDoc, SubscriptionsDoc, WebhookSecretDoc, rfc3339,
 };
 use muster_core::command::{Command, Request};
-use muster_core::job_file::{NotifyFile, SpecBytes, SpecWarning};
+use muster_core::job_file::{NotifyFile, SpecBytes, SpecError, SpecWarning};
 use muster_core::model::access::{DEFAULT_NAMESPACE, Grant, Role};
 use muster_core::model::job_spec::{JobSpec, TaskCommon};
 use muster_core::model::name::is_name;
@@ -26,6 +26,12 @@ const USER_MAX: usize = 256;
 
 pub(super) fn forbidden(needed: impl Into<String>) -> ApiError {
     ApiError::Forbidden(Forbidden::current(needed.into()))
+}
+
+/// The error for settings that have the form of a part of a job file.
+pub(super) fn invalid(error: &SpecError) -> ApiError {
+    let hint = error.hint.as_ref().map_or_else(String::new, |hint| format!("; {hint}"));
+    ApiError::BadRequest(format!("{}{hint}", error.message))
 }
 
 pub(super) fn check_name(what: &str, name: &str) -> Result<(), ApiError> {
@@ -91,7 +97,7 @@ impl Service {
         spec: &mut JobSpec,
         bytes: &mut SpecBytes,
     ) -> Result<Option<SpecWarning>, ApiError> {
-        if spec.commons.iter().any(TaskCommon::needs_approval) {
+        if spec.commons.iter().any(TaskCommon::needs_approval) || !spec.objectives().is_empty() {
             require(&self.forward, NOTIFICATIONS).await?;
         }
         let (mut subscriptions, mut warning) = (spec.subscriptions(), None);
@@ -128,10 +134,7 @@ impl Service {
         check_name("name", &name)?;
         self.forward.catch_up().await?;
         let of = self.forward.read(|state| subscriber(state, &request, queue, user))?;
-        let mut new = new.map(|file| file.resolve("")).transpose().map_err(|error| {
-            let hint = error.hint.as_ref().map_or_else(String::new, |hint| format!("; {hint}"));
-            ApiError::BadRequest(format!("{}{hint}", error.message))
-        })?;
+        let mut new = new.map(|file| file.resolve("")).transpose().map_err(|error| invalid(&error))?;
         if let Some(new) = &mut new {
             self.admit_subscription(new)?;
             call::changes(format!("subscription {name} of {of}, {}", new.receiver));
@@ -235,6 +238,7 @@ impl Service {
 fn delivery_doc((id, delivery): (&u64, &Delivery), state: &str) -> DeliveryDoc {
     let (event, job) = match &delivery.message {
         Message::Event { event, .. } => (event.kind.as_str(), event.job),
+        Message::Lineage(event) => ("lineage", Some(event.job)),
     };
     DeliveryDoc {
         id: *id,

@@ -73,6 +73,7 @@ impl NotifyConfig {
     pub fn refusal(&self, receiver: &Receiver) -> Option<String> {
         match receiver {
             Receiver::Webhook(url) | Receiver::Slack(url) => url_refusal(url, self.allow_loopback),
+            Receiver::LineageHttp | Receiver::LineageFile => Some("it only gets lineage events".to_owned()),
             Receiver::Email(_) => {
                 let why = "the members have no SMTP server; an operator sets `notify.smtp_server`";
                 self.smtp().is_none().then(|| why.to_owned())

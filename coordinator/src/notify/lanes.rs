@@ -10,6 +10,7 @@ use futures::stream::FuturesUnordered;
 use muster_core::command::Command;
 use muster_core::model::notify::{Delivery, FailedTry, NotifyChange, Receiver};
 use muster_core::state::State;
+use muster_core::version::NOTIFICATIONS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -84,13 +85,19 @@ pub async fn run(forward: Forward, sender: Sender) {
     let mut looked = Instant::now();
     loop {
         if leads(&forward) {
+            let sinks = sender.sinks();
+            if forward.read(|state| {
+                state.version() >= NOTIFICATIONS && state.notifications().head().lineage != sinks
+            }) {
+                let _ = forward.one(command(NotifyChange::SetLineage(sinks))).await;
+            }
             let now = Instant::now();
             for receiver in forward.read(|state| lanes.start(state, now)) {
                 turns.push(turn(&forward, &sender, receiver));
             }
             if now.duration_since(looked) >= LOOK {
                 looked = now;
-                if forward.read_now(|state, tick| state.notifications().is_due(tick)) {
+                if forward.read_now(|state, tick| state.needs_look(tick)) {
                     // After an error, it is still due at the next look.
                     let _ = forward.one(command(NotifyChange::Look)).await;
                 }
@@ -146,6 +153,13 @@ async fn turn(forward: &Forward, sender: &Sender, receiver: Receiver) -> (Receiv
         if began.elapsed() >= TURN || !leads(forward) {
             break;
         }
+    }
+    if let Some(first) = delivered.first().copied()
+        && let Err(error) = sender.finish(&receiver).await
+    {
+        delivered.clear();
+        pause = Some(BACKOFF_MAX);
+        failed = Some(FailedTry { delivery: first, error: error.reason, is_final: false });
     }
     // Without the entry, the next turn would send the same messages.
     let tried = command(NotifyChange::Tried { delivered, failed });

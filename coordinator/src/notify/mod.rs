@@ -4,10 +4,12 @@
 mod config;
 mod lanes;
 mod message;
+mod open_lineage;
 mod sender;
 
 pub use config::NotifyConfig;
 pub(crate) use message::{Link, signing_key};
+pub use open_lineage::LineageConfig;
 
 use crate::forward::Forward;
 use crate::raft::Role;
@@ -16,13 +18,14 @@ use std::sync::Arc;
 
 /// Delivers until the member stops. `address` is that of this member. Returns the settings for the use cases.
 pub(crate) fn start(
-    config: &NotifyConfig,
+    (config, lineage): (&NotifyConfig, &LineageConfig),
     forward: &Forward,
     gate: &Gate,
     (address, has_tls): (&str, bool),
 ) -> Arc<NotifyConfig> {
     let (config, scheme) = (Arc::new(config.clone()), if has_tls { "https" } else { "http" });
-    let sender = sender::Sender::new(config.clone(), gate.clone(), &format!("{scheme}://{address}"));
+    let sender =
+        sender::Sender::new(config.clone(), lineage.clone(), gate.clone(), &format!("{scheme}://{address}"));
     let (mut status, deliver) = (forward.node().status(), lanes::run(forward.clone(), sender));
     let stopped = async move { drop(status.wait_for(|status| status.role == Role::Stopped).await) };
     tokio::spawn(async move {

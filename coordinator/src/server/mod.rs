@@ -441,7 +441,12 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
         gate: gate.clone(),
         guard: guard.clone(),
         secrets: task_secrets.clone(),
-        notify: crate::notify::start(&config.notify, &forward, &gate, (&advertised, serves_tls)),
+        notify: crate::notify::start(
+            (&config.notify, &config.lineage),
+            &forward,
+            &gate,
+            (&advertised, serves_tls),
+        ),
         requests: answered.clone(),
         telemetries: leader.telemetries().clone(),
         last_heard: last_heard.clone(),

@@ -19,6 +19,7 @@ use super::policy::{CheckpointFile, RetryFile, RuleFile, SpotFile};
 use super::request::ResourcesFile;
 use super::schema::{OutputMap, ParamMap, TextMap};
 use super::secrets::SecretsFile;
+use super::slo::SloFile;
 use super::timeout::TimeoutFile;
 use super::value::{NeedsFile, Ordered, RunFile, Texts, WorkdirFile, null_is_absent};
 use crate::contract::{DataFormat, SchemaSource};
@@ -83,6 +84,9 @@ pub struct JobFile {
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_absent")]
     #[schemars(with = "Option<Vec<NotifyFile>>")]
     pub notify: Vec<NotifyFile>,
+    /// Service level objectives for the runs of all jobs with this name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slo: Option<SloFile>,
     /// Files with tasks for `uses`, by a name: paths relative to the job file. `muster` reads them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "null_is_absent")]
     #[schemars(with = "Option<TextMap>")]

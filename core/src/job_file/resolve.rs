@@ -137,6 +137,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     }
     let unsupported = unsupported::scan(file);
     let subscriptions = super::notify::subscriptions(file, &mut faults);
+    let slo = super::slo::variable(file.slo.as_ref(), &mut faults);
 
     let run = run_facts(file, &mut faults);
     let mut resolver = Resolver::new(file, &run, faults);
@@ -171,6 +172,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     new_params::note_axes(file, &mut spec);
     cache::complete(&mut spec).map_err(|error| SpecErrors(vec![error]))?;
     spec.set_subscriptions(&subscriptions);
+    spec.env.extend(slo.map(|slo| (crate::model::slo::SLO_VARIABLE.to_owned(), slo)));
     let faults = when_trial::faults(&spec);
     if !faults.is_empty() {
         return Err(SpecErrors(faults));

@@ -5,10 +5,13 @@ use super::access::Grant;
 use super::ids::{JobId, TaskNo};
 use super::job_spec::{JobSpec, TaskCommon};
 use super::name::is_name;
+use super::open_lineage::{LineageEvent, LineageRun, LineageSinks};
+use super::slo::{Level, Objective, Pending, SLO_VARIABLE, SloId};
 use super::time::{Stamp, Tick};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 
 /// The variable of a job with its subscriptions as JSON, because released formats have no field for them.
 /// Tasks do not get it.
@@ -112,6 +115,9 @@ pub enum Receiver {
     Email(String),
     /// A name in `notify.programs` of the members.
     Program(String),
+    /// `lineage.url` and `lineage.file` of the members.
+    LineageHttp,
+    LineageFile,
 }
 
 impl Receiver {
@@ -133,6 +139,7 @@ impl Receiver {
             }
             Self::Email(address) => (!is_mail_address(address))
                 .then(|| format!("{address:?} is not one e-mail address such as ann@example.org")),
+            Self::LineageHttp | Self::LineageFile => None,
             Self::Program(name) => (!is_name(name)).then(|| {
                 format!("{name:?} is not the name of a program in `notify.programs` of the members")
             }),
@@ -165,6 +172,8 @@ impl fmt::Display for Receiver {
             Self::Slack(url) => write!(f, "slack {}", origin(url).unwrap_or_default()),
             Self::Email(address) => write!(f, "email {address}"),
             Self::Program(name) => write!(f, "program {name}"),
+            Self::LineageHttp => f.write_str("lineage.url"),
+            Self::LineageFile => f.write_str("lineage.file"),
         }
     }
 }
@@ -214,7 +223,11 @@ pub struct Subscribed {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
     /// `has_link`: whether the receiver gets a link that answers the approval.
-    Event { event: Box<JobEvent>, has_link: bool },
+    Event {
+        event: Box<JobEvent>,
+        has_link: bool,
+    },
+    Lineage(Arc<LineageEvent>),
 }
 
 impl Message {
@@ -223,6 +236,7 @@ impl Message {
     pub fn queue(&self) -> &str {
         match self {
             Self::Event { event, .. } => &event.queue,
+            Self::Lineage(event) => &event.queue,
         }
     }
 }
@@ -246,6 +260,8 @@ pub struct NotifyHead {
     /// Deliveries that were accepted, and those that were given up.
     pub delivered: u64,
     pub failed: u64,
+    pub lineage: LineageSinks,
+    pub last_run: u64,
 }
 
 /// A try that failed.
@@ -270,6 +286,10 @@ pub enum NotifyChange {
     Look,
     /// Answers an approval. With `asked`, only the request with this event number.
     Answer { job: JobId, task: TaskNo, asked: Option<u64>, approves: bool, comment: String },
+    /// Follows the configuration of the leader.
+    SetLineage(LineageSinks),
+    /// Replaces the objectives of a service level. Without any, it is deleted.
+    SetLevel { of: SloId, objectives: Vec<Objective> },
 }
 
 /// Key of a row.
@@ -282,6 +302,11 @@ pub enum NotifyKey {
     /// When the next `waiting_long` of a job is due.
     Due(JobId),
     Gate(JobId, TaskNo),
+    /// The open lineage run of a job or its task.
+    Run(JobId, Option<TaskNo>),
+    Level(SloId),
+    /// What service levels still measure of a job.
+    Pending(JobId),
 }
 
 /// Value of a row.
@@ -292,6 +317,9 @@ pub enum NotifyRow {
     Delivery(Delivery),
     Due(Tick),
     Gate(super::approval::Gate),
+    Run(LineageRun),
+    Level(Level),
+    Pending(Vec<Pending>),
 }
 
 impl JobSpec {
@@ -318,7 +346,7 @@ impl JobSpec {
 /// Whether the variable of a specification is only for the members.
 #[must_use]
 pub fn is_for_members(variable: &str) -> bool {
-    [NOTIFY_VARIABLE, super::approval::APPROVE_VARIABLE].contains(&variable)
+    [NOTIFY_VARIABLE, super::approval::APPROVE_VARIABLE, SLO_VARIABLE].contains(&variable)
 }
 
 #[cfg(test)]

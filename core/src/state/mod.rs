@@ -53,6 +53,8 @@ mod member_test;
 mod notice_test;
 mod notify;
 #[cfg(test)]
+mod notify_test;
+#[cfg(test)]
 mod outage_test;
 mod publish;
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! The rows of notifications: subscriptions, the outbox, and requests for approval. `apply/notify.rs` fills
-//! them.
+//! The rows of notifications: subscriptions, the outbox, requests for approval, open lineage runs and
+//! service levels. Files in `apply/` fill them.
 
 use super::store::State;
 use crate::change_tracking::{Single, Table};
@@ -8,6 +8,8 @@ use crate::model::ids::{JobId, TaskNo};
 use crate::model::notify::{
     Delivery, FAILED_MAX, NotifyHead, NotifyKey, NotifyRow, OUTBOX_MAX, Receiver, Subscribed, Subscriber,
 };
+use crate::model::open_lineage::LineageRun;
+use crate::model::slo::{Level, Pending, SloId};
 use crate::model::time::Tick;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +25,9 @@ pub struct Notifications {
     pub(super) failed: Table<u64, Delivery>,
     pub(super) due: Table<JobId, Tick>,
     pub(super) gates: Table<(JobId, TaskNo), Gate>,
+    pub(super) runs: Table<(JobId, Option<TaskNo>), LineageRun>,
+    pub(super) levels: Table<SloId, Level>,
+    pub(super) pending: Table<JobId, Vec<Pending>>,
     /// The waiting deliveries of each receiver. Derived, never stored.
     lanes: BTreeMap<Receiver, BTreeSet<u64>>,
 }
@@ -70,10 +75,10 @@ impl Notifications {
         &self.gates
     }
 
-    /// Whether a job has waited long enough for an event.
+    /// The service levels of jobs and queues.
     #[must_use]
-    pub fn is_due(&self, now: Tick) -> bool {
-        self.due.values().any(|due| *due <= now)
+    pub fn levels(&self) -> &BTreeMap<SloId, Level> {
+        &self.levels
     }
 
     pub(super) fn of(&self, of: Subscriber) -> impl Iterator<Item = &Subscribed> {
@@ -133,6 +138,9 @@ impl Notifications {
         keys.extend(self.failed.keys().copied().map(NotifyKey::Failed));
         keys.extend(self.due.keys().copied().map(NotifyKey::Due));
         keys.extend(self.gates.keys().map(|(job, task)| NotifyKey::Gate(*job, *task)));
+        keys.extend(self.runs.keys().map(|(job, task)| NotifyKey::Run(*job, *task)));
+        keys.extend(self.levels.keys().cloned().map(NotifyKey::Level));
+        keys.extend(self.pending.keys().copied().map(NotifyKey::Pending));
         keys
     }
 
@@ -144,6 +152,9 @@ impl Notifications {
         keys.extend(self.failed.take_changed().map(NotifyKey::Failed));
         keys.extend(self.due.take_changed().map(NotifyKey::Due));
         keys.extend(self.gates.take_changed().map(|(job, task)| NotifyKey::Gate(job, task)));
+        keys.extend(self.runs.take_changed().map(|(job, task)| NotifyKey::Run(job, task)));
+        keys.extend(self.levels.take_changed().map(NotifyKey::Level));
+        keys.extend(self.pending.take_changed().map(NotifyKey::Pending));
         keys
     }
 
@@ -157,6 +168,9 @@ impl Notifications {
             NotifyKey::Failed(number) => self.failed.get(number).cloned().map(NotifyRow::Delivery),
             NotifyKey::Due(job) => self.due.get(job).copied().map(NotifyRow::Due),
             NotifyKey::Gate(job, task) => self.gates.get(&(*job, *task)).copied().map(NotifyRow::Gate),
+            NotifyKey::Run(job, task) => self.runs.get(&(*job, *task)).copied().map(NotifyRow::Run),
+            NotifyKey::Level(id) => self.levels.get(id).cloned().map(NotifyRow::Level),
+            NotifyKey::Pending(job) => self.pending.get(job).cloned().map(NotifyRow::Pending),
         }
     }
 
@@ -176,6 +190,15 @@ impl Notifications {
             }
             (NotifyKey::Gate(job, task), NotifyRow::Gate(gate)) => {
                 self.gates.insert((job, task), gate);
+            }
+            (NotifyKey::Run(job, task), NotifyRow::Run(run)) => {
+                self.runs.insert((job, task), run);
+            }
+            (NotifyKey::Level(id), NotifyRow::Level(level)) => {
+                self.levels.insert(id, level);
+            }
+            (NotifyKey::Pending(job), NotifyRow::Pending(pending)) => {
+                self.pending.insert(job, pending);
             }
             _ => return false,
         }

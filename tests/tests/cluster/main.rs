@@ -61,6 +61,7 @@ mod majority;
 mod messages;
 mod monitoring;
 mod notices;
+mod notifications;
 mod operations;
 mod paused_readers;
 mod pools;

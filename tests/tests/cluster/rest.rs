@@ -305,6 +305,11 @@ fn rest_api_refusals_are_problem_documents() {
         for method in methods.as_object().expect("methods").keys() {
             let (path, method) = (path.replace(['{', '}'], ""), method.to_uppercase());
             let refused = without(&method, &path).send();
+            if path == "/v1/approvals/link" {
+                // The signature of a link is its credential.
+                assert_eq!(refused.problem(), (404, "APPROVAL_NOT_FOUND".to_owned()), "{method}");
+                continue;
+            }
             // A login needs an identity provider instead of a token.
             let code = if path.starts_with("/v1/login") { "LOGIN_REFUSED" } else { "UNAUTHENTICATED" };
             assert_eq!(refused.problem(), (401, code.to_owned()), "{method} {path}");

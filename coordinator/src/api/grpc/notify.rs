@@ -5,7 +5,7 @@ use super::{document, named, user_of};
 use crate::error::ApiError;
 use muster_proto::api::notifications_server::{Notifications, NotificationsServer};
 use muster_proto::api::{
-    AnswerApprovalRequest, Document, ListRequest, RetryDeliveriesRequest, SubscribeRequest,
+    AnswerApprovalRequest, Document, ListRequest, RetryDeliveriesRequest, SetSloRequest, SubscribeRequest,
     WebhookSecretRequest,
 };
 use serde::de::DeserializeOwned;
@@ -80,5 +80,23 @@ impl Notifications for NotifyCalls {
         let asked = call.into_inner();
         let by = request(asked.request_id, user)?;
         document(&self.0.answer_approval(by, &asked.target, asked.approves, &asked.comment).await?)
+    }
+
+    async fn list_slos(&self, _: Request<ListRequest>) -> Result<Response<Document>, Status> {
+        document(&self.0.list_slos().await?)
+    }
+
+    async fn set_slo(&self, call: Request<SetSloRequest>) -> Result<Response<Document>, Status> {
+        let user = named(call.get_ref().user.clone(), user_of(&call));
+        let asked = call.into_inner();
+        let (by, new) = (request(asked.request_id, user)?, parsed(asked.slo.as_deref())?);
+        match (asked.job, new) {
+            (None, new) => self.0.set_queue_slo(by, asked.queue, new).await?,
+            (Some(name), None) => self.0.delete_job_slo(by, &asked.namespace, name).await?,
+            (Some(_), Some(_)) => {
+                return Err(ApiError::BadRequest("a job has its objectives in its file".to_owned()).into());
+            }
+        }
+        document(&json!({ "changed": 1 }))
     }
 }

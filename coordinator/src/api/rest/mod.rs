@@ -53,6 +53,7 @@ mod publish;
 mod query;
 mod rerun;
 mod session;
+mod slo;
 mod transfer;
 mod undeclared;
 mod usage;
@@ -120,6 +121,7 @@ fn api() -> Api {
         events::routes,
         notify::routes,
         approvals::routes,
+        slo::routes,
         login::routes,
         session::routes,
         metrics::routes,

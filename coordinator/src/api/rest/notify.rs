@@ -23,12 +23,12 @@ struct Whose {
     user: Option<String>,
 }
 
-/// The query of a secret.
+/// The query that names a namespace.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct OfNamespace {
+pub(super) struct OfNamespace {
     /// Default: `default`.
-    namespace: Option<String>,
+    pub namespace: Option<String>,
 }
 
 /// The deliveries to queue again.

@@ -7,6 +7,7 @@
 mod cluster;
 mod counters;
 mod member;
+mod notify;
 mod pools;
 mod workers;
 
@@ -78,6 +79,7 @@ impl Service {
         cluster::write_state(&mut all, &seen);
         cluster::write_gpu_use(&mut all, &gpus);
         cluster::write_waits(&mut all, &seen.queues, &waits);
+        self.forward.read_now(|state, now| notify::write(&mut all, state, now));
         // 3. What the leader knows.
         if let Ok(Ok(signals)) = &signals {
             pools::write_pools(&mut all, &signals.pools, &failed_scale_outs);

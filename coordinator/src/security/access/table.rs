@@ -117,6 +117,17 @@ pub(super) static RULES: &[Rule] = &[
         SUBMIT,
         &["Notifications/Answer", "POST /v1/jobs/{id}/approve", "POST /v1/jobs/{id}/reject"],
     ),
+    read(&["slo list"], VIEW, &["Notifications/ListSlos", "GET /v1/slos"]),
+    change(
+        &["slo set", "slo delete"],
+        SUBMIT,
+        &[
+            "Notifications/SetSlo",
+            "POST /v1/slos/queues/{name}",
+            "POST /v1/slos/queues/{name}/delete",
+            "POST /v1/slos/jobs/{name}/delete",
+        ],
+    ),
     // The signature of a link is its credential.
     read(&[], Needs::Nothing, &["GET /v1/approvals/{link}"]),
     change(&[], Needs::Nothing, &["POST /v1/approvals/{link}"]),

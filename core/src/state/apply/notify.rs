@@ -40,7 +40,12 @@ impl Apply<'_> {
                 }
                 return Ok(Reply::Changed { indices });
             }
-            NotifyChange::Look => self.look_at_waits(),
+            NotifyChange::Look => {
+                self.look_at_waits();
+                self.look_at_levels();
+            }
+            NotifyChange::SetLineage(sinks) => self.state.notify.head.edit().lineage = *sinks,
+            NotifyChange::SetLevel { of, objectives } => return self.set_level(of, objectives),
             NotifyChange::Answer { job, task, asked, approves, comment } => {
                 return self.answer_gate((*job, *task), *asked, *approves, (user, comment));
             }
@@ -112,6 +117,7 @@ impl Apply<'_> {
         for id in std::mem::take(&mut self.started_jobs) {
             self.state.notify.due.remove(&id);
             self.announce(id, Kind::Started, None, "started");
+            self.measure_run(id);
         }
         let events = std::mem::take(&mut self.events);
         let mut evicted: BTreeMap<(JobId, TaskNo), (u64, &Cause)> = BTreeMap::new();
@@ -121,12 +127,16 @@ impl Apply<'_> {
                     self.announce(*job, Kind::Submitted, None, "was submitted");
                     self.plan_wait(*job, Tick(0));
                     self.ask_first_gates(*job);
+                    self.watch_run(*job);
                 }
                 Event::AttemptEnded { at, cause, .. } if cause.end_state() == "evicted" => {
                     evicted.entry((at.job, at.task)).or_insert((0, cause)).0 += 1;
                 }
                 Event::TaskFinished { job, task } => self.forget_gate(*job, *task),
-                Event::JobFinished { job } => self.announce_end(*job),
+                Event::JobFinished { job } => {
+                    self.announce_end(*job);
+                    self.measure_run(*job);
+                }
                 Event::BudgetPassed { scope, percent, spent, budget } => {
                     let amounts = format!("{} of {} USD", usd(*spent), usd(budget.micro_usd));
                     let text = format!("has reached {percent} % of its budget: {amounts}");
@@ -143,6 +153,7 @@ impl Apply<'_> {
             let text = format!("was interrupted{attempts}: {}", EndFacts::default().text(cause));
             self.announce(job, Kind::Evicted, Some(task), &text);
         }
+        self.trace_lineage(&events);
         self.events = events;
     }
 
