@@ -238,6 +238,8 @@ pub enum Event {
     Roll {
         step: usize,
     },
+    /// Leaders look at the job definitions.
+    Automate,
     // Faults.
     NextFault,
     CheckDisks,
@@ -325,6 +327,7 @@ impl Event {
                 ("group-told", *member as u64, term * 2 + u64::from(matches!(told, Told::Trouble)))
             }
             Self::OrderDue(errand) => ("order", errand.member as u64, errand.given),
+            Self::Automate => ("automate", 0, 0),
             Self::Retire => ("retire", 0, 0),
             Self::Roll { step } => ("roll", *step as u64, 0),
             Self::NextFault => ("next-fault", 0, 0),

@@ -13,6 +13,7 @@ mod cache;
 mod catalog;
 mod clients;
 mod cloud;
+mod definitions;
 mod disks;
 mod event;
 mod faults;

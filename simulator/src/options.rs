@@ -61,6 +61,8 @@ pub struct Options {
     pub cached: bool,
     /// Jobs publish and read versions of collections, which users change.
     pub publishing: bool,
+    /// A schedule and triggers submit jobs, and clients only half as many. The wall clocks are right.
+    pub automated: bool,
     /// The options were created by [`Options::hostile`].
     pub hostile: bool,
     /// The bug to plant.
@@ -94,6 +96,7 @@ impl Options {
             full_disks: Rng::new(seed, "full disks").chance(300),
             cached: Rng::new(seed, "cached").chance(200),
             publishing: Rng::new(seed, "publishing").chance(250),
+            automated: Rng::new(seed, "automated").chance(100),
             hostile: false,
             plant: None,
         }
@@ -135,7 +138,14 @@ impl Options {
         let cloud = plant.invariant() == "I13";
         let cached = plant.invariant() == "I25";
         let publishing = plant.invariant() == "I24";
-        let plain = Self { plant: Some(plant), full_disks: false, cached, publishing, ..Self::hostile(seed) };
+        let plain = Self {
+            plant: Some(plant),
+            automated: plant.invariant() == "I26",
+            full_disks: false,
+            cached,
+            publishing,
+            ..Self::hostile(seed)
+        };
         if cloud { plain.clouded(true) } else { Self { cloud, ..plain } }
     }
 }

@@ -66,6 +66,7 @@ pub struct Oracle {
     pub audited: invariants::i23_audit::Audited,
     pub published: invariants::i24_artifacts::Published,
     pub results: invariants::i25_cache::Results,
+    pub firings: invariants::i26_firings::Firings,
     pub ended: BTreeSet<Token>,
     pub succeeded: BTreeMap<IndexRef, Token>,
     /// Indices that have ended and stay ended until a rerun.
@@ -217,6 +218,7 @@ impl World {
         }
         invariants::i25_cache::on_applied(self, m, command);
         invariants::i24_artifacts::on_applied(self, m, command, applied);
+        invariants::i26_firings::on_applied(self, m, command, applied);
         invariants::i21_ledger::on_applied(self, m, command);
         invariants::i22_blame::on_applied(self, m, command);
         invariants::i23_audit::on_applied(self, command, applied);

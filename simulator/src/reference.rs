@@ -342,6 +342,11 @@ impl Reference {
         self.written.insert(request.to_owned(), spec.clone());
     }
 
+    /// The cluster has submitted the job of a definition.
+    pub(crate) fn fired(&mut self, job: JobId, spec: JobSpec) {
+        self.jobs.insert(job, Job::new(spec));
+    }
+
     /// The job as its client wrote it.
     pub(crate) fn spec(&self, job: JobId) -> Option<&JobSpec> {
         self.jobs.get(&job).map(|j| &j.spec)

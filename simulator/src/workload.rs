@@ -34,7 +34,7 @@ impl World {
         let mut leases = Rng::new(self.options.seed, "lengths");
         let mut queues = Rng::new(self.options.seed, "queues");
         let mut repeaters = Repeaters::new(&self.options);
-        for number in 0..self.options.jobs {
+        for number in 0..self.options.jobs.div_ceil(if self.options.automated { 2 } else { 1 }) {
             let job_spec = with_keeps(&mut keeps, with_gangs(&mut gangs, job(&mut rng, number)));
             let job_spec = repeaters.repeat(job_spec);
             let job_spec = with_leases(&mut leases, job_spec, self.options.long_leases);

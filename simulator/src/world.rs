@@ -6,6 +6,7 @@ use crate::accounts::Accounts;
 use crate::catalog::Curators;
 use crate::clients::Clients;
 use crate::cloud::Cloud;
+use crate::definitions::Automata;
 use crate::disks::Disks;
 use crate::event::{Event, Who};
 use crate::faults::Faults;
@@ -63,6 +64,7 @@ pub struct World {
     pub(crate) clients: Clients,
     pub(crate) accounts: Accounts,
     pub(crate) queue_admins: QueueAdmins,
+    pub(crate) automata: Automata,
     pub(crate) reservers: Reservers,
     pub(crate) curators: Curators,
     pub(crate) secret_admins: SecretAdmins,
@@ -99,6 +101,7 @@ impl World {
             clients: Clients::new(&options),
             accounts: Accounts::new(options.seed),
             queue_admins: QueueAdmins::new(options.seed),
+            automata: Automata::new(&options),
             reservers: Reservers::new(options.seed),
             curators: Curators::new(&options),
             secret_admins: SecretAdmins::new(options.seed),
@@ -122,6 +125,9 @@ impl World {
             world.at(50, Event::Connect { worker, agent: 0 });
         }
         world.plan_workload();
+        if world.options.automated {
+            world.at(1_000, Event::Automate);
+        }
         world.at(5_000, Event::NextFault);
         if world.options.full_disks && world.options.fault_every_ms > 0 {
             world.at(5_000, Event::CheckDisks);
@@ -295,6 +301,7 @@ impl World {
             }
             Event::GroupTold { member, term, pool, told } => self.group_told(member, term, pool, told),
             Event::OrderDue(errand) => self.order_due(&errand),
+            Event::Automate => self.automate(),
             Event::Retire => self.retire(),
             Event::Roll { step } => self.roll(step),
             Event::Ask { op } => self.ask(op),
@@ -315,6 +322,7 @@ impl World {
         let longest = &self.members[self.most_applied()].state;
         self.clients.all_answered()
             && self.reads.all_answered()
+            && self.definitions_are_done()
             && longest.jobs().all(|job| job.state().is_terminal())
     }
 

@@ -44,6 +44,11 @@ fn workload_reaches_every_command_and_cause() {
         "ChangeSecret",
         "ChangeQueue",
         "ChangeReservation",
+        "ChangeDefinition",
+        "Fire",
+        "FiredSchedule",
+        "FiredJob",
+        "FiredWebhook",
         "Preempt",
         "SetWorkerDisk",
     ];

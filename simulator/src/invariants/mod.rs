@@ -16,6 +16,7 @@ pub mod i22_blame;
 pub mod i23_audit;
 pub mod i24_artifacts;
 pub mod i25_cache;
+pub mod i26_firings;
 pub mod i2_results;
 pub mod i3_one_process;
 pub mod i4_devices;
@@ -38,6 +39,7 @@ pub(crate) fn at_the_end(world: &mut World) {
         i7_resume::at_the_end(world);
         i21_ledger::check(world);
         i23_audit::check(world);
+        i26_firings::check(world);
         i15_replicas::check(world);
     }
 }

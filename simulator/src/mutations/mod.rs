@@ -10,6 +10,7 @@
 mod accounts;
 mod catalog;
 mod checkpoint;
+mod definitions;
 mod hunt;
 mod leader;
 mod scale;
@@ -98,6 +99,8 @@ pub enum Plant {
     ForgetsReaders,
     PublishesStale,
     IgnoresEnvironment,
+    RepeatsDates,
+    FiresAgain,
 }
 
 /// Plant, name, invariant that must catch it, description.
@@ -310,6 +313,13 @@ const TABLE: &[(Plant, &str, &str, &str)] = &[
     (Plant::ForgetsReaders, "forgets-readers", "I24", "retention does not see the inputs of unfinished jobs"),
     (Plant::PublishesStale, "publishes-stale", "I24", "the output of an earlier attempt is published"),
     (Plant::IgnoresEnvironment, "ignores-environment", "I25", "the key of a result lacks the environment"),
+    (
+        Plant::RepeatsDates,
+        "repeats-dates",
+        "I26",
+        "the state forgets which dates of a schedule it has accepted",
+    ),
+    (Plant::FiresAgain, "fires-again", "I26", "the run of an event still waits after its job was submitted"),
 ];
 
 impl Plant {

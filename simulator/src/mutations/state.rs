@@ -350,6 +350,7 @@ impl World {
         }
         self.plant_keeps_revoked(m, command, applied);
         self.plant_keeps_old_key(m, command, applied);
+        self.plant_in_firing(m, command, applied);
         let placed = applied.events.iter().any(|e| matches!(e, Event::AttemptPlaced { .. }));
         let state = &self.members[m].state;
         if placed && self.planted.is(Plant::ForgetsDevices) {

@@ -259,7 +259,7 @@ impl World {
     fn wall(&self, m: usize) -> i64 {
         let jump = mix(self.options.seed ^ mix((self.now / WALL_HOLDS_MS) << 2 | m as u64));
         let wrong = match jump % 4 {
-            _ if !self.options.wall_jumps => 0,
+            _ if !self.options.wall_jumps || self.options.automated => 0,
             0 | 1 => 0,
             2 => (jump >> 8) as i64 % (2 * HOUR_MS) - HOUR_MS,
             _ => (jump >> 8) as i64 % (20 * YEAR_MS) - 10 * YEAR_MS,
