@@ -29,6 +29,7 @@ mod contracts;
 mod cost;
 mod crash;
 mod dashboard;
+mod definitions;
 mod dev;
 mod devices;
 mod disk;

@@ -1,0 +1,155 @@
+//! Job definitions with real processes: versions and imports, triggers over the death of the leader,
+//! backfills, webhooks and owners.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use muster_tests::{Cluster, Http, until};
+use ring::hmac;
+use serde_json::Value;
+use std::time::{Duration, UNIX_EPOCH};
+
+const SOON: Duration = Duration::from_secs(60);
+const WORKER: [&str; 4] = ["--cpus", "4", "--notice-sources", ""];
+
+fn put(cluster: &Cluster, name: &str, text: &str) -> String {
+    cluster.cli.run(&["job", "put", &cluster.file(&format!("{name}.yaml"), text)]).ok().trim().to_owned()
+}
+
+/// Waits until a definition has `count` runs, all in this state, and returns them, oldest first.
+fn runs(cluster: &Cluster, name: &str, count: usize, state: &str, limit: Duration) -> Vec<Value> {
+    until(&format!("{count} {state} runs of {name}"), limit, || {
+        let doc = cluster.cli.json(&["schedule", "show", name])?;
+        let runs: Vec<Value> = doc["runs"].as_array().into_iter().flatten().rev().cloned().collect();
+        let is_done = runs.len() == count && runs.iter().all(|run| run["state"] == state);
+        if is_done && doc["definition"]["waiting"] == 0 { Ok(runs) } else { Err(doc.to_string()) }
+    })
+}
+
+fn output(cluster: &Cluster, run: &Value) -> String {
+    cluster.cli.run(&["logs", &run["job"].to_string()]).ok().trim().to_owned()
+}
+
+#[test]
+fn definition_keeps_its_versions_with_their_files_and_imports() {
+    let cluster = Cluster::start(1, 1, &WORKER);
+    let cli = &cluster.cli;
+    std::fs::create_dir(cluster.dir.path().join("code")).expect("a directory");
+    cluster.file("lib.yaml", "tasks: {say: {run: 'echo $(cat word) {{ params.who }} {{ run.date }}'}}");
+    let job = "params: {who: null}\nworkdir: code\nimports: {lib: lib.yaml}\ntasks: {t: {uses: lib.say}}";
+    cluster.file("code/word", "hello");
+    assert_eq!([put(&cluster, "greet", job), put(&cluster, "greet", job)], ["greet@1", "greet@1"]);
+    cluster.file("code/word", "bye");
+    assert_eq!(put(&cluster, "greet", job), "greet@2");
+    for (name, text) in [("@greet@1", "hello ada 2026-01-31"), ("@greet", "bye ada 2026-01-31")] {
+        let out = cli.run(&["submit", name, "-p", "who=ada", "--date", "2026-01-31", "--follow"]).ok();
+        assert!(out.contains(text), "{out}");
+    }
+    for (args, part) in [
+        (&["submit", "@greet"][..], "parameter \"who\" has no value"),
+        (&["submit", "@greet@9"], "it has versions 1 to 2"),
+        (&["submit", "@greet", "--queue", "other"], "only --param and --date"),
+        (&["job", "delete", "greet@1"], "the whole definition"),
+    ] {
+        let refused = cli.run(args);
+        assert!(refused.code != Some(0) && refused.stderr.contains(part), "{refused:?}");
+    }
+    let _ = cli.run(&["job", "delete", "greet"]).ok();
+    assert!(cli.run(&["submit", "@greet"]).stderr.contains("no job definition \"greet\""));
+}
+
+#[test]
+fn backfill_and_its_triggers_fire_once_over_the_death_of_the_leader() {
+    let mut cluster = Cluster::start(3, 1, &WORKER);
+    let ingest = "schedule: {cron: '30 2 * * *', timezone: Europe/Madrid, overlap: allow}
+tasks:
+  t:
+    run: echo {{ run.time }} > $MUSTER_OUTPUT_DIR/o
+    outputs: {o: {path: o, publish: 'raw@{{ run.date }}'}}";
+    let stored = cluster.cli.run(&["submit", &cluster.file("ingest.yaml", ingest)]);
+    assert!(stored.stdout.trim() == "ingest@1" && stored.stderr.contains("runs next at"), "{stored:?}");
+    // The test may run at the time of the schedule.
+    let _ = cluster.cli.run(&["schedule", "pause", "ingest"]).ok();
+    let reader =
+        "on: [{artifact: raw}]\ntasks: {t: {inputs: {i: 'raw@{{ run.date }}'}, run: cat $MUSTER_INPUT_I}}";
+    put(&cluster, "reader", reader);
+    put(&cluster, "last", "on: [{job: reader}]\ntasks: {t: {run: 'true'}}");
+    let cycle = cluster.file("ingest.yaml", &format!("on: [{{job: last}}]\n{ingest}"));
+    let refused = cluster.cli.run(&["job", "put", &cycle]);
+    assert!(refused.stderr.contains("ingest publishes raw, which starts reader"), "{refused:?}");
+
+    let range = ["backfill", "ingest", "--from", "2026-03-28", "--to", "2026-03-31", "--max-running", "1"];
+    let (leader, _) = cluster.leader();
+    assert_eq!(cluster.cli.json(&range).expect("a backfill")["runs"], 4);
+    cluster.kill_member(leader);
+    runs(&cluster, "last", 4, "succeeded", SOON);
+    let mut times: Vec<String> =
+        runs(&cluster, "reader", 4, "succeeded", SOON).iter().map(|run| output(&cluster, run)).collect();
+    times.sort();
+    let expected = ["28T02:30:00+01:00", "29T03:00:00+02:00", "30T02:30:00+02:00", "31T02:30:00+02:00"];
+    assert_eq!(times, expected.map(|time| format!("2026-03-{time}")));
+    assert_eq!(cluster.cli.json(&range).expect("a backfill")["runs"], 0);
+    assert_eq!(cluster.cli.json(&["ps", "--all"]).expect("jobs")["jobs"].as_array().map(Vec::len), Some(12));
+}
+
+#[test]
+fn webhook_needs_a_fresh_signature_and_runs_need_their_owner() {
+    const KEY: &str = "0123456789abcdef0123";
+    let cluster = Cluster::start(1, 1, &WORKER);
+    let cli = &cluster.cli;
+    let token = cli.run(&["token", "create", "--user", "ada", "--role", "submitter"]).ok();
+    let file = cluster.file("a.yaml", "on: [{webhook: new-data}]\ntasks: {t: {run: 'echo {{ run.event }}'}}");
+    let stored =
+        cli.command(&["job", "put", &file]).env("MUSTER_TOKEN", token.trim()).output().expect("muster");
+    assert!(
+        String::from_utf8_lossy(&stored.stderr).contains("muster secret set WEBHOOK_NEW_DATA"),
+        "{stored:?}"
+    );
+    let key = std::fs::File::open(cluster.file("key", KEY)).expect("the key");
+    assert!(
+        cli.command(&["secret", "set", "WEBHOOK_NEW_DATA"])
+            .stdin(key)
+            .output()
+            .expect("muster")
+            .status
+            .success()
+    );
+    let call = |id: &str, age: u64, key: &str| {
+        let time = (UNIX_EPOCH.elapsed().expect("a clock").as_secs() - age).to_string();
+        let key = hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes());
+        let signature = STANDARD.encode(hmac::sign(&key, format!("{id}.{time}.{{}}").as_bytes()));
+        let call = Http::new(&cluster.member_address(0), "POST", "/v1/hooks/new-data");
+        let call = call.header("webhook-id", id).header("webhook-timestamp", &time);
+        call.header("webhook-signature", &format!("v1,{signature}"))
+            .body("application/json", "{}")
+            .send()
+            .status
+    };
+    assert_eq!([call("old", 400, KEY), call("forged", 0, "another key of 20 b.")], [401, 401]);
+    assert_eq!([call("one", 0, KEY), call("one", 1, KEY)], [200, 200]);
+    let run = runs(&cluster, "a", 1, "succeeded", SOON).remove(0);
+    assert_eq!(output(&cluster, &run), "new-data:one");
+    assert_eq!(cli.json(&["show", &run["job"].to_string()]).expect("the job")["user"], "ada");
+
+    let _ = cli.run(&["user", "remove", "ada"]).ok();
+    assert_eq!(call("two", 0, KEY), 200);
+    until("the refusal", SOON, || {
+        let shown = cli.run(&["schedule", "show", "a"]).ok();
+        if shown.contains("refused: the owner \"ada\" was removed") { Ok(()) } else { Err(shown) }
+    });
+}
+
+#[test]
+fn schedule_fires_at_the_next_minute() {
+    if std::env::var("MUSTER_SCALE").as_deref() != Ok("full") {
+        muster_tests::skip("it waits for up to a minute; set MUSTER_SCALE=full");
+        return;
+    }
+    let cluster = Cluster::start(1, 1, &WORKER);
+    put(
+        &cluster,
+        "a",
+        "schedule: {cron: '* * * * *'}\ntasks: {t: {run: 'echo {{ run.trigger }} {{ run.time }}'}}",
+    );
+    let run = runs(&cluster, "a", 1, "succeeded", 2 * SOON).remove(0);
+    assert_eq!(output(&cluster, &run), format!("schedule {}", run["time"].as_str().expect("a time")));
+}
