@@ -88,7 +88,7 @@ tasks:
     let expected = ["28T02:30:00+01:00", "29T03:00:00+02:00", "30T02:30:00+02:00", "31T02:30:00+02:00"];
     assert_eq!(times, expected.map(|time| format!("2026-03-{time}")));
     assert_eq!(cluster.cli.json(&range).expect("a backfill")["runs"], 0);
-    assert_eq!(cluster.cli.json(&["ps", "--all"]).expect("jobs")["jobs"].as_array().map(Vec::len), Some(12));
+    assert_eq!(cluster.cli.json(&["ps"]).expect("jobs")["jobs"].as_array().map(Vec::len), Some(12));
 }
 
 #[test]
