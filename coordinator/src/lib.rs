@@ -31,6 +31,7 @@ pub mod core_machine;
 mod disk_handover;
 pub mod drills;
 pub mod error;
+mod error_status;
 pub mod forward;
 #[cfg(test)]
 mod golden;
