@@ -29,10 +29,12 @@ pub enum Action {
     Priority,
     Drain,
     Undrain,
+    Approve,
+    Reject,
 }
 
 impl Action {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 9] = [
         Self::Job(Verb::Cancel),
         Self::Job(Verb::Hold),
         Self::Job(Verb::Release),
@@ -40,6 +42,8 @@ impl Action {
         Self::Priority,
         Self::Drain,
         Self::Undrain,
+        Self::Approve,
+        Self::Reject,
     ];
 
     /// Its name in addresses, its label, and the REST call with the same effect.
@@ -52,6 +56,8 @@ impl Action {
             Self::Priority => ("priority", "Change priority", "POST /v1/jobs/{id}/update"),
             Self::Drain => ("drain", "Drain", "POST /v1/workers/{id}/drain"),
             Self::Undrain => ("undrain", "Undrain", "POST /v1/workers/{id}/undrain"),
+            Self::Approve => ("approve", "Approve", "POST /v1/jobs/{id}/approve"),
+            Self::Reject => ("reject", "Reject", "POST /v1/jobs/{id}/reject"),
         }
     }
 
@@ -95,6 +101,10 @@ impl Action {
                 then are evicted and wait for another worker."
             }
             Self::Undrain => "The worker takes tasks again.",
+            Self::Approve => "The job continues with this task. Your name and your comment are recorded.",
+            Self::Reject => {
+                "The task fails, and tasks that need it do not run. Your name and your comment are recorded."
+            }
         }
     }
 }
@@ -193,7 +203,7 @@ async fn confirmation(visit: &Visit, action: Action) -> Result<(String, Markup),
     };
     let title = format!("{label} {}{what}", if action == Action::Priority { "of " } else { "" });
     let back = back(&visit.fields);
-    let is_harmful = matches!(action, Action::Job(Verb::Cancel) | Action::Drain);
+    let is_harmful = matches!(action, Action::Job(Verb::Cancel) | Action::Drain | Action::Reject);
     let request_id = format!("page-{:032x}", rand::random::<u128>());
     let content = html! {
         form.dialog.stack method="post" action={ "actions/" (name) } {
@@ -209,6 +219,10 @@ async fn confirmation(visit: &Visit, action: Action) -> Result<(String, Markup),
                 input id="deadline" name="deadline";
                 label for="reason" { "Reason" }
                 input id="reason" name="reason" maxlength="200";
+            }
+            @if matches!(action, Action::Approve | Action::Reject) {
+                label for="comment" { "Comment" }
+                input id="comment" name="comment" maxlength="200";
             }
             @for id in &ids { input type="hidden" name="id" value=(id); }
             input type="hidden" name="back" value=(back.trim_start_matches('/'));
@@ -261,6 +275,10 @@ async fn change(visit: &Visit, action: Action, fields: &Fields) -> Result<Vec<(S
             service.drain(by, &ids[0], deadline.map(|time| time.0), reason.to_owned()).await
         }
         Action::Undrain => service.undrain(by, &ids[0]).await,
+        Action::Approve | Action::Reject => service
+            .answer_approval(by, &ids[0], action == Action::Approve, fields.text("comment"))
+            .await
+            .map(|_| 1),
     };
     done.map(|_| Vec::new()).map_err(visit::problem)
 }

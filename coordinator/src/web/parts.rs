@@ -3,15 +3,15 @@
 use super::visit::{Visit, link};
 use super::words::{self, AttemptId, segment};
 use maud::{Markup, html};
-use muster_core::api_types::ExplainDoc;
+use muster_core::api_types::{ExplainDoc, rfc3339};
 use std::collections::BTreeMap;
 
 /// The colour of a state, as a class of the style sheet.
 pub fn tone(state: &str) -> &'static str {
     match state {
-        "succeeded" | "healthy" | "leader" | "approved" | "met" => "good",
-        "running" | "starting" | "stopping" | "storing" | "joining" => "busy",
-        "failed" | "lost" | "unreachable" | "quarantined" | "unknown" | "rejected" | "breached" => "bad",
+        "succeeded" | "healthy" | "leader" | "met" => "good",
+        "running" | "starting" | "stopping" | "storing" | "joining" | "submitted" => "busy",
+        "failed" | "lost" | "unreachable" | "quarantined" | "unknown" | "refused" | "breached" => "bad",
         "pending" | "ready" | "held" | "evicted" | "draining" | "drained" => "warn",
         _ => "calm",
     }
@@ -31,8 +31,10 @@ pub fn worker_state(word: &str) -> Markup {
 }
 
 /// A time in UTC. The script changes it to the time zone of the browser.
-pub fn time(rfc3339: &str) -> Markup {
-    html! { time datetime=(rfc3339) { (rfc3339.get(..19).unwrap_or(rfc3339).replace('T', " ")) " UTC" } }
+pub fn time(text: &str) -> Markup {
+    // Dates of schedules have the offset of their time zone.
+    let utc = words::ms(text).map_or_else(|| text.to_owned(), rfc3339);
+    html! { time datetime=(utc) { (utc.get(..19).unwrap_or(&utc).replace('T', " ")) " UTC" } }
 }
 
 pub fn job_link(id: u64, name: &str) -> Markup {
@@ -46,6 +48,11 @@ pub fn worker_link(name: &str) -> Markup {
 pub fn task_address(job: u64, task: &str, index: Option<u32>) -> String {
     let index = index.map(|index| index.to_string()).unwrap_or_default();
     link(&format!("jobs/{job}/tasks/{}", segment(task)), &[("index", index.as_str())])
+}
+
+/// The page of an artifact, or the lineage of a job.
+pub fn artifact_address(name: &str, namespace: &str) -> String {
+    link("lineage", &[("name", name), ("namespace", namespace)])
 }
 
 /// A link to an attempt, such as `42.train[7]#2`. Text for one of another namespace.

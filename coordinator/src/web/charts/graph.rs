@@ -9,7 +9,7 @@ use muster_core::api_types::{CountsDoc, TaskDoc};
 use std::collections::BTreeMap;
 
 /// Maximum number of nodes that a person can still read.
-const NODES_MAX: usize = 60;
+pub const NODES_MAX: usize = 60;
 const NODE_WIDTH: f64 = 184.0;
 const COLUMN: f64 = NODE_WIDTH + 48.0;
 /// Space for the outline of a node that has the focus.
@@ -25,6 +25,8 @@ pub struct Node {
     pub address: Option<String>,
     /// The progress, for a node of several tasks.
     pub counts: Option<CountsDoc>,
+    /// Whether the page is about this node.
+    pub is_chosen: bool,
 }
 
 fn left(point: Point) -> f64 {
@@ -45,7 +47,7 @@ fn path(points: &[Point]) -> String {
 fn draw_node(node: &Node, at: Point) -> Markup {
     let place = format!("translate({:.0} {:.0})", left(at), at.1 - NODE_HEIGHT / 2.0);
     html! {
-        g class={ "node " (node.tone) } transform=(place) {
+        g class={ "node " (node.tone) @if node.is_chosen { " chosen" } } transform=(place) {
             title { (node.name) ": " (node.remark) }
             rect.frame width=(NODE_WIDTH) height=(NODE_HEIGHT) rx="7" {}
             circle cx="15" cy="17" r="4" {}
@@ -121,12 +123,19 @@ fn node_of(job: u64, name: String, tasks: &[&TaskDoc]) -> Node {
         first.into_iter().find(|state| tasks.iter().any(|task| task.state == *state)).unwrap_or("skipped");
     let is_one = tasks.len() == 1;
     let has_many = counts.total > 1;
+    let remark = match tasks.iter().map(|task| task.reused).sum::<u64>() {
+        0 if has_many => words::counts(&counts),
+        0 => state.to_owned(),
+        reused if reused == counts.total => "reused".to_owned(),
+        reused => format!("{}, {} reused", words::counts(&counts), words::number(reused)),
+    };
     Node {
         name: if is_one { tasks[0].name.clone() } else { name },
-        remark: if has_many { words::counts(&counts) } else { state.to_owned() },
+        remark,
         tone: if counts.failed > 0 { "bad" } else { tone(state) },
         address: is_one.then(|| task_address(job, &tasks[0].name, None)),
         counts: has_many.then_some(counts),
+        is_chosen: false,
     }
 }
 

@@ -2,6 +2,7 @@
 //! chart has its values as text too.
 
 pub mod bars;
+pub mod curves;
 pub mod graph;
 pub mod layout;
 pub mod timeline;

@@ -1,10 +1,10 @@
 //! What needs attention now, from the documents of members, workers, pools and budgets.
 
 use super::gpu_state::GpuState;
-use crate::web::parts::{attempt_link, time, worker_link};
+use crate::web::parts::{attempt_link, job_link, time, worker_link};
 use crate::web::words::{count, usd};
 use maud::{Markup, html};
-use muster_core::api_types::{BudgetDoc, ClusterDoc, PoolDoc, WorkerDoc};
+use muster_core::api_types::{ApprovalDoc, BudgetDoc, ClusterDoc, PoolDoc, WorkerDoc};
 use std::collections::BTreeMap;
 
 /// The findings: faults, and things that can become one.
@@ -77,6 +77,12 @@ impl Findings {
             worker.certificate_ends_soon.then(|| html! { "has a certificate that ends soon" }),
         ];
         self.warnings.extend(warnings.into_iter().flatten().map(named));
+    }
+
+    pub fn of_approvals(&mut self, approvals: &[ApprovalDoc]) {
+        self.warnings.extend(approvals.iter().map(|approval| html! {
+            "Job " (job_link(approval.job, &approval.name)) " waits for the approval of " (approval.task) "."
+        }));
     }
 
     pub fn of_pools(&mut self, pools: &[PoolDoc]) {

@@ -74,6 +74,8 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let cluster = visit.read("GET /v1/cluster", async { Ok(service.cluster().await) }).await?;
     let pools = visit.read("GET /v1/pools", service.list_pools()).await?;
     let budgets = visit.read_if_allowed("GET /v1/budgets", service.budgets()).await?.unwrap_or_default();
+    let approvals = visit.read_if_allowed("GET /v1/approvals", service.list_approvals()).await?;
+    let approvals = approvals.map(|doc| doc.approvals).unwrap_or_default();
     let running = jobs(&visit, &["running"], None).await?;
     let waiting = jobs(&visit, &["pending", "held"], None).await?;
     let failed = jobs(&visit, &["failed"], Some(7 * DAY_MS)).await?;
@@ -93,6 +95,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let mut findings = Findings::default();
     findings.of_members(&cluster);
     findings.of_workers(&workers.workers);
+    findings.of_approvals(&approvals);
     findings.of_pools(&pools.pools);
     findings.of_budgets(&budgets.budgets);
     let gpus = Tally::of(&workers.workers);
@@ -137,7 +140,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         json!({
             "cluster": cluster, "workers": workers.workers, "pools": pools.pools, "budgets": budgets.budgets,
             "running": running, "waiting": waiting, "failed": failed, "explanations": explained, "cost": cost,
-            "events": happened,
+            "events": happened, "approvals": approvals,
         })
     }))
 }

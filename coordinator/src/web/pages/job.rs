@@ -67,6 +67,7 @@ fn tasks(visit: &Visit, job: &JobDoc, chosen: &str, next: Option<u32>) -> Markup
                 td { (bars::progress(&task.counts)) }
                 td.wide {
                     @if let Some(remark) = remark { (words::shortened(remark, 300)) }
+                    @if task.reused > 0 { span.sub { (job_cards::reused(task)) } }
                     @if let Some(requests) = &task.requests { span.sub { (requests) } }
                 }
             }
@@ -126,6 +127,11 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let cost = visit.read("GET /v1/cost", async { Ok(service.cost_of_jobs(&[number]).pop()) }).await?;
     let first = OutputPage { task: None, after: None, limit: LISTED as usize };
     let outputs = visit.read("GET /v1/jobs/{id}/outputs", service.list_outputs(number, &first)).await.ok();
+    let mut approvals = Vec::new();
+    if job.ended.is_none() {
+        approvals = visit.read("GET /v1/approvals", service.list_approvals()).await?.approvals;
+        approvals.retain(|approval| approval.job == number);
+    }
     let may_change = visit.changeable(Action::Job(Verb::Cancel).call()).await.has(&job.queue);
 
     let nodes = all.as_ref().map_or(&job.tasks, |all| &all.tasks);
@@ -142,7 +148,11 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
             }
             @if may_change { (buttons(&visit, &id, &job.counts, job.state == "held")) }
         }
-        @if let Some(doc) = &explained { (job_cards::failures(doc, last_lines.as_ref())) (job_cards::waits(doc, now)) }
+        (job_cards::approvals(&visit, &approvals))
+        @if let Some(doc) = &explained {
+            (job_cards::failures(doc, last_lines.as_ref()))
+            @if approvals.is_empty() || job.counts.ready > 0 { (job_cards::waits(doc, now)) }
+        }
         (tiles(&job, cost.as_ref(), now))
         @if let Some(picture) = &picture {
             @if nodes.len() > 1 { (card("Graph", picture.clone())) }
@@ -154,12 +164,12 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         div.columns id="more" {
             @if let Some(cost) = cost.as_ref().filter(|cost| cost.gpu_seconds.total > 0.0) { (job_cards::gpu_time(cost)) }
             @if !job.params.is_empty() { (card("Parameters", job_cards::parameters(&job.params))) }
-            @if let Some((doc, has_more)) = &outputs { (job_cards::outputs(doc, *has_more)) }
+            @if let Some((doc, has_more)) = &outputs { (job_cards::outputs(job.id, doc, *has_more)) }
         }
         (job_cards::events(&job))
     };
     let (title, pace) =
         (format!("{} {}", job.id, job.name), if job.ended.is_some() { Pace::Slow } else { Pace::Changes });
-    let data = move || json!({ "job": job, "explanation": explained, "cost": cost, "outputs": outputs.map(|found| found.0.outputs) });
+    let data = move || json!({ "job": job, "explanation": explained, "cost": cost, "approvals": approvals, "outputs": outputs.map(|found| found.0.outputs) });
     Ok(Page::new(title, body, data).at(pace))
 }

@@ -2,12 +2,13 @@
 
 use super::log::{self, Log};
 use crate::api::logs::LogQuery;
+use crate::web::actions::Action;
 use crate::web::charts::bars;
-use crate::web::parts::{attempt_link, card, expected_start, time};
+use crate::web::parts::{artifact_address, attempt_link, badge, card, card_with, expected_start, time};
 use crate::web::visit::Visit;
 use crate::web::words::{self, AttemptId, count};
 use maud::{Markup, html};
-use muster_core::api_types::{CostRowDoc, ExplainDoc, JobDoc, OutputsDoc, TimelineDoc};
+use muster_core::api_types::{ApprovalDoc, CostRowDoc, ExplainDoc, JobDoc, OutputsDoc, TaskDoc, TimelineDoc};
 use muster_core::model::ids::JobId;
 use std::collections::BTreeMap;
 
@@ -98,14 +99,48 @@ pub fn parameters(params: &BTreeMap<String, String>) -> Markup {
     html! { dl { @for (name, value) in params.iter().take(100) { dt { (name) } dd { code { (words::shortened(value, 500)) } } } } }
 }
 
-pub fn outputs(doc: &OutputsDoc, has_more: bool) -> Markup {
+pub fn outputs(job: u64, doc: &OutputsDoc, has_more: bool) -> Markup {
     let list = html! {
         ul.rows { @for output in &doc.outputs {
-            li.spread { a href={ "." (output.url) } download { (output.id) } span.muted { (words::bytes(output.size)) } }
+            li.spread {
+                span {
+                    a href=(artifact_address(&format!("{job}.{}", output.id), "")) { (output.id) }
+                    @if output.rejected { " " (badge("bad", "violates a contract")) }
+                }
+                a href={ "." (output.url) } download { "Download " (words::bytes(output.size)) }
+            }
         } }
         @if has_more { p.muted { "These are the first " (doc.outputs.len()) "." } }
     };
-    html! { @if !doc.outputs.is_empty() { (card("Outputs", list)) } }
+    let lineage = html! { a href=(artifact_address(&job.to_string(), "")) { "Lineage" } };
+    html! { @if !doc.outputs.is_empty() { (card_with("Artifacts", lineage, list)) } }
+}
+
+/// Which results a task has from earlier jobs.
+pub fn reused(task: &TaskDoc) -> Markup {
+    html! {
+        "Reused " (count(task.reused, "result")) " of job"
+        @for job in &task.reused_from { " " a href={ "jobs/" (job) } { (job) } }
+    }
+}
+
+/// The tasks that wait for approval, with the buttons for a user who may answer.
+pub fn approvals(visit: &Visit, all: &[ApprovalDoc]) -> Markup {
+    html! {
+        @for approval in all.iter().take(DESCRIBED) {
+            @let id = format!("{}.{}", approval.job, approval.task);
+            section.callout.busy.title id={ "approval-" (approval.task) } {
+                div {
+                    h2 { (approval.task) " waits for approval" }
+                    p { (approval.message) }
+                    p.muted { "Since " (time(&approval.since)) ". Roles that may answer: " (approval.by.join(", ")) "." }
+                }
+                @if approval.may_answer && visit.may(Action::Approve.call()) {
+                    div.actions { (Action::Approve.button(visit, &id)) (Action::Reject.button(visit, &id)) }
+                }
+            }
+        }
+    }
 }
 
 /// The newest events, newest first.

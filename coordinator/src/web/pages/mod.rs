@@ -1,5 +1,6 @@
 //! The pages. Each one reads its documents, and returns its content and these documents.
 
+mod artifacts;
 mod attention;
 mod cluster;
 mod cost;
@@ -10,7 +11,9 @@ mod job_cards;
 mod jobs;
 mod log;
 mod queues;
+mod schedules;
 mod task;
+mod usage;
 mod worker;
 
 use super::visit::Visit;
@@ -27,6 +30,8 @@ pub const SECTIONS: &[(&str, &[&str])] = &[
     ("GPUs", &["gpus", "workers"]),
     ("Queues", &["queues"]),
     ("Cost", &["cost"]),
+    ("Artifacts", &["artifacts", "lineage"]),
+    ("Schedules", &["schedules"]),
 ];
 
 /// How often an open page is rendered again.
@@ -74,6 +79,10 @@ pub fn all() -> Vec<(&'static str, Render)> {
         page("/workers/{name}", |visit| Box::pin(worker::page(visit))),
         page("/queues", |visit| Box::pin(queues::page(visit))),
         page("/cost", |visit| Box::pin(cost::page(visit))),
+        page("/artifacts", |visit| Box::pin(artifacts::collections(visit))),
+        page("/lineage", |visit| Box::pin(artifacts::one(visit))),
+        page("/schedules", |visit| Box::pin(schedules::list(visit))),
+        page("/schedules/{name}", |visit| Box::pin(schedules::one(visit))),
     ]
 }
 

@@ -2,7 +2,7 @@
 //! array without an index, the list of its indices.
 
 use super::log::{self, LINES_MAX, Log};
-use super::{Pace, Page, job, job_cards, job_id};
+use super::{Pace, Page, job, job_cards, job_id, usage};
 use crate::api::logs::LogQuery;
 use crate::api::rest::Problem;
 use crate::api::service::Verb;
@@ -229,7 +229,10 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     } else {
         None
     };
-    let (mut log, mut saved) = (None, Vec::new());
+    let (mut log, mut saved, mut used) = (None, Vec::new(), None);
+    if one.is_none() {
+        used = Some(usage::of_array(&visit, id.clone()).await?);
+    }
     if let Some(attempt) = attempt {
         let query = LogQuery {
             job: JobId(number),
@@ -241,6 +244,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
             tail: fields.text("q").is_empty().then_some(LINES_MAX as u64),
             ..LogQuery::default()
         };
+        used = usage::of_attempt(&visit, format!("{id}#{}", attempt.number)).await;
         log = Some(log::read(&visit, query, fields.text("q")).await?);
         saved = visit
             .read("GET /v1/checkpoints", service.list_checkpoints(&id))
@@ -262,19 +266,25 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         @if let Some(attempt) = attempt { p class={ "callout " (tone(attempt.shown_state())) } id="outcome" { (sentence(attempt)) } }
         @else if let Some(reason) = task.reason.as_ref().or(task.blocker.as_ref()).filter(|_| !is_waiting) { p.callout.calm id="outcome" { (reason) } }
         @if let Some(doc) = &explained { (job_cards::waits(doc, now)) }
-        @if one.is_none() { (indices(&visit, number, task, (&listed, has_more), chosen, now)) }
+        @if task.reused > 0 { p.callout.good id="reused" { (job_cards::reused(task)) } }
+        @if one.is_none() {
+            @if let Some(doc) = &used { (usage::results(&visit, number, doc)) }
+            (indices(&visit, number, task, (&listed, has_more), chosen, now))
+        }
         @if let (Some(attempt), Some(log)) = (attempt, &log) {
             (output(&visit, number, attempt, stream, log))
+            @if let Some(doc) = &used { (usage::curves(doc)) }
             (card("Attempts", attempts(&visit, all, attempt.number, now)))
         }
         div.columns id="more" { (environment(&job, task, attempt)) (checkpoints(&saved)) }
     };
     let pace = match attempt {
-        _ if !fields.text("q").is_empty() => Pace::Never,
+        _ if !fields.text("q").is_empty() || !fields.text("sort").is_empty() => Pace::Never,
         Some(attempt) if attempt.ended.is_none() => Pace::Always,
-        _ if counts.finished() == counts.total => Pace::Slow,
+        // The results of an array come from the object store.
+        _ if one.is_none() || counts.finished() == counts.total => Pace::Slow,
         _ => Pace::Changes,
     };
-    let data = move || json!({ "job": job, "indices": listed.indices, "explanation": explained, "output": log, "checkpoints": saved });
+    let data = move || json!({ "job": job, "indices": listed.indices, "explanation": explained, "output": log, "usage": used, "checkpoints": saved });
     Ok(Page::new(id, body, data).at(pace))
 }

@@ -1,9 +1,9 @@
 //! One worker: its GPUs, its attempts, and its drain.
 
-use super::Page;
 use super::attention::Findings;
 use super::gpu_state::GpuState;
 use super::gpus::measured;
+use super::{Page, usage};
 use crate::api::rest::Problem;
 use crate::web::actions::Action;
 use crate::web::parts::{attempt_link, badge, card, empty, pairs, state, table, tile, time, worker_state};
@@ -58,6 +58,8 @@ fn facts(worker: &WorkerDoc) -> Markup {
 
 pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let worker = visit.read("GET /v1/workers/{id}", visit.service.get_worker(visit.name(0))).await?;
+    let samples =
+        visit.read("GET /v1/workers/{id}/samples", visit.service.worker_samples(visit.name(0))).await?;
 
     let action = if ["draining", "drained"].contains(&worker.state.as_str()) {
         Action::Undrain
@@ -89,7 +91,8 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         }
         @if !findings.is_empty() { (card("Needs attention", findings.list(usize::MAX))) }
         @if !worker.gpus.is_empty() { (card("GPUs", gpus(&worker))) }
+        (usage::of_worker(&samples))
         div.columns id="more" { (card("Attempts", attempts)) (card("Machine", facts(&worker))) }
     };
-    Ok(Page::new(worker.name.clone(), body, move || json!({ "worker": worker })))
+    Ok(Page::new(worker.name.clone(), body, move || json!({ "worker": worker, "samples": samples })))
 }

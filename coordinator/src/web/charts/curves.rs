@@ -1,0 +1,79 @@
+//! Small line charts. The lines stretch with their box, and the labels are text beside them, so that both stay
+//! sharp and readable at every width.
+
+use maud::{Markup, html};
+
+/// Maximum number of points of a line.
+const POINTS_MAX: usize = 200;
+/// The size of the picture in its own units.
+const WIDTH: f64 = 400.0;
+const HEIGHT: f64 = 100.0;
+
+/// Lines over the same axes.
+pub struct Chart<'a> {
+    pub name: &'a str,
+    /// The most important value, beside the name.
+    pub summary: String,
+    pub lines: Vec<Vec<(f64, f64)>>,
+    /// The top of the scale if it is fixed, as 100 % is. The scale then begins at 0.
+    pub top: Option<f64>,
+    pub value: fn(f64) -> String,
+    /// The label of a position on the horizontal axis.
+    pub position: fn(f64) -> Markup,
+}
+
+fn range(values: impl Iterator<Item = f64>) -> (f64, f64) {
+    values.fold((f64::INFINITY, f64::NEG_INFINITY), |(low, high), value| (low.min(value), high.max(value)))
+}
+
+/// Where a value lies in its range, from 0 to 1. In the middle if all values are equal.
+fn part(value: f64, (low, high): (f64, f64)) -> f64 {
+    Some((value - low) / (high - low)).filter(|part| part.is_finite()).unwrap_or(0.5)
+}
+
+fn path(line: &[(f64, f64)], across: (f64, f64), up: (f64, f64)) -> String {
+    let kept = line.iter().step_by(line.len().div_ceil(POINTS_MAX).max(1)).chain(line.last());
+    let point =
+        |(x, y): &(f64, f64)| format!("{:.0} {:.1}", part(*x, across) * WIDTH, (1.0 - part(*y, up)) * HEIGHT);
+    format!("M{}", kept.map(point).collect::<Vec<_>>().join("L"))
+}
+
+impl Chart<'_> {
+    /// Nothing without a point.
+    pub fn draw(&self) -> Markup {
+        let points = || self.lines.iter().flatten();
+        if points().next().is_none() {
+            return html! {};
+        }
+        let (across, own) = (range(points().map(|point| point.0)), range(points().map(|point| point.1)));
+        let up = self.top.map_or(own, |top| (0.0, top.max(own.1)));
+        let label = format!("{} from {} to {}", self.name, (self.value)(own.0), (self.value)(own.1));
+        html! {
+            figure.curve {
+                figcaption.spread { strong { (self.name) } span.muted { (self.summary) } }
+                div.scale { span { ((self.value)(up.1)) } span { ((self.value)(up.0)) } }
+                svg role="img" aria-label=(label) viewBox={ "0 0 " (WIDTH) " " (HEIGHT) }
+                    preserveAspectRatio="none" {
+                    @for line in self.lines.iter().filter(|line| !line.is_empty()) {
+                        path d=(path(line, across, up)) {}
+                    }
+                }
+                div.axis { span { ((self.position)(across.0)) } span { ((self.position)(across.1)) } }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dashboard_curve_keeps_its_ends_and_takes_any_value() {
+        let long: Vec<(f64, f64)> = (0..=1_000).map(|step| (f64::from(step), f64::from(step))).collect();
+        let drawn = path(&long, (0.0, 1_000.0), (0.0, 1_000.0));
+        assert!(drawn.starts_with("M0 100.0L") && drawn.ends_with("L400 0.0"), "{drawn}");
+        assert!(drawn.matches('L').count() <= POINTS_MAX);
+        assert_eq!(path(&[(1.0, f64::MAX)], (1.0, 1.0), (f64::MIN, f64::MAX)), "M200 50.0L200 50.0");
+    }
+}

@@ -1,0 +1,176 @@
+//! Measurements over time: the curves of an attempt and of a worker, and the figures of an array as a table.
+
+use crate::api::rest::Problem;
+use crate::api::usage::UsageQuery;
+use crate::web::charts::curves::Chart;
+use crate::web::parts::{card, state, task_address, time};
+use crate::web::visit::Visit;
+use crate::web::words::{self, figure};
+use maud::{Markup, html};
+use muster_core::api_types::{
+    AttemptUsageDoc, GpuPointDoc, MeanPeakDoc, TaskMetricDoc, UsageDoc, UsagePointDoc, UsageSummaryDoc,
+    WorkerSamplesDoc, rfc3339,
+};
+
+const GET: &str = "GET /v1/jobs/{id}/usage";
+/// Number of ranks with a line, of metrics with a chart or a column, and of rows of the table.
+const RANKS_MAX: u32 = 8;
+const METRICS_MAX: usize = 12;
+const ROWS_MAX: u32 = 50;
+
+/// The name of a quantity, the top of its scale, and its text.
+type Quantity = (&'static str, f64, fn(f64) -> String);
+
+/// With a top of 0, the scale ends at the highest value.
+const GPU_USE: Quantity = ("GPU use", 1_000.0, |permille| format!("{:.0} %", permille / 10.0));
+const GPU_MEMORY: Quantity = ("GPU memory", 0.0, |bytes| words::bytes(bytes as u64));
+const POWER: Quantity = ("GPU power", 0.0, |milliwatts| format!("{:.0} W", milliwatts / 1_000.0));
+const HEAT: Quantity = ("GPU temperature", 100.0, |degrees| format!("{degrees:.0} °C"));
+const CPUS: Quantity = ("CPUs", 0.0, |milli| figure(milli / 1_000.0));
+const CPU_USE: Quantity = ("CPU use", GPU_USE.1, GPU_USE.2);
+const MEMORY: Quantity = ("Memory", 0.0, GPU_MEMORY.2);
+
+fn over_time((name, top, value): Quantity, summary: String, lines: Vec<Vec<(f64, f64)>>) -> Markup {
+    let position = |ms: f64| time(&rfc3339(ms as i64));
+    Chart { name, summary, lines, top: Some(top), value, position }.draw()
+}
+
+fn used(
+    ranks: &[AttemptUsageDoc],
+    quantity: Quantity,
+    of_point: fn(&UsagePointDoc) -> Option<u64>,
+    of_summary: fn(&UsageSummaryDoc) -> Option<&MeanPeakDoc>,
+) -> Markup {
+    let point = |point: &UsagePointDoc| Some((point.unix_ms as f64, of_point(point)? as f64));
+    let lines = ranks.iter().map(|rank| rank.measured.points.iter().filter_map(point).collect());
+    let all: Vec<&MeanPeakDoc> = ranks.iter().filter_map(|rank| of_summary(&rank.measured.summary)).collect();
+    let mean = all.iter().map(|one| one.mean as f64).sum::<f64>() / all.len() as f64;
+    let text = |peak: u64| format!("mean {}, peak {}", (quantity.2)(mean), (quantity.2)(peak as f64));
+    over_time(quantity, all.iter().map(|one| one.peak).max().map(text).unwrap_or_default(), lines.collect())
+}
+
+fn last(metric: &TaskMetricDoc) -> String {
+    metric.last.map_or_else(|| "not finite".to_owned(), figure)
+}
+
+fn reported(metric: &TaskMetricDoc) -> Markup {
+    let chart = Chart {
+        name: &metric.name,
+        summary: format!("last {}", last(metric)),
+        lines: vec![metric.points.iter().map(|point| (point.step, point.value)).collect()],
+        top: None,
+        value: figure,
+        position: |step| html! { "step " (figure(step)) },
+    };
+    chart.draw()
+}
+
+/// The measurements of one attempt with their curves. `None` if they cannot be read.
+pub async fn of_attempt(visit: &Visit, id: String) -> Option<UsageDoc> {
+    let query = UsageQuery { id, curves: true, limit: RANKS_MAX, ..UsageQuery::default() };
+    visit.read(GET, visit.service.usage(&query)).await.ok()
+}
+
+/// The curves of an attempt: its own metrics, and what it has used, with a line for each rank.
+pub fn curves(doc: &UsageDoc) -> Markup {
+    let ranks = &doc.attempts;
+    let own = ranks.iter().map(|rank| &rank.measured).find(|measured| !measured.metrics.is_empty());
+    let uses = html! {
+        div.curves {
+            (used(ranks, GPU_USE, |point| point.gpu_permille, |all| all.gpu_permille.as_ref()))
+            (used(ranks, GPU_MEMORY, |point| point.gpu_memory, |all| all.gpu_memory.as_ref()))
+            (used(ranks, POWER, |point| point.power_milliwatts, |all| all.power_milliwatts.as_ref()))
+            (used(ranks, CPUS, |point| point.cpu_milli, |all| all.cpu_milli.as_ref()))
+            (used(ranks, MEMORY, |point| point.memory, |all| all.memory.as_ref()))
+        }
+        @if ranks.len() > 1 { p.muted { "One line for each of " (ranks.len()) " ranks." } }
+    };
+    html! {
+        @if let Some(own) = own {
+            (card("Metrics", html! {
+                div.curves { @for metric in own.metrics.iter().take(METRICS_MAX) { (reported(metric)) } }
+                @if own.metrics.len() > METRICS_MAX { p.muted { "The JSON of this page has more metrics." } }
+                @for note in &own.notes { p.muted { (note) } }
+            }))
+        }
+        @if ranks.iter().any(|rank| !rank.measured.points.is_empty()) { (card("Use over time", uses)) }
+    }
+}
+
+/// The figures of the indices of an array, in the order that the address asks for.
+///
+/// # Errors
+/// They cannot be sorted by this metric. Without an order, a fault only leaves the table out.
+pub async fn of_array(visit: &Visit, id: String) -> Result<UsageDoc, Problem> {
+    let lowest = visit.fields.choice("order", &["", "lowest"])? == "lowest";
+    let sort = visit.fields.text("sort").to_owned();
+    let query = UsageQuery { id, sort, lowest, limit: ROWS_MAX, ..UsageQuery::default() };
+    match visit.read(GET, visit.service.usage(&query)).await {
+        Err(_) if query.sort.is_empty() => Ok(UsageDoc::default()),
+        found => found,
+    }
+}
+
+fn heading(visit: &Visit, metric: &str) -> Markup {
+    let (is_chosen, is_lowest) =
+        (visit.fields.text("sort") == metric, visit.fields.text("order") == "lowest");
+    let (order, arrow) = if is_lowest { ("ascending", " ↑") } else { ("descending", " ↓") };
+    let next = if is_chosen && !is_lowest { "lowest" } else { "" };
+    html! {
+        th.num scope="col" aria-sort=[is_chosen.then_some(order)] {
+            a href=(visit.with(&[("sort", metric), ("order", next)])) { (metric) @if is_chosen { (arrow) } }
+        }
+    }
+}
+
+/// The last value of each metric for each index. A heading sorts all indices by its metric.
+pub fn results(visit: &Visit, job: u64, doc: &UsageDoc) -> Markup {
+    let metrics = &doc.metrics[..doc.metrics.len().min(METRICS_MAX)];
+    let content = html! {
+        div.scroll role="group" aria-label="Results" tabindex="0" { table {
+            thead { tr {
+                th scope="col" { "Index" }
+                th scope="col" { "State" }
+                @for metric in metrics { (heading(visit, metric)) }
+                th.num scope="col" { "Mean GPU use" }
+                th.num scope="col" { "Peak memory" }
+            } }
+            tbody { @for one in &doc.attempts {
+                @let summary = &one.measured.summary;
+                tr {
+                    td { a href=(task_address(job, &one.task, one.index)) { (one.attempt) } }
+                    td { (state(&one.state)) }
+                    @for name in metrics { td.num { (one.measured.metric(name).map(last).unwrap_or_default()) } }
+                    td.num { @if let Some(gpu) = &summary.gpu_permille { ((GPU_USE.2)(gpu.mean as f64)) } }
+                    td.num { @if let Some(memory) = &summary.memory { (words::bytes(memory.peak)) } }
+                }
+            } }
+        } }
+        p.muted {
+            "The last value of each metric. A heading sorts all indices."
+            @if doc.more { " These are the first " (doc.attempts.len()) "." }
+        }
+    };
+    html! { @if !metrics.is_empty() { (card("Results", content)) } }
+}
+
+/// The last 30 minutes of a worker, with a line for each GPU.
+pub fn of_worker(doc: &WorkerSamplesDoc) -> Markup {
+    let gpus = |quantity: Quantity, value: fn(&GpuPointDoc) -> Option<f64>| {
+        let point = |point: &GpuPointDoc| Some((point.unix_ms as f64, value(point)?));
+        let lines = doc.gpus.iter().map(|gpu| gpu.points.iter().filter_map(point).collect());
+        over_time(quantity, "a line for each GPU".to_owned(), lines.collect())
+    };
+    let cpu = doc.machine.iter().map(|point| (point.unix_ms as f64, f64::from(point.cpu_permille)));
+    let memory = doc.machine.iter().map(|point| (point.unix_ms as f64, point.memory as f64));
+    let charts = html! {
+        div.curves {
+            (gpus(GPU_USE, |point| point.permille.map(f64::from)))
+            (gpus(GPU_MEMORY, |point| point.memory.map(|bytes| bytes as f64)))
+            (gpus(HEAT, |point| point.temperature.map(f64::from)))
+            (over_time(CPU_USE, String::new(), vec![cpu.collect()]))
+            (over_time(MEMORY, String::new(), vec![memory.collect()]))
+        }
+    };
+    html! { @if !doc.machine.is_empty() { (card("Use over time", charts)) } }
+}
