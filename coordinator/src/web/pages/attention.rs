@@ -4,7 +4,7 @@ use super::gpu_state::GpuState;
 use crate::web::parts::{attempt_link, job_link, time, worker_link};
 use crate::web::words::{count, usd};
 use maud::{Markup, html};
-use muster_core::api_types::{ApprovalDoc, BudgetDoc, ClusterDoc, PoolDoc, WorkerDoc};
+use muster_core::api_types::{ApprovalDoc, BudgetDoc, ClusterDoc, PoolDoc, SloDoc, WorkerDoc};
 use std::collections::BTreeMap;
 
 /// The findings: faults, and things that can become one.
@@ -83,6 +83,15 @@ impl Findings {
         self.warnings.extend(approvals.iter().map(|approval| html! {
             "Job " (job_link(approval.job, &approval.name)) " waits for the approval of " (approval.task) "."
         }));
+    }
+
+    pub fn of_objectives(&mut self, objectives: &[SloDoc]) {
+        for slo in objectives.iter().filter(|slo| slo.state == "breached") {
+            self.faults.push(html! {
+                "The " (slo.scope) " " (slo.name) " misses its " a href="queues#service-levels" { "service level" }
+                " (" (slo.goal) "): " (slo.detail) "."
+            });
+        }
     }
 
     pub fn of_pools(&mut self, pools: &[PoolDoc]) {

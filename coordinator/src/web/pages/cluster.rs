@@ -1,8 +1,8 @@
 //! The first page: what runs, waits and fails, the GPUs, the members, and what needs attention.
 
-use super::Page;
 use super::attention::Findings;
 use super::gpu_state::{GpuState, Tally};
+use super::{Page, service_levels};
 use crate::api::events::EventFilter;
 use crate::api::rest::Problem;
 use crate::api::views::JobFilter;
@@ -76,6 +76,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let budgets = visit.read_if_allowed("GET /v1/budgets", service.budgets()).await?.unwrap_or_default();
     let approvals = visit.read_if_allowed("GET /v1/approvals", service.list_approvals()).await?;
     let approvals = approvals.map(|doc| doc.approvals).unwrap_or_default();
+    let objectives = service_levels::read(&visit).await?;
     let running = jobs(&visit, &["running"], None).await?;
     let waiting = jobs(&visit, &["pending", "held"], None).await?;
     let failed = jobs(&visit, &["failed"], Some(7 * DAY_MS)).await?;
@@ -96,6 +97,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     findings.of_members(&cluster);
     findings.of_workers(&workers.workers);
     findings.of_approvals(&approvals);
+    findings.of_objectives(&objectives);
     findings.of_pools(&pools.pools);
     findings.of_budgets(&budgets.budgets);
     let gpus = Tally::of(&workers.workers);
@@ -140,7 +142,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         json!({
             "cluster": cluster, "workers": workers.workers, "pools": pools.pools, "budgets": budgets.budgets,
             "running": running, "waiting": waiting, "failed": failed, "explanations": explained, "cost": cost,
-            "events": happened, "approvals": approvals,
+            "events": happened, "approvals": approvals, "objectives": objectives,
         })
     }))
 }

@@ -12,6 +12,7 @@ mod jobs;
 mod log;
 mod queues;
 mod schedules;
+mod service_levels;
 mod task;
 mod usage;
 mod worker;

@@ -1,6 +1,6 @@
 //! Queues with their shares and quotas, and pools with their wanted and present machines.
 
-use super::Page;
+use super::{Page, service_levels};
 use crate::api::rest::Problem;
 use crate::web::charts::bars;
 use crate::web::parts::{card, empty, table};
@@ -75,6 +75,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let pools = visit.read("GET /v1/pools", visit.service.list_pools()).await?;
     let queues =
         visit.read_if_allowed("GET /v1/queues", visit.service.list_queues()).await?.unwrap_or_default();
+    let objectives = service_levels::read(&visit).await?;
 
     let of_queues = [
         "Queue",
@@ -91,7 +92,12 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let body = html! {
         div.title { h1 { "Queues and pools" } }
         (card("Queues", table("Queues", &of_queues, html! { @for one in &queues.queues { (queue(one)) } })))
+        (service_levels::list(&objectives))
         (card("Pools", if pools.pools.is_empty() { empty("There is no pool.") } else { table("Pools", &of_pools, pool_rows) }))
     };
-    Ok(Page::new("Queues and pools", body, move || json!({ "queues": queues.queues, "pools": pools.pools })))
+    Ok(Page::new(
+        "Queues and pools",
+        body,
+        move || json!({ "queues": queues.queues, "pools": pools.pools, "objectives": objectives }),
+    ))
 }
