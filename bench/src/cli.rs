@@ -4,8 +4,8 @@ use crate::client::Target;
 use crate::measurement::{Finished, Measurement};
 use crate::options::Options;
 use crate::{
-    apply, attach, container, dag, dispatch, estimate, evict, failover, gangs, herd, latency, plan, queue,
-    raft, readopt, recover, rolling, store, submit,
+    apply, attach, container, dag, dashboard, dispatch, estimate, evict, failover, gangs, herd, latency,
+    plan, queue, raft, readopt, recover, rolling, store, submit,
 };
 use anyhow::{Result, bail};
 use clap::Subcommand;
@@ -20,6 +20,8 @@ pub enum Verb {
     Latency(latency::LatencyArgs),
     /// Round trip of a key to a terminal in a task, and the start of a command there.
     Attach(attach::AttachArgs),
+    /// Time and size of pages of the dashboard, and the cost of 200 open ones.
+    Dashboard(dashboard::DashboardArgs),
     /// Time for layers of tasks with random parents, and for one task before and after thousands.
     Dag(dag::DagArgs),
     /// Large submissions: time until acceptance, memory and bytes written.
@@ -77,6 +79,7 @@ pub fn run(verb: Verb, options: &Options, target: Option<Target>) -> Result<Fini
     match verb {
         Verb::Dispatch(args) => runtime.block_on(dispatch::run(args, &env, record)),
         Verb::Latency(args) => runtime.block_on(latency::run(args, &env, record)),
+        Verb::Dashboard(args) => runtime.block_on(dashboard::run(args, &env, record)),
         Verb::Attach(args) => runtime.block_on(attach::run(args, &env, record)),
         Verb::Dag(args) => runtime.block_on(dag::run(args, &env, record)),
         Verb::Submit(args) => runtime.block_on(submit::run(args, &env, record)),
@@ -113,6 +116,7 @@ impl Verb {
             Self::Dispatch(_) => "dispatch",
             Self::Latency(_) => "latency",
             Self::Attach(_) => "attach",
+            Self::Dashboard(_) => "dashboard",
             Self::Dag(_) => "dag",
             Self::Submit(_) => "submit",
             Self::Apply(_) => "apply",

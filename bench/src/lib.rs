@@ -9,7 +9,8 @@
 //! `simulated` a worker without programs · `procfs` CPU, memory and bytes written · `drive`
 //! closed-loop callers · `bare` the bare loop · `etcd` the other store · `pace` open-loop writes ·
 //! `tls` a test CA · `dispatch`, `latency`, `dag`, `submit`, `apply`, `gangs`, `raft`, `failover`,
-//! `rolling`, `recover`, `readopt`, `evict`, `plan`, `queue`, `store`, `container`, `estimate`, `attach` one
+//! `rolling`, `recover`, `readopt`, `evict`, `plan`, `queue`, `store`, `container`, `estimate`, `attach`,
+//! `dashboard` one
 //! file for each verb, `herd` a folder.
 //!
 //! Shared with `bench/research`: `options` · `measurement`, `report`, `ranges`, `machine` figures
@@ -26,6 +27,7 @@ mod client;
 mod cluster;
 mod container;
 mod dag;
+mod dashboard;
 mod dispatch;
 mod drive;
 mod estimate;
