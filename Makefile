@@ -6,7 +6,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
 
-.PHONY: help setup build package demo test test-gpu test-real test-docs test-clients test-ansible sim sim-plants model fuzz chaos soak check fix bench docs clean
+.PHONY: help setup build package demo test test-gpu test-real test-docs test-clients test-ui test-ansible sim sim-plants model fuzz chaos soak check fix bench docs clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 14
@@ -37,6 +37,9 @@ test-docs: build ## run all examples of the documentation, also the long ones; i
 
 test-clients: build ## generate clients in Go, Java and Python, and run a job with them
 	@scripts/test-clients.sh
+
+test-ui: build ## test the dashboard with large clusters and a failover, and write its screenshots
+	@scripts/test-ui.sh --long
 
 test-ansible: build ## install, upgrade and repair clusters on test hosts with the Ansible collection; needs root
 	@scripts/test-ansible.sh

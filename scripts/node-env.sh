@@ -4,6 +4,7 @@
 #
 #   scripts/node-env.sh oidc         an identity provider, for tests of logins
 #   scripts/node-env.sh typescript   the packages of the guide to a client in TypeScript
+#   scripts/node-env.sh ui           the driver of the browser and the check of accessibility
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
@@ -17,9 +18,13 @@ typescript)
     package=tests/clients/typescript/package.json
     what="openapi-typescript, openapi-fetch and tsx"
     ;;
+ui)
+    package=tests/ui/package.json
+    what="playwright-core and axe-core for tests of the dashboard"
+    ;;
 *)
     echo "error: unknown packages \"${1:-}\"" >&2
-    echo "hint: scripts/node-env.sh [oidc|typescript]" >&2
+    echo "hint: scripts/node-env.sh [oidc|typescript|ui]" >&2
     exit 2
     ;;
 esac

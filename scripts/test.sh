@@ -79,6 +79,10 @@ real=0
 packages=0
 [ "$#" -gt 0 ] || packaging/test.sh || packages=$?
 
+# The dashboard in a browser.
+ui=0
+[ "$#" -gt 0 ] || scripts/test-ui.sh || ui=$?
+
 # The Ansible collection.
 ansible=0
 [ "$#" -gt 0 ] || scripts/test-ansible.sh short || ansible=$?
@@ -103,7 +107,10 @@ fi
 if [ "$packages" -ne 0 ]; then
     echo "tests of the packages failed, see above; packaging/test.sh repeats them" >&2
 fi
+if [ "$ui" -ne 0 ]; then
+    echo "tests of the dashboard failed, see above; scripts/test-ui.sh repeats them" >&2
+fi
 if [ "$ansible" -ne 0 ]; then
     echo "tests of the Ansible collection failed, see above; scripts/test-ansible.sh short repeats them" >&2
 fi
-[ "$pages" -eq 0 ] && [ "$real" -eq 0 ] && [ "$packages" -eq 0 ] && [ "$ansible" -eq 0 ]
+[ "$pages" -eq 0 ] && [ "$real" -eq 0 ] && [ "$packages" -eq 0 ] && [ "$ui" -eq 0 ] && [ "$ansible" -eq 0 ]

@@ -1,0 +1,44 @@
+#!/usr/bin/env bash
+# Tests the dashboard with Chromium against real clusters on loopback. As root, it installs a missing
+# Chromium. If a tool is missing and cannot be installed, it prints the reason and exits with 0.
+#
+#   scripts/test-ui.sh          each page, markup as text, keyboard, accessibility, updates, roles
+#   scripts/test-ui.sh --long   also the death of the leader and large clusters; writes the screenshots
+#
+# MUSTER_BIN selects another binary, and MUSTER_FAKE_NVML another build of the emulated GPU driver.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+. scripts/env.sh
+
+skip() {
+    echo "test-ui: skipped: $1" >&2
+    exit 0
+}
+
+if ! command -v chromium >/dev/null 2>&1; then
+    if [ "$(id -u)" -ne 0 ] || ! command -v apt-get >/dev/null 2>&1; then
+        skip "chromium is missing (apt-get install chromium)"
+    fi
+    echo "test-ui: installing chromium (apt)" >&2
+    apt() { DEBIAN_FRONTEND=noninteractive apt-get -qq -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=300 "$@" >/dev/null 2>&1; }
+    packages=(install -y --no-install-recommends chromium fonts-liberation)
+    apt "${packages[@]}" || { apt update && apt "${packages[@]}"; } || skip "apt could not install chromium"
+fi
+MUSTER_UI_MODULES=$(scripts/node-env.sh ui) || skip "playwright-core and axe-core are missing"
+[ "$(node -p 'parseInt(process.versions.node)')" -ge 20 ] || skip "playwright-core needs Node.js 20 or later"
+MUSTER_CHROMIUM=$(command -v chromium)
+export MUSTER_UI_MODULES MUSTER_CHROMIUM MUSTER_BIN="${MUSTER_BIN:-$PWD/target/release/muster}"
+
+files=(pages)
+if [ "${1:-}" = --long ]; then
+    files+=(failover large screenshots)
+    if [ -z "${MUSTER_FAKE_NVML:-}" ]; then
+        cargo build --release --quiet -p muster-fake-nvml
+        export MUSTER_FAKE_NVML="$CARGO_TARGET_DIR/release/libmuster_fake_nvml.so"
+    fi
+fi
+failed=0
+for file in "${files[@]}"; do
+    node --test-reporter=spec "tests/ui/$file.test.mjs" || failed=1
+done
+exit "$failed"
