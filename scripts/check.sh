@@ -38,6 +38,13 @@ if k8s="$(scripts/python-env.sh k8s)"; then
 else
     skip manifest "kubernetes-validate cannot be installed: the Kubernetes manifest is not checked"
 fi
+step models scripts/python_models.py --check
+if lint="$(scripts/python-env.sh lint)"; then
+    step ruff "$lint/ruff" check --no-cache --config python/pyproject.toml python scripts/python_models.py
+    step mypy "$lint/mypy" --cache-dir target/mypy --config-file python/pyproject.toml python scripts/python_models.py
+else
+    skip python "ruff and mypy cannot be installed: the Python package is not checked"
+fi
 if command -v typos >/dev/null 2>&1; then
     step typos typos
 else

@@ -11,6 +11,7 @@
 #   scripts/python-env.sh generator the generator of other clients, for `make test-clients`
 #   scripts/python-env.sh airflow   Airflow, for `make test-clients`
 #   scripts/python-env.sh ansible   Ansible and ansible-lint, for the collection in ansible/
+#   scripts/python-env.sh lint      ruff and mypy, for `make check`
 #   scripts/python-env.sh k8s       kubernetes-validate, for `make check`
 #   scripts/python-env.sh pytest    pytest with xdist, which tests/real runs as a job
 #   scripts/python-env.sh torch     examples/torch-ddp, examples/hf-trainer and `make test-real` (6 GB, only on
@@ -60,6 +61,11 @@ ansible)
     requirements=(ansible/tests/requirements.txt)
     what="ansible-core and ansible-lint into $venv (about 100 MB, once)"
     ;;
+lint)
+    venv="$MUSTER_CACHE/venv-lint"
+    requirements=(python/requirements-lint.txt)
+    what="ruff and mypy into $venv (about 90 MB, once)"
+    ;;
 k8s)
     venv="$MUSTER_CACHE/venv-k8s"
     requirements=(packaging/container/requirements.txt)
@@ -77,7 +83,7 @@ torch)
     ;;
 *)
     echo "error: unknown environment \"$1\"" >&2
-    echo "hint: scripts/python-env.sh [digits|moto|api|ansible|clients|generator|airflow|k8s|lineage|pytest|torch]" >&2
+    echo "hint: scripts/python-env.sh [digits|moto|api|ansible|clients|generator|airflow|k8s|lint|lineage|pytest|torch]" >&2
     exit 2
     ;;
 esac

@@ -76,6 +76,10 @@ pages=0
 real=0
 [ "$#" -gt 0 ] || scripts/test-real.sh joblib pytest make || real=$?
 
+# The Python package.
+python=0
+[ "$#" -gt 0 ] || python3 -m unittest discover --start-directory python/tests --top-level-directory python || python=$?
+
 packages=0
 [ "$#" -gt 0 ] || packaging/test.sh || packages=$?
 
@@ -104,6 +108,9 @@ fi
 if [ "$real" -ne 0 ]; then
     echo "tests of real programs failed, see above; scripts/test-real.sh joblib pytest make repeats them" >&2
 fi
+if [ "$python" -ne 0 ]; then
+    echo "tests of the Python package failed, see above; python3 -m unittest in python/ repeats them" >&2
+fi
 if [ "$packages" -ne 0 ]; then
     echo "tests of the packages failed, see above; packaging/test.sh repeats them" >&2
 fi
@@ -113,4 +120,4 @@ fi
 if [ "$ansible" -ne 0 ]; then
     echo "tests of the Ansible collection failed, see above; scripts/test-ansible.sh short repeats them" >&2
 fi
-[ "$pages" -eq 0 ] && [ "$real" -eq 0 ] && [ "$packages" -eq 0 ] && [ "$ui" -eq 0 ] && [ "$ansible" -eq 0 ]
+[ "$pages" -eq 0 ] && [ "$real" -eq 0 ] && [ "$python" -eq 0 ] && [ "$packages" -eq 0 ] && [ "$ui" -eq 0 ] && [ "$ansible" -eq 0 ]

@@ -1,0 +1,97 @@
+"""Runs one function of a pipeline as a task. The package travels in the working directory, so workers need only
+Python."""
+
+from __future__ import annotations
+
+import importlib
+import json
+import os
+import shutil
+import sys
+from pathlib import Path
+from typing import Any
+
+from . import task
+from .errors import MusterError
+
+# The name of the output with the result of a function.
+OUTPUT = "result"
+# The directory of the working directory that has this package.
+PACKAGE_DIR = ".muster-python"
+# The program of each task.
+START = (
+    f"import os, sys; sys.path[:0] = [os.path.abspath('{PACKAGE_DIR}'), os.getcwd()]; "
+    "from muster._runner import main; main()"
+)
+
+_phase = ""
+
+
+def package_files() -> dict[str, Path]:
+    """The files of this package, by their names in the working directory."""
+    return {f"{PACKAGE_DIR}/muster/{file.name}": file for file in sorted(Path(__file__).parent.glob("*.py"))}
+
+
+def is_importing() -> bool:
+    return _phase == "import"
+
+
+def is_running() -> bool:
+    return _phase == "run"
+
+
+def refuse_during_import() -> None:
+    """Without this, each task of a script that submits at its top level would submit the job again."""
+    if is_importing():
+        hint = 'create the client in a function, or below `if __name__ == "__main__":`'
+        raise MusterError("BAD_PIPELINE", "the file of a task calls the cluster when it is imported", hint)
+
+
+def _decoded(encoded: list[Any], templates: list[str]) -> Any:
+    kind, value = encoded
+    if kind in ("list", "tuple"):
+        items = [_decoded(item, templates) for item in value]
+        return items if kind == "list" else tuple(items)
+    if kind == "dict":
+        return {_decoded(key, templates): _decoded(item, templates) for key, item in value}
+    if kind == "path":
+        return task.input_path(value)
+    if kind == "json":
+        return json.loads(task.input_path(value).read_bytes())
+    return templates[value] if kind == "template" else value
+
+
+def _store(result: Any, name: str, to: Path) -> None:
+    if to.suffix == ".json":
+        try:
+            to.write_text(json.dumps(result))
+        except TypeError as error:
+            hint = "return texts, numbers, lists and dicts, or write a file and annotate the function with `-> Path`"
+            raise MusterError("BAD_RESULT", f"the result of {name} is not JSON: {error}", hint) from None
+    elif not isinstance(result, (str, os.PathLike)) or not os.path.exists(result):
+        raise MusterError("BAD_RESULT", f"{name} must return the path of a file or a directory, not {result!r}")
+    elif (path := Path(result).resolve()) == to.resolve():
+        return
+    elif to.resolve().is_relative_to(path):
+        raise MusterError("BAD_RESULT", f"{name} returns {path}, which has all outputs", "return a path below it")
+    elif path.is_dir():
+        shutil.copytree(path, to, symlinks=True)
+    else:
+        shutil.copy2(path, to)
+
+
+def main() -> None:
+    global _phase
+    file, name, output, call, *templates = sys.argv[1:]
+    # The file sees itself as a script without arguments, with its own directory in the path.
+    sys.argv = [file]
+    sys.path.append(os.path.abspath(os.path.dirname(file)))
+    _phase = "import"
+    module = importlib.import_module(file.removesuffix(".py").replace("/", "."))
+    _phase = "run"
+    if not hasattr(module, name):
+        hint = 'define it at the top level, and not below `if __name__ == "__main__":`'
+        raise MusterError("BAD_PIPELINE", f"{file} has no function {name}", hint)
+    function = getattr(module, name)
+    args, kwargs = _decoded(json.loads(call), templates)
+    _store(getattr(function, "function", function)(*args, **kwargs), name, task.output_dir() / output)

@@ -1,0 +1,151 @@
+"""A DAG from decorated functions. Each call becomes a task, and each result that it gets an input.
+
+Nothing is pickled: a task imports the file of its function from the job's working directory (`_runner`).
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import inspect
+import json
+import os
+import pathlib
+from collections.abc import Callable
+from typing import Any, Generic, TypeVar
+
+from . import _runner
+from ._runner import OUTPUT as OUTPUT
+from .errors import MusterError
+
+T = TypeVar("T")
+
+
+@dataclasses.dataclass(frozen=True)
+class Result(Generic[T]):
+    """What a call will return. Pass it to another call, or to `Job.result`."""
+
+    task: str
+    is_path: bool
+    pipeline: Pipeline = dataclasses.field(repr=False)
+
+    def __bool__(self) -> bool:
+        raise TypeError(f"the result of {self.task} exists only when the job runs; test it inside a function")
+
+
+@dataclasses.dataclass(frozen=True)
+class Template:
+    """An argument that the cluster fills in, as in `Template("{{ run.date }}")`. The function gets a text."""
+
+    text: str
+
+
+class Function(Generic[T]):
+    """A decorated function. A call adds a task to the pipeline; `function` is the original."""
+
+    def __init__(self, pipeline: Pipeline, function: Callable[..., T], fields: dict[str, Any]) -> None:
+        self.function, self._pipeline, self._fields = function, pipeline, fields
+        functools.update_wrapper(self, function)
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Result[T]:
+        if _runner.is_running():
+            name = self.function.__name__
+            raise MusterError("BAD_PIPELINE", f"a task calls {name}, but its job is fixed", f"call {name}.function")
+        inspect.signature(self.function).bind(*args, **kwargs)
+        return self._pipeline._add(self.function, self._fields, args, kwargs)
+
+
+class Pipeline:
+    """A job of Python functions, for `Client.submit` and `Client.put`.
+
+    `fields` are those of a job file, such as `queue` or `schedule`. `workdir` is uploaded and has the files of all
+    functions; the default is the directory of the first one. `python` is the interpreter on the workers.
+    """
+
+    def __init__(
+        self, name: str, *, workdir: str | os.PathLike[str] | None = None, python: str = "python3", **fields: Any
+    ) -> None:
+        self.fields = {"name": name, **fields}
+        self._workdir = None if workdir is None else pathlib.Path(workdir).resolve()
+        self._python = python
+        self._tasks: dict[str, dict[str, Any]] = {}
+        self._calls: dict[str, int] = {}
+
+    def task(self, **fields: Any) -> Callable[[Callable[..., T]], Function[T]]:
+        """Decorates a function at the top of its file.
+
+        `fields` are those of a task, such as `resources` or `cache`, and `publish` for its result. The result is
+        JSON, or a file or directory if the function is annotated with `-> Path`.
+        """
+        if "run" in fields:
+            raise MusterError("BAD_PIPELINE", "the function is the command of its task", "remove `run`")
+        return lambda function: Function(self, function, fields)
+
+    def job_file(self) -> dict[str, Any]:
+        """The fields of the job file."""
+        if not self._tasks:
+            raise MusterError("BAD_PIPELINE", "the pipeline has no tasks", "call its functions before the submission")
+        ignore = ["__pycache__/", *self.fields.get("ignore", ())]
+        return {**self.fields, "workdir": str(self._workdir), "ignore": ignore, "tasks": self._tasks}
+
+    def _add(self, function: Callable[..., Any], fields: dict[str, Any], args: Any, kwargs: Any) -> Result[Any]:
+        file, fields = self._file_of(function), dict(fields)
+        arguments = _Arguments(self, function.__name__, dict(fields.pop("inputs", {})))
+        # Two braces would begin a template. In JSON, they occur only in texts.
+        call = json.dumps(arguments.encoded([args, kwargs])).replace("{{", r"\u007b\u007b")
+        returned = inspect.signature(function).return_annotation
+        is_path = returned is pathlib.Path or returned in ("Path", "pathlib.Path")
+        path = f"{OUTPUT}.json" if not is_path else OUTPUT
+        output = {"path": path, **({"publish": fields.pop("publish")} if "publish" in fields else {})}
+        if "code" in fields:
+            code = [fields["code"]] if isinstance(fields["code"], str) else fields["code"]
+            fields["code"] = list(dict.fromkeys([*code, file, _runner.PACKAGE_DIR]))
+        count = self._calls[function.__name__] = self._calls.get(function.__name__, 0) + 1
+        name = function.__name__ + (f"-{count}" if count > 1 else "")
+        self._tasks[name] = {
+            **fields,
+            "run": [self._python, "-u", "-c", _runner.START, file, function.__name__, path, call, *arguments.templates],
+            "inputs": arguments.inputs,
+            "outputs": {**fields.get("outputs", {}), OUTPUT: output},
+        }
+        return Result(name, is_path, self)
+
+    def _file_of(self, function: Callable[..., Any]) -> str:
+        """The file of a function, relative to the working directory."""
+        name = function.__qualname__
+        file = pathlib.Path(inspect.getfile(inspect.unwrap(function))).resolve()
+        if not name.isidentifier() or file.suffix != ".py" or not file.is_file():
+            hint = "define it at the top level of a .py file, not in a function, a class or a notebook"
+            raise MusterError("BAD_PIPELINE", f"a task cannot import the function {name}", hint)
+        self._workdir = self._workdir or file.parent
+        if not file.is_relative_to(self._workdir) and not _runner.is_importing():
+            message = f"{name} is in {file}, outside of the working directory {self._workdir}"
+            raise MusterError("BAD_PIPELINE", message, "set Pipeline(workdir=…) to a directory that has all functions")
+        return pathlib.Path(os.path.relpath(file, self._workdir)).as_posix()
+
+
+class _Arguments:
+    """The arguments of one call, as `_runner` decodes them: a kind and a value for each."""
+
+    def __init__(self, pipeline: Pipeline, function: str, inputs: dict[str, str]) -> None:
+        self._pipeline, self._function, self.inputs = pipeline, function, inputs
+        self.templates: list[str] = []
+
+    def encoded(self, value: Any) -> list[Any]:
+        if isinstance(value, Result):
+            if value.pipeline is not self._pipeline:
+                raise MusterError("BAD_PIPELINE", f"{self._function} gets a result of another pipeline: {value.task}")
+            name = f"argument{len(self.inputs)}"
+            self.inputs[name] = f"{value.task}.{OUTPUT}"
+            return ["path" if value.is_path else "json", name]
+        if isinstance(value, Template):
+            self.templates.append(value.text)
+            return ["template", len(self.templates) - 1]
+        if isinstance(value, (list, tuple)):
+            return ["tuple" if isinstance(value, tuple) else "list", [self.encoded(item) for item in value]]
+        if isinstance(value, dict):
+            return ["dict", [[self.encoded(key), self.encoded(item)] for key, item in value.items()]]
+        if value is None or isinstance(value, (str, int, float)):
+            return ["value", value]
+        message = f"{self._function} gets an argument of type {type(value).__name__}, which cannot be sent to a task"
+        raise MusterError("BAD_PIPELINE", message, "pass texts, numbers, lists, dicts, or the results of other calls")

@@ -1,0 +1,94 @@
+"""The parts that need no cluster: contexts, patterns, archives, and the job file of a pipeline."""
+
+from __future__ import annotations
+
+import os
+import tarfile
+import tempfile
+import unittest
+from pathlib import Path
+from unittest import mock
+
+import muster
+from muster._files import Ignore, pack
+
+CONTEXTS = """current = "dev"
+
+[contexts.dev]
+addresses = ["127.0.0.1:1", '127.0.0.1:2']  # two members
+token = "mu.a\\"b"
+
+[contexts."a.b"]
+addresses = [
+    "localhost:3",
+]
+
+[contexts."a.b".tls]
+ca = "/on/another/machine/ca.pem"
+certificate = ""
+"""
+
+
+def double(number: int) -> int:
+    return 2 * number
+
+
+class Files(unittest.TestCase):
+    def setUp(self) -> None:
+        folder = tempfile.TemporaryDirectory()
+        self.addCleanup(folder.cleanup)
+        self.dir = Path(folder.name)
+
+    def load(self, name: str | None = None, **variables: str) -> muster.Context:
+        with mock.patch.dict(os.environ, {"MUSTER_CONFIG_DIR": str(self.dir), **variables}, clear=True):
+            return muster.Context.load(name)
+
+    def test_context_comes_from_the_file_and_the_variables(self) -> None:
+        self.assertRaisesRegex(muster.MusterError, "NO_CONTEXT", self.load)
+        (self.dir / "contexts.toml").write_text(CONTEXTS)
+        (self.dir / "ca.pem").touch()
+        self.assertEqual(self.load(), muster.Context(("127.0.0.1:1", "127.0.0.1:2"), 'mu.a"b'))
+        self.assertEqual(self.load("a.b"), muster.Context(("localhost:3",), ca=str(self.dir / "ca.pem")))
+        given = self.load(MUSTER_ADDRESS="https://localhost:4/", MUSTER_TOKEN="t", MUSTER_TLS_CA="ca")
+        self.assertEqual(given, muster.Context(("localhost:4",), "t", "ca"))
+        self.assertNotIn("mu.a", repr(self.load()))
+        self.assertRaisesRegex(muster.MusterError, "needs TLS", self.load, MUSTER_ADDRESS="https://localhost:4")
+        (self.dir / "contexts.toml").write_text("current = [")
+        self.assertRaisesRegex(muster.MusterError, "BAD_CONTEXTS", self.load)
+
+    def test_ignore_has_the_syntax_of_gitignore(self) -> None:
+        ignore = Ignore(["*.ckpt", "!best.ckpt", "/top", "data/", "a/**/z", "logs/**", "v[0-9]", "# note"])
+        for path in ["x.ckpt", "d/x.ckpt", "top", "a/z", "a/b/c/z", "logs/x/y", "d/v1"]:
+            self.assertTrue(ignore.excludes(path, False), path)
+        for path in ["d/best.ckpt", "d/top", "data", "b/a/z", "logs", "vx", "xackpt", "# note"]:
+            self.assertFalse(ignore.excludes(path, False), path)
+        self.assertTrue(ignore.excludes("d/data", True))
+
+    def test_archive_has_no_data_of_a_daemon(self) -> None:
+        for name in ["a.py", ".muster/secret", "old/b.py"]:
+            (self.dir / name).parent.mkdir(exist_ok=True)
+            (self.dir / name).touch()
+        with pack(self.dir, ["old"]) as archive:
+            archive.seek(0)
+            with tarfile.open(fileobj=archive) as tar:
+                self.assertEqual(tar.getnames(), ["a.py"])
+
+    def test_pipeline_refuses_what_a_task_could_not_run(self) -> None:
+        pipeline = muster.Pipeline("p")
+        twice = pipeline.task()(double)
+        self.assertRaisesRegex(muster.MusterError, "no tasks", pipeline.job_file)
+        self.assertRaisesRegex(muster.MusterError, "of type set", twice, {1})
+        self.assertRaisesRegex(TypeError, "missing a required argument", twice)
+        self.assertRaisesRegex(muster.MusterError, "cannot import", pipeline.task()(lambda: 1))
+        self.assertRaisesRegex(muster.MusterError, "outside", muster.Pipeline("q", workdir=self.dir).task()(double), 1)
+        first = twice(1)
+        self.assertRaisesRegex(TypeError, "only when the job runs", bool, first)
+        self.assertRaisesRegex(muster.MusterError, "another pipeline", muster.Pipeline("q").task()(double), first)
+        second = twice(number=first)
+        self.assertEqual(pipeline.job_file()["tasks"][second.task]["inputs"], {"argument0": "double.result"})
+
+    def test_report_does_nothing_outside_of_a_task(self) -> None:
+        with mock.patch.dict(os.environ, clear=True):
+            muster.task.report(loss=1)
+            self.assertEqual((muster.task.resume(), muster.task.should_stop()), (None, False))
+            self.assertRaisesRegex(muster.MusterError, "not inside a task", muster.task.commit, "x", 1)
