@@ -18,7 +18,7 @@ use muster_core::model::job_spec::JobSpec;
 use muster_core::model::resources::Resources;
 use muster_core::model::run_facts::RunFacts;
 use muster_core::model::worker::WorkerSpec;
-use muster_core::reply::Reply;
+use muster_core::reply::{Rejection, Reply};
 use muster_core::scheduler::cost_forecast::forecast;
 use muster_core::scheduler::{could_ever_fit, fits_empty, nearest, request_warnings};
 use muster_core::state::State;
@@ -50,6 +50,8 @@ pub struct Submission {
 /// What a job of a definition has in addition to its file.
 pub(super) struct OfDefinition {
     pub facts: RunFacts,
+    /// Whether the time of `facts` is that of the submission.
+    pub is_now: bool,
     pub namespace: String,
     /// The waiting run that gets the job. `None` if a user submits it.
     pub firing: Option<(DefinitionId, u64)>,
@@ -110,6 +112,7 @@ impl Service {
         })?;
         // 1. Validate the job file on a blocking thread, because a large file takes a while.
         let run = of.as_ref().map_or_else(|| self.run_facts(&request), |of| of.facts.clone());
+        let now = of.as_ref().is_none_or(|of| of.is_now).then(|| run.clone());
         let check = self.checker(job, format, params, workdir, (run, of.is_some()));
         let forward = self.forward.clone();
         let (Checked { spec: mut resolved, warnings: file_warnings }, mut bytes) =
@@ -166,7 +169,18 @@ impl Service {
                     FiringStep::Submit { id, number, user, spec: bytes.0, forecast_micro_usd: forecast };
                 self.forward.one(Command::Fire(Box::new(step))).await?
             }
-            None => self.propose_job(&request, bytes, forecast, is_held).await?,
+            None => match self.propose_job(&request, bytes, forecast, is_held).await {
+                // An earlier try of this request was still on its way, and has the time of its own arrival.
+                Err(ApiError::Rejected(Rejection::RequestIdReused { .. }))
+                    if now.is_some() && now == RunFacts::of(&resolved) =>
+                {
+                    self.forward.catch_up().await?;
+                    let RunFacts { time, previous_time, .. } = self.run_facts(&request);
+                    RunFacts { time, previous_time, ..now.unwrap_or_default() }.write(&mut resolved);
+                    self.propose_job(&request, SpecBytes::encode(&resolved), forecast, is_held).await?
+                }
+                reply => reply?,
+            },
         };
         let Reply::Submitted { job, tasks, indices } = reply else {
             return Err(ApiError::Stopped("unexpected reply to a submission".to_owned()));

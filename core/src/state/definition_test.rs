@@ -1,7 +1,7 @@
 //! Tests of definitions: versions, overlaps, triggers and backfills.
 
 use super::State;
-use super::test_state::{TestJob, TestState, at};
+use super::test_state::{TestJob, TestState, at, whole};
 use crate::command::Command;
 use crate::job_file::SpecBytes;
 use crate::model::attempt::Outcome;
@@ -128,6 +128,20 @@ fn schedule_fires_each_date_once_and_follows_its_overlap() {
             assert_eq!((test.fire("a"), test.runs("a").as_str()), (1, "Succeeded Running"));
         }
     }
+}
+
+#[test]
+fn rerun_is_a_new_run_that_holds_no_date_back() {
+    let mut test = Test::with("a", hourly(Overlap::Skip));
+    test.due(0, 10);
+    test.fire("a");
+    test.end(1, 1);
+    let request = test.0.request();
+    test.0.apply(Command::Rerun { request, target: whole(1) });
+    test.due(10, 20);
+    assert_eq!(test.runs("a"), "Failed Running Pending");
+    test.end(1, 0);
+    assert_eq!(test.runs("a"), "Failed Succeeded Pending");
 }
 
 #[test]

@@ -162,7 +162,9 @@ impl Definitions {
 
     pub(super) fn remove_firing(&mut self, id: &DefinitionId, number: u64) {
         let Some(old) = self.firings.remove(&(id.clone(), number)) else { return };
-        if let Some(job) = old.state.job() {
+        // After a rerun, the job belongs to a later run.
+        if let Some(job) = old.state.job().filter(|job| self.run_of(*job).is_some_and(|(_, n)| *n == number))
+        {
             self.by_job.remove(&job);
         }
         let Some(numbers) = self.numbers.get_mut(id) else { return };

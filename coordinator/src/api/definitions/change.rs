@@ -199,7 +199,8 @@ impl Service {
             hold: manual.hold,
             no_cache: manual.no_cache,
         };
-        let of = OfDefinition { facts: RunFacts { definition, ..facts }, namespace, firing: None };
+        let is_now = manual.date.is_none();
+        let of = OfDefinition { facts: RunFacts { definition, ..facts }, is_now, namespace, firing: None };
         self.submit_of(submission, Some(of)).await
     }
 

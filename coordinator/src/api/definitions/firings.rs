@@ -178,7 +178,12 @@ async fn submit(service: &Service, id: &DefinitionId, ready: Ready) -> Result<()
     let (trigger, definition) = (run.reason.as_str().to_owned(), format!("{}@{}", id.name, head.version));
     let from = format!("{trigger} of {definition}");
     let facts = RunFacts { trigger, event: run.event, definition, depth: run.depth, ..times };
-    let of = OfDefinition { facts, namespace: id.namespace.clone(), firing: Some((id.clone(), number)) };
+    let of = OfDefinition {
+        facts,
+        is_now: false,
+        namespace: id.namespace.clone(),
+        firing: Some((id.clone(), number)),
+    };
     let submission = Submission {
         request: Some(Request { id: String::new(), user: owner.user.clone() }),
         workdir: version.workdir,

@@ -134,6 +134,9 @@ impl Apply<'_> {
                 _ => {}
             }
         }
+        if let Command::Rerun { target, .. } = command {
+            self.record_rerun(target.job);
+        }
         if let Command::ChangeAccess { change, .. } = command
             && let AccessChange::RemoveUser { user } = &**change
             && !self.is_repeated
@@ -157,6 +160,17 @@ impl Apply<'_> {
             &id,
             Firing { state: FiringState::Running(job), ..Firing::pending(Reason::Manual, time) },
         );
+    }
+
+    /// A job that had ended and runs again is a new run of its date, by a user.
+    fn record_rerun(&mut self, job: JobId) {
+        let all = &self.state.definitions;
+        let runs_again = self.state.job(job).is_some_and(|found| found.ended.is_none());
+        let Some((id, number)) = all.run_of(job).filter(|_| runs_again).cloned() else { return };
+        if let Some(run) = all.firing(&id, number).filter(|run| !run.state.is_open()).cloned() {
+            let (reason, state) = (Reason::Manual, FiringState::Running(job));
+            self.add_firing(&id, Firing { reason, event: String::new(), state, ..run });
+        }
     }
 
     fn job_has_ended(&mut self, job: JobId) {
