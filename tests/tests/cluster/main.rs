@@ -17,6 +17,7 @@ mod checkpoints;
 mod client_limits;
 mod clients;
 mod cluster_secret;
+mod collections;
 mod container_engines;
 mod container_evictions;
 mod container_images;
