@@ -83,7 +83,7 @@ impl Service {
     }
 
     /// Checks that the members can serve the subscription, and gives it the roles of the caller.
-    fn admit_subscription(&self, subscription: &mut Subscription) -> Result<(), ApiError> {
+    pub(super) fn admit_subscription(&self, subscription: &mut Subscription) -> Result<(), ApiError> {
         if let Some(why) = self.notify.refusal(&subscription.receiver) {
             return Err(ApiError::BadRequest(format!("cannot notify {}: {why}", subscription.receiver)));
         }

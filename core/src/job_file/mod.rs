@@ -96,7 +96,7 @@ pub use file::{CompatFile, DefaultsFile, JobFile, OutputFile, TaskFile};
 pub use gang::{ElasticFile, TopologyFile};
 pub use imports::ReadImport;
 pub use new_params::with_params;
-pub use notify::{ApproveFile, NotifyFile};
+pub use notify::{ApproveFile, NotifyFile, without_urls};
 pub use options::RunOptions;
 pub use param_file::ParamFile;
 pub use parse::{Format, parse};

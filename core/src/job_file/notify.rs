@@ -6,11 +6,14 @@ use serde::{Deserialize, Serialize};
 use super::common::Faults;
 use super::error::{SpecCode, SpecError, nearest};
 use super::file::{JobFile, TaskFile};
+use super::parse::{Format, parse};
 use super::value::Texts;
 use crate::model::access::Role;
 use crate::model::approval::{Approval, text_fault};
 use crate::model::duration::Millis;
-use crate::model::notify::{JobEventKind, Receiver, SUBSCRIPTIONS_OF_ONE_MAX, Subscription, WAITING_LONG_MS};
+use crate::model::notify::{
+    JobEventKind, Receiver, SUBSCRIPTIONS_OF_ONE_MAX, Subscription, WAITING_LONG_MS, origin,
+};
 
 /// A receiver of events. Exactly one of `webhook`, `slack`, `email` and `program`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -85,6 +88,18 @@ impl NotifyFile {
         }
         Ok(subscription)
     }
+}
+
+/// A stored job file in JSON for a view. Its URLs have only their hosts, in a form that cannot be stored again
+/// by mistake.
+#[must_use]
+pub fn without_urls(json: &str) -> String {
+    let file = parse(json.as_bytes(), Format::Json, "job").ok();
+    let Some(mut file) = file.filter(|file| !file.notify.is_empty()) else { return json.to_owned() };
+    for url in file.notify.iter_mut().flat_map(|one| one.webhook.iter_mut().chain(&mut one.slack)) {
+        *url = format!("{} (the rest is hidden)", origin(url).unwrap_or_default());
+    }
+    file.to_json()
 }
 
 /// The subscriptions of a job. Adds errors in them to `faults`.
@@ -163,6 +178,15 @@ mod tests {
         assert_eq!(spec.subscriptions()[0].events, [JobEventKind::Failed].into());
         assert!(spec.commons[0].needs_approval());
         assert!(Renderer::new().render(&spec, JobId(1), TaskNo(0), 0).expect("rendered").env.is_empty());
+    }
+
+    #[test]
+    fn notify_urls_are_hidden_in_a_stored_file() {
+        let shown = super::without_urls(
+            r#"{"notify": [{"slack": "https://h.example/t0ken"}], "tasks": {"a": {"run": "x"}}}"#,
+        );
+        assert!(shown.contains("https://h.example") && !shown.contains("t0ken"), "{shown}");
+        assert!(checked(&shown).is_err());
     }
 
     #[test]

@@ -115,7 +115,11 @@ impl Service {
         // Secrets and workers may come before the first run.
         let mut warnings = Vec::new();
         if let Some(spec) = &spec {
-            let faults = [self.check_secrets(spec).await.err(), self.refuse_impossible(spec).err()];
+            let faults = [
+                self.check_secrets(spec).await.err(),
+                self.refuse_impossible(spec).err(),
+                spec.subscriptions().iter_mut().try_for_each(|one| self.admit_subscription(one)).err(),
+            ];
             warnings.extend(faults.iter().flatten().map(super::firings::reason));
         }
         let (id, owner, before) = self.forward.read(|state| {

@@ -8,7 +8,7 @@ use muster_core::api_types::{
     DefinitionDetailsDoc, DefinitionDoc, DefinitionRunDoc, DefinitionScheduleDoc, DefinitionVersionDoc,
     DefinitionsDoc, rfc3339,
 };
-use muster_core::job_file::Calendar;
+use muster_core::job_file::{Calendar, without_urls};
 use muster_core::model::definition::{
     Definition, DefinitionId, Firing, FiringState, Trigger, webhook_secret,
 };
@@ -59,7 +59,7 @@ impl Service {
                 upcoming: upcoming.take(if definition.next.is_some() { UPCOMING } else { 0 }).collect(),
                 definition,
                 version: found.number,
-                file: found.version.file.clone(),
+                file: without_urls(&found.version.file),
                 versions: versions.collect(),
                 runs: runs.map(|(_, run)| run_doc(&calendar, run)).collect(),
             })
