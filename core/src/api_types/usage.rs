@@ -4,6 +4,7 @@
 //! Workers write [`MeasuredDoc`] to the object store and send [`WorkerSamplesDoc`] to members, both as
 //! JSON. Neither enters the log.
 
+use super::CostRowDoc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -136,6 +137,9 @@ pub struct UsageDoc {
     pub metrics: Vec<String>,
     /// Whether the limit has left attempts out.
     pub more: bool,
+    /// The GPU time and the cost of all attempts. `null` for a part of a job, and for an archived job.
+    #[serde(default)]
+    pub cost: Option<CostRowDoc>,
 }
 
 /// The samples of a worker in the last 30 minutes, oldest first.

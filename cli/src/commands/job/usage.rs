@@ -4,8 +4,10 @@ use super::get_task;
 use crate::client::Client;
 use crate::failure::{DONE, Done, Failure};
 use crate::output::visible::visible;
-use crate::output::{self, table::Table, time};
-use muster_core::api_types::{AttemptUsageDoc, MeanPeakDoc, TaskMetricDoc, UsageDoc, UsageSummaryDoc};
+use crate::output::{self, money::usd, table::Table, time};
+use muster_core::api_types::{
+    AttemptUsageDoc, CostRowDoc, MeanPeakDoc, TaskMetricDoc, UsageDoc, UsageSummaryDoc,
+};
 use muster_proto::api::UsageRequest;
 use std::fmt::Write;
 use std::time::Duration;
@@ -107,6 +109,7 @@ pub async fn print_brief(client: &mut Client, id: &str) -> Result<(), Failure> {
     let Ok(Ok((_, mut doc))) = tokio::time::timeout(BRIEF_WITHIN, fetch(client, request)).await else {
         return Ok(());
     };
+    output::data(&doc.cost.as_ref().map_or_else(String::new, cost_line))?;
     if doc.attempts.is_empty() {
         return Ok(());
     }
@@ -117,6 +120,16 @@ pub async fn print_brief(client: &mut Client, id: &str) -> Result<(), Failure> {
         output::talk("--usage lists further attempts, and --best METRIC sorts them");
     }
     Ok(())
+}
+
+/// Empty if the amounts round to zero.
+fn cost_line(cost: &CostRowDoc) -> String {
+    let (hours, money) = (cost.gpu_seconds.total / 3_600.0, cost.usd.total);
+    let useful = cost.gpu_seconds.useful / 3_600.0;
+    let time = (hours >= 0.005).then(|| format!("{hours:.2} GPU-hours, of which {useful:.2} useful"));
+    let parts: Vec<String> =
+        (money >= 0.005).then(|| format!("{} USD", usd(money))).into_iter().chain(time).collect();
+    if parts.is_empty() { String::new() } else { format!("\ncost: {}", parts.join(", ")) }
 }
 
 fn is_lower_better(metric: &str) -> bool {
@@ -258,12 +271,20 @@ mod tests {
     #[test]
     fn usage_table_has_the_measured_columns_and_one_attempt_has_curves() {
         let attempts = vec![attempt(0, Some(0.5)), attempt(1, None)];
-        let mut doc = UsageDoc { attempts, metrics: vec!["loss".into()], more: false };
+        let mut doc = UsageDoc { attempts, metrics: vec!["loss".into()], ..UsageDoc::default() };
         let expected = "ATTEMPT     STATE      loss       GPU\n7.fit[0]#1  succeeded   0.5  85%/100%\n\
             7.fit[1]#1  succeeded   NaN  85%/100%\nuse is shown as mean/peak\n";
         assert_eq!(text(&doc, "loss"), expected);
         doc.attempts.truncate(1);
         assert!(text(&doc, "").ends_with("loss     0.5    30  0.5    4  █▄▁\n"), "{}", text(&doc, ""));
+    }
+
+    #[test]
+    fn cost_of_a_job_is_shown_unless_it_rounds_to_zero() {
+        let mut cost = CostRowDoc::default();
+        assert_eq!(cost_line(&cost), "");
+        (cost.gpu_seconds.total, cost.gpu_seconds.useful, cost.usd.total) = (7_200.0, 5_400.0, 8.5);
+        assert_eq!(cost_line(&cost), "\ncost: 8.50 USD, 2.00 GPU-hours, of which 1.50 useful");
     }
 
     #[test]

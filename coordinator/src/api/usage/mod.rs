@@ -14,8 +14,9 @@ use muster_core::job_file::nearest;
 use muster_core::model::attempt::Cause;
 use muster_core::model::ids::{IndexRef, WorkerId};
 use muster_core::model::job_spec::JobSpec;
+use muster_core::model::time::{Stamp, Wall};
 use muster_core::model::usage::{SAMPLES_TOKEN, usage_key};
-use muster_core::state::History;
+use muster_core::state::{History, State};
 use muster_proto::convert::TargetName;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -136,7 +137,11 @@ impl Service {
         }
         let metrics = metric_names(read.iter().map(|(_, measured)| measured));
         let attempts = read.into_iter().map(|((ran, rank), measured)| row(&spec, &ran, rank, measured));
-        Ok(UsageDoc { attempts: attempts.collect(), metrics, more })
+        let wall = Wall(crate::util::clock::wall_ms());
+        let of_job =
+            |state: &State, tick| state.cost_of_jobs(&[target.job.0], Stamp { wall, tick }, &|_| true);
+        let cost = if target.task.is_none() { self.forward.read_now(of_job).pop() } else { None };
+        Ok(UsageDoc { attempts: attempts.collect(), metrics, more, cost })
     }
 
     /// The recent samples of the worker with this name or ID. A worker that is not connected has none.
