@@ -6,10 +6,10 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
 
-.PHONY: help setup build package demo test test-gpu test-real test-docs test-clients test-ui test-ansible sim sim-plants model fuzz chaos soak check fix bench docs clean
+.PHONY: help setup build package demo test test-gpu test-real test-docs test-clients test-ui test-ansible sim sim-plants model fuzz chaos soak check fix bench bench-pipelines docs clean
 
 help: ## list the targets
-	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 14
+	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 17
 
 setup: ## install missing system packages and Rust
 	@scripts/setup.sh
@@ -76,6 +76,9 @@ fix: setup ## apply the formatter and clippy's suggestions
 
 bench: build ## run the benchmarks of docs/src/contributing/benchmarks.md on this machine
 	@scripts/bench.sh
+
+bench-pipelines: build ## compare a pipeline in Muster, Airflow and Prefect; SYSTEMS=airflow runs only one
+	@bench/pipelines/compare.py $(SYSTEMS)
 
 docs: ## build the book in target/book (needs mdbook)
 	@command -v mdbook >/dev/null || { echo "error: mdbook is not installed" >&2; echo "hint: cargo install mdbook, or read docs/src as it is" >&2; exit 1; }

@@ -13,6 +13,7 @@
 #     venv-api/      tools that test the REST API against its OpenAPI document
 #     venv-clients/  the generator of the Python client
 #     venv-generator/, venv-airflow/, clients-conda/  tools of `make test-clients`
+#     venv-prefect/  Prefect, for `make bench-pipelines`
 #     node-oidc/     an identity provider for tests of logins
 #     node-typescript/  the packages of the guide to a client in TypeScript
 #     prometheus/    promtool, which checks metrics

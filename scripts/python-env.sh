@@ -9,7 +9,8 @@
 #   scripts/python-env.sh lineage   the reference client of OpenLineage, for `make test`
 #   scripts/python-env.sh clients   the generator of the Python client, for `make test`
 #   scripts/python-env.sh generator the generator of other clients, for `make test-clients`
-#   scripts/python-env.sh airflow   Airflow, for `make test-clients`
+#   scripts/python-env.sh airflow   Airflow, for `make test-clients` and `make bench-pipelines`
+#   scripts/python-env.sh prefect   Prefect, for `make bench-pipelines`
 #   scripts/python-env.sh ansible   Ansible and ansible-lint, for the collection in ansible/
 #   scripts/python-env.sh lint      ruff and mypy, for `make check`
 #   scripts/python-env.sh k8s       kubernetes-validate, for `make check`
@@ -56,6 +57,11 @@ airflow)
     requirements=(tests/clients/airflow/requirements.txt)
     what="Airflow into $venv (about 290 MB, once)"
     ;;
+prefect)
+    venv="$MUSTER_CACHE/venv-prefect"
+    requirements=(bench/pipelines/requirements.txt)
+    what="Prefect into $venv (about 220 MB, once)"
+    ;;
 ansible)
     venv="$MUSTER_CACHE/venv-ansible"
     requirements=(ansible/tests/requirements.txt)
@@ -83,7 +89,7 @@ torch)
     ;;
 *)
     echo "error: unknown environment \"$1\"" >&2
-    echo "hint: scripts/python-env.sh [digits|moto|api|ansible|clients|generator|airflow|k8s|lint|lineage|pytest|torch]" >&2
+    echo "hint: scripts/python-env.sh [digits|moto|api|ansible|clients|generator|airflow|prefect|k8s|lint|lineage|pytest|torch]" >&2
     exit 2
     ;;
 esac
@@ -97,7 +103,7 @@ if [ "$(cat "$venv/.stamp" 2>/dev/null)" != "$stamp" ] || [ ! -x "$venv/bin/pyth
     rm -rf "$venv"
     python3 -m venv "$venv" >&2
     install=("$venv/bin/python3" -m pip install --quiet --disable-pip-version-check --retries 5)
-    if [ "${1:-}" = airflow ]; then # pip would search its versions for minutes
+    if [ "${1:-}" = airflow ] || [ "${1:-}" = prefect ]; then # pip would search their versions for minutes
         "${install[@]}" uv==0.13.15 >&2 || true
         install=("$venv/bin/uv" pip install --quiet --python "$venv/bin/python3")
     fi

@@ -1,0 +1,1 @@
+../../examples/pipeline/job.yaml
