@@ -79,7 +79,9 @@ class System:
     def daemon(self, *command: str | Path) -> None:
         with open(self.top / "daemons.log", "ab") as log:
             options: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
-            self.daemons.append(subprocess.Popen(command, cwd=self.top, env=self.env, start_new_session=True, **options))
+            self.daemons.append(
+                subprocess.Popen(command, cwd=self.top, env=self.env, start_new_session=True, **options)
+            )
 
     def call(self, *command: str | Path, fails: bool = False) -> subprocess.CompletedProcess[str]:
         options: dict[str, Any] = {"capture_output": True, "text": True, "timeout": BACKFILL_PATIENCE}
@@ -137,13 +139,16 @@ class Muster(System):
         self.run("2025-01-01")
         return self.call(self.program, "--version").stdout.split()[1]
 
+    def submit(self, date: str, fails: bool = False) -> subprocess.CompletedProcess[str]:
+        self.call(self.program, "job", "put", "job.yaml")
+        return self.call(self.program, "submit", "@houses", "--date", date, "--wait", fails=fails)
+
     def run(self, date: str) -> list[str]:
-        job = self.call(self.program, "submit", "job.yaml", "--date", date, "--wait").stdout.strip()
+        job = self.submit(date).stdout.strip()
         return [task["name"] for task in self.document("show", job)["tasks"] for _ in task["attempts"]]
 
     def violation(self, date: str) -> str:
-        failed = self.call(self.program, "submit", "job.yaml", "--date", date, "--wait", fails=True)
-        return message(r"houses\.csv, row [^\n]*", failed.stderr)
+        return message(r"houses\.csv, row [^\n]*", self.submit(date, fails=True).stderr)
 
     def backfill(self, dates: list[str]) -> None:
         last = self.document("ps", "--limit", "1")["jobs"][0]["id"]

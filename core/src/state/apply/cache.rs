@@ -185,6 +185,7 @@ fn is_same(job: &Job, old: &Job, no: TaskNo) -> bool {
         let run = job.task(parent);
         let kept = || job.found(parent).filter(|(_, found)| *found == Found::Kept(old.id)).count();
         match run.outcome() {
+            Some(TaskOutcome::Succeeded) if job.spec.tasks[parent.0 as usize].is_only_a_gate() => true,
             Some(TaskOutcome::Succeeded) => kept() == run.indices.len() as usize,
             Some(TaskOutcome::Skipped) => old.task(parent).outcome() == Some(TaskOutcome::Skipped),
             // The rule of the task does not wait for this parent.
