@@ -6,10 +6,12 @@ pub mod definition;
 pub mod home;
 mod schemas;
 mod slurm_surroundings;
+mod submitter;
 
 use crate::failure::Failure;
 use crate::output;
 use clap::ValueEnum;
+use muster_core::job_file::batch::{CommandLine, Export};
 use muster_core::job_file::{
     self, Format, JobFile, SpecCode, SpecError, SpecErrors, SpecWarning, WorkdirFile,
 };
@@ -31,7 +33,7 @@ pub enum InputFormat {
 }
 
 /// Input options of `submit` and `validate`.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct InputArgs {
     /// Override a parameter of the job file.
     #[arg(long = "param", short, value_name = "K=V")]
@@ -51,6 +53,9 @@ pub struct InputArgs {
     /// Arguments of a script. With --compat slurm, everything after the first FILE.
     #[arg(last = true, value_name = "ARG")]
     arguments: Vec<String>,
+    /// The options on the command line of `sbatch`.
+    #[arg(skip)]
+    sbatch: Vec<String>,
 }
 
 impl InputArgs {
@@ -109,6 +114,8 @@ pub struct Loaded {
     pub is_automatic: bool,
     /// Whether a script expects the variables of this shell.
     needs_environment: bool,
+    /// The variables of this shell that a batch job gets.
+    export: Option<Export>,
     /// Whether the file is a script that has its own directives.
     is_script: bool,
     /// Directory to ship.
@@ -124,6 +131,9 @@ impl Loaded {
     /// # Errors
     /// A script for Slurm names files here, and no directory is shipped.
     pub fn compare_with_here(&mut self) -> Result<(), Failure> {
+        if self.spec.directory().is_some() {
+            return Ok(());
+        }
         let source = Path::new(&self.source);
         let base = source.parent().filter(|_| self.source != "-").unwrap_or(Path::new("."));
         let is_of_slurm = self.is_script && self.spec.compat_slurm;
@@ -141,6 +151,18 @@ impl Loaded {
             self.warnings.extend(slurm_surroundings::variables(&self.spec, names));
         }
         Ok(())
+    }
+
+    /// The JSON text and the file of a batch job that gets variables of this shell.
+    ///
+    /// # Errors
+    /// The variables are too large.
+    pub fn with_environment(&self, request_id: &str) -> Result<Option<(String, Vec<u8>)>, Failure> {
+        let Some(export) = &self.export else { return Ok(None) };
+        let (bytes, key) = submitter::sealed(export, request_id)?;
+        let mut job = job_file::parse(self.json.as_bytes(), Format::Json, &self.source)?;
+        job.slurm.get_or_insert_default().environment_key = Some(key);
+        Ok(Some((job.to_json(), bytes)))
     }
 
     /// Prints the warnings to stderr.
@@ -163,6 +185,25 @@ pub fn load(source: &str, args: &InputArgs) -> Result<Loaded, Failure> {
     load_bytes(source, &read(source)?, args)
 }
 
+/// Reads and checks the script of a call of `sbatch`.
+///
+/// # Errors
+/// As for [`load`].
+pub fn load_batch(line: &CommandLine) -> Result<Loaded, Failure> {
+    let args = InputArgs {
+        format: Some(InputFormat::Script),
+        compat: Some("slurm".to_owned()),
+        arguments: line.arguments.clone(),
+        sbatch: line.options.clone(),
+        ..InputArgs::default()
+    };
+    match &line.wrap {
+        // The empty command ends the directives.
+        Some(command) => load_bytes("wrap", format!("#!/bin/sh\n:\n{command}\n").as_bytes(), &args),
+        None => load(line.script.as_deref().unwrap_or("-"), &args),
+    }
+}
+
 fn load_bytes(source: &str, bytes: &[u8], args: &InputArgs) -> Result<Loaded, Failure> {
     let text = job_file::read_text(bytes, source)?;
     let bytes = text.as_bytes();
@@ -175,9 +216,10 @@ fn load_bytes(source: &str, bytes: &[u8], args: &InputArgs) -> Result<Loaded, Fa
         return Err(Failure::usage(message).hint(hint));
     }
     let (mut ignored, mut hold, mut needs_environment) = (Vec::new(), false, false);
+    let mut export = None;
     let (job, checked) = match format {
         InputFormat::Script => {
-            let script = job_file::script::parse_script(
+            let script = job_file::script::parse_submitted(
                 bytes,
                 source,
                 args.compat.is_some(),
@@ -186,6 +228,7 @@ fn load_bytes(source: &str, bytes: &[u8], args: &InputArgs) -> Result<Loaded, Fa
                     arguments: args.arguments.clone(),
                     ..Default::default()
                 },
+                &submitter::here(args.workdir.is_some(), &args.sbatch),
             )?;
             let mut job = script.job;
             job.set_params(&args.params)?;
@@ -193,7 +236,7 @@ fn load_bytes(source: &str, bytes: &[u8], args: &InputArgs) -> Result<Loaded, Fa
             let mut checked = job_file::check(&job, None)?;
             checked.warnings.splice(0..0, script.warnings);
             (ignored, hold) = (script.ignored, script.hold);
-            needs_environment = script.needs_environment;
+            (needs_environment, export) = (script.needs_environment, script.export);
             if let Some(error) = missing_workdir(&job, base).filter(|_| args.workdir.is_none()) {
                 let (line, file) = (workdir_line(bytes), Some(source.to_owned()));
                 return Err(SpecErrors::from(SpecError { line, file, ..error }).into());
@@ -219,6 +262,7 @@ fn load_bytes(source: &str, bytes: &[u8], args: &InputArgs) -> Result<Loaded, Fa
         hold,
         is_automatic: job.is_automatic(),
         needs_environment,
+        export,
         is_script: matches!(format, InputFormat::Script),
     })
 }

@@ -44,6 +44,9 @@ fn main() -> ExitCode {
     if raw.get(1).is_some_and(|verb| verb == muster_worker::container::VERB) {
         return commands::container_init::run(raw.into_iter().skip(2));
     }
+    if raw.get(1).is_some_and(|verb| verb == muster_worker::batch::VERB) {
+        return commands::batch_run::run(raw.into_iter().skip(2));
+    }
     if raw.get(1).is_some_and(|verb| verb == muster_worker::contract::VERB) {
         return commands::contract_run::run(raw.into_iter().skip(2));
     }

@@ -167,21 +167,21 @@ fn valid_job_file_is_reported_as_valid() {
 #[test]
 fn slurm_script_is_validated_with_what_has_no_effect() {
     let home = Home::new("slurm");
-    let script = home.file("sim.sh", "#!/bin/sh\n#SBATCH --hold --comment=x --nodes=1-2\ntrue\n");
+    let script = home.file("sim.sh", "#!/bin/sh\n#SBATCH --hold --wckey=x --nodes=1-2\ntrue\n");
     let ran = home.run(&["validate", &script, "--compat", "slurm", "--output", "json"]);
     let document: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
     assert_eq!((&document["hold"], &document["requests"][0]["workers"]), (&true.into(), &2.into()));
     let (ignored, warning) = (&document["ignored"][0], &document["warnings"][0]["field"]);
+    assert!(ignored.as_str().is_some_and(|line| line.starts_with("line 2: #SBATCH --wckey: ")), "{ignored}");
+    assert_eq!(warning, "ignored");
+    let task = &document["job"]["tasks"][0];
     assert!(
-        ignored.as_str().is_some_and(|line| line.starts_with("line 2: #SBATCH --comment: ")),
-        "{ignored}"
+        task["workers"] == 2 && task["resources"]["cpus"] == 1 && task["directory"].is_string(),
+        "{task}"
     );
-    assert_eq!(warning, "line 2: --nodes");
-    let late = home.file("late.sh", "#!/bin/sh\n#SBATCH --begin=16:00\ntrue\n");
-    home.run(&["submit", &late, "--compat", "slurm"]).assert(
-        1,
-        &["late.sh:2: --begin: Muster cannot start a job at \"16:00\"", "hint: write `#SBATCH --hold`"],
-    );
+    let late = home.file("late.sh", "#!/bin/sh\n#SBATCH --begin=soon\ntrue\n");
+    home.run(&["submit", &late, "--compat", "slurm"])
+        .assert(1, &["late.sh:2: --begin: invalid start time \"soon\"", "hint: write now+1hour"]);
 }
 
 #[test]

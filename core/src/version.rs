@@ -114,6 +114,8 @@ pub const DEFINITIONS: ClusterVersion = ClusterVersion(2);
 pub const CONTRACTS: ClusterVersion = ClusterVersion(2);
 /// From this version on, tasks can reuse results and name their code.
 pub const CACHE: ClusterVersion = ClusterVersion(2);
+/// From this version on, jobs can start in a shared directory, wait for other jobs, and be batch jobs.
+pub const BATCH_JOBS: ClusterVersion = ClusterVersion(2);
 /// The newest version that this program supports.
 pub const CURRENT: ClusterVersion = ClusterVersion(2);
 

@@ -84,7 +84,16 @@ impl Cli {
     /// # Panics
     /// The command cannot be started.
     pub fn run<S: AsRef<OsStr>>(&self, args: &[S]) -> Ran {
-        let output = self.command(args).output().expect("start the binary");
+        self.run_in(Path::new("."), &[], args)
+    }
+
+    /// The same in a directory, and with more variables.
+    ///
+    /// # Panics
+    /// The command cannot be started.
+    pub fn run_in<S: AsRef<OsStr>>(&self, dir: &Path, env: &[(&str, &str)], args: &[S]) -> Ran {
+        let output =
+            self.command(args).current_dir(dir).envs(env.iter().copied()).output().expect("start the binary");
         Ran {
             code: output.status.code(),
             stdout: String::from_utf8_lossy(&output.stdout).into_owned(),

@@ -53,6 +53,8 @@ pub struct WorkerConfig {
     /// Names of environment variables that tasks get from the worker, in addition to `PATH HOME
     /// USER LANG TZ`.
     pub env: Vec<String>,
+    /// Directories that this machine shares with the others. Default: its network file systems.
+    pub shared: Vec<PathBuf>,
     /// Settings of the operator for TLS. By default, connections on loopback are in clear text, and
     /// others use the certificate that the cluster issues.
     #[serde(skip)]
@@ -113,6 +115,7 @@ impl Default for WorkerConfig {
             disk: None,
             spot: false,
             env: Vec::new(),
+            shared: Vec::new(),
             isolation: None,
             isolation_settings: IsolationConfig::default(),
             tls: None,

@@ -6,6 +6,7 @@
 
 pub mod artifacts;
 pub mod ballast;
+pub mod batch;
 pub mod blobs;
 pub mod certificate;
 pub mod cgroup;
@@ -43,6 +44,7 @@ pub mod shim;
 mod skip;
 pub mod srun;
 mod stored_log;
+mod supervising;
 mod telemetry;
 mod tunnels;
 mod usage;

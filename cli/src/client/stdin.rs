@@ -45,6 +45,17 @@ pub async fn ship(client: &mut Client, workdir: Option<&ship::Workdir<'_>>) -> R
     }
 }
 
+/// Ships a working directory with one file.
+///
+/// # Errors
+/// The file cannot be written, or the shipping fails.
+pub async fn ship_file(client: &mut Client, name: &str, bytes: &[u8]) -> Result<BlobId, Failure> {
+    let spool = Spool::create()?;
+    fill(&spool.dir.join(name), bytes)?;
+    ship::workdir(client, &ship::Workdir { dir: &spool.dir, ignore: &[], gitignore: false, times: false })
+        .await
+}
+
 /// A temporary directory that contains only the file. It is removed at the end.
 struct Spool {
     dir: PathBuf,

@@ -4,6 +4,7 @@ pub mod artifact;
 pub mod audit;
 pub mod auth;
 pub mod autoscale;
+pub mod batch_run;
 pub mod bench;
 pub mod budget;
 pub mod checkpoint;

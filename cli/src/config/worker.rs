@@ -91,6 +91,10 @@ const WORKER: Section = Section {
         list("worker.env", "--env NAME")
             .example("HTTPS_PROXY")
             .help("Environment variables to pass to tasks, besides `PATH`, `HOME`, `USER`, `LANG` and `TZ`"),
+        list("worker.shared", "--shared DIR")
+            .example("/home")
+            .default_is("the mounted network file systems; all if the members are on this machine")
+            .help("Directories that this machine shares with the others, for jobs with a `directory`"),
         text("worker.isolation", "--isolation LEVEL")
             .example("sandbox")
             .default_is("the highest level that the machine allows; `none` in a cluster created by 0.1.0")

@@ -42,6 +42,7 @@ mod new_cluster;
 mod notify;
 mod open_settings;
 pub mod outputs;
+mod placing;
 mod plan;
 mod queue_checks;
 mod queues;

@@ -39,6 +39,10 @@ impl Service {
             self.checker(job, format, params, Some(BlobId([0; 32])), (self.run_facts(&request), true));
         let checked = tokio::task::spawn_blocking(check).await;
         let mut spec = checked.map_err(|error| ApiError::Stopped(error.to_string()))??.spec;
+        let resolved =
+            self.forward.read(|state| muster_core::scheduler::resolve_batch(state, &mut spec, &request.user));
+        resolved.map_err(super::placing::impossible)?;
+        self.check_placing(&spec).await?;
         self.forward.read(|state| check_queue(state, &spec.queue))?;
         // The inputs must exist, but the copy of the state below has no artifacts.
         self.pin_artifacts(&request, &mut spec).await?;

@@ -2,6 +2,7 @@
 //! line. Jobs that no worker could ever run are rejected. The job is then written to the log, in
 //! parts if it is large.
 
+use super::placing::impossible;
 use super::service::Service;
 use super::visible::{check_queue, sees_queue};
 use crate::error::ApiError;
@@ -20,7 +21,7 @@ use muster_core::model::run_facts::RunFacts;
 use muster_core::model::worker::WorkerSpec;
 use muster_core::reply::{Rejection, Reply};
 use muster_core::scheduler::cost_forecast::forecast;
-use muster_core::scheduler::{could_ever_fit, fits_empty, nearest, request_warnings};
+use muster_core::scheduler::{could_ever_fit, fits_empty, nearest, request_warnings, resolve_batch};
 use muster_core::state::State;
 use muster_core::version::{DEFINITIONS, HELD_SUBMISSIONS};
 use muster_failpoint::{Point, pass};
@@ -114,17 +115,20 @@ impl Service {
         let run = of.as_ref().map_or_else(|| self.run_facts(&request), |of| of.facts.clone());
         let now = of.as_ref().is_none_or(|of| of.is_now).then(|| run.clone());
         let check = self.checker(job, format, params, workdir, (run, of.is_some()));
-        let forward = self.forward.clone();
-        let (Checked { spec: mut resolved, warnings: file_warnings }, mut bytes) =
+        let (forward, user) = (self.forward.clone(), request.user.clone());
+        let (Checked { spec: mut resolved, warnings: file_warnings }, mut bytes, of_batch) =
             tokio::task::spawn_blocking(move || {
                 let mut checked = check()?;
+                let of_batch = forward
+                    .read(|state| resolve_batch(state, &mut checked.spec, &user))
+                    .map_err(impossible)?;
                 // The job keeps its secrets if its queue moves to another namespace.
                 let queue = &checked.spec.queue;
                 let namespace = forward.read(|state| state.access().namespace_of(queue).to_owned());
                 checked.spec.commons.iter_mut().for_each(|task| task.set_secrets_namespace(&namespace));
                 checked.spec.commons.iter_mut().for_each(|task| task.set_refresh(no_cache));
                 let bytes = SpecBytes::encode(&checked.spec);
-                Ok::<_, ApiError>((checked, bytes))
+                Ok::<_, ApiError>((checked, bytes, of_batch))
             })
             .await
             .map_err(|error| ApiError::Stopped(error.to_string()))??;
@@ -154,10 +158,12 @@ impl Service {
             bytes = SpecBytes::encode(&resolved);
         }
         self.check_contracts(&resolved).await?;
+        self.check_placing(&resolved).await?;
         self.refuse_impossible(&resolved)?;
         let mut warnings =
             self.forward.read(|state| request_warnings(state, &resolved, |queue| sees_queue(state, queue)));
         warnings.extend(unsent);
+        warnings.extend(of_batch);
         // 3. Write the job to the log.
         let forecast = self.forecast(&resolved);
         // A member with the first cluster version does not know jobs that are submitted on hold.

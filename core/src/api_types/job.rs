@@ -1,7 +1,7 @@
 //! API documents for jobs, tasks and attempts.
 
-use super::CountsDoc;
 use super::states::{JobStateWord, TASK_STATES};
+use super::{BatchDoc, CountsDoc};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -44,6 +44,9 @@ pub struct JobSummary {
     /// Why nothing of the job runs, why it failed, or that it is on hold. `null` otherwise.
     #[serde(default)]
     pub reason: Option<String>,
+    /// The settings of a script for Slurm. Absent for other jobs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slurm: Option<Box<BatchDoc>>,
 }
 
 /// Output of `muster show 42`.
@@ -88,6 +91,12 @@ pub struct JobDoc {
     /// Parameters of the job, as templates insert them. Absent in a summary, and in `muster show`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub params: BTreeMap<String, String>,
+    /// The shared directory in which its tasks start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory: Option<String>,
+    /// The settings of a script for Slurm. Absent for other jobs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slurm: Option<Box<BatchDoc>>,
 }
 
 /// One task of a job.

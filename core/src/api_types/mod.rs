@@ -9,6 +9,7 @@
 mod access;
 mod artifact;
 mod audit_row;
+mod batch;
 mod cache;
 mod checkpoint;
 mod cluster;
@@ -48,6 +49,7 @@ pub use artifact::{
     ArtifactChangeDoc, ArtifactDoc, ArtifactInputDoc, ArtifactOriginDoc, ArtifactsDoc, CollectionDoc,
     LineageDoc, LineageEdgeDoc, LineageNodeDoc,
 };
+pub use batch::BatchDoc;
 pub use cache::{AffectedDoc, RerunDoc, ReuseDoc};
 pub use checkpoint::{CheckpointDoc, CheckpointsDoc};
 pub use cluster::{ClusterDoc, MemberDoc, NoMajority};

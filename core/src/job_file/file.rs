@@ -15,6 +15,7 @@ use super::contract::{ColumnFile, RowsFile};
 use super::gang::{ElasticFile, TopologyFile};
 use super::notify::{ApproveFile, NotifyFile};
 use super::param_file::ParamFile;
+use super::placing::AfterFile;
 use super::policy::{CheckpointFile, RetryFile, RuleFile, SpotFile};
 use super::request::ResourcesFile;
 use super::schema::{OutputMap, ParamMap, TextMap};
@@ -23,6 +24,7 @@ use super::slo::SloFile;
 use super::timeout::TimeoutFile;
 use super::value::{NeedsFile, Ordered, RunFile, Texts, WorkdirFile, null_is_absent};
 use crate::contract::{DataFormat, SchemaSource};
+use crate::model::batch::Batch;
 use crate::model::duration::Millis;
 use crate::model::run_facts::RunFacts;
 
@@ -56,6 +58,16 @@ pub struct JobFile {
     /// it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workdir: Option<WorkdirFile>,
+    /// Absolute path of a directory that the workers share. Tasks start in it, instead of a `workdir`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory: Option<String>,
+    /// Other jobs and times that the job waits for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_absent")]
+    #[schemars(with = "Option<Vec<AfterFile>>")]
+    pub after: Vec<AfterFile>,
+    /// Makes the only task a batch job of Slurm, whose script runs once on the first worker.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slurm: Option<Box<Batch>>,
     /// Patterns of files in `workdir` that are not uploaded, with the syntax of `.gitignore`.
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "null_is_absent")]
     #[schemars(with = "Option<Vec<String>>")]

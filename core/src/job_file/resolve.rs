@@ -169,6 +169,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
         run.write(&mut spec);
     }
     spec.set_artifacts(&artifacts);
+    super::placing::resolve(file, &mut spec)?;
     new_params::note_axes(file, &mut spec);
     cache::complete(&mut spec).map_err(|error| SpecErrors(vec![error]))?;
     spec.set_subscriptions(&subscriptions);

@@ -2,6 +2,7 @@
 //! `#SBATCH` lines. The former override the latter. The whole script becomes the command, including
 //! its first line. The worker runs a text that begins with `#!` as a file.
 
+use super::batch::{Export, Submitter};
 use super::error::{SpecCode, SpecError, SpecErrors, SpecWarning};
 use super::file::{CompatFile, JobFile};
 use super::options::RunOptions;
@@ -10,6 +11,7 @@ use super::script_arguments::with_arguments;
 use super::slurm::{Converted, Sbatch};
 use super::text::read_text;
 use super::value::RunFile;
+use crate::model::batch::Batch;
 
 /// A script with its parsed directives.
 #[derive(Clone, Debug, PartialEq)]
@@ -25,6 +27,8 @@ pub struct Script {
     /// Whether the script expects the variables of the shell from which it is submitted, as Slurm passes
     /// them.
     pub needs_environment: bool,
+    /// The variables that the submitter has to send encrypted.
+    pub export: Option<Export>,
 }
 
 /// Whether a file is a script and not YAML, TOML or JSON: it begins with `#!`, or has a `#MUSTER`
@@ -96,6 +100,20 @@ pub fn parse_script(
     compat_slurm: bool,
     flags: &RunOptions,
 ) -> Result<Script, SpecErrors> {
+    parse_submitted(bytes, file, compat_slurm, flags, &Submitter::default())
+}
+
+/// Like [`parse_script`]. A script for Slurm starts in the directory of its submitter, unless it ships a workdir.
+///
+/// # Errors
+/// As for [`parse_script`].
+pub fn parse_submitted(
+    bytes: &[u8],
+    file: &str,
+    compat_slurm: bool,
+    flags: &RunOptions,
+    here: &Submitter,
+) -> Result<Script, SpecErrors> {
     let text = read_text(bytes, file)?;
     let text = &*text;
     if has_cr_line_ends(text) {
@@ -144,7 +162,11 @@ pub fn parse_script(
         }
         slurm = Sbatch::default();
     }
-    let converted = slurm.convert().unwrap_or_else(|errors| {
+    let directory = here.directory.clone().filter(|_| for_slurm && options.workdir.is_none());
+    if for_slurm {
+        faults.extend(slurm.read_words(&here.options, 0).err());
+    }
+    let converted = slurm.convert(&Submitter { directory, ..here.clone() }).unwrap_or_else(|errors| {
         faults.extend(errors);
         Converted::default()
     });
@@ -159,8 +181,13 @@ pub fn parse_script(
         return Err(SpecErrors(faults).in_file(file));
     }
     let options = over(flags, over(&options, converted.options.clone()));
-    let command =
-        with_arguments(text, &options.arguments).map_err(|error| SpecErrors::from(error).in_file(file))?;
+    // A script that the worker executes as a file gets real arguments.
+    let (real, set) = options.arguments.split_at(if for_slurm && text.starts_with("#!") {
+        options.arguments.len()
+    } else {
+        0
+    });
+    let command = with_arguments(text, set).map_err(|error| SpecErrors::from(error).in_file(file))?;
     let job = options.job(RunFile::Shell(command));
     let mut job = job.map_err(|errors| with_lines(errors, text).in_file(file))?;
     converted.complete(&mut job);
@@ -169,9 +196,14 @@ pub fn parse_script(
     }
     if for_slurm {
         job.compat = Some(CompatFile::Slurm);
+        let own = if file == "-" { "sbatch" } else { file.rsplit('/').next().unwrap_or(file) };
+        let name = converted.batch.name.clone().or_else(|| options.name.is_none().then(|| own.to_owned()));
+        let (command, arguments) = (Some(file.to_owned()), real.to_vec());
+        job.slurm = Some(Box::new(Batch { name, command, arguments, ..converted.batch }));
     }
     let needs_environment = for_slurm && converted.needs_environment;
-    Ok(Script { job, ignored, warnings: converted.warnings, hold: converted.hold, needs_environment })
+    let (warnings, hold, export) = (converted.warnings, converted.hold, converted.export);
+    Ok(Script { job, ignored, warnings, hold, needs_environment, export })
 }
 
 /// Adds the lines to errors in `#MUSTER` options: an error belongs to the line that has it also alone.
@@ -434,7 +466,7 @@ mod tests {
 
     #[test]
     fn sbatch_lines_are_read_only_with_compat_slurm() {
-        let text = "#!/bin/bash\n#SBATCH -J sim -c 4 --mem=8G -t 1:30:00\n#SBATCH --gres=gpu:a100:2 -a 0-9%3 --mail-user=x@y\nsrun ./sim\n";
+        let text = "#!/bin/bash\n#SBATCH -J sim -c 4 --mem=8G -t 1:30:00\n#SBATCH --gres=gpu:a100:2 -a 0-9%3 --wckey=x\nsrun ./sim\n";
         let read = script(text, true).expect("script");
         let checked = super::super::check(&read.job, None).expect("checked");
         let task = &checked.spec.tasks[0];
@@ -446,7 +478,7 @@ mod tests {
         );
         let gpus = common.resources.gpus.as_ref().expect("gpus");
         assert_eq!((gpus.amount.devices(), gpus.model.as_slice()), (2, &["a100".to_owned()][..]));
-        assert!(read.ignored.len() == 1 && read.ignored[0].starts_with("line 3: #SBATCH --mail-user: "));
+        assert!(read.ignored.len() == 1 && read.ignored[0].starts_with("line 3: #SBATCH --wckey: "));
         assert_eq!(
             script(text, false).expect("script").ignored,
             ["all #SBATCH lines (2 found); pass --compat slurm to use them"]

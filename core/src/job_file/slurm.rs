@@ -4,22 +4,35 @@
 
 use std::collections::BTreeMap;
 
+use super::NotifyFile;
+use super::batch::{Export, Submitter};
 use super::error::{SpecError, SpecWarning};
 use super::file::JobFile;
 use super::gang::ElasticFile;
-use super::limits;
 use super::options::RunOptions;
-use super::policy::CheckpointFile;
+use super::placing::AfterFile;
 use super::script::words;
 use super::slurm_options::{Handling, SBATCH, SlurmOption};
 use super::slurm_values::{self as values, Gpus, fault};
+use crate::model::batch::Batch;
 use crate::model::size::Size;
-use crate::model::slurm::{GPUS_PER_TASK, TASKS_VARIABLE};
+use crate::model::slurm::GPUS_PER_TASK;
+
+/// Options that exclude each other.
+const RIVALS: [&[&str]; 2] = [&["mem", "mem-per-cpu", "mem-per-gpu"], &["requeue", "no-requeue"]];
+
+/// Options whose values the script gets as they are.
+const REPEATED: [(&str, &str); 4] = [
+    ("gpus", "SLURM_GPUS"),
+    ("gpus-per-node", "SLURM_GPUS_PER_NODE"),
+    ("cpus-per-gpu", "SLURM_CPUS_PER_GPU"),
+    ("ntasks-per-gpu", "SLURM_NTASKS_PER_GPU"),
+];
 
 /// The options in the `#SBATCH` lines of a script.
 #[derive(Default)]
 pub(super) struct Sbatch {
-    /// The last value of each option that is served, and its line.
+    /// The last value of each option that is served, and its line. 0 is the command line.
     given: BTreeMap<&'static str, (String, u32)>,
     /// Options without an effect, with their lines.
     pub ignored: Vec<String>,
@@ -31,7 +44,12 @@ pub(super) struct Converted {
     pub options: RunOptions,
     /// The number of workers, if it is a range.
     elastic: Option<ElasticFile>,
-    checkpoint: Option<CheckpointFile>,
+    pub batch: Batch,
+    pub directory: Option<String>,
+    pub after: Vec<AfterFile>,
+    pub notify: Vec<NotifyFile>,
+    /// The variables that travel encrypted. `None` for a job with a shipped workdir.
+    pub export: Option<Export>,
     /// Whether the job waits for `muster release`.
     pub hold: bool,
     /// Whether the script expects the variables of the shell from which it is submitted.
@@ -43,13 +61,10 @@ pub(super) struct Converted {
 impl Converted {
     /// Adds the settings that `muster run` has no options for.
     pub fn complete(&self, job: &mut JobFile) {
+        job.directory.clone_from(&self.directory);
+        job.after.clone_from(&self.after);
+        job.notify.clone_from(&self.notify);
         for (_, task) in &mut job.tasks.0 {
-            if let Some(stop) = &self.checkpoint {
-                // `#MUSTER --checkpoint` sets another field.
-                let checkpoint = task.checkpoint.get_or_insert_default();
-                checkpoint.signal.clone_from(&stop.signal);
-                checkpoint.grace = stop.grace;
-            }
             if task.workers.is_none() {
                 task.elastic = self.elastic.map(Box::new);
             }
@@ -60,8 +75,11 @@ impl Converted {
 impl Sbatch {
     /// Reads the options of a line, without its `#SBATCH`.
     pub fn read(&mut self, text: &str, line: u32) -> Result<(), SpecError> {
-        let words = words(text, true)?;
-        let end = SBATCH.read(&words, |option, value| self.take(option, value, line))?;
+        self.read_words(&words(text, true)?, line)
+    }
+
+    pub fn read_words(&mut self, words: &[String], line: u32) -> Result<(), SpecError> {
+        let end = SBATCH.read(words, |option, value| self.take(option, value, line))?;
         words.get(end).map_or(Ok(()), |word| Err(not_an_option(word)))
     }
 
@@ -69,9 +87,19 @@ impl Sbatch {
         let name = option.name;
         match option.handling {
             Handling::Served => {
+                let rivals =
+                    RIVALS.iter().filter(|group| group.contains(&name)).flat_map(|group| group.iter());
+                for rival in rivals.filter(|rival| **rival != name) {
+                    if self.given.remove(rival).is_some() && line > 0 && name.starts_with("mem") {
+                        return Err(
+                            fault(format!("--{rival} and --{name} exclude each other")).hint("keep one")
+                        );
+                    }
+                }
                 self.given.insert(name, (value, line));
             }
             Handling::Silent => {}
+            Handling::Ignored(why) if line == 0 => self.ignored.push(format!("--{name}: {why}")),
             Handling::Ignored(why) => self.ignored.push(format!("line {line}: #SBATCH --{name}: {why}")),
             Handling::Refused(why, hint) => {
                 return Err(fault(format!("`--{name}` is not supported: {why}")).hint(hint));
@@ -92,12 +120,14 @@ impl Sbatch {
     ///
     /// # Errors
     /// All invalid values, with their lines.
-    pub fn convert(&self) -> Result<Converted, Vec<SpecError>> {
-        let mut reader = Reader { given: &self.given, faults: Vec::new(), found: Converted::default() };
+    pub fn convert(&self, here: &Submitter) -> Result<Converted, Vec<SpecError>> {
+        let mut reader = Reader { given: &self.given, here, faults: Vec::new(), found: Converted::default() };
         reader.size();
         reader.time();
         reader.place();
+        reader.files();
         reader.environment();
+        reader.mail();
         if reader.faults.is_empty() { Ok(reader.found) } else { Err(reader.faults) }
     }
 }
@@ -111,28 +141,32 @@ fn not_an_option(word: &str) -> SpecError {
 }
 
 /// Converts the options, and collects the errors in their values.
-struct Reader<'a> {
-    given: &'a BTreeMap<&'static str, (String, u32)>,
+pub(super) struct Reader<'a> {
+    pub given: &'a BTreeMap<&'static str, (String, u32)>,
+    pub here: &'a Submitter,
     faults: Vec<SpecError>,
-    found: Converted,
+    pub found: Converted,
 }
 
 impl Reader<'_> {
     /// The value of an option. `None` if it is missing or invalid.
-    fn value<T>(&mut self, name: &str, read: impl Fn(&str) -> Result<T, SpecError>) -> Option<T> {
+    pub fn value<T>(&mut self, name: &str, read: impl Fn(&str) -> Result<T, SpecError>) -> Option<T> {
         let (text, line) = self.given.get(name)?;
-        let located =
-            |error: SpecError| SpecError { line: Some(*line), field: Some(format!("--{name}")), ..error };
+        let located = |error: SpecError| SpecError {
+            line: Some(*line).filter(|line| *line > 0),
+            field: Some(format!("--{name}")),
+            ..error
+        };
         read(text).map_err(|error| self.faults.push(located(error))).ok()
     }
 
-    fn warn(&mut self, name: &str, message: String) {
+    pub fn warn(&mut self, name: &str, message: String) {
         let line = self.given.get(name).map_or(0, |(_, line)| *line);
-        self.found.warnings.push(SpecWarning { field: format!("line {line}: --{name}"), message });
+        let field = if line == 0 { format!("--{name}") } else { format!("line {line}: --{name}") };
+        self.found.warnings.push(SpecWarning { field, message });
     }
 
-    /// Workers, and the GPUs, CPUs and memory on each of them. One process starts on each worker and has the
-    /// resources of all tasks there.
+    /// Workers, and the GPUs, CPUs and memory on each of them, which are those of all tasks there.
     fn size(&mut self) {
         let total = self.value("gpus", values::gpus);
         let of_task = self.value("gpus-per-task", values::gpus);
@@ -153,6 +187,20 @@ impl Reader<'_> {
         };
         let each = of_node.as_ref().zip(on_gpu).map(|(gpus, tasks)| gpus.count.saturating_mul(tasks));
         let shape = self.shape(all.filter(|tasks| *tasks > 0), each.filter(|tasks| *tasks > 0));
+        let has = |names: &[&str]| names.iter().any(|name| self.given.contains_key(name));
+        let batch = &mut self.found.batch;
+        let is_fixed =
+            has(&["nodes", "nodelist", "ntasks-per-node", "cpus-per-gpu", "mincpus"]) || each.is_some();
+        batch.spreads = shape.tasks > 1 && !is_fixed;
+        batch.spreads_gpus = batch.spreads && of_node.is_none();
+        batch.spreads_memory =
+            (batch.spreads && has(&["mem-per-cpu"])) || (batch.spreads_gpus && has(&["mem-per-gpu"]));
+        batch.exclusive = has(&["exclusive"]);
+        for (name, variable) in REPEATED {
+            if let Some((text, _)) = self.given.get(name) {
+                self.set(variable, text);
+            }
+        }
         let gpus = match (of_node, total, of_task) {
             (Some(gpus), _, _) => Some(gpus),
             (None, Some(gpus), _) => {
@@ -206,14 +254,13 @@ impl Reader<'_> {
         } else if workers > 1 {
             self.found.options.workers = Some(workers.to_string());
         }
-        if most > 1 {
-            let name = ["nodes", "nodelist"].into_iter().find(|name| self.given.contains_key(name));
-            let message = "the script starts on each worker, with its rank in $SLURM_PROCID; Slurm starts it only \
-                           on the first one. `srun` starts each of its processes once: write what must run only \
-                           once as `srun -n 1 COMMAND`";
-            self.warn(name.unwrap_or("ntasks"), message.to_owned());
+        if of_node.is_some_and(|most| each > most) {
+            let error =
+                |_: &str| Err::<(), _>(fault("the nodes have no room for all tasks").hint("raise --nodes"));
+            self.value("ntasks-per-node", error);
         }
-        Shape { workers, tasks: each, all: tasks.unwrap_or_else(|| each.saturating_mul(workers)) }
+        (self.found.batch.ntasks, self.found.batch.ntasks_per_node) = (tasks, of_node);
+        Shape { workers, tasks: each }
     }
 
     /// Sets the CPUs of each worker, and returns their number.
@@ -229,15 +276,7 @@ impl Reader<'_> {
         if of_task.is_some() || cpus > 1 {
             self.found.options.cpus = Some(cpus.to_string());
         }
-        if shape.tasks > 1 {
-            // `srun` starts this number of processes.
-            self.found.options.env.extend([
-                format!("SLURM_CPUS_PER_TASK={}", of_task.unwrap_or(1)),
-                format!("{TASKS_VARIABLE}={}", shape.all),
-                format!("SLURM_NPROCS={}", shape.all),
-                format!("SLURM_NTASKS_PER_NODE={}", shape.tasks),
-            ]);
-        }
+        self.found.batch.cpus_per_task = of_task;
         cpus
     }
 
@@ -251,91 +290,13 @@ impl Reader<'_> {
             (None, None, Some(each)) => Some(each.saturating_mul(gpus.map_or(1, |gpus| gpus.count).into())),
             (None, None, None) => None,
         };
-        if memory == Some(0) {
-            let message =
-                "the memory has no limit, but other tasks can use it too; to reserve it, write its size";
-            let name = ["mem", "mem-per-cpu"].into_iter().find(|name| self.given.contains_key(name));
-            self.warn(name.unwrap_or("mem-per-gpu"), message.to_owned());
+        self.found.batch.all_memory = memory == Some(0);
+        for (variable, bytes) in [("SLURM_MEM_PER_CPU", of_cpu), ("SLURM_MEM_PER_GPU", of_gpu)] {
+            bytes.into_iter().for_each(|bytes| self.set(variable, bytes >> 20));
         }
         self.found.options.memory = memory.filter(|bytes| *bytes > 0).map(|bytes| Size(bytes).to_string());
         let disk = self.value("tmp", values::size).filter(|bytes| *bytes > 0);
         self.found.options.disk = disk.map(|bytes| Size(bytes).to_string());
-    }
-
-    /// The start, the time limit, and the signal before the end.
-    fn time(&mut self) {
-        self.found.hold = self.given.contains_key("hold");
-        self.found.options.time = self.value("time", values::time).flatten().map(|time| time.to_string());
-        self.found.options.array = self.value("array", values::indices);
-        self.found.checkpoint = self.value("signal", values::signal).map(|(signal, grace)| CheckpointFile {
-            signal: Some(signal),
-            grace: Some(grace),
-            ..CheckpointFile::default()
-        });
-        self.value("begin", |text| {
-            let error = fault(format!("Muster cannot start a job at \"{text}\""));
-            let hint = "write `#SBATCH --hold` instead, and run `muster release` when the job may start";
-            if text.eq_ignore_ascii_case("now") { Ok(()) } else { Err(error.hint(hint)) }
-        });
-        self.value("dependency", |text| {
-            let error = fault(format!("Muster cannot wait for \"{text}\""));
-            Err::<(), _>(error.hint("write the jobs as tasks of one job file, joined by `needs`"))
-        });
-    }
-
-    /// The workers by name, the directory and the input.
-    fn place(&mut self) {
-        for (name, not) in [("nodelist", ""), ("exclude", "!")] {
-            let constraint = self.value(name, |text| {
-                let names: Vec<String> =
-                    values::hosts(text)?.iter().map(|host| format!("'{host}'")).collect();
-                let constraint = format!("{not}(worker.name in [{}])", names.join(", "));
-                let is_short = constraint.len() <= limits::EXPRESSION_BYTES;
-                let error = fault("the names are too long for a constraint");
-                let hint = "write `#MUSTER --constraint` with a label that these workers have";
-                if is_short { Ok(constraint) } else { Err(error.hint(hint)) }
-            });
-            self.found.options.constraint.extend(constraint);
-        }
-        self.value("chdir", |text| {
-            let error = fault(format!("the script does not start in \"{text}\""));
-            let hint = "write `cd` and the directory as the first command of the script, and remove the line; \
-                        `#MUSTER --workdir DIR` ships a directory of this machine";
-            if matches!(text, "." | "./") { Ok(()) } else { Err(error.hint(hint)) }
-        });
-        self.value("input", |text| {
-            let error = fault(format!("the input of the script is empty, and not \"{text}\""));
-            let hint = "write `program < file` in the script, and remove the line";
-            let is_empty = ["none", "/dev/null"].iter().any(|none| none.eq_ignore_ascii_case(text));
-            if is_empty { Ok(()) } else { Err(error.hint(hint)) }
-        });
-    }
-
-    /// The name of the job, and its variables.
-    fn environment(&mut self) {
-        if let Some((text, _)) = self.given.get("job-name") {
-            // A name such as `lr0.001` has no extension.
-            let name = super::parse::name_of_file(&text.replace('.', "-"));
-            if name != *text {
-                // Names of jobs have fewer characters, and scripts use this one for files.
-                self.found.options.env.push(format!("SLURM_JOB_NAME={text}"));
-            }
-            self.found.options.name = Some(name);
-        }
-        let Some((text, _)) = self.given.get("export") else {
-            self.found.needs_environment = true;
-            return;
-        };
-        self.found.needs_environment = text.split(',').any(|part| part.eq_ignore_ascii_case("ALL"));
-        let is_all = |part: &str| ["", "ALL", "NONE", "NIL"].iter().any(|all| all.eq_ignore_ascii_case(part));
-        for part in text.split(',').filter(|part| !is_all(part)) {
-            if part.contains('=') {
-                self.found.options.env.push(part.to_owned());
-            } else {
-                let message = format!("the value in this shell is not passed; add `--env {part}`");
-                self.warn("export", message);
-            }
-        }
     }
 }
 
@@ -344,8 +305,6 @@ struct Shape {
     workers: u32,
     /// Number of tasks on each worker.
     tasks: u32,
-    /// Number of tasks of the job.
-    all: u32,
 }
 
 #[cfg(test)]

@@ -39,6 +39,12 @@ pub(super) struct SlurmOption {
     pub handling: Handling,
 }
 
+impl SlurmOption {
+    pub fn needs_value(&self) -> bool {
+        self.argument == Required
+    }
+}
+
 pub(super) const fn option(
     name: &'static str,
     short: &'static str,
@@ -49,8 +55,6 @@ pub(super) const fn option(
 }
 
 const NO_ACCOUNTS: Handling = Ignored("Muster has no such accounting");
-const NO_MAIL: Handling = Ignored("Muster sends no mail; `muster wait` returns when the job has ended");
-const IN_LOGS: Handling = Ignored("`muster logs` prints the output");
 const NO_TOPOLOGY: Handling = Ignored("Muster does not select workers by their cores");
 const NO_BINDING: Handling = Ignored("Muster does not bind processes");
 const NO_STAGING: Handling =
@@ -61,26 +65,18 @@ const OTHER_USER: Handling =
     Refused("the job would run as another user", "remove the line, and submit the job as that user");
 
 static OPTIONS: [SlurmOption; 107] = [
-    option("account", "A", Required, NO_ACCOUNTS),
+    option("account", "A", Required, Served),
     option("acctg-freq", "", Required, NO_ACCOUNTS),
     option("array", "a", Required, Served),
-    option("batch", "", Required, Ignored("the script starts on each worker")),
+    option("batch", "", Required, Ignored("the script starts on the first worker")),
     option("bb", "", Required, NO_STAGING),
     option("bbf", "", Required, NO_STAGING),
     option("begin", "b", Required, Served),
     option("chdir", "D", Required, Served),
     option("cluster-constraint", "", Required, Ignored("a job belongs to one cluster")),
     option("clusters", "M", Required, Ignored("`muster --context NAME` selects a cluster")),
-    option("comment", "", Required, Ignored("`#MUSTER --label NAME=VALUE` describes a job")),
-    option(
-        "constraint",
-        "C",
-        Required,
-        Ignored(
-            "the job can run on each worker that has its resources; `#MUSTER --constraint \
-             \"worker.labels.NAME == 'VALUE'\"`, or the model of a GPU in --gres, selects workers",
-        ),
-    ),
+    option("comment", "", Required, Served),
+    option("constraint", "C", Required, Served),
     option("container", "", Required, NO_BUNDLES),
     option("container-id", "", Required, NO_BUNDLES),
     option("context", "", Required, Ignored("Muster sets no SELinux context")),
@@ -94,14 +90,9 @@ static OPTIONS: [SlurmOption; 107] = [
     option("delay-boot", "", Required, Ignored("Muster does not restart machines")),
     option("dependency", "d", Required, Served),
     option("distribution", "m", Required, NO_BINDING),
-    option("error", "e", Required, IN_LOGS),
+    option("error", "e", Required, Served),
     option("exclude", "x", Required, Served),
-    option(
-        "exclusive",
-        "",
-        Optional,
-        Ignored("other tasks can run beside it; request all CPUs or GPUs of a worker to be alone there"),
-    ),
+    option("exclusive", "", Optional, Served),
     option("export", "", Required, Served),
     option(
         "export-file",
@@ -111,7 +102,7 @@ static OPTIONS: [SlurmOption; 107] = [
     ),
     option("extra", "", Required, Ignored("it has no meaning in Muster")),
     option("extra-node-info", "B", Required, NO_TOPOLOGY),
-    option("get-user-env", "", Optional, Ignored("begin the script with `#!/bin/bash -l` for a login shell")),
+    option("get-user-env", "", Optional, Served),
     option("gid", "", Required, OTHER_USER),
     option("gpu-bind", "", Required, NO_BINDING),
     option("gpu-freq", "", Required, Ignored("Muster does not change frequencies")),
@@ -133,8 +124,8 @@ static OPTIONS: [SlurmOption; 107] = [
     option("job-name", "J", Required, Served),
     option("kill-on-invalid-dep", "", Required, Silent),
     option("licenses", "L", Required, Ignored("Muster does not count licences")),
-    option("mail-type", "", Required, NO_MAIL),
-    option("mail-user", "", Required, NO_MAIL),
+    option("mail-type", "", Required, Served),
+    option("mail-user", "", Required, Served),
     option("mcs-label", "", Required, NO_ACCOUNTS),
     option("mem", "", Required, Served),
     option("mem-bind", "", Required, NO_BINDING),
@@ -144,12 +135,7 @@ static OPTIONS: [SlurmOption; 107] = [
     option("network", "", Required, Ignored("Muster does not reserve networks")),
     option("nice", "", Optional, Ignored("`#MUSTER --priority` takes 0 to 100; the default is 50")),
     option("no-kill", "k", Optional, Ignored("a task ends with the loss of one of its workers")),
-    option(
-        "no-requeue",
-        "",
-        No,
-        Ignored("Muster starts the script again if its worker is lost, and sets $SLURM_RESTART_COUNT"),
-    ),
+    option("no-requeue", "", No, Served),
     option(
         "nodefile",
         "F",
@@ -164,30 +150,22 @@ static OPTIONS: [SlurmOption; 107] = [
     option("ntasks-per-node", "", Required, Served),
     option("ntasks-per-socket", "", Required, NO_TOPOLOGY),
     option("oom-kill-step", "", Optional, Silent),
-    option("open-mode", "", Required, IN_LOGS),
-    option("output", "o", Required, IN_LOGS),
+    option("open-mode", "", Required, Served),
+    option("output", "o", Required, Served),
     option("overcommit", "O", No, Ignored("`#MUSTER --cpus` takes fractions of a CPU")),
-    option("oversubscribe", "s", No, Silent),
+    option("oversubscribe", "s", No, Ignored("jobs share workers, but never their CPUs")),
     option("parsable", "", No, Silent),
-    option(
-        "partition",
-        "p",
-        Required,
-        Ignored(
-            "Muster has no partitions; to choose a pool, write \
-             `#MUSTER --constraint \"worker.pool == 'NAME'\"`",
-        ),
-    ),
+    option("partition", "p", Required, Served),
     option("power", "", Required, Ignored("Muster does not change the power of machines")),
     option("prefer", "", Required, Ignored("Muster does not know the features of Slurm's nodes")),
     option("priority", "", Required, Ignored("`#MUSTER --priority` takes 0 to 100; the default is 50")),
     option("profile", "", Required, NO_ACCOUNTS),
     option("propagate", "", Optional, Ignored("tasks have the limits of their worker")),
-    option("qos", "q", Required, Ignored("`#MUSTER --queue NAME` and `--priority` decide the order")),
+    option("qos", "q", Required, Served),
     option("quiet", "Q", No, Silent),
     option("reboot", "", No, Ignored("Muster does not restart machines")),
-    option("requeue", "", No, Silent),
-    option("reservation", "", Required, Ignored("Muster has no reservations")),
+    option("requeue", "", No, Served),
+    option("reservation", "", Required, Ignored("a job uses the reservations of its queue without it")),
     option("segment", "", Required, NO_TOPOLOGY),
     option("signal", "", Required, Served),
     option("sockets-per-node", "", Required, NO_TOPOLOGY),

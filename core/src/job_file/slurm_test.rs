@@ -2,14 +2,17 @@
 
 use super::*;
 use crate::job_file::check;
-use crate::job_file::script::{Script, parse_script};
+use crate::job_file::script::{Script, parse_script, parse_submitted};
+use crate::model::ids::JobId;
 use crate::model::job_spec::{JobSpec, TaskCommon};
+use crate::model::slurm::SlurmProcess;
 
 /// The job of a script with these `#SBATCH` options. A line break begins the next directive.
 fn submitted(options: &str) -> Result<(Script, JobSpec), String> {
     let directives = options.replace('\n', "\n#SBATCH ");
     let text = format!("#!/bin/bash\n#SBATCH {directives}\ntrue\n");
-    let script = parse_script(text.as_bytes(), "x.sh", true, &RunOptions::default());
+    let here = Submitter { directory: Some("/home/ann".to_owned()), ..Submitter::default() };
+    let script = parse_submitted(text.as_bytes(), "x.sh", true, &RunOptions::default(), &here);
     let script = script.map_err(|errors| errors.to_string())?;
     let spec = check(&script.job, None).map_err(|errors| errors.to_string())?.spec;
     Ok((script, spec))
@@ -59,8 +62,8 @@ fn sbatch_resources_are_those_of_all_tasks_on_a_worker() {
 #[test]
 fn sbatch_options_are_read_in_every_notation() {
     for (options, timeout_ms, name) in [
-        ("--nice --time=0:02 # a comment", Some(60_000), "x"),
-        ("--time=1:00:01", Some(3_660_000), "x"),
+        ("--nice --time=0:02 # a comment", Some(2_000), "x"),
+        ("--time=1:00:01", Some(3_601_000), "x"),
         ("--time 10 --job-name='My run'", Some(600_000), "my-run"),
         ("-t10 -Jsim", Some(600_000), "sim"),
         ("-t=10 -J \"sim\"#1", Some(600_000), "sim"),
@@ -104,64 +107,108 @@ fn sbatch_delay_without_compat_is_rejected() {
 }
 
 #[test]
-fn sbatch_signal_is_the_one_that_asks_the_task_to_stop() {
-    let stop = settings("--time=0:06 --signal=B:USR1@3").stop;
-    assert_eq!((stop.signal, stop.grace_ms), (10, 3_000));
+fn sbatch_job_starts_in_its_directory_and_has_files_there() {
+    for (options, directory, output) in [
+        ("-c 1", "/home/ann", "slurm-%j.out"),
+        ("-a 1-2 -D ../bob/./run", "/home/bob/run", "slurm-%A_%a.out"),
+        ("--chdir=/data -o log/%x", "/data", "log/%x"),
+    ] {
+        let spec = submitted(options).expect(options).1;
+        let found = (spec.directory(), Batch::of(&spec).expect("a batch job").output);
+        assert_eq!(found, (Some(directory.to_owned()), Some(output.to_owned())));
+    }
 }
 
 #[test]
-fn sbatch_signal_and_watched_checkpoints_can_be_combined() {
-    for (directive, signal) in [("", 15), ("#SBATCH --signal=USR1@30\n", 10)] {
-        let text = format!("#!/bin/sh\n#MUSTER --checkpoint *.pt\n{directive}true\n");
-        let script = parse_script(text.as_bytes(), "x.sh", true, &RunOptions::default()).expect("a script");
-        let common = check(&script.job, None).expect("checked").spec.commons.remove(0);
-        let watch = common.checkpoint.as_ref().and_then(|spec| spec.watch.as_deref());
-        assert_eq!((watch, common.stop.signal), (Some("*.pt"), signal));
-    }
+fn sbatch_command_line_overrides_the_script() {
+    let here = Submitter { options: vec!["--mem=2G".into(), "--requeue".into()], ..Submitter::default() };
+    let text = b"#!/bin/sh\n#SBATCH --mem-per-cpu=1M --no-requeue\n";
+    let job = parse_submitted(text, "x.sh", true, &RunOptions::default(), &here).expect("a script").job;
+    let spec = check(&job, None).expect("checked").spec;
+    assert_eq!(
+        (spec.commons[0].resources.memory, job.slurm.expect("a batch job").no_requeue),
+        (2 << 30, false)
+    );
 }
 
 #[test]
 fn sbatch_hosts_are_constraints() {
     let constraints = settings("--nodelist=gpu-1 --exclude=gpu-[2-3]").constraints;
-    assert_eq!(constraints, ["(worker.name in ['gpu-1'])", "!(worker.name in ['gpu-2', 'gpu-3'])"]);
+    assert_eq!(
+        constraints,
+        ["(worker.name in ['gpu-1'])", "!(worker.name in ['gpu-2', 'gpu-3'])", "directory: /home/ann"]
+    );
 }
 
 #[test]
-fn sbatch_variables_describe_the_tasks() {
-    let env = |options: &str| {
-        let env = settings(options).env;
-        let shown = env.iter().filter(|(name, _)| !name.starts_with("MUSTER_"));
-        shown.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>()
-    };
-    assert_eq!(env("-J sim -c 2"), [""; 0]);
-    assert_eq!(env("--job-name=My_lr0.01"), ["SLURM_JOB_NAME=My_lr0.01"]);
-    let tasks = ["SLURM_CPUS_PER_TASK=8", "SLURM_NPROCS=4", "SLURM_NTASKS=4", "SLURM_NTASKS_PER_NODE=2"];
-    assert_eq!(env("-N2 -n4 -c8"), tasks);
-    assert_eq!(env("-N2 -n4 -c8 --gres=gpu:4"), tasks);
-    assert_eq!(env("--gpus-per-task=2"), ["SLURM_GPUS_PER_TASK=2"]);
-    assert_eq!(env("--export=ALL,A=1"), ["A=1"]);
+fn sbatch_variables_have_the_forms_of_slurm() {
+    for (options, hosts, expected) in [
+        (
+            "-J My_lr0.01",
+            &["a"][..],
+            "JOB_NAME=My_lr0.01 TASKS_PER_NODE=1 NTASKS= CPUS_PER_TASK= SUBMIT_DIR=/home/ann",
+        ),
+        (
+            "-N3 -n7 -c2",
+            &["n1", "n2", "n3"][..],
+            "TASKS_PER_NODE=3,2(x2) JOB_NODELIST=n[1-3] NTASKS=7 CPUS_PER_TASK=2",
+        ),
+        (
+            "-N2 --ntasks-per-node=4",
+            &["a", "b"][..],
+            "TASKS_PER_NODE=4(x2) NTASKS=8 JOB_CPUS_PER_NODE=4(x2) JOB_NAME=x.sh",
+        ),
+        (
+            "--mem-per-cpu=1G -A lab -p gpu",
+            &["a"][..],
+            "MEM_PER_CPU=1024 MEM_PER_NODE= JOB_ACCOUNT=lab JOB_PARTITION=gpu",
+        ),
+        ("-a 3 --gpus-per-task=2", &["a"][..], "JOB_ID=1000070000003 ARRAY_JOB_ID=7 GPUS_PER_TASK=2"),
+    ] {
+        let spec = submitted(options).expect(options).1;
+        let (job, task, workers) = (JobId(7), &spec.tasks[0], hosts.len());
+        let process = SlurmProcess {
+            job,
+            spec: &spec,
+            task,
+            position: 0,
+            rank: 0,
+            workers,
+            restarts: 0,
+            pool: "",
+            hosts,
+        };
+        let mut env: BTreeMap<String, String> =
+            process.variables().into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+        env.extend(spec.commons[0].env.clone());
+        for (name, value) in expected.split(' ').filter_map(|pair| pair.split_once('=')) {
+            assert_eq!(
+                env.get(&format!("SLURM_{name}")).map_or("", String::as_str),
+                value,
+                "{options}: {name}"
+            );
+        }
+    }
+}
+
+#[test]
+fn sbatch_export_and_mail_are_converted() {
+    let (script, spec) =
+        submitted("--export=DATA,A=1 --mail-type=BEGIN,FAIL --mail-user=a@b.example").expect("a script");
+    let expected = Export { all: false, names: vec!["DATA".into()], values: vec![("A".into(), "1".into())] };
+    assert_eq!((script.export, spec.commons[0].env.get("A")), (Some(expected), None));
+    assert_eq!(script.job.notify[0].events.as_ref().expect("events").0, ["failed", "started"]);
 }
 
 #[test]
 fn sbatch_options_without_an_effect_are_named_with_the_reason() {
-    let (script, _) = submitted("--exclusive -p gpu --requeue\n-C a100 --no-requeue").expect("a script");
+    let (script, _) = submitted("-s --requeue\n--hint=nomultithread").expect("a script");
     let named: Vec<&str> =
         script.ignored.iter().filter_map(|line| line.rsplit_once(": ")).map(|l| l.0).collect();
-    assert_eq!(
-        named,
-        [
-            "line 2: #SBATCH --exclusive",
-            "line 2: #SBATCH --partition",
-            "line 3: #SBATCH --constraint",
-            "line 3: #SBATCH --no-requeue"
-        ]
-    );
+    assert_eq!(named, ["line 2: #SBATCH --oversubscribe", "line 3: #SBATCH --hint"]);
     for (options, field, part) in [
-        ("--mem=0", "line 2: --mem", "no limit"),
-        ("-c 2\n-N 2", "line 3: --nodes", "starts on each worker"),
-        ("--nodes=1-2", "line 2: --nodes", "starts on each worker"),
         ("--gres=gpu,lscratch:1", "line 2: --gres", "lscratch:1 is not reserved"),
-        ("--export=DATA", "line 2: --export", "add `--env DATA`"),
+        ("--mail-type=END", "line 2: --mail-type", "without an address"),
     ] {
         let warnings = submitted(options).expect(options).0.warnings;
         let [warning] = warnings.as_slice() else { panic!("{options}: {warnings:?}") };
@@ -172,17 +219,11 @@ fn sbatch_options_without_an_effect_are_named_with_the_reason() {
 #[test]
 fn sbatch_option_that_would_change_the_job_is_rejected_with_the_next_step() {
     for (options, message, hint) in [
-        (
-            "--begin=now+1hour",
-            "--begin: Muster cannot start a job at \"now+1hour\"",
-            "write `#SBATCH --hold`",
-        ),
-        ("-b 16:00", "--begin: Muster cannot start a job", "write `#SBATCH --hold`"),
-        ("-d afterok:12", "--dependency: Muster cannot wait for \"afterok:12\"", "write the jobs as tasks"),
-        ("--depend=singleton", "--dependency: Muster cannot wait for", "write the jobs as tasks"),
+        ("-b soon", "--begin: invalid start time", "write now+1hour"),
+        ("--depend=afterok:", "--dependency: invalid dependency", "write singleton"),
+        ("-C a*2", "--constraint: invalid features", "write names"),
+        ("--mem=1G --mem-per-cpu=1G", "--mem and --mem-per-cpu exclude each other", "keep one"),
         ("--wrap=true", "`--wrap` is not supported", "run `muster run -- COMMAND`"),
-        ("--chdir=/data", "--chdir: the script does not start in \"/data\"", "write `cd`"),
-        ("-i in.txt", "--input: the input of the script is empty", "write `program < file`"),
         ("--gpus=3 --nodes=2", "--gpus: 3 GPUs cannot be divided equally", "write --gpus-per-node"),
         ("--array=[5-1]", "--array: \"5-1\" ends before it begins", ""),
         ("--time=soon", "--time: invalid Slurm time \"soon\"", "write minutes"),

@@ -17,13 +17,22 @@ const SUBMIT_DIR: &str = "SLURM_SUBMIT_DIR";
 const LOGIN_COMMANDS: [&str; 2] = ["module", "conda activate"];
 /// Variables that only the processes of `srun` always have.
 const OF_STEPS: [&str; 3] = ["SLURM_LOCALID", "SLURM_NTASKS_PER_NODE", "SLURM_STEP_ID"];
+/// Variables of a batch job that only its worker knows.
+const OF_WORKERS: [&str; 6] = [
+    "SLURM_JOB_START_TIME",
+    "SLURM_JOB_END_TIME",
+    "SLURM_JOB_USER",
+    "SLURM_JOB_UID",
+    "SLURM_JOB_GID",
+    "SLURM_JOB_GPUS",
+];
 /// Maximum number of variables in a warning.
 const NAMES_MAX: usize = 3;
 
 /// The warnings about a job, at most as many as there can be errors. Lines are those of the command, which
 /// is the whole file of a script.
 pub(super) fn warnings(file: &JobFile, spec: &JobSpec) -> Vec<SpecWarning> {
-    let is_shipped = file.workdir.is_some() || spec.workdir.is_some();
+    let is_shipped = file.workdir.is_some() || spec.workdir.is_some() || file.directory.is_some();
     let tasks = spec.tasks.iter().filter(|task| mentions_slurm(&task.run));
     let found = tasks.flat_map(|task| {
         let messages = if spec.compat_slurm { of_slurm(spec, task, is_shipped) } else { other(spec, task) };
@@ -51,11 +60,16 @@ fn of_slurm(spec: &JobSpec, task: &TaskSpec, is_shipped: bool) -> Vec<String> {
     let command = task.run.typed();
     let used = used(&command);
     let (job, position, rank, workers, restarts, pool) = (JobId(1), 0, 0, 1, 1, "default");
-    let process = SlurmProcess { job, spec, task, position, rank, workers, restarts, pool };
+    let process =
+        SlurmProcess { job, spec, task, position, rank, workers, restarts, pool, hosts: &["worker"] };
     let has_workers = spec.common(task).gang.is_some();
     let mut set: Vec<&str> = process.variables().into_iter().map(|(name, _)| name).collect();
     if lines(&command).any(|(_, line)| calls(line, "srun")) {
         set.extend(OF_STEPS);
+        set.extend(["SLURM_NTASKS", "SLURM_NPROCS"]);
+    }
+    if spec.is_batch() {
+        set.extend(OF_WORKERS);
     }
     let missing = used.iter().filter(|(name, _)| !set.contains(name) && !is_own(spec, task, name));
     let mut found: Vec<String> = missing
@@ -69,14 +83,14 @@ fn of_slurm(spec: &JobSpec, task: &TaskSpec, is_shipped: bool) -> Vec<String> {
              `workdir: .`, in scripts `#MUSTER --workdir .`, or write the path of a shared directory"
         ));
     }
-    if let Some(line) = used.get("SLURM_JOB_ID").filter(|_| task.count() > 1) {
+    if let Some(line) = used.get("SLURM_JOB_ID").filter(|_| task.count() > 1 && !spec.is_batch()) {
         found.push(format!(
             "line {line}: $SLURM_JOB_ID is the same for all indices: for names that differ, write \
              ${{SLURM_ARRAY_JOB_ID}}_$SLURM_ARRAY_TASK_ID"
         ));
     }
     found.extend(slurm_commands::missing(&command, has_workers));
-    for name in LOGIN_COMMANDS.iter().filter(|_| !has_start_files(&command)) {
+    for name in LOGIN_COMMANDS.iter().filter(|_| !has_start_files(&command) && spec.directory().is_none()) {
         let line = lines(&command).find(|(_, line)| calls(line, name));
         found.extend(line.map(|(line, _)| {
             format!(
@@ -170,6 +184,9 @@ fn advice(name: &str, has_array: bool, has_workers: bool) -> &'static str {
         _ if name.starts_with("SLURM_ARRAY_") && !has_array => {
             "the task has no array; add one, as in `#SBATCH --array=0-9`"
         }
+        "SLURM_NTASKS" | "SLURM_NPROCS" | "SLURM_CPUS_PER_TASK" | "SLURM_JOB_ACCOUNT" | "SLURM_JOB_QOS" => {
+            "as on Slurm, it needs its option in an `#SBATCH` line"
+        }
         _ => "Muster has no such value",
     }
 }
@@ -196,11 +213,13 @@ mod tests {
             "tasks.main.run: line 3: $SLURM_ARRAY_TASK_ID is not set: the task has no array; add one, as in \
              `#SBATCH --array=0-9`",
             "tasks.main.run: line 3: $SLURM_JOBS is not set: Muster has no such value",
-            "tasks.main.run: line 4: $SLURM_JOB_ACCOUNT is not set: Muster has no such value",
+            "tasks.main.run: line 4: $SLURM_JOB_ACCOUNT is not set: as on Slurm, it needs its option in an `#SBATCH` line",
         ];
         assert_eq!(warnings(other, true), expected);
-        let shared = warnings("#!/bin/sh\n#SBATCH -a 0-2\nmkdir /tmp/$SLURM_JOB_ID\n", true);
-        assert!(shared.len() == 1 && shared[0].contains("line 3: $SLURM_JOB_ID is the same"), "{shared:?}");
+        assert_eq!(
+            warnings("#!/bin/sh\n#SBATCH -a 0-2\nmkdir /tmp/$SLURM_JOB_ID $SLURM_JOB_NODELIST\n", true),
+            [""; 0]
+        );
     }
 
     #[test]
@@ -249,14 +268,5 @@ mod tests {
         let found = warnings(script, true);
         assert!(found.len() == 1 && found[0].contains("line 2: Muster has no `sbatch`"), "{found:?}");
         assert_eq!(warnings(script, false), [""; 0]);
-    }
-
-    #[test]
-    fn slurm_list_of_nodes_is_explained_for_the_number_of_workers() {
-        for (nodes, part) in [("-N 1", "$MUSTER_WORKER"), ("-N 2", "$MUSTER_HOSTFILE")] {
-            let script = format!("#!/bin/bash\n#SBATCH {nodes}\necho $SLURM_JOB_NODELIST\n");
-            let found = warnings(&script, true);
-            assert!(found.len() == 1 && found[0].contains(part), "{found:?}");
-        }
     }
 }

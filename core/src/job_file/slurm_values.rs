@@ -27,7 +27,7 @@ pub(super) fn count(text: &str) -> Result<u32, SpecError> {
 }
 
 /// A time limit: `minutes`, `minutes:seconds`, `hours:minutes:seconds` or `days-hours[:minutes[:seconds]]`.
-/// `None` for 0 and for `UNLIMITED`, which mean no limit. Like Slurm, rounds up to whole minutes.
+/// `None` for 0 and for `UNLIMITED`, which mean no limit.
 pub(super) fn time(text: &str) -> Result<Option<Millis>, SpecError> {
     let refused = || {
         let error = fault(format!("invalid Slurm time \"{text}\""));
@@ -48,8 +48,8 @@ pub(super) fn time(text: &str) -> Result<Option<Millis>, SpecError> {
         _ => return Err(refused()),
     };
     let days = days.map_or(Ok(0), number)?;
-    let minutes = (days * 24 + hours) * 60 + minutes + seconds.div_ceil(60);
-    let time = Millis::parse(&format!("{minutes}m")).map_err(|error| fault(error.to_string()))?;
+    let seconds = ((days * 24 + hours) * 60 + minutes) * 60 + seconds;
+    let time = Millis::parse(&format!("{seconds}s")).map_err(|error| fault(error.to_string()))?;
     Ok(Some(time).filter(|time| time.get() > 0))
 }
 
@@ -232,17 +232,15 @@ pub(super) fn indices(text: &str) -> Result<String, SpecError> {
     }
 }
 
-/// A signal and how many seconds before the end it is sent: `[B:]USR1[@90]`.
-pub(super) fn signal(text: &str) -> Result<(String, Millis), SpecError> {
-    let refused = || {
-        fault(format!("invalid signal \"{text}\""))
-            .hint("write a signal that programs can handle, as in USR1@90")
-    };
-    let plain = text.split_once(':').map_or(text, |(_, plain)| plain);
+/// A signal, how many seconds before the end it is sent, and whether the script gets it: `[B:]USR1[@90]`.
+pub(super) fn signal(text: &str) -> Result<(i32, u32, bool), SpecError> {
+    let refused =
+        || fault(format!("invalid signal \"{text}\"")).hint("write a signal and seconds, as in USR1@90");
+    let (flags, plain) = text.rsplit_once(':').unwrap_or(("", text));
     let (name, seconds) = plain.split_once('@').unwrap_or((plain, "60"));
     let seconds = seconds.parse::<u16>().map_err(|_| refused())?;
-    signal_number(name).filter(|number| ![9, 19].contains(number)).ok_or_else(refused)?;
-    Ok((name.to_owned(), Millis(u64::from(seconds) * 1_000)))
+    let number = signal_number(name).ok_or_else(refused)?;
+    Ok((number, seconds.into(), flags.contains(['B', 'b'])))
 }
 
 #[cfg(test)]
@@ -253,11 +251,11 @@ mod tests {
     fn sbatch_times_are_read() {
         for (text, seconds) in [
             ("30", Some(1_800)),
-            ("30:10", Some(1_860)),
+            ("30:10", Some(1_810)),
             ("1:30:00", Some(5_400)),
             ("2-12", Some(216_000)),
             ("1-0:30", Some(88_200)),
-            ("1-1:1:1", Some(90_120)),
+            ("1-1:1:1", Some(90_061)),
             ("0", None),
             ("0:00", None),
             ("UNLIMITED", None),
@@ -369,14 +367,14 @@ mod tests {
             assert_eq!(indices(text).as_deref(), Ok(plain), "{text}");
         }
         assert!(indices("[5-1]").is_err() && indices("x").is_err());
-        for (text, name, seconds) in [
-            ("USR1", "USR1", 60),
-            ("B:USR1@90", "USR1", 90),
-            ("R:10@0", "10", 0),
-            ("SIGTERM@5", "SIGTERM", 5),
+        for (text, expected) in [
+            ("USR1", (10, 60, false)),
+            ("B:USR1@90", (10, 90, true)),
+            ("R:10@0", (10, 0, false)),
+            ("SIGTERM@5", (15, 5, false)),
         ] {
-            assert_eq!(signal(text), Ok((name.to_owned(), Millis(seconds * 1_000))), "{text}");
+            assert_eq!(signal(text), Ok(expected), "{text}");
         }
-        assert!(signal("KILL@10").is_err() && signal("USR1@soon").is_err() && signal("").is_err());
+        assert!(signal("USR1@soon").is_err() && signal("").is_err());
     }
 }

@@ -29,6 +29,7 @@ impl Leader {
         // The log's tick is authoritative. After an election it may stand still for a while, so the estimate
         // starts from it again.
         self.tick_at = now;
+        self.timers.wake = delta.wake;
         for when in delta.whens.drain(..) {
             self.conditions.on_due(when.job, when.task, when.facts);
         }

@@ -62,7 +62,10 @@ impl Leader {
             let restarts = attempt.number - 1;
             let worker = self.view.workers.get(&seat.worker);
             let pool = worker.map_or("", |worker| worker.worker.spec.pool.as_str());
-            let process = SlurmProcess { job, spec, task, position, rank, workers, restarts, pool };
+            let seated = attempt.seats.iter().filter_map(|seat| self.view.workers.get(&seat.worker));
+            let hosts: Vec<&str> = seated.map(|one| one.worker.spec.name.as_str()).collect();
+            let process =
+                SlurmProcess { job, spec, task, position, rank, workers, restarts, pool, hosts: &hosts };
             // The user's own values come first.
             for (name, value) in process.variables() {
                 env.entry(name.to_owned()).or_insert(value);

@@ -26,13 +26,15 @@ pub(super) struct Timers {
     next_retirement: u64,
     /// When the scheduler evaluates the spot workers again.
     next_spot_check: u64,
+    /// When the state needs an entry, so that a job starts at its time.
+    pub wake: Option<Tick>,
 }
 
 impl Timers {
     /// The timers after an election. Workers have one period to connect before the spot workers are
     /// evaluated.
     pub fn new(now: u64) -> Self {
-        Self { next_retirement: now + RETIRE_EVERY_MS, next_spot_check: now + LOOK_MS }
+        Self { next_retirement: now + RETIRE_EVERY_MS, next_spot_check: now + LOOK_MS, wake: None }
     }
 
     /// Retires finished jobs.
@@ -65,6 +67,11 @@ impl Leader {
         }
         commands.extend(self.timeouts.expired(&self.view, tick));
         commands.extend(self.timers.retire(now, tick, self.keep_jobs));
+        if self.timers.wake.is_some_and(|wake| wake <= tick) {
+            // The proposal may be lost.
+            self.timers.wake = Some(tick.plus(1_000));
+            commands.push(Command::Settle);
+        }
         commands.extend(self.idle_gpus.due(&self.view, now, tick));
         if self.timers.is_spot_check_due(now) {
             self.view.look_at_spot();

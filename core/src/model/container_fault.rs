@@ -3,8 +3,10 @@
 //! These lists decide which failures open a circuit breaker or fail a task, which is a part of the
 //! replicated state. So they may change only together with a new cluster version.
 
-/// Beginnings of the reasons that concern only the image, the mounts or the login of one container.
-const OF_CONTAINER: [&str; 5] = [
+/// Beginnings of the reasons that concern only the image, the mounts or the login of one container, or the
+/// shared directory of one job.
+const OF_CONTAINER: [&str; 6] = [
+    super::directory::DIRECTORY_FAULT,
     "image \"",
     "the registry has no image ",
     "no disk space for image ",

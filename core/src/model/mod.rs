@@ -1,6 +1,7 @@
 //! The data types of the core, one file for each.
 
 pub mod access;
+pub mod after;
 pub mod approval;
 pub mod array_spec;
 pub mod artifact;
@@ -8,6 +9,7 @@ pub mod artifact_fault;
 pub mod artifact_name;
 pub mod attempt;
 pub mod audit;
+pub mod batch;
 pub mod blob;
 pub mod breaker;
 pub mod budget;
@@ -21,6 +23,7 @@ pub mod container_fault;
 pub mod definition;
 pub mod device_event;
 pub mod device_record;
+pub mod directory;
 pub mod duration;
 pub mod earlier_incarnations;
 pub mod fleet;

@@ -2,6 +2,7 @@
 //! are set. A submission names the others that its commands use. `srun` adds those of its processes.
 
 use super::array_spec::{ArraySpec, Indices};
+use super::batch::Batch;
 use super::ids::JobId;
 use super::job_spec::{JobSpec, TaskSpec};
 
@@ -11,6 +12,14 @@ pub const JOB_VARIABLE: &str = "SLURM_JOB_ID";
 pub const TASKS_VARIABLE: &str = "SLURM_NTASKS";
 /// The number of GPUs for each of them, if the script has requested GPUs in this way.
 pub const GPUS_PER_TASK: &str = "SLURM_GPUS_PER_TASK";
+
+/// The time limit of a batch job in seconds.
+pub const LIMIT_VARIABLE: &str = "MUSTER_BATCH_SECONDS";
+
+/// Slurm gives each index of an array an ID of its own. Here it is this number, plus the job and then the index in
+/// seven digits.
+const FIRST_OF_INDICES: u64 = 1_000_000_000_000;
+const INDICES: u64 = 10_000_000;
 
 /// With the number of a job in `SLURM_JOB_ID` or `SLURM_JOBID`, Open MPI asks Slurm for the workers and for its
 /// processes. These settings keep it from doing so, before and since version 5.
@@ -36,6 +45,8 @@ pub struct SlurmProcess<'a> {
     pub restarts: u32,
     /// The pool of the worker.
     pub pool: &'a str,
+    /// The names of the workers by rank. Only batch jobs need them.
+    pub hosts: &'a [&'a str],
 }
 
 impl SlurmProcess<'_> {
@@ -86,7 +97,73 @@ impl SlurmProcess<'_> {
             all.push(("SLURM_ARRAY_JOB_ID", job));
             all.extend(self.of_array(array));
         }
+        if let Some(batch) = Batch::of(self.spec) {
+            let own = self.of_batch(&batch, cpus);
+            let requested = [TASKS_VARIABLE, "SLURM_NPROCS", "SLURM_NTASKS_PER_NODE", "SLURM_CPUS_PER_TASK"];
+            let is_of_node = !["SLURM_MEM_PER_CPU", "SLURM_MEM_PER_GPU"]
+                .iter()
+                .any(|name| self.spec.common(self.task).env.contains_key(*name));
+            all.retain(|(name, _)| is_of_node || *name != "SLURM_MEM_PER_NODE");
+            all.retain(|(name, _)| !requested.contains(name) && own.iter().all(|(other, _)| other != name));
+            all.extend(own);
+        }
         all
+    }
+
+    /// The variables in which a batch job differs. As on Slurm, some exist only if the script has their option.
+    fn of_batch(&self, batch: &Batch, cpus: u64) -> Vec<(&'static str, String)> {
+        let common = self.spec.common(self.task);
+        let workers = u32::try_from(self.workers).unwrap_or(u32::MAX).max(1);
+        let tasks = batch.tasks(workers);
+        let (each, more) = (tasks / workers, tasks % workers);
+        let parts = [(each + 1, more), (each, workers - more)].into_iter().filter(|(_, count)| *count > 0);
+        let parts: Vec<String> = parts.map(|(tasks, count)| on_each(tasks.into(), count as usize)).collect();
+        let is_counted = batch.ntasks.is_some() || batch.ntasks_per_node.is_some();
+        // Without `--ntasks`, Slurm offers a task for each group of CPUs.
+        let offered =
+            on_each((cpus / u64::from(batch.cpus_per_task.unwrap_or(1)).max(1)).max(1), self.workers);
+        let index = self.task.array().and_then(|array| array.index(self.position));
+        let (id, list) = (id_of(self.job, index).to_string(), compress(self.hosts));
+        let host = self.hosts.get(self.rank as usize).map(|name| (*name).to_owned());
+        let text = |number: Option<u32>| number.map(|number| number.to_string());
+        let partition = batch.partition.as_deref().map(|names| {
+            names
+                .split(',')
+                .find(|name| *name == self.pool)
+                .or(names.split(',').next())
+                .unwrap_or(names)
+                .to_owned()
+        });
+        let all = [
+            (JOB_VARIABLE, Some(id.clone())),
+            ("SLURM_JOBID", Some(id)),
+            ("SLURM_JOB_NAME", batch.name.clone()),
+            ("SLURM_JOB_NODELIST", Some(list.clone())),
+            ("SLURM_NODELIST", Some(list)),
+            ("SLURMD_NODENAME", host.clone()),
+            ("SLURM_TOPOLOGY_ADDR", host),
+            ("SLURM_TOPOLOGY_ADDR_PATTERN", Some("node".to_owned())),
+            (
+                "SLURM_TASKS_PER_NODE",
+                Some(if is_counted || !batch.exclusive { parts.join(",") } else { offered }),
+            ),
+            (TASKS_VARIABLE, text(is_counted.then_some(tasks))),
+            ("SLURM_NPROCS", text(is_counted.then_some(tasks))),
+            ("SLURM_NTASKS_PER_NODE", text(batch.ntasks_per_node)),
+            ("SLURM_CPUS_PER_TASK", text(batch.cpus_per_task)),
+            ("SLURM_LOCALID", Some("0".to_owned())),
+            ("SLURM_GTIDS", Some("0".to_owned())),
+            ("SLURM_PRIO_PROCESS", Some("0".to_owned())),
+            ("SLURM_CLUSTER_NAME", Some("muster".to_owned())),
+            ("SLURM_JOB_PARTITION", partition),
+            ("SLURM_JOB_ACCOUNT", batch.account.clone()),
+            ("SLURM_JOB_QOS", batch.qos.clone()),
+            ("SLURM_JOB_CONSTRAINTS", batch.constraint.clone()),
+            ("SLURM_JOB_DEPENDENCY", batch.dependency.clone()),
+            ("ENVIRONMENT", Some("BATCH".to_owned())),
+            (LIMIT_VARIABLE, common.timeout_ms.map(|ms| (ms / 1_000).to_string())),
+        ];
+        all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
     }
 
     fn of_array(&self, array: &ArraySpec) -> Vec<(&'static str, String)> {
@@ -114,6 +191,79 @@ fn on_each(number: u64, workers: usize) -> String {
     if workers > 1 { format!("{number}(x{workers})") } else { number.to_string() }
 }
 
+/// The ID that Slurm's commands use for a job, or for an index of its array.
+#[must_use]
+pub fn id_of(job: JobId, index: Option<u32>) -> u64 {
+    let own = |index: u64| job.0.checked_mul(INDICES)?.checked_add(FIRST_OF_INDICES + index);
+    index.map(u64::from).filter(|index| *index < INDICES).and_then(own).unwrap_or(job.0)
+}
+
+/// The job and the index with such an ID.
+#[must_use]
+pub fn job_of(id: u64) -> (u64, Option<u32>) {
+    id.checked_sub(FIRST_OF_INDICES)
+        .map_or((id, None), |rest| (rest / INDICES, u32::try_from(rest % INDICES).ok()))
+}
+
+/// A list of hosts in Slurm's short form, as in `gpu[01-03,07],login`. The order stays.
+#[must_use]
+pub fn compress(hosts: &[&str]) -> String {
+    let split = |host: &str| {
+        let (prefix, digits) = host.split_at(host.trim_end_matches(|c: char| c.is_ascii_digit()).len());
+        (prefix.to_owned(), digits.to_owned(), digits.parse::<u32>().ok())
+    };
+    let hosts: Vec<_> = hosts.iter().map(|host| split(host)).collect();
+    let groups = hosts.chunk_by(|a, b| a.0 == b.0 && a.2.is_some() && b.2.is_some()).map(|group| {
+        let runs = group.chunk_by(|(_, digits, number), (_, next, _)| {
+            number.is_some_and(|number| {
+                format!("{:0width$}", u64::from(number) + 1, width = digits.len()) == *next
+            })
+        });
+        let runs = runs.map(|run| match run {
+            [first, .., last] => format!("{}-{}", first.1, last.1),
+            _ => run.iter().map(|one| one.1.as_str()).collect(),
+        });
+        let (prefix, runs) =
+            (group.first().map_or("", |one| one.0.as_str()), runs.collect::<Vec<_>>().join(","));
+        if group.len() > 1 { format!("{prefix}[{runs}]") } else { format!("{prefix}{runs}") }
+    });
+    groups.collect::<Vec<_>>().join(",")
+}
+
+/// The name of a file of a batch script, such as `%x-%4a.out`, with the values of the script's variables.
+#[must_use]
+pub fn file_name(pattern: &str, variable: impl Fn(&str) -> Option<String>) -> String {
+    if pattern.contains('\\') {
+        return pattern.replace('\\', "");
+    }
+    let (mut name, mut rest) = (String::new(), pattern);
+    while let Some((before, after)) = rest.split_once('%') {
+        name.push_str(before);
+        let (width, after) = after.split_at(after.find(|c: char| !c.is_ascii_digit()).unwrap_or(after.len()));
+        let mut chars = after.chars();
+        let value = match chars.next() {
+            Some('%') => Some("%".to_owned()),
+            Some('j' | 'J') => variable(JOB_VARIABLE),
+            Some('A') => variable("SLURM_ARRAY_JOB_ID").or_else(|| variable(JOB_VARIABLE)),
+            // Slurm's value for none.
+            Some('a') => variable("SLURM_ARRAY_TASK_ID").or_else(|| Some("4294967294".to_owned())),
+            Some('s') => Some("batch".to_owned()),
+            Some('n' | 't') => Some("0".to_owned()),
+            Some('N') => variable("SLURMD_NODENAME"),
+            Some('u') => variable("SLURM_JOB_USER"),
+            Some('x') => variable("SLURM_JOB_NAME"),
+            _ => None,
+        };
+        rest = if value.is_some() { chars.as_str() } else { after };
+        let value = value.unwrap_or_else(|| format!("%{width}"));
+        // Slurm writes numbers with at most ten digits.
+        let width = width.parse::<usize>().unwrap_or(0).min(10);
+        let is_number = value.bytes().all(|byte| byte.is_ascii_digit());
+        name.push_str(&if is_number { format!("{value:0>width$}") } else { value });
+    }
+    name + rest
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -129,7 +279,8 @@ mod tests {
         let spec = load(text.as_bytes(), Format::Yaml, "x.yaml", &none).expect(task).1.spec;
         let task = &spec.tasks[0];
         let (job, position, restarts, pool) = (JobId(7), 1, 0, "spot");
-        let process = SlurmProcess { job, spec: &spec, task, position, rank, workers, restarts, pool };
+        let process =
+            SlurmProcess { job, spec: &spec, task, position, rank, workers, restarts, pool, hosts: &[] };
         process.variables().into_iter().map(|(name, value)| format!("{name}={value}")).collect()
     }
 
@@ -162,6 +313,19 @@ mod tests {
         assert!(!has(&all, "SLURM_RESTART_COUNT") && !has(&all, "SLURM_GPUS"), "{all:?}");
         let irregular = variables("array: \"0-2,7\"", 0, 1);
         assert!(!has(&irregular, "SLURM_ARRAY_TASK_STEP"), "{irregular:?}");
+    }
+
+    #[test]
+    fn slurm_lists_ids_and_file_names_have_the_forms_of_slurm() {
+        assert_eq!(compress(&["gpu08", "gpu09", "gpu10", "gpu12", "login", "a1"]), "gpu[08-10,12],login,a1");
+        assert_eq!(compress(&["w9", "w10", "w2"]), "w[9-10,2]");
+        assert_eq!([job_of(id_of(JobId(7), Some(0))), job_of(7)], [(7, Some(0)), (7, None)]);
+        let variable = |name: &str| Some(if name == "SLURM_JOB_NAME" { "sim" } else { "12" }.to_owned());
+        for (pattern, name) in
+            [("%x-%4a.%%%t.%s", "sim-0012.%0.batch"), ("%5x%q%", "sim%q%"), ("a\\%j", "a%j")]
+        {
+            assert_eq!(file_name(pattern, variable), name);
+        }
     }
 
     #[test]

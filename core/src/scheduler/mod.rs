@@ -5,6 +5,7 @@ mod avoided;
 mod backfill;
 #[cfg(test)]
 mod backfill_test;
+mod batch;
 mod capacity_index;
 #[cfg(test)]
 mod capacity_index_test;
@@ -55,6 +56,7 @@ mod view;
 mod waiting;
 mod worker_group;
 
+pub use batch::{check_directory, resolve_batch};
 pub use capacity_index::CapacityIndex;
 pub use demand_profile::{Mix, Shape};
 pub use explain::checkpoint::advice;

@@ -15,6 +15,7 @@ use super::turns::{Turn, Turns};
 use super::view::{Class, View};
 use crate::command::Placement;
 use crate::job_file::{Expressions, WorkerFacts, WorkerValue};
+use crate::model::directory::Traits;
 use crate::model::ids::{IndexRef, WorkerId};
 use crate::model::job_spec::TaskCommon;
 use crate::model::placement::{Seat, Share};
@@ -457,7 +458,7 @@ impl Facts {
             return true;
         }
         let value = self.values.entry(id).or_insert_with(|| WorkerValue::new(&facts_of(spec)));
-        ask.constraints.iter().all(|text| self.expressions.constraint(text, value).unwrap_or(false))
+        ask.constraints.iter().all(|text| satisfies(&mut self.expressions, text, spec, value))
     }
 
     pub(crate) fn hold_of_kind(&mut self, ask: &Ask, spec: &WorkerSpec) -> bool {
@@ -465,8 +466,20 @@ impl Facts {
             return true;
         }
         let value = WorkerValue::new(&facts_of(spec));
-        ask.constraints.iter().all(|text| self.expressions.constraint(text, &value).unwrap_or(false))
+        ask.constraints.iter().all(|text| satisfies(&mut self.expressions, text, spec, &value))
     }
+}
+
+/// Whether a worker satisfies a constraint. `value` has its attributes.
+pub(super) fn satisfies(
+    expressions: &mut Expressions,
+    text: &str,
+    spec: &WorkerSpec,
+    value: &WorkerValue,
+) -> bool {
+    let gpu_model = spec.devices.first().map_or("", |device| device.model.as_str());
+    let traits = Traits { pool: &spec.pool, labels: &spec.labels, gpu_model };
+    traits.satisfy(text).unwrap_or_else(|| expressions.constraint(text, value).unwrap_or(false))
 }
 
 /// The attributes of a worker that constraints can use.

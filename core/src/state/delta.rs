@@ -30,6 +30,8 @@ use std::sync::Arc;
 #[derive(Debug, Clone, Default)]
 pub struct Delta {
     pub tick: Tick,
+    /// When a job that waits for a time needs the next log entry.
+    pub wake: Option<Tick>,
     pub jobs: Vec<JobDelta>,
     pub tasks: Vec<TaskDelta>,
     /// Single indices that may be placed again, and from which tick on.
@@ -113,7 +115,12 @@ impl State {
     /// may be newer: applying the same change to the view twice has no effect.
     #[must_use]
     pub fn delta(&self, changes: &Changes) -> Delta {
-        let mut delta = Delta { tick: self.tick(), signals: changes.signals.clone(), ..Delta::default() };
+        let mut delta = Delta {
+            tick: self.tick(),
+            wake: self.waiters.next(),
+            signals: changes.signals.clone(),
+            ..Delta::default()
+        };
         for key in &changes.keys {
             match key {
                 Key::Job(id) | Key::Spec(id) if delta.jobs.last().is_none_or(|j| j.id != *id) => {
@@ -171,7 +178,7 @@ impl State {
     /// The delta for an empty view: the whole state.
     #[must_use]
     pub fn full_delta(&self) -> Delta {
-        let mut delta = Delta { tick: self.tick(), ..Delta::default() };
+        let mut delta = Delta { tick: self.tick(), wake: self.waiters.next(), ..Delta::default() };
         for job in self.jobs().filter(|j| j.open > 0 || j.live > 0) {
             delta.jobs.push(self.job_delta(job.id));
             for no in 0..job.tasks().len() as u32 {

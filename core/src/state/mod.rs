@@ -6,6 +6,9 @@ mod access;
 mod access_test;
 mod accounting;
 mod admission;
+mod after;
+#[cfg(test)]
+mod after_test;
 mod apply;
 pub mod archive;
 #[cfg(test)]
@@ -77,6 +80,7 @@ pub(crate) mod test_state;
 mod unfinished;
 
 pub use access::Access;
+pub use after::index_state;
 pub use apply::{Applied, Entry, command_key};
 pub use audit::AUDIT_REMOVED_MAX;
 pub use catalog::{Catalog, Readers};

@@ -145,6 +145,9 @@ impl State {
                 job.open = job.tasks().iter().filter(|t| t.outcome().is_none()).count() as u32;
             }
             state.rank_finished(id);
+            if state.jobs[&id].waits_for_others() {
+                state.waiters.wake(id);
+            }
         }
         state.ledger.set_version(state.version());
         // The restored rows are already stored.

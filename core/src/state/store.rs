@@ -75,6 +75,7 @@ pub struct State {
     pub(super) by_index: BTreeMap<IndexRef, Token>,
     pub(super) loads: BTreeMap<WorkerId, Load>,
     pub(super) seen: Seen,
+    pub(super) waiters: super::after::Waiters,
     pub(super) unfinished: Unfinished,
     /// Finished jobs in memory, and archived ones.
     pub(super) finished: Ranked,

@@ -178,6 +178,17 @@ impl TestJob {
         self
     }
 
+    pub(crate) fn job_variable(mut self, name: &str, value: &str) -> Self {
+        self.0.env.insert(name.to_owned(), value.to_owned());
+        self
+    }
+
+    /// Makes it a batch job with these settings in JSON.
+    pub(crate) fn batch(mut self, settings: &str) -> Self {
+        self.0.compat_slurm = true;
+        self.job_variable(crate::model::batch::BATCH_VARIABLE, settings)
+    }
+
     pub(crate) fn timeout(mut self, ms: u64) -> Self {
         self.last().timeout_ms = Some(ms);
         self

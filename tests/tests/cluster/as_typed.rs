@@ -38,12 +38,12 @@ fn slurm_script_gets_its_variables_and_warnings_about_others() {
     let script = format!(
         "#!/bin/bash\n#SBATCH --array=2-6:2%1 --job-name=My_Sim\n\
          cd / && cd $SLURM_SUBMIT_DIR && test $PWD = $MUSTER_WORKDIR || exit 1\n\
-         echo $SLURM_JOB_NAME $SLURM_ARRAY_TASK_ID of $SLURM_ARRAY_TASK_COUNT $SLURM_JOB_QOS >> {}\n",
+         echo $SLURM_JOB_NAME $SLURM_ARRAY_TASK_ID of $SLURM_ARRAY_TASK_COUNT $SLURM_JOB_RANK >> {}\n",
         lines.display()
     );
     let file = cluster.file("sim.sh", &script);
-    let ran = cluster.cli.run(&["submit", &file, "--compat", "slurm", "--wait"]);
-    let warning = "warning: tasks.main.run: line 4: $SLURM_JOB_QOS is not set: Muster has no such value\n";
+    let ran = cluster.cli.run_in(cluster.dir.path(), &[], &["submit", &file, "--compat", "slurm", "--wait"]);
+    let warning = "warning: tasks.main.run: line 4: $SLURM_JOB_RANK is not set: Muster has no such value\n";
     assert!(ran.code == Some(0) && ran.stderr.contains(warning), "{ran:?}");
     let written = std::fs::read_to_string(&lines).expect("the lines of all indices");
     assert_eq!(written, "My_Sim 2 of 3\nMy_Sim 4 of 3\nMy_Sim 6 of 3\n");
@@ -53,7 +53,8 @@ fn slurm_script_gets_its_variables_and_warnings_about_others() {
 fn slurm_script_on_hold_starts_after_its_release() {
     let cluster = Cluster::start(1, 1, &["--notice-sources", ""]);
     let file = cluster.file("held.sh", "#!/bin/sh\n#SBATCH --hold\necho released\n");
-    let submitted = cluster.cli.run(&["submit", &file, "--compat", "slurm"]).stderr;
+    let submitted =
+        cluster.cli.run_in(cluster.dir.path(), &[], &["submit", &file, "--compat", "slurm"]).stderr;
     assert!(submitted.ends_with(") on hold; `muster release 1` starts it\n"), "{submitted}");
     let held = cluster.cli.run(&["logs", "1"]).stderr;
     assert!(held.starts_with("job 1 has not started: the job is on hold\n"), "{held}");

@@ -11,6 +11,7 @@ mod as_typed;
 mod autoscale;
 mod backups;
 mod bad_input;
+mod batch;
 mod breakers;
 mod cache;
 mod checkpoints;

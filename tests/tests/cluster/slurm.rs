@@ -1,7 +1,6 @@
 //! Scripts for Slurm do the same work as there: each rank runs once, and files and arguments arrive.
 
-use muster_tests::{Cluster, Ran};
-use std::path::Path;
+use muster_tests::Cluster;
 
 #[test]
 fn slurm_script_starts_each_rank_once() {
@@ -11,7 +10,11 @@ fn slurm_script_starts_each_rank_once() {
                   srun --label sh -c \"echo \\$SLURM_PROCID of \\$SLURM_NTASKS at $1 $2\" | sort\n\
                   srun -n 2 sh -c 'exit $((SLURM_PROCID + 3))'\necho code $?\n";
     let file = cluster.file("rate.sh", script);
-    let submitted = cluster.cli.run(&["submit", "--compat", "slurm", "--wait", &file, "--rate", "0.1"]);
+    let submitted = cluster.cli.run_in(
+        cluster.dir.path(),
+        &[],
+        &["submit", "--compat", "slurm", "--wait", &file, "--rate", "0.1"],
+    );
     assert_eq!(submitted.code, Some(0), "{}{}", submitted.stderr, cluster.logs());
     let ranks = (0..4).map(|rank| format!("{rank}: {rank} of 4 at --rate 0.1\n")).collect::<String>();
     assert_eq!(cluster.cli.run(&["logs", "1"]).ok(), ranks + "code 4\n");
@@ -31,13 +34,14 @@ fn slurm_steps_on_several_workers_run_each_rank_once_and_end_together() {
     );
     std::fs::write(&ranks, "").unwrap();
     let file = cluster.file("steps.sh", &script);
-    let submitted = cluster.cli.run(&["submit", "--compat", "slurm", "--wait", &file]);
+    let submitted =
+        cluster.cli.run_in(cluster.dir.path(), &[], &["submit", "--compat", "slurm", "--wait", &file]);
     assert_eq!(submitted.code, Some(0), "{}{}", submitted.stderr, cluster.logs());
     assert_eq!(std::fs::read_to_string(&result).unwrap(), "01234");
 }
 
 #[test]
-fn slurm_script_gets_the_files_and_variables_of_the_shell_or_says_so() {
+fn slurm_script_with_a_shipped_workdir_gets_only_the_named_variables() {
     let cluster = Cluster::start(1, 1, &["--notice-sources", ""]);
     let dir = cluster.dir.path().join("project");
     std::fs::create_dir_all(dir.join("data")).unwrap();
@@ -46,25 +50,17 @@ fn slurm_script_gets_the_files_and_variables_of_the_shell_or_says_so() {
     }
     std::fs::write(dir.join("count.sh"), "#!/bin/bash\n#SBATCH -c 1\ncat data/*.csv | wc -l\necho $UNIT\n")
         .unwrap();
-    let submit =
-        |options: &[&str]| in_dir(&cluster, &dir, &[&["submit", "--compat", "slurm"], options].concat());
-    let refused = submit(&["count.sh"]);
-    let is_clear = ["data/*.csv", "hint: add `--workdir .`"].iter().all(|part| refused.stderr.contains(part));
-    assert!(refused.code == Some(1) && is_clear, "{refused:?}");
+    let submit = |options: &[&str]| {
+        cluster.cli.run_in(
+            &dir,
+            &[("UNIT", "furlongs")],
+            &[&["submit", "--compat", "slurm"], options].concat(),
+        )
+    };
     let warned = submit(&["--workdir", ".", "--hold", "count.sh"]);
     assert!(warned.stderr.contains("add `--env UNIT` before the script"), "{warned:?}");
     assert!(!warned.stderr.contains("furlongs"), "the value is not shown: {warned:?}");
     let done = submit(&["--workdir", ".", "--env", "UNIT", "--wait", "count.sh"]);
     assert_eq!((done.code, done.stdout.as_str()), (Some(0), "2\n"), "{done:?}");
     assert_eq!(cluster.cli.run(&["logs", "2"]).ok(), "2\nfurlongs\n");
-}
-
-/// Runs `muster` in a directory, from a shell with a variable of its own.
-fn in_dir(cluster: &Cluster, dir: &Path, args: &[&str]) -> Ran {
-    let output = cluster.cli.command(args).current_dir(dir).env("UNIT", "furlongs").output().unwrap();
-    Ran {
-        code: output.status.code(),
-        stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
-        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
-    }
 }

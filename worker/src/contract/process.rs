@@ -6,14 +6,15 @@
 use super::output::{check, schema_in};
 use super::{PLAN, Promised, VERDICT, Verdict, one_line};
 use crate::shim::protocol::LaunchFailure;
+use crate::supervising::{command, end_as, set_signals};
 use muster_core::contract::schema::Schema;
 use muster_core::model::job_spec::{EXIT_ZERO_DONE, EXIT_ZERO_VARIABLE};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{ExitStatus, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -62,29 +63,6 @@ fn supervise(root: &Path, argv: &[OsString]) -> io::Result<i32> {
     Ok(0)
 }
 
-/// Sets the action of all signals, except the one that waiting needs.
-fn set_signals(action: libc::sighandler_t) {
-    for signal in (1..=64).filter(|signal| *signal != libc::SIGCHLD) {
-        // SAFETY: the action is no handler, and the call fails for signals that cannot be changed.
-        unsafe { libc::signal(signal, action) };
-    }
-}
-
-/// A command whose process is like the first one of an attempt.
-fn command(program: &OsString) -> Command {
-    let mut command = Command::new(program);
-    // SAFETY: these calls are safe after fork.
-    unsafe {
-        command.pre_exec(|| {
-            set_signals(libc::SIG_DFL);
-            libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as libc::c_ulong);
-            libc::setsid();
-            Ok(())
-        });
-    }
-    command
-}
-
 fn program(argv: &[OsString]) -> Result<ExitStatus, LaunchFailure> {
     let (name, arguments) = argv.split_first().ok_or(LaunchFailure::Empty)?;
     command(name).args(arguments).status().map_err(|error| {
@@ -98,19 +76,6 @@ fn program(argv: &[OsString]) -> Result<ExitStatus, LaunchFailure> {
             _ => LaunchFailure::System { step: "executing the program".into(), error: error.to_string() },
         }
     })
-}
-
-/// Returns the exit code of the program, or ends by the signal that ended it.
-fn end_as(status: ExitStatus) -> i32 {
-    let Some(signal) = status.signal() else { return status.code().unwrap_or(UNUSABLE) };
-    let none = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: the calls only change this process, and the pointer is valid.
-    unsafe {
-        libc::setrlimit(libc::RLIMIT_CORE, &none);
-        libc::signal(signal, libc::SIG_DFL);
-        libc::raise(signal);
-    }
-    128 + signal
 }
 
 fn verdict(promised: &Promised, schema: Option<Result<Schema, String>>) -> Verdict {

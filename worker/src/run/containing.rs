@@ -106,8 +106,24 @@ impl Preparer {
         let (root, runtime) = (&task.dirs.root, image.engine.runtime);
         // 1. Find out what the container sees of the machine.
         let (_, devices) = self.isolator.shared();
-        let mounts: Result<Vec<Mount>, String> =
-            image.container.mounts.iter().map(|mount| allowed(mount, &self.isolator, account)).collect();
+        let shared = crate::batch::directory(&order.launch);
+        let shared =
+            shared.map(|path| Mount { source: path.to_owned(), target: path.to_owned(), read_only: false });
+        let is_covered = |own: &Mount| {
+            let home = account.and_then(|account| account.home.as_deref());
+            let same = image.container.mounts.iter().filter(|mount| mount.source == mount.target);
+            same.map(|mount| Path::new(&mount.source))
+                .chain(home)
+                .any(|dir| Path::new(&own.source).starts_with(dir))
+        };
+        let shared = shared.filter(|own| !is_covered(own));
+        let mounts: Result<Vec<Mount>, String> = image
+            .container
+            .mounts
+            .iter()
+            .chain(&shared)
+            .map(|mount| allowed(mount, &self.isolator, account))
+            .collect();
         let mut mounts = mounts.map_err(Outcome::Launch)?;
         let home = account.and_then(|account| account.home.as_ref()).filter(|home| home.is_dir());
         let private = private(order, task, account).map_err(Outcome::Launch)?;

@@ -51,6 +51,7 @@ use actions::{ActionRunner, Internal};
 use inventory::DiskOffer;
 use muster_agent::{Agent, Input};
 use muster_core::model::container::RUNTIMES_LABEL;
+use muster_core::model::directory::SHARED_LABEL;
 use muster_core::model::ids::Token;
 use muster_core::model::notice::Notice;
 use muster_core::model::worker::{ARCH_LABEL, WorkerSpec};
@@ -197,6 +198,7 @@ pub async fn run(
         config.labels.entry(label).or_insert(value);
     }
     config.labels.insert(ARCH_LABEL.to_owned(), std::env::consts::ARCH.to_owned());
+    config.labels.insert(SHARED_LABEL.to_owned(), crate::batch::shared::label(&config));
     // This one only selects engines.
     config.labels.remove(RUNTIMES_LABEL);
     let names = engine_names.filter(|_| containers.is_some());

@@ -24,7 +24,7 @@ use crate::shim::engine::INIT;
 const SHELLS: [&str; 8] = ["sh", "dash", "bash", "zsh", "ksh", "mksh", "fish", "busybox"];
 /// Programs that start another one and pass the signal on, or kill it when they get the signal.
 const LAUNCHERS: &str = "timeout script tini dumb-init mpirun mpiexec mpiexec.hydra hydra_pmi_proxy orterun orted \
-    prterun prte prted srun parallel xargs muster-contract";
+    prterun prte prted srun parallel xargs muster-contract muster-batch";
 /// Launchers that are Python scripts.
 const PYTHON_LAUNCHERS: [&str; 3] = ["torchrun", "accelerate", "deepspeed"];
 
@@ -287,7 +287,7 @@ impl Process {
         let is_called = program.is_empty()
             || program.starts_with("busybox")
             // The `srun` of Muster is this program. A script with this name is a shell.
-            || matches!(called, "srun" | "muster-contract") && !SHELLS.contains(&program)
+            || matches!(called, "srun" | "muster-contract" | "muster-batch") && !SHELLS.contains(&program)
             || program.starts_with("python") && PYTHON_LAUNCHERS.contains(&called);
         let mask =
             |name| field(status, name).and_then(|text| u64::from_str_radix(text, 16).ok()).unwrap_or(0);

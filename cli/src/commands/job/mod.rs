@@ -1,6 +1,7 @@
 //! Verbs for jobs.
 
 pub mod approve;
+pub mod batch;
 pub mod cancel;
 pub mod cause;
 mod estimate;

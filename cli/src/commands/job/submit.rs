@@ -5,13 +5,15 @@ use super::{Printed, plural, print_cause, waiting};
 use crate::args::Global;
 use crate::client::change::keeps_times;
 use crate::client::interrupt::Interrupts;
-use crate::client::{Client, follow, request_id, ship, submit, watch};
+use crate::client::{Client, follow, request_id, ship, stdin, submit, watch};
 use crate::commands::definition::put;
 use crate::failure::{DONE, Done, Failure};
 use crate::job_input::definition::Storable;
 use crate::job_input::{self, InputArgs};
 use crate::output::status::StatusLine;
 use crate::output::{self, OutputArgs};
+use muster_core::model::batch::ENVIRONMENT_FILE;
+use muster_core::model::blob::BlobId;
 use muster_proto::api::{LogsRequest, SubmitDefinitionRequest};
 use serde_json::json;
 
@@ -21,7 +23,7 @@ use serde_json::json;
 /// by `muster job put`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  muster submit job.yaml --param epochs=3\n  muster submit @nightly --date 2026-12-01\n  muster submit job.yaml --queue research --env SEED=7\n  muster submit examples/digits/job.yaml --wait\n  muster submit --compat slurm --workdir . train.sh 0.1\n  generate-job | muster submit -"
+    after_help = "Examples:\n  muster submit job.yaml --param epochs=3\n  muster submit @nightly --date 2026-12-01\n  muster submit job.yaml --queue research --env SEED=7\n  muster submit examples/digits/job.yaml --wait\n  muster submit --compat slurm train.sh 0.1\n  generate-job | muster submit -"
 )]
 pub struct Args {
     /// Job files or scripts; `-` reads stdin. @NAME or @NAME@VERSION is a stored definition.
@@ -68,6 +70,21 @@ fn alone(failure: Failure, file: &str, request_id: &str) -> Failure {
     ))
 }
 
+/// Ships the workdir of a job, or the environment of a batch job. Returns the job's text and its workdir.
+pub(super) async fn ship_job(
+    client: &mut Client,
+    job: &job_input::Loaded,
+    request_id: &str,
+    times: bool,
+) -> Result<(String, Option<BlobId>), Failure> {
+    if let Some((text, bytes)) = job.with_environment(request_id)? {
+        return Ok((text, Some(stdin::ship_file(client, ENVIRONMENT_FILE, &bytes).await?)));
+    }
+    let Some(dir) = &job.workdir else { return Ok((job.json.clone(), None)) };
+    let files = ship::Workdir { dir, ignore: &job.ignore, gitignore: job.gitignore, times };
+    Ok((job.json.clone(), Some(ship::workdir(client, &files).await?)))
+}
+
 impl Args {
     /// # Errors
     /// A file is unreadable or invalid, the server rejects the job, or no coordinator is reachable.
@@ -98,17 +115,10 @@ impl Args {
                 }
                 Source::File(job) => {
                     job.print_warnings();
-                    let workdir = match &job.workdir {
-                        Some(dir) => {
-                            let (ignore, gitignore) = (&job.ignore, job.gitignore);
-                            let times = keeps_times(self.request_id.as_deref());
-                            let files = ship::Workdir { dir, ignore, gitignore, times };
-                            Some(ship::workdir(&mut client, &files).await?)
-                        }
-                        None => None,
-                    };
+                    let times = keeps_times(self.request_id.as_deref());
+                    let (text, workdir) = ship_job(&mut client, &job, &id, times).await?;
                     let how = submit::How { hold, no_cache: self.no_cache };
-                    submit::submit(&mut client, &job.json, workdir, &id, how, false).await
+                    submit::submit(&mut client, &text, workdir, &id, how, false).await
                 }
                 Source::Definition(request) => {
                     put::submit(&mut client, SubmitDefinitionRequest { request_id: id.clone(), ..request })

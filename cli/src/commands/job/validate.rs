@@ -4,8 +4,10 @@ use super::plural;
 use crate::failure::{DONE, Done};
 use crate::job_input::{self, InputArgs, Loaded};
 use crate::output::{self, OutputArgs, table::Table};
+use muster_core::api_types::BatchDoc;
+use muster_core::model::batch::Batch;
 use muster_core::model::duration::Millis;
-use muster_core::model::job_spec::{TaskCommon, TaskSpec};
+use muster_core::model::job_spec::{JobSpec, TaskCommon, TaskSpec};
 use muster_core::model::resources::{GpuAmount, GpuRequest};
 use muster_core::model::size::Size;
 use serde_json::{Value, json};
@@ -47,11 +49,13 @@ impl Args {
 
 fn document(job: &Loaded) -> Value {
     let spec = &job.spec;
-    let warnings: Vec<_> =
-        job.warnings.iter().map(|w| json!({"field": w.field, "message": w.message})).collect();
+    let warnings = job.warnings.iter().map(|w| json!({"field": w.field, "message": w.message}));
+    let ignored = job.ignored.iter().map(|line| json!({"field": "ignored", "message": line}));
+    let warnings: Vec<_> = warnings.chain(ignored).collect();
     let requests: Vec<_> = spec.tasks.iter().map(|task| request(task, spec.common(task))).collect();
     json!({
         "valid": true,
+        "job": resolved(spec),
         "name": spec.name,
         "queue": spec.queue,
         "priority": spec.priority,
@@ -62,6 +66,38 @@ fn document(job: &Loaded) -> Value {
         "ignored": job.ignored,
         "hold": job.hold,
     })
+}
+
+/// The job as it was read. Sizes are in bytes, and resources are those of one worker.
+fn resolved(spec: &JobSpec) -> Value {
+    let batch = Batch::of(spec).unwrap_or_default();
+    let task = |task: &TaskSpec| {
+        let (common, asked) = (spec.common(task), request(task, spec.common(task)));
+        let whole = |number: &Value| {
+            number.as_f64().filter(|n| n.fract() == 0.0).map_or_else(|| number.clone(), |n| json!(n as u64))
+        };
+        let array =
+            task.array().map(|array| json!({"count": array.count, "max_running": task.max_running()}));
+        json!({
+            "name": &*task.name,
+            "workers": asked["workers"],
+            "resources": {
+                "cpus": whole(&asked["cpus"]),
+                "memory": asked["memory"],
+                "disk": asked["disk"],
+                "gpus": if asked["gpus"].is_null() { json!(0) } else { whole(&asked["gpus"]["count"]) },
+                "gpu_model": asked["gpus"]["model"],
+                "all_cpus": batch.exclusive,
+                "all_memory": batch.all_memory,
+            },
+            "timeout": whole(&asked["timeout_seconds"]),
+            "directory": spec.directory(),
+            "array": array,
+            "constraints": common.constraints,
+        })
+    };
+    let tasks: Vec<Value> = spec.tasks.iter().map(task).collect();
+    json!({"name": spec.name, "queue": spec.queue, "after": spec.after(), "slurm": BatchDoc::of(spec), "tasks": tasks})
 }
 
 /// What one index of a task gets: sizes in bytes, times in seconds, `null` without a limit.
@@ -93,13 +129,24 @@ fn summary(job: &Loaded) -> String {
     let spec = &job.spec;
     let mut table =
         Table::new(&["TASK", ">CPUS", ">MEMORY", "GPUS", ">TIME LIMIT", ">INDICES", ">WORKERS", "QUEUE"]);
+    let batch = Batch::of(spec).unwrap_or_default();
     for task in spec.tasks.iter().take(ROWS_MAX) {
         let common = spec.common(task);
         let memory = common.resources.memory;
         table.row([
             task.name.to_string(),
-            (common.resources.cpu_milli as f64 / 1_000.0).to_string(),
-            if memory == 0 { "no limit".to_owned() } else { Size(memory).to_string() },
+            if batch.exclusive {
+                "all".to_owned()
+            } else {
+                (common.resources.cpu_milli as f64 / 1_000.0).to_string()
+            },
+            if batch.all_memory {
+                "all".to_owned()
+            } else if memory == 0 {
+                "no limit".to_owned()
+            } else {
+                Size(memory).to_string()
+            },
             common.resources.gpus.as_ref().map(gpus).unwrap_or_default(),
             match common.timeout_ms {
                 Some(ms) => Millis(ms).to_string(),
@@ -118,7 +165,11 @@ fn summary(job: &Loaded) -> String {
         more => format!("\n… and {more} more tasks"),
     };
     let hold = if job.hold { ", to be submitted on hold" } else { "" };
-    format!("{}: valid ({counts}){hold}\n{}{more}", job.source, table.render().trim_end())
+    let directory = spec.directory().map_or_else(String::new, |path| format!("\ndirectory: {path}"));
+    let output = BatchDoc::of(spec)
+        .and_then(|batch| batch.output)
+        .map_or_else(String::new, |path| format!("\noutput: {path}"));
+    format!("{}: valid ({counts}){hold}\n{}{more}{directory}{output}", job.source, table.render().trim_end())
 }
 
 /// GPUs as in `--gpus`, for example `2xH100`.

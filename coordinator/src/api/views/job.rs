@@ -211,7 +211,10 @@ fn head(state: &State, job: &Job) -> JobDoc {
         tasks_omitted: job.tasks().len() as u64,
         tasks: Vec::new(),
         exit_code: job.exit_code(),
-        has_workdir: job.spec.workdir.is_some(),
+        // The workdir of a job with a directory has only the environment of its submitter.
+        has_workdir: job.spec.workdir.is_some() && job.spec.directory().is_none(),
+        directory: job.spec.directory(),
+        slurm: head.slurm,
         params: BTreeMap::new(),
     }
 }

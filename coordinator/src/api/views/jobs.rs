@@ -52,6 +52,7 @@ pub(super) fn summary(state: &State, job: &Job) -> JobSummary {
         labels: job.spec.labels.clone(),
         tasks: split_live(counts(&job.counts()), state.live_of_job(job.id)),
         reason: None,
+        slurm: muster_core::api_types::BatchDoc::of(&job.spec).map(Box::new),
     }
 }
 
@@ -72,6 +73,7 @@ fn archived_summary(id: JobId, job: &ArchivedJob) -> JobSummary {
         priority: u32::from(job.priority),
         labels: job.labels.clone(),
         tasks: CountsDoc { total, succeeded, failed, skipped, cancelled, ..CountsDoc::default() },
+        slurm: None,
         reason: failure.map(|cause| EndFacts::default().text(cause)),
     }
 }

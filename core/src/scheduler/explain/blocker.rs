@@ -4,6 +4,7 @@
 use crate::job_file::{Expressions, WorkerValue};
 use crate::model::breaker::{BreakerKey, Gate};
 use crate::model::container::{ANY_RUNTIME, Runtime};
+use crate::model::directory::SHARES;
 use crate::model::job_spec::TaskCommon;
 use crate::model::placement::{DeviceUse, WHOLE};
 use crate::model::resources::{GpuAmount, GpuRequest, Resources, model_matches};
@@ -97,6 +98,9 @@ fn unsatisfied(constraint: &str) -> String {
         ON_DEMAND => "the task has `spot: avoid`, and the worker is a spot machine".to_owned(),
         GIVES_SECRETS => "the task has secrets, and the worker is too old for them".to_owned(),
         ANY_RUNTIME => "the task has a container, and the worker cannot run any".to_owned(),
+        text if text.starts_with(SHARES) => {
+            format!("the worker does not share the directory {}", &text[SHARES.len()..])
+        }
         text => match Runtime::of_constraint(text) {
             Some(runtime) => format!("the worker cannot run containers with {}", runtime.as_str()),
             None => format!("the constraint `{text}` is not satisfied"),
@@ -189,7 +193,7 @@ pub(in crate::scheduler) fn broken_constraints<'a>(
     }
     let facts = WorkerValue::new(&facts_of(spec));
     let texts = common.constraints.iter().map(String::as_str);
-    texts.filter(|text| !expressions.constraint(text, &facts).unwrap_or(false)).collect()
+    texts.filter(|text| !crate::scheduler::plan::satisfies(expressions, text, spec, &facts)).collect()
 }
 
 /// The missing resource of a worker without attempts.

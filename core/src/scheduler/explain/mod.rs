@@ -393,6 +393,7 @@ fn of_job(
         return Some((vec![Blocker::new(format!("the task is on hold{why}"), 1)], release(name)));
     }
     match run.phase {
+        Phase::Waiting if spec.needs.is_empty() && job.spec.has_after() => return one(cluster.awaited(job)?),
         Phase::Waiting => return Some((parents(cluster, job, no), None)),
         Phase::Asking => return one("the `when:` condition is being evaluated".to_owned()),
         Phase::Looking(_) => return one("earlier results are being looked up".to_owned()),

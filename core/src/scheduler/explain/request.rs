@@ -6,6 +6,7 @@ use super::needed;
 use crate::accounting::price::{PRICE_LABEL, micro_usd_per_hour};
 use crate::job_file::{Expressions, SpecWarning, nearest};
 use crate::model::container::{ANY_RUNTIME, Runtime};
+use crate::model::directory::SHARES;
 use crate::model::job_spec::{JobSpec, TaskCommon};
 use crate::model::secret::GIVES_SECRETS;
 use crate::model::worker::{WorkerSpec, WorkerState};
@@ -105,6 +106,9 @@ fn constraint(workers: &[&WorkerSpec], common: &TaskCommon) -> Option<(&'static 
         [ON_DEMAND] => ("spot", "has `spot: avoid`, and all workers are spot machines".to_owned()),
         [GIVES_SECRETS] => ("secrets", "waits: all workers are too old for secrets".to_owned()),
         [ANY_RUNTIME] => ("container", "waits: no worker can run containers".to_owned()),
+        [text] if text.starts_with(SHARES) => {
+            ("directory", format!("waits: no worker shares the directory {}", &text[SHARES.len()..]))
+        }
         [text] => match Runtime::of_constraint(text) {
             Some(runtime) => {
                 ("container", format!("waits: no worker can run containers with {}", runtime.as_str()))

@@ -5,6 +5,7 @@ use super::{away, pool_order};
 use crate::job_file::Expressions;
 use crate::model::attempt::Attempt;
 use crate::model::container::{ANY_RUNTIME, Runtime};
+use crate::model::directory::SHARES;
 use crate::model::gang::RANKS_MAX;
 use crate::model::ids::{IndexRef, Token};
 use crate::model::job_spec::TaskCommon;
@@ -162,6 +163,10 @@ pub(super) fn smallest<'a>(
                 ON_DEMAND => "start a worker without `--spot`, or write `spot: allow`".to_owned(),
                 GIVES_SECRETS => format!("upgrade worker {}", worker.spec.name),
                 ANY_RUNTIME => install("podman", worker),
+                text if text.starts_with(SHARES) => format!(
+                    "mount the directory on worker {}, or list it in its `worker.shared`",
+                    worker.spec.name
+                ),
                 text => match Runtime::of_constraint(text) {
                     Some(runtime) => install(runtime.as_str(), worker),
                     None => format!(

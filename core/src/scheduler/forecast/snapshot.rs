@@ -95,7 +95,7 @@ impl Snapshot {
     }
 
     fn count(&mut self, job: &Job) {
-        if job.held {
+        if job.held || job.waits_for_others() {
             return;
         }
         let pending = job.tasks().iter().map(|run| u64::from(run.indices.count(IndexState::Pending)));

@@ -6,6 +6,7 @@ use crate::event::Event;
 use crate::health::store_outage;
 use crate::model::artifact::Artifact;
 use crate::model::attempt::{Attempt, Cause, EXIT_SAVED, Outcome, StopReason};
+use crate::model::batch::Batch;
 use crate::model::checkpoint::next_resume;
 use crate::model::ids::{Token, WorkerId};
 use crate::model::job::IndexState;
@@ -266,6 +267,14 @@ fn next_of(
     let (charged, lost, launch, device) = (memory.charged, memory.lost, memory.launch, memory.device);
     if job.cancelled {
         return plain(IndexState::Cancelled);
+    }
+    let is_interrupted = cause.is_lost() || matches!(cause, Cause::Evicted(_) | Cause::Device(_));
+    if is_interrupted
+        && attempt.started.is_some()
+        && Batch::of(&job.spec).is_some_and(|batch| batch.no_requeue)
+    {
+        let reason = Some("the script has --no-requeue, so it does not start again".to_owned());
+        return Next { state: IndexState::Failed, wait_ms: 0, reason };
     }
     let retry = &job.spec.common(&job.spec.tasks[task]).retry;
     let again = match cause {

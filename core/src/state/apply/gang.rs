@@ -40,6 +40,8 @@ impl Apply<'_> {
         ran_ms: Option<u64>,
     ) {
         let records_rank = self.state.version() >= FAILED_RANKS_ARE_RECORDED;
+        let job = self.state.live.get(&token).and_then(|attempt| self.state.jobs.get(&attempt.at.job));
+        let is_batch = job.is_some_and(|job| job.spec.is_batch());
         let Some(attempt) = self.state.live.get_mut(&token) else { return };
         let Some(state) = attempt.ranks.get_mut(rank as usize) else {
             return self.end(token, cause, artifacts, ran_ms);
@@ -48,6 +50,13 @@ impl Apply<'_> {
         if cause == Cause::Exit(0) {
             if rank == 0 {
                 attempt.artifacts = artifacts.to_vec();
+            }
+            if rank == 0 && is_batch {
+                // The script has succeeded. The other ranks only waited for its steps, so their ends do not count.
+                attempt.failed.get_or_insert(cause);
+                if !attempt.is_storing() {
+                    attempt.state = AttemptState::Stopping;
+                }
             }
         } else {
             if rank == 0 && artifacts.iter().any(Artifact::is_rejected) {

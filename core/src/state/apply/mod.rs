@@ -2,6 +2,7 @@
 //! this file contains the dispatch and what the families share.
 
 mod access;
+mod after;
 mod approval;
 mod breaker;
 mod budget;
@@ -121,7 +122,10 @@ impl State {
             is_repeated: false,
         };
         let reply = apply.command(entry.command).unwrap_or_else(Reply::Rejected);
+        apply.decide_waiters();
         apply.follow_definitions(entry.command, &reply);
+        // A definition may have cancelled a job.
+        apply.decide_waiters();
         if apply.events.iter().any(|event| matches!(event, Event::WorkerChanged { .. })) {
             apply.keep_last_worker_open();
         }
@@ -130,6 +134,12 @@ impl State {
         let again = std::mem::replace(&mut changes.keys, self.take_changed());
         changes.keys.extend(again);
         self.archive_surplus(&mut changes);
+        if !self.waiters.is_empty() {
+            // Less is known about a job that has left memory.
+            let gone =
+                changes.keys.iter().filter(|key| matches!(key, Key::Job(id) if !self.jobs.contains_key(id)));
+            self.waiters.changed(gone);
+        }
         let recorded = recorded.into_iter().chain(events.iter().filter_map(spent_budget));
         self.record_events(entry.command, stamp, recorded, &mut changes);
         let at = (entry.index, stamp.wall);

@@ -46,6 +46,9 @@ impl Apply<'_> {
         let free =
             (0..).zip(job.tasks()).filter(|(_, run)| run.phase != Phase::Waiting).map(|(no, _)| TaskNo(no));
         free.for_each(|no| self.changes.reread(id, no));
+        if job.spec.has_after() {
+            self.state.waiters.wake(id);
+        }
         self.state.jobs.insert(job);
         self.events.push(Event::JobSubmitted { job: id });
         Ok(Reply::Submitted { job: id, tasks, indices })

@@ -12,6 +12,16 @@ use crate::state::job::Phase;
 impl Apply<'_> {
     /// Checks whether a waiting task can open or has to be skipped.
     pub(super) fn consider(&mut self, id: JobId, no: TaskNo) {
+        let Some(job) = self.state.jobs.get(&id) else { return };
+        if job.spec.has_after() && job.spec.tasks[no.0 as usize].needs.is_empty() {
+            self.state.waiters.wake(id);
+        } else {
+            self.consider_now(id, no);
+        }
+    }
+
+    /// The same without the conditions of its job.
+    pub(super) fn consider_now(&mut self, id: JobId, no: TaskNo) {
         let Some(job) = self.state.jobs.get_mut(id) else { return };
         let spec = job.spec.clone();
         let task = &spec.tasks[no.0 as usize];

@@ -36,6 +36,7 @@ pub enum Phase {
 /// The phase of a task after the submission.
 pub(super) fn first_phase(spec: &JobSpec, task: &TaskSpec) -> Phase {
     match verdict(spec.common(task).rule, &task.needs, &Parents::default()) {
+        _ if task.needs.is_empty() && spec.has_after() => Phase::Waiting,
         Verdict::Run if task.when().is_some() => Phase::Asking,
         Verdict::Run if spec.common(task).needs_approval() => Phase::Gated,
         Verdict::Run if spec.common(task).looks_up() => Phase::Looking(0),

@@ -1,0 +1,52 @@
+//! What a batch job takes from this process: its directory, its local time and its environment.
+
+use crate::failure::Failure;
+use muster_core::job_file::batch::{Export, Submitter, options_in};
+use muster_worker::batch::environment::travels;
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// The surroundings of this process. `options` are those on the command line of `sbatch`.
+pub(super) fn here(ships_workdir: bool, options: &[String]) -> Submitter {
+    let directory = std::env::current_dir().ok().and_then(|dir| dir.into_os_string().into_string().ok());
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
+    Submitter {
+        directory: directory.filter(|_| !ships_workdir),
+        host: muster_worker::machine::host_name(),
+        options: [options_in(|name| std::env::var(name).ok()).as_slice(), options].concat(),
+        now,
+        offset_at: Some(offset_at),
+    }
+}
+
+fn offset_at(time: i64) -> i64 {
+    // SAFETY: an all-zero structure is valid, and the call gets valid pointers.
+    unsafe {
+        let mut local: libc::tm = std::mem::zeroed();
+        libc::localtime_r(&time, &mut local);
+        local.tm_gmtoff
+    }
+}
+
+/// The encrypted variables that the job gets, and their key.
+///
+/// # Errors
+/// They are too large.
+pub(super) fn sealed(export: &Export, request_id: &str) -> Result<(Vec<u8>, String), Failure> {
+    let own = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    // A job that submits another one must not pass on where its own processes meet.
+    let is_in_job = std::env::var_os("MUSTER_JOB_ID").is_some();
+    let of_job = |name: &str| {
+        "MASTER_ADDR MASTER_PORT RANK NODE_RANK LOCAL_RANK WORLD_SIZE LOCAL_WORLD_SIZE NNODES NPROC_PER_NODE OMP_NUM_THREADS"
+            .split(' ')
+            .any(|known| is_in_job && known == name)
+    };
+    let wanted = own.filter(|(name, _)| (export.all && !of_job(name)) || export.names.contains(name));
+    let all: BTreeMap<String, String> = wanted.chain(export.values.iter().cloned()).collect();
+    let all: Vec<(String, String)> = all.into_iter().filter(|(name, _)| travels(name)).collect();
+    muster_worker::batch::environment::seal(&all, request_id).map_err(|message| {
+        Failure::new("TOO_LARGE", message)
+            .hint("unset that variable, or name those to pass with `#SBATCH --export=A,B`")
+    })
+}

@@ -1,0 +1,162 @@
+//! Shared directories, and batch jobs: scripts for Slurm. The agent starts `muster batch-run` for them, which opens
+//! their files with the rights of their user.
+//!
+//! Code map: this file has the agent's part · `environment` the variables of the submitter · `process` the process
+//! around the script · `shared` the directories that a worker shares.
+
+pub mod environment;
+mod process;
+pub mod shared;
+
+pub use process::run;
+
+use crate::isolation::Account;
+use muster_core::leader::instruction::LaunchOrder;
+use muster_core::model::after::AFTER_VARIABLE;
+use muster_core::model::batch::{BATCH_VARIABLE, Batch, ENVIRONMENT_FILE};
+use muster_core::model::directory::{DIRECTORY_FAULT, DIRECTORY_VARIABLE};
+use muster_core::model::job_spec::SUBMITTER_VARIABLE;
+use serde::{Deserialize, Serialize};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The hidden verb of `muster` that runs the script of a batch job.
+pub const VERB: &str = "batch-run";
+/// How long a shared file system may take to answer.
+const LOOK_WITHIN: Duration = Duration::from_secs(30);
+
+/// What the process around the script does.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Plan {
+    /// This is not the first worker, so it only waits for steps.
+    waits: bool,
+    batch: Batch,
+}
+
+fn variable<'a>(order: &'a LaunchOrder, name: &str) -> Option<&'a str> {
+    order.env.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
+}
+
+/// The shared directory in which the task starts.
+#[must_use]
+pub fn directory(order: &LaunchOrder) -> Option<&str> {
+    variable(order, DIRECTORY_VARIABLE)
+}
+
+/// Whether a variable of the order is only for the worker.
+#[must_use]
+pub fn is_hidden(name: &str) -> bool {
+    [BATCH_VARIABLE, AFTER_VARIABLE].contains(&name)
+}
+
+fn settings(order: &LaunchOrder) -> Result<Option<Batch>, String> {
+    let parsed = variable(order, BATCH_VARIABLE).map(serde_json::from_str).transpose();
+    parsed.map_err(|error| format!("cannot read the settings of the batch job: {error}"))
+}
+
+/// Checks that the shared directory of a task exists here. Only its user knows whether it can be entered.
+///
+/// # Errors
+/// Why the attempt does not start.
+pub async fn find_directory(order: &LaunchOrder) -> Result<Option<PathBuf>, String> {
+    let Some(path) = directory(order) else { return Ok(None) };
+    let why = match tokio::time::timeout(LOOK_WITHIN, tokio::fs::metadata(path)).await {
+        Ok(Ok(found)) if found.is_dir() => return Ok(Some(path.into())),
+        Ok(Err(error)) if error.kind() == ErrorKind::PermissionDenied => return Ok(Some(path.into())),
+        Ok(Ok(_)) => "is a file".to_owned(),
+        Ok(Err(error)) if error.kind() == ErrorKind::NotFound => "does not exist on this worker".to_owned(),
+        Ok(Err(error)) => format!("cannot be used: {error}"),
+        Err(_) => "does not answer".to_owned(),
+    };
+    Err(format!("{DIRECTORY_FAULT}{path} {why}"))
+}
+
+/// The variables of the submitter of a batch job, from its placed workdir.
+///
+/// # Errors
+/// Why the attempt does not start.
+pub fn exported(
+    order: &LaunchOrder,
+    work: &Path,
+    account: Option<&Account>,
+) -> Result<Vec<(String, String)>, String> {
+    let Some(batch) = settings(order)? else { return Ok(Vec::new()) };
+    let user = variable(order, SUBMITTER_VARIABLE).unwrap_or_default();
+    if let Some(path) = directory(order).filter(|_| account.is_some_and(|account| account.home.is_none())) {
+        return Err(format!(
+            "{DIRECTORY_FAULT}{path} needs a Unix account, but `isolation.accounts` of this worker has none for user \
+             {user:?}; add one, or submit the script with `--workdir .`"
+        ));
+    }
+    let Some(key) = &batch.environment_key else { return Ok(Vec::new()) };
+    if batch.owner.as_deref() != Some(user) {
+        return Err("the job has the environment of another user; submit the script again".to_owned());
+    }
+    environment::open(&work.join(ENVIRONMENT_FILE), key)
+}
+
+/// The command line of an attempt. It is `argv` itself unless the job is a batch job. `muster` is this program as
+/// the task finds it.
+///
+/// # Errors
+/// Why the attempt does not start.
+pub fn around(
+    argv: Vec<String>,
+    order: &LaunchOrder,
+    rank: u32,
+    muster: Option<&Path>,
+) -> Result<Vec<String>, String> {
+    let Some(batch) = settings(order)? else { return Ok(argv) };
+    let muster = muster.ok_or("the path of the program `muster` is unknown")?;
+    // All users of a machine can read a command line.
+    let Batch {
+        output, error, input, append, signal, signal_seconds, signals_script, login, arguments, ..
+    } = batch;
+    let batch = Batch {
+        output,
+        error,
+        input,
+        append,
+        signal,
+        signal_seconds,
+        signals_script,
+        login,
+        ..Batch::default()
+    };
+    let plan = serde_json::to_string(&Plan { waits: rank > 0, batch }).map_err(|error| error.to_string())?;
+    Ok([muster.display().to_string(), VERB.to_owned(), plan]
+        .into_iter()
+        .chain(argv)
+        .chain(arguments)
+        .collect())
+}
+
+/// The variables of a batch job that only its worker knows. `gpus` are the numbers of its devices.
+#[must_use]
+pub fn of_worker(order: &LaunchOrder, account: Option<&Account>, gpus: &[usize]) -> Vec<(String, String)> {
+    if variable(order, BATCH_VARIABLE).is_none() {
+        return Vec::new();
+    }
+    let (name, uid, gid) = account.map_or_else(
+        || {
+            let (uid, gid) = (nix::unistd::geteuid(), nix::unistd::getegid());
+            let user = nix::unistd::User::from_uid(uid).ok().flatten();
+            (user.map_or_else(|| uid.to_string(), |user| user.name), uid.as_raw(), gid.as_raw())
+        },
+        |account| (account.name.clone(), account.uid, account.gid),
+    );
+    let gpus: Vec<String> = gpus.iter().map(ToString::to_string).collect();
+    let all = [
+        ("SLURM_JOB_USER", name),
+        ("SLURM_JOB_UID", uid.to_string()),
+        ("SLURM_JOB_GID", gid.to_string()),
+        ("SLURM_JOB_GPUS", gpus.join(",")),
+        ("HOSTNAME", crate::machine::host_name()),
+        ("PWD", directory(order).unwrap_or_default().to_owned()),
+    ];
+    all.into_iter()
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(name, value)| (name.to_owned(), value))
+        .collect()
+}
