@@ -15,6 +15,7 @@ const PUBLIC: &[&str] = &[
     "rerun.proto",
     "reservation.proto",
     "secret.proto",
+    "slurm.proto",
     "usage.proto",
 ];
 /// Messages with the value of a secret. `src/redacted.rs` prints them without it.

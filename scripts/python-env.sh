@@ -11,6 +11,8 @@
 #   scripts/python-env.sh generator the generator of other clients, for `make test-clients`
 #   scripts/python-env.sh airflow   Airflow, for `make test-clients` and `make bench-pipelines`
 #   scripts/python-env.sh prefect   Prefect, for `make bench-pipelines`
+#   scripts/python-env.sh slurm     submitit and simple-slurm, for `make test`
+#   scripts/python-env.sh workflows dask-jobqueue and Snakemake, for `make test-clients`
 #   scripts/python-env.sh ansible   Ansible and ansible-lint, for the collection in ansible/
 #   scripts/python-env.sh lint      ruff and mypy, for `make check`
 #   scripts/python-env.sh k8s       kubernetes-validate, for `make check`
@@ -62,6 +64,16 @@ prefect)
     requirements=(bench/pipelines/requirements.txt)
     what="Prefect into $venv (about 220 MB, once)"
     ;;
+slurm)
+    venv="$MUSTER_CACHE/venv-slurm"
+    requirements=(tests/clients/slurm/requirements.txt)
+    what="submitit and simple-slurm into $venv (about 20 MB, once)"
+    ;;
+workflows)
+    venv="$MUSTER_CACHE/venv-workflows"
+    requirements=(tests/clients/slurm/requirements-large.txt)
+    what="dask-jobqueue and Snakemake into $venv (about 400 MB, once)"
+    ;;
 ansible)
     venv="$MUSTER_CACHE/venv-ansible"
     requirements=(ansible/tests/requirements.txt)
@@ -89,7 +101,7 @@ torch)
     ;;
 *)
     echo "error: unknown environment \"$1\"" >&2
-    echo "hint: scripts/python-env.sh [digits|moto|api|ansible|clients|generator|airflow|prefect|k8s|lint|lineage|pytest|torch]" >&2
+    echo "hint: scripts/python-env.sh [digits|moto|api|ansible|clients|generator|airflow|prefect|slurm|workflows|k8s|lint|lineage|pytest|torch]" >&2
     exit 2
     ;;
 esac

@@ -19,6 +19,9 @@ if airflow=$(scripts/python-env.sh airflow); then
     PYTHONPATH=tests/real "$airflow/python3" -m unittest --verbose tests/clients/airflow/test_airflow.py || failed=1
 fi
 
+# --- The clients of Slurm ---
+scripts/test-slurm-clients.sh all || failed=1
+
 # --- grpcurl, and the clients of openapi-generator ---
 missing=()
 command -v grpcurl >/dev/null 2>&1 || missing+=(grpcurl)

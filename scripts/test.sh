@@ -80,6 +80,10 @@ real=0
 python=0
 [ "$#" -gt 0 ] || python3 -m unittest discover --start-directory python/tests --top-level-directory python || python=$?
 
+# The commands of Slurm, with submitit and simple-slurm.
+slurm=0
+[ "$#" -gt 0 ] || scripts/test-slurm-clients.sh || slurm=$?
+
 packages=0
 [ "$#" -gt 0 ] || packaging/test.sh || packages=$?
 
@@ -111,6 +115,9 @@ fi
 if [ "$python" -ne 0 ]; then
     echo "tests of the Python package failed, see above; python3 -m unittest in python/ repeats them" >&2
 fi
+if [ "$slurm" -ne 0 ]; then
+    echo "tests of the commands of Slurm failed, see above; scripts/test-slurm-clients.sh repeats them" >&2
+fi
 if [ "$packages" -ne 0 ]; then
     echo "tests of the packages failed, see above; packaging/test.sh repeats them" >&2
 fi
@@ -120,4 +127,5 @@ fi
 if [ "$ansible" -ne 0 ]; then
     echo "tests of the Ansible collection failed, see above; scripts/test-ansible.sh short repeats them" >&2
 fi
-[ "$pages" -eq 0 ] && [ "$real" -eq 0 ] && [ "$python" -eq 0 ] && [ "$packages" -eq 0 ] && [ "$ui" -eq 0 ] && [ "$ansible" -eq 0 ]
+[ "$pages" -eq 0 ] && [ "$real" -eq 0 ] && [ "$python" -eq 0 ] && [ "$slurm" -eq 0 ] \
+    && [ "$packages" -eq 0 ] && [ "$ui" -eq 0 ] && [ "$ansible" -eq 0 ]

@@ -106,6 +106,7 @@ pub enum Command {
     Auth(auth::Args),
     Audit(audit::Args),
     Context(context::Args),
+    Compat(crate::commands::compat::Args),
     Completions(meta::completions::Args),
     Man(meta::man::Args),
     Schema(meta::schema::Args),

@@ -3,7 +3,8 @@
 //! Code map: `args` the command line · `commands` one file for each verb · `client` calls with
 //! failover · `context` the selected cluster · `config` settings of daemons from file, environment
 //! and flags · `data_dir` who uses a data directory · `job_input` job files and scripts · `output`
-//! tables and documents · `failure` errors, hints and exit codes · `usage_errors` mistakes on the
+//! tables and documents · `slurm` the commands of Slurm · `watch` the option `--watch` ·
+//! `failure` errors, hints and exit codes · `usage_errors` mistakes on the
 //! command line.
 //!
 //! Architecture invariant: this crate makes no decisions about scheduling or state. Local checks
@@ -21,6 +22,7 @@ mod data_dir;
 mod failure;
 mod job_input;
 mod output;
+mod slurm;
 mod usage_errors;
 mod watch;
 
@@ -36,6 +38,9 @@ fn main() -> ExitCode {
             output::talk(&format!("error: {}: {error}", muster_failpoint::VARIABLE));
             return ExitCode::from(failure::USAGE);
         }
+    }
+    if let Some(code) = slurm::run(&raw) {
+        end(code);
     }
     // The shim forks, so it must run before any runtime, thread or parser starts.
     if raw.get(1).is_some_and(|verb| verb == "shim") {

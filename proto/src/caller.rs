@@ -11,6 +11,7 @@ use crate::api::queues_client::QueuesClient;
 use crate::api::reruns_client::RerunsClient;
 use crate::api::reservations_client::ReservationsClient;
 use crate::api::secrets_client::SecretsClient;
+use crate::api::slurm_jobs_client::SlurmJobsClient;
 use crate::api::tasks_client::TasksClient;
 use crate::api::usage_client::UsageClient;
 use crate::channel::{Bearer, ChannelError, MESSAGE_BYTES_MAX, Tls, dial};
@@ -43,6 +44,7 @@ pub struct Api {
     pub queues: QueuesClient<Connection>,
     pub reruns: RerunsClient<Connection>,
     pub reservations: ReservationsClient<Connection>,
+    pub slurm: SlurmJobsClient<Connection>,
     pub usage: UsageClient<Connection>,
     pub secrets: SecretsClient<Connection>,
     pub tasks: TasksClient<Connection>,
@@ -241,6 +243,8 @@ impl Caller {
             artifacts: ArtifactsClient::with_interceptor(channel.clone(), headers.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
             tasks: TasksClient::with_interceptor(channel.clone(), headers.clone()),
+            slurm: SlurmJobsClient::with_interceptor(channel.clone(), headers.clone())
+                .max_decoding_message_size(MESSAGE_BYTES_MAX),
             usage: UsageClient::with_interceptor(channel.clone(), headers.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
             queues: QueuesClient::with_interceptor(channel.clone(), headers.clone())

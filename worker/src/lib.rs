@@ -32,6 +32,7 @@ pub mod machine;
 mod metrics;
 pub mod notice;
 mod outage;
+pub mod own_job;
 mod peer;
 pub mod pulse;
 pub mod removal;

@@ -9,6 +9,7 @@ pub mod bench;
 pub mod budget;
 pub mod checkpoint;
 pub mod cluster;
+pub mod compat;
 pub mod container_init;
 pub mod context;
 pub mod contract_run;
@@ -136,6 +137,7 @@ fn perform(command: Command, global: &Global) -> Done {
         Command::Auth(args) => block_on(args.run(global)),
         Command::Audit(args) => block_on(args.run(global)),
         Command::Context(args) => args.run(global),
+        Command::Compat(args) => args.run(),
         Command::Completions(args) => args.run(),
         Command::Man(args) => args.run(),
         Command::Schema(args) => args.run(),

@@ -24,6 +24,7 @@ use crate::api::grpc::queues::QueueCalls;
 use crate::api::grpc::reruns::RerunCalls;
 use crate::api::grpc::reservations::ReservationCalls;
 use crate::api::grpc::secrets::SecretCalls;
+use crate::api::grpc::slurm::{OwnJobCalls, SlurmCalls};
 use crate::api::grpc::usage::UsageCalls;
 use crate::api::grpc::{Grpc, reflection, timeout};
 use crate::api::guard::{self, Guard, Uses};
@@ -511,12 +512,14 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
         .add_service(RerunCalls::server(service.clone()))
         .add_service(ArtifactCalls::server(service.clone()))
         .add_service(ReservationCalls::server(service.clone()))
+        .add_service(SlurmCalls::server(service.clone()))
         .add_service(UsageCalls::server(service.clone()))
-        .add_service(Grpc::server(service));
+        .add_service(Grpc::server(service.clone()));
     let public = guard::guarded(reflection::add(public).into_axum_router(), guard);
     let public = timeout::respected(public);
     let routes = Routes::from(public)
         .add_service(TunnelCalls::server(workers.clone()))
+        .add_service(OwnJobCalls::server(service, workers.clone()))
         .add_service(workers.server())
         .add_service(members.server())
         .add_service(node.service());

@@ -64,6 +64,7 @@ mod slurm_batch;
 mod slurm_commands;
 mod slurm_options;
 mod slurm_start;
+pub mod slurm_tools;
 mod slurm_use;
 mod slurm_values;
 mod speeds;

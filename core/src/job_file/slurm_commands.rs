@@ -4,31 +4,11 @@
 use super::script::words;
 use super::srun;
 
-/// A command, a part of its arguments, and what to do instead. The first entry that fits counts.
-const CALLS: [(&str, &str, &str); 14] = [
-    (
-        "scontrol",
-        "requeue",
-        "write `#MUSTER --attempts N`, and end the script with `exit 1` to start it again",
-    ),
-    (
-        "scontrol",
-        "hostname",
-        "MASTER_ADDR and MASTER_PORT are set already: remove the lines that set them; with several workers, \
-         $MUSTER_HOSTFILE lists their addresses",
-    ),
-    ("scontrol", "", "the variables $SLURM_… describe the job; remove the line"),
-    ("sbatch", "", "write the jobs as tasks of one job file, joined by `needs`, and submit that file"),
-    ("salloc", "", "the script has its CPUs, memory and GPUs already; remove the line"),
-    ("scancel", "", "`exit 1` ends this job; `muster cancel ID` on your machine ends others"),
-    ("squeue", "", "remove the line, and run `muster ps` on your machine"),
-    ("sinfo", "", "remove the line, and run `muster workers` on your machine"),
-    ("sacct", "", "remove the line, and run `muster show ID` on your machine"),
-    ("sstat", "", "remove the line, and run `muster show ID` on your machine"),
-    ("seff", "", "remove the line, and run `muster cost report --by job` on your machine"),
-    ("sbcast", "", "each worker gets the files of `--workdir DIR`; remove the line, and use these files"),
-    ("sgather", "", "write the files to $MUSTER_OUTPUT_DIR, and declare them as `outputs` in a job file"),
-    ("sattach", "", "remove the line, and run `muster logs ID --follow` on your machine"),
+/// A command, and what to do instead.
+const CALLS: [(&str, &str); 3] = [
+    ("seff", "remove the line, and run `muster show ID` on your machine"),
+    ("sgather", "write the files to $MUSTER_OUTPUT_DIR, and declare them as `outputs` in a job file"),
+    ("sattach", "remove the line, and run `muster logs ID --follow` on your machine"),
 ];
 /// Words after which a command can follow.
 const BEFORE: [&str; 12] =
@@ -43,14 +23,15 @@ pub(super) fn are_in(text: &str) -> bool {
 pub(super) fn missing(command: &str, has_workers: bool) -> Vec<String> {
     let mut found = Vec::new();
     for (number, line) in lines(command).filter(|(_, line)| are_in(line)) {
-        for name in ["scontrol", "srun"].into_iter().chain(CALLS.iter().skip(3).map(|(name, ..)| *name)) {
-            let Some(arguments) = arguments(line, name) else { continue };
+        for name in std::iter::once("srun").chain(CALLS.map(|(name, _)| name)) {
+            if !calls(line, name) {
+                continue;
+            }
             if name == "srun" {
                 found.extend(refused(command, number, has_workers));
                 continue;
             }
-            let kind = CALLS.iter().find(|(of, part, _)| *of == name && arguments.contains(part));
-            let Some((_, _, instead)) = kind else { continue };
+            let Some((_, instead)) = CALLS.iter().find(|(of, _)| *of == name) else { continue };
             let message = format!("Muster has no `{name}`: {instead}");
             if !found.iter().any(|(_, known)| *known == message) {
                 found.push((number, message));
@@ -110,27 +91,17 @@ mod tests {
 
     #[test]
     fn slurm_command_is_named_with_the_way_to_do_the_same() {
-        let script = "#!/bin/bash\nhead=$(scontrol show hostnames $SLURM_JOB_NODELIST | head -1)\n# sbatch a\n\
-                      echo sbatch b\ntrap 'x' USR1\nif squeue; then scontrol requeue $SLURM_JOB_ID; fi\n\
-                      sbatch next.sh && sbatch last.sh\nseff 3 >log\nwait; sacct\nsbcast a /tmp/a\nscancel 3\n";
+        let script = "#!/bin/bash\nhead=$(scontrol show hostnames | head -1)\n# seff 1\necho seff 2\n\
+                      seff 3 >log && seff 4\nif true; then sattach 3.0; fi\n";
         let found = missing(script, false);
-        for (line, name, part) in [
-            (2, "scontrol", "MASTER_ADDR and MASTER_PORT are set already"),
-            (6, "scontrol", "`#MUSTER --attempts N`"),
-            (6, "squeue", "`muster ps`"),
-            (7, "sbatch", "tasks of one job file"),
-            (8, "seff", "muster cost report"),
-            (9, "sacct", "`muster show ID`"),
-            (10, "sbcast", "`--workdir DIR`"),
-            (11, "scancel", "`muster cancel ID`"),
-        ] {
+        for (line, name, part) in [(5, "seff", "`muster show ID`"), (6, "sattach", "`muster logs ID")] {
             let start = format!("line {line}: Muster has no `{name}`: ");
             assert!(
                 found.iter().any(|one| one.starts_with(&start) && one.contains(part)),
                 "{start}: {found:?}"
             );
         }
-        assert_eq!(found.len(), 8, "{found:?}");
+        assert_eq!(found.len(), 2, "{found:?}");
     }
 
     #[test]

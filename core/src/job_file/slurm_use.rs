@@ -264,9 +264,9 @@ mod tests {
 
     #[test]
     fn slurm_command_gets_a_warning() {
-        let script = "#!/bin/bash\nsbatch next.sh\nsrun -n 1 ./sim\n";
+        let script = "#!/bin/bash\nseff 3\nsrun -n 1 ./sim\n";
         let found = warnings(script, true);
-        assert!(found.len() == 1 && found[0].contains("line 2: Muster has no `sbatch`"), "{found:?}");
+        assert!(found.len() == 1 && found[0].contains("line 2: Muster has no `seff`"), "{found:?}");
         assert_eq!(warnings(script, false), [""; 0]);
     }
 }

@@ -56,7 +56,7 @@ static OWN: [SlurmOption; 32] = [
     option("x11", "", Optional, Silent),
 ];
 
-static SRUN: Program = Program {
+pub(super) static SRUN: Program = Program {
     name: "srun",
     own: &OWN,
     aliases: &[("share", "oversubscribe"), ("tasks-per-node", "ntasks-per-node")],

@@ -108,6 +108,7 @@ fn grpc_reflection_replaces_the_proto_files() {
         "muster.api.v1.Reruns",
         "muster.api.v1.Reservations",
         "muster.api.v1.Secrets",
+        "muster.api.v1.SlurmJobs",
         "muster.api.v1.Tasks",
         "muster.api.v1.Usage",
     ];

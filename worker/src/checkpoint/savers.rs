@@ -6,6 +6,7 @@ use super::manifest::Of;
 use super::protocol::{Answer, Request};
 use super::saver::{Saver, Tell, Whose};
 use crate::blobs::Store;
+use crate::own_job::Member;
 use muster_core::leader::instruction::ResumeOrder;
 use muster_core::model::attempt::Outcome;
 use muster_core::model::checkpoint::Verdict;
@@ -14,7 +15,7 @@ use muster_failpoint::{Point, pass};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// All committers.
 pub struct Savers {
@@ -22,6 +23,8 @@ pub struct Savers {
     socket: PathBuf,
     tell: Arc<Tell>,
     all: Mutex<HashMap<Token, Arc<Saver>>>,
+    /// Answers the other requests on the socket.
+    pub member: OnceLock<Member>,
 }
 
 impl std::fmt::Debug for Savers {
@@ -35,7 +38,7 @@ impl Savers {
     /// `socket`.
     #[must_use]
     pub fn new(store: Store, socket: PathBuf, tell: Tell) -> Self {
-        Self { store, socket, tell: Arc::new(tell), all: Mutex::default() }
+        Self { store, socket, tell: Arc::new(tell), all: Mutex::default(), member: OnceLock::new() }
     }
 
     /// The value of `MUSTER_SOCKET`.

@@ -9,6 +9,7 @@ use super::CommitError;
 use super::peers::{Peer, Peers};
 use super::protocol::{Answer, LINE_MAX, parse};
 use super::savers::Savers;
+use crate::own_job;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -99,6 +100,10 @@ async fn converse(stream: UnixStream, savers: &Savers, peer: &Peer) {
     let (read, mut write) = stream.into_split();
     let mut read = BufReader::new(read);
     while let Ok(Some(line)) = tokio::time::timeout(SILENCE_MAX, line(&mut read)).await {
+        if let Some(request) = line.as_ref().ok().and_then(|line| serde_json::from_slice(line).ok()) {
+            send(&mut write, &about_job(request, savers, peer).await).await;
+            return;
+        }
         let (answer, is_last) = match line {
             Err(error) => (Answer::from(&error), true),
             Ok(line) => match parse(&line) {
@@ -112,6 +117,14 @@ async fn converse(stream: UnixStream, savers: &Savers, peer: &Peer) {
         if !send(&mut write, &answer).await || is_last {
             return;
         }
+    }
+}
+
+/// Answers a request of an attempt about its own job.
+async fn about_job(request: own_job::Request, savers: &Savers, peer: &Peer) -> own_job::Answer {
+    match savers.member.get().filter(|_| peer.may_commit(savers, request.token)) {
+        Some(member) => member.ask(request).await,
+        None => Err(CommitError::NoAttempt(request.token).to_string()),
     }
 }
 
@@ -131,7 +144,7 @@ async fn line(read: &mut BufReader<OwnedReadHalf>) -> Option<Result<Vec<u8>, Com
     }
 }
 
-async fn send(write: &mut OwnedWriteHalf, answer: &Answer) -> bool {
+async fn send(write: &mut OwnedWriteHalf, answer: &(impl serde::Serialize + Sync)) -> bool {
     let mut line = serde_json::to_vec(answer).unwrap_or_default();
     line.push(b'\n');
     write.write_all(&line).await.is_ok()

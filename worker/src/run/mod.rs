@@ -239,6 +239,7 @@ pub async fn run(
     let open_nodes = client.backend().devices_open.clone().filter(|_| isolator.level() != Level::Sandbox);
     let (connection, connected) = watch::channel(None);
     let bearer = Bearer::new(&identity.token);
+    let _ = savers.member.set(crate::own_job::Member::new(connected.clone(), bearer.clone()));
     let tunnels = Tunnels::new(client.clone(), dirs.clone(), bearer.clone());
     let preparer = Preparer {
         worker: spec.name.clone(),

@@ -83,6 +83,7 @@ pub fn place(
     for (path, mode) in [(&dir, 0o755), (&program, 0o755), (&steps, 0o666)] {
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
     }
+    crate::own_job::link_programs(&dir, muster)?;
     let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
     Ok(Some(SlurmEnv { dir, port }))
 }

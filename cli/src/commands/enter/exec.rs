@@ -48,6 +48,14 @@ impl Args {
     }
 }
 
+/// Runs a command with the stdin of this process in the first rank of a task.
+///
+/// # Errors
+/// As for [`Args::run`].
+pub async fn connected(global: &Global, id: &str, command: Vec<String>, has_terminal: bool) -> Done {
+    run_in(global, id, 0, Wish { command, has_terminal, has_input: true, is_hosted: false }).await
+}
+
 /// Runs a process in the task that the user has named.
 pub(super) async fn run_in(global: &Global, id: &str, rank: u32, wish: Wish) -> Done {
     let ran = async {

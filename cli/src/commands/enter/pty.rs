@@ -37,11 +37,25 @@ pub async fn run(
     job: u64,
     interrupts: &mut Interrupts,
 ) -> Result<Done, Interrupt> {
+    connect(global, client, job, true, interrupts).await
+}
+
+/// As [`run`]. Without `has_terminal`, the command gets the streams of this process instead.
+///
+/// # Errors
+/// As for [`run`].
+pub async fn connect(
+    global: &Global,
+    client: &mut Client,
+    job: u64,
+    has_terminal: bool,
+    interrupts: &mut Interrupts,
+) -> Result<Done, Interrupt> {
     let opened = tokio::select! {
         opened = waiting::beside(global, job, when_running(client, job)) => opened,
         interrupt = interrupts.signal() => return Err(interrupt),
     };
-    let wish = Wish { has_terminal: true, has_input: true, is_hosted: true, ..Wish::default() };
+    let wish = Wish { has_terminal, has_input: true, is_hosted: true, ..Wish::default() };
     let done = match opened {
         Ok(tunnel) => process::run(tunnel, wish).await,
         Err(failure) => Err(failure),

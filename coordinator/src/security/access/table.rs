@@ -136,6 +136,8 @@ pub(super) static RULES: &[Rule] = &[
     read(&["cost report"], VIEW, &["Api/GetCost", "GET /v1/cost"]),
     read(&["budget show"], VIEW, &["Api/ListBudgets", "GET /v1/budgets"]),
     change(&["budget set"], Needs::InNamespace(&[Role::Operator]), &["Api/SetBudget"]),
+    // The look-alikes of Slurm's programs.
+    read(&[], VIEW, &["SlurmJobs/List"]),
     // Measurements over time.
     read(&[], VIEW, &["Usage/OfAttempts", "GET /v1/jobs/{id}/usage", "Usage/Unused", "GET /v1/cost/unused"]),
     read(&[], SEE_MACHINES, &["Usage/OfWorker", "GET /v1/workers/{id}/samples"]),
@@ -277,6 +279,7 @@ pub(super) static RULES: &[Rule] = &[
             "muster.worker.v1.WorkerApi/Session",
             "muster.worker.v1.WorkerApi/Renew",
             "muster.worker.v1.WorkerApi/Secrets",
+            "muster.worker.v1.OwnJob/Ask",
             "muster.worker.v1.Tunnels/Answer",
             "muster.worker.v1.Tunnels/Open",
         ],

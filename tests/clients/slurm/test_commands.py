@@ -1,0 +1,65 @@
+"""The commands of Slurm, as shell scripts call them."""
+
+import unittest
+
+from with_slurm import WithSlurm
+
+
+class Commands(WithSlurm):
+    def test_job_has_its_states_and_its_exit_code(self) -> None:
+        job = self.out("sbatch --parsable --hold -J 'My job' -t 5 -A lab --wrap 'echo hi; exit 3'")
+        self.assertEqual(self.out(f"squeue -h -j {job} -o '%i|%j|%T|%r|%l'"), f"{job}|My job|PENDING|JobHeldUser|5:00")
+        self.call(f"scontrol update JobId={job} TimeLimit=+5")
+        self.assertIn("TimeLimit=00:10:00", self.out(f"scontrol show job {job}"))
+        self.call(f"scontrol release {job}")
+        expected = f"{job}|lab|FAILED|3:0\n{job}.batch|lab|FAILED|3:0"
+        self.becomes("sacct -nP --name 'My job' --format=JobID,Account,State,ExitCode", expected)
+        self.assertEqual((self.dir / f"slurm-{job}.out").read_text(), "hi\n")
+        self.assertEqual(self.out(f"squeue -h -j {job}"), "")
+        self.assertIn("Invalid job id specified", self.call("squeue -j 9999", codes=[1]).stderr)
+        self.call("sbatch --wait --wrap 'exit 7'", codes=[7])
+
+    def test_indices_of_an_array_are_listed_and_cancelled(self) -> None:
+        job = self.out("sbatch --parsable --array=1-5%1 --wrap 'sleep 300'")
+        self.becomes(f"squeue -h -j {job} -o '%i %t %r'", f"{job}_[2-5%1] PD JobArrayTaskLimit\n{job}_1 R None")
+        self.call(f"scancel {job}_3")
+        self.call(f"scancel --me --state=PENDING {job}")
+        self.assertEqual(self.out(f"squeue -h -r -j {job} -O JobArrayID:"), f"{job}_1")
+        self.call(f"scancel {job}")
+        self.becomes(f"sacct -nPX -j {job}_1,{job}_3 -o jobid,state", f"{job}_1|CANCELLED\n{job}_3|CANCELLED")
+        self.call("scancel --user=", codes=[1])
+
+    def test_index_requeues_only_itself_without_a_token(self) -> None:
+        script = """#!/bin/bash
+            export HOME=/nonexistent; unset MUSTER_CONFIG_DIR
+            echo "${SLURM_RESTART_COUNT:-0} $(scontrol show hostnames | wc -l)" >> log$SLURM_ARRAY_TASK_ID
+            scontrol show job $SLURM_JOB_ID | grep -q "ArrayTaskId=$SLURM_ARRAY_TASK_ID " || exit 9
+            if [ $SLURM_ARRAY_TASK_ID = 1 ] && [ ! -e again ]; then
+                touch again; scontrol requeue $SLURM_JOB_ID; sleep 300
+            fi
+            until [ $(cat log1 | wc -l) = 2 ]; do sleep 0.1; done
+        """
+        self.call("sbatch --wait --array=0-1", stdin=script)
+        self.assertEqual([(self.dir / name).read_text() for name in ("log0", "log1")], ["0 1\n", "0 1\n1 1\n"])
+
+    def test_srun_outside_of_a_job_has_input_output_and_exit_code(self) -> None:
+        ran = self.call("srun -N2 -l sh -c 'echo $SLURM_PROCID; echo warning >&2; exit 4'", codes=[4])
+        self.assertEqual(sorted(ran.stdout.splitlines()), ["0: 0", "1: 1"])
+        self.assertIn("1: warning", ran.stderr)
+        self.assertEqual(self.call("srun cat", stdin="it's\n").stdout, "it's\n")
+
+    def test_salloc_runs_steps_in_its_allocation(self) -> None:
+        ran = self.call("salloc -N2 sh -c 'echo $SLURM_JOB_ID; srun printenv SLURM_JOB_ID; exit 5'", codes=[5])
+        job, *steps = ran.stdout.split()
+        self.assertEqual(steps, [job, job])
+        self.becomes(f"sacct -nPX -j {job} -o state,nnodes", "COMPLETED|2")
+
+    def test_sinfo_lists_workers_as_nodes(self) -> None:
+        self.assertRegex(self.out("sinfo -h -o '%P %D %c %G'"), r"^\w+\* 2 4 gpu:h100:2$")
+        names = self.out("scontrol show hostnames $(sinfo -h -o %N)").split()
+        self.assertEqual(names, self.out("sinfo -hN -o %N").split())
+        self.assertIn("CPUTot=4", self.out(f"scontrol show node {names[1]}"))
+
+
+if __name__ == "__main__":
+    unittest.main()

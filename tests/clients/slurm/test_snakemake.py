@@ -1,0 +1,44 @@
+"""Snakemake with its executor plugin for Slurm, unchanged."""
+
+import sys
+import unittest
+
+from with_slurm import WithSlurm
+
+SNAKEFILE = """
+rule all:
+    input: "a.txt", "b.txt"
+    output: "all.txt"
+    resources: slurm_account="lab"
+    shell: "cat {input} > {output}"
+
+rule part:
+    output: "{name,[ab]}.txt"
+    threads: 2
+    resources: mem_mb=1000, runtime=10
+    shell: "echo {wildcards.name} $MUSTER_CPUS > {output}"
+
+rule broken:
+    output: "never"
+    shell: "exit 3"
+"""
+SNAKEMAKE = (
+    f"{sys.executable} -m snakemake --executor slurm --jobs 2 --seconds-between-status-checks 1 "
+    "--slurm-init-seconds-before-status-checks 1"
+)
+
+
+class Snakemake(WithSlurm):
+    def test_rules_run_as_jobs(self) -> None:
+        (self.dir / "Snakefile").write_text(SNAKEFILE)
+        self.call(SNAKEMAKE)
+        self.assertEqual((self.dir / "all.txt").read_text(), "a 2\nb 2\n")
+        self.assertEqual(self.out("sacct -nPX -A lab -o State,Comment"), "COMPLETED|rule_all")
+
+    def test_failed_rule_is_reported(self) -> None:
+        (self.dir / "Snakefile").write_text(SNAKEFILE)
+        self.assertIn("SLURM status is: 'FAILED'", self.call(f"{SNAKEMAKE} never", codes=[1]).stderr)
+
+
+if __name__ == "__main__":
+    unittest.main()
