@@ -1,13 +1,15 @@
 //! The agent's part of a tunnel: asks the shim for a guest, and passes its bytes to a member, over a new
 //! connection. The agent reads none of them. `crate::guest` has the whole path.
 
+use crate::guest::protocol::{Enter, Entered};
 use crate::guest::socket;
 use crate::shim::client::{Dirs, ShimClient};
 use crate::shim::protocol::{Admission, FRAME_MAX, Request, write_frame};
 use bytes::Bytes;
 use futures::TryStreamExt;
+use muster_proto::caller::{is_transient, retry_after};
 use muster_proto::channel::{Bearer, Tls, dial};
-use muster_proto::tunnel::{outgoing, pump};
+use muster_proto::tunnel::{NOT_READY, outgoing, pump};
 use muster_proto::worker::tunnels_client::TunnelsClient;
 use muster_proto::worker::{TunnelHead, TunnelPiece, TunnelRequest};
 use parking_lot::Mutex;
@@ -17,9 +19,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
-use tonic::Status;
+use tokio::sync::mpsc::Sender;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
+use tonic::{Status, Streaming};
 
 /// Maximum number of open tunnels into one attempt.
 const TUNNELS_MAX: usize = 256;
@@ -78,6 +81,41 @@ impl Tunnels {
                 tracing::debug!(token, reason = status.message(), "a tunnel has ended");
             }
         });
+    }
+
+    /// Serves the request of a task for a guest in another rank, in the background.
+    pub fn asked_by_task(self: &Arc<Self>, request: Enter, mut task: UnixStream) {
+        let this = self.clone();
+        tokio::spawn(async move {
+            let pid = task.peer_cred().ok().and_then(|peer| peer.pid());
+            let opened = this.open_for(request, pid).await;
+            let answer = opened.as_ref().err().cloned().unwrap_or(Entered::Open);
+            let line = serde_json::to_string(&answer).unwrap_or_default() + "\n";
+            if let (Ok(()), Ok((incoming, sender))) = (task.write_all(line.as_bytes()).await, opened) {
+                let _ = pump(task, incoming.map_ok(|piece| piece.data), sender).await;
+            }
+        });
+    }
+
+    /// `pid`: the process that asks. Fencing tokens are no secret, so it has to be one of the attempt.
+    async fn open_for(
+        &self,
+        Enter { token, enter }: Enter,
+        pid: Option<i32>,
+    ) -> Result<(Streaming<TunnelPiece>, Sender<Bytes>), Entered> {
+        match self.ask(token, &Request::Members { token }).await {
+            Ok((Admission::Members(members), _)) if pid.is_some_and(|pid| members.contains(&pid)) => {}
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => {
+                return Err(Entered::Later(of_shim(&error).refusal));
+            }
+            Err(error) if !of_shim(&error).is_early => return Err(Entered::Refused(of_shim(&error).refusal)),
+            _ => return Err(Entered::Refused("this process is not part of that attempt".to_owned())),
+        }
+        let (sender, messages) =
+            outgoing(first(TunnelHead { token, rank: enter, ..TunnelHead::default() }), piece);
+        let mut member = self.member().await.map_err(|status| of_member(&status))?;
+        let incoming = member.open(messages).await.map_err(|status| of_member(&status))?;
+        Ok((incoming.into_inner(), sender))
     }
 
     async fn member(&self) -> Result<TunnelsClient<InterceptedService<Channel, Bearer>>, Status> {
@@ -149,6 +187,14 @@ async fn exchange(mut shim: UnixStream, request: &Request) -> io::Result<(Admiss
     frame.resize((shim.read_u32_le().await? as usize).min(FRAME_MAX), 0);
     shim.read_exact(&mut frame).await?;
     Ok((postcard::from_bytes(&frame).map_err(io::Error::other)?, shim))
+}
+
+/// The answer to a task if the member opens no tunnel.
+fn of_member(status: &Status) -> Entered {
+    let is_early = status.metadata().get("muster-code").is_some_and(|code| code == NOT_READY);
+    let may_pass = is_early || is_transient(status) || retry_after(status).is_some();
+    let reason = status.message().to_owned();
+    if may_pass { Entered::Later(reason) } else { Entered::Refused(reason) }
 }
 
 /// The answer if the shim gives none.

@@ -19,8 +19,8 @@ pub(super) fn are_in(text: &str) -> bool {
     text.contains("srun") || CALLS.iter().any(|(name, ..)| text.contains(name))
 }
 
-/// One message for each kind of call, with its line. `has_workers`: the job has several workers.
-pub(super) fn missing(command: &str, has_workers: bool) -> Vec<String> {
+/// One message for each kind of call, with its line.
+pub(super) fn missing(command: &str) -> Vec<String> {
     let mut found = Vec::new();
     for (number, line) in lines(command).filter(|(_, line)| are_in(line)) {
         for name in std::iter::once("srun").chain(CALLS.map(|(name, _)| name)) {
@@ -28,7 +28,7 @@ pub(super) fn missing(command: &str, has_workers: bool) -> Vec<String> {
                 continue;
             }
             if name == "srun" {
-                found.extend(refused(command, number, has_workers));
+                found.extend(refused(command, number));
                 continue;
             }
             let Some((_, instead)) = CALLS.iter().find(|(of, _)| *of == name) else { continue };
@@ -42,7 +42,7 @@ pub(super) fn missing(command: &str, has_workers: bool) -> Vec<String> {
 }
 
 /// Why `srun` in this line, which can continue in the next ones, will fail.
-fn refused(command: &str, number: u32, has_workers: bool) -> Option<(u32, String)> {
+fn refused(command: &str, number: u32) -> Option<(u32, String)> {
     let first = usize::try_from(number).unwrap_or(usize::MAX).saturating_sub(1);
     let mut text = String::new();
     for line in command.lines().skip(first) {
@@ -54,7 +54,7 @@ fn refused(command: &str, number: u32, has_workers: bool) -> Option<(u32, String
     }
     // Quotes can end in a later line.
     let words = words(arguments(&text, "srun")?, false).ok()?;
-    let error = srun::refusal(&words, has_workers)?;
+    let error = srun::refusal(&words)?;
     let hint = error.hint.map(|hint| format!(": {hint}")).unwrap_or_default();
     Some((number, format!("`srun` will fail: {}{hint}", error.message)))
 }
@@ -93,7 +93,7 @@ mod tests {
     fn slurm_command_is_named_with_the_way_to_do_the_same() {
         let script = "#!/bin/bash\nhead=$(scontrol show hostnames | head -1)\n# seff 1\necho seff 2\n\
                       seff 3 >log && seff 4\nif true; then sattach 3.0; fi\n";
-        let found = missing(script, false);
+        let found = missing(script);
         for (line, name, part) in [(5, "seff", "`muster show ID`"), (6, "sattach", "`muster logs ID")] {
             let start = format!("line {line}: Muster has no `{name}`: ");
             assert!(
@@ -108,11 +108,10 @@ mod tests {
     fn srun_gets_a_warning_only_if_it_will_fail() {
         let script =
             "srun -n 4 ./a\nsrun -n $N \\\n  --task-prolog=x.sh \\\n  ./b\nsrun --mpi=pmix ./c | sort\n";
-        let found = missing(script, false);
+        let found = missing(script);
         assert!(
             found.len() == 1 && found[0].starts_with("line 2: `srun` will fail: `--task-prolog`"),
             "{found:?}"
         );
-        assert_eq!(missing(script, true).len(), 2);
     }
 }

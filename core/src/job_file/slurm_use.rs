@@ -89,7 +89,7 @@ fn of_slurm(spec: &JobSpec, task: &TaskSpec, is_shipped: bool) -> Vec<String> {
              ${{SLURM_ARRAY_JOB_ID}}_$SLURM_ARRAY_TASK_ID"
         ));
     }
-    found.extend(slurm_commands::missing(&command, has_workers));
+    found.extend(slurm_commands::missing(&command));
     for name in LOGIN_COMMANDS.iter().filter(|_| !has_start_files(&command) && spec.directory().is_none()) {
         let line = lines(&command).find(|(_, line)| calls(line, name));
         found.extend(line.map(|(line, _)| {

@@ -172,6 +172,11 @@ pub(super) fn gres(text: &str) -> Result<(Option<Gpus>, Vec<String>), SpecError>
 
 /// The names in a list such as `node[01-03,7],gpu-1`.
 pub(super) fn hosts(text: &str) -> Result<Vec<String>, SpecError> {
+    hosts_up_to(text, HOSTS_MAX)
+}
+
+/// The same for a list of at most `max` names.
+pub(super) fn hosts_up_to(text: &str, max: usize) -> Result<Vec<String>, SpecError> {
     let refused = || {
         let error = fault(format!("invalid list of hosts \"{text}\""));
         error.hint("write names with commas or ranges, as in node[01-04],gpu-1")
@@ -193,7 +198,7 @@ pub(super) fn hosts(text: &str) -> Result<Vec<String>, SpecError> {
         };
         let (ranges, after) = rest.split_once(']').ok_or_else(refused)?;
         for range in ranges.split(',') {
-            if names.len() > HOSTS_MAX {
+            if names.len() > max {
                 break;
             }
             let (first, last) = range.split_once('-').unwrap_or((range, range));
@@ -204,7 +209,7 @@ pub(super) fn hosts(text: &str) -> Result<Vec<String>, SpecError> {
             }
             // The first number has the zeros of all.
             let width = first.len();
-            for number in (from..=to).take(HOSTS_MAX + 1) {
+            for number in (from..=to).take(max + 1) {
                 names.push(format!("{before}{number:0width$}{after}"));
             }
         }
@@ -213,8 +218,8 @@ pub(super) fn hosts(text: &str) -> Result<Vec<String>, SpecError> {
     if names.is_empty() || !names.iter().all(|name| is_name(name)) {
         return Err(refused());
     }
-    if names.len() > HOSTS_MAX {
-        let error = fault(format!("the list has more than {HOSTS_MAX} hosts"));
+    if names.len() > max {
+        let error = fault(format!("the list has more than {max} hosts"));
         return Err(error.hint("write `#MUSTER --constraint` with a label that these workers have"));
     }
     Ok(names)

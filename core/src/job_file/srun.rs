@@ -13,14 +13,15 @@ const NO_PARTS: Handling =
     Refused("a job has one kind of worker", "write the parts of the job as tasks of a job file");
 
 /// The options that `sbatch` does not have, or that mean something else there.
-static OWN: [SlurmOption; 32] = [
+static OWN: [SlurmOption; 33] = [
     option("accel-bind", "", Required, Silent),
     option("bcast", "", Optional, Silent),
     option("compress", "", Optional, Silent),
-    option("cpu-bind", "", Required, Silent),
+    option("cpu-bind", "", Required, Served),
     option("disable-status", "X", No, Silent),
     option("epilog", "", Required, NO_HOOKS),
     option("exact", "", No, Silent),
+    option("external-launcher", "", No, Served),
     option("het-group", "", Required, NO_PARTS),
     option("immediate", "I", Optional, Silent),
     option("interactive", "", No, Silent),
@@ -42,7 +43,7 @@ static OWN: [SlurmOption; 32] = [
     option("pack-group", "", Required, NO_PARTS),
     option("preserve-env", "E", No, Silent),
     option("prolog", "", Required, NO_HOOKS),
-    option("pty", "", Optional, Refused("a task has no terminal", "remove the option")),
+    option("pty", "", Optional, Served),
     option("quit-on-interrupt", "", No, Silent),
     option("relative", "r", Required, Served),
     option("resv-ports", "", Optional, Silent),
@@ -51,8 +52,8 @@ static OWN: [SlurmOption; 32] = [
     option("task-epilog", "", Required, NO_HOOKS),
     option("task-prolog", "", Required, NO_HOOKS),
     option("threads", "T", Required, Silent),
-    option("unbuffered", "u", No, Silent),
-    option("wait", "W", Required, Silent),
+    option("unbuffered", "u", No, Served),
+    option("wait", "W", Required, Served),
     option("x11", "", Optional, Silent),
 ];
 
@@ -62,6 +63,29 @@ pub(super) static SRUN: Program = Program {
     aliases: &[("share", "oversubscribe"), ("tasks-per-node", "ntasks-per-node")],
     runs_command: true,
 };
+
+/// Maximum number of names in a list of workers.
+const HOSTS_MAX: usize = 100_000;
+
+/// The value of `--mpi`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mpi {
+    None,
+    Pmi2,
+    Pmix,
+}
+
+/// The CPUs to which each process is bound.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum CpuBind {
+    /// All CPUs of the job on its worker.
+    #[default]
+    None,
+    /// Its own ones.
+    Cores,
+    /// For each process on a worker, positions among the CPUs of the job there.
+    Lists(Vec<Vec<u32>>),
+}
 
 /// What a call of `srun` requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -75,12 +99,24 @@ pub struct StepOptions {
     /// GPUs on each worker.
     pub gpus: Option<u32>,
     pub gpus_per_task: Option<u32>,
-    /// The option that selects workers by name or number.
-    pub selects: Option<&'static str>,
+    /// GPUs on all workers together.
+    pub all_gpus: Option<u32>,
+    /// Lists of workers that the step must use, and must not use. [`hosts`] reads them.
+    pub nodelist: Option<String>,
+    pub exclude: Option<String>,
+    /// The first worker of the job that it may use.
+    pub relative: Option<u32>,
+    /// Seconds that the other processes may run after the end of the first.
+    pub wait_s: Option<u32>,
+    pub cpu_bind: CpuBind,
+    /// Whether the first process gets the terminal of the caller.
+    pub has_terminal: bool,
+    /// Whether output is written before its line is complete.
+    pub is_unbuffered: bool,
     /// Time limit in milliseconds.
     pub time_ms: Option<u64>,
-    /// How the processes of MPI find each other, as in `pmix`.
-    pub mpi: Option<String>,
+    /// How the processes of MPI find each other. `None` if the program decides.
+    pub mpi: Option<Mpi>,
     /// Whether the other processes are stopped when one fails.
     pub stops_all: Option<bool>,
     /// Whether output lines begin with the rank.
@@ -125,17 +161,25 @@ impl StepOptions {
             "ntasks-per-node" => self.tasks_per_node = Some(values::count(value)?),
             "nodes" => self.nodes = Some(values::nodes(value)?.0),
             "cpus-per-task" => self.cpus_per_task = Some(values::count(value)?),
-            "gpus" | "gpus-per-node" => self.gpus = Some(values::gpus(value)?.count),
-            "gres" => self.gpus = values::gres(value)?.0.map(|gpus| gpus.count),
+            "gpus" => self.all_gpus = Some(values::gpus(value)?.count),
+            "gpus-per-node" => self.gpus = Some(values::gpus(value)?.count),
+            "gres" => {
+                let none = value.eq_ignore_ascii_case("none").then_some(0);
+                self.gpus = values::gres(value)?.0.map(|gpus| gpus.count).or(none);
+            }
             "gpus-per-task" => self.gpus_per_task = Some(values::gpus(value)?.count),
             "time" => self.time_ms = values::time(value)?.map(|time| time.get()),
-            "nodelist" => self.selects = Some("nodelist"),
-            "exclude" => self.selects = Some("exclude"),
-            "relative" => self.selects = Some("relative"),
-            "mpi" => self.mpi = text().filter(|value| value != "none"),
+            "nodelist" => self.nodelist = text(),
+            "exclude" => self.exclude = text().filter(|list| !list.is_empty()),
+            "relative" => self.relative = Some(from_zero(value)?),
+            "wait" => self.wait_s = Some(from_zero(value)?).filter(|seconds| *seconds > 0),
+            "mpi" => self.mpi = Some(mpi(value)?),
+            "cpu-bind" => self.cpu_bind = cpu_bind(value)?,
+            "pty" => self.has_terminal = true,
+            "unbuffered" => self.is_unbuffered = true,
             "kill-on-bad-exit" => self.stops_all = Some(value != "0"),
             "label" => self.labels = true,
-            "overlap" => self.overlaps = true,
+            "overlap" | "external-launcher" => self.overlaps = true,
             "input" => self.input = text(),
             "output" => self.output = text(),
             "error" => self.error = text(),
@@ -152,42 +196,67 @@ impl StepOptions {
     }
 }
 
-/// Why `srun` will reject these words, which can contain variables of a shell. `has_workers`: the job has
-/// several workers.
-pub(super) fn refusal(words: &[String], has_workers: bool) -> Option<SpecError> {
-    let read = SRUN.read(words, |option, value| {
-        refuse(option)?;
-        match option.name {
-            name @ ("nodelist" | "exclude" | "relative") if has_workers => Err(selected(name)),
-            "mpi" if has_workers && value != "none" => Err(mpi_on_workers()),
-            _ => Ok(()),
+fn from_zero(text: &str) -> Result<u32, SpecError> {
+    if text == "0" { Ok(0) } else { values::count(text) }
+}
+
+fn mpi(text: &str) -> Result<Mpi, SpecError> {
+    match text {
+        "none" => Ok(Mpi::None),
+        "pmi2" => Ok(Mpi::Pmi2),
+        _ if text == "pmix" || text.starts_with("pmix_v") => Ok(Mpi::Pmix),
+        _ => Err(fault(format!("unknown kind of MPI \"{text}\"")).hint("write none, pmi2 or pmix")),
+    }
+}
+
+fn cpu_bind(text: &str) -> Result<CpuBind, SpecError> {
+    let refused = || {
+        fault(format!("invalid binding \"{text}\""))
+            .hint("write none, cores, map_cpu:0,2 or mask_cpu:0x3,0xc")
+    };
+    let is_about_output = |word: &&str| matches!(*word, "v" | "verbose" | "q" | "quiet");
+    let rest = text.split(',').filter(|word| !is_about_output(word)).collect::<Vec<_>>().join(",");
+    let (kind, list) = rest.split_once(':').unwrap_or((rest.as_str(), ""));
+    let read = |item: &str| -> Option<Vec<Vec<u32>>> {
+        let (item, times) = item.split_once('*').unwrap_or((item, "1"));
+        let cpus = if kind == "map_cpu" {
+            vec![item.parse().ok()?]
+        } else {
+            let digits = item.trim_start_matches("0x").chars().rev().map(|digit| digit.to_digit(16));
+            let digits: Vec<u32> = digits.collect::<Option<_>>()?;
+            let bits = digits.into_iter().flat_map(|digit| (0..4).map(move |bit| (digit >> bit) & 1 == 1));
+            (0..).zip(bits).filter(|(_, is_set)| *is_set).map(|(cpu, _)| cpu).collect()
+        };
+        Some(vec![cpus; times.parse::<u8>().ok()?.into()])
+    };
+    match kind {
+        // A job has CPUs, and no sockets.
+        "" | "no" | "none" | "socket" | "sockets" | "ldom" | "ldoms" | "boards" => Ok(CpuBind::None),
+        "core" | "cores" | "thread" | "threads" | "rank" => Ok(CpuBind::Cores),
+        "map_cpu" | "mask_cpu" => {
+            let lists: Option<Vec<_>> = list.split(',').map(read).collect();
+            lists.map(|lists| CpuBind::Lists(lists.concat())).ok_or_else(refused)
         }
-    });
-    read.err()
+        _ => Err(refused()),
+    }
+}
+
+/// The names in a list such as `node[01-04],gpu-1`.
+///
+/// # Errors
+/// The list is invalid.
+pub fn hosts(text: &str) -> Result<Vec<String>, SpecError> {
+    values::hosts_up_to(text, HOSTS_MAX)
+}
+
+/// Why `srun` will reject these words, which can contain variables of a shell.
+pub(super) fn refusal(words: &[String]) -> Option<SpecError> {
+    SRUN.read(words, |option, _| refuse(option)).err()
 }
 
 fn refuse(option: &SlurmOption) -> Result<(), SpecError> {
     let Refused(why, hint) = option.handling else { return Ok(()) };
     Err(fault(format!("`--{}` is not supported: {why}", option.name)).hint(hint))
-}
-
-/// The error for an option that selects some workers of a job.
-#[must_use]
-pub fn selected(option: &str) -> SpecError {
-    let message = format!("`--{option}` cannot select workers of the job");
-    fault(message).hint(
-        "$MASTER_ADDR has the address of the first worker; write `if [ $SLURM_NODEID = 1 ]` for a command on \
-         another one",
-    )
-}
-
-/// The error for an MPI program on several workers.
-#[must_use]
-pub fn mpi_on_workers() -> SpecError {
-    fault("`srun` does not start MPI programs on several workers").hint(
-        "write `[ $SLURM_NODEID = 0 ] || exit 0`, and then `mpirun --hostfile $MUSTER_HOSTFILE PROGRAM`; it needs \
-         SSH between the workers",
-    )
 }
 
 #[cfg(test)]
@@ -208,8 +277,8 @@ mod tests {
         let found =
             read("--mpi=pmix --kill-on-bad-exit=1 --export=ALL,A=1 -W 60 -t 1 hostname").expect("a step");
         assert_eq!(
-            (found.mpi.as_deref(), found.stops_all, found.time_ms),
-            (Some("pmix"), Some(true), Some(60_000))
+            (found.mpi, found.stops_all, found.time_ms, found.wait_s),
+            (Some(Mpi::Pmix), Some(true), Some(60_000), Some(60))
         );
         assert_eq!((found.env, found.command), (vec![("A".into(), "1".into())], vec!["hostname".to_owned()]));
     }
@@ -219,7 +288,8 @@ mod tests {
         for (line, message) in [
             ("--multi-prog run.conf", "`--multi-prog` is not supported: Muster does not read its file"),
             ("--het-group=0 a", "`--het-group` is not supported"),
-            ("--pty bash", "`--pty` is not supported"),
+            ("--mpi=cray a", "unknown kind of MPI"),
+            ("--cpu-bind=mask_cpu:xyz a", "invalid binding"),
             ("-n four a", "invalid number \"four\""),
             ("-n 4", "there is no command"),
             ("--ntask-count=4 a", "\"--ntask-count\" is not an option of srun"),
@@ -231,16 +301,20 @@ mod tests {
 
     #[test]
     fn srun_line_of_a_script_is_checked_without_its_variables() {
-        let refused = |line: &str, has_workers| {
+        let refused = |line: &str| {
             let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-            refusal(&words, has_workers).map(|error| error.message)
+            refusal(&words).map(|error| error.message)
         };
-        assert_eq!(refused("-n $SLURM_NTASKS --mpi=pmix ./x", false), None);
-        assert_eq!(refused("$OPTIONS --pty ./x", false), None);
-        assert!(refused("-N $N --task-prolog=a.sh ./x", false).is_some());
-        assert!(refused("-n $SLURM_NTASKS --mpi=pmix ./x", true).is_some());
-        assert!(refused("-N1 -n1 -w $head hostname", true).is_some());
-        assert_eq!(refused("-N1 -n1 -w $head hostname", false), None);
+        assert_eq!(refused("-n $SLURM_NTASKS --mpi=pmix -w $head ./x"), None);
+        assert_eq!(refused("$OPTIONS --multi-prog ./x"), None);
+        assert!(refused("-N $N --task-prolog=a.sh ./x").is_some());
+    }
+
+    #[test]
+    fn srun_binding_lists_the_cpus_of_each_process() {
+        assert_eq!(cpu_bind("v,cores").ok(), Some(CpuBind::Cores));
+        assert_eq!(cpu_bind("map_cpu:3,0*2").ok(), Some(CpuBind::Lists(vec![vec![3], vec![0], vec![0]])));
+        assert_eq!(cpu_bind("mask_cpu:0x3,30").ok(), Some(CpuBind::Lists(vec![vec![0, 1], vec![4, 5]])));
     }
 
     #[test]

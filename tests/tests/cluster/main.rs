@@ -83,6 +83,7 @@ mod size;
 mod slices;
 mod slurm;
 mod spot;
+mod steps;
 mod store;
 mod systemd;
 mod task_environment;

@@ -508,7 +508,7 @@ async fn task_socket_answers_valid_and_invalid_requests() {
     let rig = Rig::new();
     rig.write("s/a", "one");
     let listener = socket::listen(rig.savers.socket()).unwrap();
-    tokio::spawn(socket::serve(listener, rig.savers.clone()));
+    tokio::spawn(socket::serve(listener, rig.savers.clone(), std::sync::Arc::new(|_, _| {})));
     let ask = async |lines: &[u8]| {
         let mut stream = tokio::net::UnixStream::connect(rig.savers.socket()).await.unwrap();
         // The server may close the connection before it has read everything.

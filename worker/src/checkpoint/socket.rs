@@ -1,4 +1,5 @@
-//! `$MUSTER_SOCKET`: the worker's socket through which its tasks commit checkpoints. A task
+//! `$MUSTER_SOCKET`: the worker's socket through which its tasks commit checkpoints, and `srun`
+//! reaches other ranks. A task
 //! identifies itself by its fencing token.
 //!
 //! The socket is `DIR/tasks.sock`. If this path is too long for a socket address, the socket is in
@@ -10,6 +11,7 @@ use super::peers::{Peer, Peers};
 use super::protocol::{Answer, LINE_MAX, parse};
 use super::savers::Savers;
 use crate::own_job;
+use crate::guest::protocol::Enter;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -67,8 +69,11 @@ pub fn listen(path: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
+/// Takes over a connection that asks for a guest in another rank.
+pub type OnEnter = Arc<dyn Fn(Enter, UnixStream) + Send + Sync>;
+
 /// Serves tasks until the future is dropped.
-pub async fn serve(listener: UnixListener, savers: Arc<Savers>) {
+pub async fn serve(listener: UnixListener, savers: Arc<Savers>, on_enter: OnEnter) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let peers = Peers::default();
     loop {
@@ -79,10 +84,10 @@ pub async fn serve(listener: UnixListener, savers: Arc<Savers>) {
                     tracing::warn!("ignored a connection to the checkpoint socket: its user has too many");
                     continue;
                 };
-                let savers = savers.clone();
+                let (savers, on_enter) = (savers.clone(), on_enter.clone());
                 tokio::spawn(async move {
                     let _permit = permit;
-                    converse(stream, &savers, &peer).await;
+                    converse(stream, &savers, &peer, &on_enter).await;
                 });
             }
             Err(error) => {
@@ -96,12 +101,20 @@ pub async fn serve(listener: UnixListener, savers: Arc<Savers>) {
 
 /// Handles requests until the client closes the connection, is idle for too long, or sends an
 /// incomplete or too long line.
-async fn converse(stream: UnixStream, savers: &Savers, peer: &Peer) {
+async fn converse(stream: UnixStream, savers: &Savers, peer: &Peer, on_enter: &OnEnter) {
     let (read, mut write) = stream.into_split();
     let mut read = BufReader::new(read);
     while let Ok(Some(line)) = tokio::time::timeout(SILENCE_MAX, line(&mut read)).await {
         if let Some(request) = line.as_ref().ok().and_then(|line| serde_json::from_slice(line).ok()) {
             send(&mut write, &about_job(request, savers, peer).await).await;
+            return;
+        }
+        if let Some(request) = line.as_ref().ok().and_then(|line| serde_json::from_slice::<Enter>(line).ok())
+        {
+            // The task sends nothing more before the answer.
+            if let Ok(stream) = read.into_inner().reunite(write) {
+                on_enter(request, stream);
+            }
             return;
         }
         let (answer, is_last) = match line {

@@ -147,6 +147,18 @@ pub fn receive(link: &Link, path: &Path, name: Option<&str>) -> io::Result<Copie
     Ok(copied)
 }
 
+/// Copies a file on this machine, as [`send`] and [`receive`] would.
+///
+/// # Errors
+/// Errors of the file system.
+pub fn here(source: &Path, target: &Path) -> io::Result<()> {
+    let place = source
+        .file_name()
+        .filter(|_| target.is_dir())
+        .map_or_else(|| target.to_owned(), |name| target.join(name));
+    replace(&place, |new| std::fs::copy(source, new).map(drop).map_err(cannot("write", &place)))
+}
+
 fn unexpected() -> io::Error {
     io::Error::other("the other side sent something else than files")
 }

@@ -22,6 +22,47 @@ pub enum Open {
     Receive { path: String, name: Option<String> },
     /// Connect to the task of `muster run --pty`, which then reads the next `Open`.
     Host,
+    /// Answer with [`News::Place`], and read the next `Open`.
+    Describe(Option<CallBack>),
+}
+
+/// Length of the key with which a guest calls back.
+pub const KEY_BYTES: usize = 32;
+
+/// Where a caller on another worker of the attempt listens. A connection to it needs no agent and no member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallBack {
+    pub address: std::net::SocketAddr,
+    /// The first bytes that the guest sends.
+    pub key: [u8; KEY_BYTES],
+}
+
+/// Where a guest is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place {
+    /// The variables and the CPUs of the task.
+    pub env: Variables,
+    pub cpus: Vec<u32>,
+    /// Whether the guest has called back.
+    pub has_called: bool,
+}
+
+/// With this line of JSON on `$MUSTER_SOCKET`, a task asks for a guest in the rank `enter` of its own attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Enter {
+    pub token: u64,
+    pub enter: u32,
+}
+
+/// The line that answers [`Enter`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Entered {
+    /// The connection now leads to the guest.
+    Open,
+    /// Why the task has to ask again.
+    Later(String),
+    Refused(String),
 }
 
 /// Processes that start together.
@@ -34,6 +75,8 @@ pub struct Run {
     pub directory: Option<String>,
     /// Whether the processes do the work of the task, so that they get its signals and its time to save.
     pub is_step: bool,
+    /// Whether all further messages use the connection with which the guest has called back.
+    pub is_direct: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +138,7 @@ pub enum News {
     Ended(u32, ExitStatus),
     /// All processes have ended, and all output was sent.
     Done,
+    Place(Place),
 }
 
 impl News {

@@ -8,6 +8,7 @@ use crate::guest::visitors;
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::sys::signal::{SigSet, Signal};
 use parking_lot::Mutex;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -52,6 +53,13 @@ pub(super) fn set_mask(blocks: bool) {
     let _ = if blocks { SigSet::all() } else { SigSet::empty() }.thread_set_mask();
 }
 
+/// Raises the limit of open files as far as possible. Returns the limit before that.
+fn allow_all_files() -> Rlimit {
+    let before = getrlimit(Resource::Nofile);
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: before.maximum, ..before });
+    before
+}
+
 fn thread(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     std::thread::Builder::new().stack_size(STACK_BYTES).spawn(work).map(drop)
 }
@@ -64,8 +72,10 @@ pub(super) fn run(link: &Link, order: Run, task: &Variables, usual: &[String]) -
     }
     set_mask(true);
     let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
+    // Each process has three pipes, and gets the limit of the task.
+    let files = allow_all_files();
     let started: Result<Vec<Started>, (String, u8)> =
-        order.processes.iter().map(|process| start(&order, process, task, usual)).collect();
+        order.processes.iter().map(|process| start(&order, process, task, usual, files)).collect();
     let ran = started.and_then(|started| {
         watch(link, &order, started).map_err(|error| (format!("cannot start a thread: {error}"), 1))
     });
@@ -82,6 +92,7 @@ fn start(
     process: &Process,
     task: &Variables,
     usual: &[String],
+    files: Rlimit,
 ) -> Result<Started, (String, u8)> {
     let argv = if process.argv.is_empty() { usual } else { process.argv.as_slice() };
     let (program, arguments) = argv.split_first().ok_or(("the command is empty".to_owned(), 127))?;
@@ -94,13 +105,13 @@ fn start(
         }
         command.current_dir(directory);
     }
-    spawn(command, process).map_err(|error| match error.kind() {
+    spawn(command, process, files).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => (format!("program {program:?} not found"), 127),
         _ => (format!("cannot execute {program:?}: {error}"), 126),
     })
 }
 
-fn spawn(mut command: Command, process: &Process) -> io::Result<Started> {
+fn spawn(mut command: Command, process: &Process, files: Rlimit) -> io::Result<Started> {
     let file = |fd: OwnedFd| File::from(fd);
     let (input, mut outputs, terminal) = if let Some(size) = process.terminal {
         let opened = terminal::open(size);
@@ -142,6 +153,7 @@ fn spawn(mut command: Command, process: &Process) -> io::Result<Started> {
             // If the machine has lost one of these CPUs, the process runs anyway.
             let _ = sched_setaffinity(nix::unistd::Pid::from_raw(0), &cpus);
         }
+        let _ = setrlimit(Resource::Nofile, files);
         set_mask(false);
         Ok(())
     };

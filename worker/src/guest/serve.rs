@@ -1,6 +1,6 @@
 //! The main functions of a guest, and of the task that `muster run --pty` submits.
 
-use super::protocol::{News, Open, Variables};
+use super::protocol::{CallBack, News, Open, Place, Variables};
 use super::{Link, copy, port, run, socket};
 use crate::guest::visitors::{self, PREFIX, VERB, environment};
 use std::ffi::{OsStr, OsString};
@@ -18,6 +18,8 @@ const HOST_SOCKET: &str = ".muster-terminal";
 /// How long that task waits for its caller, and how long a guest waits for the socket.
 const CALLER_WITHIN: Duration = Duration::from_secs(60);
 const HOST_WITHIN: Duration = Duration::from_secs(10);
+/// Time in which a call back has to connect. A firewall may drop it, and the tunnel is used then.
+const CALL_WITHIN: Duration = Duration::from_millis(500);
 /// Exit code of that task if its command has none.
 const NO_CODE: u8 = 125;
 
@@ -58,9 +60,38 @@ pub fn serve() {
 }
 
 fn answer(link: &Link, task: &Variables) -> io::Result<()> {
-    match link.receive::<Open>()?.0 {
+    let mut direct = None;
+    loop {
+        match link.receive::<Open>()?.0 {
+            Open::Describe(back) => {
+                direct = back.and_then(|back| call_back(&back).ok());
+                let place = Place { env: task.clone(), cpus: own_cpus(), has_called: direct.is_some() };
+                link.send(&News::Place(place), &[])?;
+            }
+            open => return work(link, direct, open, task),
+        }
+    }
+}
+
+fn call_back(back: &CallBack) -> io::Result<Link> {
+    let mut caller = std::net::TcpStream::connect_timeout(&back.address, CALL_WITHIN)?;
+    caller.set_nodelay(true)?;
+    caller.write_all(&back.key)?;
+    Ok(Link::new(caller))
+}
+
+fn own_cpus() -> Vec<u32> {
+    let Ok(own) = nix::sched::sched_getaffinity(nix::unistd::Pid::from_raw(0)) else { return Vec::new() };
+    let all = (0..).take(nix::sched::CpuSet::count());
+    all.filter(|cpu: &u32| own.is_set(*cpu as usize).unwrap_or(false)).collect()
+}
+
+fn work(link: &Link, direct: Option<Link>, open: Open, task: &Variables) -> io::Result<()> {
+    match open {
+        Open::Describe(_) => Ok(()),
         Open::Run(order) => {
-            run::run(link, order, task, &shell(task));
+            let direct = direct.filter(|_| order.is_direct).inspect(|_| link.close());
+            run::run(direct.as_ref().unwrap_or(link), order, task, &shell(task));
             Ok(())
         }
         Open::Connect(number) => {

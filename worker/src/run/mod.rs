@@ -294,9 +294,11 @@ pub async fn run(
     worker.warn_of_open_nodes();
     worker.adopt(held);
     // The task socket opens last, when all attempts that may use it are known.
-    let _contained_tasks = contained_tasks
-        .map(|listener| AbortOnDropHandle::new(tokio::spawn(socket::serve(listener, savers.clone()))));
-    let _tasks = AbortOnDropHandle::new(tokio::spawn(socket::serve(listener, savers)));
+    let on_enter: socket::OnEnter = Arc::new(move |request, task| tunnels.asked_by_task(request, task));
+    let _contained_tasks = contained_tasks.map(|listener| {
+        AbortOnDropHandle::new(tokio::spawn(socket::serve(listener, savers.clone(), on_enter.clone())))
+    });
+    let _tasks = AbortOnDropHandle::new(tokio::spawn(socket::serve(listener, savers, on_enter)));
     worker.serve(shim_events, internal_events, notices, shutdown).await;
     match worker.removed {
         Some(reason) => Err(WorkerError::Removed { dir: worker.config.data_dir, reason }),

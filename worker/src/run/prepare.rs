@@ -230,11 +230,11 @@ impl Preparer {
         let argv = batch::around(argv, what, order.rank, muster.as_deref()).map_err(Outcome::Launch)?;
         let argv = contract::around(argv, what, (&root, &dirs.out), muster.as_deref(), account.as_ref());
         let argv = argv.map_err(|error| refused("its contracts", error))?;
-        let first = what.gang.as_ref().and_then(|gang| {
-            let first = gang.hosts.first()?.address.clone();
-            Some(srun::Gang { first, port: gang.port })
+        let workers = what.gang.as_ref().map(|gang| {
+            let addresses = gang.hosts.iter().map(|host| host.address.clone()).collect();
+            srun::Gang { addresses, rank: order.rank as usize }
         });
-        let slurm = srun::place(&what.env, &root, muster.as_deref(), first.as_ref());
+        let slurm = srun::place(&what.env, &root, muster.as_deref(), workers.as_ref());
         let slurm = slurm.map_err(|error| refused("its `srun`", error))?;
         let task = TaskEnv {
             job: order.at.job.0,

@@ -11,26 +11,28 @@ use std::path::{Path, PathBuf};
 pub const DIR: &str = "slurm";
 /// The hidden verb of `muster` that `srun` calls.
 pub const VERB: &str = "slurm-step";
-/// The file with the first worker of a gang.
+/// Its first argument if it is `sbcast`.
+pub(super) const BROADCAST: &str = "sbcast";
+/// The file with the workers of a gang.
 const GANG: &str = "gang";
 /// The file that counts the steps and has the locks of parallel ones.
 pub(super) const STEPS: &str = "steps";
 
-/// How the steps of a gang find each other.
+/// The workers of a task that has several.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gang {
-    /// Address of the first worker.
-    pub first: String,
-    /// The port of the gang there.
-    pub port: u16,
+    /// Their addresses, in the order of the ranks.
+    pub addresses: Vec<String>,
+    /// The rank of this worker.
+    pub rank: usize,
 }
 
 impl Gang {
     /// The gang of the task with this directory. `None` if the task has one worker.
     pub(super) fn read(dir: &Path) -> Option<Self> {
         let text = std::fs::read_to_string(dir.join(GANG)).ok()?;
-        let (first, port) = text.trim_end().rsplit_once(' ')?;
-        Some(Self { first: first.to_owned(), port: port.parse().ok()? })
+        let mut lines = text.lines();
+        Some(Self { rank: lines.next()?.parse().ok()?, addresses: lines.map(str::to_owned).collect() })
     }
 }
 
@@ -74,13 +76,15 @@ pub fn place(
     let (program, steps) = (dir.join("srun"), dir.join(STEPS));
     let text = format!("#!/bin/sh\nexec {} {VERB} {} \"$@\"\n", quoted(muster), quoted(&dir));
     std::fs::write(&program, text)?;
+    let copier = dir.join(BROADCAST);
+    std::fs::write(&copier, format!("#!/bin/sh\nexec {} {VERB} {BROADCAST} \"$@\"\n", quoted(muster)))?;
     std::fs::write(&steps, "")?;
-    if let Some(Gang { first, port }) = gang {
-        std::fs::write(dir.join(GANG), format!("{first} {port}\n"))?;
+    if let Some(Gang { addresses, rank }) = gang {
+        std::fs::write(dir.join(GANG), format!("{rank}\n{}\n", addresses.join("\n")))?;
         std::fs::set_permissions(dir.join(GANG), std::fs::Permissions::from_mode(0o644))?;
     }
     // The task can have another user. Only this user can enter the directory of the attempt.
-    for (path, mode) in [(&dir, 0o755), (&program, 0o755), (&steps, 0o666)] {
+    for (path, mode) in [(&dir, 0o755), (&program, 0o755), (&copier, 0o755), (&steps, 0o666)] {
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
     }
     crate::own_job::link_programs(&dir, muster)?;
@@ -106,7 +110,7 @@ mod tests {
         // Prints its arguments instead of starting a step.
         let muster = Path::new("/bin/echo");
         assert_eq!(place(&[], &root, Some(muster), None).unwrap(), None);
-        let gang = Gang { first: "fd00::1".into(), port: 20_001 };
+        let gang = Gang { addresses: vec!["fd00::1".into(), "w2".into()], rank: 1 };
         let env = [(JOB_VARIABLE.to_owned(), "7".to_owned())];
         for _ in 0..2 {
             let placed = place(&env, &root, Some(muster), Some(&gang)).unwrap().unwrap();

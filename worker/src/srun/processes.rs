@@ -1,220 +1,214 @@
-//! The running processes of a step on this worker: passes signals on, waits for all of them and for those of the
-//! other workers, and stops all when one must.
+//! A running step: passes output and signals on, waits for all processes, and stops all when one must.
 
-use super::meeting::{Meeting, News};
-use std::io::{self, Write};
-use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::{Child, Command, ExitStatus};
-use std::ptr;
+use super::pmi::Pmi;
+use super::streams::Output;
+use super::{say, thread};
+use crate::guest::protocol::{ExitStatus, News, Order, Stream, code_of};
+use crate::guest::{Credit, Link, terminal};
+use muster_core::job_file::srun::StepOptions;
+use nix::sys::signal::{SigSet, Signal};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender};
 use std::time::{Duration, Instant};
 
-/// Time between two looks at the processes, if no signal comes.
-const LOOK: Duration = Duration::from_millis(50);
 /// Time from SIGTERM to SIGKILL, as on Slurm.
 const GRACE: Duration = Duration::from_secs(30);
-/// Time after which `srun` says what it waits for.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The signals that concern `srun` itself. The processes get the others.
+const OWN: [Signal; 4] = [Signal::SIGCHLD, Signal::SIGPIPE, Signal::SIGTTIN, Signal::SIGTTOU];
 
-/// Blocks all signals, so that this process reads them.
-pub(super) fn take_signals() -> libc::sigset_t {
-    // SAFETY: the set is initialised by `sigfillset`, and the calls only change this process.
-    unsafe {
-        let mut all: libc::sigset_t = std::mem::zeroed();
-        libc::sigfillset(&mut all);
-        libc::sigprocmask(libc::SIG_BLOCK, &all, ptr::null_mut());
-        all
+/// What the threads of `srun` tell its main thread. Workers are positions in the step.
+#[derive(Debug)]
+pub(super) enum Event {
+    Signal(Signal),
+    Opened(usize, Result<super::nodes::Guest, String>),
+    /// A rank has written to its socket for PMI.
+    Pmi(u32, Vec<u8>),
+    Ended(usize, u32, ExitStatus),
+    /// Output cannot be written.
+    Unwritten(std::io::Error),
+    /// Nothing runs on this worker any more. The error has the reason and an exit code.
+    Over(usize, Result<(), (String, u8)>),
+}
+
+/// Blocks all signals, and reports them as events. Call it before other threads start.
+pub(super) fn take_signals(events: Sender<Event>) -> Result<(), String> {
+    let _ = SigSet::all().thread_set_mask();
+    let awaited: SigSet = Signal::iterator().filter(|signal| !OWN.contains(signal)).collect();
+    thread(move || while awaited.wait().is_ok_and(|signal| events.send(Event::Signal(signal)).is_ok()) {})
+}
+
+/// The part of a step on one worker.
+#[derive(Clone, Debug)]
+pub(super) struct Part {
+    pub name: String,
+    pub link: Link,
+    pub credit: Arc<Credit>,
+    /// The rank of its first process.
+    pub first: u32,
+}
+
+impl Part {
+    /// Reads the messages of the guest until its processes have ended. `outputs` has those of each process.
+    pub fn listen(&self, at: usize, mut outputs: Vec<[Output; 2]>, events: &Sender<Event>) {
+        let tell = |event| drop(events.send(event));
+        let write = |output: &mut Output, bytes: &[u8]| {
+            if let Err(error) = output.write(bytes) {
+                tell(Event::Unwritten(error));
+            }
+        };
+        let end = loop {
+            match self.link.receive::<News>() {
+                Ok((News::Wrote(local, Stream::Channel), bytes)) => {
+                    tell(Event::Pmi(self.first + local, bytes))
+                }
+                Ok((News::Wrote(local, stream), bytes)) => {
+                    if let Some(own) = outputs.get_mut(local as usize) {
+                        write(&mut own[usize::from(stream == Stream::Errors)], &bytes);
+                    }
+                }
+                Ok((News::Taken(bytes), _)) => self.credit.refund(bytes),
+                Ok((News::Ended(local, status), _)) => tell(Event::Ended(at, self.first + local, status)),
+                Ok((News::Done, _)) => break Ok(()),
+                // Slurm has the error number as its exit code.
+                Ok((News::Failed { message, code: 127 }, _)) => break Err((message, 2)),
+                Ok((News::Failed { message, code: 126 }, _)) => break Err((message, 13)),
+                Ok((News::Failed { message, code }, _)) => break Err((message, code)),
+                Ok(_) => {}
+                Err(_) => break Err(("the connection has ended, and the processes with it".to_owned(), 1)),
+            }
+        };
+        outputs.iter_mut().flatten().for_each(|output| write(output, &[]));
+        self.link.close();
+        // The input of other workers must not wait for this one.
+        self.credit.refund(u32::MAX);
+        tell(Event::Over(at, end));
     }
-}
-
-/// Lets a process receive signals, and ends it if `srun` is killed.
-pub(super) fn release(command: &mut Command) {
-    let release = || {
-        // SAFETY: the set is initialised by `sigemptyset`, and the calls only change this process.
-        unsafe {
-            let mut none: libc::sigset_t = std::mem::zeroed();
-            libc::sigemptyset(&mut none);
-            libc::sigprocmask(libc::SIG_SETMASK, &none, ptr::null_mut());
-            libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as libc::c_ulong);
-        }
-        Ok(())
-    };
-    // SAFETY: it only makes system calls.
-    unsafe { command.pre_exec(release) };
-}
-
-/// The next signal for the processes, or `None` after a short time or when a process has ended.
-pub(super) fn next_signal(signals: &libc::sigset_t) -> Option<i32> {
-    let within = libc::timespec { tv_sec: 0, tv_nsec: i64::from(LOOK.subsec_nanos()) };
-    // SAFETY: the call gets valid pointers, and no information is requested.
-    let signal = unsafe { libc::sigtimedwait(signals, ptr::null_mut(), &within) };
-    Some(signal).filter(|signal| *signal > 0 && ![libc::SIGCHLD, libc::SIGPIPE].contains(signal))
-}
-
-/// Writes a message of `srun`.
-pub(super) fn say(message: &str) {
-    let _ = writeln!(io::stderr(), "srun: {message}");
-}
-
-/// The exit code that a shell would return.
-fn code_of(status: ExitStatus) -> i32 {
-    status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0))
 }
 
 /// The processes of a step.
 #[derive(Debug)]
 pub(super) struct Processes {
-    /// Ranks and processes that have not ended.
-    pub running: Vec<(u32, Child)>,
+    parts: Vec<Part>,
+    pmi: Option<Pmi>,
     /// Whether all are stopped when one fails.
-    pub stops_all: bool,
-    /// When all are stopped.
-    pub limit: Option<Instant>,
-    /// The steps on the other workers, and how many of them have not ended.
-    pub meeting: Option<(Meeting, u32)>,
-    /// The highest exit code.
-    code: i32,
+    stops_all: bool,
+    /// How long the others may run after the end of the first.
+    wait: Option<Duration>,
+    /// When all are stopped, and why.
+    limit: Option<(Instant, &'static str)>,
+    is_stopped: bool,
     /// When the processes get SIGKILL.
     kill: Option<Instant>,
+    /// The highest exit code.
+    code: u8,
 }
 
 impl Processes {
-    pub fn new(stops_all: bool, limit: Option<Duration>, meeting: Option<(Meeting, u32)>) -> Self {
-        let limit = limit.map(|limit| Instant::now() + limit);
-        Self { running: Vec::new(), stops_all, limit, meeting, code: 0, kill: None }
+    pub fn new(parts: Vec<Part>, pmi: Option<Pmi>, options: &StepOptions, stops_all: bool) -> Self {
+        let limit = options.time_ms.map(|ms| Instant::now() + Duration::from_millis(ms));
+        let limit = limit.map(|limit| (limit, "the time limit of the step is over"));
+        let wait = options.wait_s.map(|seconds| Duration::from_secs(seconds.into()));
+        Self { parts, pmi, stops_all, wait, limit, is_stopped: false, kill: None, code: 0 }
     }
 
     /// Waits until the processes of all workers have ended. Returns the highest exit code.
-    pub fn watch(mut self, signals: &libc::sigset_t) -> i32 {
-        let mut alone_since: Option<Instant> = None;
-        let mut is_told = false;
-        loop {
-            if let Some(signal) = next_signal(signals) {
-                self.send(signal);
-                if self.running.is_empty() {
-                    return 128 + signal;
+    pub fn watch(mut self, events: &Receiver<Event>) -> u8 {
+        let mut open = self.parts.len();
+        while open > 0 {
+            let next = self.limit.map(|(at, _)| at).into_iter().chain(self.kill).min();
+            let within = next.map_or(GRACE, |next| next.saturating_duration_since(Instant::now()));
+            match events.recv_timeout(within) {
+                Ok(Event::Signal(Signal::SIGWINCH)) => self.order(Order::Resize(terminal::size())),
+                Ok(Event::Signal(signal)) => self.order(Order::Signal(signal as i32)),
+                Ok(Event::Pmi(rank, bytes)) => self.serve(rank, &bytes),
+                Ok(Event::Ended(at, rank, status)) => self.ended(at, rank, status),
+                // As for a program that writes into the pipe itself.
+                Ok(Event::Unwritten(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => {
+                    self.is_stopped = true;
+                    self.order(Order::Signal(libc::SIGPIPE));
+                    self.kill.get_or_insert(Instant::now() + GRACE);
                 }
-            }
-            self.reap();
-            self.expire();
-            if let Some(code) = self.hear() {
-                return code;
-            }
-            if !self.running.is_empty() {
-                continue;
-            }
-            let Some((meeting, others)) = &self.meeting else { return self.code };
-            if meeting.leads && *others == 0 {
-                meeting.say(News::Over(self.code));
-                return self.code;
-            }
-            match alone_since {
-                None => {
-                    alone_since = Some(Instant::now());
-                    if !meeting.leads {
-                        meeting.say(News::Ended(self.code));
+                Ok(Event::Unwritten(error)) => {
+                    say(&format!("error: cannot write output: {error}"));
+                    self.code = self.code.max(1);
+                }
+                Ok(Event::Over(at, end)) => {
+                    open -= 1;
+                    if let Err((message, code)) = end {
+                        say(&format!("error: {}: {message}", self.parts[at].name));
+                        self.code = self.code.max(code);
+                        self.stop();
                     }
                 }
-                Some(since) if since.elapsed() > PATIENCE && !is_told => {
-                    is_told = true;
-                    say("waiting for the same step on the other workers of the job");
-                }
-                Some(_) => {}
+                Ok(Event::Opened(..)) | Err(_) => {}
             }
+            self.expire();
         }
+        self.code
     }
 
-    /// Sends a signal to all processes.
-    fn send(&self, signal: i32) {
-        for (_, child) in &self.running {
-            if let Ok(id) = i32::try_from(child.id()) {
-                // SAFETY: the process was not reaped, so the ID is still its own.
-                unsafe { libc::kill(id, signal) };
-            }
+    fn order(&self, order: Order) {
+        for part in &self.parts {
+            let _ = part.link.send(&order, &[]);
         }
     }
 
     /// Stops all processes, with SIGKILL after a while.
     fn stop(&mut self) {
-        if self.kill.is_none() {
-            self.kill = Some(Instant::now() + GRACE);
-            self.send(libc::SIGTERM);
+        if !std::mem::replace(&mut self.is_stopped, true) {
+            (self.limit, self.kill) = (None, Some(Instant::now() + GRACE));
+            self.order(Order::Signal(libc::SIGTERM));
         }
     }
 
-    /// Removes the processes that have ended.
-    fn reap(&mut self) {
-        let mut failed = false;
-        let (code, is_stopped) = (&mut self.code, self.kill.is_some());
-        self.running.retain_mut(|(rank, child)| {
-            let ended = match child.try_wait() {
-                Ok(None) => return true,
-                Ok(Some(status)) => code_of(status),
-                Err(_) => 1,
+    fn ended(&mut self, at: usize, rank: u32, status: ExitStatus) {
+        let code = code_of(status);
+        // The signal that stops the others is not the cause.
+        if !self.is_stopped || self.code == 0 {
+            self.code = self.code.max(code);
+        }
+        if self.is_stopped {
+            return;
+        }
+        if let Some(end) = self.wait.take().map(|wait| Instant::now() + wait)
+            && self.limit.is_none_or(|(limit, _)| end < limit)
+        {
+            self.limit = Some((end, "the time of --wait after the end of the first process is over"));
+        }
+        if code != 0 {
+            let how = match status {
+                ExitStatus::Code(code) => format!("Exited with exit code {code}"),
+                ExitStatus::Signal(signal) => format!("Killed by signal {signal}"),
             };
-            // The signal that stops the others is not the cause.
-            if !is_stopped || *code == 0 {
-                *code = (*code).max(ended);
+            say(&format!("error: {}: task {rank}: {how}", self.parts[at].name));
+            if self.stops_all {
+                self.stop();
             }
-            if ended != 0 && !is_stopped {
-                failed = true;
-                say(&format!("error: task {rank} exited with code {ended}"));
-            }
-            false
-        });
-        if failed && self.stops_all {
-            self.fail();
-        }
-    }
-
-    /// Stops the processes of all workers, because one has failed.
-    pub fn fail(&mut self) {
-        self.code = self.code.max(1);
-        self.stop();
-        if let Some((meeting, _)) = &self.meeting {
-            meeting.say(News::Stop);
         }
     }
 
     fn expire(&mut self) {
         let now = Instant::now();
-        if self.limit.is_some_and(|limit| limit <= now) {
-            self.limit = None;
-            say("error: the time limit of the step is over");
+        if let Some((_, reason)) = self.limit.take_if(|(limit, _)| *limit <= now) {
+            say(&format!("error: {reason}"));
             self.stop();
         }
-        if self.kill.is_some_and(|kill| kill <= now) {
-            self.send(libc::SIGKILL);
+        if self.kill.take_if(|kill| *kill <= now).is_some() {
+            self.order(Order::Signal(libc::SIGKILL));
         }
     }
 
-    /// Handles what the other workers report. Returns the exit code when the step is over everywhere.
-    fn hear(&mut self) -> Option<i32> {
-        while let Some((meeting, others)) = &mut self.meeting {
-            match meeting.news()? {
-                News::Ended(code) => {
-                    *others = others.saturating_sub(1);
-                    self.code = self.code.max(code);
-                }
-                News::Stop => {
-                    if meeting.leads {
-                        // The other workers are connected only with this one.
-                        meeting.say(News::Stop);
-                    }
-                    self.stop();
-                }
-                News::Over(code) => return Some(code.max(self.code)),
-                News::Lost if meeting.leads => {
-                    *others = others.saturating_sub(1);
-                    self.code = self.code.max(1);
-                }
-                News::Lost => {
-                    say("error: the step has ended on the first worker");
-                    self.meeting = None;
-                    self.code = self.code.max(1);
-                    self.stop();
-                }
-            }
+    fn serve(&mut self, rank: u32, bytes: &[u8]) {
+        let Some(pmi) = &mut self.pmi else { return };
+        pmi.hear(rank as usize, bytes);
+        for (rank, answer) in pmi.answers.drain(..) {
+            let part = &self.parts[self.parts.partition_point(|part| part.first <= rank) - 1];
+            let _ = part.link.send(&Order::Channel(rank - part.first), &answer);
         }
-        None
+        if let Some(code) = pmi.aborted.take().filter(|_| !self.is_stopped) {
+            say(&format!("error: task {rank} has aborted the step"));
+            self.code = self.code.max(code);
+            self.stop();
+        }
     }
 }

@@ -1,50 +1,69 @@
 //! One call of `srun`, from its arguments to its exit code.
 
-use super::layout::{Layout, STEP_VARIABLE};
-use super::meeting::Meeting;
-use super::place::Gang;
-use super::processes::{Processes, next_signal, release, say, take_signals};
-use super::slots::Slots;
-use super::streams::{self, Streams};
-use super::{Env, mpi, number};
+use super::layout::Layout;
+use super::mpi::{self, Start};
+use super::nodes::{Guest, Nodes};
+use super::place::BROADCAST;
+use super::pmi::{Pmi, SOCKET_VARIABLE};
+use super::processes::{Event, Part, Processes, take_signals};
+use super::slots::{Amount, Seat, Slots, overlapping};
+use super::streams::{Reader, Source, Streams, copy_input};
+use super::variables::Step;
+use super::{Env, STEP_VARIABLE, number, own_env, say, thread};
+use crate::guest::protocol::Open;
+use crate::guest::terminal;
 use muster_core::job_file::SpecError;
-use muster_core::job_file::srun::{StepOptions, mpi_on_workers};
+use muster_core::job_file::srun::StepOptions;
 use muster_core::model::slurm::GPUS_PER_TASK;
+use nix::sys::signal::Signal;
+use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::io::IsTerminal;
 use std::path::Path;
-use std::process::Command;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 /// Time after which `srun` says that it waits for other steps.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Settings of Open MPI, before and since version 5: Muster limits the CPUs, and the user can be root.
-const OPEN_MPI: [(&str, &str); 6] = [
-    ("OMPI_ALLOW_RUN_AS_ROOT", "1"),
-    ("OMPI_ALLOW_RUN_AS_ROOT_CONFIRM", "1"),
-    ("OMPI_MCA_rmaps_base_oversubscribe", "1"),
-    ("PRTE_ALLOW_RUN_AS_ROOT", "1"),
-    ("PRTE_ALLOW_RUN_AS_ROOT_CONFIRM", "1"),
-    ("PRTE_MCA_rmaps_default_mapping_policy", ":oversubscribe"),
-];
+/// Limits of the time between two looks whether other steps have ended.
+const LOOK_MIN: Duration = Duration::from_millis(5);
+const LOOK_MAX: Duration = Duration::from_millis(250);
+
+/// Why a step does not start.
+#[derive(Debug)]
+enum Stop {
+    Error(String),
+    Signal(Signal),
+}
+
+impl From<String> for Stop {
+    fn from(message: String) -> Self {
+        Self::Error(message)
+    }
+}
 
 /// Runs `srun`. The first argument is the directory that [`super::place()`] has created, and the others are
 /// those of the user. Returns the exit code.
 #[must_use]
 pub fn run(mut arguments: impl Iterator<Item = OsString>) -> i32 {
+    let dir = arguments.next().unwrap_or_default();
+    if dir == BROADCAST {
+        return super::broadcast(arguments);
+    }
     // The shim recognises launchers by their names.
     // SAFETY: the call only has numbers and a text as arguments.
     unsafe { libc::prctl(libc::PR_SET_NAME, c"srun".as_ptr()) };
-    let dir = arguments.next().unwrap_or_default();
     let words: Result<Vec<String>, OsString> = arguments.map(OsString::into_string).collect();
-    let env = std::env::vars_os();
-    let env = env.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    let ran = words
-        .map_err(|word| format!("argument {word:?} is not UTF-8"))
-        .and_then(|words| start(Path::new(&dir), &words, &env.collect()));
-    ran.unwrap_or_else(|message| {
-        say(&format!("error: {message}"));
-        1
-    })
+    let words = words.map_err(|word| Stop::Error(format!("argument {word:?} is not UTF-8")));
+    match words.and_then(|words| start(Path::new(&dir), &words, &own_env())) {
+        Ok(code) => code.into(),
+        Err(Stop::Signal(signal)) => 128 + signal as i32,
+        Err(Stop::Error(message)) => {
+            say(&format!("error: {message}"));
+            1
+        }
+    }
 }
 
 fn text(error: SpecError) -> String {
@@ -52,161 +71,160 @@ fn text(error: SpecError) -> String {
     error.message + &hint
 }
 
-fn start(dir: &Path, words: &[String], env: &Env) -> Result<i32, String> {
-    // 1. Find out what runs here.
-    let options = StepOptions::read(words).map_err(text)?;
-    let layout = Layout::of(&options, env)?;
-    let uses_mpi = layout.tasks > 1 && (options.mpi.is_some() || mpi::is_mpi(&options.command, env));
-    if uses_mpi && layout.nodes > 1 {
-        return Err(text(mpi_on_workers()));
+fn start(dir: &Path, words: &[String], env: &Env) -> Result<u8, Stop> {
+    // 1. Find out what runs where.
+    let mut options = StepOptions::read(words).map_err(text)?;
+    if options.has_terminal && !std::io::stdin().is_terminal() {
+        say("warning: the input is no terminal, so --pty has no effect");
+        options.has_terminal = false;
     }
-    let opened = Slots::open(dir, env.contains_key(STEP_VARIABLE));
-    let (slots, step) = opened.map_err(|error| format!("cannot use {}: {error}", dir.display()))?;
-    let signals = take_signals();
-    // 2. Meet the same step on the other workers.
-    let gang = Gang::read(dir).filter(|_| layout.workers > 1);
-    let meeting = gang.map(|gang| {
-        let set = |name: &str| env.get(name).map(String::as_str).unwrap_or_default();
-        let name = format!("{} {} {step}", set("SLURM_JOB_ID"), set("MUSTER_FENCING_TOKEN"));
-        Meeting::begin(&gang, layout.node, &name).map(|meeting| (meeting, layout.workers - 1))
-    });
-    let meeting = meeting.transpose().map_err(|error| format!("cannot reach the other workers: {error}"))?;
-    // 3. Wait for CPUs and GPUs that other steps use.
+    let nodes = Nodes::of(dir, env);
+    let layout = Layout::of(&options, &nodes, env)?;
+    let how = mpi::start(&options, layout.tasks(), env)?;
     let cpus = options.cpus_per_task.or_else(|| number(env, "SLURM_CPUS_PER_TASK")).unwrap_or(1);
-    let gpus = match take(&slots, &options, layout, cpus, env, &signals)? {
-        Ok(gpus) => gpus,
-        Err(signal) => return Ok(128 + signal),
+    let gpus_per_task = options.gpus_per_task.or_else(|| number(env, GPUS_PER_TASK));
+    let of_job = |name| number(env, name).unwrap_or(0);
+    let all = Amount { cpus: of_job("MUSTER_CPUS"), gpus: of_job("MUSTER_GPU_COUNT") };
+    let workers = u32::try_from(layout.counts.len()).unwrap_or(u32::MAX);
+    let gpus = |count: u32| {
+        let of_step = options.gpus.or(options.all_gpus.map(|all| all.div_ceil(workers)));
+        of_step.or(gpus_per_task.map(|each| each.saturating_mul(count)))
     };
-    // 4. Start the processes.
-    let limit = options.time_ms.map(Duration::from_millis);
-    let is_set = |name: &str| env.get(name).is_some_and(|value| value != "0");
-    let stops_all = options.stops_all.unwrap_or_else(|| is_set("SLURM_KILL_BAD_EXIT"));
-    let mut processes = Processes::new(stops_all, limit, meeting);
-    // A launcher of MPI starts the processes itself.
-    let count = if uses_mpi { layout.here.min(1) } else { layout.here };
-    let mut streams = Streams::new(&options, Layout { here: count, ..layout }, env, step);
-    for local in 0..count {
-        let mut command = if uses_mpi { with_mpi(&options.command, layout, env)? } else { plain(&options) };
-        command.envs(layout.variables(local, step, cpus, env)).envs(options.env.iter().cloned());
-        if uses_mpi {
-            command.env_remove("SLURM_PROCID").env_remove("SLURM_LOCALID");
-        }
-        if let Some(gpus) = of_task(gpus.as_deref(), &options, layout, local, env).filter(|_| !uses_mpi) {
-            command.env("CUDA_VISIBLE_DEVICES", gpus);
-        } else if let Some(gpus) = &gpus {
-            command.env("CUDA_VISIBLE_DEVICES", gpus.join(","));
-        }
-        if let Some(directory) = &options.directory {
-            command.current_dir(directory);
-        }
-        release(&mut command);
-        let started = streams.prepare(&mut command, local).and_then(|()| command.spawn());
-        match started {
-            Ok(mut child) => {
-                streams.started(&mut child, local);
-                processes.running.push((layout.first + local, child));
-            }
-            Err(error) => {
-                processes.fail();
-                let _ = processes.watch(&signals);
-                return Err(format!("cannot start {:?}: {error}", options.command[0]));
-            }
-        }
+    if let Some(needed) = gpus(layout.counts[0]).filter(|needed| *needed > all.gpus) {
+        let hint = format!("write `#SBATCH --gpus-per-node={needed}`");
+        return Err(
+            format!("the job has {} GPUs on a worker, and not {needed}\nhint: {hint}", all.gpus).into()
+        );
     }
-    streams.begin();
-    // 5. Wait for their end.
-    let code = processes.watch(&signals);
-    streams.end();
-    Ok(code)
-}
-
-fn plain(options: &StepOptions) -> Command {
-    let mut command = Command::new(&options.command[0]);
-    command.args(&options.command[1..]);
-    command
-}
-
-/// The command for all processes of an MPI program.
-fn with_mpi(program: &[String], layout: Layout, env: &Env) -> Result<Command, String> {
-    let launcher = mpi::launcher(env).ok_or(
-        "this is an MPI program, and there is no `mpirun` to start it\nhint: load the MPI library in the \
-         script, for example with `module load openmpi`",
-    )?;
-    let mut command = Command::new(launcher);
-    command.arg("-n").arg(layout.tasks.to_string()).args(program).envs(OPEN_MPI);
-    Ok(command)
-}
-
-/// Takes the CPUs and GPUs of the step. Returns the GPUs, or `None` if the step did not request any and sees
-/// all. The inner error is the signal that ended the wait.
-fn take(
-    slots: &Slots,
-    options: &StepOptions,
-    layout: Layout,
-    cpus: u32,
-    env: &Env,
-    signals: &libc::sigset_t,
-) -> Result<Result<Option<Vec<String>>, i32>, String> {
-    let all = streams::gpus(env);
-    let of_tasks = options.gpus_per_task.or_else(|| number(env, GPUS_PER_TASK));
-    let of_tasks = of_tasks.map(|gpus| gpus.saturating_mul(layout.here));
-    let Some(needed) = options.gpus.or(of_tasks).filter(|_| layout.here > 0) else {
-        return Ok(wait(slots, options, layout, cpus, (0, 0), env, signals).map(|_| None));
+    // 2. Wait for CPUs and GPUs that other steps use. A process of a step would wait for its own.
+    let (slots, number) =
+        Slots::open(dir).map_err(|error| format!("cannot use {}: {error}", dir.display()))?;
+    let (tell, events) = channel();
+    take_signals(tell.clone())?;
+    let needs = |count: u32| Amount {
+        cpus: count.saturating_mul(cpus).min(all.cpus),
+        gpus: gpus(count).unwrap_or(0),
     };
-    let count = u32::try_from(all.len()).unwrap_or(u32::MAX);
-    if needed > count && layout.workers == 1 {
-        let hint = format!("write `#SBATCH --gpus={needed}`");
-        return Err(format!("the job has {count} GPUs, and not {needed}\nhint: {hint}"));
-    }
-    let taken = wait(slots, options, layout, cpus, (needed.min(count), count), env, signals);
-    Ok(taken.map(|taken| Some(taken.into_iter().filter_map(|at| all.get(at).cloned()).collect())))
+    let seats = if options.overlaps || env.contains_key(STEP_VARIABLE) {
+        overlapping(&layout, needs)
+    } else {
+        when_free(|| slots.take(&layout, all, needs), &events)?
+    };
+    let selects_gpus = gpus(1).is_some();
+    let (options, nodes, layout, seats) = (&options, &nodes, &layout, seats.as_slice());
+    let step = Step { options, env, nodes, layout, seats, number, cpus, gpus_per_task, selects_gpus };
+    // 3. Run the processes, or the launcher that starts them.
+    let Start::Launcher(launcher) = how else { return launch(&step, how == Start::Pmi, &tell, &events) };
+    let options = mpi::with_launcher(&launcher, &step);
+    let layout = Layout { counts: vec![1], needed: Vec::new(), others: Vec::new() };
+    let own = seats.iter().find(|seat| seat.node == nodes.own).cloned();
+    let selects_gpus = selects_gpus && seats.len() == 1 && own.is_some();
+    let seats = [own.unwrap_or(Seat { node: nodes.own, ..Seat::default() })];
+    let step =
+        Step { options: &options, layout: &layout, seats: &seats, gpus_per_task: None, selects_gpus, ..step };
+    launch(&step, false, &tell, &events)
 }
 
-/// Waits until the CPUs and `gpus` (needed, all) are free. Returns the positions of the GPUs.
-fn wait(
-    slots: &Slots,
-    options: &StepOptions,
-    layout: Layout,
-    cpus: u32,
-    (gpus, all_gpus): (u32, u32),
-    env: &Env,
-    signals: &libc::sigset_t,
-) -> Result<Vec<usize>, i32> {
-    // A process of a step would wait for its own CPUs.
-    if options.overlaps || env.contains_key(STEP_VARIABLE) {
-        return Ok((0..gpus as usize).collect());
+/// The signal in an event, if it ends a step that has not started.
+fn interrupt(event: &Event) -> Result<(), Stop> {
+    match event {
+        Event::Signal(Signal::SIGWINCH | Signal::SIGURG | Signal::SIGCONT | Signal::SIGTSTP) => Ok(()),
+        Event::Signal(signal) => Err(Stop::Signal(*signal)),
+        _ => Ok(()),
     }
-    let all_cpus = number(env, "MUSTER_CPUS").unwrap_or(0);
-    let cpus = layout.here.saturating_mul(cpus).min(all_cpus);
-    let since = Instant::now();
-    let mut is_told = false;
+}
+
+fn when_free(take: impl Fn() -> Option<Vec<Seat>>, events: &Receiver<Event>) -> Result<Vec<Seat>, Stop> {
+    let (since, mut is_told) = (Instant::now(), false);
     loop {
-        if let Some(taken) = slots.take(cpus, all_cpus, gpus, all_gpus) {
-            return Ok(taken);
+        if let Some(seats) = take() {
+            return Ok(seats);
         }
-        if !is_told && since.elapsed() > PATIENCE {
-            is_told = true;
+        if since.elapsed() > PATIENCE && !std::mem::replace(&mut is_told, true) {
             say("waiting for CPUs or GPUs that other steps of this job use; `--overlap` starts it at once");
         }
-        if let Some(signal) = next_signal(signals) {
-            return Err(signal);
+        if let Ok(event) = events.recv_timeout((since.elapsed() / 8).clamp(LOOK_MIN, LOOK_MAX)) {
+            interrupt(&event)?;
         }
     }
 }
 
-/// The GPUs of one process, if each gets its own.
-fn of_task(
-    gpus: Option<&[String]>,
-    options: &StepOptions,
-    layout: Layout,
-    local: u32,
-    env: &Env,
-) -> Option<String> {
-    let each = options.gpus_per_task.or_else(|| number(env, GPUS_PER_TASK))? as usize;
-    let own = gpus?.chunks(each.max(1)).nth(local as usize);
-    (layout.here > 0).then(|| own.unwrap_or_default().join(","))
+/// A guest on each worker of the step. No process starts before all are there.
+fn guests(step: &Step<'_>, tell: &Sender<Event>, events: &Receiver<Event>) -> Result<Vec<Guest>, Stop> {
+    let shared = Arc::new((step.nodes.clone(), step.env.clone()));
+    for (at, seat) in step.seats.iter().enumerate() {
+        let (shared, tell, node) = (shared.clone(), tell.clone(), seat.node);
+        thread(move || drop(tell.send(Event::Opened(at, shared.0.open(node, &shared.1)))))?;
+    }
+    let mut guests = BTreeMap::new();
+    while guests.len() < step.seats.len() {
+        match events.recv().map_err(|error| error.to_string())? {
+            Event::Opened(at, guest) => drop(guests.insert(at, guest?)),
+            event => interrupt(&event)?,
+        }
+    }
+    Ok(guests.into_values().collect())
 }
 
-#[cfg(test)]
-#[path = "step_test.rs"]
-mod tests;
+fn launch(
+    step: &Step<'_>,
+    has_pmi: bool,
+    tell: &Sender<Event>,
+    events: &Receiver<Event>,
+) -> Result<u8, Stop> {
+    let (options, env) = (step.options, step.env);
+    let here = std::env::current_dir().map_err(|error| format!("the current directory is gone: {error}"))?;
+    let directory = options.directory.as_ref().map_or_else(|| here.clone(), |dir| here.join(dir));
+    let name = format!("{}.{}", env.get("SLURM_JOB_ID").map_or("0", String::as_str), step.number);
+    let pmi = has_pmi.then(|| Pmi::new(name, &step.layout.counts));
+    // 1. Open the files, so that a wrong name starts nothing.
+    let mut streams = Streams::new(step, &directory);
+    let (mut outputs, mut inputs) = (Vec::new(), BTreeMap::<Source, Vec<(usize, u32)>>::new());
+    for (at, count) in step.layout.counts.iter().enumerate() {
+        let (first, mut own) = (step.first(at), Vec::new());
+        for local in 0..*count {
+            own.push(streams.outputs(at, first + local)?);
+            inputs.entry(streams.source(at, first + local)).or_default().push((at, local));
+        }
+        outputs.push(own);
+    }
+    let inputs = inputs.into_iter().map(|(source, readers)| Ok((source.open()?, readers)));
+    let inputs: Vec<_> = inputs.collect::<Result<_, String>>()?;
+    // 2. Start the processes.
+    let guests = guests(step, tell, events)?;
+    let _raw = if options.has_terminal { terminal::Raw::begin() } else { None };
+    let (mut parts, mut child) = (Vec::new(), None);
+    for ((at, guest), outputs) in guests.into_iter().enumerate().zip(outputs) {
+        let (mut run, first) = (step.run(at, &guest.place, &directory.display().to_string()), step.first(at));
+        run.is_direct = guest.direct.is_some();
+        for (rank, process) in (first..).zip(&mut run.processes) {
+            process.terminal = (options.has_terminal && rank == 0).then(terminal::size);
+            if let Some(pmi) = &pmi {
+                process.channel = Some(SOCKET_VARIABLE.to_owned());
+                process.env.extend(pmi.variables(rank));
+            }
+        }
+        let name = step.nodes.names[step.seats[at].node].clone();
+        // The environment always takes the way that has TLS.
+        guest.link.send(&Open::Run(run), &[]).map_err(|error| format!("cannot reach {name}: {error}"))?;
+        let part = Part { name, link: guest.direct.unwrap_or(guest.link), credit: Arc::default(), first };
+        let (listening, tell) = (part.clone(), tell.clone());
+        thread(move || listening.listen(at, outputs, &tell))?;
+        parts.push(part);
+        child = child.or(guest.child);
+    }
+    for (input, readers) in inputs {
+        let reader = |(at, process): (usize, u32)| {
+            let Part { link, credit, .. } = parts[at].clone();
+            Reader { link, credit, process }
+        };
+        let readers: Vec<Reader> = readers.into_iter().map(reader).collect();
+        thread(move || copy_input(input, readers))?;
+    }
+    // 3. Wait for their end. The other processes of an MPI program would wait forever for one that has failed.
+    let is_set = env.get("SLURM_KILL_BAD_EXIT").is_some_and(|value| value != "0");
+    let code =
+        Processes::new(parts, pmi, options, options.stops_all.unwrap_or(is_set || has_pmi)).watch(events);
+    let _ = child.map(|mut child| child.wait());
+    Ok(code)
+}

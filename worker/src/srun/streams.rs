@@ -1,199 +1,218 @@
-//! Input and output of the processes of a step. By default, they have those of `srun`. With `--label`, `srun`
-//! copies their output line by line, and it copies its input if several processes read it.
+//! Input and output of the processes of a step. `srun` reads and writes all files, also for other workers.
 
-use super::layout::Layout;
-use super::{Env, number};
-use muster_core::job_file::srun::StepOptions;
+use super::variables::Step;
+use crate::guest::protocol::{BLOCK, Order};
+use crate::guest::{Credit, Link};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::os::unix::fs::FileTypeExt;
-use std::path::PathBuf;
-use std::process::{Child, ChildStdin, Command, Stdio};
-use std::thread::JoinHandle;
+use std::io::{self, Read, Write};
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::sync::Arc;
 
-/// Bytes of input that are copied at once.
-const BLOCK: usize = 64 << 10;
+/// A file that several processes write. With the lock, their lines do not mix.
+type Shared = Arc<Mutex<File>>;
 
-/// The streams of all processes of a step on this worker.
+/// One output of one process.
+#[derive(Debug, Default)]
+pub(super) struct Output {
+    /// `None` if the output is dropped.
+    file: Option<Shared>,
+    /// What precedes each line.
+    label: String,
+    /// Whether a line is written when it is complete.
+    is_buffered: bool,
+    line: Vec<u8>,
+    /// The beginning of the line was written.
+    is_continued: bool,
+}
+
+impl Output {
+    /// Writes bytes of the process. No bytes are its end. After an error, the rest is dropped.
+    pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let Some(file) = self.file.clone() else { return Ok(()) };
+        self.line.extend_from_slice(bytes);
+        let is_labelled = !self.label.is_empty();
+        if bytes.is_empty() && is_labelled && (self.is_continued || !self.line.is_empty()) {
+            self.line.push(b'\n');
+        }
+        // A progress bar ends its lines with a carriage return.
+        let is_end = |byte: &u8| *byte == b'\n' || (*byte == b'\r' && !is_labelled);
+        let waits = self.is_buffered && !bytes.is_empty();
+        let complete = self.line.iter().rposition(is_end).map_or(0, |at| at + 1);
+        let complete = if waits && self.line.len() - complete < BLOCK { complete } else { self.line.len() };
+        let mut text = Vec::with_capacity(complete);
+        for line in self.line[..complete].split_inclusive(|byte| *byte == b'\n') {
+            if !self.is_continued {
+                text.extend_from_slice(self.label.as_bytes());
+            }
+            text.extend_from_slice(line);
+            self.is_continued = !line.ends_with(b"\n");
+        }
+        self.line.drain(..complete);
+        let written = file.lock().write_all(&text);
+        written.inspect_err(|_| self.file = None)
+    }
+}
+
+/// Where the input of a process comes from.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Source {
+    Nothing,
+    /// The input of `srun`.
+    Caller,
+    File(String),
+}
+
+/// The way to the input of one process.
+#[derive(Debug)]
+pub(super) struct Reader {
+    pub link: Link,
+    pub credit: Arc<Credit>,
+    pub process: u32,
+}
+
+/// The streams of all processes of a step.
 #[derive(Debug)]
 pub(super) struct Streams<'a> {
-    options: &'a StepOptions,
-    layout: Layout,
-    env: &'a Env,
-    step: u64,
-    /// Whether `srun` copies its input.
-    copies_input: bool,
+    step: &'a Step<'a>,
+    directory: &'a Path,
     /// Open output files, because several processes can have the same one.
-    files: BTreeMap<PathBuf, File>,
-    inputs: Vec<ChildStdin>,
-    copies: Vec<JoinHandle<()>>,
+    files: BTreeMap<String, Shared>,
+    own: [Option<Shared>; 2],
 }
 
 impl<'a> Streams<'a> {
-    pub fn new(options: &'a StepOptions, layout: Layout, env: &'a Env, step: u64) -> Self {
-        // A terminal and /dev/null need no copies. Nor does a closed input.
-        let input = std::fs::metadata("/proc/self/fd/0");
-        let has_input = input.is_ok_and(|input| !input.file_type().is_char_device());
-        let copies_input = options.input.is_none() && layout.here > 1 && has_input;
-        let (files, inputs, copies) = (BTreeMap::new(), Vec::new(), Vec::new());
-        Self { options, layout, env, step, copies_input, files, inputs, copies }
+    /// `directory`: where relative names of files begin.
+    pub fn new(step: &'a Step<'a>, directory: &'a Path) -> Self {
+        let own = [io::stdout().as_fd().try_clone_to_owned(), io::stderr().as_fd().try_clone_to_owned()];
+        let own = own.map(|fd| Some(Arc::new(Mutex::new(File::from(fd.ok()?)))));
+        Self { step, directory, files: BTreeMap::new(), own }
     }
 
-    /// Sets the streams of the process with this position on this worker.
+    /// The input of the process with this rank, on the seat at this position.
+    pub fn source(&self, at: usize, rank: u32) -> Source {
+        match self.step.options.input.as_deref() {
+            None if self.step.options.has_terminal && rank > 0 => Source::Nothing,
+            None | Some("all") => Source::Caller,
+            Some("none") => Source::Nothing,
+            Some(text) => match text.parse::<u32>() {
+                Ok(only) if only == rank => Source::Caller,
+                Ok(_) => Source::Nothing,
+                Err(_) => Source::File(self.path(text, at, rank)),
+            },
+        }
+    }
+
+    /// Its output and its errors.
     ///
     /// # Errors
     /// A file cannot be opened.
-    pub fn prepare(&mut self, command: &mut Command, local: u32) -> io::Result<()> {
-        let rank = self.layout.first + local;
-        command.stdin(match self.options.input.as_deref() {
-            None | Some("all") if self.copies_input => Stdio::piped(),
-            None | Some("all") => Stdio::inherit(),
-            Some("none") => Stdio::null(),
-            // The rank that reads the input.
-            Some(text) if text.parse::<u32>().is_ok() => {
-                if text.parse() == Ok(rank) {
-                    Stdio::inherit()
-                } else {
-                    Stdio::null()
-                }
-            }
-            Some(pattern) => File::open(self.name(pattern, local))?.into(),
-        });
-        let output = self.options.output.clone();
+    pub fn outputs(&mut self, at: usize, rank: u32) -> Result<[Output; 2], String> {
+        let options = self.step.options;
         // Without a file of their own, errors belong to the output.
-        let error = self.options.error.clone().or_else(|| output.clone());
-        command.stdout(self.output(output.as_deref(), local)?);
-        command.stderr(self.output(error.as_deref(), local)?);
-        Ok(())
+        let (output, errors) = (options.output.as_deref(), options.error.as_deref());
+        Ok([self.output(0, output, at, rank)?, self.output(1, errors.or(output), at, rank)?])
     }
 
-    fn output(&mut self, to: Option<&str>, local: u32) -> io::Result<Stdio> {
-        let pattern = match to {
-            None | Some("all") if self.options.labels => return Ok(Stdio::piped()),
-            None | Some("all") => return Ok(Stdio::inherit()),
-            Some("none") => return Ok(Stdio::null()),
-            Some(pattern) => pattern,
+    fn output(&mut self, which: usize, to: Option<&str>, at: usize, rank: u32) -> Result<Output, String> {
+        let (options, tasks) = (self.step.options, self.step.layout.tasks());
+        let file = match to {
+            None | Some("all") => self.own[which].clone(),
+            Some("none") => None,
+            Some(text) => match text.parse::<u32>() {
+                Ok(only) if only < tasks => self.own[which].clone().filter(|_| only == rank),
+                _ => Some(self.open(self.path(text, at, rank))?),
+            },
         };
-        let path = PathBuf::from(self.name(pattern, local));
+        let width = (tasks - 1).to_string().len();
+        let label = if options.labels { format!("{rank:width$}: ") } else { String::new() };
+        let is_buffered = tasks > 1 && !options.is_unbuffered && !options.has_terminal;
+        Ok(Output { file, label, is_buffered, ..Output::default() })
+    }
+
+    fn open(&mut self, path: String) -> Result<Shared, String> {
         if let Some(file) = self.files.get(&path) {
-            return Ok(file.try_clone()?.into());
+            return Ok(file.clone());
         }
-        if !self.options.appends {
-            File::create(&path)?;
-        }
-        let file = File::options().append(true).create(true).open(&path);
-        let file =
-            file.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
-        let own = file.try_clone()?;
-        self.files.insert(path, file);
-        Ok(own.into())
+        let emptied = if self.step.options.appends { Ok(()) } else { File::create(&path).map(drop) };
+        let file = emptied.and_then(|()| File::options().append(true).create(true).open(&path));
+        let file = Arc::new(Mutex::new(file.map_err(|error| format!("cannot write {path}: {error}"))?));
+        self.files.insert(path, file.clone());
+        Ok(file)
     }
 
-    /// A file name with the values of its patterns, as in `log-%j-%4t.txt`.
-    fn name(&self, pattern: &str, local: u32) -> String {
-        let set = |name: &str| self.env.get(name).cloned().unwrap_or_default();
-        let mut name = String::new();
-        let mut rest = pattern;
-        while let Some((before, after)) = rest.split_once('%') {
-            name.push_str(before);
-            let digits = after.find(|c: char| !c.is_ascii_digit()).unwrap_or(after.len());
-            let (width, after) = after.split_at(digits);
-            let Some(letter) = after.chars().next() else {
-                name.push('%');
-                name.push_str(width);
-                return name;
-            };
-            rest = &after[letter.len_utf8()..];
-            let value = match letter {
-                '%' => "%".to_owned(),
-                'j' => set("SLURM_JOB_ID"),
-                'J' => format!("{}.{}", set("SLURM_JOB_ID"), self.step),
-                's' => self.step.to_string(),
-                't' => (self.layout.first + local).to_string(),
-                'n' => self.layout.node.to_string(),
-                'N' => set("MUSTER_WORKER"),
-                'u' => set("USER"),
-                'x' => set("SLURM_JOB_NAME"),
-                'A' => set("SLURM_ARRAY_JOB_ID"),
-                'a' => set("SLURM_ARRAY_TASK_ID"),
-                other => format!("%{width}{other}"),
-            };
-            // Slurm writes numbers with at most ten digits.
-            let width = width.parse::<usize>().unwrap_or(0).min(10);
-            let is_number = value.bytes().all(|byte| byte.is_ascii_digit());
-            name.push_str(&if is_number { format!("{value:0>width$}") } else { value });
-        }
-        name + rest
-    }
-
-    /// Takes over the pipes of a process that has started.
-    pub fn started(&mut self, child: &mut Child, local: u32) {
-        let rank = self.layout.first + local;
-        let width = (self.layout.tasks - 1).to_string().len();
-        if let Some(output) = child.stdout.take() {
-            self.copies.push(copy_lines(output, format!("{rank:width$}: "), io::stdout));
-        }
-        if let Some(errors) = child.stderr.take() {
-            self.copies.push(copy_lines(errors, format!("{rank:width$}: "), io::stderr));
-        }
-        self.inputs.extend(child.stdin.take());
-    }
-
-    /// Begins to copy the input, when all processes have started.
-    pub fn begin(&mut self) {
-        let mut inputs = std::mem::take(&mut self.inputs);
-        // Output files stay open only in the processes.
-        self.files.clear();
-        if !inputs.is_empty() {
-            // The thread ends with `srun`, because the input may never end.
-            std::thread::spawn(move || {
-                let mut block = vec![0; BLOCK];
-                while let Ok(count @ 1..) = io::stdin().lock().read(&mut block) {
-                    // A process that has ended needs no more input.
-                    inputs.retain_mut(|input| input.write_all(&block[..count]).is_ok());
-                }
-            });
-        }
-    }
-
-    /// Waits until the output is copied.
-    pub fn end(self) {
-        for copy in self.copies {
-            let _ = copy.join();
-        }
+    fn path(&self, pattern: &str, at: usize, rank: u32) -> String {
+        let step = self.step;
+        let set = |name: &str| step.env.get(name).cloned();
+        let job = set("SLURM_JOB_ID").unwrap_or_default();
+        let name = filled(pattern, |letter| {
+            Some(match letter {
+                'j' => job.clone(),
+                'J' => format!("{job}.{}", step.number),
+                's' => step.number.to_string(),
+                't' => rank.to_string(),
+                'n' => at.to_string(),
+                'N' => step.nodes.names[step.seats[at].node].clone(),
+                'u' => set("USER").unwrap_or_default(),
+                'x' => set("SLURM_JOB_NAME").unwrap_or_default(),
+                'A' => set("SLURM_ARRAY_JOB_ID").unwrap_or_else(|| job.clone()),
+                // What Slurm writes without an array.
+                'a' => set("SLURM_ARRAY_TASK_ID").unwrap_or_else(|| (u32::MAX - 1).to_string()),
+                _ => return None,
+            })
+        });
+        self.directory.join(name).display().to_string()
     }
 }
 
-/// Copies lines with a label before each.
-fn copy_lines<W: Write>(
-    from: impl Read + Send + 'static,
-    label: String,
-    to: impl Fn() -> W + Send + 'static,
-) -> JoinHandle<()> {
-    std::thread::spawn(move || {
-        let mut from = BufReader::new(from);
-        let mut line = label.clone().into_bytes();
-        while let Ok(1..) = from.read_until(b'\n', &mut line) {
-            if !line.ends_with(b"\n") {
-                line.push(b'\n');
-            }
-            // One call for each line, so that lines of different processes do not mix.
-            let mut to = to();
-            if to.write_all(&line).and_then(|()| to.flush()).is_err() {
-                return;
-            }
-            line.truncate(label.len());
-        }
-    })
+/// A file name with the values of its patterns, as in `log-%j-%4t.txt`.
+fn filled(pattern: &str, value_of: impl Fn(char) -> Option<String>) -> String {
+    let mut name = String::new();
+    let mut rest = pattern;
+    while let Some((before, after)) = rest.split_once('%') {
+        name.push_str(before);
+        let digits = after.find(|c: char| !c.is_ascii_digit()).unwrap_or(after.len());
+        let (width, after) = after.split_at(digits);
+        let Some(letter) = after.chars().next() else { return format!("{name}%{width}") };
+        rest = &after[letter.len_utf8()..];
+        let value = if letter == '%' { Some("%".to_owned()) } else { value_of(letter) };
+        let value = value.unwrap_or_else(|| format!("%{width}{letter}"));
+        // Slurm writes numbers with at most ten digits.
+        let width = width.parse::<usize>().unwrap_or(0).min(10);
+        let is_number = value.bytes().all(|byte| byte.is_ascii_digit());
+        name.push_str(&if is_number { format!("{value:0>width$}") } else { value });
+    }
+    name + rest
 }
 
-/// The GPUs that the script can use, as it selects them.
-pub(super) fn gpus(env: &Env) -> Vec<String> {
-    let listed = env.get("CUDA_VISIBLE_DEVICES").map(String::as_str).unwrap_or_default();
-    let count = number(env, "MUSTER_GPU_COUNT").unwrap_or(0);
-    let all = listed.split(',').map(str::trim).filter(|gpu| !gpu.is_empty());
-    if count == 0 { Vec::new() } else { all.map(str::to_owned).collect() }
+impl Source {
+    /// # Errors
+    /// The file cannot be opened.
+    pub fn open(&self) -> Result<Box<dyn Read + Send>, String> {
+        Ok(match self {
+            Self::Nothing => Box::new(io::empty()),
+            Self::Caller => Box::new(io::stdin()),
+            Self::File(path) => {
+                Box::new(File::open(path).map_err(|error| format!("cannot read {path}: {error}"))?)
+            }
+        })
+    }
+}
+
+/// Gives each process all of the input.
+pub(super) fn copy_input(mut input: impl Read, mut readers: Vec<Reader>) {
+    let mut block = vec![0; BLOCK];
+    while !readers.is_empty() {
+        let count = input.read(&mut block).unwrap_or(0);
+        readers.retain(|Reader { link, credit, process }| {
+            if count > 0 {
+                credit.spend(count);
+            }
+            link.send(&Order::Input(*process), &block[..count]).is_ok() && count > 0
+        });
+    }
 }
 
 #[cfg(test)]
@@ -202,18 +221,30 @@ mod tests {
 
     #[test]
     fn srun_output_file_has_the_name_of_its_pattern() {
-        let env = [("SLURM_JOB_ID", "42"), ("SLURM_JOB_NAME", "sim"), ("SLURM_ARRAY_TASK_ID", "3")];
-        let env: Env = env.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let layout = Layout { tasks: 4, nodes: 2, workers: 2, node: 1, first: 2, here: 2 };
-        let options = StepOptions::default();
-        let streams = Streams::new(&options, layout, &env, 5);
-        for (pattern, name) in [
-            ("log.txt", "log.txt"),
-            ("%x-%j_%4t.out", "sim-42_0003.out"),
-            ("%J/%a-%n%%", "42.5/3-1%"),
-            ("%q%", "%q%"),
-        ] {
-            assert_eq!(streams.name(pattern, 1), name);
+        let value_of = |letter| match letter {
+            'x' => Some("sim".to_owned()),
+            't' => Some("3".to_owned()),
+            _ => None,
+        };
+        for (pattern, name) in [("log.txt", "log.txt"), ("%4x_%4t%%.out", "sim_0003%.out"), ("%q%", "%q%")] {
+            assert_eq!(filled(pattern, value_of), name);
         }
+    }
+
+    #[test]
+    fn srun_writes_whole_lines_with_their_labels() {
+        let top = tempfile::tempdir().unwrap();
+        let file = Arc::new(Mutex::new(File::create(top.path().join("out")).unwrap()));
+        let of = |label: &str| Output {
+            file: Some(file.clone()),
+            label: label.to_owned(),
+            is_buffered: true,
+            ..Output::default()
+        };
+        let mut outputs = [of("0: "), of("1: ")];
+        for (rank, bytes) in [(0, "a"), (1, "x\ny"), (0, "b\nc\n"), (1, ""), (0, "")] {
+            outputs[rank].write(bytes.as_bytes()).unwrap();
+        }
+        assert_eq!(std::fs::read_to_string(top.path().join("out")).unwrap(), "1: x\n0: ab\n0: c\n1: y\n");
     }
 }
