@@ -233,6 +233,16 @@ pub fn compress(hosts: &[&str]) -> String {
 /// The name of a file of a batch script, such as `%x-%4a.out`, with the values of the script's variables.
 #[must_use]
 pub fn file_name(pattern: &str, variable: impl Fn(&str) -> Option<String>) -> String {
+    file_name_with(pattern, variable, |_| None)
+}
+
+/// The same for a process of a step, which has its `own` values for some letters.
+#[must_use]
+pub fn file_name_with(
+    pattern: &str,
+    variable: impl Fn(&str) -> Option<String>,
+    own: impl Fn(char) -> Option<String>,
+) -> String {
     if pattern.contains('\\') {
         return pattern.replace('\\', "");
     }
@@ -241,7 +251,8 @@ pub fn file_name(pattern: &str, variable: impl Fn(&str) -> Option<String>) -> St
         name.push_str(before);
         let (width, after) = after.split_at(after.find(|c: char| !c.is_ascii_digit()).unwrap_or(after.len()));
         let mut chars = after.chars();
-        let value = match chars.next() {
+        let letter = chars.next();
+        let value = letter.and_then(&own).or_else(|| match letter {
             Some('%') => Some("%".to_owned()),
             Some('j' | 'J') => variable(JOB_VARIABLE),
             Some('A') => variable("SLURM_ARRAY_JOB_ID").or_else(|| variable(JOB_VARIABLE)),
@@ -253,7 +264,7 @@ pub fn file_name(pattern: &str, variable: impl Fn(&str) -> Option<String>) -> St
             Some('u') => variable("SLURM_JOB_USER"),
             Some('x') => variable("SLURM_JOB_NAME"),
             _ => None,
-        };
+        });
         rest = if value.is_some() { chars.as_str() } else { after };
         let value = value.unwrap_or_else(|| format!("%{width}"));
         // Slurm writes numbers with at most ten digits.

@@ -1,6 +1,7 @@
 //! Gives the task of a job for Slurm its `srun`: a program in a directory of the attempt, which is the first one in
 //! its PATH. It calls this program, which is elsewhere in containers.
 
+use muster_core::model::batch::BATCH_VARIABLE;
 use muster_core::model::slurm::JOB_VARIABLE;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
@@ -13,6 +14,8 @@ pub const DIR: &str = "slurm";
 pub const VERB: &str = "slurm-step";
 /// Its first argument if it is `sbcast`.
 pub(super) const BROADCAST: &str = "sbcast";
+/// The file that exists on the further workers of a job whose command runs on each of them.
+pub(super) const REPEATED: &str = "repeated";
 /// The file with the workers of a gang.
 const GANG: &str = "gang";
 /// The file that counts the steps and has the locks of parallel ones.
@@ -82,6 +85,9 @@ pub fn place(
     if let Some(Gang { addresses, rank }) = gang {
         std::fs::write(dir.join(GANG), format!("{rank}\n{}\n", addresses.join("\n")))?;
         std::fs::set_permissions(dir.join(GANG), std::fs::Permissions::from_mode(0o644))?;
+    }
+    if gang.is_some_and(|gang| gang.rank > 0) && !env.iter().any(|(name, _)| name == BATCH_VARIABLE) {
+        std::fs::write(dir.join(REPEATED), "")?;
     }
     // The task can have another user. Only this user can enter the directory of the attempt.
     for (path, mode) in [(&dir, 0o755), (&program, 0o755), (&copier, 0o755), (&steps, 0o666)] {

@@ -3,7 +3,7 @@
 use super::layout::Layout;
 use super::mpi::{self, Start};
 use super::nodes::{Guest, Nodes};
-use super::place::BROADCAST;
+use super::place::{BROADCAST, REPEATED};
 use super::pmi::{Pmi, SOCKET_VARIABLE};
 use super::processes::{Event, Part, Processes, take_signals};
 use super::slots::{Amount, Seat, Slots, overlapping};
@@ -77,6 +77,10 @@ fn start(dir: &Path, words: &[String], env: &Env) -> Result<u8, Stop> {
     if options.has_terminal && !std::io::stdin().is_terminal() {
         say("warning: the input is no terminal, so --pty has no effect");
         options.has_terminal = false;
+    }
+    if dir.join(REPEATED).exists() && !env.contains_key(STEP_VARIABLE) {
+        let hint = "submit a script with `muster submit --compat slurm`, which runs it once";
+        return Err(format!("each worker of this task would start the whole step\nhint: {hint}").into());
     }
     let nodes = Nodes::of(dir, env);
     let layout = Layout::of(&options, &nodes, env)?;

@@ -3,6 +3,7 @@
 use super::variables::Step;
 use crate::guest::protocol::{BLOCK, Order};
 use crate::guest::{Credit, Link};
+use muster_core::model::slurm::{JOB_VARIABLE, file_name_with};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -146,45 +147,16 @@ impl<'a> Streams<'a> {
     fn path(&self, pattern: &str, at: usize, rank: u32) -> String {
         let step = self.step;
         let set = |name: &str| step.env.get(name).cloned();
-        let job = set("SLURM_JOB_ID").unwrap_or_default();
-        let name = filled(pattern, |letter| {
-            Some(match letter {
-                'j' => job.clone(),
-                'J' => format!("{job}.{}", step.number),
-                's' => step.number.to_string(),
-                't' => rank.to_string(),
-                'n' => at.to_string(),
-                'N' => step.nodes.names[step.seats[at].node].clone(),
-                'u' => set("USER").unwrap_or_default(),
-                'x' => set("SLURM_JOB_NAME").unwrap_or_default(),
-                'A' => set("SLURM_ARRAY_JOB_ID").unwrap_or_else(|| job.clone()),
-                // What Slurm writes without an array.
-                'a' => set("SLURM_ARRAY_TASK_ID").unwrap_or_else(|| (u32::MAX - 1).to_string()),
-                _ => return None,
-            })
+        let name = file_name_with(pattern, set, |letter| match letter {
+            'J' => Some(format!("{}.{}", set(JOB_VARIABLE)?, step.number)),
+            's' => Some(step.number.to_string()),
+            't' => Some(rank.to_string()),
+            'n' => Some(at.to_string()),
+            'N' => Some(step.nodes.names[step.seats[at].node].clone()),
+            _ => None,
         });
         self.directory.join(name).display().to_string()
     }
-}
-
-/// A file name with the values of its patterns, as in `log-%j-%4t.txt`.
-fn filled(pattern: &str, value_of: impl Fn(char) -> Option<String>) -> String {
-    let mut name = String::new();
-    let mut rest = pattern;
-    while let Some((before, after)) = rest.split_once('%') {
-        name.push_str(before);
-        let digits = after.find(|c: char| !c.is_ascii_digit()).unwrap_or(after.len());
-        let (width, after) = after.split_at(digits);
-        let Some(letter) = after.chars().next() else { return format!("{name}%{width}") };
-        rest = &after[letter.len_utf8()..];
-        let value = if letter == '%' { Some("%".to_owned()) } else { value_of(letter) };
-        let value = value.unwrap_or_else(|| format!("%{width}{letter}"));
-        // Slurm writes numbers with at most ten digits.
-        let width = width.parse::<usize>().unwrap_or(0).min(10);
-        let is_number = value.bytes().all(|byte| byte.is_ascii_digit());
-        name.push_str(&if is_number { format!("{value:0>width$}") } else { value });
-    }
-    name + rest
 }
 
 impl Source {
@@ -218,18 +190,6 @@ pub(super) fn copy_input(mut input: impl Read, mut readers: Vec<Reader>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn srun_output_file_has_the_name_of_its_pattern() {
-        let value_of = |letter| match letter {
-            'x' => Some("sim".to_owned()),
-            't' => Some("3".to_owned()),
-            _ => None,
-        };
-        for (pattern, name) in [("log.txt", "log.txt"), ("%4x_%4t%%.out", "sim_0003%.out"), ("%q%", "%q%")] {
-            assert_eq!(filled(pattern, value_of), name);
-        }
-    }
 
     #[test]
     fn srun_writes_whole_lines_with_their_labels() {

@@ -7,7 +7,7 @@ use super::slots::Seat;
 use super::{Env, STEP_VARIABLE, number};
 use crate::guest::protocol::{Place, Process, Run, Variables};
 use muster_core::job_file::srun::{CpuBind, StepOptions};
-use muster_core::model::slurm::TASKS_VARIABLE;
+use muster_core::model::slurm::{TASKS_VARIABLE, compress};
 
 const GPUS: &str = "CUDA_VISIBLE_DEVICES";
 /// Variables that describe a worker, besides those of Muster.
@@ -58,7 +58,7 @@ impl Step<'_> {
 
     /// The names of the workers of the step.
     pub fn names(&self) -> String {
-        self.seats.iter().map(|seat| self.nodes.names[seat.node].as_str()).collect::<Vec<_>>().join(",")
+        compress(&self.seats.iter().map(|seat| self.nodes.names[seat.node].as_str()).collect::<Vec<_>>())
     }
 
     /// The processes on the seat at this position. `directory`: that of the caller.
