@@ -1,0 +1,119 @@
+"""The scripts of the comparison with Slurm: the text of their `#SBATCH` line, and their commands.
+
+Each script also prints the variables in VARIABLES and its directory. `$A` in a line stands for
+the ID of a job that succeeded, and `$B` for one that failed.
+"""
+
+VARIABLES = """JOB_NAME JOB_NUM_NODES NNODES NTASKS NPROCS NTASKS_PER_NODE TASKS_PER_NODE CPUS_PER_TASK
+CPUS_ON_NODE JOB_CPUS_PER_NODE MEM_PER_NODE MEM_PER_CPU MEM_PER_GPU GPUS GPUS_PER_NODE GPUS_PER_TASK
+GPUS_ON_NODE CPUS_PER_GPU NTASKS_PER_GPU ARRAY_TASK_ID ARRAY_TASK_COUNT ARRAY_TASK_MIN ARRAY_TASK_MAX
+ARRAY_TASK_STEP NODEID PROCID LOCALID GTIDS JOB_ACCOUNT JOB_USER JOB_UID JOB_GID
+SUBMIT_DIR SUBMIT_HOST RESTART_COUNT EXPORT_ENV""".split()
+
+NODES = "echo $SLURM_JOB_NODELIST $SLURM_NODELIST $SLURMD_NODENAME"
+SHELL = 'echo "$UNIT" "$OTHER"'
+BOTH = "echo out; echo err >&2"
+RANKS = "sh -c 'echo $SLURM_PROCID $SLURM_LOCALID $SLURM_NODEID $SLURM_NTASKS' | sort"
+
+CASES: dict[str, list[tuple[str, str]]] = {
+    "script": [
+        ("-Q", 'echo "$#" "$1" "$2"'),
+        ("-Q", "cat beside.txt; echo 0.97 > result.txt"),
+        ("-Q", "exit 3"),
+        ("-Q", "cat; echo no input"),
+        ("-J 'My run.1'", ""),
+        ("-Q", "#SBATCH -c 2"),
+        ("-D sub", "echo x > made"),
+        ("--comment=x --hint=nomultithread --nice", ""),
+        ("--requeue -t 5", ""),
+        ("--no-requeue -t 1-0", ""),
+    ],
+    "tasks and CPUs": [
+        ("-n 1", ""),
+        ("-n 3", ""),
+        ("-c 2", ""),
+        ("-n 2 -c 2", ""),
+        ("-N 2", NODES),
+        ("-N 1-1", ""),
+        ("-N 2 -n 4", ""),
+        ("-N 2 -n 5", ""),
+        ("-N 2 -n 1", ""),
+        ("-N 2 -c 3", ""),
+        ("-N 2 --ntasks-per-node=3", ""),
+        ("-n 4 --ntasks-per-node=2", ""),
+        ("--ntasks-per-node=2 -c 2", ""),
+        ("-n 8", ""),
+        ("-n 6", ""),
+        ("--mincpus=3", ""),
+        ("--exclusive", ""),
+        ("--exclusive -N 2 -n 2", ""),
+    ],
+    "memory": [
+        ("--mem=200", ""),
+        ("--mem=1G -N 2", ""),
+        ("--mem-per-cpu=100 -c 2", ""),
+        ("-n 2 --mem-per-cpu=1G", ""),
+        ("--mem=0", ""),
+        ("--mem=1G --mem-per-cpu=1G", ""),
+    ],
+    "GPUs": [
+        ("--gres=gpu:2", ""),
+        ("--gpus=2", ""),
+        ("--gpus-per-node=1 -N 2", ""),
+        ("-N 2 --gpus=8", ""),
+        ("-n 2 --gpus-per-task=1", ""),
+        ("--gpus=2 --cpus-per-gpu=2", ""),
+        ("--gpus=1 --mem-per-gpu=300M", ""),
+        ("--gpus=2 --ntasks-per-gpu=2", ""),
+        ("--gres=gpu:1 --exclusive", ""),
+    ],
+    "placement": [
+        ("-w w2", NODES),
+        ("-x w1", NODES),
+        ("-w w[1-2]", NODES),
+        ("-C h100", ""),
+        ("-C 'a100|h100'", ""),
+        ("-A lab -p main", "echo $SLURM_JOB_PARTITION"),
+    ],
+    "files": [
+        ("-Q", BOTH),
+        ("-o o.txt -e e.txt", BOTH),
+        ("-e e.txt", BOTH),
+        ("-o %x-%u-%N-%n-%t-%%.log -w w1", BOTH),
+        ("-o %j.%A.%s.log", BOTH),
+        ("-o %J.%a.log", BOTH),
+        ("-o beside.txt --open-mode=append", BOTH),
+        ("-o beside.txt", BOTH),
+        ("-o /dev/null", BOTH),
+        ("-i beside.txt", "cat"),
+    ],
+    "arrays": [
+        ("-a 0-2", ""),
+        ("-a 1-7:3%1 -o %4a.out", ""),
+        ("-a 2,5,6", ""),
+        ("-a 1-2", "mkdir -p ids; mkdir ids/$SLURM_JOB_ID && echo own ID"),
+    ],
+    "environment": [
+        ("--export=ALL", SHELL),
+        ("--export=NONE", SHELL),
+        ("--export=UNIT", SHELL),
+        ("--export=ALL,OTHER=2", SHELL),
+        ("--export=OTHER=3", SHELL),
+    ],
+    "time": [
+        ("-d afterok:$A", ""),
+        ("-d afternotok:$B", ""),
+        ("-d afterany:$A:$B", ""),
+        ("-d afterok:$B?after:$A", ""),
+        ("-d singleton", ""),
+        ("-d afterok:999999", ""),
+        ("--begin=now+1", ""),
+        ("-t 1 --signal=B:USR1@58", "trap 'echo saved; exit 0' USR1; sleep 100 & wait"),
+    ],
+    "srun": [
+        ("-n 3", f"srun {RANKS}"),
+        ("-N 2 -n 4", f"srun {RANKS}"),
+        ("-N 2", "srun -N 1 -n 1 -w w2 printenv SLURMD_NODENAME"),
+        ("-n 2", "srun sh -c 'exit $((SLURM_PROCID + 3))' 2>/dev/null"),
+    ],
+}
