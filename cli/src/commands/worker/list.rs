@@ -7,6 +7,7 @@ use crate::client::pages::List;
 use crate::client::view;
 use crate::commands::cluster::status::heard;
 use crate::failure::Done;
+use crate::output::screen::Screen;
 use crate::output::{OutputArgs, names, table::Table, time};
 use muster_core::api_types::{BreakerDoc, GpuDoc, NoticeDoc, WorkerDoc, WorkersDoc, parse_rfc3339};
 use muster_core::scheduler::Silence;
@@ -56,11 +57,23 @@ impl Listed {
 }
 
 fn text(workers: &[WorkerDoc], now_ms: i64) -> String {
-    let mut text = format!("{}{}", table(workers), pauses(workers));
+    let free = if Screen::stdout().width.is_some() { free_line(workers) } else { String::new() };
+    let mut text = format!("{}{free}{}", table(workers), pauses(workers));
     for (at, line) in Warnings::of(workers, now_ms).lines().enumerate() {
         let _ = writeln!(text, "{}{line}", if at == 0 { "\n" } else { "" });
     }
     text
+}
+
+/// How many GPUs can get a task now. Empty without GPUs.
+fn free_line(workers: &[WorkerDoc]) -> String {
+    let ready =
+        workers.iter().filter(|worker| shown_state(worker) == "ready").flat_map(|worker| &worker.gpus);
+    let free = ready.filter(|gpu| gpu.held_by.is_none() && gpu.health == "healthy").count();
+    match workers.iter().map(|worker| worker.gpus.len()).sum::<usize>() {
+        0 => String::new(),
+        all => format!("{free} of {all} GPUs are free; the columns show used/total\n"),
+    }
 }
 
 fn table(workers: &[WorkerDoc]) -> String {
