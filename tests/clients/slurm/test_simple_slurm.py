@@ -18,7 +18,7 @@ class SimpleSlurm(WithSlurm):
             output=f"{Slurm.JOB_ARRAY_MASTER_ID}_{Slurm.JOB_ARRAY_ID}.out",
             time=datetime.timedelta(minutes=5),
         )
-        job = array.sbatch("echo $(cat input)", Slurm.SLURM_ARRAY_TASK_ID, verbose=False, job_file="job.sh", convert=False)
+        job = array.sbatch("echo $(cat input)", Slurm.SLURM_ARRAY_TASK_ID, verbose=False)
         self.becomes(f"sacct -nPX -j {job} -o State", "COMPLETED\nCOMPLETED")
         self.assertEqual((self.dir / f"{job}_4.out").read_text(), "data 4\n")
 

@@ -18,7 +18,7 @@ def rank() -> tuple[int, int]:
     return own.global_rank, len(own.hostnames)
 
 
-class Training(submitit.helpers.Checkpointable):  # type: ignore[misc]
+class Training(submitit.helpers.Checkpointable):
     """Runs until it is interrupted. After that, it returns what it has saved."""
 
     def __init__(self) -> None:
@@ -56,6 +56,7 @@ class Submitit(WithSlurm):
         job = self.executor().submit(Training(), self.dir / "started")
         until("the start", (self.dir / "started").exists)
         until("the state", lambda: job.get_info(mode="force").get("State") == "RUNNING")
+        assert isinstance(job, submitit.SlurmJob)
         job._interrupt(timeout=True)
         self.assertEqual(job.result(), 2)
         self.becomes(f"sacct -nPX -j {job.job_id} -o State,Restarts", "COMPLETED|1")
