@@ -1,5 +1,5 @@
-//! Changes from a page. A button leads to a confirmation that names the effect, and its form makes the change.
-//! The form has the proof of the session, and a request ID, so that sending it twice has one effect.
+//! Changes from a page. A button leads to a confirmation that names the effect, and its form makes the
+//! change. The form has the proof of the session, and a request ID, so that sending it twice has one effect.
 
 use super::frame;
 use super::parts::{job_link, state};
@@ -75,30 +75,33 @@ impl Action {
     pub fn button(self, visit: &Visit, id: &str) -> Markup {
         let (name, label, _) = self.row();
         let back = visit.with(&[]);
-        html! { a.button href=(link(&format!("actions/{name}"), &[("id", id), ("back", back.as_str())])) { (label) } }
+        html! {
+            a.button href=(link(&format!("actions/{name}"),
+                &[("id", id), ("back", back.as_str())])) { (label) }
+        }
     }
 
     fn effect(self) -> &'static str {
         match self {
             Self::Job(Verb::Cancel) => {
-                "Running attempts are stopped, and waiting tasks never start. Work since the last checkpoint is \
-                lost. Tasks that have ended keep their results."
+                "Running attempts are stopped, and waiting tasks never start. Work since the last checkpoint \
+                is lost. Tasks that have ended keep their results."
             }
             Self::Job(Verb::Hold) => {
                 "No further task starts until you release it. Running attempts continue."
             }
             Self::Job(Verb::Release) => "Held tasks return to the queue and can start.",
             Self::Job(Verb::Rerun) => {
-                "Failed, skipped and cancelled tasks run again, and so do the tasks that depend on them. Other \
-                tasks that succeeded keep their results."
+                "Failed, skipped and cancelled tasks run again, and so do the tasks that depend on them. \
+                Other tasks that succeeded keep their results."
             }
             Self::Priority => {
-                "Waiting tasks with a higher priority start first. If the queue allows preemption, they can evict \
-                running tasks with a lower one."
+                "Waiting tasks with a higher priority start first. If the queue allows preemption, they can \
+                evict running tasks with a lower one."
             }
             Self::Drain => {
-                "The worker gets no new tasks. Running attempts continue. With a deadline, those that still run \
-                then are evicted and wait for another worker."
+                "The worker gets no new tasks. Running attempts continue. With a deadline, those that still \
+                run then are evicted and wait for another worker."
             }
             Self::Undrain => "The worker takes tasks again.",
             Self::Approve => "The job continues with this task. Your name and your comment are recorded.",
@@ -212,7 +215,8 @@ async fn confirmation(visit: &Visit, action: Action) -> Result<(String, Markup),
             (facts)
             @if action == Action::Priority {
                 label for="priority" { "Priority, from 0 to 100" }
-                input id="priority" type="number" name="priority" min="0" max="100" value=[jobs.first().map(|job| job.priority)] required;
+                input id="priority" type="number" name="priority" min="0" max="100"
+                    value=[jobs.first().map(|job| job.priority)] required;
             }
             @if action == Action::Drain {
                 label for="deadline" { "Deadline, such as 10m. Empty for none." }
@@ -296,7 +300,9 @@ pub async fn perform(Extension(visit): Extension<Visit>, request: Request) -> Re
             let content = html! {
                 div.dialog {
                     h1 { (title) }
-                    ul.rows { @for (id, reason) in &failed { li { strong { "Job " (id) } span.sub { (reason) } } } }
+                    ul.rows {
+                        @for (id, reason) in &failed { li { strong { "Job " (id) } span.sub { (reason) } } }
+                    }
                     p { a.button href={ "." (back(&fields)) } { "Continue" } }
                 }
             };

@@ -33,7 +33,9 @@ fn document(status: StatusCode, prefix: &str, title: &str, body: &Markup) -> Res
 }
 
 fn brand() -> Markup {
-    html! { a.brand href="./" { img src=(assets::address("icon.svg")) alt="" width="20" height="20"; "Muster" } }
+    html! {
+        a.brand href="./" { img src=(assets::address("icon.svg")) alt="" width="20" height="20"; "Muster" }
+    }
 }
 
 /// A page for a browser that is not signed in.
@@ -49,7 +51,8 @@ fn signed_in(visit: &Visit, status: StatusCode, title: &str, content: &Markup, i
             (brand())
             nav aria-label="Pages" {
                 @for (name, paths) in SECTIONS {
-                    a href={ "./" (paths[0]) } aria-current=[paths.contains(&first).then_some("page")] { (name) }
+                    a href={ "./" (paths[0]) }
+                        aria-current=[paths.contains(&first).then_some("page")] { (name) }
                 }
             }
             div.session {

@@ -1,6 +1,6 @@
-//! Updates of open pages, as server-sent events with the new content. Pages with the same address and the same
-//! roles share one rendering. The more all open pages cost, the less often they are rendered, so that they take
-//! a fixed part of one core.
+//! Updates of open pages, as server-sent events with the new content. Pages with the same address and the
+//! same roles share one rendering. The more all open pages cost, the less often they are rendered, so that
+//! they take a fixed part of one core.
 
 use super::frame;
 use super::pages::{self, Pace, Render};

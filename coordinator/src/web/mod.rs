@@ -89,7 +89,7 @@ async fn protect(request: Request, next: Next) -> Response {
     response
 }
 
-/// Admits a request as a REST call: a form as the call that it makes, and a page as one that any user may make.
+/// Admits a form as the REST call that it makes, and a page as one that any user may make.
 async fn admit(State(service): State<Service>, mut request: Request, next: Next) -> Response {
     let guard = &service.guard;
     let is_change = request.method() == Method::POST;

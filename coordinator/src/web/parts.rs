@@ -42,7 +42,9 @@ pub fn job_link(id: u64, name: &str) -> Markup {
 }
 
 pub fn worker_link(name: &str) -> Markup {
-    html! { @if name.ends_with("(removed)") { (name) } @else { a href={ "workers/" (segment(name)) } { (name) } } }
+    html! {
+        @if name.ends_with("(removed)") { (name) } @else { a href={ "workers/" (segment(name)) } { (name) } }
+    }
 }
 
 pub fn task_address(job: u64, task: &str, index: Option<u32>) -> String {
@@ -84,7 +86,9 @@ pub fn table(name: &str, headings: &[&str], rows: Markup) -> Markup {
         div.scroll role="group" aria-label=(name) tabindex="0" {
             table {
                 thead { tr { @for heading in headings {
-                    th class=[heading.starts_with('>').then_some("num")] scope="col" { (heading.trim_start_matches('>')) }
+                    th class=[heading.starts_with('>').then_some("num")] scope="col" {
+                        (heading.trim_start_matches('>'))
+                    }
                 } } }
                 tbody { (rows) }
             }
@@ -99,7 +103,11 @@ pub fn empty(text: &str) -> Markup {
 /// A large number with its name and a remark.
 pub fn tile(name: &str, value: &str, remark: &str, address: Option<&str>) -> Markup {
     let content = html! { span.name { (name) } " " strong { (value) } " " span.sub { (remark) } };
-    html! { @if let Some(address) = address { a.tile href=(address) { (content) } } @else { div.tile { (content) } } }
+    html! {
+        @if let Some(address) = address {
+            a.tile href=(address) { (content) }
+        } @else { div.tile { (content) } }
+    }
 }
 
 /// Links that set one field of the page. Each option has a value and a label. Lists begin again.

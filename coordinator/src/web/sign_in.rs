@@ -43,13 +43,18 @@ impl Browser {
                 h1 { "Sign in" }
                 @if let Some(fault) = fault { p.callout.bad role="alert" { (fault) } }
                 @for name in service.providers.names() {
-                    p { a.button.primary href=(link("v1/login", &[("provider", name), ("to", back.as_str())])) { "Sign in with " (name) } }
+                    p {
+                        a.button.primary href=(link("v1/login",
+                            &[("provider", name), ("to", back.as_str())])) { "Sign in with " (name) }
+                    }
                 }
                 p { "This command prints a link that signs you in:" }
                 pre { "muster dashboard" }
                 form.stack method="post" action="sign-in" {
                     input type="hidden" name="to" value=(to);
-                    label for="token" { "Or enter a token. " code { "muster context show --token" } " prints yours." }
+                    label for="token" {
+                        "Or enter a token. " code { "muster context show --token" } " prints yours."
+                    }
                     input id="token" type="password" name="token" autocomplete="off" required;
                     div { button.primary { "Sign in" } }
                 }

@@ -1,5 +1,5 @@
-//! Small line charts. The lines stretch with their box, and the labels are text beside them, so that both stay
-//! sharp and readable at every width.
+//! Small line charts. The lines stretch with their box, and the labels are text beside them, so that both
+//! stay sharp and readable at every width.
 
 use maud::{Markup, html};
 

@@ -1,5 +1,5 @@
-//! The positions of the nodes and edges of a graph, from left to right. The library orders each column so that
-//! few edges cross. An edge over several columns gets a point in each, so it passes between the nodes.
+//! The positions of the nodes and edges of a graph, from left to right. The library orders each column so
+//! that few edges cross. An edge over several columns gets a point in each, so it passes between the nodes.
 
 use parking_lot::Mutex;
 use rust_sugiyama::configure::Config;

@@ -1,5 +1,5 @@
-//! Charts as SVG. They have classes and no colours or styles of their own, so the style sheet themes them. Each
-//! chart has its values as text too.
+//! Charts as SVG. They have classes and no colours or styles of their own, so the style sheet themes them.
+//! Each chart has its values as text too.
 
 pub mod bars;
 pub mod curves;

@@ -65,8 +65,12 @@ fn row(attempts: &[AttemptDoc], mut ready: i64, (begin, end): (i64, i64), now: i
                 @for phase in phases {
                     @let least = if phase.name == "running" { RUN_MIN } else { 0.0 };
                     @let width = (part(phase.end) - part(phase.begin)).max(least);
-                    rect class=(phase.class) x=(percent(part(phase.begin).min(1.0 - width))) width=(percent(width)) height="100%" {
-                        title { "Attempt " (attempt.number) " on " (attempt.worker) ": " (phase.name) " for " (words::duration(phase.end - phase.begin)) }
+                    rect class=(phase.class) x=(percent(part(phase.begin).min(1.0 - width)))
+                        width=(percent(width)) height="100%" {
+                        title {
+                            "Attempt " (attempt.number) " on " (attempt.worker) ": " (phase.name) " for "
+                            (words::duration(phase.end - phase.begin))
+                        }
                     }
                 }
             }
@@ -105,7 +109,9 @@ pub fn draw(job: &JobDoc, now: i64) -> Option<Markup> {
         div.timeline {
             @for (_, task, attempts) in &rows {
                 @let index = attempts[0].index;
-                a href=(task_address(job.id, &task.name, index)) { (task.name) @if let Some(index) = index { "[" (index) "]" } }
+                a href=(task_address(job.id, &task.name, index)) {
+                    (task.name) @if let Some(index) = index { "[" (index) "]" }
+                }
                 (row(attempts, ready_at(job, task, submitted), (submitted, end), now))
             }
             span {}
@@ -116,7 +122,11 @@ pub fn draw(job: &JobDoc, now: i64) -> Option<Markup> {
             }
         }
         (bars::legend(&colours))
-        @if is_cut { p.muted { "At most " (ROWS_MAX) " rows are shown: failures, retries and running attempts before others." } }
+        @if is_cut {
+            p.muted {
+                "At most " (ROWS_MAX) " rows are shown: failures, retries and running attempts before others."
+            }
+        }
     })
 }
 

@@ -110,7 +110,9 @@ fn lineage(doc: &LineageDoc) -> Markup {
         @if let Some(picture) = graph::draw("Graph of the lineage", &nodes, edges) { (picture) } @else {
             ul.rows { @for (node, found) in nodes.iter().zip(&doc.nodes) {
                 li.spread {
-                    @if let Some(address) = &node.address { a href=(address) { (node.name) } } @else { (node.name) }
+                    @if let Some(address) = &node.address {
+                        a href=(address) { (node.name) }
+                    } @else { (node.name) }
                     span.muted {
                         (node.remark)
                         @if found.depth < 0 { ", upstream" } @else if found.depth > 0 { ", downstream" }
@@ -161,7 +163,10 @@ pub async fn one(visit: Visit) -> Result<Page, Problem> {
     let body = html! {
         div.title {
             div {
-                p.muted { @if artifact.is_some() { "Artifact" } @else { "Lineage" } " in namespace " (related.namespace) }
+                p.muted {
+                    @if artifact.is_some() { "Artifact" } @else { "Lineage" } " in namespace "
+                    (related.namespace)
+                }
                 h1 {
                     (related.root)
                     @if let Some(artifact) = &artifact {
@@ -170,7 +175,9 @@ pub async fn one(visit: Visit) -> Result<Page, Problem> {
                     }
                 }
             }
-            @if let Some(artifact) = &artifact { a.button href={ "." (artifact.url) } download { "Download" } }
+            @if let Some(artifact) = &artifact {
+                a.button href={ "." (artifact.url) } download { "Download" }
+            }
         }
         (card("Lineage", lineage(&related)))
         div.columns id="more" {

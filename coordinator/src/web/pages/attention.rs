@@ -67,13 +67,23 @@ impl Findings {
         self.faults.extend(faults.into_iter().flatten().map(named));
         for (number, gpu) in worker.gpus.iter().enumerate().filter(|(_, gpu)| gpu.health != "healthy") {
             let reason = gpu.reason.as_deref().unwrap_or("its driver does not answer");
-            self.faults.push(html! { "GPU " (number) " of " (worker_link(&worker.name)) " is out of service: " (reason) "." });
+            self.faults.push(html! {
+                "GPU " (number) " of " (worker_link(&worker.name)) " is out of service: " (reason) "."
+            });
         }
         let warnings = [
-            worker.notice.as_ref().map(|notice| html! {
-                "has a preemption notice" @if let Some(deadline) = &notice.deadline { " for " (time(deadline)) }
+            worker.notice.as_ref().map(|notice| {
+                html! {
+                    "has a preemption notice" @if let Some(deadline) = &notice.deadline {
+                        " for " (time(deadline))
+                    }
+                }
             }),
-            worker.drain_reason.as_ref().filter(|_| worker.state == "draining").map(|reason| html! { "is draining: " (reason) }),
+            worker.drain_reason.as_ref().filter(|_| worker.state == "draining").map(|reason| {
+                html! {
+                    "is draining: " (reason)
+                }
+            }),
             worker.certificate_ends_soon.then(|| html! { "has a certificate that ends soon" }),
         ];
         self.warnings.extend(warnings.into_iter().flatten().map(named));
@@ -88,7 +98,8 @@ impl Findings {
     pub fn of_objectives(&mut self, objectives: &[SloDoc]) {
         for slo in objectives.iter().filter(|slo| slo.state == "breached") {
             self.faults.push(html! {
-                "The " (slo.scope) " " (slo.name) " misses its " a href="queues#service-levels" { "service level" }
+                "The " (slo.scope) " " (slo.name) " misses its "
+                a href="queues#service-levels" { "service level" }
                 " (" (slo.goal) "): " (slo.detail) "."
             });
         }
@@ -107,7 +118,8 @@ impl Findings {
         for budget in budgets.iter().filter(|budget| budget.spent_usd >= 0.8 * budget.usd) {
             let list = if budget.spent_usd >= budget.usd { &mut self.faults } else { &mut self.warnings };
             list.push(html! {
-                a href="cost#budgets" { (budget.scope) } " has spent " (usd(budget.spent_usd)) " of its budget of " (usd(budget.usd)) "."
+                a href="cost#budgets" { (budget.scope) } " has spent " (usd(budget.spent_usd))
+                    " of its budget of " (usd(budget.usd)) "."
             });
         }
     }

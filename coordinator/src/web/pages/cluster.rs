@@ -58,14 +58,20 @@ fn list(
 fn members(cluster: &ClusterDoc) -> Markup {
     html! {
         ul.rows { @for member in &cluster.members {
-            li.spread { span { "Member " (member.id) " " span.muted { (member.address) } } (state(&member.role)) }
+            li.spread {
+                span { "Member " (member.id) " " span.muted { (member.address) } } (state(&member.role))
+            }
         } }
         p.muted { "Term " (cluster.term) ", version " (cluster.version) "." }
     }
 }
 
 fn events(doc: &EventsDoc) -> Markup {
-    html! { ul.events { @for event in doc.events.iter().rev() { li { (time(&event.time)) span { (event.text) } } } } }
+    html! {
+        ul.events {
+            @for event in doc.events.iter().rev() { li { (time(&event.time)) span { (event.text) } } }
+        }
+    }
 }
 
 pub async fn page(visit: Visit) -> Result<Page, Problem> {
@@ -102,7 +108,11 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     findings.of_budgets(&budgets.budgets);
     let gpus = Tally::of(&workers.workers);
     let ready = workers.workers.iter().filter(|worker| worker.state == "ready").count();
-    let reason = |job: &JobSummary| html! { @if let Some(reason) = &job.reason { span.sub { (words::shortened(reason, 300)) } } };
+    let reason = |job: &JobSummary| {
+        html! {
+            @if let Some(reason) = &job.reason { span.sub { (words::shortened(reason, 300)) } }
+        }
+    };
     let progress = |job: &JobSummary| bars::progress(&job.tasks);
     let estimate = |job: &JobSummary| {
         let found = explained.iter().find(|doc| doc.id == job.id.to_string());
@@ -120,10 +130,14 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         div.tiles id="tiles" {
             (tile("Running", &number(total(&running)), "jobs", Some("jobs?state=running")))
             (tile("Waiting", &number(total(&waiting)), "jobs", Some("jobs?state=waiting")))
-            (tile("Failed", &number(total(&failed)), "jobs of the last 7 days", Some("jobs?state=failed&since=7d")))
-            (tile("Free GPUs", &number(gpus.count(GpuState::Free)), &format!("of {}; {} allocated", number(gpus.total()), number(gpus.allocated())), Some("gpus")))
+            (tile("Failed", &number(total(&failed)), "jobs of the last 7 days",
+                Some("jobs?state=failed&since=7d")))
+            (tile("Free GPUs", &number(gpus.count(GpuState::Free)),
+                &format!("of {}; {} allocated", number(gpus.total()), number(gpus.allocated())),
+                Some("gpus")))
             @if let Some(cost) = &cost {
-                (tile("Cost this month", &words::usd(cost.total.usd.total), &format!("{} GPU-hours", words::hours(cost.total.gpu_seconds.total)), Some("cost")))
+                (tile("Cost this month", &words::usd(cost.total.usd.total),
+                    &format!("{} GPU-hours", words::hours(cost.total.gpu_seconds.total)), Some("cost")))
             }
         }
         @if !findings.is_empty() { (card("Needs attention", findings.list(FINDINGS_MAX))) }
@@ -131,7 +145,8 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         div.columns id="jobs" {
             (list("Running", "jobs?state=running", &running, "No job runs.", progress))
             (list("Waiting", "jobs?state=waiting", &waiting, "No job waits.", estimate))
-            (list("Failed", "jobs?state=failed&since=7d", &failed, "No job of the last 7 days failed.", reason))
+            (list("Failed", "jobs?state=failed&since=7d", &failed, "No job of the last 7 days failed.",
+                reason))
         }
         div.columns id="more" {
             (card("Members", members(&cluster)))

@@ -34,7 +34,8 @@ fn rows(doc: &CostDoc) -> Markup {
         @for row in &doc.rows {
             tr {
                 td {
-                    @if let (Ok(id), Some(name)) = (row.key.parse::<u64>(), &row.name) { (job_link(id, name)) }
+                    @if let (Ok(id), Some(name)) =
+                        (row.key.parse::<u64>(), &row.name) { (job_link(id, name)) }
                     @else if row.key.is_empty() { span.muted { "no owner" } } @else { (row.key) }
                 }
                 td.num { strong { (usd(row.usd.total)) } }
@@ -57,11 +58,16 @@ fn budgets(all: &[BudgetDoc]) -> Markup {
         @if all.is_empty() { (empty("There is no budget. Set one with: muster budget set")) } @else {
             ul.rows { @for budget in all.iter().take(LISTED) {
                 @let text = format!("{} of {}", usd(budget.spent_usd), usd(budget.usd));
-                @let class = if budget.spent_usd >= budget.usd { "bad" } else if budget.spent_usd >= 0.8 * budget.usd { "warn" } else { "good" };
+                @let class = if budget.spent_usd >= budget.usd { "bad" } else if budget.spent_usd >=
+                    0.8 * budget.usd { "warn" } else { "good" };
                 li {
                     div.spread { span { (budget.scope) } strong { (text) } }
-                    (bars::bar(&text, &[(class, budget.spent_usd), ("calm", budget.reserved_usd)], budget.usd))
-                    span.sub { "For each " (budget.period) "; " (usd(budget.reserved_usd)) " reserved; when it is spent: " (budget.on_exceed) }
+                    (bars::bar(&text, &[(class, budget.spent_usd), ("calm", budget.reserved_usd)],
+                        budget.usd))
+                    span.sub {
+                        "For each " (budget.period) "; " (usd(budget.reserved_usd))
+                        " reserved; when it is spent: " (budget.on_exceed)
+                    }
                 }
             } }
         }
@@ -118,14 +124,19 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         div.tiles id="tiles" {
             (tile("Total", &usd(money.total), &format!("{} GPU-hours", hours(seconds.total)), None))
             (tile("Useful work", &usd(money.useful), &format!("{} GPU-hours", hours(seconds.useful)), None))
-            (tile("Unused or lost by jobs", &usd(money.held_empty + money.lost), &format!("{} GPU-hours", hours(seconds.held_empty + seconds.lost)), None))
+            (tile("Unused or lost by jobs", &usd(money.held_empty + money.lost),
+                &format!("{} GPU-hours", hours(seconds.held_empty + seconds.lost)), None))
             (tile("Free capacity", &usd(money.idle), &format!("{} GPU-hours", hours(seconds.idle)), None))
         }
         @if seconds.total > 0.0 {
-            (card("GPU time by class", html! { div.thick { (bars::classes_bar(seconds, seconds.total)) } (bars::classes_legend(seconds)) }))
+            (card("GPU time by class", html! {
+                div.thick { (bars::classes_bar(seconds, seconds.total)) } (bars::classes_legend(seconds))
+            }))
         }
         (card_with("By owner", tabs(&visit, "Group by", "by", chosen, &GROUPS), rows(&doc)))
-        div.columns id="more" { (card("Budgets", budgets(&limits))) (card("By month", over_time(&visit, &past))) }
+        div.columns id="more" {
+            (card("Budgets", budgets(&limits))) (card("By month", over_time(&visit, &past)))
+        }
     };
     let data = move || {
         let months: Vec<_> =

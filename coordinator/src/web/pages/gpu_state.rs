@@ -95,7 +95,9 @@ impl Tally {
         let entries: Vec<(&str, String)> = shown
             .map(|state| (state.class(), format!("{} {}", number(self.count(state)), state.text())))
             .collect();
-        html! { div.thick { (bars::bar("GPUs by state", &parts, self.total() as f64)) } (bars::legend(&entries)) }
+        html! {
+            div.thick { (bars::bar("GPUs by state", &parts, self.total() as f64)) } (bars::legend(&entries))
+        }
     }
 }
 

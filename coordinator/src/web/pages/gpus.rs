@@ -101,7 +101,11 @@ impl Map<'_> {
                     @else if let Some(gpu) = worker.gpus.first() { span.muted { (gpu.model) } }
                     @else { span.muted { (count(worker.cpus, "CPU")) ", no GPU" } }
                 }
-                div.cells { @for (position, gpu) in worker.gpus.iter().enumerate() { (self.cell(worker, position, gpu)) } }
+                div.cells {
+                    @for (position, gpu) in worker.gpus.iter().enumerate() {
+                        (self.cell(worker, position, gpu))
+                    }
+                }
             }
         }
     }
@@ -151,13 +155,17 @@ fn idle(workers: &[WorkerDoc], jobs: &Jobs) -> Markup {
             @let positions: Vec<String> = gpus.iter().map(|(position, _)| position.to_string()).collect();
             tr {
                 td { (worker_link(worker)) } td { (positions.join(", ")) } td { (attempt_link(holder)) }
-                td { @if let Some(job) = job { (job.name) } } td.wide { @if let Some(job) = job { (job.user) } }
+                td { @if let Some(job) = job { (job.name) } }
+                td.wide { @if let Some(job) = job { (job.user) } }
             }
         }
     };
     let content = html! {
         (table("Idle GPUs", &["Worker", "GPUs", "Held by", "Job", "User"], rows))
-        p.muted { "The last measurement of these GPUs shows less than 5 % use." @if found.len() > IDLE_LISTED { " The map has more." } }
+        p.muted {
+            "The last measurement of these GPUs shows less than 5 % use." @if found.len()
+            > IDLE_LISTED { " The map has more." }
+        }
     };
     html! { @if !found.is_empty() { (card("Allocated but idle", content)) } }
 }
@@ -189,20 +197,31 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         members.sort_by_key(|worker| (worker.gpus.is_empty(), worker.name.len(), worker.name.clone()));
     }
     let tally = Tally::of(&workers);
-    let controls = html! { div.toolbar { (tabs(&visit, "Value", "show", value, &VALUES)) (tabs(&visit, "Group by", "by", by, &GROUPS)) } };
+    let controls = html! {
+        div.toolbar {
+            (tabs(&visit, "Value", "show", value, &VALUES)) (tabs(&visit, "Group by", "by", by, &GROUPS))
+        }
+    };
     let heat_map = html! {
         @if workers.is_empty() { (empty("No worker has joined.")) }
         @for (name, members) in &groups {
             @if !name.is_empty() {
                 @let own = Tally::of(members.iter().copied());
-                h3 { (name) " " span.muted { (number(own.count(GpuState::Free))) " of " (count(own.total(), "GPU")) " free" } }
+                h3 {
+                    (name) " " span.muted {
+                        (number(own.count(GpuState::Free))) " of " (count(own.total(), "GPU")) " free"
+                    }
+                }
             }
             div.machines { @for worker in members { (map.worker(worker)) } }
         }
         (map.legend())
     };
     let body = html! {
-        div.title { h1 { "GPUs" } p.muted { (count(tally.total(), "GPU")) " on " (count(workers.len() as u64, "worker")) } }
+        div.title {
+            h1 { "GPUs" }
+            p.muted { (count(tally.total(), "GPU")) " on " (count(workers.len() as u64, "worker")) }
+        }
         @if tally.total() > 0 { (card("Now", tally.chart())) }
         (idle(&workers, &jobs))
         (card_with("Heat map", controls, heat_map))

@@ -37,7 +37,9 @@ pub fn buttons(visit: &Visit, id: &str, counts: &CountsDoc, is_held: bool) -> Ma
         (Action::Priority, is_open && !id.contains('.')),
         (Action::Job(Verb::Cancel), is_open),
     ];
-    html! { div.actions { @for (action, is_offered) in offered { @if is_offered { (action.button(visit, id)) } } } }
+    html! {
+        div.actions { @for (action, is_offered) in offered { @if is_offered { (action.button(visit, id)) } } }
+    }
 }
 
 fn tiles(job: &JobDoc, cost: Option<&CostRowDoc>, now: i64) -> Markup {
@@ -47,10 +49,13 @@ fn tiles(job: &JobDoc, cost: Option<&CostRowDoc>, now: i64) -> Markup {
     html! {
         div.tiles id="tiles" {
             (tile("Tasks succeeded", &done, &words::counts(&job.counts), None))
-            (tile("Waited", &waited, if job.started.is_some() { "until the first start" } else { "since the submission" }, None))
-            (tile("Run time", if ran.is_empty() { "–" } else { ran.as_str() }, if job.ended.is_some() { "from the first start to the end" } else { "so far" }, None))
+            (tile("Waited", &waited,
+                if job.started.is_some() { "until the first start" } else { "since the submission" }, None))
+            (tile("Run time", if ran.is_empty() { "–" } else { ran.as_str() },
+                if job.ended.is_some() { "from the first start to the end" } else { "so far" }, None))
             @if let Some(cost) = cost {
-                (tile("Cost", &words::usd(cost.usd.total), &format!("{} GPU-hours", words::hours(cost.gpu_seconds.total)), None))
+                (tile("Cost", &words::usd(cost.usd.total),
+                    &format!("{} GPU-hours", words::hours(cost.gpu_seconds.total)), None))
             }
         }
     }
@@ -59,8 +64,9 @@ fn tiles(job: &JobDoc, cost: Option<&CostRowDoc>, now: i64) -> Markup {
 fn tasks(visit: &Visit, job: &JobDoc, chosen: &str, next: Option<u32>) -> Markup {
     let rows = html! {
         @for task in &job.tasks {
-            @let failure = task.attempts.iter().rev().find(|attempt| attempt.state == "failed").filter(|_| task.counts.failed > 0);
-            @let remark = failure.and_then(|attempt| attempt.cause_text.as_ref()).or(task.blocker.as_ref()).or(task.reason.as_ref());
+            @let failure = task.attempts.iter().rev().find(|attempt| attempt.state == "failed");
+            @let cause = failure.filter(|_| task.counts.failed > 0).and_then(|last| last.cause_text.as_ref());
+            @let remark = cause.or(task.blocker.as_ref()).or(task.reason.as_ref());
             tr id={ "task-" (task.name) } {
                 td { a href=(task_address(job.id, &task.name, None)) { (task.name) } }
                 td { (state(&task.state)) }
@@ -83,7 +89,9 @@ fn tasks(visit: &Visit, job: &JobDoc, chosen: &str, next: Option<u32>) -> Markup
         @if let Some(from) = &next {
             div.spread.foot {
                 span.muted { (number(job.tasks_omitted)) " more" }
-                a.button href={ (visit.with(&[("from", from.as_str())])) "#tasks" } { @if from == "0" { "List all" } @else { "Next" } }
+                a.button href={ (visit.with(&[("from", from.as_str())])) "#tasks" } {
+                    @if from == "0" { "List all" } @else { "Next" }
+                }
             }
         }
     };
@@ -157,12 +165,14 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         @if let Some(picture) = &picture {
             @if nodes.len() > 1 { (card("Graph", picture.clone())) }
         } @else {
-            (card("Graph", empty("This job has too many different tasks for a picture. The table lists them by state.")))
+            (card("Graph", empty("This job has too many different tasks for a picture.")))
         }
         @if let Some(chart) = timeline::draw(&job, now) { (card("Timeline", chart)) }
         (tasks(&visit, &job, chosen, next))
         div.columns id="more" {
-            @if let Some(cost) = cost.as_ref().filter(|cost| cost.gpu_seconds.total > 0.0) { (job_cards::gpu_time(cost)) }
+            @if let Some(cost) = cost.as_ref().filter(|cost| cost.gpu_seconds.total > 0.0) {
+                (job_cards::gpu_time(cost))
+            }
             @if !job.params.is_empty() { (card("Parameters", job_cards::parameters(&job.params))) }
             @if let Some((doc, has_more)) = &outputs { (job_cards::outputs(job.id, doc, *has_more)) }
         }
@@ -170,6 +180,11 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     };
     let (title, pace) =
         (format!("{} {}", job.id, job.name), if job.ended.is_some() { Pace::Slow } else { Pace::Changes });
-    let data = move || json!({ "job": job, "explanation": explained, "cost": cost, "approvals": approvals, "outputs": outputs.map(|found| found.0.outputs) });
+    let data = move || {
+        json!({
+            "job": job, "explanation": explained, "cost": cost, "approvals": approvals,
+            "outputs": outputs.map(|found| found.0.outputs)
+        })
+    };
     Ok(Page::new(title, body, data).at(pace))
 }

@@ -44,8 +44,13 @@ pub fn failures(doc: &ExplainDoc, last_lines: Option<&Log>) -> Markup {
                 @for (position, end) in doc.ends.iter().take(DESCRIBED).enumerate() {
                     p {
                         (attempt_link(&end.attempt)) " " strong { (end.text) } "."
-                        @if end.indices.len() > 1 { " " (count(end.indices.len() as u64 - 1, "other task")) " of the array ended in the same way." }
-                        @if let Some(step) = end.checkpoint_step { " A rerun continues from step " (step) "." }
+                        @if end.indices.len() > 1 {
+                            " " (count(end.indices.len() as u64 - 1, "other task"))
+                            " of the array ended in the same way."
+                        }
+                        @if let Some(step) = end.checkpoint_step {
+                            " A rerun continues from step " (step) "."
+                        }
                     }
                     @if let Some(log) = last_lines.filter(|_| position == 0) {
                         pre { @for line in &log.lines { (line.text) "\n" } }
@@ -76,7 +81,11 @@ pub fn waits(doc: &ExplainDoc, now: i64) -> Markup {
                     li {
                         code { (task.task) } ": " (blocker.reason)
                         @if !blocker.holders.is_empty() {
-                            span.muted { " · held by job" @for job in blocker.holders.iter().take(10) { " " a href={ "jobs/" (job) } { (job) } } }
+                            span.muted {
+                                " · held by job" @for job in blocker.holders.iter().take(10) {
+                                    " " a href={ "jobs/" (job) } { (job) }
+                                }
+                            }
                         }
                     }
                 } } }
@@ -96,7 +105,13 @@ pub fn gpu_time(cost: &CostRowDoc) -> Markup {
 }
 
 pub fn parameters(params: &BTreeMap<String, String>) -> Markup {
-    html! { dl { @for (name, value) in params.iter().take(100) { dt { (name) } dd { code { (words::shortened(value, 500)) } } } } }
+    html! {
+        dl {
+            @for (name, value) in params.iter().take(100) {
+                dt { (name) } dd { code { (words::shortened(value, 500)) } }
+            }
+        }
+    }
 }
 
 pub fn outputs(job: u64, doc: &OutputsDoc, has_more: bool) -> Markup {
@@ -133,7 +148,10 @@ pub fn approvals(visit: &Visit, all: &[ApprovalDoc]) -> Markup {
                 div {
                     h2 { (approval.task) " waits for approval" }
                     p { (approval.message) }
-                    p.muted { "Since " (time(&approval.since)) ". Roles that may answer: " (approval.by.join(", ")) "." }
+                    p.muted {
+                        "Since " (time(&approval.since)) ". Roles that may answer: " (approval.by.join(", "))
+                        "."
+                    }
                 }
                 @if approval.may_answer && visit.may(Action::Approve.call()) {
                     div.actions { (Action::Approve.button(visit, &id)) (Action::Reject.button(visit, &id)) }
@@ -147,12 +165,18 @@ pub fn approvals(visit: &Visit, all: &[ApprovalDoc]) -> Markup {
 pub fn events(job: &JobDoc) -> Markup {
     let newest: Vec<&TimelineDoc> = job.timeline.iter().rev().take(EVENTS_MAX).collect();
     let (open, folded) = newest.split_at(newest.len().min(EVENTS_OPEN));
-    let list = |events: &[&TimelineDoc]| html! { ul.events { @for event in events { li { (time(&event.time)) span { (event.text) } } } } };
+    let list = |events: &[&TimelineDoc]| {
+        html! {
+            ul.events { @for event in events { li { (time(&event.time)) span { (event.text) } } } }
+        }
+    };
     card(
         "Events",
         html! {
             (list(open))
-            @if !folded.is_empty() { details { summary { (count(folded.len() as u64, "earlier event")) } (list(folded)) } }
+            @if !folded.is_empty() {
+                details { summary { (count(folded.len() as u64, "earlier event")) } (list(folded)) }
+            }
         },
     )
 }

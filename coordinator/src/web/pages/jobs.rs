@@ -17,6 +17,7 @@ use serde_json::json;
 
 /// Number of jobs on a page.
 const LISTED: u32 = 50;
+const NO_JOB: &str = "There is no job yet. Start one with: muster run -- echo hello";
 const STATES: [(&str, &str); 6] = [
     ("", "All"),
     ("running", "Running"),
@@ -119,7 +120,14 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let older = doc.omitted.unwrap_or(0);
     let whose = if visit.fields.text("mine").is_empty() { "" } else { "1" };
     let body = html! {
-        div.title { h1 { "Jobs" } p.muted { (count(doc.jobs.len() as u64 + older, "job")) @if filter.before > 0 { " before job " (filter.before) } } }
+        div.title {
+            h1 { "Jobs" }
+            p.muted {
+                (count(doc.jobs.len() as u64 + older, "job")) @if filter.before > 0 {
+                    " before job " (filter.before)
+                }
+            }
+        }
         div.toolbar {
             (tabs(&visit, "State", "state", chosen, &STATES))
             (tabs(&visit, "Owner", "mine", whose, &[("", "All users"), ("1", "Mine")]))
@@ -127,16 +135,22 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         (form(&visit, chosen))
         form.card id="list" action="actions/cancel" {
             @if doc.jobs.is_empty() {
-                (empty(if visit.query().is_empty() { "There is no job yet. Start one with: muster run -- echo hello" } else { "No job matches." }))
+                (empty(if visit.query().is_empty() { NO_JOB } else { "No job matches." }))
             } @else {
                 div.scroll role="group" aria-label="Jobs" tabindex="0" { table {
                     thead { tr {
                         @if changeable.is_some() {
-                            th.pick scope="col" { span.unseen { "Select" } input.scripted type="checkbox" data-all aria-label="Select all jobs on this page"; }
+                            th.pick scope="col" {
+                                span.unseen { "Select" }
+                                input.scripted type="checkbox"
+                                    data-all aria-label="Select all jobs on this page";
+                            }
                         }
                         th scope="col" { "Job" } th scope="col" { "State" } th scope="col" { "Tasks" }
-                        th.minor scope="col" { "User" } th.minor scope="col" { "Queue" } th.minor scope="col" { "Submitted" }
-                        th.num scope="col" { "Run time" } th.num.minor scope="col" { "GPU-hours" } th.num scope="col" { "Cost" }
+                        th.minor scope="col" { "User" }
+                        th.minor scope="col" { "Queue" } th.minor scope="col" { "Submitted" }
+                        th.num scope="col" { "Run time" }
+                        th.num.minor scope="col" { "GPU-hours" } th.num scope="col" { "Cost" }
                     } }
                     tbody { @for job in &doc.jobs {
                         @let cost = costs.iter().find(|cost| cost.key == job.id.to_string());

@@ -98,8 +98,11 @@ impl Log {
                 span class=[line.stderr.then_some("err")] {
                     @if let Some(rank) = line.rank { span.rank { "rank " (rank) " " } }
                     // A change of the case of ASCII keeps all positions.
-                    @if let Some(at) = line.text.to_ascii_lowercase().find(&wanted).filter(|_| !wanted.is_empty()) {
-                        (&line.text[..at]) mark { (&line.text[at..at + wanted.len()]) } (&line.text[at + wanted.len()..])
+                    @let found = line.text.to_ascii_lowercase().find(&wanted);
+                    @if let Some(at) = found.filter(|_| !wanted.is_empty()) {
+                        (&line.text[..at]) mark {
+                            (&line.text[at..at + wanted.len()])
+                        } (&line.text[at + wanted.len()..])
                     } @else {
                         (line.text)
                     }

@@ -24,7 +24,9 @@ fn limit(limit: &QueueLimitDoc) -> Markup {
             span.muted {
                 @if limit.quota > 0.0 { ", quota " (amount(limit.quota)) }
                 @if let Some(max) = limit.max { ", at most " (amount(max)) }
-                @if limit.quota > 0.0 && limit.in_use > limit.quota { ", borrows " (amount(limit.in_use - limit.quota)) }
+                @if limit.quota > 0.0 && limit.in_use > limit.quota {
+                    ", borrows " (amount(limit.in_use - limit.quota))
+                }
             }
         }
     }
@@ -36,7 +38,9 @@ fn queue(queue: &QueueDoc) -> Markup {
         tr id={ "queue-" (queue.name) } {
             td {
                 a href=(link("jobs", &[("queue", queue.name.as_str())])) { (queue.name) }
-                span.sub { "namespace " (queue.namespace) @if !queue.parent.is_empty() { ", in " (queue.parent) } }
+                span.sub {
+                    "namespace " (queue.namespace) @if !queue.parent.is_empty() { ", in " (queue.parent) }
+                }
             }
             td.num { (number(queue.jobs)) }
             td.num { (number(queue.tasks.live())) }
@@ -53,16 +57,24 @@ fn pool(pool: &PoolDoc) -> Markup {
     let signal = pool.signal.as_ref();
     html! {
         tr id={ "pool-" (pool.name) } {
-            td { (pool.name) @if pool.spot { span.muted { " spot" } } @if let Some(template) = &pool.template { span.sub { (template) } } }
+            td {
+                (pool.name) @if pool.spot { span.muted { " spot" } } @if let Some(template) = &pool.template {
+                    span.sub { (template) }
+                }
+            }
             td.num { (pool.workers) }
             td.num { @if let Some(signal) = signal { (signal.desired) } @else { "–" } }
             td.num { @if let Some(signal) = signal { (signal.booting) } @else { "–" } }
-            td.num { @if let (Some(min), Some(max)) = (pool.min, pool.max) { (min) " to " (max) } @else { "–" } }
+            td.num {
+                @if let (Some(min), Some(max)) = (pool.min, pool.max) { (min) " to " (max) } @else { "–" }
+            }
             td.num { @if let Some(price) = pool.usd_per_hour { (words::usd(price)) } @else { "–" } }
             td.wide {
                 @if let Some(signal) = signal {
                     (signal.reason)
-                    @for text in signal.hold.iter().chain(&signal.provider_error).chain(&signal.warnings) { span.sub { (text) } }
+                    @for text in signal.hold.iter().chain(&signal.provider_error).chain(&signal.warnings) {
+                        span.sub { (text) }
+                    }
                 } @else {
                     span.muted { "This pool does not scale." }
                 }
@@ -93,7 +105,8 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         div.title { h1 { "Queues and pools" } }
         (card("Queues", table("Queues", &of_queues, html! { @for one in &queues.queues { (queue(one)) } })))
         (service_levels::list(&objectives))
-        (card("Pools", if pools.pools.is_empty() { empty("There is no pool.") } else { table("Pools", &of_pools, pool_rows) }))
+        @if pools.pools.is_empty() { (card("Pools", empty("There is no pool."))) }
+        @else { (card("Pools", table("Pools", &of_pools, pool_rows))) }
     };
     Ok(Page::new(
         "Queues and pools",

@@ -33,7 +33,11 @@ fn row(one: &DefinitionDoc) -> Markup {
         tr {
             td { a href=(address) { (one.name) } span.sub { (one.owner) " in " (one.namespace) } }
             td { (starts(one)) }
-            td { @if one.paused { (badge("warn", "paused")) } @else if let Some(next) = &one.next { (time(next)) } }
+            td {
+                @if one.paused {
+                    (badge("warn", "paused"))
+                } @else if let Some(next) = &one.next { (time(next)) }
+            }
             td.num { (number(one.running)) }
             td.num { (number(one.waiting)) }
             td.wide {
@@ -99,7 +103,9 @@ pub async fn one(visit: Visit) -> Result<Page, Problem> {
         div.columns id="more" {
             (card("Settings", settings))
             @if !doc.upcoming.is_empty() {
-                (card("Next dates", html! { ul.events { @for date in &doc.upcoming { li { (time(date)) } } } }))
+                (card("Next dates", html! {
+                    ul.events { @for date in &doc.upcoming { li { (time(date)) } } }
+                }))
             }
         }
         (card("Runs", runs))

@@ -37,7 +37,9 @@ const STATES: [(&str, &str); 5] = [
 fn sentence(attempt: &AttemptDoc) -> Markup {
     html! {
         "Attempt " (attempt.number) " on " (worker_link(attempt.failed_on().unwrap_or(&attempt.worker)))
-        @if let Some(cause) = &attempt.cause_text { ": " strong { (cause) } } @else { " is " strong { (attempt.shown_state()) } }
+        @if let Some(cause) = &attempt.cause_text { ": " strong { (cause) } } @else {
+            " is " strong { (attempt.shown_state()) }
+        }
         "."
     }
 }
@@ -55,10 +57,21 @@ fn attempts(visit: &Visit, all: &[AttemptDoc], shown: u32, now: i64) -> Markup {
                 }
                 dl {
                     dt { "Worker" }
-                    dd { (worker_link(&attempt.worker)) @if attempt.ranks.len() > 1 { " and " (count(attempt.ranks.len() as u64 - 1, "other rank")) } }
-                    @if !attempt.devices.is_empty() { dt { "GPUs" } dd title=(attempt.devices.join(" ")) { (attempt.devices.len()) } }
+                    dd {
+                        (worker_link(&attempt.worker)) @if attempt.ranks.len() > 1 {
+                            " and " (count(attempt.ranks.len() as u64 - 1, "other rank"))
+                        }
+                    }
+                    @if !attempt.devices.is_empty() {
+                        dt { "GPUs" } dd title=(attempt.devices.join(" ")) { (attempt.devices.len()) }
+                    }
                     @if let Some(started) = &attempt.started {
-                        dt { "Started" } dd { (time(started)) @if let Some((placed, started)) = start { span.muted { " after " (words::duration(started - placed)) } } }
+                        dt { "Started" }
+                        dd {
+                            (time(started)) @if let Some((placed, started)) = start {
+                                span.muted { " after " (words::duration(started - placed)) }
+                            }
+                        }
                         dt { "Ran" } dd { (words::took(Some(started), attempt.ended.as_deref(), now)) }
                     }
                     @if attempt.resumed_step.or(attempt.checkpoint_step).is_some() {
@@ -87,9 +100,12 @@ fn output(visit: &Visit, job: u64, attempt: &AttemptDoc, stream: &str, log: &Log
             (tabs(visit, "Stream", "stream", stream, &STREAMS))
             form.actions action=(visit.path()) role="search" {
                 @for name in ["index", "attempt", "stream"] {
-                    @if !fields.text(name).is_empty() { input type="hidden" name=(name) value=(fields.text(name)); }
+                    @if !fields.text(name).is_empty() {
+                        input type="hidden" name=(name) value=(fields.text(name));
+                    }
                 }
-                input type="search" name="q" value=(wanted) aria-label="Search the output" placeholder="Search the output";
+                input type="search" name="q" value=(wanted) aria-label="Search the output"
+                    placeholder="Search the output";
                 button { "Search" }
             }
             a href=(link(&format!("v1/jobs/{job}/logs"), &which)) download { "Download" }
@@ -100,7 +116,8 @@ fn output(visit: &Visit, job: u64, attempt: &AttemptDoc, stream: &str, log: &Log
         @if log.lines.is_empty() {
             (empty(if wanted.is_empty() { "There is no output." } else { "No line contains this text." }))
         } @else {
-            pre.log id="lines" role="group" aria-label={ "Output of attempt " (number) } tabindex="0" { (log.markup(wanted)) }
+            pre.log id="lines" role="group" aria-label={ "Output of attempt " (number) }
+                tabindex="0" { (log.markup(wanted)) }
         }
         p.muted {
             "Attempt " (number) ". "
@@ -117,11 +134,13 @@ fn checkpoints(all: &[CheckpointDoc]) -> Markup {
         @for one in all.iter().rev().take(LISTED) {
             tr {
                 td.num { (one.step) } td.num { (one.attempt) } td { (time(&one.committed)) }
-                td.num { (words::bytes(one.size)) } td.num { (words::duration((one.took_seconds * 1_000.0) as i64)) }
+                td.num { (words::bytes(one.size)) }
+                td.num { (words::duration((one.took_seconds * 1_000.0) as i64)) }
             }
         }
     };
-    html! { @if !all.is_empty() { (card("Checkpoints", table("Checkpoints", &[">Step", ">Attempt", "Committed", ">Size", ">Upload"], rows))) } }
+    let headings = [">Step", ">Attempt", "Committed", ">Size", ">Upload"];
+    html! { @if !all.is_empty() { (card("Checkpoints", table("Checkpoints", &headings, rows))) } }
 }
 
 fn environment(job: &JobDoc, task: &TaskDoc, attempt: Option<&AttemptDoc>) -> Markup {
@@ -132,16 +151,30 @@ fn environment(job: &JobDoc, task: &TaskDoc, attempt: Option<&AttemptDoc>) -> Ma
             pre { (words::shortened(run, 4_000)) }
             dl {
                 @if let Some(requests) = &task.requests { dt { "Requests" } dd { (requests) } }
-                @if let Some(image) = &task.image { dt { "Image" } dd { code { (image) } @if let Some(digest) = &task.image_digest { span.sub { (digest) } } } }
-                @if let Some(index) = task.selected.as_ref().filter(|index| !index.matrix.is_empty()) { dt { "Matrix" } dd { (pairs(&index.matrix)) } }
+                @if let Some(image) = &task.image {
+                    dt { "Image" }
+                    dd {
+                        code { (image) } @if let Some(digest) = &task.image_digest { span.sub { (digest) } }
+                    }
+                }
+                @if let Some(index) = task.selected.as_ref().filter(|index| !index.matrix.is_empty()) {
+                    dt { "Matrix" } dd { (pairs(&index.matrix)) }
+                }
                 @if !job.params.is_empty() { dt { "Parameters" } dd { (pairs(&job.params)) } }
-                @if !task.variables.is_empty() { dt { "Variables" } dd { @for name in &task.variables { code.chip { (name) } " " } } }
+                @if !task.variables.is_empty() {
+                    dt { "Variables" } dd { @for name in &task.variables { code.chip { (name) } " " } }
+                }
                 @if !task.needs.is_empty() {
                     dt { "Needs" }
-                    dd { @for need in task.needs.iter().take(50) { a href=(task_address(job.id, &need.task, None)) { (need.task) } " " } }
+                    dd {
+                        @for need in task.needs.iter().take(50) {
+                            a href=(task_address(job.id, &need.task, None)) { (need.task) } " "
+                        }
+                    }
                 }
                 @if let Some(attempt) = attempt.filter(|attempt| !attempt.devices.is_empty()) {
-                    dt { "GPUs" } dd { @for uuid in attempt.devices.iter().take(64) { code.chip { (uuid) } " " } }
+                    dt { "GPUs" }
+                    dd { @for uuid in attempt.devices.iter().take(64) { code.chip { (uuid) } " " } }
                 }
                 @for note in &task.notes { dt { "Note" } dd { (note) } }
             }
@@ -161,12 +194,23 @@ fn indices(
         @for one in &doc.indices {
             @let last = one.attempts.last();
             tr id={ "index-" (one.index.unwrap_or(0)) } {
-                td { a href=(task_address(job, &task.name, one.index)) { (task.name) "[" (one.index.unwrap_or(0)) "]" } }
+                td {
+                    a href=(task_address(job, &task.name, one.index)) {
+                        (task.name) "[" (one.index.unwrap_or(0)) "]"
+                    }
+                }
                 td { (state(&one.state)) }
                 td.num { (one.attempts.len()) }
                 td { @if let Some(last) = last { (worker_link(&last.worker)) } }
-                td.num { @if let Some(last) = last { (words::took(last.started.as_deref(), last.ended.as_deref(), now)) } }
-                td.wide { @if let Some(cause) = last.filter(|last| last.state != "succeeded").and_then(|last| last.cause_text.as_ref()) { (cause) } }
+                td.num {
+                    @if let Some(last) = last {
+                        (words::took(last.started.as_deref(), last.ended.as_deref(), now))
+                    }
+                }
+                td.wide {
+                    @let unusual = last.filter(|last| last.state != "succeeded");
+                    @if let Some(cause) = unusual.and_then(|last| last.cause_text.as_ref()) { (cause) }
+                }
             }
         }
     };
@@ -177,7 +221,9 @@ fn indices(
         @if doc.indices.is_empty() { (empty("No index has this state.")) } @else {
             (table("Indices", &["Index", "State", ">Attempts", "Worker", ">Run time", "End"], rows))
         }
-        @if let Some(after) = &after { div.foot { a.button href=(visit.with(&[("after", after.as_str())])) { "Next" } } }
+        @if let Some(after) = &after {
+            div.foot { a.button href=(visit.with(&[("after", after.as_str())])) { "Next" } }
+        }
     };
     card_with("Indices", tabs(visit, "State of the indices", "state", chosen, &STATES), content)
 }
@@ -258,13 +304,21 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let body = html! {
         div.title {
             div {
-                p.muted { "Job " (job_link(job.id, &job.name)) @if index.is_some() { " / " a href=(task_address(number, name, None)) { (name) } } }
+                p.muted {
+                    "Job " (job_link(job.id, &job.name)) @if index.is_some() {
+                        " / " a href=(task_address(number, name, None)) { (name) }
+                    }
+                }
                 h1 { (label) " " (state(word)) }
             }
             @if may_change { (job::buttons(&visit, &id, &counts, word == "held")) }
         }
-        @if let Some(attempt) = attempt { p class={ "callout " (tone(attempt.shown_state())) } id="outcome" { (sentence(attempt)) } }
-        @else if let Some(reason) = task.reason.as_ref().or(task.blocker.as_ref()).filter(|_| !is_waiting) { p.callout.calm id="outcome" { (reason) } }
+        @if let Some(attempt) = attempt {
+            p class={ "callout " (tone(attempt.shown_state())) } id="outcome" { (sentence(attempt)) }
+        }
+        @else if let Some(reason) = task.reason.as_ref().or(task.blocker.as_ref()).filter(|_| !is_waiting) {
+            p.callout.calm id="outcome" { (reason) }
+        }
         @if let Some(doc) = &explained { (job_cards::waits(doc, now)) }
         @if task.reused > 0 { p.callout.good id="reused" { (job_cards::reused(task)) } }
         @if one.is_none() {
@@ -285,6 +339,11 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         _ if one.is_none() || counts.finished() == counts.total => Pace::Slow,
         _ => Pace::Changes,
     };
-    let data = move || json!({ "job": job, "indices": listed.indices, "explanation": explained, "output": log, "usage": used, "checkpoints": saved });
+    let data = move || {
+        json!({
+            "job": job, "indices": listed.indices, "explanation": explained, "output": log, "usage": used,
+            "checkpoints": saved
+        })
+    };
     Ok(Page::new(id, body, data).at(pace))
 }

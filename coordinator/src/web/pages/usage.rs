@@ -140,7 +140,9 @@ pub fn results(visit: &Visit, job: u64, doc: &UsageDoc) -> Markup {
                 tr {
                     td { a href=(task_address(job, &one.task, one.index)) { (one.attempt) } }
                     td { (state(&one.state)) }
-                    @for name in metrics { td.num { (one.measured.metric(name).map(last).unwrap_or_default()) } }
+                    @for name in metrics {
+                        td.num { (one.measured.metric(name).map(last).unwrap_or_default()) }
+                    }
                     td.num { @if let Some(gpu) = &summary.gpu_permille { ((GPU_USE.2)(gpu.mean as f64)) } }
                     td.num { @if let Some(memory) = &summary.memory { (words::bytes(memory.peak)) } }
                 }

@@ -23,7 +23,8 @@ fn gpus(worker: &WorkerDoc) -> Markup {
         @for (position, gpu) in worker.gpus.iter().enumerate() {
             @let values = measured(gpu);
             @let found = GpuState::of(worker, gpu);
-            @let watts = gpu.sample.as_ref().and_then(|sample| sample.power_milliwatts).map(|milli| u64::from(milli) / 1_000);
+            @let power = gpu.sample.as_ref().and_then(|sample| sample.power_milliwatts);
+            @let watts = power.map(|milli| u64::from(milli) / 1_000);
             tr {
                 td.num { (position) }
                 td title=(gpu.uuid) { (gpu.model) @if gpu.simulated { span.muted { " simulated" } } }
@@ -47,7 +48,10 @@ fn facts(worker: &WorkerDoc) -> Markup {
             dt { "Pool" } dd { (worker.pool) @if worker.spot { " (spot)" } }
             @if !worker.labels.is_empty() { dt { "Labels" } dd { (pairs(&worker.labels)) } }
             @if let Some(reason) = &worker.drain_reason {
-                dt { "Drain" } dd { (reason) @if let Some(deadline) = &worker.drain_deadline { ", until " (time(deadline)) } }
+                dt { "Drain" }
+                dd {
+                    (reason) @if let Some(deadline) = &worker.drain_deadline { ", until " (time(deadline)) }
+                }
             }
             dt { "Isolation" } dd { (worker.task_isolation) }
             dt { "Version" } dd { (worker.version) }
@@ -82,11 +86,15 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
             @if visit.may(action.call()) { div.actions { (action.button(&visit, &worker.name)) } }
         }
         div.tiles id="tiles" {
-            (tile("GPUs allocated", &words::number(worker.used_gpus), &format!("of {}", worker.gpus.len()), None))
-            (tile("CPUs allocated", &cpus(worker.used_cpu_milli), &format!("of {}", cpus(worker.cpu_milli)), None))
-            (tile("Memory allocated", &bytes(worker.used_memory), &format!("of {}", bytes(worker.memory)), None))
+            (tile("GPUs allocated", &words::number(worker.used_gpus), &format!("of {}", worker.gpus.len()),
+                None))
+            (tile("CPUs allocated", &cpus(worker.used_cpu_milli), &format!("of {}", cpus(worker.cpu_milli)),
+                None))
+            (tile("Memory allocated", &bytes(worker.used_memory), &format!("of {}", bytes(worker.memory)),
+                None))
             @if let Some(machine) = &worker.machine {
-                (tile("Free disk", &bytes(machine.disk_free), &format!("of {}", bytes(machine.disk_total)), None))
+                (tile("Free disk", &bytes(machine.disk_free), &format!("of {}", bytes(machine.disk_total)),
+                    None))
             }
         }
         @if !findings.is_empty() { (card("Needs attention", findings.list(usize::MAX))) }
