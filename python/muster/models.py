@@ -8,7 +8,145 @@ if TYPE_CHECKING:
     from typing_extensions import NotRequired, TypeAlias
 
 
+class AffectedDoc(TypedDict):
+    """A task that runs again."""
+
+    reason: str
+    task: str
+
+
+class AnswerDoc(TypedDict):
+    """The result of `muster approve` and `muster reject`."""
+
+    answer: str
+    id: str
+
+
+class ApprovalAnswer(TypedDict):
+    """An answer to a request for approval."""
+
+    comment: NotRequired[str]
+
+
+class ApprovalDoc(TypedDict):
+    """A task that waits for approval."""
+
+    by: list[str]
+    job: int
+    may_answer: bool
+    message: str
+    name: str
+    since: str
+    task: str
+    user: str
+
+
+class ApprovalsDoc(TypedDict):
+    """Output of `muster approve --list`."""
+
+    approvals: list[ApprovalDoc]
+
+
+class ApproveFile(TypedDict):
+    """The approval that a task waits for."""
+
+    by: NotRequired[Texts | None]
+    message: NotRequired[str | None]
+
+
 ArrayFile: TypeAlias = "str | list[int] | MatrixFile"
+
+
+class ArtifactAlias(TypedDict):
+    """A change of an alias."""
+
+    alias: str
+    name: str
+    namespace: NotRequired[str | None]
+
+
+class ArtifactChangeDoc(TypedDict):
+    """The result of a change of a collection."""
+
+    collection: str
+    deleted: int
+    id: str | None
+    is_new: bool
+    namespace: str
+    version: int | None
+
+
+class ArtifactDeletion(TypedDict):
+    """Versions to delete."""
+
+    all: NotRequired[bool | None]
+    name: str
+    namespace: NotRequired[str | None]
+
+
+class ArtifactDoc(TypedDict):
+    """A version of a collection, or an output of a job."""
+
+    aliases: list[str]
+    collection: str | None
+    created: str | None
+    hash: str
+    id: str
+    namespace: str
+    origin: ArtifactOriginDoc | None
+    rejected: bool
+    size: int
+    totals: CollectionDoc | None
+    url: str
+    user: str
+    version: int | None
+
+
+class ArtifactInputDoc(TypedDict):
+    """An input of the task that made an artifact."""
+
+    hash: str
+    id: str
+    name: str
+
+
+class ArtifactLimits(TypedDict):
+    """The limits of a collection. They replace the earlier ones."""
+
+    age: NotRequired[str | None]
+    name: str
+    namespace: NotRequired[str | None]
+    size: NotRequired[str | None]
+    versions: NotRequired[int | None]
+
+
+class ArtifactOriginDoc(TypedDict):
+    """The task that made an artifact."""
+
+    attempt: int | None
+    code: str
+    index: int | None
+    inputs: list[ArtifactInputDoc]
+    job: int
+    job_name: str
+    output: str
+    params: dict[str, str]
+    task: str
+    token: int | None
+
+
+class ArtifactUnalias(TypedDict):
+    """An alias to remove."""
+
+    name: str
+    namespace: NotRequired[str | None]
+
+
+class ArtifactsDoc(TypedDict):
+    """A page of artifacts."""
+
+    artifacts: list[ArtifactDoc]
+    next: str | None
 
 
 class AttemptDoc(TypedDict):
@@ -23,6 +161,7 @@ class AttemptDoc(TypedDict):
     failed_rank: NotRequired[int | None]
     index: int | None
     number: int
+    placed: NotRequired[str | None]
     ranks: NotRequired[list[RankDoc]]
     resumed_step: int | None
     started: str | None
@@ -30,6 +169,18 @@ class AttemptDoc(TypedDict):
     token: int
     unreachable: bool
     worker: str
+
+
+class AttemptUsageDoc(TypedDict):
+    """The measurements of one rank of an attempt."""
+
+    attempt: str
+    index: int | None
+    measured: MeasuredDoc
+    number: int
+    rank: int | None
+    state: str
+    task: str
 
 
 class AuditDoc(TypedDict):
@@ -55,6 +206,32 @@ AuditEntryDoc = TypedDict("AuditEntryDoc", {
 
 
 Axis: TypeAlias = "str | list[Any]"
+
+
+Backfill = TypedDict("Backfill", {
+    "cancel": "NotRequired[bool]",
+    "dry_run": "NotRequired[bool]",
+    "from": "NotRequired[str | None]",
+    "max_running": "NotRequired[int | None]",
+    "reprocess": "NotRequired[str | None]",
+    "reverse": "NotRequired[bool]",
+    "to": "NotRequired[str | None]",
+})
+
+
+class BackfillDateDoc(TypedDict):
+    """One date of a backfill."""
+
+    earlier: DefinitionRunDoc | None
+    runs: bool
+    time: str
+
+
+class BackfillDoc(TypedDict):
+    """Output of `muster backfill`."""
+
+    dates: list[BackfillDateDoc]
+    runs: int
 
 
 BackfillFile = TypedDict("BackfillFile", {
@@ -111,6 +288,9 @@ class BudgetsDoc(TypedDict):
     """Output of `muster budget show`."""
 
     budgets: list[BudgetDoc]
+
+
+CatchUp: TypeAlias = "Literal['last', 'all', 'none']"
 
 
 class ChainDoc(TypedDict):
@@ -220,6 +400,32 @@ class ClusterDoc(TypedDict):
     voters: int
 
 
+class CollectionDoc(TypedDict):
+    """The size and the limits of a collection."""
+
+    keep_seconds: int | None
+    keep_size: int | None
+    keep_versions: int | None
+    size: int
+    versions: int
+
+
+ColumnFile: TypeAlias = "ColumnType | ColumnRules"
+
+
+class ColumnRules(TypedDict):
+    """What a column must contain."""
+
+    max: NotRequired[float | None]
+    min: NotRequired[float | None]
+    nullable: NotRequired[bool | None]
+    type: NotRequired[ColumnType | None]
+    values: NotRequired[list[Any] | None]
+
+
+ColumnType: TypeAlias = "Literal['integer', 'number', 'string', 'boolean', 'date', 'timestamp', 'binary', 'list', 'object', 'int8', 'int16', 'int32', 'int64', 'uint8', 'uint16', 'uint32', 'uint64', 'float16', 'float32', 'float64', 'decimal']"
+
+
 CompatFile: TypeAlias = "Literal['slurm']"
 
 
@@ -279,6 +485,9 @@ class CountsDoc(TypedDict):
 Cpus: TypeAlias = "float | str"
 
 
+DataFormat: TypeAlias = "Literal['csv', 'json', 'jsonl', 'parquet', 'arrow']"
+
+
 class DefaultsFile(TypedDict):
     """Default settings of tasks. Tables are merged by field, `env` and `secrets` by name, and `constraints` are combined."""
 
@@ -296,6 +505,111 @@ class DefaultsFile(TypedDict):
     timeout: NotRequired[Timeout | None]
     topology: NotRequired[TopologyFile | None]
     workers: NotRequired[int | None]
+
+
+class DefinitionChangedDoc(TypedDict):
+    """The result of a change of a definition."""
+
+    changed: bool
+    definition: DefinitionDoc
+
+
+class DefinitionDetailsDoc(TypedDict):
+    """Output of `muster job show` and `muster schedule show`."""
+
+    definition: DefinitionDoc
+    file: str
+    runs: list[DefinitionRunDoc]
+    upcoming: list[str]
+    version: int
+    versions: list[DefinitionVersionDoc]
+
+
+class DefinitionDoc(TypedDict):
+    """A stored job with its schedule and triggers."""
+
+    last: DefinitionRunDoc | None
+    name: str
+    namespace: str
+    next: str | None
+    owner: str
+    paused: bool
+    running: int
+    schedule: DefinitionScheduleDoc | None
+    triggers: list[str]
+    version: int
+    waiting: int
+    warnings: list[str]
+
+
+class DefinitionRunDoc(TypedDict):
+    """One date or event of a definition, and what became of it."""
+
+    event: str | None
+    job: int | None
+    reason: str | None
+    state: str
+    time: str
+    trigger: str
+
+
+class DefinitionScheduleDoc(TypedDict):
+    """When a definition runs."""
+
+    catch_up: str
+    cron: str
+    overlap: str
+    timezone: str
+
+
+class DefinitionSubmission(TypedDict):
+    """A submission of a definition by a user."""
+
+    date: NotRequired[str | None]
+    hold: NotRequired[bool]
+    no_cache: NotRequired[bool]
+    params: NotRequired[dict[str, str]]
+
+
+class DefinitionVersionDoc(TypedDict):
+    """One version of a definition."""
+
+    created: str
+    user: str
+    version: int
+    workdir: str | None
+
+
+class DefinitionsDoc(TypedDict):
+    """Output of `muster job list`."""
+
+    definitions: list[DefinitionDoc]
+
+
+class DeliveriesDoc(TypedDict):
+    """Output of `muster notify deliveries`."""
+
+    deliveries: list[DeliveryDoc]
+    waiting: int
+
+
+class DeliveriesRetry(TypedDict):
+    """The deliveries to queue again."""
+
+    ids: NotRequired[list[int]]
+
+
+class DeliveryDoc(TypedDict):
+    """A message that its receiver has not accepted."""
+
+    error: str | None
+    event: str
+    id: int
+    job: int | None
+    queued: str
+    receiver: str
+    state: str
+    tries: int
 
 
 class DeviceDoc(TypedDict):
@@ -400,6 +714,7 @@ class ExplainDoc(TypedDict):
     past: NotRequired[PastDoc | None]
     past_estimates: NotRequired[PastEstimatesDoc | None]
     position: int | None
+    reuse: NotRequired[list[ReuseDoc]]
     running: NotRequired[list[RunningDoc]]
     smallest_change: str | None
     state: str
@@ -419,6 +734,13 @@ class Fault(TypedDict):
 Fraction: TypeAlias = "float | str"
 
 
+class FreshnessFile(TypedDict):
+    """The freshness of a collection of artifacts."""
+
+    collection: str
+    within: Duration
+
+
 class GpuDoc(TypedDict):
     """One GPU of a worker."""
 
@@ -434,6 +756,16 @@ class GpuDoc(TypedDict):
     sample: GpuSampleDoc | None
     simulated: bool
     uuid: str
+
+
+class GpuPointDoc(TypedDict):
+    """One sample of a GPU."""
+
+    memory: int | None
+    permille: int | None
+    power_milliwatts: int | None
+    temperature: int | None
+    unix_ms: int
 
 
 class GpuProcessDoc(TypedDict):
@@ -468,6 +800,13 @@ class GpuSampleDoc(TypedDict):
     utilization_permille: int | None
 
 
+class GpuSamplesDoc(TypedDict):
+    """The samples of one GPU."""
+
+    points: list[GpuPointDoc]
+    uuid: str
+
+
 class GpuTable(TypedDict):
     """A request for GPUs."""
 
@@ -478,6 +817,15 @@ class GpuTable(TypedDict):
     memory: NotRequired[Size | None]
     mig: NotRequired[str | None]
     model: NotRequired[Texts | None]
+
+
+class GpuUsageDoc(TypedDict):
+    """What an attempt has used of one GPU."""
+
+    memory: MeanPeakDoc | None
+    memory_total: int
+    permille: MeanPeakDoc | None
+    uuid: str
 
 
 Gpus: TypeAlias = "int | str | GpuTable"
@@ -497,6 +845,12 @@ class HolderDoc(TypedDict):
     job: int
     memory: int
     milli: int
+
+
+class HookDoc(TypedDict):
+    """An accepted call of a webhook."""
+
+    definitions: int
 
 
 class IndexAttemptsDoc(TypedDict):
@@ -533,6 +887,7 @@ class JobDoc(TypedDict):
     id: int
     labels: dict[str, str]
     name: str
+    params: NotRequired[dict[str, str]]
     priority: int
     queue: str
     started: str | None
@@ -549,9 +904,11 @@ class JobFile(TypedDict):
 
     budget: NotRequired[BudgetFile | None]
     compat: NotRequired[CompatFile | None]
+    date: NotRequired[str | None]
     defaults: NotRequired[DefaultsFile | None]
     env: NotRequired[TextMap | None]
     ignore: NotRequired[list[str] | None]
+    imports: NotRequired[TextMap | None]
     labels: NotRequired[TextMap | None]
     name: NotRequired[str | None]
     notify: NotRequired[list[NotifyFile] | None]
@@ -560,6 +917,7 @@ class JobFile(TypedDict):
     priority: NotRequired[int | None]
     queue: NotRequired[str | None]
     schedule: NotRequired[ScheduleFile | None]
+    slo: NotRequired[SloFile | None]
     tasks: dict[str, TaskFile]
     workdir: NotRequired[Workdir | None]
 
@@ -627,6 +985,34 @@ class LeaseDoc(TypedDict):
     unreachable: bool
 
 
+class LineageDoc(TypedDict):
+    """What an artifact or a job was made from, and what was made from it."""
+
+    edges: list[LineageEdgeDoc]
+    namespace: str
+    nodes: list[LineageNodeDoc]
+    root: str
+    truncated: bool
+
+
+LineageEdgeDoc = TypedDict("LineageEdgeDoc", {
+    "from": "str",
+    "to": "str",
+})
+
+
+class LineageNodeDoc(TypedDict):
+    """An artifact or a task in a lineage."""
+
+    aliases: list[str]
+    depth: int
+    id: str
+    job: int | None
+    job_name: str | None
+    kind: str
+    state: str | None
+
+
 LinkDoc = TypedDict("LinkDoc", {
     "class": "str",
     "lanes": "int",
@@ -659,11 +1045,35 @@ class MachineDoc(TypedDict):
     time: str
 
 
+class MachinePointDoc(TypedDict):
+    """One sample of a machine."""
+
+    cpu_permille: int
+    memory: int
+    unix_ms: int
+
+
 class MatrixFile(TypedDict):
     """A matrix of parameter values. Each combination is one index."""
 
     matrix: dict[str, Axis]
     max_running: NotRequired[int | None]
+
+
+class MeanPeakDoc(TypedDict):
+    """The mean and the highest value of the samples of one quantity."""
+
+    mean: int
+    peak: int
+
+
+class MeasuredDoc(TypedDict):
+    """Everything that a worker has measured of one rank of an attempt."""
+
+    metrics: list[TaskMetricDoc]
+    notes: list[str]
+    points: list[UsagePointDoc]
+    summary: UsageSummaryDoc
 
 
 class MemberDoc(TypedDict):
@@ -684,6 +1094,13 @@ class MemberDoc(TypedDict):
     store_fault: str | None
     store_fault_seconds: int | None
     version: str
+
+
+class MetricPointDoc(TypedDict):
+    """One value of a metric."""
+
+    step: float
+    value: float
 
 
 Need: TypeAlias = "str | NeedTable"
@@ -730,22 +1147,27 @@ NoticeKind: TypeAlias = "Literal['preemption', 'advice', 'withdrawn']"
 
 
 class NotifyFile(TypedDict):
-    """A notification."""
+    """A receiver of events. Exactly one of `webhook`, `slack`, `email` and `program`."""
 
+    email: NotRequired[str | None]
     events: NotRequired[Texts | None]
-    webhook: str
+    program: NotRequired[str | None]
+    slack: NotRequired[str | None]
+    waiting_long: NotRequired[Duration | None]
+    webhook: NotRequired[str | None]
 
 
 OnExceed: TypeAlias = "Literal['hold', 'cancel', 'warn']"
 
 
 class OutputDoc(TypedDict):
-    """An output of a task or an index that succeeded."""
+    """An output of a task or an index that succeeded, or that violated a contract."""
 
     hash: str
     id: str
     index: int | None
     name: str
+    rejected: bool
     size: int
     task: str
     url: str
@@ -755,8 +1177,12 @@ class OutputFile(TypedDict):
     """An artifact that a task writes."""
 
     check: NotRequired[str | None]
+    columns: NotRequired[dict[str, ColumnFile] | None]
+    format: NotRequired[DataFormat | None]
     path: str
-    schema: NotRequired[str | None]
+    publish: NotRequired[str | None]
+    rows: NotRequired[RowsFile | None]
+    schema: NotRequired[SchemaSource | None]
 
 
 OutputMap: TypeAlias = "dict[str, OutputFile]"
@@ -950,6 +1376,27 @@ class RankDoc(TypedDict):
     worker: str
 
 
+RerunChanges = TypedDict("RerunChanges", {
+    "from": "NotRequired[list[str]]",
+    "memory": "NotRequired[str | None]",
+    "no_cache": "NotRequired[bool]",
+    "params": "NotRequired[list[str]]",
+    "workdir": "NotRequired[str | None]",
+})
+
+
+class RerunDoc(TypedDict):
+    """The new job of a rerun with changes."""
+
+    affected: list[AffectedDoc]
+    affected_count: int
+    job: int
+    kept: list[str]
+    kept_count: int
+    rerun_of: int
+    warnings: list[str]
+
+
 class ReservationDoc(TypedDict):
     """Workers that are kept free."""
 
@@ -997,6 +1444,28 @@ class RetryOnFile(TypedDict):
     timeout: NotRequired[bool | None]
 
 
+class ReuseDoc(TypedDict):
+    """Why indices of a task have reused a result, or why not."""
+
+    differs: NotRequired[list[str]]
+    indices: int
+    job: NotRequired[int | None]
+    reason: str
+    reused: bool
+    task: str
+    total: int
+
+
+class RowRange(TypedDict):
+    """Limits of the number of rows."""
+
+    max: NotRequired[int | None]
+    min: NotRequired[int | None]
+
+
+RowsFile: TypeAlias = "int | RowRange"
+
+
 RuleFile: TypeAlias = "Literal['all_success', 'all_done', 'all_failed', 'one_success', 'one_failed', 'none_failed', 'none_failed_min_one_success', 'always']"
 
 
@@ -1017,9 +1486,13 @@ class ScheduleFile(TypedDict):
     """When a job is submitted again automatically."""
 
     backfill: NotRequired[BackfillFile | None]
+    catch_up: NotRequired[CatchUp | None]
     cron: str
     overlap: NotRequired[Overlap | None]
     timezone: NotRequired[str | None]
+
+
+SchemaSource: TypeAlias = "str | dict[str, Any]"
 
 
 Secrets: TypeAlias = "str | list[str] | TextMap"
@@ -1047,6 +1520,40 @@ class SignalsDoc(TypedDict):
 Size: TypeAlias = "str | int"
 
 
+class SloDoc(TypedDict):
+    """One objective of a job or a queue."""
+
+    breached_since: str | None
+    breaches: int
+    burn: float | None
+    detail: str
+    goal: str
+    missed: int
+    name: str
+    namespace: str
+    objective: str
+    runs: int
+    scope: str
+    state: str
+
+
+class SloFile(TypedDict):
+    """Service level objectives. At least one of `queue_wait`, `duration`, `success_rate` and `freshness`."""
+
+    duration: NotRequired[Duration | None]
+    freshness: NotRequired[FreshnessFile | None]
+    queue_wait: NotRequired[Duration | None]
+    success_rate: NotRequired[str | None]
+    target: NotRequired[str | None]
+    window: NotRequired[Duration | None]
+
+
+class SlosDoc(TypedDict):
+    """Output of `muster slo list`."""
+
+    objectives: list[SloDoc]
+
+
 SpotFile: TypeAlias = "Literal['allow', 'require', 'avoid']"
 
 
@@ -1059,6 +1566,26 @@ class Submitted(TypedDict):
     name: str
     tasks: int
     warnings: list[JobWarning]
+
+
+class SubscriptionDoc(TypedDict):
+    """A subscription of a queue or a user."""
+
+    by: str
+    error: str | None
+    events: list[str]
+    name: str
+    queue: str | None
+    receiver: str
+    user: str | None
+    waiting: int
+    waiting_long_ms: int
+
+
+class SubscriptionsDoc(TypedDict):
+    """Output of `muster notify list`."""
+
+    subscriptions: list[SubscriptionDoc]
 
 
 class Targets(TypedDict):
@@ -1089,10 +1616,13 @@ class TaskDoc(TypedDict):
     notes: NotRequired[list[str]]
     reason: str | None
     requests: NotRequired[str | None]
+    reused: int
+    reused_from: NotRequired[list[int]]
     rule: str
     run: str
     selected: NotRequired[IndexDoc | None]
     state: Literal['waiting', 'ready', 'held', 'starting', 'running', 'stopping', 'succeeded', 'failed', 'skipped', 'cancelled']
+    variables: NotRequired[list[str]]
 
 
 class TaskExplainDoc(TypedDict):
@@ -1117,9 +1647,11 @@ class TaskExplainDoc(TypedDict):
 class TaskFile(TypedDict):
     """A task: a command with its requirements and settings. Settings that most tasks do not have are behind a pointer, because a file may have 100,000 tasks."""
 
+    approve: NotRequired[ApproveFile | None]
     array: NotRequired[ArrayFile | None]
     cache: NotRequired[bool | None]
     checkpoint: NotRequired[CheckpointFile | None]
+    code: NotRequired[Texts | None]
     constraints: NotRequired[Texts | None]
     container: NotRequired[ContainerFile | None]
     deadline: NotRequired[Duration | None]
@@ -1139,8 +1671,21 @@ class TaskFile(TypedDict):
     spot: NotRequired[SpotFile | None]
     timeout: NotRequired[Timeout | None]
     topology: NotRequired[TopologyFile | None]
+    uses: NotRequired[str | None]
     when: NotRequired[str | None]
     workers: NotRequired[int | None]
+
+
+class TaskMetricDoc(TypedDict):
+    """One metric that a task has written to `$MUSTER_METRICS_FILE`."""
+
+    count: int
+    last: float | None
+    max: float | None
+    min: float | None
+    name: str
+    points: list[MetricPointDoc]
+    step: float
 
 
 class TasksDoc(TypedDict):
@@ -1191,12 +1736,72 @@ class UnmetDoc(TypedDict):
     task: str
 
 
+class UnusedDoc(TypedDict):
+    """Tasks that have used little of their GPUs or their memory."""
+
+    jobs_examined: int
+    more: bool
+    tasks: list[UnusedTaskDoc]
+
+
+class UnusedTaskDoc(TypedDict):
+    """A task with a larger request than it needed. Requests are those of one worker."""
+
+    attempts: int
+    enough_gpus: float | None
+    enough_memory: int | None
+    gpu_memory_peak: int | None
+    gpu_permille: int | None
+    gpus: int
+    job: int
+    memory: int
+    memory_peak: int | None
+    name: str
+    queue: str
+    running: bool
+    task: str
+    unused_gpu_seconds: float
+    user: str
+
+
 class UploadedWorkdir(TypedDict):
     """A stored working directory."""
 
     bytes: int
     entries: int
     id: str
+
+
+class UsageDoc(TypedDict):
+    """The measurements of the attempts of a job, a task or an index."""
+
+    attempts: list[AttemptUsageDoc]
+    cost: CostRowDoc | None
+    metrics: list[str]
+    more: bool
+
+
+class UsagePointDoc(TypedDict):
+    """One point of the curves of an attempt, with the quantities of its summary. In a long attempt it stands for several samples, and has their mean, or for memory their highest value."""
+
+    cpu_milli: int | None
+    gpu_memory: int | None
+    gpu_permille: int | None
+    memory: int | None
+    power_milliwatts: int | None
+    unix_ms: int
+
+
+class UsageSummaryDoc(TypedDict):
+    """What one rank of an attempt has used."""
+
+    cpu_milli: MeanPeakDoc | None
+    gpu_memory: MeanPeakDoc | None
+    gpu_permille: MeanPeakDoc | None
+    gpus: list[GpuUsageDoc]
+    memory: MeanPeakDoc | None
+    power_milliwatts: MeanPeakDoc | None
+    samples: int
 
 
 class UseDoc(TypedDict):
@@ -1207,6 +1812,13 @@ class UseDoc(TypedDict):
     load: float | None
     queue_wait_seconds: float
     waiting: int
+
+
+class WebhookSecretDoc(TypedDict):
+    """Output of `muster notify secret`."""
+
+    namespace: str
+    secret: str
 
 
 WhenEnd: TypeAlias = "Literal['succeeded', 'failed', 'finished', 'skipped']"
@@ -1267,6 +1879,14 @@ class WorkerDoc(TypedDict):
     used_gpus: int
     used_memory: int
     version: str
+
+
+class WorkerSamplesDoc(TypedDict):
+    """The samples of a worker in the last 30 minutes, oldest first."""
+
+    gpus: list[GpuSamplesDoc]
+    machine: list[MachinePointDoc]
+    worker: str
 
 
 class WorkersDoc(TypedDict):

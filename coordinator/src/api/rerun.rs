@@ -94,7 +94,7 @@ impl Service {
             let doc = describe(&old, &spec, &all, &changes);
             Ok::<_, ApiError>((spec, doc))
         });
-        let (mut spec, mut doc) = planned.await.map_err(stopped)??;
+        let (spec, mut doc) = planned.await.map_err(stopped)??;
         if doc.affected_count == 0 {
             let hint = "name the first task that has to run again with --from TASK".to_owned();
             return Err(refused(

@@ -103,9 +103,9 @@ fn contract_changes_neither_exit_codes_nor_signals() {
         });
     };
     printed("up\n");
-    cluster.cli.run(&["signal", &name, "USR1"]).ok();
+    let _ = cluster.cli.run(&["signal", &name, "USR1"]).ok();
     printed("usr1\n");
-    cluster.cli.run(&["cancel", &name]).ok();
+    let _ = cluster.cli.run(&["cancel", &name]).ok();
     assert_eq!(cluster.finished(id, LIMIT)["state"], "cancelled");
     printed("term\n");
 }

@@ -268,7 +268,7 @@ tasks:
   fail: {run: 'exit 3', inputs: {rows: make.rows}, retry: {attempts: 2, backoff: {initial: 10ms}}}
 "#;
     for _ in 0..2 {
-        cluster.finished(cluster.submit(&cluster.file("pipe.yaml", text)), SOON);
+        let _ = cluster.finished(cluster.submit(&cluster.file("pipe.yaml", text)), SOON);
     }
 
     // 1. A retry and a cache hit have one start and one end too.
