@@ -33,6 +33,8 @@ pub enum Why {
     Code,
     Inputs,
     Lost,
+    /// An approval has no result that a new job could keep.
+    Approval,
     /// Indices that have succeeded are kept.
     Unfinished,
     Parent(TaskNo),
@@ -50,6 +52,7 @@ impl Why {
             Self::Code => "its code changes",
             Self::Inputs => "an input changes",
             Self::Lost => "its outputs are no longer in the store",
+            Self::Approval => "it asks for approval again",
             Self::Unfinished => "it did not succeed",
             Self::Parent(no) => {
                 return format!("it depends on {}", spec.task(no).map_or("", |task| &task.name));
@@ -136,6 +139,7 @@ fn own_reason(
         (pinned(old.spec.common(was)) != pinned(new.common(is)), Why::Inputs),
         (has_new_code, Why::Code),
         (changes.lost.contains(&no), Why::Lost),
+        (is.is_only_a_gate() && old.task(no).outcome() == Some(TaskOutcome::Succeeded), Why::Approval),
         (
             !matches!(old.task(no).outcome(), Some(TaskOutcome::Succeeded | TaskOutcome::Skipped)),
             Why::Unfinished,

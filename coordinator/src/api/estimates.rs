@@ -166,7 +166,8 @@ fn may_start(job: &Job, no: TaskNo, index: Option<u32>) -> bool {
         Some(index) => run.indices.state(index) == Some(IndexState::Pending),
         None => run.indices.count(IndexState::Pending) > 0,
     };
-    is_pending && !job.held && !run.held && run.outcome().is_none()
+    let needs_answer = job.common(no).needs_approval() && run.phase != muster_core::state::Phase::Open;
+    is_pending && !needs_answer && !job.held && !run.held && run.outcome().is_none()
 }
 
 impl Estimates {

@@ -230,7 +230,7 @@ fn approval_needs_its_role_or_a_link_and_is_recorded() {
     assert!(Http::new(&address, "GET", &first).send().text().contains("&lt;b&gt;ship?"));
     let _ = cli.run(&["reject", "1.gate", "--comment", "not today"]).ok();
     assert_eq!(cluster.finished(job, SOON)["state"], "failed");
-    let _ = cli.run(&["rerun", "1"]).ok();
+    let _ = cli.run(&["rerun", "1", "--failed"]).ok();
     assert_eq!([approve(&first), approve(&link(2)), approve(&link(2))], [404, 200, 404]);
 
     // 2. Both answers are recorded.

@@ -86,7 +86,7 @@ fn table(doc: &ApprovalsDoc) -> String {
     table.render()
 }
 
-/// Rejects a task that waits for approval. The task fails, and `muster rerun` asks again.
+/// Rejects a task that waits for approval. The task fails, and `muster rerun --failed` asks again.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  muster reject 42.deploy --comment \"accuracy is too low\"")]
 pub struct Reject {
