@@ -220,7 +220,9 @@ fn forward_reaches_loopback_and_ends_with_the_job() {
     let _ = cluster.cli.run(&["cancel", &id]).ok();
     assert_eq!(code(&mut forward), Some(1));
     let said = std::io::read_to_string(forward.stderr.take().unwrap()).unwrap();
-    assert!(said.contains(&format!("cannot connect to port {port}")) && said.contains("has ended"), "{said}");
+    assert!(said.contains(&format!("cannot connect to port {port}")), "{said}");
+    let error = std::io::read_to_string(forward.stdout.take().unwrap()).unwrap();
+    assert!(error.contains("TASK_NOT_RUNNING"), "{error}");
 }
 
 #[test]
@@ -294,5 +296,5 @@ fn guest_has_the_user_and_the_sandbox_of_the_task() {
 #[test]
 fn guest_is_in_the_container_of_the_task() {
     let Some(cluster) = contained("user") else { return };
-    has_the_rights_of_the_task(&cluster, json!({"container": IMAGE}));
+    has_the_rights_of_the_task(&cluster, json!({"container": {"image": IMAGE}}));
 }
