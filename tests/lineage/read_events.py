@@ -19,17 +19,23 @@ seen: set[str] = set()
 
 def parent(run: Json, job: Json, root: Json) -> Any:
     models = f.parent_run
-    top = models.Root(run=models.RootRun(**root["run"]), job=models.RootJob(**root["job"]))
+    top = models.Root(
+        run=models.RootRun(**root["run"]), job=models.RootJob(**root["job"])
+    )
     return models.ParentRunFacet(run=models.Run(**run), job=models.Job(**job), root=top)
 
 
-def dependencies(upstream: list[Json], downstream: list[Json], trigger_rule: str) -> Any:
+def dependencies(
+    upstream: list[Json], downstream: list[Json], trigger_rule: str
+) -> Any:
     models = f.job_dependencies_run
     up, down = (
         [models.JobDependency(job=models.JobIdentifier(**one["job"])) for one in jobs]
         for jobs in (upstream, downstream)
     )
-    return models.JobDependenciesRunFacet(upstream=up, downstream=down, trigger_rule=trigger_rule)
+    return models.JobDependenciesRunFacet(
+        upstream=up, downstream=down, trigger_rule=trigger_rule
+    )
 
 
 MODELS: Json = {
@@ -81,8 +87,12 @@ def read(written: Json) -> None:
         producer=written.pop("producer"),
         run=event_v2.Run(**with_facets(written.pop("run"))),
         job=event_v2.Job(**with_facets(written.pop("job"))),
-        inputs=[event_v2.InputDataset(**with_facets(one)) for one in written.pop("inputs")],
-        outputs=[event_v2.OutputDataset(**with_facets(one)) for one in written.pop("outputs")],
+        inputs=[
+            event_v2.InputDataset(**with_facets(one)) for one in written.pop("inputs")
+        ],
+        outputs=[
+            event_v2.OutputDataset(**with_facets(one)) for one in written.pop("outputs")
+        ],
     )
     assert written == {"schemaURL": Serde.to_dict(event)["schemaURL"]}, written
 
