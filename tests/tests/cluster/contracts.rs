@@ -40,7 +40,7 @@ tasks:
     assert!(ran.code != Some(0) && ran.stderr.contains(violation), "{}", ran.stderr);
     let job = cluster.finished(good + 1, LIMIT);
     assert_eq!(cause(&job, "make"), format!("contract(output: people: violated: {violation})"));
-    assert_eq!(job["tasks"][1]["state"], "upstream_failed", "{job:#}");
+    assert_eq!(job["tasks"][1]["state"], "skipped", "{job:#}");
     assert_eq!(cause(&job, "after"), "exit(0)");
     assert_eq!(cluster.cli.run(&["logs", &id, "--task", "after"]).ok(), "");
     assert!(cluster.cli.run(&["show", &id]).ok().contains(violation));
