@@ -37,7 +37,7 @@ fn contract_gives_the_same_result_for_each_form_of_csv() {
     for (form, line) in [
         ("id,kg\n01,1.5\n02,X\n", 3),
         ("\u{feff}id,kg\r\n01,1.5\r\n02,X", 3),
-        ("id,kg\r01,1.5\r02,X\r", 3),
+        ("id,kg\r01,1.5\r  \r02,X\r", 4),
         ("id;kg\r\n01;1,5\r\n02;X\r\n;\r\n;\r\n", 3),
         ("sep=;\n\"id\";\"kg\"\n\"01\";\"1,5\"\n\"02\";\"X\"\n", 4),
         ("\nid\tkg\n01\t1.5\n\n02\tX\n\n", 5),

@@ -162,7 +162,10 @@ pub(super) fn csv(path: &Path, rules: &mut Rules<'_>) -> Result<(), String> {
         let line = skipped + reader.position().line().saturating_sub(inner + 1).max(begin);
         // Spreadsheets write empty rows at the end. They only count if another row follows.
         if table.names.len() > 1 && record.iter().all(|field| field.trim_ascii().is_empty()) {
-            empty = Some(empty.map_or((line, 1), |(first, count): (u64, u64)| (first, count + 1)));
+            // A line of blanks is no row.
+            if record.len() > 1 {
+                empty = Some(empty.map_or((line, 1), |(first, count): (u64, u64)| (first, count + 1)));
+            }
             continue;
         }
         let (first, count) = empty.take().unwrap_or_default();
