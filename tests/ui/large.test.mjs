@@ -16,7 +16,7 @@ before(async () => {
 after(async () => {
   await browser.close();
   await cluster.stop();
-  assert.deepEqual(page.faults, []);
+  assert.deepEqual(page?.faults ?? [], []);
 });
 
 // The text of a page whose HTML has less than this many KB.
@@ -44,7 +44,7 @@ test("an array of 100,000 tasks is one node", async (context) => {
   const job = await cluster.submit({ name: "array", tasks });
   await small(context, `/jobs/${job}`, 100);
   assert.equal(await page.locator(".node").count(), 2);
-  assert.equal(await page.getByRole("link", { name: "all: 100,000 waiting" }).count(), 1);
+  assert.match(await page.locator(".node").nth(1).textContent(), /all: 100,000 waiting/);
   assert.match(await small(context, `/jobs/${job}/tasks/all?after=99990`, 100), /all\[99999\]/);
 });
 

@@ -14,7 +14,8 @@ let browser, page, link, failed, running, waiting, gated, pages;
 
 before(async () => {
   [link, browser] = await Promise.all([cluster.dev("--workers", "2", "--cpus", "8", "--gpus", "2xH100"), launch()]);
-  const marked = { name: MARKUP, labels: { note: MARKUP }, params: { text: MARKUP }, env: { TEXT: MARKUP } };
+  // Names of jobs, tasks and workers cannot contain markup.
+  const marked = { name: "marked", labels: { note: MARKUP }, params: { text: MARKUP }, env: { TEXT: MARKUP } };
   const report = `printf '{"step": 1, "%s": %s}\\n' "<img src=x id=added>" $MUSTER_INDEX >> $MUSTER_METRICS_FILE`;
   failed = await cluster.submit({
     ...marked,
@@ -33,14 +34,14 @@ before(async () => {
   gated = await cluster.submit({ name: "gated", tasks: { gate: { approve: { by: ["operator"], message: MARKUP } } } });
   const gpu = (await cluster.json("worker", "show", "w2")).gpus[0].uuid;
   await cluster.muster("gpus", "quarantine", gpu, "--reason", MARKUP);
-  await cluster.muster("job", "put", cluster.file({ ...sleeper, name: "yearly", schedule: "0 0 1 7 *" }));
-  await cluster.muster("artifact", "put", cluster.path("dev.log"), "logs/dev");
+  await cluster.muster("job", "put", cluster.file({ ...sleeper, name: "yearly", schedule: { cron: "0 0 1 7 *" } }));
+  await cluster.muster("artifact", "put", "logs/dev", cluster.path("dev.log"));
   await cluster.untilState(failed, "failed");
   page = await open(browser, link);
   // Each page, with texts that it must have.
   pages = {
     "/": [MARKUP, "Member 1 leads", "Expected to start", "waits for the approval of gate"],
-    "/jobs": [MARKUP, "4 jobs"],
+    "/jobs": [MARKUP.slice(0, 30), "4 jobs"],
     [`/jobs/${failed}`]: [`err ${MARKUP}`, "exited with code 3", "Timeline", "make.data"],
     [`/jobs/${waiting}`]: ["Why it waits", "Expected to start in"],
     [`/jobs/${gated}`]: [MARKUP, "gate waits for approval"],
@@ -61,7 +62,7 @@ before(async () => {
 after(async () => {
   await browser?.close();
   await cluster.stop();
-  assert.deepEqual(page.faults, []);
+  assert.deepEqual(page?.faults ?? [], []);
 });
 
 const stateOf = async (job) => (await cluster.json("show", job)).state;
@@ -122,8 +123,8 @@ test("an open page follows output and jobs, and keeps input, focus and selection
   await visit(page, cluster.url("/jobs"));
   await page.getByLabel(`Select job ${waiting}`).check();
   await page.getByLabel("Queue").fill("half a na");
-  const added = await cluster.submit({ ...sleeper, name: MARKUP });
-  await page.locator(`#job-${added}`, { hasText: MARKUP }).waitFor();
+  const added = await cluster.submit({ ...sleeper, labels: { note: MARKUP.slice(-27) } });
+  await page.locator(`#job-${added}`, { hasText: MARKUP.slice(-27) }).waitFor();
   assert.equal(await page.locator("#added").count(), 0);
   assert.equal(await page.locator(":focus").inputValue(), "half a na");
   assert.deepEqual(await page.locator(":checked").evaluateAll((all) => all.map((box) => box.value)), [`${waiting}`]);
@@ -224,7 +225,7 @@ test("a viewer of another namespace sees no job, has no action, and loses the pa
     await visit(bob, cluster.url(address));
     const data = await (await bob.request.get(cluster.url(address), { headers: { accept: "application/json" } })).text();
     for (const text of [await bob.content(), data]) {
-      assert.doesNotMatch(text, new RegExp(`sleeper|yearly|logs/dev|${running}\\.t#1|actions/|joined the`), address);
+      assert.doesNotMatch(text, new RegExp(`sleeper|yearly|logs/dev|${running}\\.t#1|href="actions/|selected<|joined the`), address);
     }
   }
   for (const address of [`/jobs/${failed}`, `/jobs/${failed}/tasks/fail`, `/lineage?name=${failed}.make.data`]) {

@@ -76,12 +76,12 @@ async function prepare() {
     cluster.submit({ name, queue, labels: { team: queue }, tasks, ...more }, users[user]);
   const on = (gpus, timeout, run) => ({ resources: { gpus }, timeout, run });
   const writes = (name) => ({ outputs: { [name]: { path: name } } });
-  for (const queue of ["vision", "speech"]) await cluster.muster("quota", "set", queue, "--gpus", "16");
+  for (const queue of ["vision", "speech"]) await cluster.muster("quota", "set", queue, "gpus=16");
   await cluster.muster("budget", "set", "queue:vision", "--usd", "2000");
   await cluster.muster("slo", "set", "--queue", "vision", "--queue-wait", "10m", "--success-rate", "90%");
-  await cluster.muster("artifact", "put", cluster.path("members.toml"), "datasets/images");
+  await cluster.muster("artifact", "put", "datasets/images", cluster.path("members.toml"));
   const tasks = { ingest: { run: "true" } };
-  await cluster.muster("job", "put", cluster.file({ name: "nightly-ingest", schedule: "0 2 * * *", tasks }));
+  await cluster.muster("job", "put", cluster.file({ name: "nightly-ingest", schedule: { cron: "0 2 * * *" }, tasks }));
   await cluster.muster("schedule", "run", "nightly-ingest");
   const broken = (await cluster.json("worker", "show", "gpu-4")).gpus[7].uuid;
   await cluster.muster("gpus", "quarantine", broken, "--reason", "XID 79: the GPU has fallen off the bus");
@@ -92,7 +92,7 @@ async function prepare() {
   const failed = await submit("ann", "finetune", "vision", {
     prepare: { run: "sleep 2; echo 1 > $MUSTER_OUTPUT_DIR/data", ...writes("data") },
     sweep: { ...reads, array: "0-5", ...on(1, "10m", `${TRAIN}; sleep $((4 + MUSTER_INDEX))`) },
-    train: { ...reads, retry: { attempts: 2 }, ...on(8, "10m", `${TRAIN}; sleep 21; ${FAIL}`) },
+    train: { ...reads, retry: { attempts: 2 }, ...on(8, "10m", `${TRAIN}; sleep 16; ${FAIL}`) },
     evaluate: { needs: ["sweep", "train"], run: "true" },
   }, { params: { model: "vit-large", batch: 512 } });
   await submit("ann", "embed", "vision", { embed: { array: "0-2", ...on(1, "2h", "sleep 3600") } });

@@ -44,16 +44,19 @@ function update(old, fresh) {
   updateChildren(old, fresh);
 }
 
+// In a form, the property `id` would be its input with that name.
+const idOf = (node) => node?.getAttribute?.("id");
+
 function updateChildren(old, fresh) {
-  const wanted = new Set([...fresh.children].map((child) => child.id));
+  const wanted = new Set([...fresh.children].map(idOf));
   const byId = new Map();
-  for (const child of [...old.children].filter((child) => child.id)) {
-    if (wanted.has(child.id)) byId.set(child.id, child);
+  for (const child of [...old.children].filter(idOf)) {
+    if (wanted.has(idOf(child))) byId.set(idOf(child), child);
     else child.remove();
   }
   let next = old.firstChild;
   for (const child of [...fresh.childNodes]) {
-    const candidate = child.id ? byId.get(child.id) : next?.id ? null : next;
+    const candidate = idOf(child) ? byId.get(idOf(child)) : idOf(next) ? null : next;
     const match = candidate?.nodeName === child.nodeName ? candidate : null;
     if (match && match === next) next = next.nextSibling;
     else old.insertBefore(match ?? child, next);

@@ -78,9 +78,7 @@ pub fn draw(name: &str, nodes: &[Node], edges: Edges) -> Option<Markup> {
                 @for edge in &layout.edges { path.edge d=(path(edge)) {} }
                 @for (node, at) in nodes.iter().zip(&layout.nodes) {
                     @if let Some(address) = &node.address {
-                        a href=(address) aria-label={ (node.name) ": " (node.remark) } {
-                            (draw_node(node, *at))
-                        }
+                        a href=(address) { (draw_node(node, *at)) }
                     } @else {
                         (draw_node(node, *at))
                     }
