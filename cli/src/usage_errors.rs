@@ -267,7 +267,7 @@ fn rerun_without_failed(error: &clap::Error, verb: &Verb<'_>) -> Option<Failure>
         Failure::usage(
             "rerun needs --failed, because it only repeats unsuccessful tasks and their dependents",
         )
-        .hint(SUBMIT_AGAIN),
+        .hint(format!("--from TASK repeats a task that has succeeded; {SUBMIT_AGAIN}")),
     )
 }
 

@@ -117,6 +117,13 @@ mod tests {
     }
 
     #[test]
+    fn cache_is_rejected_in_a_shared_directory() {
+        for text in ["defaults: {cache: true}\ntasks: {a: {run: x}}", "tasks: {a: {run: x, cache: true}}"] {
+            assert!(spec(&format!("directory: /shared\n{text}")).unwrap_err().contains("cache"), "{text}");
+        }
+    }
+
+    #[test]
     fn code_paths_are_normalized_and_stay_in_the_workdir() {
         let with = |paths: &str| spec(&format!("tasks: {{a: {{run: x, code: {paths}}}}}"));
         assert_eq!(with("[./b.py, lib/, b.py]").unwrap().commons[0].code(), Some(vec!["b.py", "lib"]));

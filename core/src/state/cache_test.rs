@@ -105,11 +105,12 @@ fn cache_hit_ends_the_task_without_an_attempt_and_survives_a_restart() {
     let mut test = after(ONE);
     let rows = test.state.keys().into_iter().filter_map(|key| test.state.row(&key).map(|row| (key, row)));
     test.state = State::restore(rows.collect::<Vec<_>>().into_iter()).expect("valid rows");
+    let last_token = test.state.last_token();
     submit_spec(&mut test, &spec(&format!("name: other\n{ONE}")));
     assert_eq!(test.place(at(2, 0, 0), &[]), None, "it is not looked up yet");
     look_up(&mut test);
     assert_eq!((test.job_state(2), found(&test, 2, 0)), ("succeeded", vec![Found::Reused(JobId(1))]));
-    assert_eq!((output(&test, at(2, 0, 0)), test.state.last_token()), (BlobId::of(b"first"), Token(1)));
+    assert_eq!((output(&test, at(2, 0, 0)), test.state.last_token()), (BlobId::of(b"first"), last_token));
 }
 
 #[test]

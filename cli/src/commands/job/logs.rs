@@ -154,6 +154,11 @@ fn not_started(job: &JobDoc, request: &LogsRequest) -> Option<(String, String)> 
             );
             (format!("{what} has not started{why}"), hint)
         }
+        "succeeded" => {
+            let (task, from) = tasks.iter().find_map(|task| Some((task, task.reused_from.first()?)))?;
+            let hint = format!("`muster logs {from}.{}` prints the output of the earlier task", task.name);
+            (format!("{what} has reused earlier results, so it has no output"), hint)
+        }
         "skipped" | "cancelled" => (
             format!("{what} was {state} before it started, so it has no output"),
             format!("`muster show {}` shows what happened", job.id),
