@@ -2,7 +2,7 @@
 
 use crate::args::Global;
 use crate::client::{Api, Client, parse, request_id, user};
-use crate::failure::{DONE, Done};
+use crate::failure::{DONE, Done, Failure};
 use crate::output::{self, OutputArgs, plural::plural};
 use clap::builder::NonEmptyStringValueParser;
 use muster_core::api_types::ArtifactChangeDoc;
@@ -144,11 +144,7 @@ pub struct KeepArgs {
     #[arg(long, value_name = "DURATION")]
     age: Option<String>,
     /// Removes the limits, so that all versions stay.
-    #[arg(
-        long,
-        conflicts_with_all = ["versions", "size", "age"],
-        required_unless_present_any = ["versions", "size", "age"]
-    )]
+    #[arg(long, conflicts_with_all = ["versions", "size", "age"])]
     all: bool,
     #[command(flatten)]
     change: ChangeArgs,
@@ -158,6 +154,11 @@ impl KeepArgs {
     /// # Errors
     /// A limit is invalid, the collection does not exist, or no coordinator is reachable.
     pub async fn run(self, global: &Global) -> Done {
+        if !self.all && self.versions.is_none() && self.size.is_none() && self.age.is_none() {
+            let hint = "give --versions, --size or --age, or --all for no limits; `muster artifact show` prints \
+                the current ones";
+            return Err(Failure::usage("no limit is given").hint(hint));
+        }
         let request = KeepArtifactsRequest {
             request_id: self.change.request_id(),
             user: user(),

@@ -2,6 +2,7 @@
 //! result appears only when it is complete.
 
 use crate::args::Global;
+use crate::client::interrupt::Interrupts;
 use crate::client::{Client, is_transient};
 use crate::failure::{DONE, Done, Failure};
 use crate::output::{self, OutputArgs, progress, time::size};
@@ -160,6 +161,7 @@ impl Blobs {
             }
         }
         let bar = progress::bar("artifact", tree.size());
+        let mut interrupts = Interrupts::listen();
         let (sender, mut waiting) = tokio::sync::mpsc::channel(WAITING);
         let write = move || unpack_from(&tree, &to, || waiting.blocking_recv().ok_or(BlobError::Stopped));
         let written = tokio::task::spawn_blocking(write);
@@ -174,11 +176,14 @@ impl Blobs {
             }
             Ok::<(), Failure>(())
         };
-        let received = received.await;
+        let received = tokio::select! {
+            received = received => Ok(received),
+            interrupt = interrupts.signal() => Err(interrupt),
+        };
         // The thread removes what it has written if blobs are missing.
         let written = written.await.unwrap_or(Err(BlobError::Stopped));
         bar.finish_and_clear();
-        received?;
+        received.map_err(|interrupt| Failure::silent(interrupt.end_process()))??;
         written.map_err(|error| Failure::new("IO", error.to_string()))
     }
 }

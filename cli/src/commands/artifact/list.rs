@@ -2,7 +2,7 @@
 
 use crate::args::Global;
 use crate::client::Client;
-use crate::failure::{DONE, Done};
+use crate::failure::{DONE, Done, Failure};
 use crate::output::{self, OutputArgs, table::Table, time};
 use clap::builder::NonEmptyStringValueParser;
 use muster_core::api_types::{ArtifactDoc, ArtifactsDoc};
@@ -31,6 +31,11 @@ impl Args {
     /// # Errors
     /// The collection or the job does not exist, or no coordinator is reachable.
     pub async fn run(self, global: &Global) -> Done {
+        if let Some((of, _)) = self.of.as_deref().and_then(|name| name.split_once(['@', '.'])) {
+            let hint =
+                format!("write `muster artifact list {of}`; `muster artifact show` shows one artifact");
+            return Err(Failure::usage("a list needs a whole collection or a whole job").hint(hint));
+        }
         let job: Option<u64> = self.of.as_deref().and_then(|text| text.parse().ok());
         let collection = self.of.clone().filter(|_| job.is_none());
         let mut request =
