@@ -76,10 +76,10 @@ fn open_fields(schema: &mut Map<String, Value>) {
 }
 
 /// Allows any items in a list whose items have several types. Clients would need an object for each
-/// item.
+/// item. They also cannot read `true` as the schema of any item.
 fn open_items(schema: &mut Map<String, Value>) {
     let items = schema.get("items").and_then(Value::as_object);
-    if items.and_then(types).is_some() {
+    if items.and_then(types).is_some() || schema.get("items") == Some(&Value::Bool(true)) {
         schema.insert("items".to_owned(), json!({}));
     }
 }
