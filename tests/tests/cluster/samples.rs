@@ -121,7 +121,7 @@ fn metrics_are_reported_from_a_sandbox() {
 #[test]
 fn metrics_are_reported_from_a_container() {
     if let Some(cluster) = crate::containers::contained("user") {
-        reports_a_metric(&cluster, &["--image", crate::containers::IMAGE]);
+        reports_a_metric(&cluster, &["--container", crate::containers::IMAGE]);
     }
 }
 
