@@ -22,7 +22,8 @@ pub fn badge(tone: &str, text: &str) -> Markup {
 }
 
 pub fn state(state: &str) -> Markup {
-    badge(tone(state), state)
+    // As in `muster ps`.
+    badge(tone(state), if state == "pending" { "waiting" } else { state })
 }
 
 /// A worker that is `ready` works, but a task that is `ready` waits.

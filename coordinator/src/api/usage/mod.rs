@@ -82,7 +82,7 @@ impl Service {
     /// The ID does not exist, no attempt has the metric to sort by, the store cannot be read, or there is no
     /// leader.
     pub async fn usage(&self, query: &UsageQuery) -> Result<UsageDoc, ApiError> {
-        let name: TargetName = query.id.parse()?;
+        let name = TargetName::with_attempt(&query.id)?;
         let wanted = name.attempt;
         let found = self.find_named(name).await?;
         let spec = self.forward.read(|state| found.job(state).map(|job| job.spec.clone()))?;

@@ -128,9 +128,9 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
             }
         }
         div.tiles id="tiles" {
-            (tile("Running", &number(total(&running)), "jobs", Some("jobs?state=running")))
-            (tile("Waiting", &number(total(&waiting)), "jobs", Some("jobs?state=waiting")))
-            (tile("Failed", &number(total(&failed)), "jobs of the last 7 days",
+            (tile("Running jobs", &number(total(&running)), "now", Some("jobs?state=running")))
+            (tile("Waiting jobs", &number(total(&waiting)), "now", Some("jobs?state=waiting")))
+            (tile("Failed jobs", &number(total(&failed)), "submitted within 7 days",
                 Some("jobs?state=failed&since=7d")))
             (tile("Free GPUs", &number(gpus.count(GpuState::Free)),
                 &format!("of {}; {} allocated", number(gpus.total()), number(gpus.allocated())),

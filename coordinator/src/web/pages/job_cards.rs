@@ -79,10 +79,15 @@ pub fn waits(doc: &ExplainDoc, now: i64) -> Markup {
                 p { (expected_start(doc, now)) }
                 ul { @for task in &shown { @for blocker in task.blockers.iter().take(DESCRIBED) {
                     li {
-                        code { (task.task) } ": " (blocker.reason)
+                        code { (task.task) } ": "
+                        @if task.state == "ready" && blocker.count > 0 {
+                            "on " (blocker.count) " of " (count(task.workers, "worker")) ", "
+                        }
+                        (blocker.reason)
                         @if !blocker.holders.is_empty() {
                             span.muted {
-                                " · held by job" @for job in blocker.holders.iter().take(10) {
+                                " · used by " @if blocker.holders.len() == 1 { "job" } @else { "jobs" }
+                                @for job in blocker.holders.iter().take(10) {
                                     " " a href={ "jobs/" (job) } { (job) }
                                 }
                             }

@@ -96,11 +96,11 @@ fn row(
                 @if let Some(reason) = &job.reason { span.sub { (words::shortened(reason, 200)) } }
             }
             td { (state(&job.state)) }
-            td { (bars::progress(&job.tasks)) }
+            td.minor { (bars::progress(&job.tasks)) }
             td.minor { a.plain href=(only("user", &job.user)) { (job.user) } }
             td.minor { a.plain href=(only("queue", &job.queue)) { (job.queue) } }
             td.minor { (time(&job.submitted)) }
-            td.num { (words::took(job.started.as_deref(), job.ended.as_deref(), now)) }
+            td.num.minor { (words::took(job.started.as_deref(), job.ended.as_deref(), now)) }
             td.num.minor { @if let Some(cost) = cost { (words::hours(cost.gpu_seconds.total)) } }
             td.num { @if let Some(cost) = cost { (words::usd(cost.usd.total)) } }
         }
@@ -146,10 +146,10 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
                                     data-all aria-label="Select all jobs on this page";
                             }
                         }
-                        th scope="col" { "Job" } th scope="col" { "State" } th scope="col" { "Tasks" }
+                        th scope="col" { "Job" } th scope="col" { "State" } th.minor scope="col" { "Tasks" }
                         th.minor scope="col" { "User" }
                         th.minor scope="col" { "Queue" } th.minor scope="col" { "Submitted" }
-                        th.num scope="col" { "Run time" }
+                        th.num.minor scope="col" { "Run time" }
                         th.num.minor scope="col" { "GPU-hours" } th.num scope="col" { "Cost" }
                     } }
                     tbody { @for job in &doc.jobs {
