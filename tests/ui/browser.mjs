@@ -1,11 +1,12 @@
 // Chromium for the tests. It resolves no name, so it reaches only the clusters on loopback.
 
 import assert from "node:assert/strict";
+import fs from "node:fs";
 import { createRequire } from "node:module";
 import { PATIENCE_MS } from "./cluster.mjs";
 
 const require = createRequire(`${process.env.MUSTER_UI_MODULES}/`);
-const axe = require("axe-core");
+const AXE = fs.readFileSync(require.resolve("axe-core/axe.min.js"), "utf8");
 
 export function launch() {
   return require("playwright-core").chromium.launch({
@@ -39,7 +40,7 @@ export async function visit(page, url) {
 
 // The findings of axe, with all of its rules or only with these.
 export async function violations(page, rules) {
-  await page.evaluate(axe.source);
+  await page.evaluate(AXE);
   const options = { resultTypes: ["violations"], ...(rules && { runOnly: rules }) };
   const found = await page.evaluate(async (options) => (await window.axe.run(options)).violations, options);
   return found.flatMap((rule) => rule.nodes.map((node) => `${rule.id}: ${node.html} ${node.failureSummary}`));

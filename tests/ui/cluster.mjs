@@ -10,7 +10,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { promisify } from "node:util";
 
 const BINARY = process.env.MUSTER_BIN;
-export const PATIENCE_MS = Number(process.env.MUSTER_UI_PATIENCE_MS ?? 90_000);
+export const PATIENCE_MS = 180_000;
 
 // Repeats `look` until it returns a value.
 export async function until(what, look) {

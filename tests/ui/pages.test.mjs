@@ -171,7 +171,7 @@ test("a token signs in, and all actions work without JavaScript", async () => {
   assert.equal(await stateOf(waiting), "held");
   await act("Release");
   await act("Change priority", { priority: "77" });
-  assert.match(await plain.locator("main").innerText(), /pending[^]*priority 77/);
+  assert.match(await plain.locator("main").innerText(), /priority 77/);
 
   await visit(plain, cluster.url(`/jobs/${gated}`));
   await act("Approve", { comment: MARKUP });

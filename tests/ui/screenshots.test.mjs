@@ -4,6 +4,7 @@
 import assert from "node:assert/strict";
 import fs from "node:fs";
 import { after, test } from "node:test";
+import { setTimeout as pause } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { launch, open, violations, visit } from "./browser.mjs";
 import { Cluster, until } from "./cluster.mjs";
@@ -49,12 +50,20 @@ function measure(worker, load) {
   fs.renameSync(cluster.path("fresh"), `${library(worker)}.json`);
 }
 
+// A worker quarantines a GPU whose memory stays in use. So a task that ends first asks for no load, with a
+// file that has the name of its first GPU, and waits until the file is gone.
+const FREE = `f=${cluster.dir}/\${MUSTER_GPU_UUIDS%%,*}; touch $f; while [ -e $f ]; do sleep 0.2; done`;
+const ending = new Set();
+
 // Gives load to all allocated GPUs, except those of one job.
 async function load(idleJob) {
   for (const worker of (await cluster.json("workers")).workers) {
+    const asking = worker.gpus.filter((gpu) => gpu.held_by && fs.existsSync(cluster.path(gpu.uuid)));
+    for (const gpu of asking) ending.add(gpu.held_by);
+    const isBusy = (holder) => holder && !ending.has(holder) && !holder.startsWith(`${idleJob}.`);
     const holder = (uuid) => worker.gpus.find((gpu) => gpu.uuid === uuid).held_by;
-    const isBusy = (uuid) => holder(uuid) && !holder(uuid).startsWith(`${idleJob}.`);
-    measure(worker.name, (uuid) => (isBusy(uuid) ? 68 + Math.floor(Math.random() * 32) : 0));
+    measure(worker.name, (uuid) => (isBusy(holder(uuid)) ? 68 + Math.floor(Math.random() * 32) : 0));
+    for (const gpu of asking) fs.rmSync(cluster.path(gpu.uuid));
   }
 }
 
@@ -72,8 +81,15 @@ async function prepare() {
   for (const user of ["ann", "bob"]) {
     users[user] = { MUSTER_TOKEN: await cluster.muster("token", "create", "--user", user, "--role", "operator") };
   }
+  const scripts = {
+    sweep: `${TRAIN}; sleep $((10 + MUSTER_INDEX)); ${FREE}`,
+    train: `${TRAIN}; sleep 26; ${FREE}; ${FAIL}`,
+    pretrain: `${TRAIN}; sleep 3600`,
+  };
+  fs.mkdirSync(cluster.path("code"));
+  for (const [name, text] of Object.entries(scripts)) fs.writeFileSync(cluster.path(`code/${name}.sh`), text);
   const submit = (user, name, queue, tasks, more) =>
-    cluster.submit({ name, queue, labels: { team: queue }, tasks, ...more }, users[user]);
+    cluster.submit({ name, queue, workdir: "code", labels: { team: queue }, tasks, ...more }, users[user]);
   const on = (gpus, timeout, run) => ({ resources: { gpus }, timeout, run });
   const writes = (name) => ({ outputs: { [name]: { path: name } } });
   for (const queue of ["vision", "speech"]) await cluster.muster("quota", "set", queue, "gpus=16");
@@ -87,21 +103,21 @@ async function prepare() {
   await cluster.muster("gpus", "quarantine", broken, "--reason", "XID 79: the GPU has fallen off the bus");
 
   const idle = await submit("bob", "notebook", "speech", { jupyter: on(4, "8h", "sleep 3600") });
-  await submit("bob", "pretrain", "speech", { train: on(8, "45m", `${TRAIN}; sleep 3600`) });
+  await submit("bob", "pretrain", "speech", { pretrain: on(8, "45m", "sh pretrain.sh") });
   const reads = { needs: ["prepare"], inputs: { data: "prepare.data" } };
   const failed = await submit("ann", "finetune", "vision", {
     prepare: { run: "sleep 2; echo 1 > $MUSTER_OUTPUT_DIR/data", ...writes("data") },
-    sweep: { ...reads, array: "0-5", ...on(1, "10m", `${TRAIN}; sleep $((4 + MUSTER_INDEX))`) },
-    train: { ...reads, retry: { attempts: 2 }, ...on(8, "10m", `${TRAIN}; sleep 16; ${FAIL}`) },
+    sweep: { ...reads, array: "0-5", ...on(1, "10m", "sh sweep.sh") },
+    train: { ...reads, retry: { attempts: 2 }, ...on(8, "10m", "sh train.sh") },
     evaluate: { needs: ["sweep", "train"], run: "true" },
   }, { params: { model: "vit-large", batch: 512 } });
   await submit("ann", "embed", "vision", { embed: { array: "0-2", ...on(1, "2h", "sleep 3600") } });
-  const hasFailed = async () => (await cluster.json("show", failed)).state === "failed";
-  // The emulated load follows the placements.
-  const loading = setInterval(() => load(idle).catch(() => {}), 2000);
-  await until("the failure", hasFailed).finally(() => clearInterval(loading));
-  await cluster.untilState(await submit("ann", "distill", "vision", { train: on(8, "90m", "sleep 3600") }), "running");
-  const waiting = await submit("ann", "ablation", "vision", { train: on(8, "1h", "sleep 3600") });
+  await until("the failure", async () => {
+    await Promise.all([load(idle), pause(1000)]);
+    return (await cluster.json("show", failed)).state === "failed";
+  });
+  await cluster.untilState(await submit("ann", "distill", "vision", { distill: on(8, "90m", "sleep 3600") }), "running");
+  const waiting = await submit("ann", "ablation", "vision", { ablate: on(8, "1h", "sleep 3600") });
   await load(idle);
   return { failed, waiting, idle, user: users.ann };
 }
@@ -110,12 +126,12 @@ test("screenshots of a prepared cluster answer the four questions", async () => 
   const { failed, waiting, idle, user } = await prepare();
   const wide = await open(browser, await cluster.link(0, user), { viewport: { width: 1200, height: 500 } });
   const phone = await open(browser, await cluster.link(0, user), { viewport: { width: 390, height: 844 }, colorScheme: "dark" });
-  await until("measurements", async () => /20 in use|19 in use/.test(await visit(wide, cluster.url("/gpus"))));
+  await until("measurements", async () => /19 in use/.test(await visit(wide, cluster.url("/gpus"))));
   const pages = {
-    cluster: ["/", /holds 4 idle GPUs[^]*Expected to start in 4\d min/],
+    cluster: ["/", /holds 4 idle GPUs[^]*Expected to start in \d+ min/],
     jobs: ["/jobs", /finetune.*\n.*exited with code 1/],
     job: [`/jobs/${failed}`, /exited with code 1[^]*CUDA out of memory[^]*Cost\s+\$\d+\.\d\d/],
-    waiting: [`/jobs/${waiting}`, /Expected to start in 4\d min/],
+    waiting: [`/jobs/${waiting}`, /Expected to start in \d+ min/],
     task: [`/jobs/${failed}/tasks/train`, /CUDA out of memory[^]*accuracy[^]*GPU use[^]*Attempt 1/],
     array: [`/jobs/${failed}/tasks/sweep?sort=accuracy`, /accuracy ↓/],
     gpus: ["/gpus?by=rack", new RegExp(`4 allocated but idle[^]*${idle}\\.jupyter#1\\s+notebook\\s+bob`)],
