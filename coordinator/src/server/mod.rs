@@ -7,6 +7,7 @@ mod error;
 mod identity;
 mod last_end;
 mod port;
+mod public;
 #[cfg(test)]
 mod server_test;
 #[cfg(test)]
@@ -14,22 +15,9 @@ mod signals_test;
 
 use crate::api::drill::Drills;
 use crate::api::estimates::Forecasts;
-use crate::api::grpc::access::AccessCalls;
-use crate::api::grpc::artifacts::ArtifactCalls;
-use crate::api::grpc::definitions::DefinitionCalls;
-use crate::api::grpc::enter::TaskCalls;
-use crate::api::grpc::health::Probes;
-use crate::api::grpc::notify::NotifyCalls;
-use crate::api::grpc::queues::QueueCalls;
-use crate::api::grpc::reruns::RerunCalls;
-use crate::api::grpc::reservations::ReservationCalls;
-use crate::api::grpc::secrets::SecretCalls;
-use crate::api::grpc::slurm::{OwnJobCalls, SlurmCalls};
-use crate::api::grpc::usage::UsageCalls;
-use crate::api::grpc::{Grpc, reflection, timeout};
-use crate::api::guard::{self, Guard, Uses};
+use crate::api::grpc::slurm::OwnJobCalls;
+use crate::api::guard::{Guard, Uses};
 use crate::api::heartbeats::LastHeard;
-use crate::api::keda::Keda;
 use crate::api::member::Members;
 use crate::api::name_conflict::Names;
 use crate::api::secrets::Secrets;
@@ -498,25 +486,7 @@ pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
         shared_secret: shared_secret.clone(),
     };
     let stop = CancellationToken::new();
-    // REST and gRPC share one port, with one routing table.
-    let dashboard = crate::web::router(service.clone(), stop.clone());
-    let public = Routes::from(rest::router(service.clone()).merge(dashboard))
-        .add_service(Probes::server(service.clone()))
-        .add_service(Keda::server(service.clone()))
-        .add_service(AccessCalls::server(service.clone()))
-        .add_service(SecretCalls::server(service.clone()))
-        .add_service(TaskCalls::server(service.clone()))
-        .add_service(NotifyCalls::server(service.clone()))
-        .add_service(DefinitionCalls::server(service.clone()))
-        .add_service(QueueCalls::server(service.clone()))
-        .add_service(RerunCalls::server(service.clone()))
-        .add_service(ArtifactCalls::server(service.clone()))
-        .add_service(ReservationCalls::server(service.clone()))
-        .add_service(SlurmCalls::server(service.clone()))
-        .add_service(UsageCalls::server(service.clone()))
-        .add_service(Grpc::server(service.clone()));
-    let public = guard::guarded(reflection::add(public).into_axum_router(), guard);
-    let public = timeout::respected(public);
+    let public = public::routes(&service, guard, &stop);
     let routes = Routes::from(public)
         .add_service(TunnelCalls::server(workers.clone()))
         .add_service(OwnJobCalls::server(service, workers.clone()))

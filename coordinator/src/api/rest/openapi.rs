@@ -368,17 +368,29 @@ mod tests {
         assert_eq!(
             whole_lists,
             [
+                "listApprovals",
                 "listBudgets",
                 "listCheckpoints",
                 "listDefinitions",
+                "listDeliveries",
                 "listPools",
                 "listQueues",
-                "listReservations"
+                "listReservations",
+                "listSlos",
+                "listSubscriptions"
             ]
         );
         assert_eq!(
             without_key,
-            ["callHook", "closeSession", "openSession", "planJob", "publishOutput", "uploadWorkdir"]
+            [
+                "answerApprovalLink",
+                "callHook",
+                "closeSession",
+                "openSession",
+                "planJob",
+                "publishOutput",
+                "uploadWorkdir"
+            ]
         );
     }
 
