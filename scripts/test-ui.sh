@@ -21,7 +21,7 @@ if ! command -v chromium >/dev/null 2>&1; then
     fi
     echo "test-ui: installing chromium (apt)" >&2
     apt() { DEBIAN_FRONTEND=noninteractive apt-get -qq -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=300 "$@" >/dev/null 2>&1; }
-    packages=(install -y --no-install-recommends chromium fonts-liberation)
+    packages=(install -y --no-install-recommends chromium fonts-liberation pngquant)
     apt "${packages[@]}" || { apt update && apt "${packages[@]}"; } || skip "apt could not install chromium"
 fi
 MUSTER_UI_MODULES=$(scripts/node-env.sh ui) || skip "playwright-core and axe-core are missing"
@@ -41,4 +41,8 @@ failed=0
 for file in "${files[@]}"; do
     node --test-reporter=spec "tests/ui/$file.test.mjs" || failed=1
 done
+# With 256 colours, a screenshot has a third of its size.
+if [ "${1:-}" = --long ] && command -v pngquant >/dev/null 2>&1; then
+    pngquant --force --nofs --strip --ext .png docs/src/images/dashboard-*.png
+fi
 exit "$failed"

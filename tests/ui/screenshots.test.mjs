@@ -107,7 +107,8 @@ async function prepare() {
   const reads = { needs: ["prepare"], inputs: { data: "prepare.data" } };
   const failed = await submit("ann", "finetune", "vision", {
     prepare: { run: "sleep 2; echo 1 > $MUSTER_OUTPUT_DIR/data", ...writes("data") },
-    sweep: { ...reads, array: "0-5", ...on(1, "10m", "sh sweep.sh") },
+    // After eight attempts with a time limit, estimates would expect all others to end as early as these.
+    sweep: { ...reads, array: "0-4", ...on(1, "10m", "sh sweep.sh") },
     train: { ...reads, retry: { attempts: 2 }, ...on(8, "10m", "sh train.sh") },
     evaluate: { needs: ["sweep", "train"], run: "true" },
   }, { params: { model: "vit-large", batch: 512 } });
