@@ -26,11 +26,25 @@ const REUSE: u32 = 9;
 const REUSE_MAX: Duration = Duration::from_secs(5);
 /// Time after which a forecast stops.
 const TIME_MAX: Duration = Duration::from_secs(4);
-/// Time for which `muster explain` waits for a forecast.
-const WAIT_MAX: Duration = Duration::from_secs(1);
 const NOT_READY: &str = "the forecast is not ready yet; ask again in some seconds";
 /// Maximum number of tasks in the chain of a task.
 const CHAIN_MAX: usize = 50;
+
+/// How long an explanation waits for a forecast, and how old that may be.
+#[derive(Debug, Clone, Copy)]
+pub struct Patience {
+    wait: Duration,
+    age: Duration,
+}
+
+impl Patience {
+    /// For `muster explain` and other programs.
+    pub const CALL: Self = Self { wait: Duration::from_secs(1), age: Duration::ZERO };
+    /// For a page that a browser loads. It is enough for a forecast that is too cheap to be used again.
+    pub const PAGE: Self = Self { wait: Duration::from_millis(150), age: Duration::ZERO };
+    /// For the updates of open pages, which share their forecasts.
+    pub const UPDATE: Self = Self { age: Duration::from_secs(2), ..Self::CALL };
+}
 
 /// The newest forecast of this member.
 #[derive(Clone, Default)]
@@ -87,7 +101,11 @@ impl Service {
     /// # Errors
     /// This member stops.
     pub(super) async fn estimates(&self, planned: Option<Arc<Job>>) -> Result<Estimates, ApiError> {
-        let asked = Instant::now();
+        self.estimates_at(Instant::now(), planned).await
+    }
+
+    /// As [`Service::estimates`], for a call that arrived at this time.
+    async fn estimates_at(&self, asked: Instant, planned: Option<Arc<Job>>) -> Result<Estimates, ApiError> {
         let kept = self.kept_reservations().await;
         // The thread keeps the lock, so a caller that gives up does not lead to a second forecast.
         let mut newest = self.forecasts.0.clone().lock_owned().await;
@@ -109,7 +127,12 @@ impl Service {
     ///
     /// # Errors
     /// This member stops.
-    pub(super) async fn add_estimates(&self, doc: &mut ExplainDoc, target: &Target) -> Result<(), ApiError> {
+    pub(super) async fn add_estimates(
+        &self,
+        doc: &mut ExplainDoc,
+        target: &Target,
+        patience: Patience,
+    ) -> Result<(), ApiError> {
         let waiting: Vec<(usize, TaskNo)> = self.forward.read(|state| {
             let Some(job) = state.job(target.job) else { return Vec::new() };
             let numbers = doc.tasks.iter().enumerate();
@@ -117,7 +140,8 @@ impl Service {
             numbers.filter(|(_, no)| may_start(job, *no, target.index)).collect()
         });
         let Some(&(first, _)) = waiting.first() else { return Ok(()) };
-        let estimates = tokio::time::timeout(WAIT_MAX, self.estimates(None)).await;
+        let asked = Instant::now().checked_sub(patience.age).unwrap_or_else(Instant::now);
+        let estimates = tokio::time::timeout(patience.wait, self.estimates_at(asked, None)).await;
         doc.past_estimates = self.past_estimates();
         let Ok(estimates) = estimates else {
             // A forecast that has begun continues, and answers the next call.

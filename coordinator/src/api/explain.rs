@@ -1,6 +1,7 @@
 //! `muster explain`: why tasks wait, and how failed ones ended. Any member can explain this from its
 //! state.
 
+use super::estimates::Patience;
 use super::failed_resume;
 use super::lease_ends::LeaseEnds;
 use super::service::{Service, word_for};
@@ -61,6 +62,14 @@ impl Service {
     /// # Errors
     /// The job, task or index does not exist, or there is no leader.
     pub async fn explain(&self, id: &str) -> Result<ExplainDoc, ApiError> {
+        self.explain_with(id, Patience::CALL).await
+    }
+
+    /// As [`Service::explain`], with another patience for the estimates.
+    ///
+    /// # Errors
+    /// Those of [`Service::explain`].
+    pub async fn explain_with(&self, id: &str, patience: Patience) -> Result<ExplainDoc, ApiError> {
         let found = self.find(id).await?;
         let target = &found.target;
         let mut known = self.known().await;
@@ -102,7 +111,7 @@ impl Service {
         let blockers = doc.tasks.iter_mut().flat_map(|task| &mut task.blockers).chain(&mut doc.blockers);
         self.add_pool_states(blockers.map(|blocker| &mut blocker.reason).collect()).await;
         if known.has_majority {
-            self.add_estimates(&mut doc, target).await?;
+            self.add_estimates(&mut doc, target, patience).await?;
         }
         if !has_failed {
             return Ok(doc);

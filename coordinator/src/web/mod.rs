@@ -18,6 +18,7 @@ mod sign_in;
 mod visit;
 mod words;
 
+use crate::api::estimates::Patience;
 use crate::api::guard::{Denied, address};
 use crate::api::rest::{self, Problem};
 use crate::api::{Service, stale};
@@ -130,11 +131,14 @@ fn wants_json(headers: &HeaderMap, query: Option<&str>) -> bool {
 }
 
 /// Answers with a page, with its data, or with its updates.
-async fn show(visit: Visit, render: Render, live: Live, headers: HeaderMap) -> Response {
+async fn show(mut visit: Visit, render: Render, live: Live, headers: HeaderMap) -> Response {
     if accepts(&headers, live::EVENT_STREAM) {
+        visit.patience = Patience::UPDATE;
         return live.follow(visit, render);
     }
     let is_json = wants_json(&headers, Some(visit.query()));
+    // The updates of a page bring an estimate that takes longer.
+    visit.patience = if is_json { Patience::CALL } else { Patience::PAGE };
     let answer = async {
         match render(visit.clone()).await {
             Ok(page) if is_json => {

@@ -1,6 +1,7 @@
 //! The request of a page: its address, its user, and the only way to the use cases.
 
 use crate::api::Service;
+use crate::api::estimates::Patience;
 use crate::api::rest::{self, Problem};
 use crate::error::ApiError;
 use crate::security::access::call::{self, Call};
@@ -99,6 +100,8 @@ pub struct Visit {
     path: String,
     query: String,
     pub fields: Fields,
+    /// For the estimates of starts.
+    pub patience: Patience,
     /// The names in the path, such as a job and its task.
     names: Vec<String>,
     /// Whether a read of output is in the audit log. The updates of a page do not add it again.
@@ -116,6 +119,7 @@ impl Visit {
             path: request.uri().path().trim_start_matches('/').to_owned(),
             fields: Fields::parse(query.as_bytes()),
             query,
+            patience: Patience::CALL,
             names: Vec::new(),
             is_noted: Arc::default(),
         }

@@ -96,7 +96,9 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let mut explained: Vec<ExplainDoc> = Vec::new();
     for id in pending.into_iter().take(ESTIMATED) {
         let id = id.to_string();
-        explained.extend(visit.read("GET /v1/jobs/{id}/explain", service.explain(&id)).await.ok());
+        explained.extend(
+            visit.read("GET /v1/jobs/{id}/explain", service.explain_with(&id, visit.patience)).await.ok(),
+        );
     }
 
     let mut findings = Findings::default();

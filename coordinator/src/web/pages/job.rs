@@ -127,7 +127,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let has_question =
         counts.failed + counts.ready + counts.held > 0 || (job.ended.is_none() && counts.live() == 0);
     let explained = if has_question {
-        visit.read("GET /v1/jobs/{id}/explain", service.explain(&id)).await.ok()
+        visit.read("GET /v1/jobs/{id}/explain", service.explain_with(&id, visit.patience)).await.ok()
     } else {
         None
     };

@@ -271,7 +271,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     };
     let is_waiting = ["waiting", "ready", "held"].contains(&word);
     let explained = if is_waiting {
-        visit.read("GET /v1/jobs/{id}/explain", service.explain(&id)).await.ok()
+        visit.read("GET /v1/jobs/{id}/explain", service.explain_with(&id, visit.patience)).await.ok()
     } else {
         None
     };
