@@ -176,13 +176,23 @@ impl Guard {
         // Calls that every user may make are not for this token either.
         let is_only_for_metrics = token.is_ok_and(|token| self.gate.is_for_metrics(token));
         if !rule.allows(&caller.grants, None) || is_only_for_metrics && name != METRICS {
-            return Err(Denied::Role(ApiError::Forbidden(Forbidden::of(&caller, rule.needed()))));
+            return Err(Denied::Role(ApiError::Forbidden(self.forbidden(caller, rule.needed()))));
         }
         let call = Call::new(name, rule, caller, from);
         if call.caller.token.is_none() && token.is_ok_and(|token| self.gate.is_of_other(token)) {
             call.is_of_previous.store(true, Ordering::Relaxed);
         }
         Ok(call)
+    }
+
+    /// A session allows what the token that opened it allows, so it has the remedy of that token.
+    fn forbidden(&self, mut caller: Identity, needed: String) -> Forbidden {
+        let parent =
+            self.forward.read(|state| state.access().login(caller.token.as_deref()?)?.parent.clone());
+        if parent.is_some() {
+            caller.token = parent;
+        }
+        Forbidden::of(&caller, needed)
     }
 
     /// As [`Guard::check`]. A denied call is added to the audit log.
