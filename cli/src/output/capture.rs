@@ -20,6 +20,12 @@ pub fn end() -> String {
     replace(None)
 }
 
+/// Whether the output is being collected.
+#[must_use]
+pub fn is_on() -> bool {
+    CAPTURED.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+}
+
 /// Returns whether the bytes were collected.
 pub(super) fn takes(bytes: &[u8]) -> bool {
     let mut captured = CAPTURED.lock().unwrap_or_else(PoisonError::into_inner);

@@ -8,6 +8,10 @@ use super::CostRowDoc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// Words in the name of a metric whose best value is the lowest one.
+const LOWER_IS_BETTER: [&str; 11] =
+    ["loss", "error", "err", "perplexity", "ppl", "mse", "rmse", "mae", "wer", "cer", "nll"];
+
 /// The mean and the highest value of the samples of one quantity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct MeanPeakDoc {
@@ -100,6 +104,19 @@ pub struct MeasuredDoc {
     pub metrics: Vec<TaskMetricDoc>,
     /// What was left out of the file of metrics, and why.
     pub notes: Vec<String>,
+}
+
+impl TaskMetricDoc {
+    /// The words by which a client knows the error for sorting by a metric that no attempt has.
+    pub const NOT_REPORTED: &str = "has not reported the metric";
+
+    /// Whether the best value of the metric with this name is the lowest one.
+    #[must_use]
+    pub fn is_lower_better(metric: &str) -> bool {
+        let name = metric.to_lowercase();
+        name.ends_with("loss")
+            || name.split(|c: char| !c.is_alphabetic()).any(|word| LOWER_IS_BETTER.contains(&word))
+    }
 }
 
 impl MeasuredDoc {

@@ -1,14 +1,14 @@
 //! The part of `muster show` with what attempts have used, and with their metrics.
 
 use super::get_task;
-use crate::client::Client;
+use crate::client::{Client, job_page};
 use crate::failure::{DONE, Done, Failure};
 use crate::output::visible::visible;
-use crate::output::{self, money::usd, table::Table, time};
+use crate::output::{self, capture, money::usd, table::Table, time};
 use muster_core::api_types::{
     AttemptUsageDoc, CostRowDoc, MeanPeakDoc, TaskMetricDoc, UsageDoc, UsageSummaryDoc,
 };
-use muster_proto::api::UsageRequest;
+use muster_proto::api::{JobPageRequest, UsageRequest};
 use std::fmt::Write;
 use std::time::Duration;
 
@@ -21,9 +21,6 @@ const BRIEF_WITHIN: Duration = Duration::from_secs(2);
 const COLUMNS_MAX: usize = 8;
 /// Number of characters of a curve.
 const CURVE_WIDTH: usize = 30;
-/// Words in the name of a metric whose best value is the lowest one.
-const LOWER_IS_BETTER: [&str; 11] =
-    ["loss", "error", "err", "perplexity", "ppl", "mse", "rmse", "mae", "wer", "cer", "nll"];
 
 /// The options that select the measurements instead of the job.
 #[derive(Debug, clap::Args)]
@@ -52,7 +49,7 @@ impl UsageArgs {
 
     /// The metric, and whether its lowest value is first.
     fn order(&self) -> Option<(&str, bool)> {
-        let best = self.best.as_deref().map(|name| (name, is_lower_better(name)));
+        let best = self.best.as_deref().map(|name| (name, TaskMetricDoc::is_lower_better(name)));
         best.or(self.highest.as_deref().map(|name| (name, false)))
             .or(self.lowest.as_deref().map(|name| (name, true)))
     }
@@ -66,7 +63,18 @@ impl UsageArgs {
         }
         let limit = limit.unwrap_or(0);
         let request = UsageRequest { id: id.to_owned(), curves: false, sort: sort.to_owned(), lowest, limit };
-        let (json, doc) = fetch(client, request).await?;
+        let (json, doc) = match fetch(client, request).await {
+            Ok(found) => found,
+            Err(failure) => {
+                // With `--watch`, the metric can still come.
+                let is_missing = failure.message.contains(TaskMetricDoc::NOT_REPORTED);
+                if !(is_missing && capture::is_on() && is_open(client, id).await) {
+                    return Err(failure);
+                }
+                output::talk(&format!("not yet: {}", visible(&failure.message)));
+                return Ok(DONE);
+            }
+        };
         if is_json {
             output::document(&json)?;
         } else if doc.attempts.is_empty() {
@@ -84,6 +92,13 @@ impl UsageArgs {
         }
         Ok(DONE)
     }
+}
+
+/// Whether the job of this ID is known not to have ended.
+async fn is_open(client: &mut Client, id: &str) -> bool {
+    let id = id.split('.').next().unwrap_or_default().to_owned();
+    let request = JobPageRequest { id, limit: 1, brief: true, ..JobPageRequest::default() };
+    job_page::fetch(client, &request).await.is_ok_and(|page| page.job.ended.is_none())
 }
 
 /// The measurements, with the curves if there is only one attempt.
@@ -132,12 +147,6 @@ fn cost_line(cost: &CostRowDoc) -> String {
     if parts.is_empty() { String::new() } else { format!("\ncost: {}", parts.join(", ")) }
 }
 
-fn is_lower_better(metric: &str) -> bool {
-    let name = metric.to_lowercase();
-    name.ends_with("loss")
-        || name.split(|c: char| !c.is_alphabetic()).any(|word| LOWER_IS_BETTER.contains(&word))
-}
-
 /// Names the first attempt of a sorted list, with the values of its matrix.
 async fn best_line(client: &mut Client, first: &AttemptUsageDoc, metric: &str, lowest: bool) -> String {
     let name = visible(metric);
@@ -156,7 +165,7 @@ async fn best_line(client: &mut Client, first: &AttemptUsageDoc, metric: &str, l
             let _ = write!(line, " {}", visible(&format!("{key}={value}")));
         }
     }
-    line + "\n\n"
+    line + if first.state == "failed" { " (failed)\n\n" } else { "\n\n" }
 }
 
 /// `first`: the metric for the first column.
@@ -289,6 +298,7 @@ mod tests {
 
     #[test]
     fn best_loss_is_the_lowest_one() {
+        let is_lower_better = TaskMetricDoc::is_lower_better;
         assert!(["loss", "val/Loss", "valLoss", "top5_error", "eval.ppl"].into_iter().all(is_lower_better));
         assert!(!["accuracy", "answer_f1", "power"].into_iter().any(is_lower_better));
     }

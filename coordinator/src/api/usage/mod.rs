@@ -8,7 +8,7 @@ use super::service::Service;
 use super::views::{attempt_name, attempt_state};
 use crate::error::ApiError;
 use futures::{StreamExt, TryStreamExt};
-use muster_core::api_types::{AttemptUsageDoc, MeasuredDoc, UsageDoc, WorkerSamplesDoc};
+use muster_core::api_types::{AttemptUsageDoc, MeasuredDoc, TaskMetricDoc, UsageDoc, WorkerSamplesDoc};
 use muster_core::command::Target;
 use muster_core::job_file::nearest;
 use muster_core::model::attempt::Cause;
@@ -104,8 +104,8 @@ impl Service {
         let mut more = false;
         if !is_sorted {
             more = ranks.len() > limit;
-            // Of one index, the last attempts matter most.
-            let first = if is_one { ranks.len().saturating_sub(limit) } else { 0 };
+            // Of one index, the last attempts matter most. Of one attempt, the first ranks do.
+            let first = if is_one && wanted.is_none() { ranks.len().saturating_sub(limit) } else { 0 };
             ranks = ranks.into_iter().skip(first).take(limit).collect();
         } else if ranks.len() > LIMIT_MAX as usize {
             let task = target.task.map_or_else(String::new, |task| format!("/{}", task.0));
@@ -263,13 +263,12 @@ fn no_metric(query: &UsageQuery, known: &[String]) -> ApiError {
         None if known.is_empty() => "a task writes metrics as JSON lines to $MUSTER_METRICS_FILE".to_owned(),
         None => format!("it has {}", known[..known.len().min(20)].join(", ")),
     };
-    ApiError::BadRequest(format!("{} has not reported the metric {:?}; {next}", query.id, query.sort))
+    ApiError::BadRequest(format!("{} {} {:?}; {next}", query.id, TaskMetricDoc::NOT_REPORTED, query.sort))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::api_types::TaskMetricDoc;
 
     fn reported(name: &str, last: Option<f64>) -> MeasuredDoc {
         let metric = TaskMetricDoc { name: name.to_owned(), last, ..TaskMetricDoc::default() };

@@ -115,7 +115,9 @@ fn heading(visit: &Visit, metric: &str) -> Markup {
     let (is_chosen, is_lowest) =
         (visit.fields.text("sort") == metric, visit.fields.text("order") == "lowest");
     let (order, arrow) = if is_lowest { ("ascending", " ↑") } else { ("descending", " ↓") };
-    let next = if is_chosen && !is_lowest { "lowest" } else { "" };
+    // The first click puts the best value first, as `muster show --best` does.
+    let is_next_lowest = if is_chosen { !is_lowest } else { TaskMetricDoc::is_lower_better(metric) };
+    let next = if is_next_lowest { "lowest" } else { "" };
     html! {
         th.num scope="col" aria-sort=[is_chosen.then_some(order)] {
             a href=(visit.with(&[("sort", metric), ("order", next)])) { (metric) @if is_chosen { (arrow) } }
