@@ -4,10 +4,12 @@ use super::rules::{Rules, count_fault};
 use super::{arrow, parquet, text};
 use muster_core::contract::schema::{FILE_BYTES, Schema};
 use muster_core::contract::{Contract, DataFormat, SchemaSource};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 const FORMATS: &str = "set `format` to csv, json, jsonl, parquet or arrow";
 
@@ -67,15 +69,8 @@ fn files(output: &Path, format: Option<DataFormat>) -> Result<Vec<(PathBuf, Data
         let format = format.ok_or_else(|| format!("the name shows no format; {FORMATS}"))?;
         return Ok(vec![(output.to_owned(), format)]);
     }
-    // Such as `_SUCCESS`, `_metadata` and `.part-0.crc`.
-    let is_data = |entry: &walkdir::DirEntry| {
-        entry.depth() == 0 || !entry.file_name().to_string_lossy().starts_with(['.', '_'])
-    };
-    let mut all = Vec::new();
-    for entry in walkdir::WalkDir::new(output).sort_by_file_name().into_iter().filter_entry(is_data) {
-        let file = entry.map_err(|error| error.to_string())?.into_path();
-        all.extend(file.is_file().then(|| (named(&file), file)));
-    }
+    let all = files_below(output).map_err(|error| error.to_string())?;
+    let all: Vec<(Option<DataFormat>, PathBuf)> = all.into_iter().map(|file| (named(&file), file)).collect();
     let mut found: Vec<(PathBuf, DataFormat)> = Vec::new();
     for (of_name, file) in &all {
         found.extend(of_name.filter(|own| format.is_none_or(|f| f == *own)).map(|own| (file.clone(), own)));
@@ -91,5 +86,62 @@ fn files(output: &Path, format: Option<DataFormat>) -> Result<Vec<(PathBuf, Data
             Err(format!("the directory has files of several formats; {FORMATS}"))
         }
         Some(_) => Ok(found),
+    }
+}
+
+/// The files at or below `output`, by name. Links are followed, because their targets are stored or read with
+/// the output. Each directory is visited once, and none that contains the output.
+fn files_below(output: &Path) -> io::Result<Vec<PathBuf>> {
+    let top = output.canonicalize()?;
+    let (mut found, mut seen, mut work) = (Vec::new(), BTreeSet::new(), vec![output.to_owned()]);
+    while let Some(path) = work.pop() {
+        if path.is_file() {
+            found.push(path);
+            continue;
+        }
+        let Some(real) = path.canonicalize().ok().filter(|real| real.is_dir()) else { continue };
+        if (real != top && top.starts_with(&real)) || !seen.insert(real) {
+            continue;
+        }
+        let named = |error: io::Error| io::Error::other(format!("cannot read {}: {error}", path.display()));
+        let mut inside = BTreeSet::new();
+        for entry in std::fs::read_dir(&path).map_err(named)? {
+            let entry = entry?;
+            // Such as `_SUCCESS`, `_metadata` and `.part-0.crc`.
+            if !entry.file_name().to_string_lossy().starts_with(['.', '_']) {
+                inside.insert(entry.path());
+            }
+        }
+        work.extend(inside.into_iter().rev());
+    }
+    Ok(found)
+}
+
+/// The size and the modification time of each file that the checks of an output may read.
+#[derive(Debug)]
+pub(super) struct Stamps(BTreeMap<PathBuf, (u64, Option<SystemTime>)>);
+
+impl Stamps {
+    pub(super) fn of(output: &Path, contract: &Contract) -> Self {
+        let checked: Vec<PathBuf> = if contract.check.is_some() {
+            files_below(output).unwrap_or_default()
+        } else {
+            files(output, contract.format).unwrap_or_default().into_iter().map(|(file, _)| file).collect()
+        };
+        let stamp = |file: PathBuf| {
+            let meta = file.metadata().ok()?;
+            Some((file, (meta.len(), meta.modified().ok())))
+        };
+        Self(checked.into_iter().filter_map(stamp).collect())
+    }
+
+    /// The violation, if a file was changed, added or removed since these stamps were taken.
+    pub(super) fn change(&self, output: &Path, contract: &Contract) -> Option<String> {
+        let now = Self::of(output, contract);
+        let file = self.0.keys().chain(now.0.keys()).find(|file| self.0.get(*file) != now.0.get(*file))?;
+        let name = file.strip_prefix(output.parent().unwrap_or(output)).unwrap_or(file.as_path()).display();
+        Some(format!(
+            "{name}: the file changed during the checks; wait for background processes, and do not write to it in `check`"
+        ))
     }
 }

@@ -1,6 +1,6 @@
 //! Contracts against files of each format.
 
-use super::output::{check, schema_in};
+use super::output::{Stamps, check, schema_in};
 use arrow_array::{ArrayRef, Float32Array, Int32Array, RecordBatch, StringArray};
 use muster_core::contract::{Contract, SchemaSource};
 use parquet::data_type::Int32Type;
@@ -179,4 +179,59 @@ fn contract_schema_is_never_read_through_a_link_out_of_the_workdir() {
     std::os::unix::fs::symlink("../other.json", workdir.join("row.json")).unwrap();
     let error = schema_in(&workdir, &SchemaSource::File("row.json".into())).err().unwrap();
     assert!(error.contains("outside the workdir"), "{error}");
+}
+
+#[test]
+fn contract_refuses_csv_that_ends_inside_a_quote() {
+    let contract = json!({"columns": {"x": {"min": 0}}});
+    for (text, place) in [
+        ("x,y\n1,\"a\n-5,b\n-6,c\n", ", row 1 (line 2):"),
+        ("x;y\r\n1;a\r\n\r\n2;\"b\"\"", ", row 2 (line 4):"),
+        ("x,y\n\"", ", row 1 (line 2):"),
+        ("x,\"y\n-5,b\n", ": in the header,"),
+    ] {
+        let expected = format!("d.csv{place} a quote is not closed before the end of the file");
+        assert_eq!(of(&contract, "d.csv", text), expected, "{text:?}");
+    }
+    for text in ["x,y\n1,5\" disk\n", "x,y\n1,\"a\n\"\"b\"\"\"", "x,y\n1,\"\""] {
+        assert_eq!(of(&contract, "d.csv", text), "", "{text:?}");
+    }
+}
+
+#[test]
+fn contract_follows_links_to_directories_and_counts_each_once() {
+    let top = tempfile::tempdir().unwrap();
+    let path = |name: &str| top.path().join(name);
+    for (dir, text) in [("d", "a\n1\n"), ("sub", "a\n-1\n"), ("other", "a\n1\n")] {
+        std::fs::create_dir(path(dir)).unwrap();
+        std::fs::write(path(dir).join("0.csv"), text).unwrap();
+    }
+    for (link, to) in [("d/p", "sub"), ("d/q", "sub"), ("sub/back", "d"), ("d/up", ""), ("d/dead", "gone")] {
+        std::os::unix::fs::symlink(path(to), path(link)).unwrap();
+    }
+    let checked = |contract: Value| check(&path("d"), &serde_json::from_value(contract).unwrap(), None);
+    assert_eq!(checked(json!({"rows": {"min": 2, "max": 2}})), Ok(()));
+    assert_eq!(
+        checked(json!({"columns": {"a": {"min": 0}}})).unwrap_err(),
+        "d/p/0.csv, row 1 (line 2), column \"a\": -1 is below the minimum 0"
+    );
+}
+
+#[test]
+fn contract_notices_a_file_that_changes_during_the_checks() {
+    let top = tempfile::tempdir().unwrap();
+    let output = top.path().join("d");
+    std::fs::create_dir(&output).unwrap();
+    let contract: Contract = serde_json::from_value(json!({"rows": {"min": 1}})).unwrap();
+    for (name, text, is_change) in [
+        ("0.csv", "a\n1\n", true),
+        ("0.csv", "a\n1\n-1\n", true),
+        ("1.csv", "", true),
+        ("run.log", "", false),
+    ] {
+        let before = Stamps::of(&output, &contract);
+        std::fs::write(output.join(name), text).unwrap();
+        let found = before.change(&output, &contract).unwrap_or_default();
+        assert_eq!(found.starts_with(&format!("d/{name}: the file changed")), is_change, "{found}");
+    }
 }

@@ -3,7 +3,7 @@
 //! The shim signals each process of an attempt itself. This one ignores signals while the program runs, and
 //! ends as the program did, so a contract changes neither a stop nor an exit code.
 
-use super::output::{check, schema_in};
+use super::output::{Stamps, check, schema_in};
 use super::{PLAN, Promised, VERDICT, Verdict, one_line};
 use crate::shim::protocol::LaunchFailure;
 use crate::supervising::{command, end_as, set_signals};
@@ -55,8 +55,14 @@ fn supervise(root: &Path, argv: &[OsString]) -> io::Result<i32> {
                     unsafe { libc::signal(signal, libc::SIG_DFL) };
                 }
             }
-            let mut verdicts = plan.iter().zip(schemas).map(|(one, schema)| verdict(one, schema));
-            verdicts.find(|verdict| *verdict != Verdict::Holds).unwrap_or(Verdict::Holds)
+            // The check of one output can change another, so all are compared at the end.
+            let stamps: Vec<Stamps> = plan.iter().map(|one| Stamps::of(&one.path, &one.contract)).collect();
+            let changes = plan.iter().zip(&stamps).filter_map(|(one, before)| {
+                let violation = one_line(&before.change(&one.path, &one.contract)?);
+                Some(Verdict::Violated { output: one.name.clone(), violation })
+            });
+            let verdicts = plan.iter().zip(schemas).map(|(one, schema)| verdict(one, schema));
+            verdicts.chain(changes).find(|verdict| *verdict != Verdict::Holds).unwrap_or(Verdict::Holds)
         }
     };
     file.write_all(&serde_json::to_vec(&verdict)?)?;

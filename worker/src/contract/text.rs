@@ -16,6 +16,7 @@ use std::path::Path;
 /// Texts with which programs write that a value is missing, in a column that is not one of strings.
 const MISSING: [&str; 8] = ["", "na", "n/a", "#n/a", "nan", "null", "none", "\\n"];
 const DELIMITERS: [u8; 4] = *b",;\t|";
+const UNCLOSED: &str = "a quote is not closed before the end of the file";
 
 /// Opens a text file behind its byte-order mark.
 fn open(path: &Path, rules: &Rules<'_>) -> Result<Box<dyn BufRead>, String> {
@@ -148,10 +149,14 @@ pub(super) fn csv(path: &Path, rules: &mut Rules<'_>) -> Result<(), String> {
     let delimiter = named.unwrap_or_else(|| delimiter_of(&header));
     let mut builder = csv::ReaderBuilder::new();
     builder.delimiter(delimiter).flexible(true);
-    let lines = Lines { inner: Cursor::new(header).chain(reader), after_return: false };
+    let inner = Cursor::new(header).chain(reader);
+    let lines = Lines { inner, after_return: false, delimiter, place: Place::Start, ends_in_quote: false };
     let mut reader = builder.from_reader(lines);
     let names = reader.byte_headers().map_err(|error| unreadable(rules, &error))?;
     let names: Vec<String> = names.iter().map(|name| text_of(name).trim().to_owned()).collect();
+    if reader.get_ref().ends_in_quote {
+        return Err(rules.of_file(format!("in the header, {UNCLOSED}")));
+    }
     rules.names(&names.iter().map(String::as_str).collect::<Vec<_>>())?;
     let mut table = Table { names, allows_comma: delimiter != b',', decimal: None };
     let (mut record, mut empty) = (csv::ByteRecord::new(), None);
@@ -159,9 +164,11 @@ pub(super) fn csv(path: &Path, rules: &mut Rules<'_>) -> Result<(), String> {
         // The position at the beginning of a record lies before the empty lines above it.
         let inner = record.as_slice().iter().filter(|byte| **byte == b'\n').count() as u64;
         let begin = record.position().map_or(1, csv::Position::line);
-        let line = skipped + reader.position().line().saturating_sub(inner + 1).max(begin);
+        let is_unclosed = reader.get_ref().ends_in_quote;
+        let line =
+            skipped + reader.position().line().saturating_sub(inner + u64::from(!is_unclosed)).max(begin);
         // Spreadsheets write empty rows at the end. They only count if another row follows.
-        if table.names.len() > 1 && record.iter().all(|field| field.trim_ascii().is_empty()) {
+        if !is_unclosed && table.names.len() > 1 && record.iter().all(|field| field.trim_ascii().is_empty()) {
             // A line of blanks is no row.
             if record.len() > 1 {
                 empty = Some(empty.map_or((line, 1), |(first, count): (u64, u64)| (first, count + 1)));
@@ -172,15 +179,33 @@ pub(super) fn csv(path: &Path, rules: &mut Rules<'_>) -> Result<(), String> {
         for line in first..first + count {
             table.row(&vec![Cow::Borrowed(""); table.names.len()], line, rules)?;
         }
+        if is_unclosed {
+            (rules.rows, rules.line) = (rules.rows + 1, Some(line));
+            return Err(rules.of_row(None, UNCLOSED));
+        }
         table.row(&record.iter().map(text_of).collect::<Vec<_>>(), line, rules)?;
     }
     Ok(())
 }
 
-/// Converts CR LF and CR to LF, so that the lines of every system are counted alike.
+/// A place in a field of CSV.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    /// At its beginning, or after a closing quote. Only here does a quote begin or continue a quoted text.
+    Start,
+    Plain,
+    Quoted,
+}
+
+/// Converts CR LF and CR to LF, so that the lines of every system are counted alike. It also follows the
+/// quotes, because the parser takes the end of the file for a closing one.
 struct Lines<R> {
     inner: R,
     after_return: bool,
+    delimiter: u8,
+    place: Place,
+    /// Set when the parser reaches the end, and thus with the last record.
+    ends_in_quote: bool,
 }
 
 impl<R: Read> Read for Lines<R> {
@@ -191,9 +216,16 @@ impl<R: Read> Read for Lines<R> {
                 let byte = buffer[at];
                 if !(std::mem::replace(&mut self.after_return, byte == b'\r') && byte == b'\n') {
                     buffer[kept] = if byte == b'\r' { b'\n' } else { byte };
+                    self.place = match (self.place, buffer[kept]) {
+                        (Place::Quoted, b'"') => Place::Start,
+                        (Place::Quoted, _) | (Place::Start, b'"') => Place::Quoted,
+                        (_, other) if other == b'\n' || other == self.delimiter => Place::Start,
+                        _ => Place::Plain,
+                    };
                     kept += 1;
                 }
             }
+            self.ends_in_quote = count == 0 && self.place == Place::Quoted;
             if kept > 0 || count == 0 {
                 return Ok(kept);
             }
