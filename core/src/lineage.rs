@@ -2,6 +2,8 @@
 //! outputs to the versions that they became. It is built on demand from the specifications of the jobs in
 //! memory and from what each version records, so the part that leads to a version outlives its jobs.
 //!
+//! A task that reads an output also reads the versions that this output became.
+//!
 //! An array is one task, and its outputs are one node.
 
 use crate::api_types::{LineageDoc, LineageEdgeDoc, LineageNodeDoc};
@@ -97,11 +99,16 @@ impl Sources {
                 }
             }
         }
+        let mut published = Vec::new();
         for (collection, number, version) in &self.versions {
             let Some(origin) = &version.origin else { continue };
             let (job, task) = (origin.job, &origin.task);
             graph.names.insert(job, origin.job_name.clone());
-            graph.read(&format!("{job}.{task}.{}", origin.output), format!("{collection}@{number}"));
+            let (output, name) =
+                (format!("{job}.{task}.{}", origin.output), format!("{collection}@{number}"));
+            graph.add(format!("{job}.{task}"), output.clone());
+            graph.add(output.clone(), name.clone());
+            published.push((output, origin.index, name));
             for input in &origin.inputs {
                 wanted.extend(graph.read(&input.reference, format!("{job}.{}", input.task)));
             }
@@ -115,8 +122,15 @@ impl Sources {
                 }
                 for input in task.inputs() {
                     let producer = &spec.tasks[input.task.0 as usize].name;
-                    graph.add(format!("{id}.{producer}.{}", input.output), node.clone());
+                    graph.read_output(format!("{id}.{producer}.{}", input.output), None, node.clone());
                 }
+            }
+        }
+        let readers = std::mem::take(&mut graph.readers);
+        for (output, index, version) in published {
+            let of_all = readers.get(&(output.clone(), None));
+            for task in of_all.into_iter().chain(readers.get(&(output, index))).flatten() {
+                graph.add(version.clone(), task.clone());
             }
         }
         graph
@@ -130,6 +144,8 @@ struct Graph {
     after: Edges,
     before: Edges,
     names: BTreeMap<JobId, String>,
+    /// The tasks that read an output, or only that of one index.
+    readers: BTreeMap<(String, Option<u32>), BTreeSet<String>>,
 }
 
 impl Graph {
@@ -138,15 +154,20 @@ impl Graph {
         self.before.entry(to).or_default().insert(from);
     }
 
-    /// Adds an edge from an artifact. For an output, also adds its task, and returns its job.
+    fn read_output(&mut self, output: String, index: Option<u32>, task: String) {
+        self.add(output.clone(), task.clone());
+        self.readers.entry((output, index)).or_default().insert(task);
+    }
+
+    /// Adds an edge from an artifact to a task. For an output, also adds its task, and returns its job.
     fn read(&mut self, reference: &str, to: String) -> Option<JobId> {
-        let Ok(ArtifactName::Output { job, task, output, .. }) = ArtifactName::parse(reference) else {
+        let Ok(ArtifactName::Output { job, task, index, output }) = ArtifactName::parse(reference) else {
             self.add(reference.to_owned(), to);
             return None;
         };
         let node = format!("{job}.{task}.{output}");
         self.add(format!("{job}.{task}"), node.clone());
-        self.add(node, to);
+        self.read_output(node, index, to);
         Some(JobId(job))
     }
 

@@ -187,3 +187,22 @@ fn lineage_leads_through_jobs_that_are_forgotten() {
     let elsewhere = Sources::of(&test.state, "vision").lineage(&Root::Version("raw@1".into()));
     assert!(elsewhere.edges.is_empty());
 }
+
+#[test]
+fn lineage_of_a_version_has_the_readers_of_its_output() {
+    let file = "tasks:
+  clean: {run: x, outputs: {out: {path: o, publish: raw}}}
+  fit: {run: x, inputs: {data: clean.out}, outputs: {out: {path: o, publish: model}}}";
+    let mut test = TestState::with_worker(0);
+    let job = submit(&mut test, file, &[]);
+    run(&mut test, at(job, 0, 0), 1);
+    run(&mut test, at(job, 1, 0), 2);
+    for before in [0, 10] {
+        test.tick = before;
+        test.apply(Command::Retire { before: Tick(before) });
+        for (root, other, depth) in [("raw@1", "model@1", 3), ("model@1", "raw@1", -3)] {
+            let doc = Sources::of(&test.state, "default").lineage(&Root::Version(root.into()));
+            assert_eq!(doc.nodes.iter().find(|node| node.id == other).map(|node| node.depth), Some(depth));
+        }
+    }
+}
