@@ -5,12 +5,14 @@ use super::test_state::{TestJob, TestState, at, whole};
 use crate::command::Command;
 use crate::job_file::SpecBytes;
 use crate::model::attempt::Outcome;
+use crate::model::blob::BlobId;
+use crate::model::catalog::{CatalogChange, CollectionId, Retention};
 use crate::model::definition::{
     Automation, CHAIN_MAX, CatchUp, DefinitionChange, DefinitionFault, DefinitionId, FiringState, FiringStep,
     Overlap, Owner, RUNS_KEPT, Reprocess, Schedule, Trigger, VERSIONS_KEPT,
 };
 use crate::model::run_facts::RunFacts;
-use crate::model::time::Wall;
+use crate::model::time::{Tick, Wall};
 use crate::reply::{Rejection, Reply};
 use crate::version::CURRENT;
 
@@ -164,6 +166,22 @@ fn trigger_cycle_is_refused_with_its_links() {
     let links = "c publishes raw, which starts a, the end of a starts b, the end of b starts c";
     assert!(cycle.to_string().ends_with(links), "{cycle}");
     assert!(matches!(test.put("d", "{}", on(&[after("d", None)])), Reply::Rejected(_)));
+}
+
+#[test]
+fn retention_spares_versions_whose_trigger_waits() {
+    let mut test = Test::with("a", on(&[Trigger::Artifact("raw".to_owned())]));
+    let put = |content| CatalogChange::Put { manifest: BlobId([content; 32]), size: 1, alias: None };
+    let keep = CatalogChange::Keep(Retention { versions: Some(1), ..Retention::default() });
+    for change in [put(1), keep, put(2), put(3)] {
+        test.0.tick += 1;
+        let (request, collection) = (test.0.request(), CollectionId::new("default", "raw"));
+        test.0.apply(Command::ChangeCatalog { request, collection, change: Box::new(change) });
+    }
+    assert_eq!(test.0.state.catalog().versions().len(), 3);
+    assert_eq!(test.fire("a"), 3);
+    test.0.apply(Command::Retire { before: Tick(0) });
+    assert_eq!(test.0.state.catalog().versions().len(), 1);
 }
 
 #[test]

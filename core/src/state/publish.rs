@@ -8,6 +8,7 @@ use crate::model::artifact_name::{Selector, publication};
 use crate::model::blob::BlobId;
 use crate::model::catalog::{CollectionId, Origin, PARAM_BYTES, RECORDED_MAX, Retention, UsedInput, Version};
 use crate::model::container::CONTAINER_VARIABLE;
+use crate::model::definition::{Reason, Trigger};
 use crate::model::ids::{IndexRef, TaskNo, Token};
 use crate::model::job::IndexState;
 use crate::model::job_spec::JsonText;
@@ -107,13 +108,14 @@ impl State {
         if keep == Retention::default() {
             return;
         }
-        let aliased: BTreeSet<u64> = self.catalog.aliases_of(id).map(|(_, number)| number).collect();
+        let mut spared = self.awaited_versions(id);
+        spared.extend(self.catalog.aliases_of(id).map(|(_, number)| number));
         let add = |(count, bytes): (u64, u64), size: u64| (count + 1, bytes.saturating_add(size));
         let (mut count, mut bytes) = self.catalog.versions_of(id).map(|(_, v)| v.size).fold((0, 0), add);
         let mut older = self.catalog.versions_of(id);
         older.next_back();
         let mut gone = Vec::new();
-        for (number, version) in older.filter(|(number, _)| !aliased.contains(number)) {
+        for (number, version) in older.filter(|(number, _)| !spared.contains(number)) {
             let is_surplus = keep.versions.is_some_and(|most| count > most)
                 || keep.bytes.is_some_and(|most| bytes > most)
                 || keep.age_ms.is_some_and(|most| self.tick().since(version.created.tick) > most);
@@ -129,6 +131,26 @@ impl State {
         for key in &gone {
             self.catalog.versions.remove(key);
         }
+    }
+
+    /// The versions of a collection whose triggered runs have no job yet.
+    fn awaited_versions(&self, id: &CollectionId) -> BTreeSet<u64> {
+        let (all, prefix, mut awaited) = (self.definitions(), format!("{}@", id.name), BTreeSet::new());
+        let is_named = |it: &Trigger| matches!(it, Trigger::Artifact(name) if *name == id.name);
+        for (definition, head) in all.of_namespace(&id.namespace) {
+            if head.automation.triggers.iter().any(is_named) {
+                // The runs for the versions of this entry are added at its end.
+                let newest = self.catalog.versions_of(id).rev();
+                let new = newest.take_while(|(_, version)| version.created.tick == self.tick());
+                awaited.extend(new.map(|(number, _)| number));
+            }
+            let waiting =
+                all.open(definition).filter(|(_, reason, runs)| *reason == Reason::Artifact && !*runs);
+            awaited.extend(waiting.filter_map(|(number, ..)| {
+                all.firing(definition, number)?.event.strip_prefix(prefix.as_str())?.parse::<u64>().ok()
+            }));
+        }
+        awaited
     }
 }
 
