@@ -103,6 +103,16 @@ pub fn plan(old: &Job, new: &mut JobSpec, changes: &Changes) -> Result<Vec<Optio
     Ok(all)
 }
 
+/// Whether a task keeps its result, and publishes it under another name.
+#[must_use]
+pub fn is_renamed(old: &Job, new: &JobSpec, no: TaskNo) -> bool {
+    let outputs = |common: &TaskCommon| common.artifacts().unwrap_or_default().outputs;
+    let common = new.common(&new.tasks[no.0 as usize]);
+    common.kept_from().is_some()
+        && old.task(no).outcome() == Some(TaskOutcome::Succeeded)
+        && outputs(old.common(no)) != outputs(common)
+}
+
 /// Why a task runs again, whatever its parents do.
 fn own_reason(
     old: &Job,

@@ -16,7 +16,7 @@ use muster_core::model::job::TaskOutcome;
 use muster_core::model::job_change::JobChange;
 use muster_core::model::job_spec::JobSpec;
 use muster_core::reply::{Rejection, Reply};
-use muster_core::rerun::{Changes, Why, plan};
+use muster_core::rerun::{Changes, Why, is_renamed, plan};
 use muster_core::scheduler::request_warnings;
 use muster_core::state::Job;
 use muster_core::version::CACHE;
@@ -92,10 +92,11 @@ impl Service {
             let all =
                 plan(&old, &mut spec, &changes).map_err(|error| ApiError::BadRequest(error.to_string()))?;
             let doc = describe(&old, &spec, &all, &changes);
-            Ok::<_, ApiError>((spec, doc))
+            let has_new_names = (0..spec.tasks.len() as u32).any(|no| is_renamed(&old, &spec, TaskNo(no)));
+            Ok::<_, ApiError>((spec, doc, has_new_names))
         });
-        let (spec, mut doc) = planned.await.map_err(stopped)??;
-        if doc.affected_count == 0 {
+        let (spec, mut doc, has_new_names) = planned.await.map_err(stopped)??;
+        if doc.affected_count == 0 && !has_new_names {
             let hint = "name the first task that has to run again with --from TASK".to_owned();
             return Err(refused(
                 format!("no task of job {id} has changed or failed; nothing to rerun"),

@@ -3,7 +3,7 @@
 use super::test_state::{TestState, at, whole};
 use super::{Phase, State};
 use crate::command::{Command, Report, ReportKind};
-use crate::job_file::{Format, Renderer, SpecBytes, load, with_params};
+use crate::job_file::{Format, Renderer, SpecBytes, load, render_artifacts, with_params};
 use crate::model::access::AccessChange;
 use crate::model::artifact::Artifact;
 use crate::model::attempt::{Outcome, StopReason};
@@ -16,7 +16,7 @@ use crate::model::job_spec::JobSpec;
 use crate::model::secret::{Sealed, Secret, SecretId};
 use crate::model::time::{Stamp, Wall};
 use crate::reply::Reply;
-use crate::rerun::{Changes, Why, plan};
+use crate::rerun::{Changes, Why, is_renamed, plan};
 use crate::version::CURRENT;
 
 const ONE: &str = "tasks: {a: {run: x, cache: true, outputs: {o: {path: o}}}}";
@@ -264,4 +264,33 @@ fn rerun_with_a_parameter_keeps_what_it_does_not_affect() {
     assert_eq!(output(&test, at(2, 0, 0)), BlobId::of(b"first"));
     assert_eq!(found(&test, 2, 3), [Found::Kept(JobId(1)), Found::NotKept(JobId(1))]);
     assert!(test.place(at(2, 1, 0), &[]).is_some() && test.place(at(2, 3, 1), &[]).is_some());
+}
+
+#[test]
+fn rerun_publishes_a_kept_output_only_under_a_new_name() {
+    let text = "params: {stage: prod}\n\
+                tasks: {a: {run: x, outputs: {o: {path: o, publish: 'models/m@{{ params.stage }}'}}}}";
+    let named = |mut spec: JobSpec| {
+        let all = render_artifacts(&spec, "default").expect("valid names");
+        spec.set_artifacts(&all);
+        spec
+    };
+    let mut test = cluster();
+    for content in ["old", "new"] {
+        let job = submit_spec(&mut test, &named(spec(text)));
+        succeed(&mut test, at(job, 0, 0), content);
+    }
+    for (param, renames, versions) in [("stage=prod", false, 2), ("stage=trial", true, 3)] {
+        let old = test.state.job(JobId(1)).expect("a job");
+        let mut new = named(with_params(&old.spec, &[param.to_owned()]).expect("valid"));
+        assert_eq!(plan(old, &mut new, &Changes::default()).expect("valid"), [None]);
+        assert_eq!(is_renamed(old, &new, TaskNo(0)), renames);
+        let job = submit_spec(&mut test, &new);
+        look_up(&mut test);
+        assert_eq!(found(&test, job, 0), [Found::Kept(JobId(1))]);
+        let catalog = test.state.catalog();
+        assert_eq!(catalog.versions().len(), versions);
+        let id = catalog.collections().keys().next().expect("a collection");
+        assert!(catalog.aliases_of(id).any(|alias| alias == ("prod", 2)));
+    }
 }

@@ -9,7 +9,7 @@ use crate::model::blob::BlobId;
 use crate::model::catalog::{CollectionId, Origin, PARAM_BYTES, RECORDED_MAX, Retention, UsedInput, Version};
 use crate::model::container::CONTAINER_VARIABLE;
 use crate::model::definition::{Reason, Trigger};
-use crate::model::ids::{IndexRef, TaskNo, Token};
+use crate::model::ids::{IndexRef, JobId, TaskNo, Token};
 use crate::model::job::IndexState;
 use crate::model::job_spec::JsonText;
 use crate::model::time::Stamp;
@@ -20,10 +20,13 @@ impl State {
     /// Publishes the outputs with `publish` of an index that has succeeded, after its artifacts are set.
     /// `attempt` has the number and the token of the attempt, and is `None` for outputs that are reused.
     /// Returns an event for each new version.
+    ///
+    /// A rerun publishes a kept output only under a new name. The old name may mean newer content by now.
     pub(super) fn publish_outputs(
         &mut self,
         at: IndexRef,
         attempt: Option<(u32, Token)>,
+        kept_from: Option<JobId>,
         stamp: Stamp,
     ) -> Vec<Event> {
         let Some(job) = self.jobs.get(&at.job) else { return Vec::new() };
@@ -32,8 +35,16 @@ impl State {
         if indices.state(at.index) != Some(IndexState::Succeeded) {
             return Vec::new();
         }
+        let old = kept_from.and_then(|id| self.jobs.get(&id));
+        let earlier = old.and_then(|old| old.common(at.task).artifacts()).unwrap_or_default().outputs;
         let mut new = Vec::new();
         for output in &wanted.outputs {
+            if earlier
+                .iter()
+                .any(|old| old.output == output.output && old.name(at.index) == output.name(at.index))
+            {
+                continue;
+            }
             let artifact = indices.artifacts(at.index).iter().find(|artifact| artifact.name == output.output);
             let name = output.name(at.index).and_then(|name| publication(name).ok());
             let (Some(artifact), Some((collection, alias))) = (artifact, name) else { continue };

@@ -64,7 +64,7 @@ impl Apply<'_> {
             if let (Some(own), Found::Reused(_)) = (own, found) {
                 self.use_key(at, shared, own, None);
             }
-            self.reuse(at, artifacts);
+            self.reuse(at, found, artifacts);
         }
         if self.job_mut(id).task(no).indices.is_over() {
             self.close_if_done(id, no);
@@ -74,7 +74,7 @@ impl Apply<'_> {
     }
 
     /// Ends an index as succeeded, with the artifacts of an earlier attempt.
-    fn reuse(&mut self, at: IndexRef, artifacts: Vec<Artifact>) {
+    fn reuse(&mut self, at: IndexRef, found: Found, artifacts: Vec<Artifact>) {
         let job = self.job_mut(at.job);
         let attempts = job.task(at.task).indices.memory(at.index).map_or(0, |memory| memory.attempts);
         job.set_index(at.task, at.index, IndexState::Succeeded);
@@ -84,7 +84,8 @@ impl Apply<'_> {
         }
         if !artifacts.is_empty() {
             job.set_artifacts(at.task, at.index, artifacts);
-            self.events.extend(self.state.publish_outputs(at, None, self.stamp));
+            let kept_from = if let Found::Kept(old) = found { Some(old) } else { None };
+            self.events.extend(self.state.publish_outputs(at, None, kept_from, self.stamp));
         }
     }
 
