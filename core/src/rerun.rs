@@ -135,8 +135,8 @@ fn own_reason(
     let changed = || new.params.iter().filter(|(name, value)| old.spec.params.get(*name) != Some(*value));
     let has_new_code = match new.common(is).code() {
         Some(_) => old.spec.common(was).env.get(FILES_VARIABLE) != new.common(is).env.get(FILES_VARIABLE),
-        // Only the user knows which tasks the changed files affect.
-        None => changes.has_new_files && changes.from.is_empty(),
+        // Also with `from`: a kept result would count as one of the new files from then on.
+        None => changes.has_new_files,
     };
     let reasons = [
         (changes.from.contains(&no) || (changes.no_cache && changes.from.is_empty()), Why::Asked),

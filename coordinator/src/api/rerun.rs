@@ -91,7 +91,7 @@ impl Service {
         let planned = tokio::task::spawn_blocking(move || {
             let all =
                 plan(&old, &mut spec, &changes).map_err(|error| ApiError::BadRequest(error.to_string()))?;
-            let doc = describe(&old, &spec, &all, &changes);
+            let doc = describe(&old, &spec, &all);
             let has_new_names = (0..spec.tasks.len() as u32).any(|no| is_renamed(&old, &spec, TaskNo(no)));
             Ok::<_, ApiError>((spec, doc, has_new_names))
         });
@@ -177,11 +177,12 @@ fn with_memory(
 }
 
 /// The document, without the ID of the new job.
-fn describe(old: &Job, spec: &JobSpec, all: &[Option<Why>], changes: &Changes) -> RerunDoc {
+fn describe(old: &Job, spec: &JobSpec, all: &[Option<Why>]) -> RerunDoc {
     let mut doc = RerunDoc { rerun_of: old.id.0, ..RerunDoc::default() };
     let mut has_unknown_code = false;
     for ((task, why), run) in spec.tasks.iter().zip(all).zip(old.tasks()) {
         if let Some(why) = why {
+            has_unknown_code |= *why == Why::Code && spec.common(task).code().is_none();
             doc.affected_count += 1;
             if doc.affected.len() < LISTED_MAX {
                 doc.affected.push(AffectedDoc { task: task.name.to_string(), reason: why.text(spec) });
@@ -191,12 +192,11 @@ fn describe(old: &Job, spec: &JobSpec, all: &[Option<Why>], changes: &Changes) -
             if doc.kept.len() < LISTED_MAX {
                 doc.kept.push(task.name.to_string());
             }
-            has_unknown_code |= spec.common(task).code().is_none();
         }
     }
-    if changes.has_new_files && has_unknown_code {
-        let warning = "the workdir has changed, but tasks without `code` keep the results of the old files; \
-                       without --from, they run again too";
+    if has_unknown_code {
+        let warning = "the workdir has changed, so all tasks without `code` run again; to avoid that, name \
+                       the files of each task with `code:` in the job file";
         doc.warnings.push(warning.to_owned());
     }
     doc

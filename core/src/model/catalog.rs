@@ -72,7 +72,7 @@ pub struct Origin {
     pub output: String,
     /// Number and fencing token of the attempt. `None` if the output of an earlier task was reused.
     pub attempt: Option<(u32, Token)>,
-    /// Hash of the command, the image and the working directory.
+    /// Hash of the command, the image, and the files of `code` or else the working directory.
     pub code: BlobId,
     /// Parameters of the job as text, and the values of a matrix as `matrix.NAME`.
     pub params: BTreeMap<String, String>,

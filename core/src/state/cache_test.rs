@@ -13,6 +13,7 @@ use crate::model::cache_key::{Own, PARTS};
 use crate::model::ids::{IndexRef, JobId, TaskNo, Token};
 use crate::model::job::IndexState;
 use crate::model::job_spec::JobSpec;
+use crate::model::reuse::FILES_VARIABLE;
 use crate::model::secret::{Sealed, Secret, SecretId};
 use crate::model::time::{Stamp, Wall};
 use crate::reply::Reply;
@@ -293,4 +294,25 @@ fn rerun_publishes_a_kept_output_only_under_a_new_name() {
         let id = catalog.collections().keys().next().expect("a collection");
         assert!(catalog.aliases_of(id).any(|alias| alias == ("prod", 2)));
     }
+}
+
+#[test]
+fn rerun_never_keeps_a_result_of_other_code() {
+    let mut first = spec("tasks: {a: {run: x}, b: {run: y, code: []}, c: {run: z, needs: [a]}}");
+    for common in first.commons.iter_mut().filter(|common| common.code().is_some()) {
+        common.env.insert(FILES_VARIABLE.to_owned(), BlobId::of(b"no files").to_string());
+    }
+    let mut test = cluster();
+    submit_spec(&mut test, &first);
+    for task in 0..3 {
+        test.run(at(1, task, 0), Outcome::Exit(0));
+    }
+    let old = test.state.job(JobId(1)).expect("a job");
+    let mut new = JobSpec { workdir: Some(BlobId::of(b"edited")), ..first };
+    let changes = Changes { from: [TaskNo(2)].into(), has_new_files: true, ..Changes::default() };
+    assert_eq!(plan(old, &mut new, &changes).expect("valid"), [Some(Why::Code), None, Some(Why::Asked)]);
+    submit_spec(&mut test, &new);
+    let code = |job, task| test.state.job(JobId(job)).expect("a job").origin(TaskNo(task), 0, "o", None).code;
+    assert_ne!(code(1, 0), code(2, 0));
+    assert_eq!(code(1, 1), code(2, 1));
 }

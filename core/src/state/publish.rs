@@ -12,6 +12,7 @@ use crate::model::definition::{Reason, Trigger};
 use crate::model::ids::{IndexRef, JobId, TaskNo, Token};
 use crate::model::job::IndexState;
 use crate::model::job_spec::JsonText;
+use crate::model::reuse::FILES_VARIABLE;
 use crate::model::time::Stamp;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -171,8 +172,10 @@ impl Job {
     pub fn origin(&self, no: TaskNo, position: u32, output: &str, attempt: Option<(u32, Token)>) -> Origin {
         let task = &self.spec.tasks[no.0 as usize];
         let image = self.common(no).env.get(CONTAINER_VARIABLE);
-        let code =
-            postcard::to_extend(&(&task.run, image, self.spec.workdir), Vec::new()).unwrap_or_default();
+        // With `code`, other files do not count: a rerun keeps the result although they have changed.
+        let own = self.common(no).code().and(self.common(no).env.get(FILES_VARIABLE));
+        let files = own.and_then(|digest| digest.parse::<BlobId>().ok()).or(self.spec.workdir);
+        let code = postcard::to_extend(&(&task.run, image, files), Vec::new()).unwrap_or_default();
         let of_matrix = task.array().map(|array| array.value(position)).unwrap_or_default();
         let of_matrix =
             of_matrix.into_iter().map(|(name, value)| (format!("matrix.{name}"), recorded(value)));
