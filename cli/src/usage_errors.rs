@@ -9,6 +9,7 @@ use crate::failure::Failure;
 use clap::Parser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use muster_core::job_file::nearest;
+use muster_proto::convert::TargetName;
 use std::error::Error;
 use std::ffi::OsString;
 use verb::Verb;
@@ -38,7 +39,7 @@ pub fn explained(error: &clap::Error, raw: &[OsString]) -> Option<Failure> {
             Some(of_others(&verb, &command).unwrap_or_else(|| unknown_command(&verb, &command)))
         }
         ErrorKind::MissingRequiredArgument => {
-            rerun_without_failed(error, &verb).or_else(|| missing_argument(error, &verb))
+            rerun_without_failed(error, &verb, &words).or_else(|| missing_argument(error, &verb))
         }
         ErrorKind::ValueValidation => not_a_number(error, &verb),
         ErrorKind::InvalidValue => without_value(error, &verb),
@@ -258,16 +259,21 @@ fn without_value(error: &clap::Error, verb: &Verb<'_>) -> Option<Failure> {
 }
 
 /// `rerun ID`: it does not run the whole job again, as the name may suggest.
-fn rerun_without_failed(error: &clap::Error, verb: &Verb<'_>) -> Option<Failure> {
+fn rerun_without_failed(error: &clap::Error, verb: &Verb<'_>, words: &[String]) -> Option<Failure> {
     let Some(ContextValue::Strings(missing)) = error.get(ContextKind::InvalidArg) else { return None };
     if missing.as_slice() != ["--failed"] || verb.names != ["rerun"] {
         return None;
     }
+    let target = words.iter().skip_while(|word| word.as_str() != "rerun").nth(1);
+    let from = match target.and_then(|word| word.parse::<TargetName>().ok()) {
+        Some(TargetName { job, task: Some(task), .. }) => format!("`muster rerun {job} --from {task}`"),
+        _ => "--from TASK".to_owned(),
+    };
     Some(
         Failure::usage(
             "rerun needs --failed, because it only repeats unsuccessful tasks and their dependents",
         )
-        .hint(format!("--from TASK repeats a task that has succeeded; {SUBMIT_AGAIN}")),
+        .hint(format!("{from} repeats a task that has succeeded; {SUBMIT_AGAIN}")),
     )
 }
 
@@ -471,6 +477,14 @@ mod tests {
             let failure = failure(&["muster", "worker", option, "x"]).unwrap();
             assert!(failure.hint.unwrap().starts_with(own), "{option}");
         }
+    }
+
+    #[test]
+    fn rerun_of_a_task_names_the_command_that_repeats_it() {
+        let raw = ["muster", "rerun", "5.train"].map(OsString::from);
+        let error = Cli::try_parse_from(&raw).expect_err("--failed is missing");
+        let hint = explained(&error, &raw).and_then(|failure| failure.hint).expect("a hint");
+        assert!(hint.starts_with("`muster rerun 5 --from train` repeats"), "{hint}");
     }
 
     #[test]

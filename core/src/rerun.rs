@@ -10,6 +10,9 @@ use crate::model::task_artifacts::{ARTIFACTS_VARIABLE, PinnedInput};
 use crate::state::Job;
 use std::collections::BTreeSet;
 
+/// Ends the reason of a task that is looked up in the cache before it runs.
+pub const UNLESS_CACHED: &str = "; it runs unless the cache has its result";
+
 /// What a rerun changes besides the specification.
 #[derive(Debug, Clone, Default)]
 pub struct Changes {

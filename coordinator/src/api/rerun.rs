@@ -16,7 +16,7 @@ use muster_core::model::job::TaskOutcome;
 use muster_core::model::job_change::JobChange;
 use muster_core::model::job_spec::JobSpec;
 use muster_core::reply::{Rejection, Reply};
-use muster_core::rerun::{Changes, Why, is_renamed, plan};
+use muster_core::rerun::{Changes, UNLESS_CACHED, Why, is_renamed, plan};
 use muster_core::scheduler::request_warnings;
 use muster_core::state::Job;
 use muster_core::version::CACHE;
@@ -185,7 +185,11 @@ fn describe(old: &Job, spec: &JobSpec, all: &[Option<Why>]) -> RerunDoc {
             has_unknown_code |= *why == Why::Code && spec.common(task).code().is_none();
             doc.affected_count += 1;
             if doc.affected.len() < LISTED_MAX {
-                doc.affected.push(AffectedDoc { task: task.name.to_string(), reason: why.text(spec) });
+                let (common, mut reason) = (spec.common(task), why.text(spec));
+                if common.is_cached() && !common.refreshes_cache() {
+                    reason.push_str(UNLESS_CACHED);
+                }
+                doc.affected.push(AffectedDoc { task: task.name.to_string(), reason });
             }
         } else if run.outcome() == Some(TaskOutcome::Succeeded) {
             doc.kept_count += 1;

@@ -8,7 +8,8 @@ use crate::client::mutate::MutateArgs;
 use crate::client::{Client, parse, request_id, ship, user};
 use crate::failure::{DONE, Done, Failure};
 use crate::output;
-use muster_core::api_types::RerunDoc;
+use muster_core::api_types::{AffectedDoc, RerunDoc};
+use muster_core::rerun::UNLESS_CACHED;
 use muster_proto::api::RerunFromRequest;
 use std::path::PathBuf;
 
@@ -48,7 +49,8 @@ impl Changes {
         };
         let mut client = Client::new(global)?;
         let target = resolve_target(&mut client, id).await?;
-        if target.task.is_some() {
+        if let Some(task) = &target.task {
+            let hint = format!("write `muster rerun {} --from {task}`", target.job);
             return Err(Failure::usage("a rerun with changes takes a job, not a task").hint(hint));
         }
         let given = args.request_id.as_deref();
@@ -79,11 +81,18 @@ impl Changes {
     }
 }
 
+fn affected_line(task: &AffectedDoc) -> String {
+    match task.reason.strip_suffix(UNLESS_CACHED) {
+        Some(reason) => format!("{} runs again unless the cache has its result: {reason}", task.task),
+        None => format!("{} runs again: {}", task.task, task.reason),
+    }
+}
+
 fn lines(doc: &RerunDoc) -> Vec<String> {
     let more = |count: u64| count.checked_sub(TASKS_MAX as u64).filter(|more| *more > 0);
     let mut lines = vec![format!("submitted the new job {} as a rerun of job {}", doc.job, doc.rerun_of)];
     let affected = doc.affected.iter().take(TASKS_MAX);
-    lines.extend(affected.map(|task| format!("{} runs again: {}", task.task, task.reason)));
+    lines.extend(affected.map(affected_line));
     lines.extend(more(doc.affected_count).map(|more| format!("{more} more tasks run again")));
     if !doc.kept.is_empty() {
         let names = doc.kept[..doc.kept.len().min(TASKS_MAX)].join(", ");
@@ -92,4 +101,19 @@ fn lines(doc: &RerunDoc) -> Vec<String> {
     }
     lines.extend(doc.warnings.iter().map(|warning| format!("warning: {warning}")));
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rerun_does_not_promise_that_a_cached_task_runs() {
+        let line = |reason: String| affected_line(&AffectedDoc { task: "use".to_owned(), reason });
+        assert_eq!(line("as requested".to_owned()), "use runs again: as requested");
+        assert_eq!(
+            line(format!("it depends on side{UNLESS_CACHED}")),
+            "use runs again unless the cache has its result: it depends on side"
+        );
+    }
 }
