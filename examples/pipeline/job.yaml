@@ -5,6 +5,7 @@ workdir: .
 schedule: {cron: "0 3 * * *"}
 defaults: {cache: true}
 tasks:
+  # The cache sees changes of houses.csv, because it is in `code`. With a real database, set cache: false.
   fetch:
     run: python3 fetch.py $MUSTER_OUTPUT_DIR/raw.csv {{ run.date }}
     code: [fetch.py, houses.csv]
