@@ -3,9 +3,9 @@
 use crate::command::{Command, Request};
 use crate::model::blob::BlobId;
 use crate::model::definition::{
-    Automation, CatchUp, Definition, DefinitionChange, DefinitionFault, DefinitionId, DefinitionKey,
-    DefinitionRow, DefinitionVersion, Firing, FiringState, FiringStep, Overlap, Owner, Reason, Reprocess,
-    Schedule, Trigger,
+    Automation, BackfillDate, CatchUp, Definition, DefinitionChange, DefinitionFault, DefinitionId,
+    DefinitionKey, DefinitionRow, DefinitionVersion, Firing, FiringState, FiringStep, Overlap, Owner, Reason,
+    Reprocess, Schedule, Trigger,
 };
 use crate::model::ids::JobId;
 use crate::model::time::Wall;
@@ -68,7 +68,8 @@ fn rows() -> Vec<(&'static str, DefinitionRow)> {
 }
 
 fn changes() -> Vec<(&'static str, DefinitionChange)> {
-    let (times, workdir) = (vec![Wall(2_607)], Some(BlobId([8; 32])));
+    let day = Some((text("1970-01-01"), Wall(2_600), Wall(2_699)));
+    let (times, workdir) = (vec![BackfillDate { time: Wall(2_607), day }], Some(BlobId([8; 32])));
     let (automation, backfill) = (automation(), times.clone());
     let samples = [
         DefinitionChange::Put { file: text("{}"), workdir, owner: owner(), automation, backfill },

@@ -7,7 +7,7 @@
 
 use super::error::nearest;
 use crate::model::definition::{
-    BACKFILL_MAX, CatchUp, Definition, DefinitionFault, DefinitionId, FiringStep, Schedule,
+    BACKFILL_MAX, BackfillDate, CatchUp, Definition, DefinitionFault, DefinitionId, FiringStep, Schedule,
 };
 use crate::model::run_facts::RunFacts;
 use crate::model::time::Wall;
@@ -145,6 +145,18 @@ impl Calendar {
             return Err(DefinitionFault::invalid(message, "split it into shorter ranges"));
         }
         Ok(dates)
+    }
+
+    /// The dates of a backfill, each with its day if that has no other date.
+    #[must_use]
+    pub fn with_days(&self, times: &[Wall]) -> Vec<BackfillDate> {
+        let day = |time: Wall| {
+            let date = self.local(time)?.0.date().to_string();
+            let (first, last) = self.span(&date).ok()?;
+            let count = self.dates_after(Wall(first.0 - 1)).take(2).filter(|other| *other <= last).count();
+            (count == 1).then_some((date, first, last))
+        };
+        times.iter().map(|time| BackfillDate { time: *time, day: day(*time) }).collect()
     }
 
     /// The step for the dates of a definition that have come. `None` if there are none.
@@ -314,6 +326,17 @@ mod tests {
         assert_eq!(calendar.range("2026-01-10", Some("2027-01-01"), now).expect("dates").len(), 1);
         assert!(calendar.range("2026-01-02", Some("2026-01-01"), now).is_err());
         assert_eq!(calendar.logical_time("2026-01-01"), Ok(at("2025-12-31T23:30:00Z")));
+    }
+
+    #[test]
+    fn calendar_gives_a_date_its_day_only_if_it_is_alone() {
+        let day = |cron: &str| {
+            let calendar = Calendar::new(cron, "Europe/Madrid").expect("a schedule");
+            calendar.with_days(&[at("2026-03-29T04:00:00+02:00")]).remove(0).day
+        };
+        let (first, last) = (at("2026-03-29T00:00:00+01:00"), at("2026-03-29T23:59:59.999+02:00"));
+        assert_eq!(day("0 4 * * *"), Some(("2026-03-29".to_owned(), first, last)));
+        assert_eq!([day("0 1,4 * * *"), day("0 4,23 * * *")], [None, None]);
     }
 
     #[test]

@@ -184,7 +184,7 @@ pub struct Firing {
     pub event: String,
     /// The logical time.
     pub time: Wall,
-    /// `run.time` and `run.previous_time` of the job that caused the run, if it has them.
+    /// `run.time` and `run.previous_time` of the job that caused the run, if it has them, or of a user's job.
     pub inherited: Option<(String, String)>,
     /// Number of triggers in the chain that led to the run.
     pub depth: u32,
@@ -240,6 +240,15 @@ pub enum Reprocess {
     All,
 }
 
+/// A date of a backfill.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackfillDate {
+    pub time: Wall,
+    /// If its day has no other date: `run.date`, and the first and the last millisecond of the day. Each run
+    /// of that day then counts as a run of this date.
+    pub day: Option<(String, Wall, Wall)>,
+}
+
 /// What a user changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DefinitionChange {
@@ -250,14 +259,14 @@ pub enum DefinitionChange {
         workdir: Option<BlobId>,
         owner: Owner,
         automation: Automation,
-        backfill: Vec<Wall>,
+        backfill: Vec<BackfillDate>,
     },
     Delete,
     Pause,
     Resume,
     /// Adds runs for these dates, in this order.
     Backfill {
-        times: Vec<Wall>,
+        times: Vec<BackfillDate>,
         reprocess: Reprocess,
         max_running: u32,
         owner: Owner,
@@ -272,8 +281,8 @@ impl DefinitionChange {
     pub fn weight(&self) -> usize {
         match self {
             // The schedule and the triggers are parts of the file.
-            Self::Put { file, backfill, .. } => 1_024 + 2 * file.len() + 10 * backfill.len(),
-            Self::Backfill { times, .. } => 1_024 + 10 * times.len(),
+            Self::Put { file, backfill, .. } => 1_024 + 2 * file.len() + 48 * backfill.len(),
+            Self::Backfill { times, .. } => 1_024 + 48 * times.len(),
             _ => 512,
         }
     }

@@ -96,7 +96,8 @@ impl RunFacts {
     }
 }
 
-fn date_of(time: &str) -> &str {
+/// The day of a time in RFC 3339.
+pub(crate) fn date_of(time: &str) -> &str {
     time.get(..DATE_LENGTH).unwrap_or(time)
 }
 

@@ -8,9 +8,10 @@ use crate::model::attempt::Outcome;
 use crate::model::blob::BlobId;
 use crate::model::catalog::{CatalogChange, CollectionId, Retention};
 use crate::model::definition::{
-    Automation, CHAIN_MAX, CatchUp, DefinitionChange, DefinitionFault, DefinitionId, FiringState, FiringStep,
-    Overlap, Owner, RUNS_KEPT, Reprocess, Schedule, Trigger, VERSIONS_KEPT,
+    Automation, BackfillDate, CHAIN_MAX, CatchUp, DefinitionChange, DefinitionFault, DefinitionId, Firing,
+    FiringState, FiringStep, Overlap, Owner, RUNS_KEPT, Reason, Reprocess, Schedule, Trigger, VERSIONS_KEPT,
 };
+use crate::model::ids::JobId;
 use crate::model::run_facts::RunFacts;
 use crate::model::time::{Tick, Wall};
 use crate::reply::{Rejection, Reply};
@@ -215,7 +216,8 @@ fn webhook_fires_once_for_each_id_and_not_during_a_pause() {
 fn backfill_respects_its_limit_and_earlier_results() {
     let mut test = Test::with("a", Automation::default());
     let backfill = |test: &mut Test, reprocess| {
-        let (times, owner) = (vec![Wall(1), Wall(2), Wall(3)], Owner::default());
+        let times = (1..=3).map(|ms| BackfillDate { time: Wall(ms), day: None }).collect();
+        let owner = Owner::default();
         match test.change("a", DefinitionChange::Backfill { times, reprocess, max_running: 2, owner }) {
             Reply::Changed { indices } => indices,
             other => panic!("{other:?}"),
@@ -231,4 +233,24 @@ fn backfill_respects_its_limit_and_earlier_results() {
         [Reprocess::None, Reprocess::Failed, Reprocess::All].map(|it| backfill(&mut test, it)),
         [1; 3]
     );
+}
+
+#[test]
+fn backfill_counts_each_run_of_a_day_that_has_one_date() {
+    let mut all = super::definitions::Definitions::default();
+    let run = |time, state| Firing { state, ..Firing::pending(Reason::Job, Wall(time)) };
+    all.put_firing(&id("a"), 1, run(150, FiringState::Succeeded(JobId(1))));
+    // Its time is in the second day, but its `run.date` is the third one.
+    let inherited = Some(("2026-04-03T00:30:00+02:00".to_owned(), String::new()));
+    all.put_firing(&id("a"), 2, Firing { inherited, ..run(290, FiringState::Failed(JobId(2))) });
+    let date = |n: i64| BackfillDate {
+        time: Wall(n * 100),
+        day: Some((format!("2026-04-0{n}"), Wall(n * 100), Wall(n * 100 + 99))),
+    };
+    let dates = [date(1), date(2), date(3), BackfillDate { day: None, ..date(1) }];
+    let runs = |reprocess| -> Vec<bool> {
+        all.backfill_plan(&id("a"), &dates, reprocess).iter().map(|(runs, _)| *runs).collect()
+    };
+    assert_eq!(runs(Reprocess::None), [false, true, false, true]);
+    assert_eq!(runs(Reprocess::Failed), [false, true, true, true]);
 }

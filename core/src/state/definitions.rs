@@ -4,11 +4,12 @@ use super::store::State;
 use crate::change_tracking::Table;
 use crate::model::blob::BlobId;
 use crate::model::definition::{
-    Definition, DefinitionId, DefinitionKey, DefinitionRow, DefinitionVersion, Firing, FiringState, Overlap,
-    Reason, Reprocess,
+    BackfillDate, Definition, DefinitionId, DefinitionKey, DefinitionRow, DefinitionVersion, Firing,
+    FiringState, Overlap, Reason, Reprocess,
 };
 use crate::model::ids::JobId;
 use crate::model::row_key::Key;
+use crate::model::run_facts::date_of;
 use crate::model::time::Wall;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,18 +115,39 @@ impl Definitions {
         ready.map(|(number, ..)| number)
     }
 
-    /// For each date: whether a backfill runs it, and its last run that waits or has a job.
+    /// For each date: whether a backfill runs it, and its last run that waits or has a job. One that has
+    /// not ended comes first.
     #[must_use]
     pub fn backfill_plan(
         &self,
         id: &DefinitionId,
-        times: &[Wall],
+        times: &[BackfillDate],
         reprocess: Reprocess,
     ) -> Vec<(bool, Option<&Firing>)> {
         let counted = self.firings(id).filter(|(_, run)| run.state.is_open() || run.state.job().is_some());
-        let last: BTreeMap<Wall, &Firing> = counted.map(|(_, run)| (run.time, run)).collect();
-        let plan = |time: &Wall| {
-            let run = last.get(time).copied();
+        // The values are ranks: whether the run is open, and its number.
+        let mut by_time: BTreeMap<Wall, (bool, u64)> = BTreeMap::new();
+        // A run with its own `run.time` may be from another time zone, so only its text tells the day.
+        let mut by_date: BTreeMap<&str, (bool, u64)> = BTreeMap::new();
+        let mut in_zone: BTreeMap<Wall, (bool, u64)> = BTreeMap::new();
+        for (number, run) in counted {
+            let of_day = match &run.inherited {
+                Some((time, _)) => by_date.entry(date_of(time)).or_default(),
+                None => in_zone.entry(run.time).or_default(),
+            };
+            for best in [of_day, by_time.entry(run.time).or_default()] {
+                *best = (run.state.is_open(), number).max(*best);
+            }
+        }
+        let plan = |date: &BackfillDate| {
+            let best = match &date.day {
+                Some((day, first, last)) => {
+                    let of_day = in_zone.range(*first..).take_while(|(time, _)| **time <= *last);
+                    of_day.map(|(_, rank)| rank).chain(by_date.get(day.as_str())).max()
+                }
+                None => by_time.get(&date.time),
+            };
+            let run = best.and_then(|(_, number)| self.firing(id, *number));
             let runs = match run.map(|run| &run.state) {
                 None => true,
                 Some(FiringState::Succeeded(_)) => reprocess == Reprocess::All,

@@ -13,7 +13,8 @@ use muster_core::command::{Command, Request};
 use muster_core::job_file::{self, Calendar, Format, JobFile};
 use muster_core::model::blob::BlobId;
 use muster_core::model::definition::{
-    BACKFILL_RUNNING, DefinitionChange, DefinitionFault, DefinitionId, FILE_BYTES_MAX, Reprocess,
+    BACKFILL_RUNNING, BackfillDate, DefinitionChange, DefinitionFault, DefinitionId, FILE_BYTES_MAX,
+    Reprocess,
 };
 use muster_core::model::job_spec::JobSpec;
 use muster_core::model::run_facts::RunFacts;
@@ -64,7 +65,7 @@ struct Storable {
     json: String,
     /// `None` if parameters have no value yet.
     spec: Option<JobSpec>,
-    backfill: Vec<Wall>,
+    backfill: Vec<BackfillDate>,
 }
 
 fn storable(job: &[u8], format: Format) -> Result<Storable, ApiError> {
@@ -77,11 +78,10 @@ fn storable(job: &[u8], format: Format) -> Result<Storable, ApiError> {
     }
     job_file::check_definition(&file).map_err(ApiError::Spec)?;
     let backfill = match file.schedule.as_ref().and_then(|schedule| schedule.backfill.as_ref()) {
-        Some(range) => Calendar::of(file.automation().schedule.as_ref())?.range(
-            &range.from,
-            range.to.as_deref(),
-            Wall(wall_ms()),
-        )?,
+        Some(range) => {
+            let calendar = Calendar::of(file.automation().schedule.as_ref())?;
+            calendar.with_days(&calendar.range(&range.from, range.to.as_deref(), Wall(wall_ms()))?)
+        }
         None => Vec::new(),
     };
     let spec = job_file::check(&file, None).ok().map(|checked| checked.spec);
@@ -269,14 +269,15 @@ impl Service {
             if reverse {
                 times.reverse();
             }
+            let times = calendar.with_days(&times);
             Ok::<_, ApiError>((calendar, times))
         });
         let (calendar, times) = dates.await.map_err(|error| ApiError::Stopped(error.to_string()))??;
         let dates: Vec<BackfillDateDoc> = self.forward.read(|state| {
             let plan = times.iter().zip(state.definitions().backfill_plan(&id, &times, reprocess));
-            plan.map(|(time, (runs, earlier))| {
+            plan.map(|(date, (runs, earlier))| {
                 let earlier = earlier.map(|run| run_doc(&calendar, run));
-                BackfillDateDoc { time: calendar.text(*time), runs, earlier }
+                BackfillDateDoc { time: calendar.text(date.time), runs, earlier }
             })
             .collect()
         });

@@ -4,9 +4,9 @@
 use super::{Answer, Apply};
 use crate::model::blob::BlobId;
 use crate::model::definition::{
-    ALL_OPEN_MAX, Automation, BACKFILL_RUNNING, CatchUp, DEFINITIONS_MAX, Definition, DefinitionChange,
-    DefinitionFault, DefinitionId, DefinitionVersion, FILES_BYTES_MAX, Firing, OPEN_MAX, Owner, Reason,
-    Reprocess, Schedule, Trigger, VERSIONS_KEPT,
+    ALL_OPEN_MAX, Automation, BACKFILL_RUNNING, BackfillDate, CatchUp, DEFINITIONS_MAX, Definition,
+    DefinitionChange, DefinitionFault, DefinitionId, DefinitionVersion, FILES_BYTES_MAX, Firing, OPEN_MAX,
+    Owner, Reason, Reprocess, Schedule, Trigger, VERSIONS_KEPT,
 };
 use crate::model::time::Wall;
 use crate::reply::{Rejection, Reply};
@@ -45,7 +45,7 @@ impl Apply<'_> {
         (file, workdir): (&str, Option<BlobId>),
         owner: &Owner,
         automation: &Automation,
-        backfill: &[Wall],
+        backfill: &[BackfillDate],
     ) -> Changed {
         let all = &self.state.definitions;
         let old = all.heads.get(id).cloned();
@@ -150,12 +150,12 @@ impl Apply<'_> {
     fn dates_to_run(
         &self,
         id: &DefinitionId,
-        times: &[Wall],
+        times: &[BackfillDate],
         reprocess: Reprocess,
     ) -> Result<Vec<Wall>, DefinitionFault> {
         let all = &self.state.definitions;
         let plan = times.iter().zip(all.backfill_plan(id, times, reprocess));
-        let dates: Vec<Wall> = plan.filter(|(_, (runs, _))| *runs).map(|(time, _)| *time).collect();
+        let dates: Vec<Wall> = plan.filter(|(_, (runs, _))| *runs).map(|(date, _)| date.time).collect();
         let (own, total) = all.open_counts(id);
         if !dates.is_empty() && (own + dates.len() > OPEN_MAX || total + dates.len() > ALL_OPEN_MAX) {
             let message = format!(

@@ -156,10 +156,8 @@ impl Apply<'_> {
         let namespace = self.state.access().namespace_of(&found.spec.queue).to_owned();
         let id = DefinitionId { namespace, name: name.to_owned() };
         let time = parse_rfc3339(&facts.time).map_or(self.stamp.wall, Wall);
-        self.add_firing(
-            &id,
-            Firing { state: FiringState::Running(job), ..Firing::pending(Reason::Manual, time) },
-        );
+        let (inherited, state) = (Some((facts.time, facts.previous_time)), FiringState::Running(job));
+        self.add_firing(&id, Firing { inherited, state, ..Firing::pending(Reason::Manual, time) });
     }
 
     /// A job that had ended and runs again is a new run of its date, by a user.
