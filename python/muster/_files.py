@@ -70,16 +70,24 @@ def is_data_dir(path: Path) -> bool:
     return path.name == ".muster" or any(all((path / file).exists() for file in files) for files in _OWN_FILES)
 
 
-def pack(folder: Path, ignore: Iterable[str] = (), extra: Mapping[str, Path] | None = None) -> IO[bytes]:
+def _without_time(member: tarfile.TarInfo) -> tarfile.TarInfo:
+    member.mtime = 0
+    return member
+
+
+def pack(
+    folder: Path, ignore: Iterable[str] = (), extra: Mapping[str, Path] | None = None, *, times: bool = True
+) -> IO[bytes]:
     """A temporary archive of a directory. `extra` has further files by their names in it."""
     if not folder.is_dir():
         raise MusterError("WORKDIR", f"there is no directory {folder}")
+    change = None if times else _without_time
     archive = tempfile.TemporaryFile()  # noqa: SIM115
     with tarfile.open(fileobj=archive, mode="w") as tar:
         for path, name in _entries(folder, "", Ignore(ignore)):
-            tar.add(path, name, recursive=False)
+            tar.add(path, name, recursive=False, filter=change)
         for name, path in (extra or {}).items():
-            tar.add(path.resolve(), name)
+            tar.add(path.resolve(), name, filter=change)
     return archive
 
 

@@ -4,11 +4,13 @@ Python."""
 from __future__ import annotations
 
 import importlib
+import importlib.util
 import json
 import os
 import shutil
 import sys
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 from . import task
@@ -80,6 +82,20 @@ def _store(result: Any, name: str, to: Path) -> None:
         shutil.copy2(path, to)
 
 
+def _imported(file: str) -> ModuleType:
+    parts = file.removesuffix(".py").split("/")
+    is_taken = parts[0] in sys.modules or parts[0] in sys.builtin_module_names
+    if not is_taken and not any("." in part for part in parts):
+        return importlib.import_module(".".join(parts))
+    # An import by name would not find `my.v2.py`, and would give Python's own module for `site.py`.
+    spec = importlib.util.spec_from_file_location("_muster_pipeline", os.path.abspath(file))
+    if spec is None or spec.loader is None:
+        raise MusterError("BAD_PIPELINE", f"a task cannot import {file}", "rename the file")
+    module = sys.modules[spec.name] = importlib.util.module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return module
+
+
 def main() -> None:
     global _phase
     file, name, output, call, *templates = sys.argv[1:]
@@ -87,7 +103,7 @@ def main() -> None:
     sys.argv = [file]
     sys.path.append(os.path.abspath(os.path.dirname(file)))
     _phase = "import"
-    module = importlib.import_module(file.removesuffix(".py").replace("/", "."))
+    module = _imported(file)
     _phase = "run"
     if not hasattr(module, name):
         hint = 'define it at the top level, and not below `if __name__ == "__main__":`'

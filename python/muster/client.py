@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import datetime
 import json
 import os
+import re
 import warnings
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -19,6 +21,11 @@ from .pipeline import Pipeline
 
 if TYPE_CHECKING:
     from .models import ArtifactChangeDoc, ArtifactDoc, DefinitionChangedDoc, JobSummary
+
+
+def _keeps_times(request_id: str | None) -> bool:
+    """A program that chose the ID may repeat its request from another clone of the files, which has other times."""
+    return not request_id or re.fullmatch("py-[0-9a-f]{32}", request_id) is not None
 
 
 class Client:
@@ -41,7 +48,7 @@ class Client:
         job: Mapping[str, Any] | Pipeline | str,
         *,
         params: Mapping[str, Any] | None = None,
-        date: str | None = None,
+        date: str | datetime.date | None = None,
         hold: bool = False,
         request_id: str | None = None,
     ) -> Job:
@@ -50,6 +57,8 @@ class Client:
         The `workdir` of a job is relative to the current directory, and is uploaded. Calls with the same
         `request_id` return the same job.
         """
+        if isinstance(date, datetime.date):
+            date = date.isoformat()
         texts = {name: json.dumps(value) for name, value in (params or {}).items()}
         if isinstance(job, str):
             if not job.startswith("@"):
@@ -62,7 +71,7 @@ class Client:
             if fields.get("schedule") or fields.get("on"):
                 message = "a job with `schedule` or `on` is submitted by the cluster"
                 raise MusterError("BAD_DEFINITION", message, "store it with Client.put")
-            file, workdir = self._shipped(job)
+            file, workdir = self._shipped(job, request_id)
             if date is not None:
                 file["date"] = date
             param = [f"{name}={text}" for name, text in texts.items()]
@@ -73,7 +82,7 @@ class Client:
 
     def put(self, job: Mapping[str, Any] | Pipeline, *, request_id: str | None = None) -> DefinitionChangedDoc:
         """Stores a job under its name. Its `schedule` and `on` begin to submit it."""
-        file, workdir = self._shipped(job)
+        file, workdir = self._shipped(job, request_id)
         answer = self.call("POST", "/v1/definitions", file, request_id=request_id, workdir=workdir)
         for warning in answer["definition"]["warnings"]:
             warnings.warn(warning, stacklevel=2)
@@ -108,7 +117,7 @@ class Client:
         """Adds a file or a directory to a collection, as in `datasets/raw` or, with an alias, `datasets/raw@may`."""
         path = Path(path)
         file = None if path.is_dir() else path.name
-        with path.open("rb") if file else pack(path) as body:
+        with path.open("rb") if file else pack(path, times=_keeps_times(request_id)) as body:
             call = Call("PUT", "/v1/artifacts/content", {"name": name, "namespace": namespace, "file": file}, body)
             call.request_id = request_id
             return cast("ArtifactChangeDoc", self._transport.json(call))
@@ -118,7 +127,7 @@ class Client:
         body = {"name": name, "alias": alias, "namespace": namespace}
         return cast("ArtifactChangeDoc", self.call("POST", "/v1/artifacts/alias", body))
 
-    def _shipped(self, job: Mapping[str, Any] | Pipeline) -> tuple[dict[str, Any], str | None]:
+    def _shipped(self, job: Mapping[str, Any] | Pipeline, request_id: str | None) -> tuple[dict[str, Any], str | None]:
         """The job file, and the ID of its working directory after the upload."""
         file = job.job_file() if isinstance(job, Pipeline) else dict(job)
         if (workdir := file.get("workdir")) is None:
@@ -130,5 +139,6 @@ class Client:
         folder = Path(table.get("path", ".")).expanduser()
         ignore = [*(table.get("ignore") or ()), *(file.get("ignore") or ())]
         file["workdir"] = {**table, "path": str(folder)}
-        with pack(folder, ignore, _runner.package_files() if isinstance(job, Pipeline) else None) as archive:
+        extra = _runner.package_files() if isinstance(job, Pipeline) else None
+        with pack(folder, ignore, extra, times=_keeps_times(request_id)) as archive:
             return file, self._transport.json(Call("PUT", "/v1/workdirs", body=archive))["id"]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 import os
 import tarfile
 import tempfile
@@ -11,6 +12,7 @@ from unittest import mock
 
 import muster
 from muster._files import Ignore, pack
+from muster._runner import _imported
 
 CONTEXTS = """current = "dev"
 
@@ -72,6 +74,29 @@ class Files(unittest.TestCase):
             archive.seek(0)
             with tarfile.open(fileobj=archive) as tar:
                 self.assertEqual(tar.getnames(), ["a.py"])
+
+    def test_archive_without_times_does_not_depend_on_them(self) -> None:
+        (self.dir / "a.py").touch()
+        contents = set()
+        for time in (1_000, 2_000):
+            os.utime(self.dir / "a.py", (time, time))
+            with pack(self.dir, extra={"b.py": self.dir / "a.py"}, times=False) as archive:
+                archive.seek(0)
+                contents.add(archive.read())
+        self.assertEqual(len(contents), 1)
+
+    def test_date_may_be_an_object(self) -> None:
+        client = muster.Client(muster.Context(("127.0.0.1:1",)))
+        with mock.patch.object(client, "call", return_value={"id": 1, "warnings": []}) as call:
+            client.submit("@a", date=datetime.date(2026, 4, 1))
+        self.assertEqual(call.call_args.args[2]["date"], "2026-04-01")
+
+    def test_task_imports_a_file_whose_name_is_no_module(self) -> None:
+        self.addCleanup(os.chdir, os.getcwd())
+        os.chdir(self.dir)
+        for name in ("my.v2.py", "site.py"):
+            Path(name).write_text(f"NAME = {name!r}")
+            self.assertEqual(_imported(name).NAME, name)
 
     def test_pipeline_refuses_what_a_task_could_not_run(self) -> None:
         pipeline = muster.Pipeline("p")

@@ -246,7 +246,8 @@ impl<P: Fn(Vec<(BlobId, Bytes)>) -> Result<(), StoreError>> Files<P> {
                 self.insert(Entry { path: parent.to_owned(), mode: 0o755, kind: EntryKind::Dir }, None)?;
             }
         }
-        self.insert(entry, Some(member.modified))
+        // Clients write 0 to leave the time out.
+        self.insert(entry, (member.modified != (0, 0)).then_some(member.modified))
     }
 
     /// Adds an entry, or replaces the one with the same path, as `tar` does when it unpacks.
