@@ -10,7 +10,7 @@ use muster_core::job_file::SloFile;
 use muster_core::model::access::DEFAULT_NAMESPACE;
 use muster_core::model::notify::NotifyChange;
 use muster_core::model::slo::{ALL_RUNS, SloId, Tracked};
-use muster_core::model::time::Tick;
+use muster_core::model::time::{Stamp, Tick, Wall};
 use muster_core::state::State;
 
 fn slo_doc(state: &State, id: &SloId, tracked: &Tracked, now: Tick) -> SloDoc {
@@ -18,6 +18,7 @@ fn slo_doc(state: &State, id: &SloId, tracked: &Tracked, now: Tick) -> SloDoc {
         SloId::Job { name, .. } => ("job", name),
         SloId::Queue(name) => ("queue", name),
     };
+    let now = Stamp { wall: Wall(crate::util::clock::wall_ms()), tick: now };
     let ((runs, missed), age) = (tracked.counts(), state.slo_age(id, tracked, now));
     let word = match tracked.breached {
         Some(_) => "breached",

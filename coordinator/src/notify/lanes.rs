@@ -9,6 +9,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use muster_core::command::Command;
 use muster_core::model::notify::{Delivery, FailedTry, NotifyChange, Receiver};
+use muster_core::model::time::{Stamp, Wall};
 use muster_core::state::State;
 use muster_core::version::NOTIFICATIONS;
 use std::collections::{BTreeMap, BTreeSet};
@@ -97,7 +98,8 @@ pub async fn run(forward: Forward, sender: Sender) {
             }
             if now.duration_since(looked) >= LOOK {
                 looked = now;
-                if forward.read_now(|state, tick| state.needs_look(tick)) {
+                let wall = Wall(crate::util::clock::wall_ms());
+                if forward.read_now(|state, tick| state.needs_look(Stamp { wall, tick })) {
                     // After an error, it is still due at the next look.
                     let _ = forward.one(command(NotifyChange::Look)).await;
                 }

@@ -23,7 +23,7 @@ impl Tick {
     }
 }
 
-/// Milliseconds since 1970-01-01 UTC. Used for display and cron only, never for a decision.
+/// Milliseconds since 1970-01-01 UTC. Used for display, cron and the age of versions, never for a timer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Wall(pub i64);

@@ -10,7 +10,7 @@ use crate::model::ids::{JobId, TaskNo};
 use crate::model::job::TaskOutcome;
 use crate::model::notify::{FailedTry, Message, NotifyChange, RETRY_FOR_MS, Subscriber, Subscription};
 use crate::model::open_lineage::LineageSinks;
-use crate::model::time::Tick;
+use crate::model::time::{Stamp, Tick};
 use crate::reply::Reply;
 use crate::version::CURRENT;
 
@@ -44,10 +44,11 @@ fn rerun(test: &mut TestState) {
 /// Moves the time on, and looks as the leader does.
 fn pass(test: &mut TestState, ms: u64) {
     test.tick += ms;
-    if test.state.needs_look(Tick(test.tick)) {
+    let now = Stamp { tick: Tick(test.tick), ..Stamp::default() };
+    if test.state.needs_look(now) {
         change(test, NotifyChange::Look);
     }
-    assert!(!test.state.needs_look(Tick(test.tick)));
+    assert!(!test.state.needs_look(now));
 }
 
 /// Acknowledges all deliveries, and returns them as `KIND`, `KIND link` or `TASK OUTCOME`.

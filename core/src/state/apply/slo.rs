@@ -8,7 +8,7 @@ use crate::model::ids::JobId;
 use crate::model::job::JobState;
 use crate::model::notify::{JobEvent, JobEventKind as Kind};
 use crate::model::slo::{ALL_RUNS, LEVELS_MAX, Level, Measure, Objective, Pending, SloId, Tracked};
-use crate::model::time::Tick;
+use crate::model::time::{Stamp, Tick};
 use crate::reply::{Rejection, Reply};
 use crate::state::State;
 
@@ -25,11 +25,11 @@ impl State {
     /// For freshness: the age of the collection and the allowed one, ms, and the age for people. A collection
     /// without a version is as old as the objective.
     #[must_use]
-    pub fn slo_age(&self, id: &SloId, tracked: &Tracked, now: Tick) -> Option<(u64, u64, String)> {
+    pub fn slo_age(&self, id: &SloId, tracked: &Tracked, now: Stamp) -> Option<(u64, u64, String)> {
         let Measure::Freshness { collection, within_ms } = &tracked.objective.measure else { return None };
         let collection = CollectionId::new(self.slo_namespace(id), collection);
         let newest = self.catalog.versions_of(&collection).next_back();
-        let age = now.since(newest.map_or(tracked.since, |(_, version)| version.created.tick));
+        let age = newest.map_or(now.tick.since(tracked.since), |(_, version)| real_age(version.created, now));
         let rounded = Millis::from_secs(age / 1_000);
         let text = match newest {
             Some((number, _)) => format!("version {number} is {rounded} old"),
@@ -39,21 +39,27 @@ impl State {
     }
 
     /// Whether the time, or a new version, has changed an objective.
-    fn slo_is_outdated(&self, id: &SloId, tracked: &Tracked, now: Tick) -> bool {
+    fn slo_is_outdated(&self, id: &SloId, tracked: &Tracked, now: Stamp) -> bool {
         match self.slo_age(id, tracked, now) {
             Some((age, within, _)) => (age > within) != tracked.breached.is_some(),
-            None => tracked.has_old_runs(now),
+            None => tracked.has_old_runs(now.tick),
         }
     }
 
     /// Whether [`NotifyChange::Look`](crate::model::notify::NotifyChange::Look) would change something.
     #[must_use]
-    pub fn needs_look(&self, now: Tick) -> bool {
+    pub fn needs_look(&self, now: Stamp) -> bool {
         let mut levels = self.notify.levels.iter();
-        self.notify.due.values().any(|due| *due <= now)
-            || self.notify.pending.values().flatten().any(|one| is_late(one, now))
+        self.notify.due.values().any(|due| *due <= now.tick)
+            || self.notify.pending.values().flatten().any(|one| is_late(one, now.tick))
             || levels.any(|(id, level)| level.objectives.iter().any(|one| self.slo_is_outdated(id, one, now)))
     }
+}
+
+/// The age of a version, ms. Ticks stand still without a leader, and the wall clock may be set back.
+fn real_age(created: Stamp, now: Stamp) -> u64 {
+    let by_wall = u64::try_from(now.wall.0.saturating_sub(created.wall.0)).unwrap_or(0);
+    by_wall.max(now.tick.since(created.tick))
 }
 
 fn is_late(pending: &Pending, now: Tick) -> bool {
@@ -169,7 +175,8 @@ impl Apply<'_> {
         }
         let mut outdated = Vec::new();
         for (id, level) in &self.state.notify.levels {
-            let changed = level.objectives.iter().filter(|one| self.state.slo_is_outdated(id, one, now));
+            let changed =
+                level.objectives.iter().filter(|one| self.state.slo_is_outdated(id, one, self.stamp));
             outdated.extend(changed.map(|one| (id.clone(), one.objective.measure.clone())));
         }
         for (id, measure) in outdated {
@@ -183,7 +190,7 @@ impl Apply<'_> {
         let Some(tracked) = level.objectives.iter_mut().find(|one| one.objective.measure == *measure) else {
             return;
         };
-        let (is_breached, mut detail) = match self.state.slo_age(id, tracked, self.stamp.tick) {
+        let (is_breached, mut detail) = match self.state.slo_age(id, tracked, self.stamp) {
             Some((age, within, text)) => (age > within, text),
             None => (tracked.count(self.stamp.tick, run.map(|(_, is_met)| is_met)), tracked.detail()),
         };
@@ -225,5 +232,18 @@ impl Apply<'_> {
         };
         let others = self.subscribed(&level.queue, Some(user)).into_iter().map(|(one, _)| one);
         self.record(event, others.chain(own.iter().cloned()).collect());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::real_age;
+    use crate::model::time::{Stamp, Tick, Wall};
+
+    #[test]
+    fn slo_age_includes_the_time_without_a_leader() {
+        let at = |wall, tick| Stamp { wall: Wall(wall), tick: Tick(tick) };
+        assert_eq!(real_age(at(1_000, 10), at(9_000, 30)), 8_000);
+        assert_eq!(real_age(at(1_000, 10), at(0, 30)), 20);
     }
 }
