@@ -84,7 +84,10 @@ pub async fn put(
     let stored = if changed { "stored" } else { "unchanged:" };
     output::talk(&format!("{stored} {name} version {version}; {runs}`muster submit @{name}` runs it now"));
     if doc.waiting > 0 {
-        output::talk(&format!("runs that wait: {}; `muster schedule show {name}` shows them", doc.waiting));
+        output::talk(&format!(
+            "runs that wait: {}; `muster schedule show {name}` shows the progress",
+            doc.waiting
+        ));
     }
     doc.warnings.iter().for_each(|warning| output::talk(&format!("warning: {warning}")));
     Ok(())
