@@ -15,6 +15,20 @@ class AffectedDoc(TypedDict):
     task: str
 
 
+AfterFile = TypedDict("AfterFile", {
+    "delay": "NotRequired[Duration | None]",
+    "index": "NotRequired[int | None]",
+    "job": "NotRequired[int | None]",
+    "or": "NotRequired[bool | None]",
+    "singleton": "NotRequired[bool | None]",
+    "time": "NotRequired[str | None]",
+    "when": "NotRequired[AfterWhen | None]",
+})
+
+
+AfterWhen: TypeAlias = "Literal['started', 'succeeded', 'failed', 'finished', 'same_index']"
+
+
 class AnswerDoc(TypedDict):
     """The result of `muster approve` and `muster reject`."""
 
@@ -247,6 +261,63 @@ class BackoffFile(TypedDict):
     initial: NotRequired[Duration | None]
     jitter: NotRequired[float | None]
     max: NotRequired[Duration | None]
+
+
+class Batch(TypedDict):
+    """The settings of a batch job. `sbatch` and `muster submit --compat slurm` write them."""
+
+    account: NotRequired[str | None]
+    all_memory: NotRequired[bool]
+    append: NotRequired[bool]
+    arguments: NotRequired[list[str]]
+    command: NotRequired[str | None]
+    comment: NotRequired[str | None]
+    constraint: NotRequired[str | None]
+    cpus_per_task: NotRequired[int | None]
+    dependency: NotRequired[str | None]
+    environment_key: NotRequired[str | None]
+    error: NotRequired[str | None]
+    exclusive: NotRequired[bool]
+    input: NotRequired[str | None]
+    login: NotRequired[bool]
+    name: NotRequired[str | None]
+    no_requeue: NotRequired[bool]
+    ntasks: NotRequired[int | None]
+    ntasks_per_node: NotRequired[int | None]
+    output: NotRequired[str | None]
+    owner: NotRequired[str | None]
+    partition: NotRequired[str | None]
+    qos: NotRequired[str | None]
+    signal: NotRequired[int | None]
+    signal_seconds: NotRequired[int]
+    signals_script: NotRequired[bool]
+    spreads: NotRequired[bool]
+    spreads_gpus: NotRequired[bool]
+    spreads_memory: NotRequired[bool]
+
+
+class BatchDoc(TypedDict):
+    """What `sbatch` was asked for. The environment of the submitter is never shown."""
+
+    account: str | None
+    command: str
+    comment: str | None
+    constraint: str | None
+    cpus_per_node: int
+    cpus_per_task: int
+    dependency: str | None
+    directory: str | None
+    error: str | None
+    gpus_per_node: int
+    memory_per_node: int
+    name: str
+    nodes: int
+    ntasks: int
+    output: str | None
+    partition: str | None
+    qos: str | None
+    requeue: bool
+    time_limit_seconds: int | None
 
 
 class BlockerDoc(TypedDict):
@@ -881,6 +952,7 @@ class JobDoc(TypedDict):
     """Output of `muster show 42`."""
 
     counts: CountsDoc
+    directory: NotRequired[str | None]
     ended: str | None
     exit_code: int | None
     has_workdir: bool
@@ -890,6 +962,7 @@ class JobDoc(TypedDict):
     params: NotRequired[dict[str, str]]
     priority: int
     queue: str
+    slurm: NotRequired[BatchDoc | None]
     started: str | None
     state: JobState
     submitted: str
@@ -902,10 +975,12 @@ class JobDoc(TypedDict):
 class JobFile(TypedDict):
     """A job: a DAG of tasks with their settings."""
 
+    after: NotRequired[list[AfterFile] | None]
     budget: NotRequired[BudgetFile | None]
     compat: NotRequired[CompatFile | None]
     date: NotRequired[str | None]
     defaults: NotRequired[DefaultsFile | None]
+    directory: NotRequired[str | None]
     env: NotRequired[TextMap | None]
     ignore: NotRequired[list[str] | None]
     imports: NotRequired[TextMap | None]
@@ -918,6 +993,7 @@ class JobFile(TypedDict):
     queue: NotRequired[str | None]
     schedule: NotRequired[ScheduleFile | None]
     slo: NotRequired[SloFile | None]
+    slurm: NotRequired[Batch | None]
     tasks: dict[str, TaskFile]
     workdir: NotRequired[Workdir | None]
 
@@ -941,6 +1017,7 @@ class JobSummary(TypedDict):
     priority: int
     queue: str
     reason: str | None
+    slurm: NotRequired[BatchDoc | None]
     started: str | None
     state: JobState
     submitted: str
