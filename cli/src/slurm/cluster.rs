@@ -6,6 +6,7 @@ use crate::args::Global;
 use crate::client::{Client, parse, request_id, user};
 use crate::failure::Failure;
 use muster_core::api_types::{SlurmJobDoc, SlurmJobsDoc};
+use muster_core::model::slurm::job_of;
 use muster_proto::api::{Mutation, SignalJobRequest, SlurmJobsRequest};
 use muster_worker::own_job;
 use std::fmt;
@@ -23,16 +24,17 @@ pub struct Id {
 }
 
 impl Id {
-    /// Reads `42`, `42_7`, `42_*` or `42_[1-3,7]`.
+    /// Reads `42`, `42_7`, `42_*`, `42_[1-3,7]`, or the `$SLURM_JOB_ID` of an index.
     ///
     /// # Errors
     /// The text has another form.
     pub fn parse(text: &str) -> Result<Vec<Self>, Failure> {
         let read = || {
             let (job, indices) = text.split_once('_').unwrap_or((text, "*"));
-            let job = job.parse().ok()?;
+            let job: u64 = job.parse().ok()?;
             if indices == "*" {
-                return Some(vec![Self { job, index: None }]);
+                let (job, index) = job_of(job);
+                return Some(vec![Self { job, index }]);
             }
             let mut ids = Vec::new();
             for range in indices.trim_start_matches('[').split(['%', ']']).next()?.split(',') {
@@ -65,18 +67,17 @@ impl Id {
     pub fn own() -> Option<Self> {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         variable("MUSTER_SOCKET")?;
-        Some(Self {
-            job: variable("MUSTER_JOB_ID")
-                .filter(|job| variable("SLURM_JOB_ID").as_ref() == Some(job))?
-                .parse()
-                .ok()?,
-            index: variable("MUSTER_INDEX").and_then(|index| index.parse().ok()),
-        })
+        let job: u64 = variable("MUSTER_JOB_ID")?.parse().ok()?;
+        // Within `salloc`, the variable names another job.
+        let named = Self::parse(&variable("SLURM_JOB_ID")?).ok()?;
+        let index = variable("MUSTER_INDEX").and_then(|index| index.parse().ok());
+        (named[0].job == job).then_some(Self { job, index })
     }
 
-    /// The indices of an array share `$SLURM_JOB_ID`, but a script means only its own index with it.
+    /// The indices of an array in a job file share `$SLURM_JOB_ID`, but a script means only its own index with it.
     pub fn or_own_index(self) -> Self {
-        Self::own().filter(|own| own.job == self.job && self.index.is_none()).unwrap_or(self)
+        let is_shared = std::env::var("SLURM_JOB_ID").is_ok_and(|id| id == self.to_string());
+        Self::own().filter(|own| own.job == self.job && is_shared).unwrap_or(self)
     }
 }
 
@@ -246,6 +247,7 @@ mod tests {
             Some(ids.iter().map(Id::to_string).collect::<Vec<_>>().join(" "))
         };
         assert_eq!(read("42,43_7,44_[1-2,5%2],45_*").as_deref(), Some("42 43_7 44_1 44_2 44_5 45"));
+        assert_eq!(read("1000420000007").as_deref(), Some("42_7"));
         assert!(
             ["x", "42_", "42_[3-1]", "42_[0-4000000000]", "-1"].into_iter().all(|text| read(text).is_none())
         );

@@ -7,7 +7,8 @@ use crate::client::user;
 use crate::failure::Failure;
 use muster_core::api_types::{SlurmJobDoc, SlurmRowDoc};
 use muster_core::job_file::slurm_tools::host_names;
-use muster_core::model::slurm::compress;
+use muster_core::model::ids::JobId;
+use muster_core::model::slurm::{compress, id_of};
 
 /// The states of Slurm with their short forms. Muster has the first ten.
 const STATES: [(&str, &str); 18] = [
@@ -177,6 +178,11 @@ impl Record<'_> {
             None if self.row.indices.is_empty() => self.job.id.to_string(),
             None => format!("{}_[{}]", self.job.id, self.indices()),
         }
+    }
+
+    /// Its `$SLURM_JOB_ID`.
+    pub fn number(&self) -> u64 {
+        id_of(JobId(self.job.id), self.index())
     }
 
     pub fn short_state(&self) -> &'static str {

@@ -109,7 +109,7 @@ fn job(record: &Record<'_>, now_ms: i64) -> Vec<String> {
     let mut lines = vec![
         format!(
             "JobId={}{} JobName={}",
-            job.id,
+            record.number(),
             if row.indices.is_empty() { "" } else { &array },
             batch.name
         ),
@@ -168,7 +168,8 @@ fn file_name(pattern: &str, record: &Record<'_>) -> String {
         let mut letters = after.trim_start_matches(|c: char| c.is_ascii_digit()).chars();
         let width = after[..after.len() - letters.as_str().len()].parse::<usize>().unwrap_or(0).min(10);
         let value = match letters.next() {
-            Some('j' | 'J' | 'A') => Some(format!("{:0width$}", record.job.id)),
+            Some('j' | 'J') => Some(format!("{:0width$}", record.number())),
+            Some('A') => Some(format!("{:0width$}", record.job.id)),
             Some('a') => record.index().map(|index| format!("{index:0width$}")),
             Some('x') => Some(record.job.batch.name.clone()),
             Some('u') => Some(record.job.user.clone()),
@@ -233,7 +234,7 @@ mod tests {
         let mut jobs = [array()];
         jobs[0].batch.output = Some("/a/%x-%A_%3a.%%%t".to_owned());
         let lines = job(&Selection::default().records(&jobs)[0], 0);
-        assert_eq!(lines[0], "JobId=42 ArrayJobId=42 ArrayTaskId=1 JobName=long-job-name");
+        assert_eq!(lines[0], "JobId=1000420000001 ArrayJobId=42 ArrayTaskId=1 JobName=long-job-name");
         assert_eq!(lines[3], "JobState=FAILED Reason=NonZeroExitCode Dependency=(null)");
         assert_eq!(lines.last().unwrap(), "StdOut=/a/long-job-name-42_001.%%t");
     }

@@ -133,7 +133,7 @@ fn value(record: &Record<'_>, name: &str, now_ms: i64) -> String {
     let or_absent = |text: Option<String>| text.unwrap_or_else(|| "N/A".to_owned());
     let is_pending = row.state == "PENDING";
     match name {
-        // Indices have no numbers of their own, so this is what `scancel` needs.
+        // Indices that wait share a line, so this is what `scancel` needs.
         "JobArrayID" | "JobID" => record.id(),
         "ArrayJobID" => job.id.to_string(),
         "ArrayTaskID" => or_absent(Some(record.indices()).filter(|text| !text.is_empty())),

@@ -19,8 +19,9 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 /// The name of the process with which `salloc` keeps its job. The job ends with the stdin of this process, so
 /// also if `salloc` is killed.
 pub const HOLDER: &str = "salloc-holder";
-/// The command of that job. It prints its variables and an empty line.
-const HOLDING: &str = "env | grep '^SLURM_[A-Z_]*='; echo; exec cat";
+/// The command of that job. It prints its variables and an empty line. Without the brackets, the submission
+/// would warn of an unknown variable.
+const HOLDING: &str = "env | grep '^SLUR[M]_[A-Z_]*='; echo; exec cat";
 /// Variables of the job that describe a process in it, and not the allocation.
 const OF_PROCESS: [&str; 5] =
     ["SLURM_PROCID", "SLURM_LOCALID", "SLURM_NODEID", "SLURM_GTIDS", "SLURM_TASK_PID"];
