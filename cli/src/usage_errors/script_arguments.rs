@@ -28,6 +28,11 @@ pub fn separated(raw: &[OsString], program: impl Fn() -> Command) -> Cow<'_, [Os
     if !for_slurm || !has_arguments || !["submit", "validate"].contains(&verb.first()) {
         return Cow::Borrowed(raw);
     }
+    // No script runs, so this can only ask for the document.
+    let rest = words[at + 1..].join(" ");
+    if verb.first() == "validate" && ["-o json", "--output json", "--output=json"].contains(&rest.as_str()) {
+        return Cow::Borrowed(raw);
+    }
     let is_own = |word: &&String| {
         let name = word.strip_prefix("--").map(|name| name.split('=').next().unwrap_or(name));
         name.is_some_and(|name| verb.arguments().any(|argument| argument.get_long() == Some(name)))
@@ -59,6 +64,7 @@ mod tests {
             ("validate --compat slurm - 1", "validate --compat slurm - -- 1"),
             ("submit --compat slurm a.sh", "submit --compat slurm a.sh"),
             ("submit a.sh --compat slurm --wait", "submit a.sh --compat slurm --wait"),
+            ("validate --compat slurm a.sh -o json", "validate --compat slurm a.sh -o json"),
             ("submit a.yaml b.yaml", "submit a.yaml b.yaml"),
             ("run --name x -- a --compat slurm b c", "run --name x -- a --compat slurm b c"),
         ] {

@@ -113,7 +113,15 @@ impl Service {
             }
             other => other?,
         }
-        subscriptions.iter_mut().try_for_each(|one| self.admit_subscription(one))?;
+        match subscriptions.iter_mut().try_for_each(|one| self.admit_subscription(one)) {
+            // Slurm also runs a script whose mail cannot be sent.
+            Err(error) if spec.is_batch() => {
+                subscriptions.clear();
+                let message = format!("--mail-type is ignored: {error}");
+                warning = Some(SpecWarning { field: "notify".to_owned(), message });
+            }
+            other => other?,
+        }
         spec.set_subscriptions(&subscriptions);
         *bytes = SpecBytes::encode(spec);
         Ok(warning)

@@ -48,7 +48,7 @@ fn check_after(state: &State, spec: &JobSpec) -> Result<(), Shortfall> {
             _ => continue,
         };
         let message = format!("the job waits for {missing}, which does not exist");
-        return Err(Shortfall { message, hint: "`muster ps --all` lists the jobs".to_owned() });
+        return Err(Shortfall { message, hint: "`muster ps` lists the jobs".to_owned() });
     }
     Ok(())
 }

@@ -70,6 +70,9 @@ fn of_slurm(spec: &JobSpec, task: &TaskSpec, is_shipped: bool) -> Vec<String> {
     }
     if spec.is_batch() {
         set.extend(OF_WORKERS);
+        // The member that takes the submission finds out how much that is.
+        let has_all = crate::model::batch::Batch::of(spec).is_some_and(|batch| batch.all_memory);
+        set.extend(has_all.then_some("SLURM_MEM_PER_NODE"));
     }
     let missing = used.iter().filter(|(name, _)| !set.contains(name) && !is_own(spec, task, name));
     let mut found: Vec<String> = missing

@@ -69,7 +69,7 @@ fn batch_script_runs_once_in_its_directory_with_its_environment_and_files() {
     assert_eq!(project.read("saved"), "saved\n");
     project.run("-n 6 -o spread", "echo $SLURM_JOB_NUM_NODES $SLURM_JOB_CPUS_PER_NODE");
     assert_eq!(project.read("spread"), "2 3(x2)\n");
-    project.run("--exclusive -o whole", "echo $SLURM_CPUS_ON_NODE");
+    project.run("--exclusive -o whole --mail-type=END --mail-user=a@b.example", "echo $SLURM_CPUS_ON_NODE");
     assert_eq!(project.read("whole"), "4\n");
 }
 
