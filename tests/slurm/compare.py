@@ -8,6 +8,8 @@ Needs root and Debian's packages of Slurm, which scripts/slurm-tools.sh installs
 difference, and then a table.
 """
 
+from __future__ import annotations
+
 import argparse
 import contextlib
 import difflib
@@ -100,7 +102,7 @@ class System:
         where = self.top / f"run-{self.runs}"
         (where / "sub").mkdir(parents=True)
         (where / "beside.txt").write_text("beside\n")
-        shown = f"env | grep -E '^SLURM_({'|'.join(VARIABLES)})=' | sort; pwd"
+        shown = f"env | grep -E '^SLURM_({'|'.join(VARIABLES.split())})=' | sort; pwd"
         (where / "job.sh").write_text(f"#!/bin/bash\n#SBATCH {options}\n{shown}\n{commands}\n")
         ran = self.call([*self.submit, "job.sh", "a b", "--c"], where)
         job = ran.stdout.strip()
@@ -161,7 +163,7 @@ def main() -> None:
                     for system, (good, bad) in zip(systems, earlier, strict=True)
                 ]
                 same += results[0] == results[1]
-                changed = [line for line in difflib.ndiff(*results) if line[0] in "+-"]
+                changed = [line for line in difflib.ndiff(results[0], results[1]) if line[0] in "+-"]
                 if changed:
                     print(f"{options}: {commands} (- Slurm, + Muster)", *changed, sep="\n  ", flush=True)
             table.append(f"| {group} | {len(CASES[group])} | {same} |")
