@@ -6,7 +6,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
 
-.PHONY: help setup build package demo test test-gpu test-real test-docs test-clients test-ui test-ansible sim sim-plants model fuzz chaos soak check fix bench bench-pipelines docs clean
+.PHONY: help setup build package demo test test-gpu test-real test-docs test-clients test-slurm test-ui test-ansible sim sim-plants model fuzz chaos soak check fix bench bench-pipelines docs clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 17
@@ -37,6 +37,10 @@ test-docs: build ## run all examples of the documentation, also the long ones; i
 
 test-clients: build ## generate clients in Go, Java and Python, and run a job with them
 	@scripts/test-clients.sh
+
+test-slurm: build ## run the same scripts on Slurm and on Muster, and print the differences; needs root
+	@scripts/slurm-tools.sh
+	@tests/slurm/compare.py
 
 test-ui: build ## test the dashboard with large clusters and a failover, and write its screenshots
 	@scripts/test-ui.sh --long
