@@ -236,6 +236,7 @@ impl Preparer {
         });
         let slurm = srun::place(&what.env, &root, muster.as_deref(), workers.as_ref());
         let slurm = slurm.map_err(|error| refused("its `srun`", error))?;
+        let slurm = slurm.map(|slurm| slurm.for_script(what.shell.as_deref()));
         let task = TaskEnv {
             job: order.at.job.0,
             task: what.task_name.clone(),

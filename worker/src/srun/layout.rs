@@ -41,15 +41,21 @@ impl Layout {
         let usable = u32::try_from(needed.len() + others.len()).unwrap_or(u32::MAX);
         let named = u32::try_from(needed.len()).ok().filter(|named| *named > 0);
         let asked = options.nodes.max(named);
-        let count = asked.unwrap_or(if is_nested { 1 } else { usable }).max(1);
+        let stays = is_nested && options.tasks_per_node.is_none();
+        let count = asked.unwrap_or(if stays { 1 } else { usable }).max(1);
         if count > usable {
             let hint = format!("write `#SBATCH --nodes={count}`, or exclude fewer");
             return Err(format!(
                 "the step can use {usable} workers of the job, and not {count}\nhint: {hint}"
             ));
         }
-        if is_nested && asked.is_none() {
+        if stays && asked.is_none() {
             others.sort_by_key(|node| *node != nodes.own);
+        } else if is_nested {
+            // The launcher of Open MPI names no workers if it needs all those of its step.
+            let of_step =
+                env.get("SLURM_NODELIST").and_then(|list| nodes.find(list).ok()).unwrap_or_default();
+            others.sort_by_key(|node| !of_step.contains(node));
         }
         // 2. The processes.
         let of_each = options.tasks_per_node.map(|each| each.saturating_mul(count));
@@ -120,10 +126,14 @@ mod tests {
 
     #[test]
     fn srun_selects_workers_of_the_job_or_says_why_not() {
-        let nodes = |line, env| layout(line, env).map(|layout| (layout.needed, layout.others));
+        let nodes =
+            |line: &str, env: &[(&str, &str)]| layout(line, env).map(|layout| (layout.needed, layout.others));
         assert_eq!(nodes("-w n[2-3]", &[]), Ok((vec![1, 2], vec![0])));
         assert_eq!(nodes("-r 2 -N 1", &[]), Ok((vec![], vec![2])));
         assert_eq!(nodes("", &[(STEP_VARIABLE, "0")]), Ok((vec![], vec![1, 0, 2])));
+        let of_launcher =
+            nodes("--ntasks-per-node=1 -n 2", &[(STEP_VARIABLE, "0"), ("SLURM_NODELIST", "n[2-3]")]);
+        assert_eq!(of_launcher, Ok((vec![], vec![1, 2, 0])));
         for (line, message) in [
             ("-w n4", "\"n4\" is not a worker of this job"),
             ("-N 4", "the step can use 3 workers of the job, and not 4"),

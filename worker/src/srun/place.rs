@@ -46,9 +46,29 @@ pub struct SlurmEnv {
     pub dir: PathBuf,
     /// A free port for processes that connect to each other on this machine.
     pub port: u16,
+    /// Whether the task gets no [`SlurmEnv::function`].
+    pub keeps_path: bool,
+}
+
+/// Whether a script can lose its PATH to the start files of a login shell.
+fn may_log_in(script: &str) -> bool {
+    let is_login = |word: &str| {
+        word == "--login" || (word.starts_with('-') && !word.starts_with("--") && word.contains('l'))
+    };
+    script.lines().any(|line| {
+        let options = line.split_whitespace().skip_while(|word| !word.ends_with("sh")).skip(1);
+        line.contains("/etc/profile") || options.take_while(|word| word.starts_with('-')).any(is_login)
+    })
 }
 
 impl SlurmEnv {
+    /// The same for a task with this script. Only a script that needs the function gets it: after `srun … &`, `$!`
+    /// would be a subshell, which passes no signal on.
+    #[must_use]
+    pub fn for_script(self, script: Option<&str>) -> Self {
+        Self { keeps_path: script.is_some_and(|script| !may_log_in(script)), ..self }
+    }
+
     /// `srun` as a function that bash takes from its environment: a login shell sets another PATH. Name and
     /// value of the variable.
     #[must_use]
@@ -95,7 +115,7 @@ pub fn place(
     }
     crate::own_job::link_programs(&dir, muster)?;
     let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
-    Ok(Some(SlurmEnv { dir, port }))
+    Ok(Some(SlurmEnv { dir, port, keeps_path: false }))
 }
 
 /// A path as a word of a shell.
@@ -107,6 +127,12 @@ fn quoted(path: &Path) -> String {
 mod tests {
     use super::*;
     use std::process::Command;
+
+    #[test]
+    fn srun_is_a_function_only_for_login_shells() {
+        assert!(["#!/bin/bash -el\n", "exec bash --login x", ". /etc/profile"].into_iter().all(may_log_in));
+        assert!(!may_log_in("#!/bin/bash -e\nsrun -l sh -c 'ls -l'\n"));
+    }
 
     #[test]
     fn srun_is_given_only_to_jobs_for_slurm() {

@@ -18,7 +18,7 @@ use muster_core::model::slurm::GPUS_PER_TASK;
 use nix::sys::signal::Signal;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -72,6 +72,10 @@ fn text(error: SpecError) -> String {
 }
 
 fn start(dir: &Path, words: &[String], env: &Env) -> Result<u8, Stop> {
+    // Open MPI asks before it starts its helpers.
+    if matches!(words, [only] if only == "--version" || only == "-V") {
+        return Ok(u8::from(writeln!(std::io::stdout(), "slurm 22.05.0").is_err()));
+    }
     // 1. Find out what runs where.
     let mut options = StepOptions::read(words).map_err(text)?;
     if options.has_terminal && !std::io::stdin().is_terminal() {

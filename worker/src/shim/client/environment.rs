@@ -331,8 +331,10 @@ fn gang_env(task: &TaskEnv, gang: &GangEnv, env: &mut Environment) {
 fn slurm_env(slurm: &SlurmEnv, env: &mut Environment) {
     let path = env.0.remove("PATH").unwrap_or_default();
     env.set("PATH", format!("{}:{path}", slurm.dir.display()));
-    let (name, function) = slurm.function();
-    env.set(name, function);
+    if !slurm.keeps_path {
+        let (name, function) = slurm.function();
+        env.set(name, function);
+    }
     // A gang has those of its first worker.
     for (name, value) in [("MASTER_ADDR", "127.0.0.1".to_owned()), ("MASTER_PORT", slurm.port.to_string())] {
         env.0.entry(name.to_owned()).or_insert(value);
@@ -400,7 +402,7 @@ mod tests {
         assert_eq!(get(&env, "PATH").as_deref(), Some("/opt/muster:/usr/bin"));
         assert_eq!(get(&env, "X").as_deref(), Some("y=z"));
         let user = vec![(SLURM_DIR.to_owned(), ".".to_owned())];
-        let slurm = Some(SlurmEnv { dir: "/d/attempts/99/slurm".into(), port: 40_000 });
+        let slurm = Some(SlurmEnv { dir: "/d/attempts/99/slurm".into(), port: 40_000, keeps_path: false });
         let env = build(&TaskEnv { user, slurm, ..task() }, &host());
         assert_eq!(get(&env, SLURM_DIR), get(&env, "MUSTER_WORKDIR"));
         assert_eq!(get(&env, "PATH").as_deref(), Some("/d/attempts/99/slurm:/opt/muster:/bin"));
