@@ -24,7 +24,7 @@ fn machines(state: &State) -> impl Iterator<Item = &WorkerSpec> {
 }
 
 /// The machines that satisfy one constraint, or all of a task.
-fn allowed<'a>(state: &'a State, constraints: Vec<String>) -> impl Iterator<Item = &'a WorkerSpec> {
+fn allowed(state: &State, constraints: Vec<String>) -> impl Iterator<Item = &WorkerSpec> {
     let (common, mut expressions) = (TaskCommon { constraints, ..TaskCommon::default() }, Expressions::new());
     machines(state).filter(move |machine| broken_constraints(machine, &common, &mut expressions).is_empty())
 }

@@ -43,7 +43,7 @@ impl Project {
 #[test]
 fn batch_script_runs_once_in_its_directory_with_its_environment_and_files() {
     let project = Project::new(2, &[]);
-    project
+    let _ = project
         .submit(
             "-N2 -n3",
             "echo $UNIT \"$1\" $SLURM_TASKS_PER_NODE >> result; echo out; echo err >&2",
@@ -76,15 +76,15 @@ fn batch_script_runs_once_in_its_directory_with_its_environment_and_files() {
 #[test]
 fn batch_job_waits_for_other_jobs_and_its_time_over_a_restart() {
     let mut project = Project::new(1, &[]);
-    project.submit("-H", "echo first >> order", &[]).ok();
-    project.submit("-d afterok:1", "echo second >> order", &[]).ok();
-    project.submit("-d afternotok:1", "echo never >> order", &[]).ok();
+    let _ = project.submit("-H", "echo first >> order", &[]).ok();
+    let _ = project.submit("-d afterok:1", "echo second >> order", &[]).ok();
+    let _ = project.submit("-d afternotok:1", "echo never >> order", &[]).ok();
     assert!(project.submit("-d afterok:99", "true", &[]).stderr.contains("job 99, which does not exist"));
     project.cluster.kill_member(0);
     project.cluster.restart_member(0);
     project.cluster.wait_workers(1);
     assert!(project.cluster.cli.run(&["explain", "2"]).ok().contains("waits for job 1 to succeed"));
-    project.cluster.cli.run(&["release", "1"]).ok();
+    let _ = project.cluster.cli.run(&["release", "1"]).ok();
     assert_eq!(project.cluster.finished(3, LIMIT)["state"], "cancelled");
     let began = std::time::Instant::now();
     project.run("-d afterany:2 --begin=now+2", "echo third >> order");
