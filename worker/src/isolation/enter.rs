@@ -119,8 +119,13 @@ impl Entry {
             let unlimited = libc::rlimit { rlim_cur: libc::RLIM_INFINITY, rlim_max: libc::RLIM_INFINITY };
             libc::setrlimit(libc::RLIMIT_MEMLOCK, &unlimited);
             // Scripts open `/dev/stdout` and `/dev/stderr`, which only the owner of the pipes can.
+            // Anything else, such as `/dev/null`, belongs to the machine and keeps its owner.
             for output in [libc::STDOUT_FILENO, libc::STDERR_FILENO] {
-                libc::fchown(output, self.uid, self.gid);
+                let mut status: libc::stat = std::mem::zeroed();
+                if libc::fstat(output, &raw mut status) == 0 && status.st_mode & libc::S_IFMT == libc::S_IFIFO
+                {
+                    libc::fchown(output, self.uid, self.gid);
+                }
             }
             let (uid, gid) = (c_long::from(self.uid), c_long::from(self.gid));
             let count = self.groups.len() as c_long;
