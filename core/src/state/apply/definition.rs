@@ -84,6 +84,10 @@ impl Apply<'_> {
         }
         head.version = head.version.saturating_add(1);
         (head.owner, head.automation) = (owner.clone(), automation.clone());
+        // Waiting dates run the new version, which must not get the name and account of another user.
+        if let Some((asker, _)) = &mut head.backfill {
+            asker.clone_from(owner);
+        }
         let (number, user) = (head.version, owner.user.clone());
         let version = DefinitionVersion { file: file.to_owned(), workdir, user, created: self.stamp.wall };
         let all = &mut self.state.definitions;
