@@ -117,6 +117,14 @@ impl Preparer {
                 .any(|dir| Path::new(&own.source).starts_with(dir))
         };
         let shared = shared.filter(|own| !is_covered(own));
+        // These characters separate the parts of the engine's options.
+        if let Some(own) = shared.as_ref().filter(|own| own.source.contains([':', ',', '"'])) {
+            return Err(Outcome::Launch(format!(
+                "cannot mount the directory {:?} in a container, because its path has a colon, a comma or a \
+                 quote; rename it, or list a directory above it in `container.mounts`",
+                own.source
+            )));
+        }
         let mounts: Result<Vec<Mount>, String> = image
             .container
             .mounts
