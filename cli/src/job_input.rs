@@ -4,6 +4,7 @@
 pub mod beside;
 pub mod definition;
 pub mod home;
+mod plain_script;
 mod schemas;
 mod slurm_surroundings;
 mod submitter;
