@@ -129,7 +129,7 @@ class Cluster:
     def muster(self, *arguments):
         """Returns the output of one command. If the command fails, the demo fails with its error text."""
         done = subprocess.run([BINARY, *map(str, arguments)], cwd=self.root, env=self.env, stdin=subprocess.DEVNULL,
-                              capture_output=True, text=True, timeout=JOB_SECONDS)
+                              capture_output=True, text=True, timeout=JOB_SECONDS, check=False)
         if done.returncode == 3:
             raise Unreachable(done.stderr.strip())
         if done.returncode != 0:
@@ -220,8 +220,8 @@ def play(cluster):
     info(f"demo: {MEMBERS} members and {WORKERS} workers on loopback with TLS, data and logs in {cluster.root}")
     for number in range(1, MEMBERS + 1):
         cluster.start_member(number)
-        status = cluster.wait_for(f"member {number} to vote", lambda: cluster.members(number))
-    name, member = cluster.leader(status)
+        status = cluster.wait_for(f"member {number} to vote", lambda count=number: cluster.members(count))
+    _, member = cluster.leader(status)
     info(f"demo: {MEMBERS} members vote, member {member} leads in term {status['term']}")
     cluster.share_programs()
     for number in range(1, WORKERS + 1):
@@ -364,7 +364,7 @@ def main():
     except KeyboardInterrupt:
         print("demo: interrupted", file=sys.stderr)
         return 130
-    except Exception as error:  # the logs help with every kind of error
+    except Exception as error:  # noqa: BLE001  the logs help with every kind of error
         for log in sorted(cluster.logs.glob("*.log")):
             tail = log.read_text(errors="replace").splitlines()[-25:]
             print(f"--- {log}", *tail, sep="\n", file=sys.stderr)

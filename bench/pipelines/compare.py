@@ -88,7 +88,7 @@ def duration(seconds: float) -> str:
 
 
 def reruns(result: Result) -> str:
-    steps = result["changed"]
+    steps: list[str] = result["changed"]
     what = f"all {STEPS} steps" if len(steps) == STEPS else ", ".join(f"`{name}`" for name in Counter(steps))
     return f"{what}; {duration(result['change_seconds'])}"
 

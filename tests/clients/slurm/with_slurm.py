@@ -42,7 +42,9 @@ class WithSlurm(unittest.TestCase):
 
     def call(self, line: str, codes: Iterable[int] = (0,), stdin: str = "") -> subprocess.CompletedProcess[str]:
         """Runs a command line in a shell."""
-        done = subprocess.run(line, shell=True, input=stdin, capture_output=True, text=True, timeout=LONG)
+        done = subprocess.run(
+            line, shell=True, input=stdin, capture_output=True, text=True, timeout=LONG, check=False
+        )
         self.assertIn(done.returncode, codes, f"{line}\n{done.stdout}{done.stderr}")
         return done
 
