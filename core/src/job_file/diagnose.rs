@@ -329,7 +329,8 @@ fn unknown_hint(
     is_job: bool,
 ) -> SpecError {
     let names: Vec<&str> = known.keys().map(String::as_str).collect();
-    if !is_job && fields(&super::schema::inlined()).contains(&key) {
+    // In a task, `after` most likely means `needs`.
+    if !is_job && key != "after" && fields(&super::schema::inlined()).contains(&key) {
         return error
             .hint(format!("`{key}` belongs to the job: put it at the top of the file, next to `tasks`"));
     }

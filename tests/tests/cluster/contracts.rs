@@ -46,8 +46,10 @@ tasks:
     assert!(cluster.cli.run(&["show", &id]).ok().contains(violation));
     let log = cluster.cli.run(&["logs", &id, "--task", "make", "--stderr"]);
     assert!(format!("{}{}", log.stdout, log.stderr).contains(violation));
-    let address = cluster.member_address(0);
-    let get = |path: &str| Http::new(&address, "GET", &format!("/v1/jobs/{id}/{path}")).send();
+    let (address, bearer) = (cluster.member_address(0), format!("Bearer {}", cluster.user_token()));
+    let get = |path: &str| {
+        Http::new(&address, "GET", &format!("/v1/jobs/{id}/{path}")).header("authorization", &bearer).send()
+    };
     let listed = get("outputs").json();
     assert!(
         listed["outputs"][0]["id"] == "make.people" && listed["outputs"][0]["rejected"] == true,

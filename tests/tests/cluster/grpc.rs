@@ -102,6 +102,7 @@ fn grpc_reflection_replaces_the_proto_files() {
         "grpc.reflection.v1.ServerReflection",
         "muster.api.v1.Access",
         "muster.api.v1.Api",
+        "muster.api.v1.Artifacts",
         "muster.api.v1.Definitions",
         "muster.api.v1.Notifications",
         "muster.api.v1.Queues",

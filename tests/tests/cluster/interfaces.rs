@@ -111,7 +111,8 @@ fn rest_calls_refuse_unknown_parameters_and_fields_by_name() {
     let mut bodies = 0;
     for (method, path, operation) in calls(&document) {
         // Probes and scrapers add parameters of their own to the other paths.
-        if !path.starts_with("/v1/") {
+        // Mail programs do so to links.
+        if !path.starts_with("/v1/") || path == "/v1/approvals/link" {
             continue;
         }
         let path = path.replace(['{', '}'], "");
@@ -121,9 +122,11 @@ fn rest_calls_refuse_unknown_parameters_and_fields_by_name() {
             let is_named = refused.text().contains("no_such_name");
             assert!(refused.status == 400 && is_named, "{method} {path}: {}", refused.text());
         }
-        // An archive has no fields.
+        // An archive has no fields, and the body of a webhook belongs to its sender.
         if method != "GET"
-            && !["uploadWorkdir", "uploadArtifact"].iter().any(|call| operation["operationId"] == *call)
+            && !["uploadWorkdir", "uploadArtifact", "callHook"]
+                .iter()
+                .any(|call| operation["operationId"] == *call)
         {
             let sent = ask(&cluster, &method, &path).body("application/json", r#"{"no_such_name": 1}"#);
             let refused = sent.send();
@@ -237,6 +240,10 @@ fn rest_documents_have_only_declared_fields() {
     let text = |value: &Value| value.as_str().expect("a text").to_owned();
     let (pool, uuid) = (text(&worker["pool"]), text(&worker["gpus"][0]["uuid"]));
 
+    let stored = json!({ "name": pool, "tasks": { "a": { "run": "true" } } }).to_string();
+    let put = ask(&cluster, "POST", "/v1/definitions").body("application/json", &stored).send();
+    assert!(put.status < 300, "{}", put.text());
+
     let document = ask(&cluster, "GET", "/openapi.json").send().json();
     let mut pages = 0;
     for (method, path, operation) in calls(&document) {
@@ -250,7 +257,7 @@ fn rest_documents_have_only_declared_fields() {
         let names: Vec<&str> = parameters.filter_map(|parameter| parameter["name"].as_str()).collect();
         let query = match names.as_slice() {
             ["job"] => "?job=1",
-            ["name", "namespace"] => "?name=1.fit%5B0%5D.loss",
+            ["name", "namespace"] if !path.starts_with("/v1/definitions") => "?name=1.fit%5B0%5D.loss",
             names if names.contains(&"limit") => "?limit=1",
             _ => "",
         };

@@ -8,7 +8,7 @@ fn slurm_script_starts_each_rank_once() {
     // A login shell sets another PATH.
     let script = "#!/bin/bash -l\n#SBATCH -n 4\n\
                   srun --label sh -c \"echo \\$SLURM_PROCID of \\$SLURM_NTASKS at $1 $2\" | sort\n\
-                  srun -n 2 sh -c 'exit $((SLURM_PROCID + 3))'\necho code $?\n";
+                  srun -n 2 sh -c 'exit $((SLURM_PROCID + 3))' 2>/dev/null\necho code $?\n";
     let file = cluster.file("rate.sh", script);
     let submitted = cluster.cli.run_in(
         cluster.dir.path(),
