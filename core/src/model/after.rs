@@ -15,6 +15,10 @@ pub const CONDITIONS_MAX: usize = 1_000;
 /// job has to end, and only the indices run that succeeded there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+// Generated clients in Go have one namespace for the constants of all enums.
+#[schemars(extend("x-enum-varnames" = [
+    "AFTER_STARTED", "AFTER_SUCCEEDED", "AFTER_FAILED", "AFTER_FINISHED", "AFTER_SAME_INDEX"
+]))]
 pub enum AfterWhen {
     Started,
     #[default]

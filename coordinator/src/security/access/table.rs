@@ -119,15 +119,12 @@ pub(super) static RULES: &[Rule] = &[
     ),
     read(&["slo list"], VIEW, &["Notifications/ListSlos", "GET /v1/slos"]),
     change(
-        &["slo set", "slo delete"],
-        SUBMIT,
-        &[
-            "Notifications/SetSlo",
-            "POST /v1/slos/queues/{name}",
-            "POST /v1/slos/queues/{name}/delete",
-            "POST /v1/slos/jobs/{name}/delete",
-        ],
+        &["slo set"],
+        Needs::InNamespace(&[Role::Operator]),
+        &["POST /v1/slos/queues/{name}", "POST /v1/slos/queues/{name}/delete"],
     ),
+    // For a queue, the use case requires an operator.
+    change(&["slo delete"], SUBMIT, &["Notifications/SetSlo", "POST /v1/slos/jobs/{name}/delete"]),
     // The signature of a link is its credential.
     read(&[], Needs::Nothing, &["GET /v1/approvals/{link}"]),
     change(&[], Needs::Nothing, &["POST /v1/approvals/{link}"]),
