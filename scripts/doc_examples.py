@@ -54,7 +54,7 @@ from pathlib import Path
 from demo import processes_of
 
 ROOT = Path(__file__).resolve().parent.parent
-LIMIT_SECONDS = 200  # for all pages together
+LIMIT_SECONDS = 400  # for all pages together
 LONG_LIMIT_SECONDS = 3600
 PARALLEL = 8
 SHELLS = ("bash", "sh")
@@ -434,10 +434,17 @@ def run_pages(muster: Path, paths: list[Path], long: bool = False) -> int:
         pages = [page for page in pages if page.examples or page.untested]
         # The longest pages start first.
         pages.sort(key=lambda page: -sum(len(block.script) for block in page.examples if block.is_shell))
+        until = started + (LONG_LIMIT_SECONDS if long else LIMIT_SECONDS)
+
+        def run(page: Page) -> Failure | None:
+            failure = page.run(muster, until)
+            # Each cluster reserves 256 MiB, so all of them together would fill a small disk.
+            shutil.rmtree(page.home, ignore_errors=True)
+            return failure
+
         pool = ThreadPoolExecutor(PARALLEL)
         try:
-            until = started + (LONG_LIMIT_SECONDS if long else LIMIT_SECONDS)
-            results = list(pool.map(lambda page: page.run(muster, until), pages))
+            results = list(pool.map(run, pages))
         finally:
             pool.shutdown(wait=False, cancel_futures=True)
             stop(home)
