@@ -112,7 +112,7 @@ fn rest_calls_refuse_unknown_parameters_and_fields_by_name() {
     for (method, path, operation) in calls(&document) {
         // Probes and scrapers add parameters of their own to the other paths.
         // Mail programs do so to links.
-        if !path.starts_with("/v1/") || path == "/v1/approvals/link" {
+        if !path.starts_with("/v1/") || path == "/v1/approvals/{link}" {
             continue;
         }
         let path = path.replace(['{', '}'], "");
