@@ -66,13 +66,14 @@ report "use plain words" "$(
         [ -z "$word" ] || sed -nE "s/^([^:]+:[0-9]+:).*\\b($word)\\b.*/\\1 \"\\2\": write $alternative/Ip" <<<"$prose"
     done <<<"$plain_words"
 )"
-# 6. Lines of documentation have at most 100 columns, except in tables, links and examples.
+# 6. Lines of documentation have at most 100 columns, except in tables, links, examples and the
+#    generated usage of a command.
 # shellcheck disable=SC2016  # the backticks are part of the pattern
 report "lines over 100 columns" "$(
     git ls-files -co --exclude-standard -- ':(glob)*.md' 'docs/*.md' | xargs -r -d '\n' awk '
         FNR == 1 { example = 0 }
         /^ *```/ { example = !example }
-        !example && !/^ *\|/ && !/\]\(|:\/\// { print FILENAME ":" FNR ":" $0 }
+        !example && !/^Usage: / && !/^ *\|/ && !/\]\(|:\/\// { print FILENAME ":" FNR ":" $0 }
     ' | LC_ALL=C.UTF-8 grep -E '^[^:]+:[0-9]+:.{101}' | cut -c 1-100
 )"
 
