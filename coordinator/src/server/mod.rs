@@ -60,6 +60,7 @@ use crate::traces::Exporter;
 use crate::util::clock::{TermClock, wall_ms};
 use crate::watch::Hub;
 use crate::{store_events, store_marker, store_outage, store_retention};
+use futures::future::LocalBoxFuture;
 use muster_core::model::attempt::TERM_TO_KILL_MS;
 use muster_core::model::duration::Millis;
 use muster_proto::channel::{ChannelError, Tls, listen};
@@ -266,7 +267,14 @@ pub async fn run(config: CoordinatorConfig, shutdown: impl Future<Output = ()>) 
 ///
 /// # Errors
 /// Those of [`StartError`].
-pub async fn start(config: CoordinatorConfig) -> Result<Running, StartError> {
+// A future is compiled in the crate that awaits or boxes it. This one must be in this crate, which is
+// optimised for speed.
+#[inline(never)]
+pub fn start(config: CoordinatorConfig) -> LocalBoxFuture<'static, Result<Running, StartError>> {
+    Box::pin(start_member(config))
+}
+
+async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> {
     // 1. Reject an invalid configuration before anything else happens.
     config.validate()?;
     // Fixes the time of the start.

@@ -48,6 +48,7 @@ use crate::tunnels::Tunnels;
 use crate::usage::recent::Recent;
 use crate::{last_boot, machine, removal, secrets, shim};
 use actions::{ActionRunner, Internal};
+use futures::future::BoxFuture;
 use inventory::DiskOffer;
 use muster_agent::{Agent, Input};
 use muster_core::model::container::RUNTIMES_LABEL;
@@ -65,7 +66,6 @@ use prepare::Preparer;
 use shutdown::Going;
 use start::{containers, data_dir, isolator, listen, look_at, make_data_dir, make_room, open_journal};
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc::unbounded_channel;
@@ -105,10 +105,17 @@ pub enum Shutdown {
 ///
 /// # Errors
 /// [`WorkerError`] if the worker cannot run. An unreachable member is not an error.
-pub async fn run(
-    mut config: WorkerConfig,
-    shutdown: impl Future<Output = Shutdown>,
-) -> Result<(), WorkerError> {
+// A future is compiled in the crate that awaits or boxes it. This one must be in this crate, which is
+// optimised for speed.
+#[inline(never)]
+pub fn run(
+    config: WorkerConfig,
+    shutdown: BoxFuture<'_, Shutdown>,
+) -> BoxFuture<'_, Result<(), WorkerError>> {
+    Box::pin(run_worker(config, shutdown))
+}
+
+async fn run_worker(mut config: WorkerConfig, shutdown: BoxFuture<'_, Shutdown>) -> Result<(), WorkerError> {
     let mut shutdown = std::pin::pin!(shutdown);
     // 1. Check the configuration and get the identity, before anything is started.
     config.validate()?;

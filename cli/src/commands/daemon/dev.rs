@@ -209,7 +209,7 @@ impl Args {
                         Err(_) => Shutdown::LeaveTasks,
                     }
                 };
-                muster_worker::run(config, shutdown).await
+                muster_worker::run(config, Box::pin(shutdown)).await
             });
         }
         await_ready(&mut client, usize::from(self.workers), &mut workers).await?;

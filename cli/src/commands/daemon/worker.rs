@@ -90,7 +90,7 @@ impl Args {
                 asked_to_stop().await
             };
             tokio::select! {
-                ended = muster_worker::run(config, shutdown) => ended?,
+                ended = muster_worker::run(config, Box::pin(shutdown)) => ended?,
                 _ = impatient => {}
             }
             Ok(DONE)
