@@ -25,7 +25,7 @@ usage() {
 }
 
 case "$(uname -m)" in aarch64) arch=arm64 ;; *) arch=amd64 ;; esac
-program='' texts='' out=target/packages deb=(-Zxz) rpm=w19.zstdio
+program='' texts='' out=target/packages deb=(-Zxz -z2) rpm=w9.zstdio
 while [ $# -gt 0 ]; do
     case "$1" in
         --fast) deb=(-Zgzip -z1) rpm=w1.gzdio; shift; continue ;;
