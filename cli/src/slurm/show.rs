@@ -184,16 +184,18 @@ fn file_name(pattern: &str, record: &Record<'_>) -> String {
     name + rest
 }
 
+/// `cpu=8,mem=64G,gres/gpu=2`.
+fn resources(cpus: u64, memory: u64, gpus: u64) -> String {
+    let gpus = if gpus > 0 { format!(",gres/gpu={gpus}") } else { String::new() };
+    format!("cpu={cpus},mem={}{gpus}", times::memory(memory))
+}
+
 fn node(worker: &WorkerDoc) -> Vec<String> {
     let (cpus, used) = (worker.cpu_milli / 1_000, worker.used_cpu_milli.div_ceil(1_000));
     let state = match sinfo::state(worker) {
         ("drain", _) => "IDLE+DRAIN".to_owned(),
         ("drng", _) => "MIXED+DRAIN".to_owned(),
         (_, long) => long.to_uppercase(),
-    };
-    let resources = |cpus: u64, memory: u64, gpus: u64| {
-        let gpus = if gpus > 0 { format!(",gres/gpu={gpus}") } else { String::new() };
-        format!("cpu={cpus},mem={}{gpus}", times::memory(memory))
     };
     let partitions =
         sinfo::partitions(std::slice::from_ref(worker)).into_keys().collect::<Vec<_>>().join(",");
@@ -215,12 +217,15 @@ fn node(worker: &WorkerDoc) -> Vec<String> {
 
 fn partition(name: &str, members: &[&WorkerDoc], is_default: bool) -> Vec<String> {
     let cpus: u64 = members.iter().map(|worker| worker.cpu_milli / 1_000).sum();
+    let memory: u64 = members.iter().map(|worker| worker.memory).sum();
+    let gpus: u64 = members.iter().map(|worker| worker.gpus.len() as u64).sum();
     vec![
         format!("PartitionName={name}"),
         format!("AllowAccounts=ALL AllowQos=ALL Default={}", if is_default { "YES" } else { "NO" }),
         "DefaultTime=NONE MaxNodes=UNLIMITED MaxTime=UNLIMITED".to_owned(),
         format!("Nodes={}", sinfo::node_list(members)),
         format!("State=UP TotalCPUs={cpus} TotalNodes={}", members.len()),
+        format!("TRES={}", resources(cpus, memory, gpus)),
     ]
 }
 

@@ -59,6 +59,7 @@ class Commands(WithSlurm):
         names = self.out("scontrol show hostnames $(sinfo -h -o %N)").split()
         self.assertEqual(names, self.out("sinfo -hN -o %N").split())
         self.assertIn("CPUTot=4", self.out(f"scontrol show node {names[1]}"))
+        self.assertIn("TRES=cpu=8,mem=16G,gres/gpu=4", self.out("scontrol show partition"))
 
 
 if __name__ == "__main__":

@@ -39,6 +39,9 @@ class Snakemake(WithSlurm):
         (self.dir / "Snakefile").write_text(SNAKEFILE)
         self.assertIn("SLURM status is: 'FAILED'", self.call(f"{SNAKEMAKE} never", codes=[1]).stderr)
 
+    def test_partition_file_has_the_gpus(self) -> None:
+        self.assertIn("max_gpu: 4", self.out("generate-slurm-partition-config"))
+
 
 if __name__ == "__main__":
     unittest.main()
