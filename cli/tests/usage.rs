@@ -179,6 +179,9 @@ fn slurm_script_is_validated_with_what_has_no_effect() {
         task["workers"] == 2 && task["resources"]["cpus"] == 1 && task["directory"].is_string(),
         "{task}"
     );
+    let big = home.file("big.sh", "#!/bin/sh\n#SBATCH -C bigmem\ntrue\n");
+    let ran = home.run(&["validate", &big, "--compat", "slurm", "--output", "json"]);
+    assert!(ran.out.contains("--constraint=bigmem is not checked here"), "{}", ran.out);
     let late = home.file("late.sh", "#!/bin/sh\n#SBATCH --begin=soon\ntrue\n");
     home.run(&["submit", &late, "--compat", "slurm"])
         .assert(1, &["late.sh:2: --begin: invalid start time \"soon\"", "hint: write now+1hour"]);

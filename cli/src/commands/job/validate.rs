@@ -5,6 +5,7 @@ use crate::failure::{DONE, Done};
 use crate::job_input::{self, InputArgs, Loaded};
 use crate::output::{self, OutputArgs, table::Table};
 use muster_core::api_types::BatchDoc;
+use muster_core::job_file::SpecWarning;
 use muster_core::model::batch::Batch;
 use muster_core::model::duration::Millis;
 use muster_core::model::job_spec::{JobSpec, TaskCommon, TaskSpec};
@@ -37,6 +38,7 @@ impl Args {
     pub fn run(self) -> Done {
         let mut job = job_input::load(&self.file, &self.input)?;
         job.compare_with_here()?;
+        job.warnings.extend(unchecked_features(&job.spec));
         if self.output.is_json() {
             output::data(&serde_json::to_string_pretty(&document(&job)).unwrap_or_default())?;
         } else {
@@ -45,6 +47,17 @@ impl Args {
         }
         Ok(DONE)
     }
+}
+
+/// The features of a Slurm cluster exist here only if workers were given them as labels, and this command asks no
+/// cluster.
+fn unchecked_features(spec: &JobSpec) -> Option<SpecWarning> {
+    let features = Batch::of(spec)?.constraint?;
+    let message = format!(
+        "#SBATCH --constraint={features} is not checked here: the job needs workers that have these features as \
+         labels or as their GPU model"
+    );
+    Some(SpecWarning { field: "slurm.constraint".to_owned(), message })
 }
 
 fn document(job: &Loaded) -> Value {
