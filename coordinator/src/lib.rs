@@ -46,6 +46,7 @@ pub mod metrics;
 pub mod notify;
 pub mod peers;
 pub mod proposer;
+mod pruned_logs;
 pub mod raft;
 pub mod restart;
 pub mod secret_source;

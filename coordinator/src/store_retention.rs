@@ -12,6 +12,7 @@
 //! Out of scope: checkpoints, which [`crate::checkpoint_gc`] deletes with their job.
 
 use crate::core_machine::CoreMachine;
+use crate::pruned_logs::{PrunedLogs, Pruner};
 use crate::raft::{Node, Role};
 use crate::store::{Store, StoreError};
 use crate::store_references::manifests;
@@ -51,7 +52,7 @@ pub async fn run(node: Node<CoreMachine>, store: Store, keep: Option<Duration>) 
         }
         due = Instant::now() + EVERY;
         let look = |limit| Needed::of(node.machine().read().state(), limit);
-        match prune(&store, keep, false, look).await {
+        match prune(&store, Pruner::Setting, keep, false, look).await {
             Ok(done) => {
                 let objects: u64 = done.kinds.iter().map(|kind| kind.objects).sum();
                 let bytes: u64 = done.kinds.iter().map(|kind| kind.size).sum();
@@ -149,6 +150,7 @@ fn time(wall_ms: i64) -> SystemTime {
 /// An error of the store, or a manifest that this version cannot read. Some objects may be deleted.
 pub async fn prune(
     store: &Store,
+    pruner: Pruner,
     age: Duration,
     dry_run: bool,
     look: impl Fn(SystemTime) -> Needed,
@@ -167,8 +169,12 @@ pub async fn prune(
             continue;
         }
         let old = store.list_dated(&format!("logs/{name}")).await?.into_iter().filter(|o| o.modified < limit);
-        for batch in old.collect::<Vec<_>>().chunks(BATCH) {
+        let old: Vec<Listed> = old.collect();
+        for batch in old.chunks(BATCH) {
             remove(store, batch.to_vec(), dry_run, &mut logs).await?;
+        }
+        if !dry_run && !old.is_empty() {
+            PrunedLogs::now(pruner, age).write(store, job).await;
         }
     }
     // 2. Blobs, folder by folder.
@@ -386,9 +392,9 @@ mod tests {
         let (needed, forgotten) = (rig.tree(shared, 6, 100).await, rig.tree(alone, 5, 100).await);
         let young = rig.blob("young", 80).await;
         let look = |_| Needed { manifests: BTreeSet::from([needed]), ..Needed::default() };
-        let dry = prune(&rig.store, DAY * 90, true, look).await.expect("dry run");
+        let dry = prune(&rig.store, Pruner::Setting, DAY * 90, true, look).await.expect("dry run");
         assert!(rig.has(alone).await && rig.has(forgotten).await);
-        let done = prune(&rig.store, DAY * 90, false, look).await.expect("pruned");
+        let done = prune(&rig.store, Pruner::Setting, DAY * 90, false, look).await.expect("pruned");
         assert_eq!((dry.kinds[0].objects, &dry.kinds), (2, &done.kinds));
         for (id, stays) in [(shared, true), (needed, true), (young, true), (alone, false), (forgotten, false)]
         {
@@ -404,12 +410,13 @@ mod tests {
         // An attempt that began 95 days ago may have stored blobs since then.
         let placed = Some(SystemTime::now() - DAY * 95);
         let storing = |_| Needed { unlisted_since: placed, ..Needed::default() };
-        prune(&rig.store, DAY * 90, false, storing).await.expect("pruned");
+        prune(&rig.store, Pruner::Setting, DAY * 90, false, storing).await.expect("pruned");
         assert!(rig.has(renewed).await && rig.has(old).await);
         let outdated = |_| Needed { outdated: Some("worker w1".to_owned()), ..Needed::default() };
-        let kept = prune(&rig.store, DAY * 90, false, outdated).await.expect("pruned").blobs_kept;
+        let kept =
+            prune(&rig.store, Pruner::Setting, DAY * 90, false, outdated).await.expect("pruned").blobs_kept;
         assert_eq!((kept.as_deref(), rig.has(old).await), (Some("worker w1"), true));
-        prune(&rig.store, DAY * 90, false, |_| Needed::default()).await.expect("pruned");
+        prune(&rig.store, Pruner::Setting, DAY * 90, false, |_| Needed::default()).await.expect("pruned");
         assert!(rig.has(renewed).await && !rig.has(old).await);
     }
 
@@ -450,7 +457,7 @@ mod tests {
         let workdir = rig.tree(file, 4, 100).await;
         assert!(is_complete(&rig.store, workdir).await.expect("read"));
         // The look has renewed both blobs.
-        prune(&rig.store, DAY * 90, false, |_| Needed::default()).await.expect("pruned");
+        prune(&rig.store, Pruner::Setting, DAY * 90, false, |_| Needed::default()).await.expect("pruned");
         assert!(rig.has(file).await && rig.has(workdir).await);
         // A run that was interrupted leaves a manifest without its files.
         rig.store.delete([file.store_key()]).await.expect("deleted");
@@ -465,10 +472,16 @@ mod tests {
         }
         rig.put("logs/9/0/0/1.stdout", "of a job that this member does not know yet", 100).await;
         let look = |_| Needed { last_job: 8, jobs: BTreeSet::from([2]), ..Needed::default() };
-        let done = prune(&rig.store, DAY * 90, false, look).await.expect("pruned");
+        let done = prune(&rig.store, Pruner::Setting, DAY * 90, false, look).await.expect("pruned");
         assert_eq!((done.kinds[1].objects, done.kinds[1].size), (1, 4));
         let left: Vec<String> =
             rig.store.list("logs").await.expect("list").into_iter().map(|(key, _)| key).collect();
-        assert_eq!(left, ["logs/1/0/0/2.stdout", "logs/2/0/0/1.stdout", "logs/9/0/0/1.stdout"]);
+        assert_eq!(
+            left,
+            ["logs/1/0/0/2.stdout", "logs/2/0/0/1.stdout", "logs/9/0/0/1.stdout", "logs/pruned/1"]
+        );
+        let pruned = PrunedLogs::read(&rig.store, 1).await.expect("read").expect("a record");
+        assert!(pruned.note(1).contains("store.keep"), "{pruned:?}");
+        assert_eq!(PrunedLogs::read(&rig.store, 2).await.expect("read"), None);
     }
 }

@@ -3,6 +3,7 @@
 use super::outputs::PUBLISHED;
 use super::service::Service;
 use crate::error::ApiError;
+use crate::pruned_logs::Pruner;
 use crate::storage::disk_space::Space;
 use crate::store_retention::{Needed, is_complete, prune};
 use crate::util::clock::wall_ms;
@@ -103,7 +104,7 @@ impl Service {
         }
         let needed = if dry_run { Needed::without_old_results } else { Needed::of };
         let look = |limit| self.forward.read(|state| needed(state, limit));
-        Ok(prune(&self.store, age, dry_run, look).await?)
+        Ok(prune(&self.store, Pruner::Command, age, dry_run, look).await?)
     }
 
     /// Whether an ended job cannot run again, because its directory was pruned, or a part of it. The

@@ -153,6 +153,8 @@ impl Service {
         }
         let first = first_attempts(query, &all);
         let ones: Vec<One> = all.into_values().filter(|one| !is_earlier(&first, one)).collect();
+        let oldest_ms = ones.iter().filter_map(|one| one.ended_ms).max();
+        self.note_pruned(oldest_ms, query, sink).await?;
         let stored = query.waits.until(self.stored_output(scope, ones.len())).await;
         for ones in ones.chunks(LOOKS) {
             let looks = ones.iter().map(|one| self.is_silent(*one, stored.as_ref()));
@@ -176,6 +178,9 @@ impl Service {
             self.check_missing(query, scope).await?;
         }
         let first = first_attempts(query, &all);
+        let oldest_ms =
+            all.values().filter(|one| !is_earlier(&first, one)).filter_map(|one| one.ended_ms).max();
+        self.note_pruned(oldest_ms, query, sink).await?;
         let mut pumps = JoinSet::new();
         let mut seen = BTreeSet::new();
         let mut last: BTreeMap<(IndexRef, u32), oneshot::Receiver<()>> = BTreeMap::new();

@@ -1,12 +1,15 @@
-//! Notes about output that cannot be shown, because its worker is gone.
+//! Notes about output that cannot be shown, because its worker is gone or it was deleted.
 
-use super::One;
 use super::waits::Waits;
+use super::{LogItem, LogQuery, One, Sink};
 use crate::api::service::Service;
 use crate::api::views::attempt_name;
 use crate::error::ApiError;
+use crate::pruned_logs::PrunedLogs;
+use crate::util::clock::wall_ms;
 use muster_core::model::attempt::Cause;
 use muster_core::model::blob::log_key;
+use muster_store::limits::REMOVE_AFTER_MIN;
 
 impl Service {
     /// Why one stream of an attempt is neither on a connected worker nor in the store. `None` if the
@@ -37,6 +40,28 @@ impl Service {
             let worker = state.worker(one.worker).map(|worker| worker.spec.name.as_str());
             text(stderr, &attempt, worker, cause == Some(Cause::ShimEnded))
         })))
+    }
+
+    /// Tells the reader if requested output was deleted. `oldest_ms`: the time since the first of the
+    /// requested attempts ended. The store is asked only if that is long enough.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub(super) async fn note_pruned(
+        &self,
+        oldest_ms: Option<i64>,
+        query: &LogQuery,
+        sink: &Sink,
+    ) -> Result<(), ApiError> {
+        let least_ms = i64::try_from(REMOVE_AFTER_MIN.as_millis()).unwrap_or(i64::MAX);
+        let Some(oldest_ms) = oldest_ms.filter(|ms| *ms >= least_ms) else { return Ok(()) };
+        let job = query.job.0;
+        let pruned = query.waits.ask(|| PrunedLogs::read(&self.store, job)).await?;
+        // The attempts of a later rerun have their output.
+        if let Some(pruned) = pruned.filter(|pruned| wall_ms() - oldest_ms < pruned.deleted_ms) {
+            let _ = sink.send(Ok(LogItem::Note(pruned.note(job)))).await;
+        }
+        Ok(())
     }
 
     /// Why the attempt ended. `None` while it is live.
