@@ -85,6 +85,8 @@ pub struct DefinitionDetailsDoc {
     pub upcoming: Vec<String>,
     /// The kept runs that do not wait, newest first.
     pub runs: Vec<DefinitionRunDoc>,
+    /// The first 100 runs that wait for their submission, oldest first.
+    pub waiting_runs: Vec<DefinitionRunDoc>,
 }
 
 /// One version of a definition.

@@ -92,6 +92,22 @@ tasks:
 }
 
 #[test]
+fn schedule_show_lists_the_runs_that_wait() {
+    // Without a worker, the first date never ends.
+    let cluster = Cluster::start(1, 0, &[]);
+    put(&cluster, "a", "schedule: {cron: '0 3 * * *'}\ntasks: {t: {run: 'true'}}");
+    let _ = cluster.cli.run(&["schedule", "pause", "a"]).ok();
+    let range = ["backfill", "a", "--from", "2026-03-01", "--to", "2026-03-03", "--max-running", "1"];
+    let _ = cluster.cli.run(&range).ok();
+    until("two waiting runs", SOON, || {
+        let shown = cluster.cli.run(&["schedule", "show", "a"]).ok();
+        let waits = |date: &str| shown.lines().any(|line| line.contains(date) && line.contains("waiting"));
+        let found = ["2026-03-01", "2026-03-02", "2026-03-03"].map(waits);
+        if found == [false, true, true] { Ok(()) } else { Err(shown) }
+    });
+}
+
+#[test]
 fn webhook_needs_a_fresh_signature_and_runs_need_their_owner() {
     const KEY: &str = "0123456789abcdef0123";
     let cluster = Cluster::start(1, 1, &WORKER);

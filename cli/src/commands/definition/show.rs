@@ -11,6 +11,8 @@ use std::fmt::Write;
 
 /// Number of runs in the table. `--output json` has all.
 const RUNS_SHOWN: usize = 40;
+/// Number of waiting runs in the table.
+const WAITING_SHOWN: usize = 10;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -67,12 +69,15 @@ pub(super) fn runs(details: &DefinitionDetailsDoc) -> String {
         let _ = writeln!(out, "next: {}", details.upcoming[..details.upcoming.len().min(3)].join(", "));
     }
     let _ = writeln!(out, "runs: {} waiting, {} submitted and not ended", doc.waiting, doc.running);
-    if details.runs.is_empty() {
+    if details.runs.is_empty() && details.waiting_runs.is_empty() {
         return out;
     }
     let mut table = Table::new(&["TIME", "TRIGGER", ">JOB", "STATE"]);
     let mut reasons = String::new();
-    for run in details.runs.iter().take(RUNS_SHOWN) {
+    let waiting = details.waiting_runs.iter().take(WAITING_SHOWN);
+    let unlisted = doc.waiting.saturating_sub(waiting.len() as u64);
+    // The whole table has the newest run first.
+    for run in waiting.rev().chain(details.runs.iter().take(RUNS_SHOWN)) {
         let trigger = run
             .event
             .as_ref()
@@ -90,9 +95,38 @@ pub(super) fn runs(details: &DefinitionDetailsDoc) -> String {
         }
     }
     let _ = write!(out, "\n{}", table.render());
+    if unlisted > 0 {
+        let _ = writeln!(out, "and {unlisted} more waiting");
+    }
     if details.runs.len() > RUNS_SHOWN {
         let _ =
             writeln!(out, "and {} older runs, which --output json lists", details.runs.len() - RUNS_SHOWN);
     }
     out + &reasons
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_core::api_types::{DefinitionDoc, DefinitionRunDoc};
+
+    #[test]
+    fn schedule_show_lists_the_next_waiting_runs() {
+        let run = |day: u32| DefinitionRunDoc {
+            time: format!("2026-03-{day:02}"),
+            trigger: "backfill".into(),
+            state: "waiting".into(),
+            ..DefinitionRunDoc::default()
+        };
+        let details = DefinitionDetailsDoc {
+            definition: DefinitionDoc { waiting: 12, ..DefinitionDoc::default() },
+            waiting_runs: (1..=12).map(run).collect(),
+            ..DefinitionDetailsDoc::default()
+        };
+        let text = runs(&details);
+        let rows: Vec<&str> = text.lines().filter(|line| line.contains("backfill")).collect();
+        assert_eq!(rows.len(), WAITING_SHOWN, "{text}");
+        assert!(rows[0].contains("2026-03-10") && rows[9].contains("2026-03-01"), "{text}");
+        assert!(text.ends_with("and 2 more waiting\n"), "{text}");
+    }
 }

@@ -17,6 +17,8 @@ use muster_core::state::State;
 
 /// Number of upcoming dates in the details.
 const UPCOMING: usize = 5;
+/// Maximum number of waiting runs in the details.
+const WAITING_MAX: usize = 100;
 
 impl Service {
     /// `muster job list`. `namespace` is empty for all that the caller sees.
@@ -55,6 +57,7 @@ impl Service {
                 workdir: stored.workdir.map(|id| id.to_string()),
             });
             let runs = all.firings(found.id).rev().filter(|(_, run)| run.state != FiringState::Pending);
+            let waiting = all.firings(found.id).filter(|(_, run)| run.state == FiringState::Pending);
             Ok(DefinitionDetailsDoc {
                 upcoming: upcoming.take(if definition.next.is_some() { UPCOMING } else { 0 }).collect(),
                 definition,
@@ -62,6 +65,7 @@ impl Service {
                 file: without_urls(&found.version.file),
                 versions: versions.collect(),
                 runs: runs.map(|(_, run)| run_doc(&calendar, run)).collect(),
+                waiting_runs: waiting.take(WAITING_MAX).map(|(_, run)| run_doc(&calendar, run)).collect(),
             })
         })
     }

@@ -69,7 +69,7 @@ pub async fn one(visit: Visit) -> Result<Page, Problem> {
 
     let definition = &doc.definition;
     let rows = html! {
-        @for run in doc.runs.iter().take(RUNS_LISTED) {
+        @for run in doc.waiting_runs.iter().rev().chain(doc.runs.iter().take(RUNS_LISTED)) {
             tr {
                 td { (time(&run.time)) }
                 td { (run.trigger) @if let Some(event) = &run.event { span.sub { (event) } } }
@@ -78,7 +78,7 @@ pub async fn one(visit: Visit) -> Result<Page, Problem> {
             }
         }
     };
-    let runs = if doc.runs.is_empty() {
+    let runs = if doc.runs.is_empty() && doc.waiting_runs.is_empty() {
         empty("It has not run yet.")
     } else {
         table("Runs", &["Date", "Started by", "State", "Job"], rows)
