@@ -101,4 +101,8 @@ fn rerun_with_changes_keeps_the_results_of_other_tasks() {
     let changed = new_job(&cluster, &["rerun", &id, "--workdir", &dir]);
     assert_eq!(attempts(&cluster, changed), [0, 2, 1]);
     assert!(report(&cluster, changed).starts_with("better 0 data\n"));
+
+    cluster.file("wd/train.sh", "exit 7\n");
+    let failed = cluster.cli.run(&["rerun", &id, "--workdir", &dir, "--wait"]);
+    assert_eq!((failed.code, failed.stdout.trim().parse().ok()), (Some(7), Some(changed + 1)), "{failed:?}");
 }

@@ -85,8 +85,13 @@ fn job_can_be_cancelled_held_released_and_rerun() {
         .code
         .filter(|c| *c == 1)
         .expect("a finished job is not held");
+    let id = failed.to_string();
+    let rerun = || cluster.cli.run(&["rerun", &id, "--failed", "--wait"]).code;
+    assert_eq!(rerun(), Some(1), "the exit code of the task");
     std::fs::write(&flag, "").unwrap();
-    let _ = cluster.cli.run(&["rerun", &failed.to_string(), "--failed"]).ok();
+    assert_eq!(rerun(), Some(0));
+    assert_eq!(rerun(), Some(125), "nothing is left to rerun");
+    assert_eq!(cluster.cli.run(&["rerun", "--mine", "--failed", "--wait"]).code, Some(2));
     assert_eq!(cluster.finished(failed, SOON)["state"], "succeeded");
 }
 

@@ -1,18 +1,19 @@
 //! `muster rerun ID --failed`: runs failed, skipped and cancelled indices again.
 
 use super::rerun_from::Changes;
+use super::submit::wait_for_jobs;
 use crate::args::Global;
 use crate::client::Client;
 use crate::client::job_name::resolve_for_change;
 use crate::client::job_page::fetch_all;
 use crate::client::mutate::{MutateArgs, Verb, mutate, target};
-use crate::failure::{Done, Failure, UNREACHABLE};
+use crate::failure::{DONE, Done, Failure, UNREACHABLE};
 use crate::output;
 use crate::usage_errors::SUBMIT_AGAIN;
 use muster_core::api_types::{JobDoc, TaskDoc};
 use muster_proto::api::JobPageRequest;
 use muster_proto::convert::TargetName;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 /// Up to this number of jobs, the tasks that run again because of others are named.
 const JOBS_MAX: usize = 10;
@@ -28,13 +29,16 @@ const TASKS_MAX: usize = 10;
 /// failed or is affected by a change, and reuses the results of all other tasks.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  muster rerun 42 --failed\n  muster rerun 42 --param epochs=5\n  muster rerun 42 --from train --memory 32GiB --workdir ."
+    after_help = "Examples:\n  muster rerun 42 --failed\n  muster rerun 42 --param epochs=5 --wait\n  muster rerun 42 --from train --memory 32GiB --workdir ."
 )]
 pub struct Args {
     /// Rerun only what did not succeed, in the same job. Required without changes, so that the command
     /// cannot be mistaken for a rerun of the whole job.
     #[arg(long, required_unless_present_any = ["from", "params", "memory", "workdir", "no_cache"])]
     failed: bool,
+    /// Wait until the job ends and return its exit code. Needs IDs instead of a selection.
+    #[arg(long, conflicts_with_all = ["all", "mine", "user", "state", "queue", "label", "name"])]
+    wait: bool,
     #[command(flatten)]
     mutate: MutateArgs,
     #[command(flatten)]
@@ -47,9 +51,29 @@ type Named = BTreeMap<u64, Vec<String>>;
 impl Args {
     /// # Errors
     /// As for [`mutate`].
-    pub async fn run(mut self, global: &Global) -> Done {
+    pub async fn run(self, global: &Global) -> Done {
+        let waits = self.wait;
+        let done = async {
+            let (code, jobs) = self.rerun(global).await?;
+            if !waits {
+                return Ok(code);
+            }
+            if code != DONE {
+                return Err(Failure::new(
+                    "WRONG_STATE",
+                    "not waiting, because not everything could run again",
+                )
+                .hint("`muster wait ID` waits for the others"));
+            }
+            wait_for_jobs(&mut Client::new(global)?, global, jobs, None).await
+        };
+        done.await.map_err(|failure: Failure| if waits { failure.without_job_code() } else { failure })
+    }
+
+    /// Returns the exit code, and the new job or the named ones.
+    async fn rerun(mut self, global: &Global) -> Result<(u8, Vec<u64>), Failure> {
         if !self.failed {
-            return self.changes.run(&self.mutate, global).await;
+            return Ok((DONE, vec![self.changes.run(&self.mutate, global).await?]));
         }
         if self.changes != Changes::default() {
             return Err(Failure::usage("--failed reruns the job as it is, so it takes no changes").hint(
@@ -83,7 +107,8 @@ impl Args {
         if let Some(line) = files_line(&after) {
             output::talk(&line);
         }
-        Ok(done)
+        let mut seen = HashSet::new();
+        Ok((done, targets.iter().map(|target| target.job).filter(|job| seen.insert(*job)).collect()))
     }
 }
 

@@ -6,7 +6,7 @@ use crate::client::change::keeps_times;
 use crate::client::job_name::resolve_target;
 use crate::client::mutate::MutateArgs;
 use crate::client::{Client, parse, request_id, ship, user};
-use crate::failure::{DONE, Done, Failure};
+use crate::failure::Failure;
 use crate::output;
 use muster_core::api_types::{AffectedDoc, RerunDoc};
 use muster_core::rerun::UNLESS_CACHED;
@@ -38,11 +38,11 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Submits the new job, and prints its ID.
+    /// Submits the new job, and prints and returns its ID.
     ///
     /// # Errors
     /// The arguments do not name one job, the server rejects the changes, or no coordinator is reachable.
-    pub async fn run(self, args: &MutateArgs, global: &Global) -> Done {
+    pub async fn run(self, args: &MutateArgs, global: &Global) -> Result<u64, Failure> {
         let hint = "write `muster rerun 42 --from train`";
         let [id] = args.ids.as_slice() else {
             return Err(Failure::usage("a rerun with changes takes one job").hint(hint));
@@ -77,7 +77,7 @@ impl Changes {
             output::data(&doc.job.to_string())?;
         }
         lines(&doc).iter().for_each(|line| output::talk(line));
-        Ok(DONE)
+        Ok(doc.job)
     }
 }
 

@@ -155,26 +155,10 @@ impl Args {
             output::talk(&format!("submitted job {} ({tasks}){release}", reply.job));
             jobs.push(reply.job);
         }
-        let mut code = DONE;
-        if self.wait || self.follow {
-            let mut interrupts = Interrupts::listen();
-            for job in jobs {
-                let ended = tokio::select! {
-                    ended = waiting::beside(global, job, self.wait_for_end(&mut client, job)) => ended?,
-                    signal = interrupts.signal() => {
-                        output::talk(&format!("job {job} continues; `muster cancel {job}` cancels it"));
-                        return Ok(signal.end_process());
-                    }
-                };
-                output::talk(&format!("job {job} {}", ended.state));
-                let printed = if self.follow { Printed::Output } else { Printed::Nothing };
-                print_cause(&mut client, job, &ended, printed).await;
-                if code == DONE {
-                    code = ended.code;
-                }
-            }
+        if !self.wait && !self.follow {
+            return Ok(DONE);
         }
-        Ok(code)
+        wait_for_jobs(&mut client, global, jobs, self.follow.then_some(self.output)).await
     }
 
     fn load(&self, file: &str) -> Result<Source, Failure> {
@@ -206,16 +190,50 @@ impl Args {
         }
         Ok(Source::File(Box::new(loaded)))
     }
+}
 
-    async fn wait_for_end(&self, client: &mut Client, job: u64) -> Result<watch::Ended, Failure> {
-        if self.follow {
-            let request = LogsRequest { job, follow: true, both: true, ..LogsRequest::default() };
-            let mut printer = follow::Printer::new(self.output.is_json(), follow::Printer::for_people());
-            if let Some(ended) = follow::follow(client, request, &mut printer).await? {
-                return Ok(ended);
+/// Waits for the jobs, and returns the exit code of the first one that did not succeed. With `follow`, their
+/// output is printed meanwhile.
+///
+/// # Errors
+/// A job does not exist, or the cluster stays unreachable.
+pub(super) async fn wait_for_jobs(
+    client: &mut Client,
+    global: &Global,
+    jobs: Vec<u64>,
+    follow: Option<OutputArgs>,
+) -> Done {
+    let (mut code, mut interrupts) = (DONE, Interrupts::listen());
+    for job in jobs {
+        let ended = tokio::select! {
+            ended = waiting::beside(global, job, wait_for_end(client, job, follow)) => ended?,
+            signal = interrupts.signal() => {
+                output::talk(&format!("job {job} continues; `muster cancel {job}` cancels it"));
+                return Ok(signal.end_process());
             }
+        };
+        output::talk(&format!("job {job} {}", ended.state));
+        let printed = if follow.is_some() { Printed::Output } else { Printed::Nothing };
+        print_cause(client, job, &ended, printed).await;
+        if code == DONE {
+            code = ended.code;
         }
-        let line = StatusLine;
-        watch::until_final(client, job, |text| line.show(text)).await
     }
+    Ok(code)
+}
+
+async fn wait_for_end(
+    client: &mut Client,
+    job: u64,
+    follow: Option<OutputArgs>,
+) -> Result<watch::Ended, Failure> {
+    if let Some(format) = follow {
+        let request = LogsRequest { job, follow: true, both: true, ..LogsRequest::default() };
+        let mut printer = follow::Printer::new(format.is_json(), follow::Printer::for_people());
+        if let Some(ended) = follow::follow(client, request, &mut printer).await? {
+            return Ok(ended);
+        }
+    }
+    let line = StatusLine;
+    watch::until_final(client, job, |text| line.show(text)).await
 }
