@@ -319,6 +319,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         @else if let Some(reason) = task.reason.as_ref().or(task.blocker.as_ref()).filter(|_| !is_waiting) {
             p.callout.calm id="outcome" { (reason) }
         }
+        @if let Some(doc) = used.as_ref().filter(|_| attempt.is_some()) { (usage::diverged(doc)) }
         @if let Some(doc) = &explained { (job_cards::waits(doc, now)) }
         @if task.reused > 0 { p.callout.good id="reused" { (job_cards::reused(task)) } }
         @if one.is_none() {

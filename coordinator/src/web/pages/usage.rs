@@ -3,7 +3,7 @@
 use crate::api::rest::Problem;
 use crate::api::usage::UsageQuery;
 use crate::web::charts::curves::Chart;
-use crate::web::parts::{card, state, task_address, time};
+use crate::web::parts::{badge, card, state, task_address, time};
 use crate::web::visit::Visit;
 use crate::web::words::{self, figure};
 use maud::{Markup, html};
@@ -11,12 +11,14 @@ use muster_core::api_types::{
     AttemptUsageDoc, GpuPointDoc, MeanPeakDoc, TaskMetricDoc, UsageDoc, UsagePointDoc, UsageSummaryDoc,
     WorkerSamplesDoc, rfc3339,
 };
+use std::collections::BTreeSet;
 
 const GET: &str = "GET /v1/jobs/{id}/usage";
 /// Number of ranks with a line, of metrics with a chart or a column, and of rows of the table.
 const RANKS_MAX: u32 = 8;
 const METRICS_MAX: usize = 12;
 const ROWS_MAX: u32 = 50;
+const NOT_FINITE: &str = "NaN or infinite";
 
 /// The name of a quantity, the top of its scale, and its text.
 type Quantity = (&'static str, f64, fn(f64) -> String);
@@ -49,20 +51,45 @@ fn used(
     over_time(quantity, all.iter().map(|one| one.peak).max().map(text).unwrap_or_default(), lines.collect())
 }
 
-fn last(metric: &TaskMetricDoc) -> String {
-    metric.last.map_or_else(|| "not finite".to_owned(), figure)
+fn last(metric: &TaskMetricDoc) -> Markup {
+    html! { @if let Some(value) = metric.last { (figure(value)) } @else { (badge("bad", NOT_FINITE)) } }
 }
 
 fn reported(metric: &TaskMetricDoc) -> Markup {
     let chart = Chart {
         name: &metric.name,
-        summary: format!("last {}", last(metric)),
+        summary: format!("last {}", metric.last.map_or_else(|| NOT_FINITE.to_owned(), figure)),
         lines: vec![metric.points.iter().map(|point| (point.step, point.value)).collect()],
         top: None,
         value: figure,
         position: |step| html! { "step " (figure(step)) },
     };
-    chart.draw()
+    html! {
+        @if metric.last.is_some() { (chart.draw()) } @else {
+            div.diverged {
+                (chart.draw())
+                p {
+                    (metric.name) " is " (last(metric)) " at step " (figure(metric.step)) "."
+                    @if !metric.points.is_empty() { " The curve has only the finite values." }
+                }
+            }
+        }
+    }
+}
+
+/// A warning about the metrics of any rank whose last value is not finite. The attempt can succeed with them.
+pub fn diverged(doc: &UsageDoc) -> Markup {
+    let all = doc.attempts.iter().flat_map(|rank| &rank.measured.metrics);
+    let names: BTreeSet<&str> =
+        all.filter(|metric| metric.last.is_none()).map(|metric| metric.name.as_str()).collect();
+    let names: Vec<&str> = names.into_iter().take(METRICS_MAX).collect();
+    html! {
+        @if !names.is_empty() {
+            p.callout.bad id="diverged" {
+                "The last value of " strong { (names.join(", ")) } " is " (NOT_FINITE) "."
+            }
+        }
+    }
 }
 
 /// The measurements of one attempt with their curves. `None` if they cannot be read.
@@ -143,7 +170,7 @@ pub fn results(visit: &Visit, job: u64, doc: &UsageDoc) -> Markup {
                     td { a href=(task_address(job, &one.task, one.index)) { (one.attempt) } }
                     td { (state(&one.state)) }
                     @for name in metrics {
-                        td.num { (one.measured.metric(name).map(last).unwrap_or_default()) }
+                        td.num { @if let Some(metric) = one.measured.metric(name) { (last(metric)) } }
                     }
                     td.num { @if let Some(gpu) = &summary.gpu_permille { ((GPU_USE.2)(gpu.mean as f64)) } }
                     td.num { @if let Some(memory) = &summary.memory { (words::bytes(memory.peak)) } }
@@ -177,4 +204,29 @@ pub fn of_worker(doc: &WorkerSamplesDoc) -> Markup {
         }
     };
     html! { @if !doc.machine.is_empty() { (card("Use over time", charts)) } }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_core::api_types::{MeasuredDoc, MetricPointDoc};
+
+    fn page(last: Option<f64>, points: Vec<MetricPointDoc>) -> String {
+        let metric = TaskMetricDoc { name: "loss".into(), step: 9.0, last, points, ..Default::default() };
+        let measured = MeasuredDoc { metrics: vec![metric], ..MeasuredDoc::default() };
+        let attempts = vec![AttemptUsageDoc { measured, ..AttemptUsageDoc::default() }];
+        let doc = UsageDoc { attempts, ..UsageDoc::default() };
+        html! { (diverged(&doc)) (curves(&doc)) }.into_string()
+    }
+
+    #[test]
+    fn dashboard_curve_states_a_last_value_that_is_not_finite() {
+        let point = MetricPointDoc { step: 1.0, value: 0.5 };
+        for points in [vec![point], Vec::new()] {
+            let shown = page(None, points);
+            assert!(shown.contains("<strong>loss</strong> is NaN or infinite."), "{shown}");
+            assert!(shown.contains("NaN or infinite</span> at step 9"), "{shown}");
+        }
+        assert!(!page(Some(0.5), vec![point]).contains("diverged"));
+    }
 }
