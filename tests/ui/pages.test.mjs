@@ -44,7 +44,7 @@ before(async () => {
     "/jobs": [MARKUP.slice(0, 30), "4 jobs"],
     [`/jobs/${failed}`]: [`err ${MARKUP}`, "exited with code 3", "Timeline", "make.data"],
     [`/jobs/${waiting}`]: ["Why it waits", "Expected to start in"],
-    [`/jobs/${gated}`]: [MARKUP, "gate waits for approval"],
+    [`/jobs/${gated}`]: [MARKUP, "gate waits for approval", `muster approve ${gated}.gate`],
     [`/jobs/${failed}/tasks/fail`]: [`out ${MARKUP}`, `err ${MARKUP}`, "exited with code 3", "TEXT"],
     [`/jobs/${failed}/tasks/sweep`]: ["<img src=x id=added>", "sweep[2]"],
     [`/jobs/${failed}/tasks/sweep?index=1`]: ["<img src=x id=added>", "last 1"],

@@ -1,6 +1,7 @@
 //! Start estimates for `muster explain` and `muster plan`. The member that answers makes the forecast on a
 //! blocking thread, one at a time, and all callers that wait meanwhile share the next one.
 
+use super::plan::PLANNED;
 use super::service::Service;
 use super::visible::sees_queue;
 use crate::error::ApiError;
@@ -10,10 +11,11 @@ use muster_core::api_types::{ChainDoc, ExplainDoc, PastEstimatesDoc, TaskExplain
 use muster_core::command::Target;
 use muster_core::model::ids::TaskNo;
 use muster_core::model::job::IndexState;
+use muster_core::model::job_spec::TaskCommon;
 use muster_core::model::time::Tick;
 use muster_core::scheduler::KeptReservation;
 use muster_core::scheduler::forecast::{Estimate, Forecast, Holder, NoEstimate, Snapshot};
-use muster_core::state::{Job, State};
+use muster_core::state::{Job, Phase, State};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -190,7 +192,7 @@ fn may_start(job: &Job, no: TaskNo, index: Option<u32>) -> bool {
         Some(index) => run.indices.state(index) == Some(IndexState::Pending),
         None => run.indices.count(IndexState::Pending) > 0,
     };
-    let needs_answer = job.common(no).needs_approval() && run.phase != muster_core::state::Phase::Open;
+    let needs_answer = job.common(no).needs_approval() && run.phase != Phase::Open;
     is_pending && !needs_answer && !job.held && !run.held && run.outcome().is_none()
 }
 
@@ -215,7 +217,7 @@ impl Estimates {
                 Some(estimate)
             }
             Err(why) => {
-                doc.estimate_note = Some(why_none(state, job, why));
+                doc.estimate_note = awaited_approval(job, no).or_else(|| Some(why_none(state, job, why)));
                 None
             }
         }
@@ -251,6 +253,33 @@ impl Estimates {
     fn time(&self, tick: Tick) -> String {
         rfc3339(self.wall.saturating_add_unsigned(tick.since(self.forecast.now())))
     }
+}
+
+/// The nearest approval that the task or one before it still needs. A forecast never gives one.
+fn awaited_approval(job: &Job, no: TaskNo) -> Option<String> {
+    if !job.spec.commons.iter().any(TaskCommon::needs_approval) {
+        return None;
+    }
+    let (mut found, mut seen, mut next) = (vec![no], BTreeSet::new(), 0);
+    while let Some(at) = found.get(next).copied() {
+        next += 1;
+        let (task, phase) = (&job.spec.tasks[at.0 as usize], job.task(at).phase);
+        let name = &task.name;
+        match (phase, job.common(at).approval()) {
+            (Phase::Gated, Some(approval)) if job.id != PLANNED => {
+                let advice = approval.advice(&format!("{}.{name}", job.id));
+                return Some(format!("the task waits for the approval of {name}; {advice}"));
+            }
+            (Phase::Gated | Phase::Waiting | Phase::Asking, Some(approval)) => {
+                return Some(format!("task {name} will need approval by the role {}", approval.roles()));
+            }
+            (Phase::Waiting, None) => {
+                found.extend(task.needs.iter().map(|need| need.task).filter(|parent| seen.insert(*parent)));
+            }
+            _ => {}
+        }
+    }
+    None
 }
 
 fn why_none(state: &State, job: &Job, why: NoEstimate) -> String {

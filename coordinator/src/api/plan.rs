@@ -21,7 +21,7 @@ use muster_core::state::{Entry, Job};
 use std::sync::Arc;
 
 /// The ID of a planned job. No real job reaches it, so it is the newest one.
-const PLANNED: JobId = JobId(1 << 62);
+pub(super) const PLANNED: JobId = JobId(1 << 62);
 /// Maximum number of described tasks.
 const TASKS_MAX: usize = 50;
 

@@ -39,6 +39,12 @@ impl Approval {
         let colon = if self.message.is_empty() { "" } else { ": " };
         format!("waits for approval by the role {}{colon}{}", self.roles(), self.message)
     }
+
+    /// Who can answer for the task with this ID, and how.
+    #[must_use]
+    pub fn advice(&self, id: &str) -> String {
+        format!("a user with the role {} runs `muster approve {id}` or `muster reject {id}`", self.roles())
+    }
 }
 
 /// A request for approval. It is kept until its task ends or waits for its parents again.

@@ -208,8 +208,15 @@ fn approval_needs_its_role_or_a_link_and_is_recorded() {
     );
     let job = cluster.submit(&cluster.file("ship.yaml", &text));
     for verb in ["show", "explain"] {
-        assert!(cli.run(&[verb, "1"]).ok().contains("waits for approval by the role operator"), "{verb}");
+        let shown = cli.run(&[verb, "1"]).ok();
+        assert!(shown.contains("waits for approval by the role operator"), "{shown}");
+        assert!(shown.contains("muster approve 1.gate") && !shown.contains("would not start"), "{shown}");
     }
+    until("the reason of a later task", SOON, || {
+        let shown = cli.run(&["explain", "1.deploy"]).ok();
+        let advice = "the approval of gate; a user with the role operator runs `muster approve 1.gate`";
+        if shown.contains(advice) { Ok(()) } else { Err(shown) }
+    });
     let bearer = format!("Bearer {}", token(&["--user", "bob", "--role", "submitter"]));
     let denied =
         Http::new(&address, "POST", "/v1/jobs/1.gate/approve").header("authorization", &bearer).send();

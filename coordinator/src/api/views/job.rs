@@ -20,7 +20,7 @@ use muster_core::model::job::{Counts, IndexState};
 use muster_core::model::job_change::requests_text;
 use muster_core::model::job_spec::NeedWhen;
 use muster_core::scheduler::{Reasons, advice};
-use muster_core::state::{Job, State};
+use muster_core::state::{Job, Phase, State};
 use muster_proto::convert::TargetName;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -282,6 +282,10 @@ fn task_doc<'a>(
         ..brief_doc(state, job, no)
     };
     super::reuse::mark(&mut doc, job, no, wanted.filter(|at| at.task == no).map(|at| at.index));
+    if job.task(no).phase == Phase::Gated {
+        let id = format!("{}.{}", job.id, doc.name);
+        doc.notes.extend(job.common(no).approval().map(|approval| approval.advice(&id)));
+    }
     doc.notes.extend(saving::notes(state, job, no, listed.iter()));
     // An attempt that has just ended may be in the history and in the state.
     let live: BTreeSet<Token> = state.live_of_task(job.id, no).map(|attempt| attempt.token).collect();

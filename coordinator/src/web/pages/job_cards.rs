@@ -155,7 +155,7 @@ pub fn approvals(visit: &Visit, all: &[ApprovalDoc]) -> Markup {
                     p { (approval.message) }
                     p.muted {
                         "Since " (time(&approval.since)) ". Roles that may answer: " (approval.by.join(", "))
-                        "."
+                        ". Answer on this page, or with " code { "muster approve " (id) } "."
                     }
                 }
                 @if approval.may_answer && visit.may(Action::Approve.call()) {
