@@ -21,7 +21,7 @@ before(async () => {
     ...marked,
     tasks: {
       make: { run: "echo 1 > $MUSTER_OUTPUT_DIR/data", outputs: { data: { path: "data" } } },
-      sweep: { needs: ["make"], inputs: { data: "make.data" }, array: "0-2", run: report },
+      sweep: { needs: ["make"], inputs: { data: "make.data" }, array: { matrix: { rate: ["slow", MARKUP, "fast"] } }, run: report },
       fail: { needs: ["sweep"], run: `echo "out $TEXT"; echo "err $TEXT" >&2; exit 3 # ${MARKUP}` },
     },
   });
@@ -46,7 +46,7 @@ before(async () => {
     [`/jobs/${waiting}`]: ["Why it waits", "Expected to start in"],
     [`/jobs/${gated}`]: [MARKUP, "gate waits for approval", `muster approve ${gated}.gate`],
     [`/jobs/${failed}/tasks/fail`]: [`out ${MARKUP}`, `err ${MARKUP}`, "exited with code 3", "TEXT"],
-    [`/jobs/${failed}/tasks/sweep`]: ["<img src=x id=added>", "sweep[2]"],
+    [`/jobs/${failed}/tasks/sweep`]: ["<img src=x id=added>", "sweep[2]", "rate", "fast", MARKUP],
     [`/jobs/${failed}/tasks/sweep?index=1`]: ["<img src=x id=added>", "last 1"],
     "/gpus": ["2 allocated, not measured", "1 broken"],
     "/workers/w2": [MARKUP, "Undrain"],

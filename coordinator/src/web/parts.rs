@@ -6,6 +6,9 @@ use maud::{Markup, html};
 use muster_core::api_types::{ExplainDoc, rfc3339};
 use std::collections::BTreeMap;
 
+/// Maximum number of axes of a matrix that have a column.
+const AXES_MAX: usize = 8;
+
 /// The colour of a state, as a class of the style sheet.
 pub fn tone(state: &str) -> &'static str {
     match state {
@@ -126,6 +129,18 @@ pub fn tabs(visit: &Visit, name: &str, field: &str, chosen: &str, options: &[(&s
 /// Names with values, such as labels or parameters.
 pub fn pairs(pairs: &BTreeMap<String, String>) -> Markup {
     html! { @for (name, value) in pairs { code.chip { (name) "=" (words::shortened(value, 200)) } " " } }
+}
+
+/// The names of the axes of a matrix for the columns of a table, from the values of one of its indices.
+pub fn axes(first: Option<&BTreeMap<String, String>>) -> Vec<&str> {
+    first.into_iter().flat_map(BTreeMap::keys).map(String::as_str).take(AXES_MAX).collect()
+}
+
+/// The cells of one index in these columns.
+pub fn matrix_cells(axes: &[&str], matrix: &BTreeMap<String, String>) -> Markup {
+    html! {
+        @for axis in axes { td { @if let Some(value) = matrix.get(*axis) { (words::shortened(value, 60)) } } }
+    }
 }
 
 /// When a waiting job or task is expected to start, or why that is unknown.

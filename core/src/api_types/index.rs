@@ -4,6 +4,7 @@ use super::AttemptDoc;
 use super::states::TASK_STATES;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Indices of one task, in the order of the array.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -16,6 +17,9 @@ pub struct IndicesDoc {
 pub struct IndexAttemptsDoc {
     /// Index of the array. `null` for a task without an array.
     pub index: Option<u32>,
+    /// The values of the index in the matrix. Empty without a matrix.
+    #[serde(default)]
+    pub matrix: BTreeMap<String, String>,
     /// State of the index.
     #[schemars(extend("enum" = TASK_STATES))]
     pub state: String,

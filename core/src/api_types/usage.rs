@@ -7,6 +7,7 @@
 use super::CostRowDoc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Words in the name of a metric whose best value is the lowest one.
 const LOWER_IS_BETTER: [&str; 11] =
@@ -135,6 +136,9 @@ pub struct AttemptUsageDoc {
     pub task: String,
     /// `null` if the task is not an array.
     pub index: Option<u32>,
+    /// The values of the index in the matrix. Empty without a matrix.
+    #[serde(default)]
+    pub matrix: BTreeMap<String, String>,
     /// The number of the attempt, from 1.
     pub number: u32,
     /// `null` if the task is not a gang.

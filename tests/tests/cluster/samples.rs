@@ -99,6 +99,9 @@ fn metrics_name_the_best_index_whatever_others_write() {
     assert!(show("--best", "acuracy").stderr.contains("did you mean \"accuracy\"?"));
     let first = get(&cluster, "/v1/jobs/1/usage?sort=accuracy&limit=1");
     assert_eq!((&first["attempts"][0]["index"], &first["more"]), (&json!(1), &json!(true)));
+    for (path, list) in [("usage", "attempts"), ("tasks/fit/indices", "indices")] {
+        assert_eq!(get(&cluster, &format!("/v1/jobs/1/{path}"))[list][1]["matrix"], json!({"lr": "2"}));
+    }
     // The short and silent index has no object.
     assert_eq!(get(&cluster, "/v1/jobs/1/usage?task=fit&index=4")["attempts"], json!([]));
 }

@@ -9,6 +9,7 @@ use muster_core::api_types::{
     AttemptUsageDoc, CostRowDoc, MeanPeakDoc, TaskMetricDoc, UsageDoc, UsageSummaryDoc,
 };
 use muster_proto::api::{JobPageRequest, UsageRequest};
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ const BRIEF_ASKED: u32 = 50;
 const BRIEF_ROWS: usize = 10;
 /// How long `muster show` waits for them. They are in the store, which may not answer.
 const BRIEF_WITHIN: Duration = Duration::from_secs(2);
-/// Maximum number of metrics in a table; `--output json` has all.
+/// Maximum number of metrics, and of axes of a matrix, in a table; `--output json` has all.
 const COLUMNS_MAX: usize = 8;
 /// Number of characters of a curve.
 const CURVE_WIDTH: usize = 30;
@@ -206,6 +207,9 @@ fn table(attempts: &[AttemptUsageDoc], metrics: &[&str]) -> String {
     let cells: Vec<_> = attempts.iter().map(|one| summary_cells(&one.measured.summary)).collect();
     let measured: Vec<usize> = (0..5).filter(|at| cells.iter().any(|row| !row[*at].1.is_empty())).collect();
     let mut headings = vec!["ATTEMPT".to_owned(), "*STATE".to_owned()];
+    let axes: BTreeSet<&String> = attempts.iter().flat_map(|one| one.matrix.keys()).collect();
+    let axes: Vec<&String> = axes.into_iter().take(COLUMNS_MAX).collect();
+    headings.extend(axes.iter().map(|axis| format!("~{}", visible(axis))));
     headings.extend(metrics.iter().map(|name| format!(">{}", visible(name))));
     headings.extend(measured.iter().map(|at| cells[0][*at].0.to_owned()));
     let mut table = Table::new(&headings.iter().map(String::as_str).collect::<Vec<_>>());
@@ -213,8 +217,9 @@ fn table(attempts: &[AttemptUsageDoc], metrics: &[&str]) -> String {
         let rank = one.rank.map_or_else(String::new, |rank| format!(" rank {rank}"));
         let values = metrics.iter().map(|name| one.measured.metric(name).map_or_else(String::new, last));
         let used = measured.iter().map(|at| cells[*at].1.clone());
-        table
-            .row([format!("{}{rank}", one.attempt), one.state.clone()].into_iter().chain(values).chain(used));
+        let matrix = axes.iter().map(|axis| one.matrix.get(*axis).cloned().unwrap_or_default());
+        let head = [format!("{}{rank}", one.attempt), one.state.clone()];
+        table.row(head.into_iter().chain(matrix).chain(values).chain(used));
     }
     table.render() + if measured.is_empty() { "" } else { "use is shown as mean/peak\n" }
 }
@@ -286,6 +291,15 @@ mod tests {
         assert_eq!(text(&doc, "loss"), expected);
         doc.attempts.truncate(1);
         assert!(text(&doc, "").ends_with("loss     0.5    30  0.5    4  █▄▁\n"), "{}", text(&doc, ""));
+    }
+
+    #[test]
+    fn usage_table_has_a_column_for_each_axis_of_a_matrix() {
+        let mut attempts = [attempt(0, Some(0.5)), attempt(1, None)];
+        attempts[0].matrix.insert("lr".into(), "0.1".into());
+        let shown = table(&attempts, &[]);
+        let cells: Vec<_> = shown.lines().take(3).filter_map(|line| line.split_whitespace().nth(2)).collect();
+        assert_eq!(cells, ["lr", "0.1", "-"]);
     }
 
     #[test]

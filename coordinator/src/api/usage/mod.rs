@@ -5,7 +5,7 @@ mod enough;
 mod unused;
 
 use super::service::Service;
-use super::views::{attempt_name, attempt_state};
+use super::views::{attempt_name, attempt_state, matrix};
 use crate::error::ApiError;
 use futures::{StreamExt, TryStreamExt};
 use muster_core::api_types::{AttemptUsageDoc, MeasuredDoc, TaskMetricDoc, UsageDoc, WorkerSamplesDoc};
@@ -234,6 +234,7 @@ fn row(spec: &JobSpec, ran: &Ran, rank: u32, measured: MeasuredDoc) -> AttemptUs
         attempt: attempt_name(spec, ran.at.job, ran.at.task, ran.at.index, ran.number),
         task: task.map_or_else(String::new, |task| task.name.to_string()),
         index: task.and_then(|task| task.array()?.index(ran.at.index)),
+        matrix: matrix(spec, ran.at.task, ran.at.index),
         number: ran.number,
         rank: (ran.ranks > 1).then_some(rank),
         state: ran.state.to_owned(),

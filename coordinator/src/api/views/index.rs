@@ -2,10 +2,11 @@
 
 use muster_core::api_types::IndexDoc;
 use muster_core::job_file::Renderer;
-use muster_core::model::ids::IndexRef;
-use muster_core::model::job_spec::Run;
+use muster_core::model::ids::{IndexRef, TaskNo};
+use muster_core::model::job_spec::{JobSpec, Run};
 use muster_core::model::plain_text;
 use muster_core::state::Job;
+use std::collections::BTreeMap;
 
 /// A command as one text, which has the same effect in a shell.
 pub(super) fn command(run: &Run) -> String {
@@ -27,16 +28,21 @@ fn quoted(word: &str) -> String {
     }
 }
 
+/// The values of the index at this position. Empty without a matrix.
+pub(in crate::api) fn matrix(spec: &JobSpec, no: TaskNo, position: u32) -> BTreeMap<String, String> {
+    let Some(array) = spec.task(no).and_then(|task| task.array()) else { return BTreeMap::new() };
+    array.value(position).into_iter().map(|(axis, value)| (axis.to_owned(), value.plain())).collect()
+}
+
 /// The index with the command that it runs and its parameters. `None` for a task without an array.
 /// A template that fails is replaced by its error, as in the attempt that could not start.
 pub(super) fn selected(job: &Job, at: IndexRef) -> Option<IndexDoc> {
     let array = job.spec.task(at.task)?.array()?;
     let rendered = Renderer::new().render(&job.spec, job.id, at.task, at.index);
-    let matrix = array.value(at.index).into_iter().map(|(axis, value)| (axis.to_owned(), value.plain()));
     Some(IndexDoc {
         index: array.index(at.index)?,
         run: rendered.map_or_else(|error| error.to_string(), |rendered| command(&rendered.run)),
-        matrix: matrix.collect(),
+        matrix: matrix(&job.spec, at.task, at.index),
         params: job.spec.params.iter().map(|(name, value)| (name.clone(), value.plain())).collect(),
     })
 }

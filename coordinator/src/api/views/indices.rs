@@ -5,6 +5,7 @@ use super::super::archived::Found;
 use super::super::service::{Service, find_in};
 use super::attempts::{ended_doc, live_doc};
 use super::convert::user_index;
+use super::index::matrix;
 use crate::error::ApiError;
 use muster_core::api_types::{AttemptDoc, IndexAttemptsDoc, IndicesDoc};
 use muster_core::model::attempt::{Attempt, AttemptState};
@@ -209,7 +210,12 @@ fn index_doc(
     let mut attempts: Vec<AttemptDoc> =
         ended.iter().filter(had_ended).map(|ended| ended_doc(state, spec, notes, ended)).collect();
     attempts.extend(index.live);
-    IndexAttemptsDoc { index: user_index(spec, no, index.position), state: index.state.to_owned(), attempts }
+    IndexAttemptsDoc {
+        index: user_index(spec, no, index.position),
+        matrix: matrix(spec, no, index.position),
+        state: index.state.to_owned(),
+        attempts,
+    }
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ mod workers;
 
 pub(super) use convert::{attempt_name, attempt_state, time};
 pub(super) use fit::fit_jobs;
+pub(super) use index::matrix;
 pub use indices::IndexPage;
 pub use jobs::JobFilter;
 pub(super) use jobs::matches;

@@ -11,7 +11,8 @@ use crate::util::clock::wall_ms;
 use crate::web::actions::Action;
 use crate::web::charts::bars;
 use crate::web::parts::{
-    card, card_with, empty, job_link, pairs, state, table, tabs, task_address, time, tone, worker_link,
+    axes, card, card_with, empty, job_link, matrix_cells, pairs, state, table, tabs, task_address, time,
+    tone, worker_link,
 };
 use crate::web::visit::{Visit, link};
 use crate::web::words::{self, count, ms};
@@ -190,6 +191,9 @@ fn indices(
     chosen: &str,
     now: i64,
 ) -> Markup {
+    let names = axes(doc.indices.first().map(|one| &one.matrix));
+    let headings =
+        [&["Index", "State"][..], &names[..], &[">Attempts", "Worker", ">Run time", "End"][..]].concat();
     let rows = html! {
         @for one in &doc.indices {
             @let last = one.attempts.last();
@@ -200,6 +204,7 @@ fn indices(
                     }
                 }
                 td { (state(&one.state)) }
+                (matrix_cells(&names, &one.matrix))
                 td.num { (one.attempts.len()) }
                 td { @if let Some(last) = last { (worker_link(&last.worker)) } }
                 td.num {
@@ -219,7 +224,7 @@ fn indices(
     let content = html! {
         (bars::progress(&task.counts))
         @if doc.indices.is_empty() { (empty("No index has this state.")) } @else {
-            (table("Indices", &["Index", "State", ">Attempts", "Worker", ">Run time", "End"], rows))
+            (table("Indices", &headings, rows))
         }
         @if let Some(after) = &after {
             div.foot { a.button href=(visit.with(&[("after", after.as_str())])) { "Next" } }

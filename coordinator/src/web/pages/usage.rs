@@ -3,7 +3,7 @@
 use crate::api::rest::Problem;
 use crate::api::usage::UsageQuery;
 use crate::web::charts::curves::Chart;
-use crate::web::parts::{badge, card, state, task_address, time};
+use crate::web::parts::{axes, badge, card, matrix_cells, state, task_address, time};
 use crate::web::visit::Visit;
 use crate::web::words::{self, figure};
 use maud::{Markup, html};
@@ -155,11 +155,13 @@ fn heading(visit: &Visit, metric: &str) -> Markup {
 /// The last value of each metric for each index. A heading sorts all indices by its metric.
 pub fn results(visit: &Visit, job: u64, doc: &UsageDoc) -> Markup {
     let metrics = &doc.metrics[..doc.metrics.len().min(METRICS_MAX)];
+    let names = axes(doc.attempts.first().map(|one| &one.matrix));
     let content = html! {
         div.scroll role="group" aria-label="Results" tabindex="0" { table {
             thead { tr {
                 th scope="col" { "Index" }
                 th scope="col" { "State" }
+                @for name in &names { th scope="col" { (name) } }
                 @for metric in metrics { (heading(visit, metric)) }
                 th.num scope="col" { "Mean GPU use" }
                 th.num scope="col" { "Peak memory" }
@@ -169,6 +171,7 @@ pub fn results(visit: &Visit, job: u64, doc: &UsageDoc) -> Markup {
                 tr {
                     td { a href=(task_address(job, &one.task, one.index)) { (one.attempt) } }
                     td { (state(&one.state)) }
+                    (matrix_cells(&names, &one.matrix))
                     @for name in metrics {
                         td.num { @if let Some(metric) = one.measured.metric(name) { (last(metric)) } }
                     }
