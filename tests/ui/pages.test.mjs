@@ -78,6 +78,11 @@ test("each page has its content, keeps markup as text, and passes axe", async ()
   }
 });
 
+test("a link leads to the job with a name", async () => {
+  assert.ok((await cluster.muster("dashboard", "gated", "--no-browser")).endsWith(`&to=/jobs/${gated}`));
+  await assert.rejects(cluster.muster("dashboard", "gated.gate", "--no-browser"), /name a whole job/);
+});
+
 test("pages fit a phone, and have enough contrast in the dark", async () => {
   const phone = await open(browser, await cluster.link(), { viewport: { width: 360, height: 700 }, colorScheme: "dark" });
   for (const address of ["/", "/jobs", `/jobs/${failed}`, `/jobs/${failed}/tasks/fail`, "/gpus", "/cost"]) {

@@ -2,7 +2,7 @@
 
 use super::login::browser;
 use crate::args::Global;
-use crate::client::{Client, parse};
+use crate::client::{Client, job_name, parse};
 use crate::context;
 use crate::failure::{DONE, Done, Failure};
 use crate::output::{self, OutputArgs};
@@ -16,9 +16,9 @@ use muster_proto::api::ListRequest;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  muster dashboard\n  muster dashboard 42 --no-browser")]
 pub struct Args {
-    /// ID of the job whose page is opened.
+    /// The job whose page is opened: its ID, its name, or `last`.
     #[arg(value_name = "ID")]
-    job: Option<u64>,
+    job: Option<String>,
     /// Only print the link.
     #[arg(long)]
     no_browser: bool,
@@ -39,11 +39,16 @@ pub async fn link(client: &mut Client, has_tls: bool) -> Result<DashboardLinkDoc
 
 impl Args {
     /// # Errors
-    /// The token is not valid, or no member is reachable.
+    /// The token is not valid, no job has the name, or no member is reachable.
     pub async fn run(self, global: &Global) -> Done {
         let has_tls = context::resolve(global)?.tls.is_some();
-        let mut link = link(&mut Client::new(global)?, has_tls).await?;
-        if let Some(job) = self.job {
+        let mut client = Client::new(global)?;
+        let mut link = link(&mut client, has_tls).await?;
+        if let Some(id) = &self.job {
+            let Ok(job) = job_name::resolve(&mut client, id).await?.parse::<u64>() else {
+                return Err(Failure::usage(format!("{id:?} is not the ID or the name of a job"))
+                    .hint("name a whole job; its page has links to its tasks"));
+            };
             link.url += &format!("&to=/jobs/{job}");
         }
         if self.output.is_json() {

@@ -28,6 +28,9 @@ pub struct Args {
     /// A path on this machine, or ID:PATH.
     #[arg(value_name = "TO")]
     to: String,
+    /// Has no effect: a directory is always copied with its content.
+    #[arg(short = 'r', long = "recursive", short_alias = 'R')]
+    _recursive: bool,
     #[command(flatten)]
     rank: RankArgs,
     #[command(flatten)]
@@ -94,6 +97,14 @@ fn upload(link: &Link, from: &str, to: String) -> Result<Copied, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn cp_accepts_the_option_for_directories() {
+        for option in ["-r", "-R", "--recursive"] {
+            let command = <Args as clap::Args>::augment_args(clap::Command::new("cp"));
+            assert!(command.try_get_matches_from(["cp", option, "42:plots", "."]).is_ok(), "{option}");
+        }
+    }
 
     #[test]
     fn cp_path_is_in_a_task_if_an_id_precedes_it() {
