@@ -9,7 +9,7 @@ use crate::forward::Forward;
 use crate::util::clock::wall_ms;
 use muster_core::api_types::{ChainDoc, ExplainDoc, PastEstimatesDoc, TaskExplainDoc, rfc3339};
 use muster_core::command::Target;
-use muster_core::model::ids::TaskNo;
+use muster_core::model::ids::{JobId, TaskNo};
 use muster_core::model::job::IndexState;
 use muster_core::model::job_spec::TaskCommon;
 use muster_core::model::time::Tick;
@@ -26,6 +26,9 @@ const COSTLY: Duration = Duration::from_millis(100);
 /// After its end, it is used for this many times as long as it took, but at most for [`REUSE_MAX`].
 const REUSE: u32 = 9;
 const REUSE_MAX: Duration = Duration::from_secs(5);
+/// The same for pages. An open page asks again and again, and would keep half of a core busy.
+const PAGE_REUSE: u32 = 50;
+const PAGE_REUSE_MAX: Duration = Duration::from_secs(60);
 /// Time after which a forecast stops.
 const TIME_MAX: Duration = Duration::from_secs(4);
 const NOT_READY: &str = "the forecast is not ready yet; ask again in some seconds";
@@ -37,20 +40,31 @@ const CHAIN_MAX: usize = 50;
 pub struct Patience {
     wait: Duration,
     age: Duration,
+    /// A page describes few tasks, and a later update brings what is missing.
+    pub(super) is_for_page: bool,
 }
 
 impl Patience {
     /// For `muster explain` and other programs.
-    pub const CALL: Self = Self { wait: Duration::from_secs(1), age: Duration::ZERO };
+    pub const CALL: Self = Self { wait: Duration::from_secs(1), age: Duration::ZERO, is_for_page: false };
     /// For a page that a browser loads. It is enough for a forecast that is too cheap to be used again.
-    pub const PAGE: Self = Self { wait: Duration::from_millis(150), age: Duration::ZERO };
+    pub const PAGE: Self = Self { wait: Duration::from_millis(150), age: Duration::ZERO, is_for_page: true };
     /// For the updates of open pages, which share their forecasts.
-    pub const UPDATE: Self = Self { age: Duration::from_secs(2), ..Self::CALL };
+    pub const UPDATE: Self = Self { age: Duration::from_secs(2), is_for_page: true, ..Self::CALL };
+
+    /// How long to wait if a forecast has already run for this time. Pages do not each wait for a slow one.
+    fn wait_after(self, running: Duration) -> Duration {
+        if self.is_for_page { self.wait.saturating_sub(running) } else { self.wait }
+    }
 }
 
 /// The newest forecast of this member.
 #[derive(Clone, Default)]
-pub struct Forecasts(Arc<Mutex<Option<Made>>>);
+pub struct Forecasts {
+    newest: Arc<Mutex<Option<Made>>>,
+    /// When the next one began, while it is made.
+    making: Arc<parking_lot::Mutex<Option<Instant>>>,
+}
 
 struct Made {
     snapshot: Snapshot,
@@ -71,15 +85,17 @@ impl Made {
         Self { snapshot, estimates, began, took: began.elapsed() }
     }
 
-    /// Whether it answers a call that arrived at this time.
-    fn serves(&self, asked: Instant) -> bool {
-        self.began >= asked || asked < self.began + age_max(self.took)
+    /// Whether it answers a call that arrived at this time. `page`: the job, if the call is for a page.
+    fn serves(&self, asked: Instant, page: Option<JobId>) -> bool {
+        let is_for_page = page.is_some_and(|job| self.estimates.forecast.has_job(job));
+        self.began >= asked || asked < self.began + age_max(self.took, is_for_page)
     }
 }
 
 /// The age until which a forecast that took this time answers later calls.
-fn age_max(took: Duration) -> Duration {
-    if took > COSTLY { took + (took * REUSE).min(REUSE_MAX) } else { Duration::ZERO }
+fn age_max(took: Duration, is_for_page: bool) -> Duration {
+    let (factor, max) = if is_for_page { (PAGE_REUSE, PAGE_REUSE_MAX) } else { (REUSE, REUSE_MAX) };
+    if took > COSTLY { took + (took * factor).min(max) } else { Duration::ZERO }
 }
 
 /// A forecast that takes about [`TIME_MAX`] at most.
@@ -103,18 +119,39 @@ impl Service {
     /// # Errors
     /// This member stops.
     pub(super) async fn estimates(&self, planned: Option<Arc<Job>>) -> Result<Estimates, ApiError> {
-        self.estimates_at(Instant::now(), planned).await
+        self.estimates_at(Instant::now(), None, planned).await
     }
 
     /// As [`Service::estimates`], for a call that arrived at this time.
-    async fn estimates_at(&self, asked: Instant, planned: Option<Arc<Job>>) -> Result<Estimates, ApiError> {
+    async fn estimates_at(
+        &self,
+        asked: Instant,
+        page: Option<JobId>,
+        planned: Option<Arc<Job>>,
+    ) -> Result<Estimates, ApiError> {
+        // A forecast that is used again needs neither the leader nor a thread.
+        let served = self
+            .forecasts
+            .newest
+            .lock()
+            .await
+            .as_ref()
+            .filter(|made| made.serves(asked, page))
+            .map(|made| made.estimates.clone());
+        if let Some(estimates) = served.filter(|_| planned.is_none()) {
+            return Ok(estimates);
+        }
         let kept = self.kept_reservations().await;
         // The thread keeps the lock, so a caller that gives up does not lead to a second forecast.
-        let mut newest = self.forecasts.0.clone().lock_owned().await;
-        let forward = self.forward.clone();
+        let mut newest = self.forecasts.newest.clone().lock_owned().await;
+        let (forward, making) = (self.forward.clone(), self.forecasts.making.clone());
         let make = move || {
-            let made =
-                newest.take().filter(|made| made.serves(asked)).unwrap_or_else(|| Made::new(&forward, kept));
+            let made = newest.take().filter(|made| made.serves(asked, page)).unwrap_or_else(|| {
+                *making.lock() = Some(Instant::now());
+                let made = Made::new(&forward, kept);
+                *making.lock() = None;
+                made
+            });
             let mut estimates = made.estimates.clone();
             if let Some(job) = planned {
                 estimates.forecast = forecast(&mut made.snapshot.with_job(&job));
@@ -143,7 +180,10 @@ impl Service {
         });
         let Some(&(first, _)) = waiting.first() else { return Ok(()) };
         let asked = Instant::now().checked_sub(patience.age).unwrap_or_else(Instant::now);
-        let estimates = tokio::time::timeout(patience.wait, self.estimates_at(asked, None)).await;
+        let making = *self.forecasts.making.lock();
+        let wait = patience.wait_after(making.map_or(Duration::ZERO, |began| began.elapsed()));
+        let page = patience.is_for_page.then_some(target.job);
+        let estimates = tokio::time::timeout(wait, self.estimates_at(asked, page, None)).await;
         doc.past_estimates = self.past_estimates();
         let Ok(estimates) = estimates else {
             // A forecast that has begun continues, and answers the next call.
@@ -319,7 +359,15 @@ mod tests {
 
     #[test]
     fn forecast_is_reused_for_some_seconds_at_most() {
-        let ages = [50, 200, 35_000].map(|took| age_max(Duration::from_millis(took)).as_millis());
+        let ages = [50, 200, 35_000].map(|took| age_max(Duration::from_millis(took), false).as_millis());
         assert_eq!(ages, [0, 2_000, 40_000]);
+    }
+
+    #[test]
+    fn forecast_that_is_slow_serves_pages_for_longer_and_does_not_delay_them() {
+        let ages = [50, 200, 4_000].map(|took| age_max(Duration::from_millis(took), true).as_millis());
+        assert_eq!(ages, [0, 10_200, 64_000]);
+        let waits = [Patience::PAGE, Patience::CALL].map(|one| one.wait_after(Duration::from_secs(2)));
+        assert_eq!(waits, [Duration::ZERO, Duration::from_secs(1)]);
     }
 }

@@ -16,6 +16,7 @@ use muster_core::api_types::{BlockerDoc, EndDoc, ExplainDoc, JobDoc, RunningDoc,
 use muster_core::command::Target;
 use muster_core::model::attempt::{Attempt, AttemptState};
 use muster_core::model::ids::{JobId, TaskNo};
+use muster_core::model::job::TaskOutcome;
 use muster_core::model::placement::Seat;
 use muster_core::scheduler::{Blocker, Explanation, KeptReservation, explain_to};
 use muster_core::state::{Job, State};
@@ -23,6 +24,10 @@ use std::collections::BTreeMap;
 
 /// Maximum number of explained tasks of a job. The first ones are explained.
 const TASKS_MAX: usize = 50;
+/// The same for the ready tasks of a page, which describes no more. Each one can cost several plans.
+const PAGE_READY_MAX: usize = 5;
+/// Number of the first tasks of a job that can have notes although they have ended without a failure.
+const ENDED_MAX: u32 = 1_000;
 /// Maximum number of tasks whose ended attempts are read.
 const NOTED_MAX: u32 = 50;
 /// Maximum number of attempts of a task whose transfers are described.
@@ -82,14 +87,17 @@ impl Service {
         let (mut doc, has_failed) = self.forward.read(|state| {
             let job = found.job(state)?;
             let all = 0..u32::try_from(job.tasks().len()).unwrap_or(u32::MAX);
-            let asked = all.map(TaskNo).filter(|no| target.task.is_none_or(|task| task == *no));
+            let matters = |no: TaskNo| {
+                no.0 < ENDED_MAX || matches!(job.task(no).outcome(), None | Some(TaskOutcome::Failed))
+            };
+            let asked =
+                all.map(TaskNo).filter(|no| target.task.map_or_else(|| matters(*no), |task| task == *no));
             let has_name = target.task.is_some();
             let explained = asked.map(|no| match why_skipped(job, no).filter(|_| has_name) {
                 Some(reason) => skipped(job, no, reason),
                 None => task(state, job, no, target.index, &known),
             });
-            let explained = explained.filter(waits);
-            let tasks: Vec<TaskExplainDoc> = explained.take(TASKS_MAX).collect();
+            let tasks = first_waiting(explained, patience);
             // A task that can run next is more informative than tasks that depend on it.
             let first = tasks.iter().find(|t| t.position.is_some()).or_else(|| tasks.first()).cloned();
             let first = first.unwrap_or_default();
@@ -215,6 +223,19 @@ fn causes(job: u64, task: &TaskDoc) -> Vec<EndDoc> {
         }
     }
     ends
+}
+
+/// The first explanations that say something. Later ones are not calculated.
+fn first_waiting(explained: impl Iterator<Item = TaskExplainDoc>, patience: Patience) -> Vec<TaskExplainDoc> {
+    let (mut tasks, mut ready) = (Vec::new(), 0);
+    for task in explained.filter(waits).take(TASKS_MAX) {
+        ready += usize::from(task.position.is_some());
+        tasks.push(task);
+        if patience.is_for_page && ready == PAGE_READY_MAX {
+            break;
+        }
+    }
+    tasks
 }
 
 fn waits(task: &TaskExplainDoc) -> bool {
@@ -369,6 +390,17 @@ mod tests {
         let job = state.job(JobId(1)).expect("a job");
         let found = running(&state, job, &Target { job: JobId(1), task: None, index: None });
         assert_eq!((found[0].state.as_str(), &found[0].workers[..]), ("unreachable", &["h1".to_owned()][..]));
+    }
+
+    #[test]
+    fn explain_for_a_page_calculates_only_the_ready_tasks_that_it_shows() {
+        let calculated = |patience| {
+            let mut count = 0;
+            let ready = (1..1_000).map(|at| TaskExplainDoc { position: Some(at), ..Default::default() });
+            first_waiting(ready.inspect(|_| count += 1), patience);
+            count
+        };
+        assert_eq!([Patience::PAGE, Patience::CALL].map(calculated), [PAGE_READY_MAX, TASKS_MAX]);
     }
 
     #[test]

@@ -9,17 +9,17 @@ use super::fit::{LIST_BYTES_MAX, fit_task};
 use super::index::{command, selected};
 use super::jobs::summary;
 use super::saving;
-use super::task_page::{Part, TaskPage, parts, unread};
+use super::task_page::{Part, TaskPage, ends, parts, unread};
 use super::timeline::timeline;
 use super::transfer::{image, transfers};
 use crate::api::kept_reservations::is_ready;
 use crate::error::ApiError;
 use muster_core::api_types::{JobDoc, NeedDoc, TaskDoc};
 use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token};
-use muster_core::model::job::{Counts, IndexState};
+use muster_core::model::job::IndexState;
 use muster_core::model::job_change::requests_text;
 use muster_core::model::job_spec::NeedWhen;
-use muster_core::scheduler::{Reasons, advice};
+use muster_core::scheduler::{KeptReservation, Reasons, advice};
 use muster_core::state::{Job, Phase, State};
 use muster_proto::convert::TargetName;
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,10 +92,13 @@ impl Service {
         found: &Found,
         page: Option<&TaskPage>,
     ) -> Result<(JobDoc, Option<u32>), ApiError> {
+        let is_brief = page.is_some_and(|page| page.brief);
+        let waits = !is_brief && self.forward.read(|state| state.job(found.target.job).is_some_and(is_ready));
+        let kept = if waits { self.kept_reservations().await } else { Vec::new() };
         let mut reads = 0;
         loop {
             reads += 1;
-            if let Some(mut read) = self.read_job_doc(found, page, reads == READS_MAX).await? {
+            if let Some(mut read) = self.read_job_doc(found, page, &kept, reads == READS_MAX).await? {
                 self.note_left_saves(found, &mut read.0).await;
                 self.describe_images(&mut read.0).await;
                 return Ok(read);
@@ -108,6 +111,7 @@ impl Service {
         &self,
         found: &Found,
         page: Option<&TaskPage>,
+        kept: &[KeptReservation],
         is_last: bool,
     ) -> Result<Option<(JobDoc, Option<u32>)>, ApiError> {
         let target = &found.target;
@@ -123,21 +127,20 @@ impl Service {
             };
             let limit = page.map_or(order.len(), TaskPage::limit).min(order.len());
             let parts = if is_brief { Vec::new() } else { parts(job, &order[..limit], wanted) };
-            Ok::<_, ApiError>((order, limit, parts, ends(job)))
+            let before = ends(job, &order[..limit], wanted);
+            Ok::<_, ApiError>((order, limit, parts, before))
         };
         let (order, limit, parts, before) = self.forward.read_stored(choose).await??;
         // 2. Read their ended attempts from disk.
         let mut ended = self.ended(id, parts, wanted).await?;
         // 3. Fill the document.
-        let waits = !is_brief && self.forward.read(|state| state.job(id).is_some_and(is_ready));
-        let kept = if waits { self.kept_reservations().await } else { Vec::new() };
         let outage = self.store.outages().current().map(|outage| outage.to_string());
         self.forward.read_now(|state, now| {
             let job = found.job(state)?;
-            if !is_brief && !is_last && ends(job) != before {
+            if !is_brief && !is_last && ends(job, &order[..limit], wanted) != before {
                 return Ok(None);
             }
-            let mut reasons = Reasons::new(state, now).with_reservations(&kept);
+            let mut reasons = Reasons::new(state, now).with_reservations(kept);
             // They have no size limit that a message of gRPC could rely on.
             let has_settings = page.is_none_or(|page| !page.fits_message && !page.brief);
             let params = job.spec.params.iter().filter(|_| has_settings);
@@ -217,11 +220,6 @@ fn head(state: &State, job: &Job) -> JobDoc {
         slurm: head.slurm,
         params: BTreeMap::new(),
     }
-}
-
-/// Numbers that change with each end of an attempt.
-fn ends(job: &Job) -> (u64, u64, Counts) {
-    (job.retried, job.lost, job.counts())
 }
 
 /// Indices of an array that failed, as the user wrote them.

@@ -5,7 +5,7 @@ use super::attempts::ATTEMPTS_MAX;
 use crate::error::ApiError;
 use muster_core::api_types::TASK_STATES;
 use muster_core::model::ids::{IndexRef, TaskNo};
-use muster_core::model::job::IndexState;
+use muster_core::model::job::{Counts, IndexState};
 use muster_core::state::Job;
 
 /// Maximum number of tasks in a page. Without attempts, a task is cheaper.
@@ -88,6 +88,21 @@ pub(super) fn parts(job: &Job, tasks: &[TaskNo], wanted: Option<IndexRef>) -> Ve
     parts
 }
 
+/// Numbers that change with each end of an attempt that a document with these tasks has to list. In a large job,
+/// other attempts end during every read.
+pub(super) fn ends(job: &Job, tasks: &[TaskNo], wanted: Option<IndexRef>) -> (u64, u64, Counts) {
+    let mut sum = Counts::default();
+    for no in tasks {
+        let counts = job.task_counts(*no);
+        if wanted.is_none() && is_sampled(job, *no) {
+            sum.failed += counts.failed;
+        } else {
+            sum.add(&counts);
+        }
+    }
+    (job.retried, job.lost, sum)
+}
+
 /// Whether only some attempts of the task are read.
 fn is_sampled(job: &Job, no: TaskNo) -> bool {
     job.task(no).indices.len() > ARRAY_READ_MAX
@@ -168,6 +183,14 @@ mod tests {
         assert!(TaskPage { failed: true, ..TaskPage::default() }.order(&job, None).is_empty());
         assert_eq!(parts(&job, &[TaskNo(2)], None), [(Some(TaskNo(2)), None)]);
         assert_eq!(parts(&job, &TaskPage::default().order(&job, None), None), [(None, None)]);
+    }
+
+    #[test]
+    fn task_page_is_not_read_again_for_the_end_of_a_task_that_it_does_not_list() {
+        let file = "tasks: {a: {run: x}, b: {run: x}}";
+        let (before, after) = (job(file, &[]), job(file, &[1]));
+        let is_same = |no| ends(&before, &[TaskNo(no)], None) == ends(&after, &[TaskNo(no)], None);
+        assert_eq!([0, 1].map(is_same), [true, false]);
     }
 
     #[test]

@@ -113,10 +113,15 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         ..TaskPage::default()
     };
     let (job, next) = visit.read(GET, service.get_job_page(&id, &wanted)).await?;
-    let is_whole = job.tasks_omitted == 0 && chosen.is_empty() && wanted.from.is_none();
-    // A summary counts all tasks as omitted.
-    let is_drawn =
-        is_whole || visit.read(GET, service.get_job_summary(&id)).await?.tasks_omitted <= GRAPH_MAX;
+    let is_filtered = !chosen.is_empty() || wanted.from.is_some();
+    let is_whole = job.tasks_omitted == 0 && !is_filtered;
+    let total = if is_filtered {
+        // A summary counts all tasks as omitted.
+        visit.read(GET, service.get_job_summary(&id)).await?.tasks_omitted
+    } else {
+        job.tasks.len() as u64 + job.tasks_omitted
+    };
+    let is_drawn = total <= GRAPH_MAX;
     let brief = TaskPage { brief: true, from: Some(0), ..TaskPage::default() };
     let all = if is_drawn && !is_whole {
         Some(visit.read(GET, service.get_job_page(&id, &brief)).await?.0)

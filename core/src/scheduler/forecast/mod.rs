@@ -126,6 +126,12 @@ impl Forecast {
         self.now
     }
 
+    /// Whether the job was submitted before the snapshot.
+    #[must_use]
+    pub fn has_job(&self, job: JobId) -> bool {
+        job <= self.last_job
+    }
+
     /// When a waiting index starts, or the next index of a task.
     ///
     /// # Errors
