@@ -12,7 +12,6 @@ import contract
 from prefect import flow, task
 from prefect.cache_policies import INPUTS, TASK_SOURCE
 from prefect.runtime import flow_run
-from prefect.task_runners import ThreadPoolTaskRunner
 
 HERE = Path(__file__).parent
 
@@ -31,7 +30,7 @@ def step(name: str, files: dict[str, str], inputs: list[str], *options: object) 
         return Path(work, "out").read_text()
 
 
-@flow(task_runner=ThreadPoolTaskRunner(max_workers=2))
+@flow
 def houses(date: str | None = None) -> str:
     raw = step("fetch", code("fetch.py", "houses.csv"), [], date or str(flow_run.scheduled_start_time.date()))
     data = step("validate", code("validate.py"), [raw])

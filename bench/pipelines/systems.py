@@ -11,14 +11,18 @@ import sqlite3
 import subprocess
 import sys
 import time
+import urllib.error
 import urllib.request
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 HERE = Path(__file__).resolve().parent
 REPOSITORY = HERE.parent.parent
-SLOTS = "2"
+SLOTS = 2
+# Dates of a backfill that run at a time. More would add no work to the slots, but some to a scheduler.
+DATES = 4
 # Seconds for a start or a run, and for a backfill.
 PATIENCE = 600
 BACKFILL_PATIENCE = 3600
@@ -30,10 +34,11 @@ def free_port() -> int:
         return int(probe.getsockname()[1])
 
 
-def http(url: str, body: object = None, token: str = "") -> Any:
-    """A GET, or a POST of `body`, without a proxy."""
+def http(url: str, body: object = None, token: str = "", method: str | None = None) -> Any:
+    """A request without a proxy; by default a GET, or a POST of `body`."""
     headers = {"Content-Type": "application/json"} | ({"Authorization": f"Bearer {token}"} if token else {})
-    request = urllib.request.Request(url, None if body is None else json.dumps(body).encode(), headers)
+    data = None if body is None else json.dumps(body).encode()
+    request = urllib.request.Request(url, data, headers, method=method)
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60) as answer:
         return json.load(answer)
 
@@ -134,7 +139,7 @@ class Muster(System):
 
     def start(self) -> str:
         listen = f"127.0.0.1:{free_port()}"
-        self.daemon(self.program, "dev", "--data-dir", self.top / "data", "--listen", listen, "--cpus", SLOTS)
+        self.daemon(self.program, "dev", "--data-dir", self.top / "data", "--listen", listen, "--cpus", str(SLOTS))
         self.until("a worker", lambda: self.document("workers")["workers"])
         self.run("2025-01-01")
         return self.call(self.program, "--version").stdout.split()[1]
@@ -153,7 +158,8 @@ class Muster(System):
     def backfill(self, dates: list[str]) -> None:
         last = self.document("ps", "--limit", "1")["jobs"][0]["id"]
         self.call(self.program, "job", "put", "job.yaml")
-        self.call(self.program, "backfill", "houses", "--from", dates[0], "--to", dates[-1], "--max-running", "16")
+        span = ("--from", dates[0], "--to", dates[-1])
+        self.call(self.program, "backfill", "houses", *span, "--max-running", str(DATES))
 
         def submitted() -> list[str]:
             jobs = self.document("ps", "--limit", str(len(dates)))["jobs"]
@@ -183,8 +189,10 @@ class Airflow(System):
             "AIRFLOW__CORE__DAGS_FOLDER": str(self.work),
             "AIRFLOW__CORE__DAGS_ARE_PAUSED_AT_CREATION": "False",
             "AIRFLOW__CORE__LOAD_EXAMPLES": "False",
-            "AIRFLOW__CORE__PARALLELISM": SLOTS,
+            "AIRFLOW__CORE__PARALLELISM": str(SLOTS),
             "AIRFLOW__CORE__SIMPLE_AUTH_MANAGER_ALL_ADMINS": "True",
+            # After the default of 5 s, a wait for the lock of SQLite would end the scheduler.
+            "AIRFLOW__DATABASE__SQL_ALCHEMY_CONN": f"sqlite:///{self.top}/airflow.db?timeout=60",
             # The default of 1 s would be most of the time of these short steps.
             "AIRFLOW__SCHEDULER__SCHEDULER_IDLE_SLEEP_TIME": "0.2",
         }
@@ -198,8 +206,8 @@ class Airflow(System):
         self.wait("run_type = 'scheduled'", 1, "success")
         return str(self.api("version")["version"])
 
-    def api(self, path: str, body: object = None) -> Any:
-        return http(f"{self.url}/api/v2/{path}", body, self.token)
+    def api(self, path: str, body: object = None, method: str | None = None) -> Any:
+        return http(f"{self.url}/api/v2/{path}", body, self.token, method)
 
     def query(self, statement: str) -> list[str]:
         """Reads the database, which takes less time from Airflow than its API would."""
@@ -235,7 +243,17 @@ class Airflow(System):
 
     def backfill(self, dates: list[str]) -> None:
         span = {"from_date": f"{dates[0]}T00:00:00Z", "to_date": f"{dates[-1]}T23:59:59Z"}
-        self.api("backfills", {"dag_id": "houses", "max_active_runs": 16} | span)
+        # With SQLite, the creation is undone and answered with 503 if another process writes meanwhile. Without
+        # the pause, the scheduler would start the first runs while the others are created.
+        self.api("dags/houses", {"is_paused": True}, "PATCH")
+        for tries_left in reversed(range(10)):
+            try:
+                self.api("backfills", {"dag_id": "houses", "max_active_runs": DATES} | span)
+                break
+            except urllib.error.HTTPError as error:
+                if error.code != 503 or not tries_left:
+                    raise
+        self.api("dags/houses", {"is_paused": False}, "PATCH")
         self.wait("run_type = 'backfill'", len(dates), "success")
 
 
@@ -244,6 +262,7 @@ class Prefect(System):
 
     title = "Prefect"
     sources = ("houses_prefect.py", "contract.py")
+    threads = "PREFECT_TASKS_RUNNER_THREAD_POOL_MAX_WORKERS"
 
     def start(self) -> str:
         programs, port = virtual_environment("prefect"), free_port()
@@ -254,6 +273,7 @@ class Prefect(System):
             "PREFECT_CLOUD_ENABLE_ORCHESTRATION_TELEMETRY": "false",
             "PREFECT_SERVER_ANALYTICS_ENABLED": "false",
             "PREFECT_SERVER_UI_ENABLED": "false",
+            self.threads: str(SLOTS),
         }
         self.daemon(programs / "prefect", "server", "start", "--host", "127.0.0.1", "--port", str(port))
         version = self.until("the server", lambda: http(f"{self.env['PREFECT_API_URL']}/admin/version"))
@@ -267,7 +287,11 @@ class Prefect(System):
         return message(PYDANTIC, self.call(*self.flow, date, fails=True).stderr)
 
     def backfill(self, dates: list[str]) -> None:
-        self.call(*self.flow, *dates)
+        # A single loop would leave a slot empty during the four steps that run alone.
+        self.env[self.threads] = "1"
+        shares = [dates[slot::SLOTS] for slot in range(min(SLOTS, len(dates)))]
+        with ThreadPoolExecutor(SLOTS) as pool:
+            list(pool.map(lambda share: self.call(*self.flow, *share), shares))
 
 
 SYSTEMS: dict[str, type[System]] = {"muster": Muster, "airflow": Airflow, "prefect": Prefect}
