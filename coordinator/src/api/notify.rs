@@ -11,7 +11,7 @@ use muster_core::api_types::{
 };
 use muster_core::command::{Command, Request};
 use muster_core::job_file::{NotifyFile, SpecBytes, SpecError, SpecWarning};
-use muster_core::model::access::{DEFAULT_NAMESPACE, Grant, Role};
+use muster_core::model::access::{Author, DEFAULT_NAMESPACE, FIRST_USER, Grant, Role};
 use muster_core::model::job_spec::{JobSpec, TaskCommon};
 use muster_core::model::name::is_name;
 use muster_core::model::notify::{Delivery, Message, NotifyChange, Subscriber, Subscription};
@@ -23,6 +23,9 @@ use muster_drivers::notify::secret_text;
 const LISTED_MAX: usize = 1_000;
 /// Maximum length of the name of a user, in bytes.
 const USER_MAX: usize = 256;
+/// The error of a subscription without rights.
+const LAPSED: &str =
+    "the roles or the token of its author were revoked; set it again with `muster notify set`";
 
 pub(super) fn forbidden(needed: impl Into<String>) -> ApiError {
     ApiError::Forbidden(Forbidden::current(needed.into()))
@@ -49,6 +52,27 @@ pub(super) fn check_operator(state: &State, queue: &str) -> Result<(), ApiError>
 
 fn caller_grants() -> Vec<Grant> {
     call::current().map(|call| call.caller.grants.clone()).unwrap_or_default()
+}
+
+/// The caller, for what acts later in its name. `None` outside of a call.
+pub(super) fn caller_as_author(state: &State) -> Option<Author> {
+    let call = call::current()?;
+    let (caller, access) = (&call.caller, state.access());
+    let account = if caller.is_shared { FIRST_USER } else { caller.user.as_str() };
+    let mut author = access.author(account, caller.token.as_deref());
+    if caller.token.is_none() && !caller.is_shared {
+        // The member calls for the owner of a definition, whose role may come from a login.
+        let stored = access.grants_of(account);
+        let is_stored = |one: &&Grant| stored.iter().any(|g| g.covers(one.role, one.namespace.as_deref()));
+        author.of_login = caller.grants.iter().filter(|one| !is_stored(one)).cloned().collect();
+    }
+    Some(author)
+}
+
+/// Whether the author of a subscription has no rights any more.
+pub(super) fn has_lapsed(state: &State, subscription: &Subscription) -> bool {
+    let author = subscription.author.as_ref();
+    author.is_some_and(|by| subscription.grants.is_empty() || state.access().grants_of_author(by).is_empty())
 }
 
 /// Whose subscription a call means: that of the queue or the user that it names, or the caller's own one.
@@ -82,12 +106,13 @@ impl Service {
         Ok(changed(&self.forward.one(command).await?))
     }
 
-    /// Checks that the members can serve the subscription, and gives it the roles of the caller.
+    /// Checks that the members can serve the subscription, and makes the caller its author.
     pub(super) fn admit_subscription(&self, subscription: &mut Subscription) -> Result<(), ApiError> {
         if let Some(why) = self.notify.refusal(&subscription.receiver) {
             return Err(ApiError::BadRequest(format!("cannot notify {}: {why}", subscription.receiver)));
         }
         subscription.grants = caller_grants();
+        subscription.author = self.forward.read(caller_as_author);
         Ok(())
     }
 
@@ -170,6 +195,8 @@ impl Service {
                 };
                 let lane = notify.lanes().get(&row.subscription.receiver);
                 let oldest = lane.and_then(|lane| notify.waiting().get(lane.first()?));
+                let lapsed = has_lapsed(state, &row.subscription).then(|| LAPSED.to_owned());
+                let error = lapsed.or_else(|| oldest.map(|oldest| oldest.error.clone()));
                 Some(SubscriptionDoc {
                     name: name.clone(),
                     queue,
@@ -179,7 +206,7 @@ impl Service {
                     waiting_long_ms: row.subscription.waiting_long_ms,
                     by: row.by.clone(),
                     waiting: lane.map_or(0, |lane| lane.len() as u64),
-                    error: oldest.map(|oldest| oldest.error.clone()).filter(|error| !error.is_empty()),
+                    error: error.filter(|error| !error.is_empty()),
                 })
             });
             docs.collect()

@@ -20,7 +20,7 @@ pub fn id() -> DefinitionId {
 }
 
 fn owner() -> Owner {
-    Owner { user: text("ada"), account: text("admin"), has_role_of_login: true }
+    Owner { user: text("ada"), account: text("admin"), has_role_of_login: true, token: Some(text("t1")) }
 }
 
 fn automation() -> Automation {

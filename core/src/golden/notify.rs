@@ -2,7 +2,7 @@
 
 use super::basic::stamp;
 use crate::command::Command;
-use crate::model::access::{Grant, Role};
+use crate::model::access::{Author, Grant, Role};
 use crate::model::approval::Gate;
 use crate::model::ids::{JobId, TaskNo};
 use crate::model::job::TaskOutcome;
@@ -30,6 +30,11 @@ fn subscription() -> Subscription {
         events: JobEventKind::ALL.into(),
         waiting_long_ms: 1_501,
         grants: vec![Grant::everywhere(Role::Operator)],
+        author: Some(Author {
+            account: text("ada"),
+            token: Some(text("t1")),
+            of_login: [Grant::everywhere(Role::Admin)].into(),
+        }),
     }
 }
 

@@ -78,7 +78,8 @@ impl NotifyFile {
             None => JobEventKind::ALL.into_iter().filter(|kind| *kind != JobEventKind::Submitted).collect(),
         };
         let waiting_long_ms = self.waiting_long.map_or(WAITING_LONG_MS, Millis::get);
-        let subscription = Subscription { receiver, events, waiting_long_ms, grants: Vec::new() };
+        let subscription =
+            Subscription { receiver, events, waiting_long_ms, grants: Vec::new(), author: None };
         if self.waiting_long.is_some() && !subscription.events.contains(&JobEventKind::WaitingLong) {
             let error = invalid(".waiting_long", "`waiting_long` is not among the events".to_owned());
             return Err(error.hint("add it to `events`").into());

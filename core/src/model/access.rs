@@ -144,6 +144,18 @@ pub struct Login {
     pub parent: Option<String>,
 }
 
+/// The user who set up something that acts later, such as a subscription.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Author {
+    /// The user whose roles count.
+    pub account: String,
+    /// The token whose revocation ends these rights. `None` for a login, for the token of the first user,
+    /// and long after the token has expired.
+    pub token: Option<String>,
+    /// The roles from an identity provider, which the cluster cannot ask without the user.
+    pub of_login: BTreeSet<Grant>,
+}
+
 /// A change of users, roles, tokens or namespaces.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessChange {

@@ -61,6 +61,8 @@ pub struct Owner {
     /// Whether the role came from an identity provider, which the cluster cannot ask without the user.
     /// It then counts until the user is removed.
     pub has_role_of_login: bool,
+    /// The token whose revocation ends the runs, as in [`Author`](super::access::Author).
+    pub token: Option<String>,
 }
 
 /// When a definition runs.

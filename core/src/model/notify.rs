@@ -1,7 +1,7 @@
 //! Notifications: events of jobs, the subscriptions that select them, and the deliveries that wait for their
 //! receivers. Out of scope: how a receiver is reached (`muster_drivers::notify`).
 
-use super::access::Grant;
+use super::access::{Author, Grant};
 use super::ids::{JobId, TaskNo};
 use super::job_spec::{JobSpec, TaskCommon};
 use super::name::is_name;
@@ -192,6 +192,8 @@ pub struct Subscription {
     pub waiting_long_ms: u64,
     /// The roles of its author at that time. A receiver gets no more rights than these.
     pub grants: Vec<Grant>,
+    /// Only the roles that this user still has count. `None` until a member admits the subscription.
+    pub author: Option<Author>,
 }
 
 /// Whose jobs a subscription selects.

@@ -2,7 +2,7 @@
 
 use super::store::State;
 use crate::change_tracking::Table;
-use crate::model::access::{DEFAULT_NAMESPACE, FIRST_USER, Grant, Login, Role, User, UserToken};
+use crate::model::access::{Author, DEFAULT_NAMESPACE, FIRST_USER, Grant, Login, Role, User, UserToken};
 use crate::model::row_key::Key;
 use crate::model::time::{Stamp, Wall};
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,6 +83,44 @@ impl Access {
         let Grant { role, namespace } = &token.grant;
         let has_role = || self.grants_of(&token.user).iter().any(|g| g.covers(*role, namespace.as_deref()));
         (!token.has_expired(now) && has_role()).then_some(&token.grant)
+    }
+
+    /// The author of a call with this token. A browser session counts as the token that opened it.
+    #[must_use]
+    pub fn author(&self, account: &str, token: Option<&str>) -> Author {
+        let token = token.map(|id| self.login(id).and_then(|login| login.parent.as_deref()).unwrap_or(id));
+        let login = token.and_then(|id| self.login(id));
+        Author {
+            account: account.to_owned(),
+            token: token.filter(|_| login.is_none()).map(str::to_owned),
+            of_login: login.map(|login| login.grants.clone()).unwrap_or_default(),
+        }
+    }
+
+    /// Whether the token of an author was revoked. One that has only expired was not.
+    #[must_use]
+    pub fn is_revoked(&self, token: Option<&str>) -> bool {
+        token.is_some_and(|id| !self.tokens.contains_key(id))
+    }
+
+    /// The roles that an author has now.
+    #[must_use]
+    pub fn grants_of_author(&self, author: &Author) -> BTreeSet<Grant> {
+        if self.is_revoked(author.token.as_deref()) {
+            return BTreeSet::new();
+        }
+        author.of_login.union(&self.grants_of(&author.account)).cloned().collect()
+    }
+
+    /// The roles in a namespace that are among `then`, and that the author still has.
+    pub(super) fn grants_left(&self, author: &Author, then: &[Grant], namespace: &str) -> Vec<Grant> {
+        let now = self.grants_of_author(author);
+        let is_left = |role: &Role| {
+            let covers = |grant: &Grant| grant.covers(*role, Some(namespace));
+            then.iter().any(covers) && now.iter().any(covers)
+        };
+        let left = Role::ALL.into_iter().filter(is_left);
+        left.map(|role| Grant { role, namespace: Some(namespace.to_owned()) }).collect()
     }
 
     /// The namespace of a queue and of its jobs.

@@ -1,16 +1,16 @@
 //! Tests of notifications, approvals, service levels and lineage runs in the state.
 
-use super::Phase;
 use super::test_state::{TestState, at, whole};
+use super::{Entry, Phase};
 use crate::command::Command;
 use crate::job_file::{Format, NotifyFile, SpecBytes, load};
-use crate::model::access::{Grant, Role};
+use crate::model::access::{AccessChange, Grant, Login, Role};
 use crate::model::attempt::Outcome;
 use crate::model::ids::{JobId, TaskNo};
 use crate::model::job::TaskOutcome;
 use crate::model::notify::{FailedTry, Message, NotifyChange, RETRY_FOR_MS, Subscriber, Subscription};
 use crate::model::open_lineage::LineageSinks;
-use crate::model::time::{Stamp, Tick};
+use crate::model::time::{Stamp, Tick, Wall};
 use crate::reply::Reply;
 use crate::version::CURRENT;
 
@@ -156,6 +156,92 @@ fn approval_link_needs_the_role_of_the_gate() {
     subscribe(&mut test, Subscriber::Queue("default".to_owned()), "team", Role::Operator, "default");
     submit(&mut test, "notify: [{program: own}]\ntasks: {a: {approve: {by: operator}}}");
     assert_eq!(deliver(&mut test), ["approval", "approval link"]);
+}
+
+fn access(test: &mut TestState, change: AccessChange) {
+    let request = test.request();
+    let reply = test.apply(Command::ChangeAccess { request, change: Box::new(change) }).reply;
+    assert!(matches!(reply, Reply::Changed { .. }), "{reply:?}");
+}
+
+fn operator_token(id: &str) -> AccessChange {
+    let (user, grant) = ("eva".to_owned(), Grant::everywhere(Role::Operator));
+    AccessChange::AddToken { id: id.to_owned(), user, grant, hash: [7; 32], ttl_ms: Some(100) }
+}
+
+/// Applies a change after all tokens have expired long ago, which removes them.
+fn remove_expired_tokens(test: &mut TestState) {
+    let (user, grant) = ("bob".to_owned(), Grant::everywhere(Role::Viewer));
+    let change = AccessChange::AddToken { id: "late".to_owned(), user, grant, hash: [9; 32], ttl_ms: None };
+    let command = Command::ChangeAccess { request: test.request(), change: Box::new(change) };
+    test.index += 1;
+    let stamp = Stamp { wall: Wall(40 * 24 * 3_600_000), tick: Tick(test.tick) };
+    test.state.apply(Entry { index: test.index, stamp, command: &command });
+    assert_eq!(test.state.access().tokens().len(), 1);
+}
+
+/// A subscription that the operator eva makes with the token `t1`.
+fn of_eva(test: &TestState, program: &str) -> Subscription {
+    let file = NotifyFile { program: Some(program.to_owned()), ..NotifyFile::default() };
+    let author = Some(test.state.access().author("eva", Some("t1")));
+    Subscription {
+        grants: vec![Grant::everywhere(Role::Operator)],
+        author,
+        ..file.resolve("").expect("valid")
+    }
+}
+
+fn subscribe_eva(test: &mut TestState) {
+    let (of, new) = (Subscriber::Queue("default".to_owned()), Some(of_eva(test, "team")));
+    assert_eq!(change(test, NotifyChange::Subscribe { of, name: "team".to_owned(), new }), Reply::Done);
+}
+
+/// What a new job with an approval and these subscriptions causes.
+fn ask(test: &mut TestState, own: &[Subscription]) -> Vec<String> {
+    let text = b"tasks: {a: {approve: {by: operator}}}";
+    let mut spec = load(text, Format::Yaml, "x.yaml", &[] as &[&str]).expect("a job").1.spec;
+    spec.set_subscriptions(own);
+    let (request, spec) = (test.request(), SpecBytes::encode(&spec));
+    test.apply(Command::Submit { request, spec, parts: 0, forecast_micro_usd: None });
+    deliver(test)
+}
+
+#[test]
+fn subscription_has_the_rights_of_its_author_at_the_time_of_the_event() {
+    let mut test = cluster();
+    access(&mut test, operator_token("t1"));
+    subscribe_eva(&mut test);
+    let own = [of_eva(&test, "own")];
+    assert_eq!(ask(&mut test, &own), ["approval link"; 2]);
+    let (user, grant) = (|| "eva".to_owned(), Grant::everywhere);
+    access(&mut test, AccessChange::RevokeRole { user: user(), grant: grant(Role::Operator) });
+    assert!(ask(&mut test, &own).is_empty());
+    access(&mut test, AccessChange::GrantRole { user: user(), grant: grant(Role::Viewer) });
+    assert_eq!(ask(&mut test, &own), ["approval"; 2]);
+    access(&mut test, AccessChange::RevokeToken { id: "t1".to_owned() });
+    assert!(ask(&mut test, &own).is_empty());
+}
+
+#[test]
+fn subscription_outlasts_an_expired_token() {
+    let mut test = cluster();
+    access(&mut test, operator_token("t1"));
+    subscribe_eva(&mut test);
+    remove_expired_tokens(&mut test);
+    assert_eq!(ask(&mut test, &[]), ["approval link"]);
+}
+
+#[test]
+fn subscription_of_a_login_ends_when_its_user_is_removed() {
+    let mut test = cluster();
+    let login = Login { grants: [Grant::everywhere(Role::Operator)].into(), ..Login::default() };
+    let (id, user) = ("t1".to_owned(), || "eva".to_owned());
+    access(&mut test, AccessChange::AddLogin { id, user: user(), hash: [8; 32], ttl_ms: 100, login });
+    subscribe_eva(&mut test);
+    remove_expired_tokens(&mut test);
+    assert_eq!(ask(&mut test, &[]), ["approval link"]);
+    access(&mut test, AccessChange::RemoveUser { user: user() });
+    assert!(ask(&mut test, &[]).is_empty());
 }
 
 #[test]

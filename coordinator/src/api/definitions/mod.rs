@@ -100,12 +100,21 @@ fn has_stored_role(state: &State, account: &str, namespace: &str) -> bool {
 /// The current caller, who may submit in the namespace. `user` is the name on its jobs.
 fn caller_as_owner(state: &State, user: &str, namespace: &str) -> Owner {
     let account = call::current().map_or_else(|| user.to_owned(), |call| call.caller.user.clone());
-    let has_role_of_login = !has_stored_role(state, &account, namespace);
-    Owner { user: user.to_owned(), account, has_role_of_login }
+    let author = super::notify::caller_as_author(state);
+    // A role that was revoked during this call does not come from a login.
+    let has_role_of_login = !has_stored_role(state, &account, namespace)
+        && author.as_ref().is_none_or(|author| !author.of_login.is_empty());
+    Owner { user: user.to_owned(), account, has_role_of_login, token: author.and_then(|author| author.token) }
 }
 
 /// Why the cluster cannot submit jobs in the name of an owner, with the next step. `None` if it can.
 fn owner_fault(state: &State, owner: &Owner, namespace: &str) -> Option<String> {
+    if state.access().is_revoked(owner.token.as_deref()) {
+        return Some(format!(
+            "the token of the owner {:?} was revoked; the user who runs `muster job put` next becomes the owner",
+            owner.account
+        ));
+    }
     (!owner.has_role_of_login && !has_stored_role(state, &owner.account, namespace)).then(|| {
         format!(
             "the owner {:?} was removed or is no submitter in namespace {namespace:?}; the user who runs \
@@ -113,4 +122,17 @@ fn owner_fault(state: &State, owner: &Owner, namespace: &str) -> Option<String> 
             owner.account
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Owner, State, owner_fault};
+
+    #[test]
+    fn owner_with_a_revoked_token_submits_nothing() {
+        let (state, owner) = (State::new(), Owner { account: "admin".to_owned(), ..Owner::default() });
+        assert_eq!(owner_fault(&state, &owner, "default"), None);
+        let revoked = Owner { token: Some("t1".to_owned()), ..owner };
+        assert!(owner_fault(&state, &revoked, "default").is_some_and(|fault| fault.contains("was revoked")));
+    }
 }

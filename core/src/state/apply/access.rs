@@ -70,6 +70,9 @@ impl Apply<'_> {
             self.state.access = before;
             return Err(Rejection::LastAdmin { user: user.unwrap_or_default() });
         }
+        if let AccessChange::RemoveUser { user } = change {
+            self.disown(user);
+        }
         Ok(Reply::Changed { indices })
     }
 
@@ -115,6 +118,9 @@ impl Apply<'_> {
         };
         let old: Vec<String> = access.tokens.iter().filter(is_old).map(|(id, _)| id.clone()).collect();
         for id in &old {
+            if self.state.access.login(id).is_none() {
+                self.outlast_token(id);
+            }
             self.remove_token(id);
         }
         let tokens = &mut self.state.access.tokens;
@@ -170,7 +176,7 @@ impl Apply<'_> {
         let grants = self.state.access.grants_of(user);
         let tokens = self.state.access.tokens.iter().filter(|(_, token)| token.user == user);
         let tokens: Vec<String> = tokens.map(|(id, _)| id.clone()).collect();
-        if grants.is_empty() && tokens.is_empty() {
+        if grants.is_empty() && tokens.is_empty() && !self.is_author(user) {
             return Err(Rejection::NoUser(user.to_owned()));
         }
         for id in &tokens {

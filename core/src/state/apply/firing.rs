@@ -6,7 +6,6 @@ use crate::api_types::{parse_rfc3339, rfc3339};
 use crate::command::{Command, Request, Target};
 use crate::event::Event;
 use crate::job_file::SpecBytes;
-use crate::model::access::AccessChange;
 use crate::model::definition::{
     ALL_OPEN_MAX, CHAIN_MAX, DefinitionFault, DefinitionId, Firing, FiringState, FiringStep, OPEN_MAX,
     Overlap, RUNS_KEPT, Reason, Trigger,
@@ -116,8 +115,8 @@ impl Apply<'_> {
         Reply::Changed { indices: listeners.len() as u64 }
     }
 
-    /// Records what a command means for definitions: their jobs, their triggers and their owners.
-    pub(super) fn follow_definitions(&mut self, command: &Command, reply: &Reply) {
+    /// Records what a command means for definitions: their jobs and their triggers.
+    pub(super) fn follow_definitions(&mut self, command: &Command) {
         if self.state.definitions.heads.is_empty() {
             return;
         }
@@ -136,13 +135,6 @@ impl Apply<'_> {
         }
         if let Command::Rerun { target, .. } = command {
             self.record_rerun(target.job);
-        }
-        if let Command::ChangeAccess { change, .. } = command
-            && let AccessChange::RemoveUser { user } = &**change
-            && !self.is_repeated
-            && !matches!(reply, Reply::Rejected(_))
-        {
-            self.disown(user);
         }
     }
 
@@ -208,16 +200,6 @@ impl Apply<'_> {
         let inherited = facts.map(|facts| (facts.time, facts.previous_time));
         let run = Firing { event: event.to_owned(), inherited, depth, ..Firing::pending(reason, time) };
         listeners.iter().for_each(|id| self.add_firing(id, run.clone()));
-    }
-
-    /// The roles that a removed user had from an identity provider no longer count.
-    fn disown(&mut self, user: &str) {
-        let heads = &mut self.state.definitions.heads;
-        for id in heads.keys().cloned().collect::<Vec<_>>() {
-            let Some(head) = heads.get_mut(&id) else { continue };
-            let owners = head.backfill.iter_mut().map(|(owner, _)| owner).chain([&mut head.owner]);
-            owners.filter(|owner| owner.account == user).for_each(|owner| owner.has_role_of_login = false);
-        }
     }
 
     /// Adds a run. One that cannot wait is stored with the reason.

@@ -4,6 +4,7 @@
 mod access;
 mod after;
 mod approval;
+mod author;
 mod breaker;
 mod budget;
 mod cache;
@@ -123,7 +124,7 @@ impl State {
         };
         let reply = apply.command(entry.command).unwrap_or_else(Reply::Rejected);
         apply.decide_waiters();
-        apply.follow_definitions(entry.command, &reply);
+        apply.follow_definitions(entry.command);
         // A definition may have cancelled a job.
         apply.decide_waiters();
         if apply.events.iter().any(|event| matches!(event, Event::WorkerChanged { .. })) {

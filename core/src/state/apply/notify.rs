@@ -222,7 +222,8 @@ impl Apply<'_> {
         self.record(event, subscriptions.collect());
     }
 
-    /// Numbers the event, and queues it once for each receiver that wants it.
+    /// Numbers the event, and queues it once for each receiver that wants it, and whose author may still
+    /// see it.
     pub(super) fn record(&mut self, mut event: JobEvent, subscriptions: Vec<Subscription>) -> u64 {
         self.state.notify.head.edit().last_event += 1;
         let number = self.state.notify.head.last_event;
@@ -234,8 +235,12 @@ impl Apply<'_> {
         let namespace = self.state.access.namespace_of(&event.queue);
         let mut receivers: BTreeMap<Receiver, bool> = BTreeMap::new();
         for wanted in subscriptions.into_iter().filter(|wanted| wanted.events.contains(&event.kind)) {
-            let has_link =
-                approval.as_ref().is_some_and(|approval| approval.admits(&wanted.grants, namespace));
+            let left = wanted.author.map(|by| self.state.access.grants_left(&by, &wanted.grants, namespace));
+            if left.as_ref().is_some_and(|left| !left.iter().any(|grant| grant.role == Role::Viewer)) {
+                continue;
+            }
+            let grants = left.unwrap_or(wanted.grants);
+            let has_link = approval.as_ref().is_some_and(|approval| approval.admits(&grants, namespace));
             *receivers.entry(wanted.receiver).or_default() |= has_link;
         }
         for (receiver, has_link) in receivers {
@@ -255,14 +260,16 @@ impl Apply<'_> {
         let Some(job) = self.state.jobs.get(&id) else { return Vec::new() };
         let mut found = self.subscribed(&job.spec.queue, Some(&job.user));
         for mut own in job.spec.subscriptions() {
-            // Whatever submitted the job had this role.
-            own.grants.push(Grant::everywhere(Role::Submitter));
+            if own.author.is_none() {
+                // Whatever submitted the job had this role.
+                own.grants.push(Grant::everywhere(Role::Submitter));
+            }
             found.push((own, Tick(0)));
         }
         found
     }
 
-    /// The subscriptions of a queue, of those above it, and of a user, if their authors may see the queue.
+    /// The subscriptions of a queue, of those above it, and of a user, if their authors could see the queue.
     pub(super) fn subscribed(&self, queue: &str, user: Option<&str>) -> Vec<(Subscription, Tick)> {
         let notify = &self.state.notify;
         if notify.subscriptions.is_empty() {
