@@ -1,6 +1,7 @@
 //! A rerun with changes, which is a new job. `muster_core::rerun` decides which tasks keep their results.
 
 use super::job_change::Settings;
+use super::notify::{caller_as_author, has_lapsed};
 use super::service::Service;
 use super::visible::check_queue;
 use crate::error::ApiError;
@@ -10,6 +11,7 @@ use crate::util::clock::wall_ms;
 use muster_core::api_types::{AffectedDoc, RerunDoc};
 use muster_core::command::Request;
 use muster_core::job_file::{SpecBytes, with_params};
+use muster_core::model::access::Author;
 use muster_core::model::blob::BlobId;
 use muster_core::model::ids::TaskNo;
 use muster_core::model::job::TaskOutcome;
@@ -18,7 +20,7 @@ use muster_core::model::job_spec::JobSpec;
 use muster_core::reply::{Rejection, Reply};
 use muster_core::rerun::{Changes, UNLESS_CACHED, Why, is_renamed, plan};
 use muster_core::scheduler::request_warnings;
-use muster_core::state::Job;
+use muster_core::state::{Job, State};
 use muster_core::version::CACHE;
 use muster_store::limits::RENEW_AFTER;
 use std::collections::BTreeSet;
@@ -95,7 +97,7 @@ impl Service {
             let has_new_names = (0..spec.tasks.len() as u32).any(|no| is_renamed(&old, &spec, TaskNo(no)));
             Ok::<_, ApiError>((spec, doc, has_new_names))
         });
-        let (spec, mut doc, has_new_names) = planned.await.map_err(stopped)??;
+        let (mut spec, mut doc, has_new_names) = planned.await.map_err(stopped)??;
         if doc.affected_count == 0 && !has_new_names {
             let hint = "name the first task that has to run again with --from TASK".to_owned();
             return Err(refused(
@@ -107,12 +109,19 @@ impl Service {
         self.forward.read(|state| check_queue(state, &spec.queue))?;
         self.check_created(&spec.queue)?;
         self.check_secrets(&spec).await?;
+        let dropped =
+            self.forward.read(|state| keep_own_receivers(state, &mut spec, caller_as_author(state).as_ref()));
+        doc.warnings.extend(dropped);
+        let mut bytes = SpecBytes::encode(&spec);
+        let unsent = self.admit_notify(&mut spec, &mut bytes).await?;
+        doc.warnings.extend(unsent.map(|warning| warning.message));
         self.check_contracts(&spec).await?;
+        self.check_placing(&spec).await?;
         self.refuse_impossible(&spec)?;
         let sees = super::visible::sees_queue;
         let warnings = self.forward.read(|state| request_warnings(state, &spec, |queue| sees(state, queue)));
         doc.warnings.extend(warnings.into_iter().map(|warning| warning.message));
-        match self.propose_job(&request, SpecBytes::encode(&spec), self.forecast(&spec), false).await? {
+        match self.propose_job(&request, bytes, self.forecast(&spec), false).await? {
             Reply::Submitted { job, .. } => Ok(RerunDoc { job: job.0, ..doc }),
             _ => Err(ApiError::Stopped("unexpected reply to a submission".to_owned())),
         }
@@ -152,6 +161,17 @@ impl Service {
         }
         Ok(lost)
     }
+}
+
+/// Removes the receivers that another user or a revoked token has chosen, because they would get the rights
+/// of the caller. Returns a warning for each.
+fn keep_own_receivers(state: &State, spec: &mut JobSpec, caller: Option<&Author>) -> Vec<String> {
+    let (own, others): (Vec<_>, Vec<_>) = spec.subscriptions().into_iter().partition(|one| {
+        one.author.as_ref().map(|by| &by.account) == caller.map(|by| &by.account) && !has_lapsed(state, one)
+    });
+    spec.set_subscriptions(&own);
+    let why = "because another user or a revoked token has set it; `muster notify set` adds a receiver";
+    others.iter().map(|one| format!("the new job does not notify {}, {why}", one.receiver)).collect()
 }
 
 /// The job with this memory for the tasks in `from`, or else for those that failed.
@@ -204,4 +224,29 @@ fn describe(old: &Job, spec: &JobSpec, all: &[Option<Why>]) -> RerunDoc {
         doc.warnings.push(warning.to_owned());
     }
     doc
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_core::job_file::{Format, load};
+    use muster_core::model::access::{Grant, Role};
+
+    #[test]
+    fn rerun_keeps_only_the_receivers_of_its_caller() {
+        let text = b"notify: [{program: own}, {program: other}, {program: revoked}]\ntasks: {a: {run: x}}";
+        let mut spec = load(text, Format::Yaml, "x.yaml", &[] as &[&str]).expect("a job").1.spec;
+        let state = State::new();
+        let mut all = spec.subscriptions();
+        for (one, (account, token)) in
+            all.iter_mut().zip([("admin", None), ("bob", None), ("admin", Some("t1"))])
+        {
+            one.grants = vec![Grant::everywhere(Role::Submitter)];
+            one.author = Some(state.access().author(account, token));
+        }
+        spec.set_subscriptions(&all);
+        let warnings = keep_own_receivers(&state, &mut spec, Some(&state.access().author("admin", None)));
+        assert_eq!(spec.subscriptions(), all[..1]);
+        assert!(warnings.len() == 2 && warnings[0].contains("program other"), "{warnings:?}");
+    }
 }
