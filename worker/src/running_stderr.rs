@@ -2,7 +2,7 @@
 //! of the task's own output: the pipe from which the shim reads. This works with every version of
 //! the shim.
 
-use crate::shim::signals::{parent, with_variable};
+use crate::shim::process_tree::{parent, with_variable};
 use std::fs::{OpenOptions, read_dir, read_link};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};

@@ -4,7 +4,7 @@
 //! copies what they get to the logs of the attempt. It ignores signals, and ends as the script did.
 
 use super::Plan;
-use crate::shim::signals;
+use crate::shim::{process_tree, signals};
 use crate::supervising::{command, end_as, set_signals};
 use muster_core::model::batch::Batch;
 use muster_core::model::slurm::{LIMIT_VARIABLE, file_name};
@@ -89,7 +89,7 @@ fn unstarted(script: &Path, error: &io::Error) -> String {
 fn launchers() -> Vec<i32> {
     let own = format!("MUSTER_SCRATCH_DIR={}", std::env::var("MUSTER_SCRATCH_DIR").unwrap_or_default());
     let is_srun = |pid: &i32| std::fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == b"srun\n");
-    signals::with_variable(&own).into_iter().filter(is_srun).collect()
+    process_tree::with_variable(&own).into_iter().filter(is_srun).collect()
 }
 
 /// Adds the variables of a login shell that the job does not have, and the directories in its `PATH`.

@@ -28,6 +28,7 @@ pub mod log_times;
 pub mod logs;
 pub mod open_files;
 pub mod plan;
+pub mod process_tree;
 pub mod protocol;
 mod server;
 mod shared_memory;

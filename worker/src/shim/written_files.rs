@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use muster_core::model::tree::times::Modified;
 
-use super::signals::count_running;
+use super::process_tree::count_running;
 use crate::checkpoint::writing::Writing;
 
 /// What the processes of one attempt were writing at its signals.

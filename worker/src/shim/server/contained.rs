@@ -11,8 +11,8 @@ use super::{Server, chain};
 use crate::cgroup::{CgroupError, Group};
 use crate::guest::visitors;
 use crate::shim::engine::{CGROUP, runtime_of};
+use crate::shim::process_tree;
 use crate::shim::protocol::{Launch, LaunchFailure};
-use crate::shim::signals;
 
 /// Maximum grace period of a container without a program, ms. The engine uses it to remove the container.
 const IDLE_GRACE_MS: u64 = 1_000;
@@ -63,7 +63,7 @@ impl Attempt {
     /// its program would miss the signal.
     pub(super) fn grace(&mut self, ordered_ms: u64) -> u64 {
         if self.is_contained && self.ended.is_none() && !self.plan.stopped() {
-            self.is_stopped_idle = !signals::has_contained_program(&self.group.members.list());
+            self.is_stopped_idle = !process_tree::has_contained_program(&self.group.members.list());
         }
         if self.is_stopped_idle { ordered_ms.min(IDLE_GRACE_MS) } else { ordered_ms }
     }
@@ -71,13 +71,13 @@ impl Attempt {
     /// The processes that get signals.
     pub(super) fn programs(&self) -> Vec<i32> {
         let members = self.group.members.list();
-        let programs = if self.is_contained { signals::in_container(&members) } else { members };
+        let programs = if self.is_contained { process_tree::in_container(&members) } else { members };
         if self.has_guests { visitors::without(&programs) } else { programs }
     }
 
     /// The first program of the attempt, of which `programs` has the processes.
     pub(super) fn first_program(&self, programs: &[i32]) -> i32 {
-        let first = if self.is_contained { signals::first(programs) } else { None };
+        let first = if self.is_contained { process_tree::first(programs) } else { None };
         first.unwrap_or(self.pid)
     }
 }

@@ -11,7 +11,7 @@ use super::attempts::{Attempt, MEMORY_CHECK_MS};
 use super::{KEY_RECEIVERS, Server, say, watch};
 use crate::clock::boot_ms;
 use crate::shim::protocol::Token;
-use crate::shim::signals;
+use crate::shim::{process_tree, signals};
 
 /// How long a signal waits until the shared memory of its receivers is noted. This usually takes
 /// less than 5 ms, and no time if the machine has no shared memory objects.
@@ -87,7 +87,7 @@ impl Server {
         attempt.note_cut(&members, libc::SIGTERM);
         // What an engine leaves is not the fault of the task.
         if !attempt.is_contained && attempt.ended.as_ref().is_some_and(|ended| !ended.stopped) {
-            attempt.left = signals::count_running(&members);
+            attempt.left = process_tree::count_running(&members);
         }
         if attempt.ending == 0 {
             attempt.ending = libc::SIGTERM;
