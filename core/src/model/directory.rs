@@ -13,6 +13,9 @@ pub const DIRECTORY_VARIABLE: &str = "MUSTER_DIRECTORY";
 /// The label with the shared directories of a worker, one in each line. The worker sets it. A machine that
 /// has not started yet has no such label, and may share every directory.
 pub const SHARED_LABEL: &str = "muster_shared";
+/// The label of a worker that isolates tasks, with the users in its `isolation.accounts`, one in each line. `*`
+/// stands for all. The worker sets it.
+pub const ACCOUNTS_LABEL: &str = "muster_accounts";
 /// The label of a worker with the partitions that it belongs to.
 pub const PARTITION_LABEL: &str = "partition";
 /// The beginning of the reason why an attempt was not started in its directory.

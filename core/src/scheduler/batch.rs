@@ -5,7 +5,7 @@ use super::explain::blocker::broken_constraints;
 use super::feasible::{Shortfall, fits_empty};
 use crate::job_file::{Expressions, SpecWarning};
 use crate::model::batch::Batch;
-use crate::model::directory::{IN_PARTITION, SHARES};
+use crate::model::directory::{ACCOUNTS_LABEL, IN_PARTITION, SHARES};
 use crate::model::gang::{Gang, RANKS_MAX};
 use crate::model::job_spec::{CPUS_VARIABLE, JobSpec, TaskCommon};
 use crate::model::resources::{GpuAmount, GpuRequest, Resources, model_matches};
@@ -29,14 +29,18 @@ fn allowed(state: &State, constraints: Vec<String>) -> impl Iterator<Item = &Wor
     machines(state).filter(move |machine| broken_constraints(machine, &common, &mut expressions).is_empty())
 }
 
+/// Whether workers may join of which nothing is known yet.
+fn may_grow(state: &State) -> bool {
+    state.workers().next().is_none() || state.fleet().pools.values().any(|pool| pool.max > 0)
+}
+
 /// Checks that a worker shares the directory of a job.
 ///
 /// # Errors
 /// None does, and no pool can add one. Never without workers, because some may join later.
 pub fn check_directory(state: &State, spec: &JobSpec) -> Result<(), Shortfall> {
     let Some(directory) = spec.directory() else { return Ok(()) };
-    let may_grow = state.workers().next().is_none() || state.fleet().pools.values().any(|pool| pool.max > 0);
-    if may_grow || allowed(state, vec![format!("{SHARES}{directory}")]).next().is_some() {
+    if may_grow(state) || allowed(state, vec![format!("{SHARES}{directory}")]).next().is_some() {
         return Ok(());
     }
     let ship = if spec.is_batch() { "add `--workdir .`" } else { "use `workdir`" };
@@ -48,29 +52,71 @@ pub fn check_directory(state: &State, spec: &JobSpec) -> Result<(), Shortfall> {
     })
 }
 
+/// Checks that a worker with the directory of a batch job may have a Unix account for `user`. Only that worker knows
+/// whether the account exists.
+fn check_account(state: &State, spec: &JobSpec, user: &str) -> Result<(), Shortfall> {
+    let Some(directory) = spec.directory().filter(|_| !may_grow(state)) else { return Ok(()) };
+    let may_have = |worker: &WorkerSpec| {
+        let users = worker.labels.get(ACCOUNTS_LABEL);
+        users.is_none_or(|users| users.lines().any(|own| own == user || own == "*"))
+    };
+    let mut sharing = allowed(state, vec![format!("{SHARES}{directory}")]).peekable();
+    if sharing.peek().is_none() || sharing.any(may_have) {
+        return Ok(());
+    }
+    Err(Shortfall {
+        message: format!(
+            "the script starts in {directory} as the Unix account of user {user:?}, but no worker has one for this user"
+        ),
+        hint: "add the user to `isolation.accounts` of the workers and restart them, or add `--workdir .` to run in a \
+               shipped copy"
+            .to_owned(),
+    })
+}
+
+/// Puts a job without a queue into the first one that its partitions, its QOS or its account name. Returns a
+/// warning for each of these options that names only other queues.
+fn select_queue(state: &State, batch: &Batch, spec: &mut JobSpec) -> Vec<SpecWarning> {
+    let mut warnings = Vec::new();
+    let mut is_selected = spec.queue != "default";
+    for (option, names) in [("partition", &batch.partition), ("qos", &batch.qos), ("account", &batch.account)] {
+        let Some(names) = names.as_deref() else { continue };
+        let Some(queue) = names.split(',').find(|name| is_queue(state, name)) else { continue };
+        if !is_selected {
+            queue.clone_into(&mut spec.queue);
+            is_selected = spec.queue != "default";
+        } else if !names.split(',').any(|name| name == spec.queue || name == "default") {
+            let message = format!(
+                "--{option}={names} does not select the queue {queue}, because the job already has the queue {}",
+                spec.queue
+            );
+            warnings.push(SpecWarning { field: format!("slurm.{option}"), message });
+        }
+    }
+    warnings
+}
+
+fn is_queue(state: &State, name: &str) -> bool {
+    state.queue_settings().specs().get(name).is_some()
+}
+
 /// Completes a batch job of `user`, and returns warnings. Other jobs stay as they are.
 ///
 /// # Errors
-/// The job asks for whole workers, and there is none that could run it.
+/// The job asks for whole workers, and there is none that could run it, or no worker has a Unix account for `user`.
 pub fn resolve_batch(state: &State, spec: &mut JobSpec, user: &str) -> Result<Vec<SpecWarning>, Shortfall> {
     let Some(mut batch) = Batch::of(spec) else { return Ok(Vec::new()) };
     batch.owner = Some(user.to_owned());
     batch.write(spec);
-    let mut warnings = Vec::new();
-    let partitions = batch.partition.iter().flat_map(|names| names.split(','));
-    let mut names = partitions.chain(batch.qos.as_deref()).chain(batch.account.as_deref());
-    if let Some(queue) =
-        names.find(|name| spec.queue == "default" && state.queue_settings().specs().get(*name).is_some())
-    {
-        spec.queue = queue.to_owned();
-    }
+    check_account(state, spec, user)?;
+    let mut warnings = select_queue(state, &batch, spec);
     let Some(common) = spec.commons.first_mut() else { return Ok(warnings) };
     if let Some(names) = &batch.partition {
         let constraint = format!("{IN_PARTITION}{names}");
         let is_pool = names.split(',').any(|name| state.fleet().pools.contains_key(name));
         if is_pool || allowed(state, vec![constraint.clone()]).next().is_some() {
             common.constraints.push(constraint);
-        } else if !names.split(',').any(|name| name == spec.queue) {
+        } else if !names.split(',').any(|name| name == spec.queue || is_queue(state, name)) {
             let message = format!(
                 "--partition={names} is ignored: no pool and no queue has this name, and no worker has it in its \
                  label `partition`"

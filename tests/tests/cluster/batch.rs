@@ -110,3 +110,28 @@ fn directory_selects_the_workers_that_share_it() {
     let cause = format!("launch(the directory {dir}/gone does not exist on this worker)");
     assert_eq!(job(&format!("{dir}/gone"))["tasks"][0]["attempts"][0]["cause"], cause);
 }
+
+#[test]
+fn batch_partition_qos_and_account_select_the_first_queue_and_are_labels() {
+    let project = Project::new(1, &[]);
+    for queue in ["long", "lab"] {
+        let _ = project.cluster.cli.run(&["queue", "set", queue, "--namespace", "default"]).ok();
+    }
+    for (options, queue, warning) in [
+        ("-p long -A lab", "long", "--account=lab does not select the queue lab"),
+        ("-p gpu -q high -A lab", "lab", "--partition=gpu is ignored"),
+    ] {
+        let submitted = project.submit(options, "true", &[]);
+        assert!(submitted.stderr.contains(warning), "{submitted:?}");
+        let job = project.cluster.finished(submitted.ok().trim().parse().unwrap(), LIMIT);
+        assert_eq!((&job["queue"], &job["labels"]["account"]), (&queue.into(), &"lab".into()), "{job:#}");
+    }
+}
+
+#[test]
+fn batch_job_of_a_user_without_a_unix_account_is_rejected() {
+    let Some(cluster) = crate::isolation::isolated("user", &[]) else { return };
+    let project = Project { dir: cluster.dir.path().to_owned(), cluster };
+    let refused = project.submit("-c 1", "true", &[]);
+    assert!(refused.stderr.contains("add the user to `isolation.accounts`"), "{refused:?}");
+}

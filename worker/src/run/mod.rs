@@ -52,7 +52,7 @@ use futures::future::BoxFuture;
 use inventory::DiskOffer;
 use muster_agent::{Agent, Input};
 use muster_core::model::container::RUNTIMES_LABEL;
-use muster_core::model::directory::SHARED_LABEL;
+use muster_core::model::directory::{ACCOUNTS_LABEL, SHARED_LABEL};
 use muster_core::model::ids::Token;
 use muster_core::model::notice::Notice;
 use muster_core::model::worker::{ARCH_LABEL, WorkerSpec};
@@ -206,6 +206,10 @@ async fn run_worker(mut config: WorkerConfig, shutdown: BoxFuture<'_, Shutdown>)
     }
     config.labels.insert(ARCH_LABEL.to_owned(), std::env::consts::ARCH.to_owned());
     config.labels.insert(SHARED_LABEL.to_owned(), crate::batch::shared::label(&config));
+    if isolator.level() != Level::None {
+        let users: Vec<&str> = config.isolation_settings.accounts.keys().map(String::as_str).collect();
+        config.labels.insert(ACCOUNTS_LABEL.to_owned(), users.join("\n"));
+    }
     // This one only selects engines.
     config.labels.remove(RUNTIMES_LABEL);
     let names = engine_names.filter(|_| containers.is_some());

@@ -8,7 +8,7 @@ use super::convert::{attempt_name, attempt_state, devices, time};
 use crate::error::ApiError;
 use muster_core::api_types::{GpuDoc, LeaseDoc, LinkDoc, NoticeDoc, WorkerDoc, WorkersDoc};
 use muster_core::model::container::RUNTIMES_LABEL;
-use muster_core::model::directory::SHARED_LABEL;
+use muster_core::model::directory::{ACCOUNTS_LABEL, SHARED_LABEL};
 use muster_core::model::notice::Noticed;
 use muster_core::model::placement::Share;
 use muster_core::model::time::{Stamp, Tick, Wall};
@@ -135,7 +135,7 @@ fn worker_doc(state: &State, worker: &Worker) -> WorkerDoc {
 /// The labels without those with which workers report their container runtimes and architecture.
 fn own_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let is_own =
-        |(name, _): &(&String, &String)| ![RUNTIMES_LABEL, ARCH_LABEL, SHARED_LABEL].contains(&name.as_str());
+        |(name, _): &(&String, &String)| ![RUNTIMES_LABEL, ARCH_LABEL, SHARED_LABEL, ACCOUNTS_LABEL].contains(&name.as_str());
     labels.iter().filter(is_own).map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
