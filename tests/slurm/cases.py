@@ -8,12 +8,17 @@ VARIABLES = """JOB_NAME JOB_NUM_NODES NNODES NTASKS NPROCS NTASKS_PER_NODE TASKS
 CPUS_ON_NODE JOB_CPUS_PER_NODE MEM_PER_NODE MEM_PER_CPU MEM_PER_GPU GPUS GPUS_PER_NODE GPUS_PER_TASK
 GPUS_ON_NODE CPUS_PER_GPU NTASKS_PER_GPU ARRAY_TASK_ID ARRAY_TASK_COUNT ARRAY_TASK_MIN ARRAY_TASK_MAX
 ARRAY_TASK_STEP NODEID PROCID LOCALID GTIDS JOB_ACCOUNT JOB_USER JOB_UID JOB_GID
-SUBMIT_DIR SUBMIT_HOST RESTART_COUNT EXPORT_ENV"""
+SUBMIT_DIR SUBMIT_HOST RESTART_COUNT EXPORT_ENV CLUSTER_NAME PRIO_PROCESS TOPOLOGY_ADDR_PATTERN"""
 
 NODES = "echo $SLURM_JOB_NODELIST $SLURM_NODELIST $SLURMD_NODENAME"
 SHELL = 'echo "$UNIT" "$OTHER"'
 BOTH = "echo out; echo err >&2"
 RANKS = "sh -c 'echo $SLURM_PROCID $SLURM_LOCALID $SLURM_NODEID $SLURM_NTASKS' | sort"
+TWO_EACH = "-N 2 --ntasks-per-node=2"
+OF_STEP = (
+    "env | grep -E 'SLURM_(STEP_(ID|NODELIST|NUM_NODES|NUM_TASKS|TASKS_PER_NODE)|STEPID|GTIDS|NNODES|NPROCS"
+    "|NTASKS|TASKS_PER_NODE|CPUS_ON_NODE|JOB_NUM_NODES|NODELIST|JOB_NODELIST|NTASKS_PER_NODE|CPUS_PER_TASK)='"
+)
 
 CASES: dict[str, list[tuple[str, str]]] = {
     "script": [
@@ -27,6 +32,12 @@ CASES: dict[str, list[tuple[str, str]]] = {
         ("--comment=x --hint=nomultithread --nice", ""),
         ("--requeue -t 5", ""),
         ("--no-requeue -t 1-0", ""),
+        ("--mail-type=END,FAIL --mail-user=ann@example.org", ""),
+        ("-Q", "[ $SLURM_JOB_ID = $SLURM_JOBID ] && [ $SLURM_JOB_ID -gt 0 ] && echo $ENVIRONMENT"),
+        ("-Q", "kill -9 $$"),
+        ("--nodez=2", ""),
+        ("--time=soon", ""),
+        ("-n 0", ""),
     ],
     "tasks and CPUs": [
         ("-n 1", ""),
@@ -45,7 +56,10 @@ CASES: dict[str, list[tuple[str, str]]] = {
         ("-n 8", ""),
         ("-n 6", ""),
         ("--mincpus=3", ""),
+        ("--mincpus=4 -c 2", ""),
+        ("-c 5", ""),
         ("--exclusive", ""),
+        ("--exclusive -c 2", ""),
         ("--exclusive -N 2 -n 2", ""),
     ],
     "memory": [
@@ -66,6 +80,9 @@ CASES: dict[str, list[tuple[str, str]]] = {
         ("--gpus=1 --mem-per-gpu=300M", ""),
         ("--gpus=2 --ntasks-per-gpu=2", ""),
         ("--gres=gpu:1 --exclusive", ""),
+        ("--gres=gpu:4", "echo $SLURM_JOB_GPUS $CUDA_VISIBLE_DEVICES"),
+        ("-N 2 --ntasks-per-node=2 --gpus-per-task=2 --cpus-per-task=2 --mem-per-gpu=100", ""),
+        ("--gres=gpu:5", ""),
     ],
     "placement": [
         ("-w w2", NODES),
@@ -74,12 +91,14 @@ CASES: dict[str, list[tuple[str, str]]] = {
         ("-C h100", ""),
         ("-C 'a100|h100'", ""),
         ("-A lab -p main", "echo $SLURM_JOB_PARTITION"),
+        ("--qos=normal", "echo $SLURM_JOB_QOS"),
     ],
     "files": [
         ("-Q", BOTH),
         ("-o o.txt -e e.txt", BOTH),
         ("-e e.txt", BOTH),
-        ("-o %x-%u-%N-%n-%t-%%.log -w w1", BOTH),
+        ("-o %x-%u-%n-%t-%%.log", BOTH),
+        ("-o %N.log -w w1", BOTH),
         ("-o %j.%A.%s.log", BOTH),
         ("-o %J.%a.log", BOTH),
         ("-o beside.txt --open-mode=append", BOTH),
@@ -91,6 +110,8 @@ CASES: dict[str, list[tuple[str, str]]] = {
         ("-a 0-2", ""),
         ("-a 1-7:3%1 -o %4a.out", ""),
         ("-a 2,5,6", ""),
+        ("-a 3", "[ $SLURM_ARRAY_JOB_ID -gt 0 ] && echo array"),
+        ("-a 1-3", "exit $((SLURM_ARRAY_TASK_ID == 2 ? 5 : 0))"),
         ("-a 1-2", "mkdir -p ids; mkdir ids/$SLURM_JOB_ID && echo own ID"),
     ],
     "environment": [
@@ -99,16 +120,22 @@ CASES: dict[str, list[tuple[str, str]]] = {
         ("--export=UNIT", SHELL),
         ("--export=ALL,OTHER=2", SHELL),
         ("--export=OTHER=3", SHELL),
+        ("--get-user-env", SHELL),
+        ("--export=NONE", "export WORD=a; srun /bin/sh -c 'echo word $WORD'"),
     ],
     "time": [
         ("-d afterok:$A", ""),
         ("-d afternotok:$B", ""),
         ("-d afterany:$A:$B", ""),
         ("-d afterok:$B?after:$A", ""),
+        ("-d afterok:$A,afternotok:$B", ""),
+        ("-d aftercorr:$A -a 0-1", ""),
         ("-d singleton", ""),
         ("-d afterok:999999", ""),
         ("--begin=now+1", ""),
         ("-t 1 --signal=B:USR1@58", "trap 'echo saved; exit 0' USR1; sleep 100 & wait"),
+        ("-t 1 --signal=USR1@55", "srun bash -c \"trap 'echo saved; exit 0' USR1; while :; do sleep 1 & wait; done\""),
+        ("-t 1-2:03:04", ""),
     ],
     "srun": [
         ("-n 3", f"srun {RANKS}"),
@@ -118,9 +145,19 @@ CASES: dict[str, list[tuple[str, str]]] = {
         ("-N 2 -n 5", f"srun {RANKS}"),
         ("-N 2 -n 4", f"srun --ntasks-per-node=1 -n 2 {RANKS}"),
         ("-N 2 -n 4", f"srun -N 1 -n 2 -x w1 {RANKS}"),
+        (TWO_EACH, f"srun {RANKS}"),
+        (TWO_EACH, f"srun --ntasks-per-node=1 -n 2 {RANKS}"),
+        (TWO_EACH, f"srun -N 1 -n 2 -x w1 {RANKS}"),
+        (TWO_EACH, f"srun -l {OF_STEP} | sort"),
+        ("-n 2 -c 2", f"srun -l -n 1 -c 2 {OF_STEP} | sort"),
+        ("-n 2", f"srun --overlap --mpi=none {RANKS}"),
+        ("-n 2", "srun --cpu-bind=none echo unbound 2>/dev/null"),
+        ("-n 2", "srun --mpi=pmi2 sh -c 'echo $PMI_RANK $PMI_SIZE' | sort"),
+        ("-n 4 --gpus-per-task=1", "srun printenv CUDA_VISIBLE_DEVICES | sort"),
         ("-N 2", "srun -l printenv SLURM_STEP_NODELIST | sort; srun -r 1 -N 1 printenv SLURM_STEP_ID"),
         ("-N 2", "cd sub; export WORD='a b'; srun sh -c 'echo $WORD $PWD'; echo typed | srun cat"),
-        ("-N 2", "srun -o 'o-%s-%t-%n-%N' -e e sh -c 'echo out; echo err >&2'"),
+        ("-N 2", "srun -o 'o-%s-%t-%n' -e e sh -c 'echo out; echo err >&2'"),
+        ("-N 2", "srun -o 'o-%N-%t' echo out"),
         ("-n 2 --gpus-per-task=2", "srun printenv SLURM_STEP_NUM_TASKS SLURM_GTIDS"),
         ("-N 2", "for n in 1 2; do srun -N 1 -n 1 --exact echo step & done; wait"),
         ("-n 1", "srun no-such-program 2>/dev/null"),

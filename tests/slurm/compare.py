@@ -44,9 +44,9 @@ SelectType=select/cons_tres
 SelectTypeParameters=CR_Core
 SchedulerParameters=sched_interval=1,batch_sched_delay=0
 GresTypes=gpu
-NodeName=DEFAULT NodeAddr=127.0.0.1 CPUs=4 RealMemory=8192 Gres=gpu:4 Features=h100
-NodeName=w1 NodeHostname=localhost Port={ports[1]}
-NodeName=w2 NodeHostname=localhost Port={ports[2]}
+NodeName=DEFAULT CPUs=4 RealMemory=8192 Gres=gpu:4 Features=h100
+NodeName=w1 NodeHostname=localhost NodeAddr=127.0.0.1 Port={ports[1]}
+NodeName=w2 NodeHostname=localhost NodeAddr=127.0.0.1 Port={ports[2]}
 PartitionName=main Nodes=w[1-2] Default=YES MaxTime=INFINITE
 """
 
@@ -109,7 +109,8 @@ class System:
         lines = [f"exit code {ran.returncode}" if job else "rejected"]
         files = [path for path in where.rglob("*") if path.is_file() and path.name != "job.sh"]
         for path in sorted(files):
-            name = re.sub(rf"\b{job}(?=[._])", "JOB", str(path.relative_to(where)))
+            name = str(path.relative_to(where))
+            name = re.sub(rf"\b{job}(?=[._])", "JOB", name) if job else name
             lines += [f"{name}: {line}" for line in path.read_text().splitlines() or [""]]
         return job, [line.replace(str(where), "HERE") for line in lines]
 
@@ -117,9 +118,9 @@ class System:
 def start_slurm(stack: contextlib.ExitStack, top: Path) -> System:
     slurm = System(top, ["sbatch", "--parsable", "--wait"], {"SLURM_CONF": f"{top}/slurm.conf"})
     (top / "slurm.conf").write_text(SETTINGS.format(top=top, ports=free_ports(3)))
-    # Slurm only needs files that it can count.
-    for number in range(4):
-        (top / f"gpu{number}").touch()
+    # Slurm only needs four different devices. It does not open them.
+    for number, device in enumerate(("null", "zero", "full", "urandom")):
+        (top / f"gpu{number}").symlink_to(f"/dev/{device}")
     (top / "gres.conf").write_text(f"Name=gpu File={top}/gpu[0-3]\n")
     (top / "munge.key").touch(0o400)
     (top / "munge.key").write_bytes(os.urandom(1024))
