@@ -8,6 +8,9 @@ use super::slurm_values::{self as values, fault};
 use super::{NotifyFile, Texts, limits};
 use crate::model::directory::has_features;
 
+/// The variable with the value of `--export`.
+const EXPORT_VARIABLE: &str = "SLURM_EXPORT_ENV";
+
 impl Reader<'_> {
     /// The value of an option as it was written. An empty one is none.
     fn text(&self, name: &str) -> Option<String> {
@@ -127,8 +130,11 @@ impl Reader<'_> {
             }
         }
         self.found.batch.login = self.given.contains_key("get-user-env") || !(export.all || is_nil);
-        if text.eq_ignore_ascii_case("NONE") {
-            self.set("SLURM_EXPORT_ENV", "NONE");
+        if !export.values.is_empty() {
+            // The values can be keys, so the text travels as they do.
+            export.values.push((EXPORT_VARIABLE.to_owned(), text));
+        } else if !text.eq_ignore_ascii_case("ALL") {
+            self.set(EXPORT_VARIABLE, text);
         }
         if self.here.directory.is_some() {
             self.found.export = Some(export);

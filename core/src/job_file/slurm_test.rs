@@ -164,6 +164,8 @@ fn sbatch_variables_have_the_forms_of_slurm() {
             "MEM_PER_CPU=1024 MEM_PER_NODE= JOB_ACCOUNT=lab JOB_PARTITION=gpu",
         ),
         ("-a 3 --gpus-per-task=2", &["a"][..], "JOB_ID=1000070000003 ARRAY_JOB_ID=7 GPUS_PER_TASK=2"),
+        ("-a 2,5,6 --mincpus=4 -c2", &["a"][..], "ARRAY_TASK_STEP=1 TASKS_PER_NODE=2 NTASKS= EXPORT_ENV="),
+        ("--export=DATA", &["a"][..], "EXPORT_ENV=DATA"),
     ] {
         let spec = submitted(options).expect(options).1;
         let (job, task, workers) = (JobId(7), &spec.tasks[0], hosts.len());
@@ -195,7 +197,8 @@ fn sbatch_variables_have_the_forms_of_slurm() {
 fn sbatch_export_and_mail_are_converted() {
     let (script, spec) =
         submitted("--export=DATA,A=1 --mail-type=BEGIN,FAIL --mail-user=a@b.example").expect("a script");
-    let expected = Export { all: false, names: vec!["DATA".into()], values: vec![("A".into(), "1".into())] };
+    let values = vec![("A".into(), "1".into()), ("SLURM_EXPORT_ENV".into(), "DATA,A=1".into())];
+    let expected = Export { all: false, names: vec!["DATA".into()], values };
     assert_eq!((script.export, spec.commons[0].env.get("A")), (Some(expected), None));
     assert_eq!(script.job.notify[0].events.as_ref().expect("events").0, ["failed", "started"]);
 }

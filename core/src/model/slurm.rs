@@ -100,9 +100,10 @@ impl SlurmProcess<'_> {
         if let Some(batch) = Batch::of(self.spec) {
             let own = self.of_batch(&batch, cpus);
             let requested = [TASKS_VARIABLE, "SLURM_NPROCS", "SLURM_NTASKS_PER_NODE", "SLURM_CPUS_PER_TASK"];
-            let is_of_node = !["SLURM_MEM_PER_CPU", "SLURM_MEM_PER_GPU"]
-                .iter()
-                .any(|name| self.spec.common(self.task).env.contains_key(*name));
+            let is_of_node = !batch.all_memory
+                && !["SLURM_MEM_PER_CPU", "SLURM_MEM_PER_GPU"]
+                    .iter()
+                    .any(|name| self.spec.common(self.task).env.contains_key(*name));
             all.retain(|(name, _)| is_of_node || *name != "SLURM_MEM_PER_NODE");
             all.retain(|(name, _)| !requested.contains(name) && own.iter().all(|(other, _)| other != name));
             all.extend(own);
@@ -143,10 +144,7 @@ impl SlurmProcess<'_> {
             ("SLURMD_NODENAME", host.clone()),
             ("SLURM_TOPOLOGY_ADDR", host),
             ("SLURM_TOPOLOGY_ADDR_PATTERN", Some("node".to_owned())),
-            (
-                "SLURM_TASKS_PER_NODE",
-                Some(if is_counted || !batch.exclusive { parts.join(",") } else { offered }),
-            ),
+            ("SLURM_TASKS_PER_NODE", Some(if is_counted { parts.join(",") } else { offered })),
             (TASKS_VARIABLE, text(is_counted.then_some(tasks))),
             ("SLURM_NPROCS", text(is_counted.then_some(tasks))),
             ("SLURM_NTASKS_PER_NODE", text(batch.ntasks_per_node)),
@@ -171,8 +169,8 @@ impl SlurmProcess<'_> {
             Indices::Matrix(_) => Some(1),
             Indices::Ranges(ranges) => match ranges.as_slice() {
                 [range] => Some(range.step),
-                // The indices have no common distance.
-                _ => None,
+                // The indices have no common distance. Slurm says 1.
+                _ => self.spec.is_batch().then_some(1),
             },
         };
         let values = [

@@ -79,7 +79,8 @@ fn check_account(state: &State, spec: &JobSpec, user: &str) -> Result<(), Shortf
 fn select_queue(state: &State, batch: &Batch, spec: &mut JobSpec) -> Vec<SpecWarning> {
     let mut warnings = Vec::new();
     let mut is_selected = spec.queue != "default";
-    for (option, names) in [("partition", &batch.partition), ("qos", &batch.qos), ("account", &batch.account)] {
+    for (option, names) in [("partition", &batch.partition), ("qos", &batch.qos), ("account", &batch.account)]
+    {
         let Some(names) = names.as_deref() else { continue };
         let Some(queue) = names.split(',').find(|name| is_queue(state, name)) else { continue };
         if !is_selected {
@@ -182,6 +183,10 @@ fn take_whole(batch: &Batch, common: &mut TaskCommon, workers: &[&WorkerSpec]) -
         resources.cpu_milli = cpu_milli;
         common.env.insert(CPUS_VARIABLE.to_owned(), "1".to_owned());
         common.constraints.push(format!("worker.cpus <= {}", cpu_milli.div_ceil(1_000)));
+        // As on Slurm, the job also gets GPUs that it has not asked for.
+        if devices > 0 && all.iter().flat_map(|worker| &worker.devices).all(|one| one.mig.is_none()) {
+            resources.gpus.get_or_insert_with(GpuRequest::default);
+        }
         if let Some(GpuRequest { amount: GpuAmount::Whole(count), model, .. }) = &mut resources.gpus {
             let is_wanted =
                 |own: &str| model.is_empty() || model.iter().any(|wanted| model_matches(wanted, own));

@@ -112,10 +112,17 @@ fn directory_selects_the_workers_that_share_it() {
 }
 
 #[test]
+fn batch_job_with_whole_workers_has_their_gpus_and_memory() {
+    let project = Project::new(1, &["--gpus", "2xH100-80GB"]);
+    project.run("--exclusive --mem=0 -o whole", "echo $SLURM_GPUS_ON_NODE ${SLURM_MEM_PER_NODE-all}");
+    assert_eq!(project.read("whole"), "2 all\n");
+}
+
+#[test]
 fn batch_partition_qos_and_account_select_the_first_queue_and_are_labels() {
     let project = Project::new(1, &[]);
     for queue in ["long", "lab"] {
-        let _ = project.cluster.cli.run(&["queue", "set", queue, "--namespace", "default"]).ok();
+        let _ = project.cluster.cli.run(&["queue", "set", queue, "--weight", "2"]).ok();
     }
     for (options, queue, warning) in [
         ("-p long -A lab", "long", "--account=lab does not select the queue lab"),

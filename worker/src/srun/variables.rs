@@ -99,7 +99,6 @@ impl Step<'_> {
             ("SLURM_NTASKS_PER_NODE", self.layout.counts[0].to_string()),
             ("SLURM_TASKS_PER_NODE", self.layout.counts_text()),
             ("SLURM_NNODES", nodes.to_string()),
-            ("SLURM_CPUS_PER_TASK", self.cpus.to_string()),
             ("SLURM_STEP_NODELIST", self.names()),
             ("SLURM_STEP_NUM_NODES", nodes.to_string()),
             ("SLURM_STEP_NUM_TASKS", tasks.to_string()),
@@ -108,7 +107,18 @@ impl Step<'_> {
             ("SLURM_STEPID", self.number.to_string()),
         ];
         let address = self.nodes.addresses.get(self.nodes.own).map_or("127.0.0.1", String::as_str);
-        all.push(("SLURM_LAUNCH_NODE_IPADDR", address.to_owned()));
+        all.extend(
+            ["SLURM_LAUNCH_NODE_IPADDR", "SLURM_SRUN_COMM_HOST"].map(|name| (name, address.to_owned())),
+        );
+        // Without the option, the processes have the variables of the job.
+        if let Some(cpus) = self.options.cpus_per_task {
+            let of_seat = cpus.saturating_mul(self.layout.counts[at]);
+            let of_seat = of_seat.min(number(self.env, "SLURM_CPUS_ON_NODE").unwrap_or(of_seat));
+            all.extend([
+                ("SLURM_CPUS_PER_TASK", cpus.to_string()),
+                ("SLURM_CPUS_ON_NODE", of_seat.to_string()),
+            ]);
+        }
         // Muster divides the CPUs of the task by its GPUs, but here the processes share them.
         let gpus = number(self.env, "MUSTER_GPU_COUNT").unwrap_or(0).max(1);
         let per_gpu = number(self.env, "MUSTER_CPUS").map(|cpus| (cpus / gpus).max(1));
@@ -181,6 +191,7 @@ mod tests {
         let place = Place { env: there.into_iter().collect(), cpus: vec![8, 9, 10, 11], has_called: false };
         let options = StepOptions {
             cpu_bind: CpuBind::Cores,
+            cpus_per_task: Some(2),
             command: vec!["/a/7/work/x".into()],
             ..StepOptions::default()
         };
@@ -209,5 +220,6 @@ mod tests {
         );
         assert_eq!((run.directory.as_deref(), last.argv[0].as_str()), (Some("/b/7/work"), "/b/7/work/x"));
         assert_eq!(last.cpus, [10, 11]);
+        assert_eq!(["SLURM_CPUS_PER_TASK", "SLURM_CPUS_ON_NODE"].map(|name| all[name].as_str()), ["2", "4"]);
     }
 }

@@ -134,8 +134,9 @@ fn worker_doc(state: &State, worker: &Worker) -> WorkerDoc {
 
 /// The labels without those with which workers report their container runtimes and architecture.
 fn own_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-    let is_own =
-        |(name, _): &(&String, &String)| ![RUNTIMES_LABEL, ARCH_LABEL, SHARED_LABEL, ACCOUNTS_LABEL].contains(&name.as_str());
+    let is_own = |(name, _): &(&String, &String)| {
+        ![RUNTIMES_LABEL, ARCH_LABEL, SHARED_LABEL, ACCOUNTS_LABEL].contains(&name.as_str())
+    };
     labels.iter().filter(is_own).map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
