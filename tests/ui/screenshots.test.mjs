@@ -24,6 +24,7 @@ const TRAIN = `awk -v i="\${MUSTER_INDEX:-2}" 'BEGIN { for (s = 1; s <= 60; s++)
   loss = 0.2 + 2 / (1 + s * (i + 1) / 12) + rand() / 12
   printf "{\\"step\\": %d, \\"loss\\": %.4f, \\"accuracy\\": %.4f}\\n", s * 100, loss, 1 - loss / 3 - i * i / 900 >> ENVIRON["MUSTER_METRICS_FILE"]
   if (s % 10 == 0) printf "step %d: loss %.3f\\n", s * 100, loss } }'`;
+const DIVERGE = `[ $MUSTER_INDEX != 4 ] || echo '{"step": 6100, "loss": NaN}' >> $MUSTER_METRICS_FILE`;
 const FAIL = `echo 'Traceback (most recent call last):
   File "train.py", line 88, in step
 torch.OutOfMemoryError: CUDA out of memory. Tried to allocate 12.50 GiB' >&2; exit 1`;
@@ -82,7 +83,7 @@ async function prepare() {
     users[user] = { MUSTER_TOKEN: await cluster.muster("token", "create", "--user", user, "--role", "operator") };
   }
   const scripts = {
-    sweep: `${TRAIN}; sleep $((10 + MUSTER_INDEX)); ${FREE}`,
+    sweep: `${TRAIN}; ${DIVERGE}; sleep $((10 + MUSTER_INDEX)); ${FREE}`,
     train: `${TRAIN}; sleep 26; ${FREE}; ${FAIL}`,
     pretrain: `${TRAIN}; sleep 3600`,
   };
@@ -108,7 +109,7 @@ async function prepare() {
   const failed = await submit("ann", "finetune", "vision", {
     prepare: { run: "sleep 2; echo 1 > $MUSTER_OUTPUT_DIR/data", ...writes("data") },
     // After eight attempts with a time limit, estimates would expect all others to end as early as these.
-    sweep: { ...reads, array: "0-4", ...on(1, "10m", "sh sweep.sh") },
+    sweep: { ...reads, array: { matrix: { rate: [0.001, 0.003, 0.01, 0.03, 0.1] } }, ...on(1, "10m", "sh sweep.sh") },
     train: { ...reads, retry: { attempts: 2 }, ...on(8, "10m", "sh train.sh") },
     evaluate: { needs: ["sweep", "train"], run: "true" },
   }, { params: { model: "vit-large", batch: 512 } });
@@ -134,7 +135,7 @@ test("screenshots of a prepared cluster answer the four questions", async () => 
     job: [`/jobs/${failed}`, /exited with code 1[^]*CUDA out of memory[^]*Cost\s+\$\d+\.\d\d/],
     waiting: [`/jobs/${waiting}`, /Expected to start in \d+ min/],
     task: [`/jobs/${failed}/tasks/train`, /CUDA out of memory[^]*accuracy[^]*GPU use[^]*Attempt 1/],
-    array: [`/jobs/${failed}/tasks/sweep?sort=accuracy`, /accuracy ↓/],
+    array: [`/jobs/${failed}/tasks/sweep?sort=accuracy`, /rate[^]*accuracy ↓[^]*NaN or infinite/],
     gpus: ["/gpus?by=rack", new RegExp(`4 allocated but idle[^]*${idle}\\.jupyter#1\\s+notebook\\s+bob`)],
     worker: ["/workers/gpu-4", /fallen off the bus/],
     queues: ["/queues", /quota 16[^]*h100/],
