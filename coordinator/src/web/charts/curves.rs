@@ -46,7 +46,7 @@ impl Chart<'_> {
             return html! {};
         }
         let (across, own) = (range(points().map(|point| point.0)), range(points().map(|point| point.1)));
-        let up = self.top.map_or(own, |top| (0.0, top.max(own.1)));
+        let up = self.top.map_or(own, |top| (0.0, top.max(own.1).max(1.0)));
         let label = format!("{} from {} to {}", self.name, (self.value)(own.0), (self.value)(own.1));
         html! {
             figure.curve {
@@ -67,6 +67,19 @@ impl Chart<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dashboard_curve_of_no_use_is_at_the_bottom() {
+        let chart = Chart {
+            name: "CPUs",
+            summary: String::new(),
+            lines: vec![vec![(0.0, 0.0), (1.0, 0.0)]],
+            top: Some(0.0),
+            value: |value| value.to_string(),
+            position: |_| html! {},
+        };
+        assert!(chart.draw().into_string().contains("M0 100.0L400 100.0"));
+    }
 
     #[test]
     fn dashboard_curve_keeps_its_ends_and_takes_any_value() {

@@ -28,7 +28,7 @@ const GPU_USE: Quantity = ("GPU use", 1_000.0, |permille| format!("{:.0} %", per
 const GPU_MEMORY: Quantity = ("GPU memory", 0.0, |bytes| words::bytes(bytes as u64));
 const POWER: Quantity = ("GPU power", 0.0, |milliwatts| format!("{:.0} W", milliwatts / 1_000.0));
 const HEAT: Quantity = ("GPU temperature", 100.0, |degrees| format!("{degrees:.0} °C"));
-const CPUS: Quantity = ("CPUs", 0.0, |milli| figure(milli / 1_000.0));
+const CPUS: Quantity = ("CPUs", 1_000.0, |milli| figure(milli / 1_000.0));
 const CPU_USE: Quantity = ("CPU use", GPU_USE.1, GPU_USE.2);
 const MEMORY: Quantity = ("Memory", 0.0, GPU_MEMORY.2);
 
