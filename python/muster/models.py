@@ -190,6 +190,7 @@ class AttemptUsageDoc(TypedDict):
 
     attempt: str
     index: int | None
+    matrix: dict[str, str]
     measured: MeasuredDoc
     number: int
     rank: int | None
@@ -594,6 +595,7 @@ class DefinitionDetailsDoc(TypedDict):
     upcoming: list[str]
     version: int
     versions: list[DefinitionVersionDoc]
+    waiting_runs: list[DefinitionRunDoc]
 
 
 class DefinitionDoc(TypedDict):
@@ -929,6 +931,7 @@ class IndexAttemptsDoc(TypedDict):
 
     attempts: list[AttemptDoc]
     index: int | None
+    matrix: dict[str, str]
     state: Literal['waiting', 'ready', 'held', 'starting', 'running', 'stopping', 'succeeded', 'failed', 'skipped', 'cancelled']
 
 
