@@ -203,6 +203,13 @@ pub fn job_of(id: u64) -> (u64, Option<u32>) {
         .map_or((id, None), |rest| (rest / INDICES, u32::try_from(rest % INDICES).ok()))
 }
 
+/// The key that sorts hosts as Slurm does: `gpu9` comes before `gpu10`.
+#[must_use]
+pub fn host_order(host: &str) -> (&str, usize, &str) {
+    let (prefix, digits) = host.split_at(host.trim_end_matches(|c: char| c.is_ascii_digit()).len());
+    (prefix, digits.len(), digits)
+}
+
 /// A list of hosts in Slurm's short form, as in `gpu[01-03,07],login`. The order stays.
 #[must_use]
 pub fn compress(hosts: &[&str]) -> String {
@@ -328,6 +335,7 @@ mod tests {
     fn slurm_lists_ids_and_file_names_have_the_forms_of_slurm() {
         assert_eq!(compress(&["gpu08", "gpu09", "gpu10", "gpu12", "login", "a1"]), "gpu[08-10,12],login,a1");
         assert_eq!(compress(&["w9", "w10", "w2"]), "w[9-10,2]");
+        assert!(["a20", "w9", "w10"].map(host_order).is_sorted());
         assert_eq!([job_of(id_of(JobId(7), Some(0))), job_of(7)], [(7, Some(0)), (7, None)]);
         let variable = |name: &str| Some(if name == "SLURM_JOB_NAME" { "sim" } else { "12" }.to_owned());
         for (pattern, name) in

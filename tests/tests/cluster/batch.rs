@@ -119,6 +119,15 @@ fn batch_job_with_whole_workers_has_their_gpus_and_memory() {
 }
 
 #[test]
+fn batch_job_has_its_workers_in_the_order_of_their_names() {
+    let mut project = Project::new(1, &[]);
+    project.cluster.add_worker("a1", &["--cpus", "4", "--notice-sources", ""]);
+    project.cluster.wait_workers(2);
+    project.run("-N 2 -o nodes", "echo $SLURM_JOB_NODELIST $SLURMD_NODENAME");
+    assert_eq!(project.read("nodes"), "a1,w1 a1\n");
+}
+
+#[test]
 fn batch_partition_qos_and_account_select_the_first_queue_and_are_labels() {
     let project = Project::new(1, &[]);
     for queue in ["long", "lab"] {

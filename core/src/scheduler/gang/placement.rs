@@ -7,6 +7,7 @@ use crate::model::job_spec::TaskCommon;
 use crate::model::placement::{GANG_PORTS, Seat};
 use crate::model::resources::Resources;
 use crate::model::retry::mix;
+use crate::model::slurm::host_order;
 use crate::model::time::Tick;
 use crate::model::used_resources::Used;
 use crate::scheduler::feasible::fit;
@@ -39,10 +40,15 @@ impl Gangs {
         let labels = labels(gang);
         // 1. Choose the workers. One model for all ranks, in the order of preference, is better
         //    than a mixture.
-        let (resources, workers) = choices(&common.resources).into_iter().find_map(|resources| {
+        let (resources, mut workers) = choices(&common.resources).into_iter().find_map(|resources| {
             let candidates = candidates(view, used, usable, &resources, &labels);
             Some((resources, seats(gang, &candidates)?))
         })?;
+        // Slurm lists nodes by name, and runs the script on the first. A topology has its own order.
+        if labels.is_empty() && view.jobs.get(&at.job).is_some_and(|job| job.spec.is_batch()) {
+            workers
+                .sort_by_key(|worker| view.workers.get(worker).map(|one| host_order(&one.worker.spec.name)));
+        }
         // 2. Choose a free port on the worker of rank 0.
         let port = self.port(view, *workers.first()?, at)?;
         // 3. Choose the devices.
