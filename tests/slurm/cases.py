@@ -133,7 +133,8 @@ CASES: dict[str, list[tuple[str, str]]] = {
         ("-d singleton", ""),
         ("-d afterok:999999", ""),
         ("--begin=now+1", ""),
-        ("-t 1 --signal=B:USR1@58", "trap 'echo saved; exit 0' USR1; sleep 100 & wait"),
+        # Slurm sends SIGCONT too, and writes an error if the script has already ended.
+        ("-t 1 --signal=B:USR1@58", "trap 'echo saved; sleep 1; exit 0' USR1; sleep 100 & wait"),
         ("-t 1 --signal=USR1@55", "srun bash -c \"trap 'echo saved; exit 0' USR1; while :; do sleep 1 & wait; done\""),
         ("-t 1-2:03:04", ""),
     ],
@@ -149,7 +150,7 @@ CASES: dict[str, list[tuple[str, str]]] = {
         (TWO_EACH, f"srun --ntasks-per-node=1 -n 2 {RANKS}"),
         (TWO_EACH, f"srun -N 1 -n 2 -x w1 {RANKS}"),
         (TWO_EACH, f"srun -l {OF_STEP} | sort"),
-        ("-n 2 -c 2", f"srun -l -n 1 -c 2 {OF_STEP} | sort"),
+        ("-n 2 -c 2 -w w1", f"srun -l -n 1 -c 2 {OF_STEP} | sort"),
         ("-n 2", f"srun --overlap --mpi=none {RANKS}"),
         ("-n 2", "srun --cpu-bind=none echo unbound 2>/dev/null"),
         ("-n 2", "srun --mpi=pmi2 sh -c 'echo $PMI_RANK $PMI_SIZE' | sort"),
@@ -166,3 +167,21 @@ CASES: dict[str, list[tuple[str, str]]] = {
         ("-n 2", "srun -W 1 sh -c '[ $SLURM_PROCID = 1 ] || exec sleep 60' 2>/dev/null"),
     ],
 }
+
+# The differences that the guide explains: a name, the scripts that have it (a pattern for `OPTIONS: COMMANDS`), and
+# the lines that may differ. Every other difference fails the comparison.
+EXPLAINED: list[tuple[str, str, str]] = [
+    (
+        "tasks on workers",
+        r"^(-N 2 -n [45]|-n 6):",
+        r"SLURM_(CPUS_ON_NODE|JOB_CPUS_PER_NODE|TASKS_PER_NODE)=|: \d \d \d \d$|Unable to create step",
+    ),
+    ("%N", r"%N", r"^. (\S+\.log|o-\S+): "),
+    ("unknown feature", r"^-C 'a100\|h100'", r"rejected|exit code 0|slurm-JOB.out"),
+    ("unknown job", r"^-d afterok:999999", r"rejected|exit code 0|slurm-JOB.out"),
+    ("QOS", r"^--qos", r": (normal)?$"),
+    ("--export=NONE", r"^--export=NONE: .*srun", r": word( a)?$"),
+    ("variable of a step", r"^-n 2 -c 2 -w w1: srun -l", r"SLURM_NTASKS_PER_NODE="),
+    ("killed script", r": kill -9", r"exit code (1|137)$"),
+    ("stopped step", r"srun -[KW] ", r"exit code (7|137|143)$"),
+]

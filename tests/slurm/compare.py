@@ -5,7 +5,7 @@
 
 Starts both clusters on loopback, each with two workers of 4 CPUs and 4 GPUs that do not exist.
 Needs root and Debian's packages of Slurm, which scripts/slurm-tools.sh installs. Prints each
-difference, and then a table.
+difference, and then a table. Fails if a difference is not among the explained ones in cases.py.
 """
 
 from __future__ import annotations
@@ -15,16 +15,23 @@ import contextlib
 import difflib
 import os
 import re
+import shutil
+import signal
 import socket
 import subprocess
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cases import CASES, VARIABLES
+from cases import CASES, EXPLAINED, VARIABLES
 
 PATIENCE_S = 150
+# Lines that are printed of an explained difference.
+EXPLAINED_LINES = 8
+PATH = "/usr/local/bin:/usr/bin:/bin:/usr/sbin"
 SETTINGS = """ClusterName=muster
 SlurmctldHost=localhost(127.0.0.1)
 SlurmctldPort={ports[0]}
@@ -62,9 +69,10 @@ class System:
 
     def __init__(self, top: Path, submit: list[str], env: dict[str, str]) -> None:
         self.top, self.submit = top, submit
-        self.env = {"PATH": "/usr/local/bin:/usr/bin:/bin:/usr/sbin", "HOME": str(top), **env}
+        self.env = {"PATH": PATH, "HOME": str(top), **env}
         self.env |= {"UNIT": "furlongs", "OTHER": "1"}
         self.runs = 0
+        self.earlier: dict[str, str] = {}
         top.mkdir()
 
     def call(self, command: list[str], where: Path | None = None) -> subprocess.CompletedProcess[str]:
@@ -86,7 +94,8 @@ class System:
         try:
             yield
         finally:
-            process.terminate()
+            # After SIGTERM, `muster dev` would leave its tasks running.
+            process.send_signal(signal.SIGINT)
             process.wait()
 
     def until(self, command: list[str], text: str, count: int) -> None:
@@ -99,6 +108,8 @@ class System:
     def run(self, options: str, commands: str) -> tuple[str, list[str]]:
         """The ID of the job, and everything that it left, without what differs between two runs."""
         self.runs += 1
+        for word, job in self.earlier.items():
+            options = options.replace(word, job)
         where = self.top / f"run-{self.runs}"
         (where / "sub").mkdir(parents=True)
         (where / "beside.txt").write_text("beside\n")
@@ -145,30 +156,54 @@ def start_muster(stack: contextlib.ExitStack, top: Path, binary: str) -> System:
     return muster
 
 
+def compare(systems: list[System], options: str, commands: str) -> str:
+    """Runs a script on both systems and prints what differs. Returns "same", "explained" or "other"."""
+    with ThreadPoolExecutor() as pool:
+        slurm, muster = pool.map(lambda system: system.run(options, commands)[1], systems)
+    changed = [line for line in difflib.ndiff(slurm, muster) if line[0] in "+-"]
+    if not changed:
+        return "same"
+    script = f"{options}: {commands}"
+    names = [
+        name
+        for name, scripts, lines in EXPLAINED
+        if re.search(scripts, script) and all(re.search(lines, line) for line in changed)
+    ]
+    verdict = f"explained: {names[0]}" if names else "NOT EXPLAINED"
+    if names and len(changed) > EXPLAINED_LINES:
+        changed[EXPLAINED_LINES:] = [f"and {len(changed) - EXPLAINED_LINES} more lines"]
+    print(f"{script} (- Slurm, + Muster; {verdict})", *changed, sep="\n  ", flush=True)
+    return "explained" if names else "other"
+
+
+def row(name: str, counts: Counter[str]) -> str:
+    return f"| {name} | {counts.total()} | {counts['same']} | {counts['explained']} | {counts['other']} |"
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--muster", default="target/release/muster")
     parser.add_argument("groups", nargs="*", default=list(CASES))
     args = parser.parse_args()
-    table = ["| group | scripts | same result |", "|---|---|---|"]
+    if unknown := set(args.groups) - set(CASES):
+        parser.error(f"no group {', '.join(sorted(unknown))}; the groups are: {', '.join(CASES)}")
+    if os.geteuid() != 0 or not shutil.which("slurmd", path=PATH):
+        raise SystemExit("the comparison needs root and Slurm; scripts/slurm-tools.sh installs it")
+    table = ["| group | scripts | same result | explained difference | other difference |", "|---|---|---|---|---|"]
+    total = Counter[str]()
     with contextlib.ExitStack() as stack:
         top = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="muster-slurm-")))
         top.chmod(0o755)
         systems = [start_slurm(stack, top / "slurm"), start_muster(stack, top / "muster", os.path.abspath(args.muster))]
-        earlier = [(system.run("-Q", "true")[0], system.run("-Q", "false")[0]) for system in systems]
+        for system in systems:
+            system.earlier = {"$A": system.run("-Q", "true")[0], "$B": system.run("-Q", "false")[0]}
+        version = systems[0].call(["sbatch", "--version"]).stdout
         for group in args.groups:
-            same = 0
-            for options, commands in CASES[group]:
-                results = [
-                    system.run(options.replace("$A", good).replace("$B", bad), commands)[1]
-                    for system, (good, bad) in zip(systems, earlier, strict=True)
-                ]
-                same += results[0] == results[1]
-                changed = [line for line in difflib.ndiff(results[0], results[1]) if line[0] in "+-"]
-                if changed:
-                    print(f"{options}: {commands} (- Slurm, + Muster)", *changed, sep="\n  ", flush=True)
-            table.append(f"| {group} | {len(CASES[group])} | {same} |")
-    print("\n".join(table))
+            counts = Counter(compare(systems, options, commands) for options, commands in CASES[group])
+            table.append(row(group, counts))
+            total += counts
+    print(version, *table, row("all", total), sep="\n")
+    raise SystemExit(1 if total["other"] else 0)
 
 
 if __name__ == "__main__":
