@@ -18,6 +18,11 @@ rule part:
     resources: mem_mb=1000, runtime=10
     shell: "echo {wildcards.name} $MUSTER_CPUS > {output}"
 
+rule train:
+    output: "gpus.txt"
+    resources: gpu=1
+    shell: "echo $CUDA_VISIBLE_DEVICES > {output}"
+
 rule broken:
     output: "never"
     shell: "exit 3"
@@ -34,6 +39,17 @@ class Snakemake(WithSlurm):
         self.call(SNAKEMAKE)
         self.assertEqual((self.dir / "all.txt").read_text(), "a 2\nb 2\n")
         self.assertEqual(self.out("sacct -nPX -A lab -o State,Comment"), "COMPLETED|rule_all")
+
+    def test_array_is_followed_with_squeue(self) -> None:
+        (self.dir / "Snakefile").write_text(SNAKEFILE)
+        said = self.call(f"{SNAKEMAKE} --slurm-array-jobs=part --slurm-status-command=squeue a.txt b.txt").stderr
+        self.assertIn("Submitted array job", said)
+        self.assertEqual([(self.dir / name).read_text() for name in ("a.txt", "b.txt")], ["a 2\n", "b 2\n"])
+
+    def test_rule_that_is_passed_as_a_script_gets_its_gpu(self) -> None:
+        (self.dir / "Snakefile").write_text(SNAKEFILE)
+        self.call(f"{SNAKEMAKE} --slurm-pass-command-as-script --slurm-efficiency-report gpus.txt")
+        self.assertRegex((self.dir / "gpus.txt").read_text(), r"^[^,\s]+\n$")
 
     def test_failed_rule_is_reported(self) -> None:
         (self.dir / "Snakefile").write_text(SNAKEFILE)
