@@ -60,6 +60,9 @@ impl Columns {
         if names.is_empty() {
             names = default.to_owned();
         }
+        if names.eq_ignore_ascii_case("all") {
+            names = fields().map(|(name, _)| name).collect::<Vec<_>>().join(",");
+        }
         let field = |text: &str| {
             let (name, width) =
                 text.split_once('%').map_or((text, None), |(name, width)| (name, width.parse().ok()));
@@ -320,6 +323,7 @@ mod tests {
         let parsable = "JobIDRaw|ExitCode|Elapsed|User\n42_1|3:0|00:00:05|ann\n42_1.batch|3:0|00:00:05|\n";
         assert_eq!(printed("-P --format=JobIdRaw,exit,elapsed,user").unwrap(), parsable);
         assert!(printed("-p -o NodeList").unwrap().starts_with("NodeList|\ngpu1|\n"));
+        assert!(printed("-P -o ALL").unwrap().starts_with("Account|AllocCPUS|"));
         assert_eq!(printed("-o Stat3").unwrap_err().hint.as_deref(), Some("did you mean State?"));
     }
 }

@@ -17,7 +17,7 @@ pub const KEPT_SECONDS: i64 = 300;
 const DEFAULT: &str = "%.18i %.9P %.8j %.8u %.2t %.10M %.6D %R";
 const LONG: &str = "%.18i %.9P %.8j %.8u %.8T %.10M %.9l %.6D %R";
 const START: &str = "%.18i %.9P %.8j %.8u %.2t %.19S %.6D %20Y %R";
-const FIELDS: [Field; 40] = [
+const FIELDS: [Field; 41] = [
     ('i', "JobArrayID", "JOBID"),
     ('A', "JobID", "JOBID"),
     ('F', "ArrayJobID", "ARRAY_JOB_ID"),
@@ -55,6 +55,7 @@ const FIELDS: [Field; 40] = [
     (' ', "NumTasks", "TASKS"),
     (' ', "cpus-per-task", "CPUS_PER_TASK"),
     (' ', "tres-alloc", "TRES_ALLOC"),
+    (' ', "tres", "TRES_ALLOC"),
     (' ', "RestartCnt", "RESTART_COUNT"),
     (' ', "STDOUT", "STDOUT"),
     (' ', "STDERR", "STDERR"),
@@ -168,7 +169,7 @@ fn value(record: &Record<'_>, name: &str, now_ms: i64) -> String {
         "WorkDir" => or_null(batch.directory.as_ref()),
         "NumTasks" => batch.ntasks.to_string(),
         "cpus-per-task" => batch.cpus_per_task.to_string(),
-        "tres-alloc" => record.resources(),
+        "tres-alloc" | "tres" => record.resources(),
         "RestartCnt" => row.restarts.to_string(),
         "STDOUT" => or_null(batch.output.as_ref()),
         "STDERR" => or_null(batch.error.as_ref()),

@@ -9,6 +9,8 @@ class Commands(WithSlurm):
     def test_job_has_its_states_and_its_exit_code(self) -> None:
         job = self.out("sbatch --parsable --hold -J 'My job' -t 5 -A lab --wrap 'echo hi; exit 3'")
         self.assertEqual(self.out(f"squeue -h -j {job} -o '%i|%j|%T|%r|%l'"), f"{job}|My job|PENDING|JobHeldUser|5:00")
+        self.assertEqual(self.out(f"squeue -h -j {job} -O tres"), "cpu=1,node=1")
+        self.assertIn("|ExitCode|JobID|", self.out(f"sacct -P -j {job} -o ALL"))
         self.call(f"scontrol update JobId={job} TimeLimit=+5")
         self.assertIn("TimeLimit=00:10:00", self.out(f"scontrol show job {job}"))
         self.call(f"scontrol release {job}")
