@@ -17,12 +17,13 @@ before(async () => {
   // Names of jobs, tasks and workers cannot contain markup.
   const marked = { name: "marked", labels: { note: MARKUP }, params: { text: MARKUP }, env: { TEXT: MARKUP } };
   const report = `printf '{"step": 1, "%s": %s}\\n' "<img src=x id=added>" $MUSTER_INDEX >> $MUSTER_METRICS_FILE`;
+  const diverge = `printf '{"loss": 1}\\n{"loss": NaN}\\n' > $MUSTER_METRICS_FILE`;
   failed = await cluster.submit({
     ...marked,
     tasks: {
       make: { run: "echo 1 > $MUSTER_OUTPUT_DIR/data", outputs: { data: { path: "data" } } },
       sweep: { needs: ["make"], inputs: { data: "make.data" }, array: { matrix: { rate: ["slow", MARKUP, "fast"] } }, run: report },
-      fail: { needs: ["sweep"], run: `echo "out $TEXT"; echo "err $TEXT" >&2; exit 3 # ${MARKUP}` },
+      fail: { needs: ["sweep"], run: `${diverge}; echo "out $TEXT"; echo "err $TEXT" >&2; exit 3 # ${MARKUP}` },
     },
   });
   const follow = `echo first; until [ -e ${cluster.path("go")} ]; do sleep 0.1; done; echo second; sleep 600`;
@@ -45,7 +46,7 @@ before(async () => {
     [`/jobs/${failed}`]: [`err ${MARKUP}`, "exited with code 3", "Timeline", "make.data"],
     [`/jobs/${waiting}`]: ["Why it waits", "Expected to start in"],
     [`/jobs/${gated}`]: [MARKUP, "gate waits for approval", `muster approve ${gated}.gate`],
-    [`/jobs/${failed}/tasks/fail`]: [`out ${MARKUP}`, `err ${MARKUP}`, "exited with code 3", "TEXT"],
+    [`/jobs/${failed}/tasks/fail`]: [`out ${MARKUP}`, `err ${MARKUP}`, "exited with code 3", "TEXT", "loss is NaN or infinite"],
     [`/jobs/${failed}/tasks/sweep`]: ["<img src=x id=added>", "sweep[2]", "rate", "fast", MARKUP],
     [`/jobs/${failed}/tasks/sweep?index=1`]: ["<img src=x id=added>", "last 1"],
     "/gpus": ["2 allocated, not measured", "1 broken"],

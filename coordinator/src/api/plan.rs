@@ -17,7 +17,7 @@ use muster_core::model::time::{Stamp, Wall};
 use muster_core::reply::Reply;
 use muster_core::scheduler::cost_forecast::forecast;
 use muster_core::scheduler::request_warnings;
-use muster_core::state::{Entry, Job};
+use muster_core::state::{Entry, Job, Phase};
 use std::sync::Arc;
 
 /// The ID of a planned job. No real job reaches it, so it is the newest one.
@@ -72,6 +72,10 @@ impl Service {
             let name = |id: &WorkerId| state.worker(*id).map(|worker| worker.spec.name.clone());
             let planned = |no: TaskNo| {
                 let mut explanation = task_of_plan(state, &job, no, &kept);
+                if job.task(no).phase == Phase::Gated {
+                    // The command for the answer needs the ID of a real job.
+                    explanation.smallest_change = None;
+                }
                 let estimate = estimates.describe(state, &job, (no, None), &mut explanation);
                 PlannedTaskDoc {
                     explanation,

@@ -206,7 +206,10 @@ fn approval_needs_its_role_or_a_link_and_is_recorded() {
          gate: {{approve: {{by: [operator], message: '<b>ship?</b>'}}}}\n  deploy: {{run: 'true', needs: [gate]}}\n",
         receiver.address
     );
-    let job = cluster.submit(&cluster.file("ship.yaml", &text));
+    let file = cluster.file("ship.yaml", &text);
+    let planned = cli.run(&["plan", &file]).ok();
+    assert!(planned.contains("will need approval") && !planned.contains("muster approve"), "{planned}");
+    let job = cluster.submit(&file);
     for verb in ["show", "explain"] {
         let shown = cli.run(&[verb, "1"]).ok();
         assert!(shown.contains("waits for approval by the role operator"), "{shown}");
