@@ -35,7 +35,11 @@ fn offset_at(time: i64) -> i64 {
 pub(super) fn sealed(export: &Export, request_id: &str) -> Result<(Vec<u8>, String), Failure> {
     let own = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    // A job that submits another one must not pass on where its own processes meet.
+    // A job that submits another one must not pass on its own `srun`, or where its own processes meet.
+    let own =
+        own.filter(|(name, value)| !muster_worker::srun::is_for_login(name, value)).map(|(name, value)| {
+            (if name == muster_worker::srun::OWN_STARTUP { "BASH_ENV".to_owned() } else { name }, value)
+        });
     let is_in_job = std::env::var_os("MUSTER_JOB_ID").is_some();
     let of_job = |name: &str| {
         "MASTER_ADDR MASTER_PORT RANK NODE_RANK LOCAL_RANK WORLD_SIZE LOCAL_WORLD_SIZE NNODES NPROC_PER_NODE OMP_NUM_THREADS"

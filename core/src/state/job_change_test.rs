@@ -106,6 +106,21 @@ fn requeue_evicts_without_a_retry() {
 }
 
 #[test]
+fn requeue_replaces_a_timeout_but_not_a_cancel() {
+    for (reason, cause) in
+        [(StopReason::Timeout, Cause::Evicted(StopReason::Hold)), (StopReason::Cancel, Cause::Cancelled)]
+    {
+        let mut test = cluster(0);
+        let index = at(test.submit(&TestJob::new().task(&[])), 0, 0);
+        let token = test.place(index, &[]).expect("placed");
+        test.start(1, token, index);
+        test.apply(Command::Stop { tokens: vec![crate::model::ids::Token(token)], reason });
+        change(&mut test, whole(1), JobChange::Requeue);
+        assert_eq!(test.end(token, index, Outcome::Exit(15)), Some(cause));
+    }
+}
+
+#[test]
 fn signal_is_ordered_once_and_not_by_a_new_leader() {
     let mut test = cluster(0);
     let index = at(test.submit(&TestJob::new().task(&[])), 0, 0);

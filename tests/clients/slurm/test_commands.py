@@ -44,6 +44,29 @@ class Commands(WithSlurm):
         self.call("sbatch --wait --array=0-1", stdin=script)
         self.assertEqual([(self.dir / name).read_text() for name in ("log0", "log1")], ["0 1\n", "0 1\n1 1\n"])
 
+    def batch(self, options: str, script: str, shell: str = "/bin/bash") -> list[str]:
+        """The sorted lines that a script prints."""
+        self.call(f"sbatch --wait -o out {options}", stdin=f"#!{shell}\n{script}\n")
+        return sorted((self.dir / "out").read_text().splitlines())
+
+    def test_job_on_two_nodes_has_no_variables_of_a_launcher(self) -> None:
+        show = "sh -c 'echo $SLURM_PROCID$RANK$WORLD_SIZE$LOCAL_RANK$NNODES'"
+        lines = self.batch("-N2 --ntasks-per-node=2 --gres=gpu:2", f"{show}; srun {show}")
+        self.assertEqual(lines, ["0", "0", "1", "2", "3"])
+
+    def test_children_of_a_login_shell_find_the_commands(self) -> None:
+        script = "for name in srun sbatch scontrol squeue; do sh -c 'dirname $(command -v $0)' $name; done"
+        lines = self.batch("", script, shell="/bin/bash -l")
+        self.assertEqual([line.rsplit("/", 1)[-1] for line in lines], ["slurm"] * 4)
+
+    def test_script_requeues_itself_at_its_time_limit(self) -> None:
+        script = """echo run ${SLURM_RESTART_COUNT:-0}; [ -z "$SLURM_RESTART_COUNT" ] || exit 0
+            trap 'scontrol requeue $SLURM_JOB_ID; exit 15' TERM; sleep 300 & wait"""
+        self.assertLessEqual({"run 0", "run 1"}, set(self.batch("-t0:03 --open-mode=append", script)))
+
+    def test_step_has_the_exported_functions(self) -> None:
+        self.assertEqual(self.batch("-N2", "f() { echo hi; }; export -f f; srun bash -c f"), ["hi", "hi"])
+
     def test_srun_outside_of_a_job_has_input_output_and_exit_code(self) -> None:
         ran = self.call("srun -N2 -l sh -c 'echo $SLURM_PROCID; echo warning >&2; exit 4'", codes=[4])
         self.assertEqual(sorted(ran.stdout.splitlines()), ["0: 0", "1: 1"])

@@ -14,8 +14,8 @@ const OF_CLIENT: [&str; 5] =
 const OF_SLURM: [&str; 5] =
     ["SLURM_CPU_BIND", "SLURM_EXPORT_ENV", "SLURM_HINT", "SLURM_KILL_BAD_EXIT", "SLURM_MPI_TYPE"];
 /// Variables that describe the submitter's machine or process.
-const OF_MACHINE: [&str; 7] =
-    ["CUDA_VISIBLE_DEVICES", "NVIDIA_VISIBLE_DEVICES", "HOSTNAME", "PWD", "OLDPWD", "_", "BASH_FUNC_srun%%"];
+const OF_MACHINE: [&str; 6] =
+    ["CUDA_VISIBLE_DEVICES", "NVIDIA_VISIBLE_DEVICES", "HOSTNAME", "PWD", "OLDPWD", "_"];
 
 /// Whether a job gets this variable of its submitter.
 #[must_use]

@@ -23,7 +23,7 @@ mod streams;
 mod variables;
 
 pub use broadcast::broadcast;
-pub use place::{DIR, Gang, SlurmEnv, VERB, place};
+pub use place::{DIR, Gang, OWN_STARTUP, SlurmEnv, VERB, is_for_login, place};
 pub use step::run;
 
 use std::collections::BTreeMap;

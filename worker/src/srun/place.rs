@@ -1,6 +1,7 @@
 //! Gives the task of a job for Slurm its `srun`: a program in a directory of the attempt, which is the first one in
 //! its PATH. It calls this program, which is elsewhere in containers.
 
+use muster_core::job_file::slurm_tools::PROGRAMS;
 use muster_core::model::batch::BATCH_VARIABLE;
 use muster_core::model::slurm::JOB_VARIABLE;
 use std::io;
@@ -20,6 +21,12 @@ pub(super) const REPEATED: &str = "repeated";
 const GANG: &str = "gang";
 /// The file that counts the steps and has the locks of parallel ones.
 pub(super) const STEPS: &str = "steps";
+/// The file that bash reads after the start files of a login shell, which set another PATH.
+const STARTUP: &str = "bash-startup";
+/// The variable that keeps the user's own `BASH_ENV`.
+pub const OWN_STARTUP: &str = "SLURM_BASH_ENV";
+/// Old kernels read only so many bytes of the line with the interpreter.
+const SHEBANG_MAX: usize = 127;
 
 /// The workers of a task that has several.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,8 +53,10 @@ pub struct SlurmEnv {
     pub dir: PathBuf,
     /// A free port for processes that connect to each other on this machine.
     pub port: u16,
-    /// Whether the task gets no [`SlurmEnv::function`].
+    /// Whether the task needs nothing of [`SlurmEnv::for_login`].
     pub keeps_path: bool,
+    /// Whether the script runs once, and not on each worker.
+    pub is_batch: bool,
 }
 
 /// Whether a script can lose its PATH to the start files of a login shell.
@@ -62,19 +71,50 @@ fn may_log_in(script: &str) -> bool {
 }
 
 impl SlurmEnv {
-    /// The same for a task with this script. Only a script that needs the function gets it: after `srun … &`, `$!`
+    /// The same for a task with this script. Only a script that needs the functions gets them: after `srun … &`, `$!`
     /// would be a subshell, which passes no signal on.
     #[must_use]
     pub fn for_script(self, script: Option<&str>) -> Self {
         Self { keeps_path: script.is_some_and(|script| !may_log_in(script)), ..self }
     }
 
-    /// `srun` as a function that bash takes from its environment: a login shell sets another PATH. Name and
-    /// value of the variable.
+    /// The variables with which bash finds the programs after a login. `BASH_ENV` restores the PATH, also for child
+    /// processes. The functions serve a script that reads the profile later, or whose profile sets `BASH_ENV`.
     #[must_use]
-    pub fn function(&self) -> (&'static str, String) {
-        ("BASH_FUNC_srun%%", format!("() {{ {} \"$@\"; }}", quoted(&self.dir.join("srun"))))
+    pub fn for_login(&self) -> Vec<(String, String)> {
+        let function = |name: &str| {
+            (format!("BASH_FUNC_{name}%%"), format!("() {{ {} \"$@\"; }}", quoted(&self.dir.join(name))))
+        };
+        let startup = ("BASH_ENV".to_owned(), self.dir.join(STARTUP).display().to_string());
+        PROGRAMS.into_iter().map(function).chain([startup]).collect()
     }
+}
+
+/// Whether a variable is from [`SlurmEnv::for_login`]. It then leads to the programs of one attempt.
+#[must_use]
+pub fn is_for_login(name: &str, value: &str) -> bool {
+    match name.strip_prefix("BASH_FUNC_").and_then(|name| name.strip_suffix("%%")) {
+        Some(program) => value.contains(&format!("/{DIR}/{program}' ")),
+        None => name == "BASH_ENV" && value.ends_with(&format!("/{DIR}/{STARTUP}")),
+    }
+}
+
+/// The text of `srun`. If possible, `muster` is its interpreter, because `sh` can drop the functions that bash exports.
+fn launcher(muster: &Path, dir: &Path) -> String {
+    let path = muster.display().to_string();
+    let direct = format!("#!{path} {VERB}\n");
+    if muster.is_absolute() && direct.len() <= SHEBANG_MAX && !path.contains(char::is_whitespace) {
+        return direct;
+    }
+    format!("#!/bin/sh\nexec {} {VERB} {} \"$@\"\n", quoted(muster), quoted(&dir.join("srun")))
+}
+
+fn startup(dir: &Path) -> String {
+    let dir = quoted(dir);
+    format!(
+        "case $PATH in {dir}:*) ;; *) PATH={dir}:$PATH ;; esac\n\
+         if [ -r \"${{{OWN_STARTUP}-}}\" ]; then . \"${OWN_STARTUP}\"; fi\n"
+    )
 }
 
 /// Creates the directory in `root`, that of the attempt. `env`: the variables of the start order. `muster`: this
@@ -97,8 +137,9 @@ pub fn place(
         _ => {}
     }
     let (program, steps) = (dir.join("srun"), dir.join(STEPS));
-    let text = format!("#!/bin/sh\nexec {} {VERB} {} \"$@\"\n", quoted(muster), quoted(&dir));
-    std::fs::write(&program, text)?;
+    std::fs::write(&program, launcher(muster, &dir))?;
+    std::fs::write(dir.join(STARTUP), startup(&dir))?;
+    std::fs::set_permissions(dir.join(STARTUP), std::fs::Permissions::from_mode(0o644))?;
     let copier = dir.join(BROADCAST);
     std::fs::write(&copier, format!("#!/bin/sh\nexec {} {VERB} {BROADCAST} \"$@\"\n", quoted(muster)))?;
     std::fs::write(&steps, "")?;
@@ -106,7 +147,8 @@ pub fn place(
         std::fs::write(dir.join(GANG), format!("{rank}\n{}\n", addresses.join("\n")))?;
         std::fs::set_permissions(dir.join(GANG), std::fs::Permissions::from_mode(0o644))?;
     }
-    if gang.is_some_and(|gang| gang.rank > 0) && !env.iter().any(|(name, _)| name == BATCH_VARIABLE) {
+    let is_batch = env.iter().any(|(name, _)| name == BATCH_VARIABLE);
+    if gang.is_some_and(|gang| gang.rank > 0) && !is_batch {
         std::fs::write(dir.join(REPEATED), "")?;
     }
     // The task can have another user. Only this user can enter the directory of the attempt.
@@ -115,7 +157,7 @@ pub fn place(
     }
     crate::own_job::link_programs(&dir, muster)?;
     let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
-    Ok(Some(SlurmEnv { dir, port, keeps_path: false }))
+    Ok(Some(SlurmEnv { dir, port, keeps_path: false, is_batch }))
 }
 
 /// A path as a word of a shell.
@@ -140,19 +182,21 @@ mod tests {
         let root = top.path().join("it's");
         std::fs::create_dir(&root).unwrap();
         // Prints its arguments instead of starting a step.
-        let muster = Path::new("/bin/echo");
-        assert_eq!(place(&[], &root, Some(muster), None).unwrap(), None);
+        let muster = root.join("with space");
+        std::os::unix::fs::symlink("/bin/echo", &muster).unwrap();
+        assert_eq!(launcher(Path::new("/bin/muster"), &root), format!("#!/bin/muster {VERB}\n"));
+        assert_eq!(place(&[], &root, Some(&muster), None).unwrap(), None);
         let gang = Gang { addresses: vec!["fd00::1".into(), "w2".into()], rank: 1 };
         let env = [(JOB_VARIABLE.to_owned(), "7".to_owned())];
         for _ in 0..2 {
-            let placed = place(&env, &root, Some(muster), Some(&gang)).unwrap().unwrap();
+            let placed = place(&env, &root, Some(&muster), Some(&gang)).unwrap().unwrap();
             assert_eq!(Gang::read(&placed.dir), Some(gang.clone()));
-            let expected = format!("{VERB} {} -n 2 a b\n", placed.dir.display());
+            let expected = format!("{VERB} {}/srun -n 2 a b\n", placed.dir.display());
             // Another test could have copied the open file, which then cannot be executed.
             let mut sh = Command::new("/bin/sh");
             let ran = sh.arg(placed.dir.join("srun")).args(["-n", "2", "a b"]).output().unwrap();
             assert_eq!(String::from_utf8(ran.stdout).unwrap(), expected);
-            assert!(placed.function().1.starts_with("() { '"));
+            assert!(placed.for_login().iter().all(|(name, value)| is_for_login(name, value)));
         }
     }
 }

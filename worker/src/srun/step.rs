@@ -43,20 +43,23 @@ impl From<String> for Stop {
     }
 }
 
-/// Runs `srun`. The first argument is the directory that [`super::place()`] has created, and the others are
+/// Runs `srun`. The first argument is the program that [`super::place()`] has created, and the others are
 /// those of the user. Returns the exit code.
 #[must_use]
 pub fn run(mut arguments: impl Iterator<Item = OsString>) -> i32 {
-    let dir = arguments.next().unwrap_or_default();
-    if dir == BROADCAST {
+    let program = arguments.next().unwrap_or_default();
+    if program == BROADCAST {
         return super::broadcast(arguments);
     }
+    // The `srun` of an attempt that an earlier release has started names its directory.
+    let program = Path::new(&program);
+    let dir = program.parent().filter(|_| program.ends_with("srun")).unwrap_or(program);
     // The shim recognises launchers by their names.
     // SAFETY: the call only has numbers and a text as arguments.
     unsafe { libc::prctl(libc::PR_SET_NAME, c"srun".as_ptr()) };
     let words: Result<Vec<String>, OsString> = arguments.map(OsString::into_string).collect();
     let words = words.map_err(|word| Stop::Error(format!("argument {word:?} is not UTF-8")));
-    match words.and_then(|words| start(Path::new(&dir), &words, &own_env())) {
+    match words.and_then(|words| start(dir, &words, &own_env())) {
         Ok(code) => code.into(),
         Err(Stop::Signal(signal)) => 128 + signal as i32,
         Err(Stop::Error(message)) => {

@@ -139,15 +139,17 @@ impl Step<'_> {
             };
             all.extend([(GPUS, own.join(",")), ("SLURM_STEP_GPUS", gpus.join(","))]);
         }
-        // Slurm does not set these. A gang has them, with the numbers of its workers. If the script has changed
-        // one of them, it stays.
+        // Slurm does not set these. The gang of a job file has them, with the numbers of its workers. If the script
+        // has changed one of them, it stays.
         let set = |name: &str| self.env.get(name).map(String::as_str);
+        // A rank with several GPUs has no local ones, but several processes on a worker need them.
+        let is_needed = self.layout.counts[0] > 1 && set("RANK").is_some() && set("LOCAL_RANK").is_none();
         let of_gang = [
             ("RANK", set("MUSTER_RANK"), rank.to_string()),
             ("NODE_RANK", set("MUSTER_RANK"), at.to_string()),
             ("WORLD_SIZE", set("MUSTER_RANKS"), self.layout.tasks().to_string()),
-            ("LOCAL_RANK", Some("0"), local.to_string()),
-            ("LOCAL_WORLD_SIZE", Some("1"), self.layout.counts[at].to_string()),
+            ("LOCAL_RANK", (!is_needed).then_some("0"), local.to_string()),
+            ("LOCAL_WORLD_SIZE", (!is_needed).then_some("1"), self.layout.counts[at].to_string()),
         ];
         for (name, before, value) in of_gang {
             if self.env.contains_key("MUSTER_RANKS") && set(name) == before {

@@ -33,10 +33,19 @@ impl Apply<'_> {
                 format!("{user} updated {name}: {}", update.text()),
             ),
             JobChange::Requeue => {
-                let can_stop = |attempt: &Attempt| attempt.stop.is_none() && !attempt.is_storing();
+                // Scripts requeue themselves when they get the signal of their time limit or of an eviction.
+                let can_stop = |attempt: &Attempt| {
+                    !matches!(attempt.stop, Some(StopReason::Cancel | StopReason::IdleTooLong))
+                        && !attempt.is_storing()
+                };
                 let tokens = self.running_tokens(target, change, can_stop)?;
                 for token in &tokens {
                     self.stop_attempt(*token, StopReason::Hold);
+                    if let Some(attempt) = self.state.live.get_mut(token)
+                        && attempt.stop == Some(StopReason::Timeout)
+                    {
+                        attempt.stop = Some(StopReason::Hold);
+                    }
                 }
                 (tokens.len() as u64, format!("{user} requeued {name}"))
             }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use super::launch::AttemptDirs;
 use crate::secrets::DIR_VARIABLE;
 use crate::shim::protocol::Token;
-use crate::srun::SlurmEnv;
+use crate::srun::{OWN_STARTUP, SlurmEnv};
 use muster_core::model::job_spec::CPUS_VARIABLE;
 
 /// Variables that are always passed on from the worker.
@@ -307,12 +307,28 @@ fn gpus(task: &TaskEnv, env: &mut Environment) {
 
 fn gang_env(task: &TaskEnv, gang: &GangEnv, env: &mut Environment) {
     let ranks = gang.hosts.len().max(1);
-    env.set("MASTER_ADDR", gang.hosts.first().map_or("127.0.0.1", String::as_str));
-    env.set("MASTER_PORT", gang.master_port);
-    for name in ["RANK", "NODE_RANK", "MUSTER_RANK"] {
+    env.set("MUSTER_RANK", gang.rank);
+    env.set("MUSTER_RANKS", ranks);
+    if let Some(file) = &gang.hostfile {
+        env.path("MUSTER_HOSTFILE", file);
+    }
+    let address = gang.hosts.first().map_or("127.0.0.1", String::as_str);
+    let master = [("MASTER_ADDR", address.to_owned()), ("MASTER_PORT", gang.master_port.to_string())];
+    // The workers of a batch job are no ranks: its script runs once. Programs read the variables of Slurm only
+    // if those of a launcher are missing.
+    if task.slurm.as_ref().is_some_and(|slurm| slurm.is_batch) {
+        for (name, value) in master {
+            env.0.entry(name.to_owned()).or_insert(value);
+        }
+        return;
+    }
+    for (name, value) in master {
+        env.set(name, value);
+    }
+    for name in ["RANK", "NODE_RANK"] {
         env.set(name, gang.rank);
     }
-    for name in ["WORLD_SIZE", "NNODES", "MUSTER_RANKS"] {
+    for name in ["WORLD_SIZE", "NNODES"] {
         env.set(name, ranks);
     }
     // With several GPUs, the task starts further processes itself. `PyTorch` Lightning would not do that
@@ -322,9 +338,6 @@ fn gang_env(task: &TaskEnv, gang: &GangEnv, env: &mut Environment) {
         env.set("LOCAL_WORLD_SIZE", 1);
     }
     env.set("NPROC_PER_NODE", task.gpus.len().max(1));
-    if let Some(file) = &gang.hostfile {
-        env.path("MUSTER_HOSTFILE", file);
-    }
 }
 
 /// Scripts for Slurm find `srun`, and the variables with which their processes connect to each other.
@@ -332,8 +345,10 @@ fn slurm_env(slurm: &SlurmEnv, env: &mut Environment) {
     let path = env.0.remove("PATH").unwrap_or_default();
     env.set("PATH", format!("{}:{path}", slurm.dir.display()));
     if !slurm.keeps_path {
-        let (name, function) = slurm.function();
-        env.set(name, function);
+        if let Some(own) = env.0.remove("BASH_ENV") {
+            env.set(OWN_STARTUP, own);
+        }
+        env.0.extend(slurm.for_login());
     }
     // A gang has those of its first worker.
     for (name, value) in [("MASTER_ADDR", "127.0.0.1".to_owned()), ("MASTER_PORT", slurm.port.to_string())] {
@@ -402,7 +417,8 @@ mod tests {
         assert_eq!(get(&env, "PATH").as_deref(), Some("/opt/muster:/usr/bin"));
         assert_eq!(get(&env, "X").as_deref(), Some("y=z"));
         let user = vec![(SLURM_DIR.to_owned(), ".".to_owned())];
-        let slurm = Some(SlurmEnv { dir: "/d/attempts/99/slurm".into(), port: 40_000, keeps_path: false });
+        let slurm =
+            Some(SlurmEnv { dir: "/d/attempts/99/slurm".into(), port: 40_000, ..SlurmEnv::default() });
         let env = build(&TaskEnv { user, slurm, ..task() }, &host());
         assert_eq!(get(&env, SLURM_DIR), get(&env, "MUSTER_WORKDIR"));
         assert_eq!(get(&env, "PATH").as_deref(), Some("/d/attempts/99/slurm:/opt/muster:/bin"));
