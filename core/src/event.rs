@@ -80,6 +80,8 @@ pub enum Event {
         namespace: String,
         collection: String,
         version: u64,
+        /// The alias with which it was published.
+        alias: Option<String>,
         job: Option<JobId>,
     },
 }

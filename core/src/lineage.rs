@@ -2,14 +2,15 @@
 //! outputs to the versions that they became. It is built on demand from the specifications of the jobs in
 //! memory and from what each version records, so the part that leads to a version outlives its jobs.
 //!
-//! A task that reads an output also reads the versions that this output became.
+//! A task that reads an output also reads the versions that this output became or repeats. A reused
+//! output stands for the output of the earlier job.
 //!
 //! An array is one task, and its outputs are one node.
 
 use crate::api_types::{LineageDoc, LineageEdgeDoc, LineageNodeDoc};
 use crate::model::artifact_name::ArtifactName;
 use crate::model::catalog::{CollectionId, Version};
-use crate::model::ids::JobId;
+use crate::model::ids::{JobId, TaskNo};
 use crate::model::job_spec::JobSpec;
 use crate::state::State;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -35,17 +36,26 @@ pub enum Root {
 pub struct Sources {
     pub jobs: BTreeMap<JobId, Arc<JobSpec>>,
     versions: Vec<(String, u64, Arc<Version>)>,
+    /// Tasks with reused results, each with a job that made them. Only of jobs that use the catalog.
+    reused: BTreeSet<(JobId, TaskNo, JobId)>,
 }
 
 impl Sources {
     /// Takes them from the state, so that the graph can be built without it.
     #[must_use]
     pub fn of(state: &State, namespace: &str) -> Self {
-        let jobs = state.jobs().filter(|job| state.access().namespace_of(&job.spec.queue) == namespace);
+        let jobs = || state.jobs().filter(|job| state.access().namespace_of(&job.spec.queue) == namespace);
+        let mut reused = BTreeSet::new();
+        for job in jobs().filter(|job| job.spec.uses_catalog()) {
+            for (no, _) in (0..).map(TaskNo).zip(&job.spec.tasks) {
+                reused.extend(job.found(no).filter_map(|(_, found)| Some((job.id, no, found.origin()?))));
+            }
+        }
         let versions = state.catalog().versions().range((CollectionId::new(namespace, ""), 0)..);
         let versions = versions.take_while(|((id, _), _)| id.namespace == namespace);
         Self {
-            jobs: jobs.map(|job| (job.id, job.spec.clone())).collect(),
+            reused,
+            jobs: jobs().map(|job| (job.id, job.spec.clone())).collect(),
             versions: versions
                 .map(|((id, number), found)| (id.name.clone(), *number, found.clone()))
                 .collect(),
@@ -100,8 +110,10 @@ impl Sources {
             }
         }
         let mut published = Vec::new();
-        for (collection, number, version) in &self.versions {
-            let Some(origin) = &version.origin else { continue };
+        let origins = self.versions.iter().flat_map(|(collection, number, version)| {
+            version.origin.iter().chain(&version.repeats).map(move |origin| (collection, number, origin))
+        });
+        for (collection, number, origin) in origins {
             let (job, task) = (origin.job, &origin.task);
             graph.names.insert(job, origin.job_name.clone());
             let (output, name) =
@@ -126,7 +138,18 @@ impl Sources {
                 }
             }
         }
-        let readers = std::mem::take(&mut graph.readers);
+        let mut readers = std::mem::take(&mut graph.readers);
+        let has_version: BTreeSet<&str> = published.iter().map(|(output, ..)| output.as_str()).collect();
+        for (job, no, earlier) in &self.reused {
+            let Some(task) = self.jobs.get(job).and_then(|spec| spec.task(*no)) else { continue };
+            for output in task.outputs() {
+                let [own, first] = [job, earlier].map(|job| format!("{job}.{}.{}", task.name, output.name));
+                if !has_version.contains(own.as_str()) {
+                    let tasks = readers.get(&(own, None)).cloned().unwrap_or_default();
+                    readers.entry((first, None)).or_default().extend(tasks);
+                }
+            }
+        }
         for (output, index, version) in published {
             let of_all = readers.get(&(output.clone(), None));
             for task in of_all.into_iter().chain(readers.get(&(output, index))).flatten() {

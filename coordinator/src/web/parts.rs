@@ -12,7 +12,7 @@ const AXES_MAX: usize = 8;
 /// The colour of a state, as a class of the style sheet.
 pub fn tone(state: &str) -> &'static str {
     match state {
-        "succeeded" | "healthy" | "leader" | "met" => "good",
+        "succeeded" | "reused" | "healthy" | "leader" | "met" => "good",
         "running" | "starting" | "stopping" | "storing" | "joining" | "submitted" => "busy",
         "failed" | "lost" | "unreachable" | "quarantined" | "unknown" | "refused" | "breached" => "bad",
         "pending" | "ready" | "held" | "evicted" | "draining" | "drained" => "warn",

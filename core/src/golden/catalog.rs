@@ -39,7 +39,7 @@ fn version() -> Version {
         inputs: vec![input],
     };
     let (manifest, created) = (BlobId([16; 32]), stamp(1_509));
-    Version { manifest, size: 1_508, created, user: text("ada"), origin: Some(origin) }
+    Version { manifest, size: 1_508, created, user: text("ada"), origin: Some(origin), repeats: Vec::new() }
 }
 
 #[test]

@@ -7,7 +7,8 @@
 
 use super::error::nearest;
 use crate::model::definition::{
-    BACKFILL_MAX, BackfillDate, CatchUp, Definition, DefinitionFault, DefinitionId, FiringStep, Schedule,
+    BACKFILL_MAX, BackfillDate, CatchUp, Definition, DefinitionFault, DefinitionId, Firing, FiringStep,
+    Schedule,
 };
 use crate::model::run_facts::RunFacts;
 use crate::model::time::Wall;
@@ -96,6 +97,18 @@ impl Calendar {
     pub fn facts(&self, time: Wall) -> RunFacts {
         let previous_time = self.text(self.before(time).unwrap_or(time));
         RunFacts { time: self.text(time), previous_time, ..RunFacts::default() }
+    }
+
+    /// The values of `run` that a run has, or gets if it is submitted now.
+    #[must_use]
+    pub fn facts_of(&self, run: &Firing) -> RunFacts {
+        match run.inherited.clone() {
+            Some((day, previous)) if previous.is_empty() => {
+                self.facts(self.logical_time(&day).unwrap_or(run.time))
+            }
+            Some((time, previous_time)) => RunFacts { time, previous_time, ..RunFacts::default() },
+            None => self.facts(run.time),
+        }
     }
 
     /// The first and the last millisecond of a local day such as `2026-12-01`, or a time in RFC 3339 twice.
@@ -266,7 +279,7 @@ impl CronDateTime for Local {
 mod tests {
     use super::*;
     use crate::api_types::parse_rfc3339;
-    use crate::model::definition::Overlap;
+    use crate::model::definition::{Overlap, Reason};
 
     fn at(text: &str) -> Wall {
         Wall(parse_rfc3339(text).expect("a time"))
@@ -337,6 +350,14 @@ mod tests {
         let (first, last) = (at("2026-03-29T00:00:00+01:00"), at("2026-03-29T23:59:59.999+02:00"));
         assert_eq!(day("0 4 * * *"), Some(("2026-03-29".to_owned(), first, last)));
         assert_eq!([day("0 1,4 * * *"), day("0 4,23 * * *")], [None, None]);
+    }
+
+    #[test]
+    fn calendar_gives_a_run_with_a_day_the_date_of_that_day() {
+        let inherited = Some(("2026-06-02".to_owned(), String::new()));
+        let run = Firing { inherited, ..Firing::pending(Reason::Backfill, at("2026-06-01T22:00:00Z")) };
+        let facts = Calendar::new("0 3 * * *", "UTC").expect("a schedule").facts_of(&run);
+        assert_eq!([facts.time, facts.previous_time], ["2026-06-02T03:00:00Z", "2026-06-01T03:00:00Z"]);
     }
 
     #[test]

@@ -13,6 +13,8 @@ use std::collections::BTreeMap;
 pub const CATALOG_MAX: usize = 200_000;
 /// Maximum number of inputs, and of parameters, that a version records.
 pub const RECORDED_MAX: usize = 128;
+/// Number of later publications that a version records.
+pub const REPEATS_MAX: usize = 32;
 /// A version records the hash of a parameter whose value has more bytes.
 pub const PARAM_BYTES: usize = 256;
 
@@ -48,7 +50,7 @@ pub struct Retention {
     pub age_ms: Option<u64>,
 }
 
-/// A version of a collection. It never changes.
+/// A version of a collection. Only `repeats` changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version {
     pub manifest: BlobId,
@@ -59,6 +61,8 @@ pub struct Version {
     pub user: String,
     /// `None` for an upload.
     pub origin: Option<Origin>,
+    /// The last outputs whose publication added no version because of this one, without parameters.
+    pub repeats: Vec<Origin>,
 }
 
 /// What made an artifact.
@@ -77,6 +81,7 @@ pub struct Origin {
     /// Parameters of the job as text, and the values of a matrix as `matrix.NAME`.
     pub params: BTreeMap<String, String>,
     /// The inputs of the task, then those of the tasks whose outputs it read, directly or through others.
+    /// An output that repeats a version is there a second time, as that version.
     pub inputs: Vec<UsedInput>,
 }
 

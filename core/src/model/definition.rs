@@ -186,7 +186,8 @@ pub struct Firing {
     pub event: String,
     /// The logical time.
     pub time: Wall,
-    /// `run.time` and `run.previous_time` of the job that caused the run, if it has them, or of a user's job.
+    /// `run.time` and `run.previous_time` of the run's job, or until then of the job that caused the run. A
+    /// day and an empty text mean the first date of the schedule on that day, which the leader computes.
     pub inherited: Option<(String, String)>,
     /// Number of triggers in the chain that led to the run.
     pub depth: u32,

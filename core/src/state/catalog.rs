@@ -5,12 +5,16 @@ use crate::change_tracking::Table;
 use crate::job_file::nearest;
 use crate::model::artifact_fault::ArtifactFault;
 use crate::model::artifact_name::Selector;
+use crate::model::blob::BlobId;
 use crate::model::catalog::{CatalogKey, CatalogRow, Collection, CollectionId, Version};
 use crate::model::ids::JobId;
 use crate::model::job_spec::TaskCommon;
 use crate::model::row_key::Key;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// Number of the newest versions of a collection among which an output is searched.
+const VERSIONS_SEARCHED: usize = 1_000;
 
 /// The unfinished jobs that read each version.
 pub type Readers = BTreeMap<(CollectionId, u64), BTreeSet<JobId>>;
@@ -64,6 +68,19 @@ impl Catalog {
         };
         let found = number.and_then(|number| Some((number, &**self.versions.get(&(id.clone(), number))?)));
         found.ok_or_else(|| self.missing(id, selector))
+    }
+
+    /// The version that an output with this content was published as: that of the alias, or else the newest.
+    pub(super) fn published_as(
+        &self,
+        id: &CollectionId,
+        alias: Option<&str>,
+        manifest: BlobId,
+    ) -> Option<(u64, &Version)> {
+        let number = alias.and_then(|alias| self.aliases.get(&(id.clone(), alias.to_owned())).copied());
+        let named = number.and_then(|number| Some((number, &**self.versions.get(&(id.clone(), number))?)));
+        let newest = self.versions_of(id).rev().take(VERSIONS_SEARCHED);
+        named.into_iter().chain(newest).find(|(_, version)| version.manifest == manifest)
     }
 
     fn missing(&self, id: &CollectionId, selector: &Selector) -> ArtifactFault {

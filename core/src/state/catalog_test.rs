@@ -9,7 +9,7 @@ use crate::model::artifact::Artifact;
 use crate::model::artifact_name::{ArtifactName, Selector};
 use crate::model::attempt::Outcome;
 use crate::model::blob::BlobId;
-use crate::model::catalog::{CatalogChange, CollectionId, Retention};
+use crate::model::catalog::{CatalogChange, CollectionId, REPEATS_MAX, Retention};
 use crate::model::ids::{IndexRef, JobId, Token};
 use crate::model::job_spec::JobSpec;
 use crate::model::time::Tick;
@@ -204,5 +204,30 @@ fn lineage_of_a_version_has_the_readers_of_its_output() {
             let doc = Sources::of(&test.state, "default").lineage(&Root::Version(root.into()));
             assert_eq!(doc.nodes.iter().find(|node| node.id == other).map(|node| node.depth), Some(depth));
         }
+    }
+}
+
+#[test]
+fn lineage_links_an_output_to_the_version_that_it_repeats() {
+    let file = "tasks:
+  clean: {run: x, outputs: {out: {path: o, publish: raw}}}
+  fit: {run: x, inputs: {data: clean.out}, outputs: {out: {path: o, publish: model}}}";
+    let mut test = TestState::with_worker(0);
+    // More repeats of the data than it records, then other data that gives the last model again.
+    let last = REPEATS_MAX as u8 + 3;
+    for (data, model) in (1..=last).map(|model| (0, model)).chain([(1, last)]) {
+        let job = submit(&mut test, file, &[]);
+        run(&mut test, at(job, 0, 0), data);
+        run(&mut test, at(job, 1, 0), model);
+    }
+    for before in [0, 10] {
+        test.tick = before;
+        test.apply(Command::Retire { before: Tick(before) });
+        let found = |root: &str, prefix: &str| {
+            let doc = Sources::of(&test.state, "default").lineage(&Root::Version(root.into()));
+            doc.nodes.iter().filter(|node| node.id.starts_with(prefix)).count()
+        };
+        assert_eq!([found("raw@1", "model@"), found("raw@2", "model@")], [usize::from(last), 1]);
+        assert_eq!([found("model@2", "raw@1"), found(&format!("model@{last}"), "raw@")], [1, 2]);
     }
 }

@@ -254,3 +254,35 @@ fn backfill_counts_each_run_of_a_day_that_has_one_date() {
     assert_eq!(runs(Reprocess::None), [false, true, false, true]);
     assert_eq!(runs(Reprocess::Failed), [false, true, true, true]);
 }
+
+#[test]
+fn backfill_knows_a_run_by_the_date_that_its_job_had() {
+    let mut test = Test::with("a", hourly(Overlap::Allow));
+    // Midnight in Madrid is on the day before in UTC.
+    let (hour, time) = (3_600_000, "1970-01-02T00:00:00+01:00");
+    test.due(0, 23 * hour);
+    let mut spec = TestJob::new().named("a").task(&[]).bytes().decode().expect("a job");
+    RunFacts::parse(time).expect("a time").write(&mut spec);
+    let number = test.0.state.definitions().ready(&id("a")).next().expect("a run");
+    let (user, spec) = ("ann".to_owned(), SpecBytes::encode(&spec).0);
+    test.step(FiringStep::Submit { id: id("a"), number, user, spec, forecast_micro_usd: None });
+    let days = [1, 2].map(|n: i64| {
+        let (first, next) = ((n - 1) * 24 * hour, n * 24 * hour);
+        BackfillDate { time: Wall(first), day: Some((format!("1970-01-0{n}"), Wall(first), Wall(next - 1))) }
+    });
+    let plan = test.0.state.definitions().backfill_plan(&id("a"), &days, Reprocess::None);
+    assert_eq!([plan[0].0, plan[1].0], [true, false]);
+}
+
+#[test]
+fn trigger_takes_its_date_from_an_alias_that_is_one() {
+    let mut test = Test::with("a", on(&[Trigger::Artifact("raw".to_owned())]));
+    for alias in ["2026-12-21", "2026-12-21T03:00:00+01:00", "prod"] {
+        let change = CatalogChange::Put { manifest: BlobId([1; 32]), size: 1, alias: Some(alias.to_owned()) };
+        let (request, collection) = (test.0.request(), CollectionId::new("default", "raw"));
+        test.0.apply(Command::ChangeCatalog { request, collection, change: Box::new(change) });
+    }
+    let times = test.0.state.definitions().firings(&id("a")).map(|(_, run)| run.inherited.clone());
+    let times: Vec<String> = times.map(|times| times.unwrap_or_default().0).collect();
+    assert_eq!(times, ["2026-12-21", "2026-12-21T03:00:00+01:00", ""]);
+}

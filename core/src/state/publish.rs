@@ -4,9 +4,11 @@ use super::catalog::Readers;
 use super::job::Job;
 use super::store::State;
 use crate::event::Event;
-use crate::model::artifact_name::{Selector, publication};
+use crate::model::artifact_name::{ArtifactName, Selector, publication};
 use crate::model::blob::BlobId;
-use crate::model::catalog::{CollectionId, Origin, PARAM_BYTES, RECORDED_MAX, Retention, UsedInput, Version};
+use crate::model::catalog::{
+    CollectionId, Origin, PARAM_BYTES, RECORDED_MAX, REPEATS_MAX, Retention, UsedInput, Version,
+};
 use crate::model::container::CONTAINER_VARIABLE;
 use crate::model::definition::{Reason, Trigger};
 use crate::model::ids::{IndexRef, JobId, TaskNo, Token};
@@ -38,23 +40,73 @@ impl State {
         }
         let old = kept_from.and_then(|id| self.jobs.get(&id));
         let earlier = old.and_then(|old| old.common(at.task).artifacts()).unwrap_or_default().outputs;
-        let mut new = Vec::new();
+        let (mut new, mut kept) = (Vec::new(), Vec::new());
         for output in &wanted.outputs {
+            let artifact = indices.artifacts(at.index).iter().find(|artifact| artifact.name == output.output);
+            let name = output.name(at.index).and_then(|name| publication(name).ok());
+            let (Some(artifact), Some((collection, alias))) = (artifact, name) else { continue };
+            let id = CollectionId::new(&wanted.namespace, collection);
+            let mut origin = job.origin(at.task, at.index, &output.output, attempt);
+            let repeated = origin.inputs.iter().flat_map(|input| self.repeated_by(input));
+            let repeated: Vec<UsedInput> = repeated.take(RECORDED_MAX).collect();
+            origin.inputs.extend(repeated);
             if earlier
                 .iter()
                 .any(|old| old.output == output.output && old.name(at.index) == output.name(at.index))
             {
+                let found = self.catalog.published_as(&id, alias, artifact.manifest);
+                kept.extend(found.map(|(number, _)| (id.clone(), number, origin)));
                 continue;
             }
-            let artifact = indices.artifacts(at.index).iter().find(|artifact| artifact.name == output.output);
-            let name = output.name(at.index).and_then(|name| publication(name).ok());
-            let (Some(artifact), Some((collection, alias))) = (artifact, name) else { continue };
-            let origin = Some(job.origin(at.task, at.index, &output.output, attempt));
             let (manifest, size, user) = (artifact.manifest, artifact.size, job.user.clone());
-            let version = Version { manifest, size, created: stamp, user, origin };
-            new.push((CollectionId::new(&wanted.namespace, collection), alias, version));
+            let (origin, repeats) = (Some(origin), Vec::new());
+            new.push((id, alias, Version { manifest, size, created: stamp, user, origin, repeats }));
+        }
+        for (id, number, origin) in kept {
+            self.add_repeat(&id, number, Some(origin));
         }
         new.into_iter().filter_map(|(id, alias, version)| self.publish(&id, alias, version).1).collect()
+    }
+
+    /// The versions of other jobs that an input repeats, if it is an output with `publish`. The reader
+    /// records them, because a version forgets its older repeats.
+    fn repeated_by(&self, input: &UsedInput) -> Vec<UsedInput> {
+        let Ok(ArtifactName::Output { job, task, index, output }) = ArtifactName::parse(&input.reference)
+        else {
+            return Vec::new();
+        };
+        let producer = self.jobs.get(&JobId(job)).and_then(|job| Some((job, job.spec.find(&task)?)));
+        let Some((job, no)) = producer else { return Vec::new() };
+        let wanted = job.common(no).artifacts().unwrap_or_default();
+        let Some(names) = wanted.outputs.iter().find(|one| one.output == output) else { return Vec::new() };
+        let (indices, array) = (&job.task(no).indices, job.spec.tasks[no.0 as usize].array());
+        let is_read = |i: &u32| index.is_none() || array.and_then(|array| array.index(*i)) == index;
+        let version = |i: u32| {
+            let manifest = indices.artifacts(i).iter().find(|artifact| artifact.name == output)?.manifest;
+            let (name, alias) = publication(names.name(i)?).ok()?;
+            let id = CollectionId::new(&wanted.namespace, name);
+            let (number, version) = self.catalog.published_as(&id, alias, manifest)?;
+            let is_first = version.origin.as_ref().is_some_and(|first| first.job == job.id);
+            (!is_first).then(|| (format!("{name}@{number}"), manifest.to_string()))
+        };
+        let found: BTreeSet<(String, String)> =
+            (0..indices.len()).filter(is_read).take(RECORDED_MAX).filter_map(version).collect();
+        found
+            .into_iter()
+            .map(|(reference, digest)| UsedInput { reference, digest, ..input.clone() })
+            .collect()
+    }
+
+    /// Records that an output equals a version. An upload has no origin, and is not recorded.
+    fn add_repeat(&mut self, id: &CollectionId, number: u64, origin: Option<Origin>) {
+        let Some(mut origin) = origin else { return };
+        let Some(version) = self.catalog.versions.get_mut(&(id.clone(), number)) else { return };
+        origin.params.clear();
+        let repeats = &mut Arc::make_mut(version).repeats;
+        if repeats.len() >= REPEATS_MAX {
+            repeats.remove(0);
+        }
+        repeats.push(origin);
     }
 
     /// Adds a version, unless it would only repeat the one that its name means already. Returns the number,
@@ -66,7 +118,10 @@ impl State {
         version: Version,
     ) -> (u64, Option<Event>) {
         let (number, event) = match self.equal_version(id, alias, version.manifest) {
-            Some(number) => (number, None),
+            Some(number) => {
+                self.add_repeat(id, number, version.origin);
+                (number, None)
+            }
             None => {
                 let collection = self.catalog.collections.entry(id.clone()).or_default();
                 collection.last += 1;
@@ -75,6 +130,7 @@ impl State {
                     namespace: id.namespace.clone(),
                     collection: id.name.clone(),
                     version: number,
+                    alias: alias.map(str::to_owned),
                     job: version.origin.as_ref().map(|origin| origin.job),
                 };
                 self.catalog.versions.insert((id.clone(), number), Arc::new(version));

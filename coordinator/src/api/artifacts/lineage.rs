@@ -94,6 +94,11 @@ fn describe(state: &State, namespace: &str, nodes: &mut [LineageNodeDoc]) {
             (0..).zip(&job.spec.tasks).map(|(no, task)| (&*task.name, TaskNo(no))).collect()
         });
         let no = node.id.split_once('.').and_then(|(_, task)| by_name.get(task).copied());
-        node.state = no.map(|no| job.task_state(no).to_owned());
+        node.state = no.map(|no| {
+            let reused = job.found(no).filter(|(_, found)| found.origin().is_some()).count();
+            let is_reused = reused > 0 && reused == job.task(no).indices.len() as usize;
+            let state = if is_reused { "reused" } else { job.task_state(no) };
+            state.to_owned()
+        });
     }
 }

@@ -170,10 +170,10 @@ async fn submit(service: &Service, id: &DefinitionId, ready: Ready) -> Result<()
         return Err(ApiError::BadRequest(fault));
     }
     let schedule = head.automation.schedule.as_ref();
-    let times = match run.inherited {
-        Some((time, previous_time)) => RunFacts { time, previous_time, ..RunFacts::default() },
-        None if schedule.is_some() => Calendar::of(schedule)?.facts(run.time),
-        None => RunFacts::at(run.time.0),
+    let times = if schedule.is_some() || run.inherited.is_some() {
+        Calendar::of(schedule)?.facts_of(&run)
+    } else {
+        RunFacts::at(run.time.0)
     };
     let (trigger, definition) = (run.reason.as_str().to_owned(), format!("{}@{}", id.name, head.version));
     let from = format!("{trigger} of {definition}");

@@ -135,7 +135,7 @@ pub(super) fn run_doc(calendar: &Calendar, run: &Firing) -> DefinitionRunDoc {
         FiringState::Refused(reason) => ("refused", Some(reason.clone())),
     };
     DefinitionRunDoc {
-        time: run.inherited.as_ref().map_or_else(|| calendar.text(run.time), |(time, _)| time.clone()),
+        time: if run.inherited.is_some() { calendar.facts_of(run).time } else { calendar.text(run.time) },
         trigger: run.reason.as_str().to_owned(),
         event: Some(run.event.clone()).filter(|event| !event.is_empty()),
         state: state.to_owned(),

@@ -87,6 +87,7 @@ fn node(lineage: &LineageDoc, node: &LineageNodeDoc) -> Node {
                 AttemptId::parse(&node.id).map(|id| task_address(id.job, id.task, id.index.parse().ok()));
             let remark =
                 node.job_name.as_ref().map_or_else(|| "task".to_owned(), |name| format!("task of {name}"));
+            let remark = if state == Some("reused") { format!("reused, {remark}") } else { remark };
             (address, tone(state.unwrap_or_default()), remark)
         }
         "object" => (None, "calm", "external object".to_owned()),

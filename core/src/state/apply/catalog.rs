@@ -30,7 +30,8 @@ impl Apply<'_> {
                 alias.as_deref().map_or(Ok(()), check_alias)?;
                 self.check_catalog_space()?;
                 let (manifest, size, user) = (*manifest, *size, user.to_owned());
-                let version = Version { manifest, size, created: self.stamp, user, origin: None };
+                let version =
+                    Version { manifest, size, created: self.stamp, user, origin: None, repeats: Vec::new() };
                 let (number, event) = self.state.publish(id, alias.as_deref(), version);
                 let is_new = event.is_some();
                 self.events.extend(event);

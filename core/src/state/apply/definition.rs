@@ -156,10 +156,11 @@ impl Apply<'_> {
         id: &DefinitionId,
         times: &[BackfillDate],
         reprocess: Reprocess,
-    ) -> Result<Vec<Wall>, DefinitionFault> {
+    ) -> Result<Vec<BackfillDate>, DefinitionFault> {
         let all = &self.state.definitions;
         let plan = times.iter().zip(all.backfill_plan(id, times, reprocess));
-        let dates: Vec<Wall> = plan.filter(|(_, (runs, _))| *runs).map(|(date, _)| date.time).collect();
+        let dates: Vec<BackfillDate> =
+            plan.filter(|(_, (runs, _))| *runs).map(|(date, _)| date.clone()).collect();
         let (own, total) = all.open_counts(id);
         if !dates.is_empty() && (own + dates.len() > OPEN_MAX || total + dates.len() > ALL_OPEN_MAX) {
             let message = format!(
@@ -173,11 +174,21 @@ impl Apply<'_> {
         Ok(dates)
     }
 
-    fn start_backfill(&mut self, id: &DefinitionId, dates: &[Wall], owner: &Owner, max_running: u32) -> u64 {
+    fn start_backfill(
+        &mut self,
+        id: &DefinitionId,
+        dates: &[BackfillDate],
+        owner: &Owner,
+        max_running: u32,
+    ) -> u64 {
         if let Some(head) = self.state.definitions.heads.get_mut(id) {
             head.backfill = Some((owner.clone(), max_running.max(1)));
         }
-        dates.iter().for_each(|time| self.add_firing(id, Firing::pending(Reason::Backfill, *time)));
+        for date in dates {
+            // The run keeps its day if the schedule changes while it waits.
+            let inherited = date.day.as_ref().map(|(day, ..)| (day.clone(), String::new()));
+            self.add_firing(id, Firing { inherited, ..Firing::pending(Reason::Backfill, date.time) });
+        }
         dates.len() as u64
     }
 

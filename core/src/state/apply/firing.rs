@@ -91,12 +91,22 @@ impl Apply<'_> {
         let reply = self.submit(&request, spec, 0, forecast)?;
         if let Reply::Submitted { job, .. } = reply {
             self.set_firing(id, number, FiringState::Running(job));
+            self.record_time(id, number, job);
         }
         for job in replaced {
             // A job that ends by itself at this moment needs no cancel.
             let _ = self.cancel(&Target { job, task: None, index: None });
         }
         Ok(reply)
+    }
+
+    /// Stores the logical time that the job has got, so that a later schedule does not date the run again.
+    fn record_time(&mut self, id: &DefinitionId, number: u64, job: JobId) {
+        let Some(facts) = self.state.job(job).and_then(|job| RunFacts::of(&job.spec)) else { return };
+        let Some(run) = self.state.definitions.firing(id, number).cloned() else { return };
+        let time = parse_rfc3339(&facts.time).map_or(run.time, Wall);
+        let inherited = Some((facts.time, facts.previous_time));
+        self.store_firing(id, number, Firing { time, inherited, ..run });
     }
 
     /// The reply has the number of definitions that wait for the webhook.
@@ -124,11 +134,11 @@ impl Apply<'_> {
             match &self.events[at] {
                 &Event::JobSubmitted { job } => self.record_manual_run(job),
                 &Event::JobFinished { job } => self.job_has_ended(job),
-                Event::ArtifactPublished { namespace, collection, version, job } => {
+                Event::ArtifactPublished { namespace, collection, version, alias, job } => {
                     let is_named = |it: &Trigger| matches!(it, Trigger::Artifact(name) if name == collection);
                     let (listeners, job) = (self.listeners(namespace, is_named), *job);
-                    let event = format!("{collection}@{version}");
-                    self.trigger(&listeners, Reason::Artifact, &event, job);
+                    let (event, alias) = (format!("{collection}@{version}"), alias.clone());
+                    self.trigger(&listeners, Reason::Artifact, &event, job, alias.as_deref());
                 }
                 _ => {}
             }
@@ -178,7 +188,7 @@ impl Apply<'_> {
         if let Some((id, number)) = self.state.definitions.run_of(job).cloned() {
             self.set_firing(&id, number, state);
         }
-        self.trigger(&listeners, Reason::Job, &job.to_string(), Some(job));
+        self.trigger(&listeners, Reason::Job, &job.to_string(), Some(job), None);
     }
 
     fn listeners(&self, namespace: &str, matches: impl Fn(&Trigger) -> bool) -> Vec<DefinitionId> {
@@ -188,8 +198,16 @@ impl Apply<'_> {
             .collect()
     }
 
-    /// Adds a run to each definition. It has the logical time of the job that caused the event.
-    fn trigger(&mut self, listeners: &[DefinitionId], reason: Reason, event: &str, source: Option<JobId>) {
+    /// Adds a run to each definition. It has the date that the alias of a version names, or else the logical
+    /// time of the job that caused the event.
+    fn trigger(
+        &mut self,
+        listeners: &[DefinitionId],
+        reason: Reason,
+        event: &str,
+        source: Option<JobId>,
+        alias: Option<&str>,
+    ) {
         if listeners.is_empty() {
             return;
         }
@@ -197,7 +215,16 @@ impl Apply<'_> {
         let time =
             facts.as_ref().and_then(|facts| parse_rfc3339(&facts.time).ok()).map_or(self.stamp.wall, Wall);
         let depth = facts.as_ref().map_or(0, |facts| facts.depth).saturating_add(1);
-        let inherited = facts.map(|facts| (facts.time, facts.previous_time));
+        let is_of_source =
+            |alias: &str| facts.as_ref().is_some_and(|facts| facts.date() == alias || facts.time == alias);
+        let named = alias.filter(|alias| !is_of_source(alias)).and_then(|alias| {
+            let parsed = RunFacts::parse(alias)?;
+            Some((
+                alias.to_owned(),
+                if parsed.date() == alias { String::new() } else { parsed.previous_time },
+            ))
+        });
+        let inherited = named.or_else(|| facts.map(|facts| (facts.time, facts.previous_time)));
         let run = Firing { event: event.to_owned(), inherited, depth, ..Firing::pending(reason, time) };
         listeners.iter().for_each(|id| self.add_firing(id, run.clone()));
     }

@@ -16,14 +16,12 @@ use crate::model::open_lineage::{
 use crate::model::run_facts::RunFacts;
 use crate::model::task_artifacts::PinnedInput;
 use crate::state::{Job, State};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Maximum length of a parameter's value, and of an error, in characters.
 const VALUE_MAX: usize = 256;
 const ERROR_MAX: usize = 1_000;
-/// Number of the newest versions of a collection among which an output is searched.
-const VERSIONS_SEARCHED: usize = 1_000;
 
 type RunKey = (JobId, Option<TaskNo>);
 
@@ -177,15 +175,13 @@ fn datasets(state: &State, job: &Job, no: TaskNo, output: &str) -> Vec<Dataset> 
     };
     let wanted = common.artifacts().unwrap_or_default();
     let names = wanted.outputs.iter().filter(|one| one.output == output).flat_map(|one| &one.names);
-    let collections: BTreeSet<&str> = names.filter_map(|name| Some(publication(name).ok()?.0)).collect();
+    let collections: BTreeMap<&str, Option<&str>> = names.filter_map(|name| publication(name).ok()).collect();
     if collections.is_empty() {
         return vec![plain];
     }
-    let published = |name: &str| {
+    let published = |(name, alias): (&str, Option<&str>)| {
         let id = CollectionId::new(&wanted.namespace, name);
-        let mut newest = state.catalog.versions_of(&id).rev().take(VERSIONS_SEARCHED);
-        let found =
-            artifact.and_then(|artifact| newest.find(|(_, version)| version.manifest == artifact.manifest));
+        let found = artifact.and_then(|artifact| state.catalog.published_as(&id, alias, artifact.manifest));
         Dataset {
             name: name.to_owned(),
             version: found.map(|(number, _)| number.to_string()),
