@@ -350,8 +350,12 @@ fn read(source: &str) -> Result<Vec<u8>, Failure> {
     } else {
         let path = Path::new(source);
         let meta = std::fs::metadata(path).map_err(|error| match error.kind() {
-            std::io::ErrorKind::NotFound => Failure::new("NO_FILE", format!("there is no file {source}"))
-                .hint("give the path of a job file, or - for stdin"),
+            std::io::ErrorKind::NotFound => {
+                let hint = "give the path of a job file, or - for stdin";
+                let stored = format!("; `muster submit @{source}` runs a stored job");
+                let stored = if source.contains(['.', '/', '@']) { "" } else { stored.as_str() };
+                Failure::new("NO_FILE", format!("there is no file {source}")).hint(format!("{hint}{stored}"))
+            }
             _ => Failure::io("read", path, &error),
         })?;
         if meta.is_dir() {

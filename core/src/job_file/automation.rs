@@ -182,6 +182,36 @@ impl JobFile {
     }
 }
 
+/// Checks that a stored file can run without an event.
+///
+/// # Errors
+/// An input is only `run.event`.
+pub fn check_without_event(json: &str) -> Result<(), DefinitionFault> {
+    let parsed =
+        json.contains("run.event").then(|| super::parse(json.as_bytes(), super::Format::Json, "job"));
+    let Some(Ok(file)) = parsed else { return Ok(()) };
+    let is_event = |source: &str| source.split_whitespace().collect::<String>() == "{{run.event}}";
+    for (name, task) in &file.tasks.0 {
+        let Some((input, _)) = task.inputs.iter().find(|(_, source)| is_event(source)) else { continue };
+        let collection = file.automation().triggers.into_iter().find_map(|trigger| match trigger {
+            Trigger::Artifact(collection) => Some(collection),
+            _ => None,
+        });
+        let collection = collection.unwrap_or_else(|| "COLLECTION".to_owned());
+        return Err(DefinitionFault::invalid(
+            format!(
+                "input \"{input}\" of task \"{name}\" is run.event, which is empty in runs by hand, \
+                 backfills and scheduled runs"
+            ),
+            format!(
+                "name a version for these runs, as in \"{{{{ run.event or '{collection}@latest' }}}}\" or \
+                 \"{{{{ run.event or '{collection}@' ~ run.date }}}}\""
+            ),
+        ));
+    }
+    Ok(())
+}
+
 /// Checks a file that is stored as a definition, and returns its warnings. Parameters may lack a value if
 /// only users submit it. Templates, arrays and conditions are then checked at each submission.
 ///
@@ -220,6 +250,18 @@ mod tests {
         );
         let file = parse(text.as_bytes(), Format::Yaml, "x.yaml").expect("a job file");
         check_definition(&file).map(|_| file.automation()).map_err(|errors| errors.first().to_string())
+    }
+
+    #[test]
+    fn input_from_the_event_needs_a_version_for_other_runs() {
+        let check = |source: &str| {
+            let text =
+                format!("on: [{{artifact: raw}}]\ntasks: {{a: {{run: x, inputs: {{d: \"{source}\"}}}}}}");
+            check_without_event(&parse(text.as_bytes(), Format::Yaml, "x.yaml").expect("a file").to_json())
+        };
+        let hint = check("{{ run.event }}").expect_err("no version").hint().expect("a hint");
+        assert!(hint.contains("{{ run.event or 'raw@latest' }}"), "{hint}");
+        assert_eq!(check("{{ run.event or 'raw@latest' }}"), Ok(()));
     }
 
     #[test]

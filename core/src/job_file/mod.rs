@@ -87,7 +87,7 @@ mod when_trial;
 mod written_values;
 
 pub use array_file::{ArrayFile, AxisFile, MatrixFile};
-pub use automation::{BackfillFile, ScheduleFile, TriggerFile, check_definition};
+pub use automation::{BackfillFile, ScheduleFile, TriggerFile, check_definition, check_without_event};
 pub use budget::BudgetFile;
 pub use bytes::{SpecBytes, SpecBytesError};
 pub use calendar::Calendar;

@@ -286,3 +286,18 @@ fn trigger_takes_its_date_from_an_alias_that_is_one() {
     let times: Vec<String> = times.map(|times| times.unwrap_or_default().0).collect();
     assert_eq!(times, ["2026-12-21", "2026-12-21T03:00:00+01:00", ""]);
 }
+
+#[test]
+fn trigger_with_an_unknown_source_gets_a_warning() {
+    let publishes = vec!["reviews".to_owned()];
+    let mut test = Test::with("ingest", Automation { publishes, ..Automation::default() });
+    let [wrong, right] = ["reveiws", "reviews"].map(|name| Trigger::Artifact(name.to_owned()));
+    test.put("a", "{}", on(&[after("ingset", None), after("ingest", None), wrong, right]));
+    assert_eq!(
+        test.0.state.unknown_sources(&id("a")),
+        [
+            r#"on: namespace "default" has no job "ingset" yet; did you mean "ingest"?"#,
+            r#"on: namespace "default" has no collection "reveiws" yet; did you mean "reviews"?"#,
+        ]
+    );
+}

@@ -2,10 +2,11 @@
 
 use super::store::State;
 use crate::change_tracking::Table;
+use crate::job_file::nearest;
 use crate::model::blob::BlobId;
 use crate::model::definition::{
     BackfillDate, Definition, DefinitionId, DefinitionKey, DefinitionRow, DefinitionVersion, Firing,
-    FiringState, Overlap, Reason, Reprocess,
+    FiringState, Overlap, Reason, Reprocess, Trigger,
 };
 use crate::model::ids::JobId;
 use crate::model::row_key::Key;
@@ -37,6 +38,35 @@ impl State {
     #[must_use]
     pub fn definitions(&self) -> &Definitions {
         &self.definitions
+    }
+
+    /// A warning for each trigger of a definition whose job or collection its namespace does not know.
+    #[must_use]
+    pub fn unknown_sources(&self, id: &DefinitionId) -> Vec<String> {
+        let head = self.definitions.heads.get(id).filter(|head| !head.automation.triggers.is_empty());
+        let Some(head) = head else { return Vec::new() };
+        let stored = || self.definitions.of_namespace(&id.namespace);
+        let live = self.jobs().map(|job| (&job.spec.name, &job.spec.queue));
+        let jobs = live.chain(self.archived().values().map(|job| (&job.name, &job.queue)));
+        let jobs = jobs.filter(|(_, queue)| self.access().namespace_of(queue) == id.namespace);
+        let mut jobs: BTreeSet<&str> = jobs.map(|(name, _)| name.as_str()).collect();
+        jobs.extend(stored().map(|(other, _)| other.name.as_str()));
+        let collections = self.catalog().collections().keys().filter(|it| it.namespace == id.namespace);
+        let mut collections: BTreeSet<&str> = collections.map(|it| it.name.as_str()).collect();
+        collections.extend(stored().flat_map(|(_, other)| &other.automation.publishes).map(String::as_str));
+        let warning = |trigger: &Trigger| {
+            let (kind, name, known) = match trigger {
+                Trigger::Artifact(name) => ("collection", name, &collections),
+                Trigger::Job { name, .. } => ("job", name, &jobs),
+                Trigger::Webhook(_) => return None,
+            };
+            (!known.contains(name.as_str())).then(|| {
+                let near = nearest(name, known.iter().copied().take(1_000));
+                let hint = near.map(|near| format!("; did you mean \"{near}\"?")).unwrap_or_default();
+                format!("on: namespace {:?} has no {kind} {name:?} yet{hint}", id.namespace)
+            })
+        };
+        head.automation.triggers.iter().filter_map(warning).collect()
     }
 }
 

@@ -6,7 +6,8 @@ use crate::args::Global;
 use crate::client::{Client, request_id, user};
 use crate::failure::{DONE, Done};
 use crate::output::{self, OutputArgs, table::Table};
-use muster_core::api_types::BackfillDoc;
+use muster_core::api_types::{BackfillDoc, parse_rfc3339};
+use muster_core::model::run_facts::RunFacts;
 use muster_proto::api::BackfillRequest;
 
 /// Runs past dates of a job definition: those of its schedule, or else each day.
@@ -93,6 +94,9 @@ impl Args {
                 "{name}: runs {runs} of {all} dates; `muster schedule show {name}` shows the progress"
             ),
         });
+        if request.to.as_deref().is_some_and(|to| is_future(to, output::time::now_ms())) {
+            output::talk("dates after now are left out: a backfill runs only the past");
+        }
         if runs < all {
             output::talk(
                 "the other dates wait, run or have run; --reprocess chooses the ended ones that run again",
@@ -100,6 +104,11 @@ impl Args {
         }
         Ok(DONE)
     }
+}
+
+/// Whether a day or a time begins after `now`, which is in ms since 1970.
+fn is_future(to: &str, now: i64) -> bool {
+    RunFacts::parse(to).and_then(|facts| parse_rfc3339(&facts.time).ok()).is_some_and(|time| time > now)
 }
 
 fn table(doc: &BackfillDoc) -> String {
@@ -113,4 +122,14 @@ fn table(doc: &BackfillDoc) -> String {
         ]);
     }
     table.render()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backfill_notices_an_end_in_the_future() {
+        assert_eq!(["1970-01-01", "1970-01-02"].map(|to| is_future(to, 1_000)), [false, true]);
+    }
 }

@@ -39,7 +39,7 @@ pub(super) fn definitions(all: &DefinitionsDoc) -> String {
 }
 
 pub(super) fn schedules(all: &DefinitionsDoc) -> String {
-    let mut table = Table::new(&["NAME", "NAMESPACE", "RUNS ON", "NEXT", ">WAITING", "LAST"]);
+    let mut table = Table::new(&["NAME", "=NAMESPACE", "~RUNS ON", "*NEXT", "?WAITING", "*LAST"]);
     let is_automatic = |doc: &&DefinitionDoc| doc.schedule.is_some() || !doc.triggers.is_empty();
     for doc in all.definitions.iter().filter(is_automatic) {
         let next = if doc.paused { "paused".to_owned() } else { doc.next.clone().unwrap_or_default() };

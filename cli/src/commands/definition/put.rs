@@ -2,7 +2,7 @@
 
 use super::Named;
 use crate::args::Global;
-use crate::client::change::{keeps_times, unconfirmed_job};
+use crate::client::change::unconfirmed_job;
 use crate::client::{Client, request_id, ship, user};
 use crate::failure::{DONE, Done, Failure};
 use crate::job_input::InputArgs;
@@ -56,8 +56,8 @@ pub async fn put(
     }
     let mut workdir = Vec::new();
     if let Some(dir) = &job.workdir {
-        let files =
-            ship::Workdir { dir, ignore: &job.ignore, gitignore: job.gitignore, times: keeps_times(id) };
+        // Without modification times, a new clone of the same files is the same version.
+        let files = ship::Workdir { dir, ignore: &job.ignore, gitignore: job.gitignore, times: false };
         workdir.extend(ship::workdir(client, &files).await?.0);
     }
     let request = PutDefinitionRequest {

@@ -78,10 +78,12 @@ pub(super) fn runs(details: &DefinitionDetailsDoc) -> String {
     let unlisted = doc.waiting.saturating_sub(waiting.len() as u64);
     // The whole table has the newest run first.
     for run in waiting.rev().chain(details.runs.iter().take(RUNS_SHOWN)) {
-        let trigger = run
-            .event
-            .as_ref()
-            .map_or_else(|| run.trigger.clone(), |event| format!("{} {event}", run.trigger));
+        let first = details.runs.iter().rfind(|other| run.job.is_some() && other.job == run.job);
+        let trigger = match &run.event {
+            Some(event) => format!("{} {event}", run.trigger),
+            None if first.is_some_and(|first| !std::ptr::eq(first, run)) => "rerun".to_owned(),
+            None => run.trigger.clone(),
+        };
         table.row([
             run.time.clone(),
             trigger,
@@ -109,6 +111,13 @@ pub(super) fn runs(details: &DefinitionDetailsDoc) -> String {
 mod tests {
     use super::*;
     use muster_core::api_types::{DefinitionDoc, DefinitionRunDoc};
+
+    #[test]
+    fn schedule_show_names_the_second_run_of_a_job_a_rerun() {
+        let run = DefinitionRunDoc { trigger: "manual".into(), job: Some(7), ..DefinitionRunDoc::default() };
+        let text = runs(&DefinitionDetailsDoc { runs: vec![run; 2], ..DefinitionDetailsDoc::default() });
+        assert!(text.split_once("rerun").is_some_and(|(_, older)| older.contains("manual")), "{text}");
+    }
 
     #[test]
     fn schedule_show_lists_the_next_waiting_runs() {

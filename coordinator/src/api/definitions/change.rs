@@ -134,6 +134,7 @@ impl Service {
         let version = self.propose_change(request, &id, change).await?;
         let mut definition = self.doc_after_change(&id).await?;
         definition.warnings.append(&mut warnings);
+        definition.warnings.extend(self.forward.read(|state| state.unknown_sources(&id)));
         Ok(DefinitionChangedDoc { definition, changed: before != Some(version) })
     }
 
@@ -183,6 +184,7 @@ impl Service {
             let definition = (format!("{}@{}", found.id.name, found.number), namespace.clone());
             Ok::<_, ApiError>((definition, found.head.automation.schedule.clone(), found.version.clone()))
         })?;
+        job_file::check_without_event(&version.file)?;
         let calendar = Calendar::of(schedule.as_ref())?;
         let facts = match (&manual.date, &schedule) {
             (Some(date), Some(_)) => calendar.facts(calendar.logical_time(date)?),
@@ -254,7 +256,8 @@ impl Service {
         }
         let (to, reverse) = (asked.to, asked.reverse);
         let dates = tokio::task::spawn_blocking(move || {
-            // Each run would be refused if a parameter has no value.
+            // Each run would be refused if an input or a parameter has no value.
+            job_file::check_without_event(&file)?;
             let file = job_file::parse(file.as_bytes(), Format::Json, "job").map_err(ApiError::Spec)?;
             job_file::check(&file, None).map_err(ApiError::Spec)?;
             let calendar = Calendar::of(schedule.as_ref())?;

@@ -11,7 +11,7 @@ use crate::security::access::{UNKNOWN, rule_of};
 use crate::util::clock::wall_ms;
 use futures::StreamExt;
 use muster_core::command::{Command, Request};
-use muster_core::job_file::Calendar;
+use muster_core::job_file::{Calendar, check_without_event};
 use muster_core::model::access::{self, Grant};
 use muster_core::model::definition::{
     Definition, DefinitionFault, DefinitionId, DefinitionVersion, Firing, FiringStep, Reason,
@@ -168,6 +168,9 @@ async fn submit(service: &Service, id: &DefinitionId, ready: Ready) -> Result<()
     let owner = of_backfill.map_or(&head.owner, |(owner, _)| owner);
     if let Some(fault) = service.forward.read(|state| owner_fault(state, owner, &id.namespace)) {
         return Err(ApiError::BadRequest(fault));
+    }
+    if run.event.is_empty() {
+        check_without_event(&version.file)?;
     }
     let schedule = head.automation.schedule.as_ref();
     let times = if schedule.is_some() || run.inherited.is_some() {
