@@ -95,6 +95,7 @@ pub enum Change<'a> {
     Hold,
     Release,
     Requeue,
+    Rerun,
     Signal(&'a str),
 }
 
@@ -187,6 +188,7 @@ impl Cluster {
                 Change::Hold => api.hold(request).await,
                 Change::Release => api.release(request).await,
                 Change::Requeue => api.requeue(request).await,
+                Change::Rerun => api.rerun(request).await,
                 Change::Signal(name) => {
                     let Mutation { request_id, target, user } = request;
                     api.signal(SignalJobRequest { request_id, target, user, signal: name.to_owned() }).await
@@ -211,7 +213,7 @@ fn change_own(id: Id, change: Change<'_>) -> Result<(), Failure> {
         Change::Cancel => ("cancel", ""),
         Change::Hold => ("hold", ""),
         Change::Release => ("release", ""),
-        Change::Requeue => ("requeue", ""),
+        Change::Requeue | Change::Rerun => ("requeue", ""),
         Change::Signal(name) => ("signal", name),
     };
     ask_worker(verb, id.index, value).map(drop)

@@ -43,8 +43,13 @@ pub async fn run(words: &[String]) -> Done {
         for change in changes {
             match cluster.change(id, *change).await {
                 Err(failure) if *change == Change::Requeue && failure.code == "WRONG_STATE" => {
-                    return Err(failure
-                        .hint(format!("`muster rerun {} --failed` runs what has failed again", id.job)));
+                    // The job has ended.
+                    match cluster.change(id, Change::Rerun).await {
+                        Err(again) if again.code == "WRONG_STATE" => {
+                            return Err(failure.hint("submit the script again"));
+                        }
+                        rerun => rerun?,
+                    }
                 }
                 changed => changed?,
             }

@@ -239,9 +239,17 @@ impl Reader<'_> {
             let needed = tasks.zip(of_node).map_or(1, |(tasks, each)| tasks.div_ceil(each));
             (needed, needed)
         });
-        let hosts = hosts.map_or(1, |hosts| u32::try_from(hosts.len()).unwrap_or(u32::MAX));
+        let hosts = hosts.map(|hosts| u32::try_from(hosts.len()).unwrap_or(u32::MAX));
         // Slurm also uses no more nodes than tasks.
-        let workers = min.max(hosts).min(tasks.unwrap_or(u32::MAX));
+        let workers = min.max(hosts.unwrap_or(1)).min(tasks.unwrap_or(u32::MAX));
+        if let Some(hosts) = hosts.filter(|hosts| *hosts < workers) {
+            let error = |_: &str| {
+                let message =
+                    format!("the job needs {workers} nodes, but runs only on the {hosts} of this list");
+                Err::<(), _>(fault(message).hint("name all nodes of the job, or remove --nodelist"))
+            };
+            self.value("nodelist", error);
+        }
         let each = match (tasks, of_node) {
             (Some(tasks), _) => tasks.div_ceil(workers),
             (None, of_node) => of_node.unwrap_or(1),

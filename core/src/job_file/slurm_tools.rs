@@ -11,7 +11,7 @@ pub const PROGRAMS: [&str; 12] = [
 ];
 
 /// Options that `sbatch` has too, but that concern the step.
-const OF_STEP: [&str; 5] = ["output", "error", "input", "open-mode", "distribution"];
+const OF_STEP: [&str; 6] = ["output", "error", "input", "open-mode", "distribution", "gpu-bind"];
 
 /// The names in a list such as `gpu[01-04],login`.
 ///

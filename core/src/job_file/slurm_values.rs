@@ -191,14 +191,21 @@ pub(super) fn hosts_up_to(text: &str, max: usize) -> Result<Vec<String>, SpecErr
         c == ',' && depth == 0
     });
     let mut names = Vec::new();
-    for part in parts {
+    // A name with several pairs of brackets comes back for each of them.
+    let mut parts: Vec<String> = parts.map(str::to_owned).collect();
+    parts.reverse();
+    while let Some(part) = parts.pop().filter(|_| names.len() <= max) {
         let Some((before, rest)) = part.split_once('[') else {
-            names.push(part.to_owned());
+            names.push(part);
             continue;
         };
         let (ranges, after) = rest.split_once(']').ok_or_else(refused)?;
+        if after.matches('[').count() > 4 {
+            return Err(refused());
+        }
+        let mut found = Vec::new();
         for range in ranges.split(',') {
-            if names.len() > max {
+            if found.len() > max {
                 break;
             }
             let (first, last) = range.split_once('-').unwrap_or((range, range));
@@ -210,9 +217,10 @@ pub(super) fn hosts_up_to(text: &str, max: usize) -> Result<Vec<String>, SpecErr
             // The first number has the zeros of all.
             let width = first.len();
             for number in (from..=to).take(max + 1) {
-                names.push(format!("{before}{number:0width$}{after}"));
+                found.push(format!("{before}{number:0width$}{after}"));
             }
         }
+        parts.extend(found.into_iter().rev());
     }
     // The names become text in an expression.
     if names.is_empty() || !names.iter().all(|name| is_name(name)) {
@@ -231,10 +239,31 @@ pub(super) fn indices(text: &str) -> Result<String, SpecError> {
         Some(rest) => rest.replacen(']', "", 1),
         None => text.to_owned(),
     };
-    match array::resolve(&ArrayFile::Range(plain.clone()), &BTreeMap::new(), "") {
-        Ok(_) => Ok(plain),
+    let checked = |text: String| match array::resolve(&ArrayFile::Range(text.clone()), &BTreeMap::new(), "") {
+        Ok(_) => Ok(text),
         Err(error) => Err(SpecError { field: None, ..error }),
-    }
+    };
+    checked(plain.clone()).or_else(|error| merged(&plain).and_then(|text| checked(text).ok()).ok_or(error))
+}
+
+/// Ranges without steps that may overlap, as in `1-3,2`, with each index once.
+fn merged(text: &str) -> Option<String> {
+    let (list, limit) = text.split_at(text.find('%').unwrap_or(text.len()));
+    let range = |part: &str| {
+        let (first, last) = part.split_once('-').unwrap_or((part, part));
+        Some((first.parse::<u32>().ok()?, last.parse::<u32>().ok()?)).filter(|(first, last)| first <= last)
+    };
+    let mut ranges: Vec<(u32, u32)> = list.split(',').map(range).collect::<Option<_>>()?;
+    ranges.sort_unstable();
+    ranges.dedup_by(|next, kept| {
+        let overlaps = next.0 <= kept.1;
+        if overlaps {
+            kept.1 = kept.1.max(next.1);
+        }
+        overlaps
+    });
+    let ranges: Vec<String> = ranges.iter().map(|(first, last)| format!("{first}-{last}")).collect();
+    Some(ranges.join(",") + limit)
 }
 
 /// A signal, how many seconds before the end it is sent, and whether the script gets it: `[B:]USR1[@90]`.
@@ -342,6 +371,7 @@ mod tests {
         for (text, names) in [
             ("gpu-1", vec!["gpu-1"]),
             ("a,b", vec!["a", "b"]),
+            ("a[1-2]-b[1-2],c", vec!["a1-b1", "a1-b2", "a2-b1", "a2-b2", "c"]),
             ("node[08-10,2].hpc,x", vec!["node08.hpc", "node09.hpc", "node10.hpc", "node2.hpc", "x"]),
         ] {
             assert_eq!(hosts(text), Ok(names.into_iter().map(str::to_owned).collect()), "{text}");
@@ -354,7 +384,7 @@ mod tests {
             "n[2-1]",
             "./hosts",
             "a'b",
-            "n[1-2][3-4]",
+            "n[1-20][1-20]",
             "n[0-100]",
             "n[0-4000000000]",
         ] {
@@ -371,6 +401,7 @@ mod tests {
         {
             assert_eq!(indices(text).as_deref(), Ok(plain), "{text}");
         }
+        assert_eq!(indices("1-3,2,3-5%2").as_deref(), Ok("1-5%2"));
         assert!(indices("[5-1]").is_err() && indices("x").is_err());
         for (text, expected) in [
             ("USR1", (10, 60, false)),

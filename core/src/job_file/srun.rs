@@ -64,6 +64,10 @@ pub(super) static SRUN: Program = Program {
     runs_command: true,
 };
 
+/// Options that would change how the processes run, and have no effect.
+const WITHOUT_EFFECT: &str = "accel-bind bcast constraint cores-per-socket cpu-freq cpus-per-gpu distribution gpu-freq \
+    immediate mem-bind ntasks-per-core ntasks-per-socket propagate signal sockets-per-node tres-bind";
+
 /// Maximum number of names in a list of workers.
 const HOSTS_MAX: usize = 100_000;
 
@@ -85,6 +89,32 @@ pub enum CpuBind {
     Cores,
     /// For each process on a worker, positions among the CPUs of the job there.
     Lists(Vec<Vec<u32>>),
+}
+
+/// The GPUs that each process sees, among those of the step on its worker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GpuBind {
+    All,
+    /// So many processes share one.
+    Single(u32),
+    /// Each process has so many.
+    PerTask(u32),
+    /// Their positions for each process on a worker.
+    Lists(Vec<Vec<u32>>),
+}
+
+impl GpuBind {
+    /// The positions for the process with this local rank, if the step has `count` GPUs on its worker.
+    #[must_use]
+    pub fn positions(&self, local: u32, count: u32) -> Vec<u32> {
+        let all: Vec<u32> = match self {
+            Self::All => (0..count).collect(),
+            Self::Single(tasks) => vec![local / (*tasks).max(1)],
+            Self::PerTask(each) => (0..count.min(*each)).map(|at| local * count.min(*each) + at).collect(),
+            Self::Lists(lists) => lists.iter().cycle().nth(local as usize).cloned().unwrap_or_default(),
+        };
+        all.into_iter().filter_map(|at| at.checked_rem(count)).collect()
+    }
 }
 
 /// What a call of `srun` requests.
@@ -109,6 +139,8 @@ pub struct StepOptions {
     /// Seconds that the other processes may run after the end of the first.
     pub wait_s: Option<u32>,
     pub cpu_bind: CpuBind,
+    pub gpu_bind: Option<GpuBind>,
+    pub tasks_per_gpu: Option<u32>,
     /// Whether the first process gets the terminal of the caller.
     pub has_terminal: bool,
     /// Whether output is written before its line is complete.
@@ -132,6 +164,11 @@ pub struct StepOptions {
     pub directory: Option<String>,
     /// Variables to set.
     pub env: Vec<(String, String)>,
+    /// The only variables of the user that the processes get. `None` for all.
+    pub exported: Option<Vec<String>>,
+    /// The options without an effect, about which `srun` warns.
+    pub ignored: Vec<String>,
+    pub is_quiet: bool,
     /// The program and its arguments.
     pub command: Vec<String>,
 }
@@ -175,6 +212,13 @@ impl StepOptions {
             "wait" => self.wait_s = Some(from_zero(value)?).filter(|seconds| *seconds > 0),
             "mpi" => self.mpi = Some(mpi(value)?),
             "cpu-bind" => self.cpu_bind = cpu_bind(value)?,
+            "gpu-bind" => {
+                self.gpu_bind = gpu_bind(value)?;
+                self.ignored.extend(self.gpu_bind.is_none().then(|| format!("--gpu-bind={value}")));
+            }
+            "ntasks-per-gpu" => self.tasks_per_gpu = Some(values::count(value)?),
+            "distribution" if matches!(value.split([':', ',']).next(), Some("block" | "*")) => {}
+            "quiet" => self.is_quiet = true,
             "pty" => self.has_terminal = true,
             "unbuffered" => self.is_unbuffered = true,
             "kill-on-bad-exit" => self.stops_all = Some(value != "0"),
@@ -186,9 +230,13 @@ impl StepOptions {
             "open-mode" => self.appends = value.starts_with('a'),
             "chdir" => self.directory = text(),
             "export" => {
-                // The processes keep all other variables.
+                let has_all = value.split(',').any(|part| part.eq_ignore_ascii_case("all"));
+                self.exported = (!has_all).then(|| value.split(',').map(str::to_owned).collect());
                 let pairs = value.split(',').filter_map(|part| part.split_once('='));
                 self.env.extend(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            }
+            _ if WITHOUT_EFFECT.split(' ').any(|known| known == name) => {
+                self.ignored.push(format!("--{name}"))
             }
             _ => {}
         }
@@ -214,31 +262,54 @@ fn cpu_bind(text: &str) -> Result<CpuBind, SpecError> {
         fault(format!("invalid binding \"{text}\""))
             .hint("write none, cores, map_cpu:0,2 or mask_cpu:0x3,0xc")
     };
-    let is_about_output = |word: &&str| matches!(*word, "v" | "verbose" | "q" | "quiet");
-    let rest = text.split(',').filter(|word| !is_about_output(word)).collect::<Vec<_>>().join(",");
+    let rest = without_verbosity(text);
     let (kind, list) = rest.split_once(':').unwrap_or((rest.as_str(), ""));
+    match kind {
+        // A job has CPUs, and no sockets.
+        "" | "no" | "none" | "socket" | "sockets" | "ldom" | "ldoms" | "boards" => Ok(CpuBind::None),
+        "core" | "cores" | "thread" | "threads" | "rank" => Ok(CpuBind::Cores),
+        "map_cpu" | "mask_cpu" => lists(kind, list).map(CpuBind::Lists).ok_or_else(refused),
+        _ => Err(refused()),
+    }
+}
+
+/// `None` for a binding by the distance to the CPUs, which Muster does not have.
+fn gpu_bind(text: &str) -> Result<Option<GpuBind>, SpecError> {
+    let refused = || {
+        fault(format!("invalid binding \"{text}\"")).hint("write none, single:1, per_task:2 or map_gpu:0,1")
+    };
+    let rest = without_verbosity(text);
+    let (kind, list) = rest.split_once(':').unwrap_or((rest.as_str(), ""));
+    Ok(Some(match kind {
+        "" | "closest" => return Ok(None),
+        "none" => GpuBind::All,
+        "single" => GpuBind::Single(values::count(list)?),
+        "per_task" => GpuBind::PerTask(values::count(list)?),
+        "map_gpu" | "mask_gpu" => GpuBind::Lists(lists(kind, list).ok_or_else(refused)?),
+        _ => return Err(refused()),
+    }))
+}
+
+fn without_verbosity(binding: &str) -> String {
+    let is_about_output = |word: &&str| matches!(*word, "v" | "verbose" | "q" | "quiet");
+    binding.split(',').filter(|word| !is_about_output(word)).collect::<Vec<_>>().join(",")
+}
+
+/// The positions of each process in a map such as `0,2*3`, or in masks such as `0x3,0xc`.
+fn lists(kind: &str, list: &str) -> Option<Vec<Vec<u32>>> {
     let read = |item: &str| -> Option<Vec<Vec<u32>>> {
         let (item, times) = item.split_once('*').unwrap_or((item, "1"));
-        let cpus = if kind == "map_cpu" {
+        let positions = if kind.starts_with("map") {
             vec![item.parse().ok()?]
         } else {
             let digits = item.trim_start_matches("0x").chars().rev().map(|digit| digit.to_digit(16));
             let digits: Vec<u32> = digits.collect::<Option<_>>()?;
             let bits = digits.into_iter().flat_map(|digit| (0..4).map(move |bit| (digit >> bit) & 1 == 1));
-            (0..).zip(bits).filter(|(_, is_set)| *is_set).map(|(cpu, _)| cpu).collect()
+            (0..).zip(bits).filter(|(_, is_set)| *is_set).map(|(at, _)| at).collect()
         };
-        Some(vec![cpus; times.parse::<u8>().ok()?.into()])
+        Some(vec![positions; times.parse::<u8>().ok()?.into()])
     };
-    match kind {
-        // A job has CPUs, and no sockets.
-        "" | "no" | "none" | "socket" | "sockets" | "ldom" | "ldoms" | "boards" => Ok(CpuBind::None),
-        "core" | "cores" | "thread" | "threads" | "rank" => Ok(CpuBind::Cores),
-        "map_cpu" | "mask_cpu" => {
-            let lists: Option<Vec<_>> = list.split(',').map(read).collect();
-            lists.map(|lists| CpuBind::Lists(lists.concat())).ok_or_else(refused)
-        }
-        _ => Err(refused()),
-    }
+    Some(list.split(',').map(read).collect::<Option<Vec<_>>>()?.concat())
 }
 
 /// The names in a list such as `node[01-04],gpu-1`.
@@ -315,6 +386,26 @@ mod tests {
         assert_eq!(cpu_bind("v,cores").ok(), Some(CpuBind::Cores));
         assert_eq!(cpu_bind("map_cpu:3,0*2").ok(), Some(CpuBind::Lists(vec![vec![3], vec![0], vec![0]])));
         assert_eq!(cpu_bind("mask_cpu:0x3,30").ok(), Some(CpuBind::Lists(vec![vec![0, 1], vec![4, 5]])));
+    }
+
+    #[test]
+    fn srun_binding_lists_the_gpus_of_each_process() {
+        for (text, expected) in [
+            ("none", "[[0, 1, 2, 3], [0, 1, 2, 3], [0, 1, 2, 3]]"),
+            ("verbose,single:2", "[[0], [0], [1]]"),
+            ("per_task:2", "[[0, 1], [2, 3], [0, 1]]"),
+            ("map_gpu:3,1", "[[3], [1], [3]]"),
+        ] {
+            let bind = gpu_bind(text).expect(text).expect(text);
+            assert_eq!(format!("{:?}", [0, 1, 2].map(|local| bind.positions(local, 4))), expected);
+            assert!(bind.positions(0, 0).is_empty());
+        }
+    }
+
+    #[test]
+    fn srun_names_its_options_without_an_effect() {
+        let found = read("-m block:block --gpu-bind=closest -m cyclic --mem=1G a").expect("a step");
+        assert_eq!(found.ignored, ["--gpu-bind=closest", "--distribution"]);
     }
 
     #[test]

@@ -16,8 +16,8 @@ pub const GPUS_PER_TASK: &str = "SLURM_GPUS_PER_TASK";
 /// The time limit of a batch job in seconds.
 pub const LIMIT_VARIABLE: &str = "MUSTER_BATCH_SECONDS";
 
-/// Slurm gives each index of an array an ID of its own. Here it is this number, plus the job and then the index in
-/// seven digits.
+/// Slurm gives each index of an array an ID of its own. Here it is this number, plus the job and then seven digits:
+/// the index plus the [`shift`] of the job.
 const FIRST_OF_INDICES: u64 = 1_000_000_000_000;
 const INDICES: u64 = 10_000_000;
 
@@ -189,18 +189,26 @@ fn on_each(number: u64, workers: usize) -> String {
     if workers > 1 { format!("{number}(x{workers})") } else { number.to_string() }
 }
 
+/// Scripts take a port from the last four digits of the ID, so the same index of other jobs has other ones.
+fn shift(job: u64) -> u64 {
+    job % INDICES * 3_819 % INDICES
+}
+
 /// The ID that Slurm's commands use for a job, or for an index of its array.
 #[must_use]
 pub fn id_of(job: JobId, index: Option<u32>) -> u64 {
-    let own = |index: u64| job.0.checked_mul(INDICES)?.checked_add(FIRST_OF_INDICES + index);
+    let own = |index: u64| {
+        job.0.checked_mul(INDICES)?.checked_add(FIRST_OF_INDICES + (index + shift(job.0)) % INDICES)
+    };
     index.map(u64::from).filter(|index| *index < INDICES).and_then(own).unwrap_or(job.0)
 }
 
 /// The job and the index with such an ID.
 #[must_use]
 pub fn job_of(id: u64) -> (u64, Option<u32>) {
-    id.checked_sub(FIRST_OF_INDICES)
-        .map_or((id, None), |rest| (rest / INDICES, u32::try_from(rest % INDICES).ok()))
+    let Some(rest) = id.checked_sub(FIRST_OF_INDICES) else { return (id, None) };
+    let job = rest / INDICES;
+    (job, u32::try_from((rest % INDICES + INDICES - shift(job)) % INDICES).ok())
 }
 
 /// The key that sorts hosts as Slurm does: `gpu9` comes before `gpu10`.
@@ -337,6 +345,8 @@ mod tests {
         assert_eq!(compress(&["w9", "w10", "w2"]), "w[9-10,2]");
         assert!(["a20", "w9", "w10"].map(host_order).is_sorted());
         assert_eq!([job_of(id_of(JobId(7), Some(0))), job_of(7)], [(7, Some(0)), (7, None)]);
+        assert_eq!(job_of(id_of(JobId(7), Some(9_999_999))), (7, Some(9_999_999)));
+        assert_ne!(id_of(JobId(97), Some(1)) % 10_000, id_of(JobId(98), Some(1)) % 10_000);
         let variable = |name: &str| Some(if name == "SLURM_JOB_NAME" { "sim" } else { "12" }.to_owned());
         for (pattern, name) in
             [("%x-%4a.%%%t.%s", "sim-0012.%0.batch"), ("%5x%q%", "sim%q%"), ("a\\%j", "a%j")]

@@ -64,8 +64,28 @@ class Commands(WithSlurm):
             trap 'scontrol requeue $SLURM_JOB_ID; exit 15' TERM; sleep 300 & wait"""
         self.assertLessEqual({"run 0", "run 1"}, set(self.batch("-t0:03 --open-mode=append", script)))
 
+    def test_failed_job_is_requeued(self) -> None:
+        job = self.out("sbatch --parsable --wrap 'test -e again'")
+        self.becomes(f"sacct -nPX -j {job} -o state", "FAILED")
+        self.call(f"touch again; scontrol requeue {job}")
+        self.becomes(f"sacct -nPX -j {job} -o state", "COMPLETED")
+        self.assertIn("submit the script again", self.call(f"scontrol requeue {job}", codes=[1]).stderr)
+
     def test_step_has_the_exported_functions(self) -> None:
         self.assertEqual(self.batch("-N2", "f() { echo hi; }; export -f f; srun bash -c f"), ["hi", "hi"])
+
+    def test_step_gets_only_the_variables_of_export(self) -> None:
+        show = "sh -c 'echo $SLURM_PROCID$A$B$C'"
+        script = f"export A=a B=b; for list in NONE A,C=c ALL; do srun --export=$list {show}; done"
+        self.assertEqual(self.batch("", script), ["0", "0ab", "0ac"])
+
+    def test_processes_are_bound_to_gpus(self) -> None:
+        show = "sh -c 'echo $0 $SLURM_PROCID $CUDA_VISIBLE_DEVICES'"
+        script = f"srun -n2 --gpu-bind=map_gpu:1,0 {show} map; srun --ntasks-per-gpu=1 {show} each"
+        self.assertEqual(self.batch("--gres=gpu:2", script), ["each 0 0", "each 1 1", "map 0 1", "map 1 0"])
+
+    def test_list_with_too_few_nodes_is_rejected(self) -> None:
+        self.assertIn("name all nodes", self.call("sbatch -N2 -w a --wrap true", codes=[1]).stderr)
 
     def test_srun_outside_of_a_job_has_input_output_and_exit_code(self) -> None:
         ran = self.call("srun -N2 -l sh -c 'echo $SLURM_PROCID; echo warning >&2; exit 4'", codes=[4])

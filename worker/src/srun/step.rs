@@ -13,8 +13,8 @@ use super::{Env, STEP_VARIABLE, number, own_env, say, thread};
 use crate::guest::protocol::Open;
 use crate::guest::terminal;
 use muster_core::job_file::SpecError;
-use muster_core::job_file::srun::StepOptions;
-use muster_core::model::slurm::GPUS_PER_TASK;
+use muster_core::job_file::srun::{GpuBind, StepOptions};
+use muster_core::model::slurm::{GPUS_PER_TASK, TASKS_VARIABLE};
 use nix::sys::signal::Signal;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -89,9 +89,16 @@ fn start(dir: &Path, words: &[String], env: &Env) -> Result<u8, Stop> {
         let hint = "submit a script with `muster submit --compat slurm`, which runs it once";
         return Err(format!("each worker of this task would start the whole step\nhint: {hint}").into());
     }
+    share_gpus(&mut options, env);
     let nodes = Nodes::of(dir, env);
     let layout = Layout::of(&options, &nodes, env)?;
     let how = mpi::start(&options, layout.tasks(), env)?;
+    if matches!(how, Start::Launcher(_)) && options.gpu_bind.take().is_some_and(|bind| bind != GpuBind::All) {
+        options.ignored.push("with mpirun, the binding to GPUs".to_owned());
+    }
+    for option in options.ignored.iter().filter(|_| !options.is_quiet) {
+        say(&format!("warning: {option} has no effect in Muster"));
+    }
     let cpus = options.cpus_per_task.or_else(|| number(env, "SLURM_CPUS_PER_TASK")).unwrap_or(1);
     let gpus_per_task = options.gpus_per_task.or_else(|| number(env, GPUS_PER_TASK));
     let of_job = |name| number(env, name).unwrap_or(0);
@@ -134,6 +141,22 @@ fn start(dir: &Path, words: &[String], env: &Env) -> Result<u8, Stop> {
     let step =
         Step { options: &options, layout: &layout, seats: &seats, gpus_per_task: None, selects_gpus, ..step };
     launch(&step, false, &tell, &events)
+}
+
+/// Applies `--ntasks-per-gpu` of the step or of its job. It binds the processes, and counts them if nothing else does.
+fn share_gpus(options: &mut StepOptions, env: &Env) {
+    let inherits = options.gpus_per_task.is_none() && !env.contains_key(STEP_VARIABLE);
+    let of_job = number(env, "SLURM_NTASKS_PER_GPU").filter(|_| inherits);
+    let Some(each) = options.tasks_per_gpu.or(of_job) else { return };
+    options.gpu_bind.get_or_insert(GpuBind::Single(each));
+    if options.tasks.or(options.tasks_per_node).or(number(env, TASKS_VARIABLE)).is_some() {
+        return;
+    }
+    let tasks = |gpus: Option<u32>| gpus.filter(|gpus| *gpus > 0).map(|gpus| gpus.saturating_mul(each));
+    options.tasks = tasks(options.all_gpus);
+    if options.tasks.is_none() {
+        options.tasks_per_node = tasks(options.gpus.or(number(env, "MUSTER_GPU_COUNT")));
+    }
 }
 
 /// The signal in an event, if it ends a step that has not started.

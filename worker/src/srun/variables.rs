@@ -24,6 +24,9 @@ const OF_WORKER: [&str; 10] = [
     "SLURM_TOPOLOGY_ADDR",
 ];
 
+/// How the variables begin that a process gets in spite of `--export`, besides those of its worker and `PATH`.
+const OF_JOB: [&str; 3] = ["SLURM_", "OMPI_MCA_", "PRTE_MCA_"];
+
 /// A step that has its seats.
 #[derive(Debug)]
 pub(super) struct Step<'a> {
@@ -66,13 +69,18 @@ impl Step<'_> {
         let here = |text: &String| moved(text, self.env, place);
         let mut env: Env = self.env.iter().map(|(name, value)| (name.clone(), here(value))).collect();
         let is_of_worker = |name: &str| name.starts_with("MUSTER_") || OF_WORKER.contains(&name);
+        if let Some(exported) = &self.options.exported {
+            let is_of_job = |name: &str| name == "PATH" || OF_JOB.iter().any(|start| name.starts_with(start));
+            env.retain(|name, _| exported.contains(name) || is_of_job(name) || is_of_worker(name));
+        }
         env.extend(place.env.iter().filter(|(name, _)| is_of_worker(name)).cloned());
         let listed =
             env.get(GPUS).filter(|_| number(&env, "MUSTER_GPU_COUNT").is_some_and(|count| count > 0));
         let listed: Vec<&str> =
             listed.map(|listed| listed.split(',').map(str::trim).collect()).unwrap_or_default();
         let gpus = self.seats[at].gpus.iter().filter_map(|at| listed.get(*at as usize));
-        let gpus: Vec<String> = gpus.map(|gpu| (*gpu).to_owned()).collect();
+        let gpus: Vec<&str> = if self.selects_gpus { gpus.copied().collect() } else { listed.clone() };
+        let gpus: Vec<String> = gpus.into_iter().map(str::to_owned).collect();
         let process = |local| Process {
             argv: self.options.command.iter().map(here).collect(),
             env: self.of_process(at, local, &gpus),
@@ -128,11 +136,15 @@ impl Step<'_> {
         all.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
-    /// `gpus`: those of the seat.
+    /// `gpus`: those that the step sees on this worker.
     fn of_process(&self, at: usize, local: u32, gpus: &[String]) -> Variables {
         let rank = self.first(at) + local;
         let mut all = vec![("SLURM_PROCID", rank.to_string()), ("SLURM_LOCALID", local.to_string())];
-        if self.selects_gpus {
+        if let Some(bind) = self.options.gpu_bind.as_ref().filter(|_| !gpus.is_empty()) {
+            let positions = bind.positions(local, u32::try_from(gpus.len()).unwrap_or(u32::MAX));
+            let own: Vec<&str> = positions.into_iter().map(|at| gpus[at as usize].as_str()).collect();
+            all.extend([(GPUS, own.join(",")), ("SLURM_STEP_GPUS", gpus.join(","))]);
+        } else if self.selects_gpus {
             let own = match self.gpus_per_task {
                 Some(each) => gpus.chunks(each.max(1) as usize).nth(local as usize).unwrap_or_default(),
                 None => gpus,
