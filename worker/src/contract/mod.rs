@@ -3,9 +3,11 @@
 //! have the user, the sandbox, the container and the limits of the task.
 //!
 //! Code map: this file has the two files between the agent and that process · `process` the process ·
-//! `rules` the rules for rows · `text` CSV and JSON · `parquet` and `arrow` · `output` the files of an output.
+//! `rules` the rules for rows · `text` CSV and JSON · `marks` numbers such as `1.000` · `parquet` and `arrow` ·
+//! `output` the files of an output.
 
 mod arrow;
+mod marks;
 mod output;
 #[cfg(test)]
 mod output_test;

@@ -235,3 +235,52 @@ fn contract_notices_a_file_that_changes_during_the_checks() {
         assert_eq!(found.starts_with(&format!("d/{name}: the file changed")), is_change, "{found}");
     }
 }
+
+#[test]
+fn contract_never_takes_a_thousands_separator_for_a_decimal_mark() {
+    let by_columns = json!({"columns": {"v": {"max": 100}}});
+    let by_schema = json!({"schema": {"properties": {"v": {"maximum": 100}}}});
+    for (text, expected) in [
+        ("id;v\n1;1.000\n2;12\n", "row 1 (line 2), column \"v\": 1.000 can mean 1000 or 1, and"),
+        ("id\tv\n1\t1,234\n2\t12\n", "row 1 (line 2), column \"v\": 1,234 can mean 1234 or 1.234, and"),
+        ("id;v\n1;1,234\n", "can mean"),
+        ("id\tv\n1\t1.000\n", "can mean"),
+        ("v\n1.000\n", "can mean"),
+        ("id;v\n1.5;1.000\nx;1\n", "can mean"),
+        ("sep=;\nid;v\n1;1.000\n2,5;1\n", "above the maximum 100"),
+        ("id\tv\n1\t1.234\n2\t0,5\n", "above the maximum 100"),
+        ("id;v\n1;1,234\n2;0,5\n", ""),
+        ("id;v\n1;1.234\n0.5;1\n", ""),
+        ("id;v\n1;-1.234\n", ""),
+        ("id;v\n1;1.0000\n", ""),
+        ("id,v\n1,1.234\n2,1.000\n", ""),
+        ("id\tv\n1\t1.234\n", ""),
+        ("id\tv\n1\t0.125\n", ""),
+    ] {
+        for contract in [&by_columns, &by_schema] {
+            let found = of(contract, "d.csv", text);
+            assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{text:?}: {found}");
+        }
+    }
+}
+
+#[test]
+fn contract_takes_an_inner_empty_line_of_a_single_column_for_a_missing_value() {
+    let (needed, nullable) = (
+        json!({"columns": {"v": {"type": "integer"}}}),
+        json!({"columns": {"v": {"nullable": true}}, "rows": {"min": 3, "max": 3}}),
+    );
+    for text in ["v\n1\n\n3\n", "v\n1\n\n3", "v\r\n1\r\n\r\n3\r\n\r\n"] {
+        assert_eq!(of(&needed, "d.csv", text), "d.csv, row 2 (line 3), column \"v\": the value is missing");
+        assert_eq!(of(&nullable, "d.csv", text), "", "{text:?}");
+    }
+    assert_eq!(of(&needed, "d.csv", "\nv\n1\n3\n\n\n"), "");
+}
+
+#[test]
+fn contract_reads_the_headers_of_spreadsheets() {
+    let price = json!({"columns": {"Preis € Ÿ": {"min": 0}}});
+    assert_eq!(violation(&price, &[("d.csv", b"id;Preis \x80 \x9f\n1;2\n")]), "");
+    assert_eq!(of(&json!({"columns": {"v": {"min": 0}}}), "d.csv", "id;v;a,b,c,d\n1;2;3\n"), "");
+    assert_eq!(of(&json!({"rows": {"min": 1}}), "d.csv", "id;v;Price, net, EUR, 2026\n1;2;3\n"), "");
+}

@@ -1,9 +1,10 @@
 //! Reads CSV, JSON and JSON Lines, also with gzip. Only one row is in memory, except for a JSON document that is
 //! no list of rows.
 
+use super::marks::{Marks, Reading, ambiguous, grouped};
 use super::rules::{Rules, shown, value_fault};
-use muster_core::contract::ColumnType;
-use muster_core::contract::schema::Schema;
+use muster_core::contract::schema::{Mismatch, Schema};
+use muster_core::contract::{ColumnType, Contract};
 use serde::Deserializer as _;
 use serde::de::{self, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
@@ -17,6 +18,12 @@ use std::path::Path;
 const MISSING: [&str; 8] = ["", "na", "n/a", "#n/a", "nan", "null", "none", "\\n"];
 const DELIMITERS: [u8; 4] = *b",;\t|";
 const UNCLOSED: &str = "a quote is not closed before the end of the file";
+/// The bytes 0x80 to 0x9f of Windows-1252. All others are as in Latin-1.
+const WINDOWS: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
+
+pub(super) fn is_missing(cell: &str) -> bool {
+    MISSING.iter().any(|missing| cell.trim().eq_ignore_ascii_case(missing))
+}
 
 /// Opens a text file behind its byte-order mark.
 fn open(path: &Path, rules: &Rules<'_>) -> Result<Box<dyn BufRead>, String> {
@@ -109,21 +116,32 @@ impl<'de> Visitor<'de> for List<'_, '_> {
     }
 }
 
-/// The text of a field. What is not UTF-8 is taken as Latin-1, as older spreadsheets write it.
+/// The text of a field. What is not UTF-8 is taken as Windows-1252, as older spreadsheets write it.
 fn text_of(bytes: &[u8]) -> Cow<'_, str> {
+    let decoded = |byte: &u8| match byte {
+        0x80..=0x9f => WINDOWS.chars().nth(usize::from(byte - 0x80)).unwrap_or_default(),
+        _ => char::from(*byte),
+    };
     match std::str::from_utf8(bytes) {
         Ok(text) => Cow::Borrowed(text),
-        Err(_) => Cow::Owned(bytes.iter().copied().map(char::from).collect()),
+        Err(_) => Cow::Owned(bytes.iter().map(decoded).collect()),
     }
 }
 
-/// The delimiter that is most frequent in the header, outside of quotes.
-fn delimiter_of(header: &[u8]) -> u8 {
+/// The delimiter with which the header has the most columns of the contract, and then the one that is most
+/// frequent outside of quotes. A comma before a blank does not count.
+fn delimiter_of(header: &[u8], contract: &Contract) -> u8 {
     let first = header.split(|byte| *byte == b'\r').next().unwrap_or_default();
     let plain = || first.split(|byte| *byte == b'"').step_by(2).flatten();
     let count = |delimiter: &u8| plain().filter(|byte| *byte == delimiter).count();
+    let rank = |delimiter: &u8| {
+        let is_wanted = |name: &&[u8]| contract.columns.contains_key(text_of(name).trim().trim_matches('"'));
+        let in_names =
+            plain().zip(plain().skip(1)).filter(|(a, b)| *delimiter == b',' && [**a, **b] == *b", ");
+        (first.split(|byte| byte == delimiter).filter(is_wanted).count(), count(delimiter) - in_names.count())
+    };
     // Of equally frequent ones, a comma is most likely a part of a name.
-    DELIMITERS.into_iter().max_by_key(count).filter(|best| count(best) > 0).unwrap_or(b',')
+    DELIMITERS.into_iter().filter(|one| count(one) > 0).max_by_key(rank).unwrap_or(b',')
 }
 
 pub(super) fn csv(path: &Path, rules: &mut Rules<'_>) -> Result<(), String> {
@@ -146,11 +164,18 @@ pub(super) fn csv(path: &Path, rules: &mut Rules<'_>) -> Result<(), String> {
         }
         skipped += 1;
     }
-    let delimiter = named.unwrap_or_else(|| delimiter_of(&header));
+    let delimiter = named.unwrap_or_else(|| delimiter_of(&header, rules.contract));
     let mut builder = csv::ReaderBuilder::new();
     builder.delimiter(delimiter).flexible(true);
     let inner = Cursor::new(header).chain(reader);
-    let lines = Lines { inner, after_return: false, delimiter, place: Place::Start, ends_in_quote: false };
+    let lines = Lines {
+        inner,
+        after_return: false,
+        delimiter,
+        place: Place::Start,
+        ends_line: false,
+        ends_in_quote: false,
+    };
     let mut reader = builder.from_reader(lines);
     let names = reader.byte_headers().map_err(|error| unreadable(rules, &error))?;
     let names: Vec<String> = names.iter().map(|name| text_of(name).trim().to_owned()).collect();
@@ -158,7 +183,7 @@ pub(super) fn csv(path: &Path, rules: &mut Rules<'_>) -> Result<(), String> {
         return Err(rules.of_file(format!("in the header, {UNCLOSED}")));
     }
     rules.names(&names.iter().map(String::as_str).collect::<Vec<_>>())?;
-    let mut table = Table { names, allows_comma: delimiter != b',', decimal: None };
+    let mut table = Table { path, skipped, delimiter, names, decimal: None, marks: None };
     let (mut record, mut empty) = (csv::ByteRecord::new(), None);
     while reader.read_byte_record(&mut record).map_err(|error| unreadable(rules, &error))? {
         // The position at the beginning of a record lies before the empty lines above it.
@@ -174,6 +199,10 @@ pub(super) fn csv(path: &Path, rules: &mut Rules<'_>) -> Result<(), String> {
                 empty = Some(empty.map_or((line, 1), |(first, count): (u64, u64)| (first, count + 1)));
             }
             continue;
+        }
+        // With one column, an empty line is a row without a value.
+        if table.names.len() == 1 {
+            empty = Some((skipped + begin, line - skipped - begin));
         }
         let (first, count) = empty.take().unwrap_or_default();
         for line in first..first + count {
@@ -197,13 +226,15 @@ enum Place {
     Quoted,
 }
 
-/// Converts CR LF and CR to LF, so that the lines of every system are counted alike. It also follows the
-/// quotes, because the parser takes the end of the file for a closing one.
+/// Converts CR LF and CR to LF, so that the lines of every system are counted alike, and ends the last line. It
+/// also follows the quotes, because the parser takes the end of the file for a closing one.
 struct Lines<R> {
     inner: R,
     after_return: bool,
     delimiter: u8,
     place: Place,
+    /// Whether the last byte was the end of a line.
+    ends_line: bool,
     /// Set when the parser reaches the end, and thus with the last record.
     ends_in_quote: bool,
 }
@@ -226,6 +257,12 @@ impl<R: Read> Read for Lines<R> {
                 }
             }
             self.ends_in_quote = count == 0 && self.place == Place::Quoted;
+            if count == 0 && !self.ends_line && !self.ends_in_quote && !buffer.is_empty() {
+                (buffer[0], kept) = (b'\n', 1);
+            }
+            if kept > 0 {
+                self.ends_line = buffer[kept - 1] == b'\n';
+            }
             if kept > 0 || count == 0 {
                 return Ok(kept);
             }
@@ -234,15 +271,44 @@ impl<R: Read> Read for Lines<R> {
 }
 
 /// A CSV file whose header was read.
-struct Table {
+struct Table<'a> {
+    path: &'a Path,
+    /// The number of lines before the header.
+    skipped: u64,
+    delimiter: u8,
     names: Vec<String>,
-    /// Whether numbers can have a decimal comma.
-    allows_comma: bool,
+    /// Read from the whole file when the first number needs it.
+    marks: Option<Marks>,
     /// The decimal separator of the numbers so far.
     decimal: Option<char>,
 }
 
-impl Table {
+impl Table<'_> {
+    /// Whether numbers can have a decimal comma.
+    fn allows_comma(&self) -> bool {
+        self.delimiter != b','
+    }
+
+    /// What the field at this position means if it is a number.
+    fn reading(&mut self, position: usize, cell: &str, rules: &Rules<'_>) -> Result<Reading, String> {
+        // Between commas, a point is a decimal mark. A single column shows no delimiter.
+        let is_open = self.allows_comma() || (self.names.len() == 1 && !cell.contains(','));
+        let Some(whole) = is_open.then(|| grouped(cell)).flatten() else { return Ok(Reading::Plain) };
+        let marks = match self.marks.take() {
+            Some(marks) => marks,
+            None => {
+                let mut file = open(self.path, rules)?;
+                for _ in 0..self.skipped {
+                    file.read_until(b'\n', &mut Vec::new())
+                        .map_err(|error| rules.of_file(format!("cannot be read: {error}")))?;
+                }
+                let kinds = self.names.iter().map(|name| rules.contract.columns.get(name)?.kind);
+                Marks::of(file, self.delimiter, kinds.map(|kind| kind.is_some_and(|kind| !kind.is_number())))
+            }
+        };
+        Ok(self.marks.insert(marks).reading(position, cell, whole))
+    }
+
     fn row(&mut self, cells: &[Cow<'_, str>], line: u64, rules: &mut Rules<'_>) -> Result<(), String> {
         (rules.rows, rules.line) = (rules.rows + 1, Some(line));
         let count = self.names.len();
@@ -256,7 +322,7 @@ impl Table {
                 _ if cell.is_empty() => Value::Null,
                 Some(ColumnType::String | ColumnType::Binary) => Value::from(&**cell),
                 None if is_listed => Value::from(&**cell),
-                _ if MISSING.iter().any(|missing| cell.trim().eq_ignore_ascii_case(missing)) => Value::Null,
+                _ if is_missing(cell) => Value::Null,
                 Some(ColumnType::Date | ColumnType::Timestamp) => Value::from(cell.trim()),
                 Some(ColumnType::List | ColumnType::Object) => {
                     cell.parse().unwrap_or_else(|_| (&**cell).into())
@@ -268,19 +334,66 @@ impl Table {
             let text = || if is_number { cell.trim().to_owned() } else { shown(&(&**cell).into()) };
             let compares =
                 is_number && (column.kind.is_some() || column.min.is_some() || column.max.is_some());
-            let fault = compares.then(|| self.other_separator(cell)).flatten();
-            if let Some(fault) = fault.or_else(|| value_fault(&value, column.kind, column, text)) {
+            let plain = value_fault(&value, column.kind, column, text);
+            let as_whole = |whole: i32| {
+                value_fault(&Value::from(whole), column.kind, column, || format!("{} ({whole})", cell.trim()))
+            };
+            let reading = if is_number { self.reading(position, cell, rules)? } else { Reading::Plain };
+            let fault = match reading {
+                Reading::Thousands(whole) => as_whole(whole),
+                Reading::Either(whole) if as_whole(whole).is_some() != plain.is_some() => {
+                    Some(ambiguous(cell, whole))
+                }
+                Reading::Plain | Reading::Either(_) => plain,
+            };
+            if let Some(fault) = compares.then(|| self.other_separator(cell)).flatten().or(fault) {
                 return Err(rules.of_row(Some(&self.names[position]), fault));
             }
         }
         rules.schema.map_or(Ok(()), |schema| self.matches(cells, schema, rules))
     }
 
-    /// Checks a row with a schema. CSV has no types, so a field is what it looks like, or a string if the
-    /// schema wants one. An empty field is null if the schema allows that, and otherwise absent.
+    /// Checks a row with a schema, under each reading of its numbers.
     fn matches(&mut self, cells: &[Cow<'_, str>], schema: &Schema, rules: &Rules<'_>) -> Result<(), String> {
-        let field = |(name, cell): (&String, &Cow<'_, str>)| (name.clone(), self.inferred(cell));
-        let mut row = Value::Object(self.names.iter().zip(cells).map(field).collect::<Map<_, _>>());
+        let mut readings = Vec::new();
+        for (position, cell) in cells.iter().enumerate().take(self.names.len()) {
+            readings.push(self.reading(position, cell, rules)?);
+        }
+        let found = self.typed(cells, readings.iter().map(|reading| reading.certain()), schema);
+        let is_open = |at: &usize| matches!(readings[*at], Reading::Either(_));
+        if let Some(first) = (0..readings.len()).find(is_open) {
+            let other = self.typed(cells, readings.iter().map(|reading| reading.possible()), schema);
+            if let (Ok(_), Err(mismatch)) | (Err(mismatch), Ok(_)) = (&found, &other) {
+                let named = self.names.iter().rposition(|name| mismatch.path.first() == Some(name));
+                let at = named.filter(is_open).unwrap_or(first);
+                let fault = ambiguous(&cells[at], readings[at].possible().unwrap_or_default());
+                return Err(rules.of_row(Some(&self.names[at]), fault));
+            }
+        }
+        let row = found.map_err(|mismatch| rules.of_mismatch(&mismatch))?;
+        for (position, cell) in cells.iter().enumerate().take(self.names.len()) {
+            let is_number = self.allows_comma() && row[self.names[position].as_str()].is_number();
+            if let Some(fault) = is_number.then(|| self.other_separator(cell)).flatten() {
+                return Err(rules.of_row(Some(&self.names[position]), fault));
+            }
+        }
+        Ok(())
+    }
+
+    /// The row with which the schema holds. CSV has no types, so a field is its number in `wholes`, what it looks
+    /// like, or a string if the schema wants one. An empty field is null if the schema allows that, and otherwise
+    /// absent.
+    fn typed(
+        &self,
+        cells: &[Cow<'_, str>],
+        wholes: impl Iterator<Item = Option<i32>>,
+        schema: &Schema,
+    ) -> Result<Value, Box<Mismatch>> {
+        let values = cells
+            .iter()
+            .zip(wholes)
+            .map(|(cell, whole)| whole.map_or_else(|| self.inferred(cell), Value::from));
+        let mut row = Value::Object(self.names.iter().cloned().zip(values).collect::<Map<_, _>>());
         loop {
             let mismatches = schema.of_row(&row);
             let mut is_changed = false;
@@ -295,18 +408,11 @@ impl Table {
                 is_changed = true;
             }
             match mismatches.first() {
-                None => break,
-                Some(first) if !is_changed => return Err(rules.of_mismatch(first)),
+                None => return Ok(row),
+                Some(first) if !is_changed => return Err(Box::new(first.clone())),
                 Some(_) => {}
             }
         }
-        for (position, cell) in cells.iter().enumerate().take(self.names.len()) {
-            let is_number = self.allows_comma && row[self.names[position].as_str()].is_number();
-            if let Some(fault) = is_number.then(|| self.other_separator(cell)).flatten() {
-                return Err(rules.of_row(Some(&self.names[position]), fault));
-            }
-        }
-        Ok(())
     }
 
     /// The value that a field looks like.
@@ -314,7 +420,7 @@ impl Table {
         let text = cell.trim();
         let number = || {
             let whole = text.parse::<i128>().ok().and_then(Number::from_i128);
-            let with_comma = || text.replace(',', ".").parse().ok().filter(|_| self.allows_comma);
+            let with_comma = || text.replace(',', ".").parse().ok().filter(|_| self.allows_comma());
             whole.or_else(|| Number::from_f64(text.parse().ok().or_else(with_comma)?))
         };
         match text {
