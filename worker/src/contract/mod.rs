@@ -32,8 +32,8 @@ use std::path::{Path, PathBuf};
 /// The hidden verb of `muster` that runs a task and checks its outputs.
 pub const VERB: &str = "contract-run";
 /// The files in the directory of the attempt.
-const PLAN: &str = "contracts";
-const VERDICT: &str = "verdict";
+pub(crate) const PLAN: &str = "contracts";
+pub(crate) const VERDICT: &str = "verdict";
 /// Maximum length of a violation, in characters.
 const VIOLATION_MAX: usize = 1_000;
 

@@ -33,7 +33,7 @@ const LOST: &str = "lost";
 const PAUSE: Duration = Duration::from_millis(1);
 const PAUSES_MAX: u32 = 20;
 /// What Muster itself creates in the directory of an attempt. Everything else is from the task.
-const OWN: [&str; 30] = [
+const OWN: [&str; 32] = [
     "scratch",
     "out",
     "ckpt",
@@ -62,6 +62,8 @@ const OWN: [&str; 30] = [
     ROOM,
     PROGRAM,
     RECORD,
+    crate::contract::PLAN,
+    crate::contract::VERDICT,
     srun::DIR,
     crate::guest::socket::DIR,
 ];
@@ -349,7 +351,8 @@ mod tests {
         for dir in [dirs.work(), dirs.ckpt.clone(), dirs.root.join("runs")] {
             std::fs::create_dir(dir).unwrap();
         }
-        let own = ["stdout.log", "stderr.log.4", "deadline", "unsent-logs", "scratch/tmp"];
+        let own =
+            ["stdout.log", "stderr.log.4", "deadline", "unsent-logs", "scratch/tmp", "contracts", "verdict"];
         for name in own.into_iter().chain(["ckpt/step-1", "ckpt/final.pt"]) {
             std::fs::write(dirs.root.join(name), name).unwrap();
         }
