@@ -8,6 +8,7 @@ mod isolated;
 mod journaling;
 mod leases;
 mod measuring;
+mod other_ranks;
 mod reading;
 mod shim_ends;
 mod stopping;
@@ -418,6 +419,9 @@ impl ActionRunner {
         let ended = contract::outcome(local, &self.preparer.dirs.of(token), ended);
         if local.remark.is_none() && !exit.stopped && matches!(ended, Outcome::Exit(code) if code != 0) {
             local.remark = isolated::remark(&self.preparer.dirs.of(token), self.preparer.log_cap);
+        }
+        if local.remark.is_none() && ended == Outcome::Exit(0) {
+            local.remark = other_ranks::remark(local.kept.rank, &self.preparer.dirs.of(token).out);
         }
         self.finish(&exit, ended)
     }
