@@ -30,7 +30,8 @@ impl Service {
     /// Adds the code to the tasks that have `cache` or `code`. Returns whether there are any.
     ///
     /// # Errors
-    /// The workdir lacks a path of `code`, the cluster is too old, or the store fails.
+    /// The workdir lacks a path of `code`, the code of a cached task has a link that leads out of it, the cluster
+    /// is too old, or the store fails.
     pub(super) async fn resolve_code(&self, spec: &mut JobSpec) -> Result<bool, ApiError> {
         if !spec.commons.iter().any(has_code) {
             return Ok(false);
@@ -105,13 +106,13 @@ async fn read(store: &Store, workdir: Option<BlobId>) -> Result<Files, ApiError>
 
 /// Sets the variables of the tasks. Returns the blobs of the new trees.
 fn add_code(spec: &mut JobSpec, files: &Files) -> Result<BTreeMap<BlobId, Bytes>, ApiError> {
-    let whole = files.tree.content();
+    let (whole, whole_link) = (files.tree.content(), files.tree.link_outside());
     let mut blobs = BTreeMap::new();
-    let mut known: BTreeMap<String, (BlobId, BlobId)> = BTreeMap::new();
+    let mut known: BTreeMap<String, (BlobId, BlobId, Option<String>)> = BTreeMap::new();
     for number in 0..spec.commons.len() {
         let common = &spec.commons[number];
-        let (content, tree) = match common.code() {
-            None if common.is_cached() => (whole, None),
+        let (content, tree, link) = match common.code() {
+            None if common.is_cached() => (whole, None, whole_link),
             None => continue,
             Some(paths) => {
                 let name = paths.join("\n");
@@ -119,11 +120,16 @@ fn add_code(spec: &mut JobSpec, files: &Files) -> Result<BTreeMap<BlobId, Bytes>
                     let part =
                         files.tree.select(&paths).map_err(|path| missing(spec, number, path, files))?;
                     let manifest = add_tree(&part, files, &mut blobs).map_err(invalid)?;
-                    known.insert(name.clone(), (part.content(), manifest));
+                    let link = part.link_outside().map(str::to_owned);
+                    known.insert(name.clone(), (part.content(), manifest, link));
                 }
-                (known[&name].0, Some(known[&name].1))
+                let (content, manifest, link) = &known[&name];
+                (*content, Some(*manifest), link.as_deref())
             }
         };
+        if let Some(link) = link.filter(|_| common.is_cached()) {
+            return Err(linked(spec, number, link));
+        }
         let env = &mut spec.commons[number].env;
         env.insert(FILES_VARIABLE.to_owned(), content.to_string());
         env.extend(tree.map(|tree| (TREE_VARIABLE.to_owned(), tree.to_string())));
@@ -154,9 +160,27 @@ fn add_tree(part: &Tree, files: &Files, blobs: &mut BTreeMap<BlobId, Bytes>) -> 
     Ok(add(manifest))
 }
 
+/// The first task that has the settings with this number.
+fn task_with(spec: &JobSpec, number: usize) -> &str {
+    spec.tasks.iter().find(|task| task.common as usize == number).map_or("", |task| &task.name)
+}
+
+/// The error for a link out of the workdir in the code of the cached settings with this number.
+fn linked(spec: &JobSpec, number: usize, link: &str) -> ApiError {
+    let task = task_with(spec, number);
+    let message = format!(
+        "task \"{task}\" cannot be cached: {link:?} is a link out of the workdir, so a change of its target would \
+         not be noticed"
+    );
+    let hint =
+        "copy the target into the workdir, leave the link out with `code` or `ignore`, or set cache: false";
+    let error = SpecError::at(SpecCode::InvalidValue, format!("tasks.{task}.cache"), message).hint(hint);
+    ApiError::Spec(SpecErrors(vec![error]))
+}
+
 /// The error for a path of `code` in the settings with this number.
 fn missing(spec: &JobSpec, number: usize, path: &str, files: &Files) -> ApiError {
-    let task = spec.tasks.iter().find(|task| task.common as usize == number).map_or("", |task| &task.name);
+    let task = task_with(spec, number);
     let hint = match nearest(path, files.tree.entries.iter().map(|entry| entry.path.as_str())) {
         _ if spec.workdir.is_none() => "the job has no workdir; add `workdir: .`".to_owned(),
         Some(near) => format!("did you mean \"{near}\"?"),

@@ -1,6 +1,6 @@
 //! A part of a tree, for the `code` of a task, and the digest of a tree's content.
 
-use super::{EntryKind, Tree};
+use super::{EntryKind, Tree, stays_inside};
 use crate::model::blob::BlobId;
 use std::collections::BTreeSet;
 
@@ -21,6 +21,14 @@ impl Tree {
             chosen.extend(rest.take_while(|at| self.entries[*at].path.starts_with(&below)));
         }
         Ok(Self { single: false, entries: chosen.into_iter().map(|at| self.entries[at].clone()).collect() })
+    }
+
+    /// The path of the first link that may lead out of the tree. [`Tree::content`] lacks what is behind it.
+    #[must_use]
+    pub fn link_outside(&self) -> Option<&str> {
+        let mut entries = self.entries.iter();
+        let link = entries.find(|entry| entry.target().is_some_and(|to| !stays_inside(&entry.path, &to)));
+        link.map(|entry| entry.path.as_str())
     }
 
     /// The digest of paths and contents. Of the permissions only the owner's right to execute a file
@@ -71,5 +79,15 @@ mod tests {
         assert_eq!(content(&["a.py"], 0o644), content(&["a.py"], 0o664));
         assert_ne!(content(&["a.py"], 0o644), content(&["a.py"], 0o755));
         assert_ne!(content(&["a.py"], 0o644), content(&["b.py"], 0o644));
+    }
+
+    #[test]
+    fn code_with_a_link_out_of_the_tree_is_found() {
+        for (to, expected) in [("a.py", None), ("../a.py", Some("ext")), ("/data", Some("ext"))] {
+            let mut all = tree(&["a.py"], 0o644);
+            all.entries.extend(Entry::link("ext".to_owned(), to));
+            assert_eq!(all.link_outside(), expected, "{to}");
+            assert_eq!(all.select(&["a.py"]).unwrap().link_outside(), None);
+        }
     }
 }
