@@ -33,7 +33,7 @@ pub struct Args {
     /// An output, as in 42.train.model, or a version, as in models/digits@prod.
     #[arg(value_name = "NAME")]
     name: String,
-    /// Where to write it [default: the name of the file, the output or the collection].
+    /// Where to write it; `-` is stdout, for a single file [default: the name of the file, the output or the collection].
     #[arg(value_name = "PATH")]
     path: Option<PathBuf>,
     /// Replaces a file that exists.
@@ -62,11 +62,17 @@ impl Args {
         };
         let mut blobs = Blobs { client, request, stream: None };
         let tree = blobs.tree(doc.hash.parse().map_err(damaged)?).await?;
-        let to = destination(self.path.as_deref(), &doc, tree.single_name(), self.force)?;
-        blobs.unpack(tree, to.clone()).await?;
         if doc.rejected {
             output::talk(&format!("warning: {} is rejected: its task broke a contract", doc.id));
         }
+        if self.path.as_deref().is_some_and(|path| path.as_os_str() == "-") {
+            for id in printed_chunks(&tree, &doc.id, self.output.is_json())? {
+                output::bytes(&blobs.next(*id).await?)?;
+            }
+            return Ok(DONE);
+        }
+        let to = destination(self.path.as_deref(), &doc, tree.single_name(), self.force)?;
+        blobs.unpack(tree, to.clone()).await?;
         if self.output.is_json() {
             let result = serde_json::json!({ "path": to.display().to_string(), "artifact": doc });
             output::document(&result.to_string())?;
@@ -76,6 +82,16 @@ impl Args {
         }
         Ok(DONE)
     }
+}
+
+/// The chunks of the artifact `id` for stdout.
+fn printed_chunks<'a>(tree: &'a Tree, id: &str, is_json: bool) -> Result<&'a [BlobId], Failure> {
+    let message = match tree.entries.first().filter(|_| tree.single).map(|entry| &entry.kind) {
+        _ if is_json => "stdout cannot have both the file and the JSON document".to_owned(),
+        Some(EntryKind::File { chunks, .. }) => return Ok(chunks.as_slice()),
+        _ => format!("{id} is a directory, and only a single file can be written to stdout"),
+    };
+    Err(Failure::new("IO", message).hint("give a path instead of -"))
 }
 
 /// The path of the result. `file` is the name of an artifact that is a single file.
@@ -185,5 +201,21 @@ impl Blobs {
         bar.finish_and_clear();
         received.map_err(|interrupt| Failure::silent(interrupt.end_process()))??;
         written.map_err(|error| Failure::new("IO", error.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_core::model::tree::Entry;
+
+    #[test]
+    fn artifact_for_stdout_is_a_single_file() {
+        let kind = EntryKind::File { size: 1, chunks: vec![BlobId::of(b"x")] };
+        let mut tree = Tree { single: true, entries: vec![Entry { path: "f".into(), mode: 0o644, kind }] };
+        assert_eq!(printed_chunks(&tree, "1.a.o", false).unwrap(), [BlobId::of(b"x")]);
+        assert!(printed_chunks(&tree, "1.a.o", true).is_err());
+        tree.single = false;
+        assert!(printed_chunks(&tree, "1.a.o", false).unwrap_err().message.contains("is a directory"));
     }
 }

@@ -188,13 +188,20 @@ fn lines(job: u64, task: &TaskDoc, attempt: &AttemptDoc, written: &Written) -> V
         lines.extend(written.stderr.iter().map(|line| format!("  {line}")));
     }
     // Quotes, because brackets are patterns in a shell.
-    let id = if attempt.index.is_some() { format!("'{name}'") } else { name };
+    let quote = if attempt.index.is_some() { "'" } else { "" };
+    let id = format!("{quote}{name}{quote}");
+    let contract = cause.strip_prefix("contract(output: ").and_then(muster_core::contract::violation_of);
+    let rejected = contract.map(|(output, _)| {
+        format!(
+            "the output is kept as rejected; `muster artifact get {quote}{name}.{output}{quote}` fetches it"
+        )
+    });
     let rank = attempt.failed_rank.filter(|_| attempt.ranks.len() > 1);
     let rank = rank.map_or_else(String::new, |rank| format!(" --rank {rank}"));
     let saved = attempt.checkpoint_step.or(attempt.resumed_step);
     let remedy = with_new_limit(&job.to_string(), &text, saved)
         .or_else(|| saved.and_then(|step| continuing(&job.to_string(), cause, step)));
-    let hint = remedy.or_else(|| self::remedy(cause, worker)).unwrap_or_else(|| {
+    let hint = remedy.or(rejected).or_else(|| self::remedy(cause, worker)).unwrap_or_else(|| {
         if !written.stderr.is_empty() {
             format!("`muster logs {id}{rank} --stderr` prints its whole stderr")
         } else if written.has_stdout && !cause.starts_with("contract(") {
@@ -265,11 +272,6 @@ fn remedy(cause: &str, worker: &str) -> Option<String> {
     }
     // An output that was written but not stored has a reason after its name.
     let output = cause.strip_prefix("contract(output: ").and_then(|text| text.strip_suffix(')'));
-    if output.and_then(muster_core::contract::violation_of).is_some() {
-        return Some(
-            "the output is kept as rejected; `muster artifact get JOB.TASK.OUTPUT` fetches it".to_owned(),
-        );
-    }
     if output.is_some_and(|output| !output.contains(": ")) {
         return Some("write the file to $MUSTER_OUTPUT_DIR, not to the current directory".to_owned());
     }
@@ -499,6 +501,14 @@ mod tests {
         assert!(hint("t.sh").unwrap().ends_with("write `./t.sh`"));
         for program in ["./t.sh", "cd", "echo a"] {
             assert_eq!(hint(program), None, "{program}");
+        }
+    }
+
+    #[test]
+    fn violation_names_the_rejected_output() {
+        for (index, name) in [(None, "36.main.data"), (Some(7), "'36.main[7].data'")] {
+            let lines = explained("contract(output: data: violated: x)", "x", index, &Written::default());
+            assert!(lines.last().unwrap().contains(&format!("`muster artifact get {name}`")), "{lines:?}");
         }
     }
 }

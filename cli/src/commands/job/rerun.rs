@@ -163,8 +163,9 @@ fn files_line(jobs: &BTreeMap<u64, JobDoc>) -> Option<String> {
         [_] => ("job", "uses", "its"),
         _ => ("jobs", "use", "their"),
     };
+    let id = if with_files.len() == 1 { with_files[0].as_str() } else { "ID" };
     Some(format!(
-        "{jobs} {} {uses} the files of {its} submission; to use changed files, run `muster submit` again",
+        "{jobs} {} {uses} the files of {its} submission; to use changed files, run `muster rerun {id} --workdir DIR`",
         with_files.join(", ")
     ))
 }
@@ -313,8 +314,7 @@ mod tests {
     fn rerun_says_that_it_uses_the_files_of_the_submission() {
         let job = |id, has_workdir| (id, JobDoc { id, has_workdir, ..JobDoc::default() });
         assert_eq!(files_line(&BTreeMap::from([job(1, false)])), None);
-        let expected =
-            "job 2 uses the files of its submission; to use changed files, run `muster submit` again";
+        let expected = "job 2 uses the files of its submission; to use changed files, run `muster rerun 2 --workdir DIR`";
         assert_eq!(files_line(&BTreeMap::from([job(1, false), job(2, true)])).as_deref(), Some(expected));
     }
 

@@ -1,7 +1,7 @@
 //! `muster submit FILE…`: checks a job with the server's code, ships its workdir and submits it.
 
 use super::overrides::Overrides;
-use super::{Printed, plural, print_cause, waiting};
+use super::{Printed, plural, print_cause, reuse, waiting};
 use crate::args::Global;
 use crate::client::change::keeps_times;
 use crate::client::interrupt::Interrupts;
@@ -212,7 +212,8 @@ pub(super) async fn wait_for_jobs(
                 return Ok(signal.end_process());
             }
         };
-        output::talk(&format!("job {job} {}", ended.state));
+        let reused = if ended.code == DONE { reuse::of_whole_job(client, job).await } else { None };
+        output::talk(&format!("job {job} {}{}", ended.state, reused.unwrap_or_default()));
         let printed = if follow.is_some() { Printed::Output } else { Printed::Nothing };
         print_cause(client, job, &ended, printed).await;
         if code == DONE {
