@@ -185,4 +185,11 @@ mod tests {
             assert!(error.contains(reason), "{fields}: {error}");
         }
     }
+
+    #[test]
+    fn contract_suggests_the_general_type_for_a_short_name() {
+        let text = "tasks: {a: {run: x, outputs: {o: {path: o.csv, columns: {a: {type: int}}}}}}";
+        let errors = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).err().unwrap();
+        assert_eq!(errors.first().hint.as_deref(), Some("did you mean \"integer\"?"));
+    }
 }

@@ -216,7 +216,14 @@ impl Walk {
             let error =
                 SpecError::at(SpecCode::InvalidValue, path, format!("\"{text}\" is not one of {list}"));
             // The rules for any task begin with `one_`.
-            self.push(line, error.nearest(&text.replace("any_", "one_"), names.iter().copied()));
+            let meant = match text.replace("any_", "one_").as_str() {
+                "int" => "integer".to_owned(),
+                "float" | "double" => "number".to_owned(),
+                "str" => "string".to_owned(),
+                "bool" => "boolean".to_owned(),
+                other => other.to_owned(),
+            };
+            self.push(line, error.nearest(&meant, names.iter().copied()));
             return;
         }
         let Some(schema) = fitting.first() else { return };

@@ -118,13 +118,13 @@ impl<'de> Visitor<'de> for List<'_, '_> {
 
 /// The text of a field. What is not UTF-8 is taken as Windows-1252, as older spreadsheets write it.
 fn text_of(bytes: &[u8]) -> Cow<'_, str> {
-    let decoded = |byte: &u8| match byte {
+    let decoded = |byte: u8| match byte {
         0x80..=0x9f => WINDOWS.chars().nth(usize::from(byte - 0x80)).unwrap_or_default(),
-        _ => char::from(*byte),
+        _ => char::from(byte),
     };
     match std::str::from_utf8(bytes) {
         Ok(text) => Cow::Borrowed(text),
-        Err(_) => Cow::Owned(bytes.iter().map(decoded).collect()),
+        Err(_) => Cow::Owned(bytes.iter().copied().map(decoded).collect()),
     }
 }
 
