@@ -43,7 +43,11 @@ pub fn check_directory(state: &State, spec: &JobSpec) -> Result<(), Shortfall> {
     if may_grow(state) || allowed(state, vec![format!("{SHARES}{directory}")]).next().is_some() {
         return Ok(());
     }
-    let ship = if spec.is_batch() { "add `--workdir .`" } else { "use `workdir`" };
+    let ship = if spec.is_batch() {
+        "run `muster submit --compat slurm --workdir . SCRIPT`"
+    } else {
+        "use `workdir`"
+    };
     Err(Shortfall {
         message: format!("the job starts in {directory}, but no worker shares this directory"),
         hint: format!(
@@ -68,8 +72,8 @@ fn check_account(state: &State, spec: &JobSpec, user: &str) -> Result<(), Shortf
         message: format!(
             "the script starts in {directory} as the Unix account of user {user:?}, but no worker has one for this user"
         ),
-        hint: "add the user to `isolation.accounts` of the workers and restart them, or add `--workdir .` to run in a \
-               shipped copy"
+        hint: "add the user to `isolation.accounts` of the workers and restart them, or ship a copy with \
+               `muster submit --compat slurm --workdir . SCRIPT`"
             .to_owned(),
     })
 }

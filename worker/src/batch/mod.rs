@@ -86,7 +86,7 @@ pub fn exported(
     if let Some(path) = directory(order).filter(|_| account.is_some_and(|account| account.home.is_none())) {
         return Err(format!(
             "{DIRECTORY_FAULT}{path} needs a Unix account, but `isolation.accounts` of this worker has none for user \
-             {user:?}; add one, or submit the script with `--workdir .`"
+             {user:?}; add one, or ship a copy with `muster submit --compat slurm --workdir . SCRIPT`"
         ));
     }
     let Some(key) = &batch.environment_key else { return Ok(Vec::new()) };
