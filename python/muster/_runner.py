@@ -63,13 +63,28 @@ def _decoded(encoded: list[Any], templates: list[str]) -> Any:
     return templates[value] if kind == "template" else value
 
 
+def _check_keys(value: Any, name: str) -> None:
+    """JSON would turn other keys into texts, and the next task would not find them."""
+    if isinstance(value, dict):
+        for key in value:
+            if not isinstance(key, str):
+                message = f"the result of {name} has the key {key!r}, but keys in JSON are texts"
+                raise MusterError("BAD_RESULT", message, "convert the keys with str(), or return a list of pairs")
+        value = list(value.values())
+    if isinstance(value, (list, tuple)):
+        for item in value:
+            _check_keys(item, name)
+
+
 def _store(result: Any, name: str, to: Path) -> None:
     if to.suffix == ".json":
         try:
-            to.write_text(json.dumps(result))
+            text = json.dumps(result)
         except TypeError as error:
             hint = "return texts, numbers, lists and dicts, or write a file and annotate the function with `-> Path`"
             raise MusterError("BAD_RESULT", f"the result of {name} is not JSON: {error}", hint) from None
+        _check_keys(result, name)
+        to.write_text(text)
     elif not isinstance(result, (str, os.PathLike)) or not os.path.exists(result):
         raise MusterError("BAD_RESULT", f"{name} must return the path of a file or a directory, not {result!r}")
     elif (path := Path(result).resolve()) == to.resolve():

@@ -11,6 +11,7 @@ import inspect
 import json
 import os
 import pathlib
+import warnings
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
@@ -51,8 +52,29 @@ class Function(Generic[T]):
         if _runner.is_running():
             name = self.function.__name__
             raise MusterError("BAD_PIPELINE", f"a task calls {name}, but its job is fixed", f"call {name}.function")
-        inspect.signature(self.function).bind(*args, **kwargs)
+        signature = inspect.signature(self.function)
+        given = signature.bind(*args, **kwargs).arguments
+        # The task would compute defaults again, in another environment, and the cache would not see them.
+        for position, (name, parameter) in enumerate(signature.parameters.items()):
+            if name in given or parameter.default is parameter.empty:
+                continue
+            is_positional = parameter.kind is parameter.POSITIONAL_ONLY
+            if not _is_plain(parameter.default) or (is_positional and position != len(args)):
+                if self._fields.get("cache", self._pipeline.fields.get("defaults", {}).get("cache")):
+                    message = f"the task {self.function.__name__} computes the default of `{name}` itself"
+                    warnings.warn(f"{message}, so the cache misses its changes; use a text or a number", stacklevel=2)
+            elif is_positional:
+                args = (*args, parameter.default)
+            else:
+                kwargs[name] = parameter.default
         return self._pipeline._add(self.function, self._fields, args, kwargs)
+
+
+def _is_plain(value: Any) -> bool:
+    """Whether a task gets the value with its type, which an enum or a named tuple would lose."""
+    if type(value) in (list, tuple, dict):
+        return all(map(_is_plain, value.items() if isinstance(value, dict) else value))
+    return value is None or type(value) in (str, int, float, bool, Result, Template)
 
 
 class Pipeline:

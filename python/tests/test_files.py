@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import json
 import os
 import tarfile
 import tempfile
@@ -12,7 +13,7 @@ from unittest import mock
 
 import muster
 from muster._files import Ignore, pack
-from muster._runner import _imported
+from muster._runner import _decoded, _imported, _store
 
 CONTEXTS = """current = "dev"
 
@@ -29,6 +30,10 @@ addresses = [
 ca = "/on/another/machine/ca.pem"
 certificate = ""
 """
+
+
+def scaled(first: int = 1, /, rate: float = 0.5, *, to: Path = Path("x")) -> float:
+    return first * rate
 
 
 def double(number: int) -> int:
@@ -111,6 +116,19 @@ class Files(unittest.TestCase):
         self.assertRaisesRegex(muster.MusterError, "another pipeline", muster.Pipeline("q").task()(double), first)
         second = twice(number=first)
         self.assertEqual(pipeline.job_file()["tasks"][second.task]["inputs"], {"argument0": "double.result"})
+
+    def test_defaults_are_bound_at_the_call(self) -> None:
+        pipeline = muster.Pipeline("p")
+        with self.assertWarnsRegex(UserWarning, "default of `to`"):
+            result = pipeline.task(cache=True)(scaled)()
+        call = pipeline.job_file()["tasks"][result.task]["run"][-1]
+        self.assertEqual(_decoded(json.loads(call), []), [(1,), {"rate": 0.5}])
+
+    def test_result_with_a_key_that_is_no_text_is_refused(self) -> None:
+        to = self.dir / "result.json"
+        self.assertRaisesRegex(muster.MusterError, "has the key 1", _store, {"a": [{1: "a"}]}, "f", to)
+        _store({"1": ["a"]}, "f", to)
+        self.assertEqual(to.read_text(), '{"1": ["a"]}')
 
     def test_report_does_nothing_outside_of_a_task(self) -> None:
         with mock.patch.dict(os.environ, clear=True):
