@@ -44,7 +44,7 @@ before(async () => {
     "/": [MARKUP, "Member 1 leads", "Expected to start", "waits for the approval of gate"],
     "/jobs": [MARKUP.slice(0, 30), "4 jobs"],
     [`/jobs/${failed}`]: [`err ${MARKUP}`, "exited with code 3", "Timeline", "make.data"],
-    [`/jobs/${waiting}`]: ["Why it waits", "Expected to start in"],
+    [`/jobs/${waiting}`]: ["Why it waits", "Expected to start in", "needs 2 GPUs on one worker"],
     [`/jobs/${gated}`]: [MARKUP, "gate waits for approval", `muster approve ${gated}.gate`],
     [`/jobs/${failed}/tasks/fail`]: [`out ${MARKUP}`, `err ${MARKUP}`, "exited with code 3", "TEXT", "loss is NaN or infinite"],
     [`/jobs/${failed}/tasks/sweep`]: ["<img src=x id=added>", "sweep[2]", "rate", "fast", MARKUP],
@@ -73,6 +73,7 @@ test("each page has its content, keeps markup as text, and passes axe", async ()
     const shown = await visit(page, cluster.url(address));
     for (const text of texts) assert.ok(shown.includes(text), `${address} lacks ${text}:\n${shown}`);
     assert.equal(await page.locator("#added, [style]").count(), 0, address);
+    assert.match(await page.locator("#as-of").innerText(), /^As of .*\d\d:\d\d:\d\d UTC$/, address);
     assert.deepEqual(await violations(page), [], address);
     const data = await page.request.get(await page.getByRole("link", { name: "JSON" }).evaluate((a) => a.href));
     assert.ok(data.ok() && Object.keys(await data.json()).length > 0, address);
@@ -91,6 +92,8 @@ test("pages fit a phone, and have enough contrast in the dark", async () => {
     assert.equal(await phone.evaluate(() => document.documentElement.scrollWidth), 360, address);
     assert.deepEqual(await violations(phone, ["color-contrast"]), [], address);
   }
+  await visit(phone, cluster.url(`/jobs/${failed}/tasks/sweep`));
+  await phone.locator("#results .scroll[data-cut]").waitFor();
   await phone.close();
 });
 
@@ -134,6 +137,24 @@ test("an open page follows output and jobs, and keeps input, focus and selection
   assert.equal(await page.locator("#added").count(), 0);
   assert.equal(await page.locator(":focus").inputValue(), "half a na");
   assert.deepEqual(await page.locator(":checked").evaluateAll((all) => all.map((box) => box.value)), [`${waiting}`]);
+});
+
+test("the time of a page advances, and its content is not sent again for that", async () => {
+  await visit(page, cluster.url("/artifacts"));
+  const shown = () => page.locator("#as-of time").getAttribute("datetime");
+  const first = await shown();
+  const sent = await page.evaluate(() => new Promise((resolve) => {
+    const [events, times] = [new EventSource(location.href), new Set()];
+    let contents = 0;
+    events.addEventListener("page", () => (contents += 1));
+    events.addEventListener("time", ({ data }) => {
+      if (times.add(data).size < 2) return;
+      events.close();
+      resolve(contents);
+    });
+  }));
+  assert.equal(sent, 1);
+  await until("a later time", async () => (await shown()) > first);
 });
 
 test("the keyboard alone cancels a job", async () => {

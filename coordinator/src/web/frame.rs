@@ -6,10 +6,12 @@ use super::parts::time;
 use super::visit::Visit;
 use crate::api::rest::Problem;
 use crate::api::stale;
+use crate::util::clock::wall_ms;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
+use muster_core::api_types::rfc3339;
 
 /// A whole document. All links of pages are relative to its `base`, so they work behind a proxy.
 fn document(status: StatusCode, prefix: &str, title: &str, body: &Markup) -> Response {
@@ -55,6 +57,7 @@ fn signed_in(visit: &Visit, status: StatusCode, title: &str, content: &Markup, i
                         aria-current=[paths.contains(&first).then_some("page")] { (name) }
                 }
             }
+            @if is_live { p id="as-of" { "As of " (time(&as_of())) } }
             div.session {
                 @if is_live {
                     button.quiet id="live" type="button" title="Pause or continue updates" hidden { "Live" }
@@ -81,6 +84,11 @@ fn signed_in(visit: &Visit, status: StatusCode, title: &str, content: &Markup, i
         main id="main" tabindex="-1" data-live[is_live] { (content) }
     };
     document(status, &visit.prefix, title, &body)
+}
+
+/// The time of the state that a page shows. It is not in the content, which would then always change.
+pub fn as_of() -> String {
+    stale::current().and_then(|mark| mark.as_of()).unwrap_or_else(|| rfc3339(wall_ms()))
 }
 
 /// The part of a page that updates replace.

@@ -53,6 +53,7 @@ pub struct Live {
 struct Rendering {
     /// `None` after an error that passes. The browser keeps what it shows.
     event: Option<(blake3::Hash, Bytes)>,
+    as_of: String,
     begun: Instant,
     /// Position of the log at its beginning.
     applied: u64,
@@ -98,6 +99,11 @@ fn event(content: &str) -> (blake3::Hash, Bytes) {
     (blake3::hash(text.as_bytes()), text.into())
 }
 
+/// The event with the time of the content that the browser has.
+fn time_event(as_of: &str) -> String {
+    format!("event: time\ndata: {as_of}\n\n")
+}
+
 /// One open page in a browser.
 struct Reader {
     visit: Visit,
@@ -119,15 +125,18 @@ impl Reader {
                 Err(problem) => (Some(event(&frame::explained(&problem).into_string())), Pace::Slow),
             }
         };
-        let ((event, pace), ran) = timed(stale::allow(true, work)).await;
+        let dated = async { (work.await, frame::as_of()) };
+        let (((event, pace), as_of), ran) = timed(stale::allow(true, Box::pin(dated))).await;
         let micros = if pace == Pace::Never { 0 } else { u64::try_from(ran.as_micros()).unwrap_or_default() };
         self.load.fetch_add(micros, Ordering::Relaxed);
-        Rendering { event, begun, applied, pace, micros, load: self.load.clone() }
+        Rendering { event, as_of, begun, applied, pace, micros, load: self.load.clone() }
     }
 
     /// The next event. `None` if the roles of the user have changed: the browser then connects again.
     async fn next(&mut self) -> Option<Bytes> {
         let silent_since = Instant::now();
+        // The time of a rendering with the same content waits for the next sign of life.
+        let mut time = String::new();
         while silent_since.elapsed() < KEEP_ALIVE {
             tokio::time::sleep(TICK).await;
             if !self.visit.is_unchanged() {
@@ -143,14 +152,17 @@ impl Reader {
                 *last = Some(self.rendering(applied).await);
             }
             // An earlier rendering can be older than what the browser shows.
-            let newest =
-                last.as_ref().filter(|last| last.begun >= self.opened).and_then(|last| last.event.clone());
-            if let Some((hash, event)) = newest.filter(|(hash, _)| self.sent != Some(*hash)) {
-                self.sent = Some(hash);
-                return Some(event);
+            if let Some(newest) = last.as_ref().filter(|last| last.begun >= self.opened)
+                && let Some((hash, event)) = &newest.event
+            {
+                time = time_event(&newest.as_of);
+                if self.sent != Some(*hash) {
+                    self.sent = Some(*hash);
+                    return Some(Bytes::from([&event[..], time.as_bytes()].concat()));
+                }
             }
         }
-        Some(Bytes::from_static(b"event: alive\ndata: 1\n\n"))
+        Some(Bytes::from(format!("event: alive\ndata: 1\n\n{time}")))
     }
 }
 

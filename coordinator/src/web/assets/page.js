@@ -1,4 +1,4 @@
-// What pages gain with JavaScript: updates, local times, and "select all". They work without it.
+// What pages gain with JavaScript: updates, local times, scroll hints and "select all". They work without it.
 "use strict";
 
 const main = document.querySelector("main");
@@ -13,6 +13,9 @@ document.documentElement.classList.add("js");
 const clock = { hour: "2-digit", minute: "2-digit", hourCycle: "h23" };
 const today = new Intl.DateTimeFormat(undefined, { ...clock, second: "2-digit" });
 const thisYear = new Intl.DateTimeFormat(undefined, { ...clock, month: "short", day: "numeric" });
+const withZone = new Intl.DateTimeFormat(undefined, {
+  ...clock, second: "2-digit", month: "short", day: "numeric", timeZoneName: "short",
+});
 const otherYear = new Intl.DateTimeFormat(undefined, { dateStyle: "medium" });
 
 function showLocalTimes(root) {
@@ -27,6 +30,20 @@ function showLocalTimes(root) {
   }
 }
 
+function showAsOf(text) {
+  const element = document.querySelector("#as-of time");
+  element.dateTime = text;
+  element.title = text;
+  element.textContent = withZone.format(new Date(text));
+}
+
+// A phone shows no scroll bar, so a table that is cut gets a hint.
+function markCutTables() {
+  for (const box of document.querySelectorAll(".scroll")) {
+    box.toggleAttribute("data-cut", box.scrollWidth > box.clientWidth + 1);
+  }
+}
+
 // Changes `old` until it equals `fresh`. Elements that stay keep their focus, input and scroll position. An
 // element with an ID is only ever matched with that ID, so a selection never moves to another job.
 function update(old, fresh) {
@@ -36,7 +53,7 @@ function update(old, fresh) {
     return;
   }
   for (const name of old.getAttributeNames()) {
-    if (!fresh.hasAttribute(name) && name !== "open") old.removeAttribute(name);
+    if (!fresh.hasAttribute(name) && name !== "open" && name !== "data-cut") old.removeAttribute(name);
   }
   for (const { name, value } of fresh.attributes) {
     if (old.getAttribute(name) !== value) old.setAttribute(name, value);
@@ -85,6 +102,7 @@ function show(content) {
   showLocalTimes(template.content);
   if (!isAtEnd || isSelected) template.content.getElementById("lines")?.replaceWith(log.cloneNode(true));
   updateChildren(main, template.content);
+  markCutTables();
   if (isAtEnd) scrollLogToEnd();
 }
 
@@ -135,11 +153,14 @@ function connect() {
     heard();
     show(JSON.parse(event.data));
   });
+  source.addEventListener("time", (event) => showAsOf(event.data));
   source.addEventListener("error", lost);
   timer = setTimeout(lost, SILENCE_MS);
 }
 
 showLocalTimes(document);
+markCutTables();
+addEventListener("resize", markCutTables);
 scrollLogToEnd();
 
 document.addEventListener("change", ({ target }) => {
@@ -152,6 +173,7 @@ if (main.hasAttribute("data-live")) {
   for (const link of offline.querySelectorAll("[data-member]")) {
     link.href = `${location.protocol}//${link.dataset.member}/${page}`;
   }
+  showAsOf(document.querySelector("#as-of time").dateTime);
   liveButton.hidden = false;
   liveButton.addEventListener("click", () => {
     isPaused = !isPaused;

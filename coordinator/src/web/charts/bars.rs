@@ -50,7 +50,10 @@ pub fn progress(counts: &CountsDoc) -> Markup {
     html! {
         div.progress title=(words::counts(counts)) {
             (bar(&words::counts(counts), &parts_of(counts), counts.total as f64))
-            span { (words::number(counts.succeeded)) "/" (words::number(counts.total)) }
+            span {
+                (words::number(counts.succeeded)) "/" (words::number(counts.total))
+                @if counts.live() > 0 { ", " (words::number(counts.live())) " running" }
+            }
         }
     }
 }

@@ -138,8 +138,11 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
                 &format!("of {}; {} allocated", number(gpus.total()), number(gpus.allocated())),
                 Some("gpus")))
             @if let Some(cost) = &cost {
-                (tile("Cost this month", &words::usd(cost.total.usd.total),
-                    &format!("{} GPU-hours", words::hours(cost.total.gpu_seconds.total)), Some("cost")))
+                @let (money, seconds) = (&cost.total.usd, &cost.total.gpu_seconds);
+                @let has_unused = money.idle + money.unhealthy + seconds.idle + seconds.unhealthy > 0.0;
+                @let of = if has_unused { "jobs and unused capacity" } else { "jobs" };
+                (tile("Cost this month", &words::usd(money.total),
+                    &format!("{of} so far; {} GPU-hours", words::hours(seconds.total)), Some("cost")))
             }
         }
         @if !findings.is_empty() { (card("Needs attention", findings.list(FINDINGS_MAX))) }

@@ -8,7 +8,7 @@ use crate::web::parts::{card, card_with, empty, job_link, table, tabs, tile};
 use crate::web::visit::Visit;
 use crate::web::words::{hours, usd};
 use maud::{Markup, html};
-use muster_core::api_types::{BudgetDoc, CostDoc, CostRowDoc, rfc3339};
+use muster_core::api_types::{BudgetDoc, ClassesDoc, CostDoc, CostRowDoc, rfc3339};
 use serde_json::json;
 
 const GET: &str = "GET /v1/cost";
@@ -26,6 +26,26 @@ fn months(now: i64) -> Vec<String> {
     };
     let current = part(0..4) * 12 + part(5..7) - 1;
     (0..MONTHS).map(|ago| format!("{}-{:02}", (current - ago) / 12, (current - ago) % 12 + 1)).collect()
+}
+
+/// The parts of the total that have a tile. Each class is in one of them.
+fn parts(doc: &ClassesDoc) -> [(&'static str, f64); 4] {
+    [
+        ("Useful work", doc.useful),
+        ("Unused or lost by jobs", doc.held_empty + doc.lost),
+        ("Starting or unhealthy", doc.starting + doc.restarting + doc.waiting_for_peers + doc.unhealthy),
+        ("Free capacity", doc.idle),
+    ]
+}
+
+/// Rounds amounts to cents so that they add up to their rounded sum.
+fn in_cents(amounts: [(&'static str, f64); 4]) -> [(&'static str, f64); 4] {
+    let mut sum = 0.0_f64;
+    amounts.map(|(name, amount)| {
+        let before = (sum * 100.0).round();
+        sum += amount;
+        (name, ((sum * 100.0).round() - before) / 100.0)
+    })
 }
 
 fn rows(doc: &CostDoc) -> Markup {
@@ -65,11 +85,15 @@ fn budgets(all: &[BudgetDoc]) -> Markup {
                     (bars::bar(&text, &[(class, budget.spent_usd), ("calm", budget.reserved_usd)],
                         budget.usd))
                     span.sub {
-                        "For each " (budget.period) "; " (usd(budget.reserved_usd))
-                        " reserved; when it is spent: " (budget.on_exceed)
+                        "Spent at the last check; " (usd(budget.reserved_usd)) " more is reserved. For each "
+                        (budget.period) "; when it is spent: " (budget.on_exceed) "."
                     }
                 }
             } }
+            p.muted {
+                "Budgets are checked about once a minute, so they lag behind the current cost above. "
+                "Reserved is the forecast cost of unfinished jobs that is not spent yet."
+            }
         }
     }
 }
@@ -120,13 +144,12 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
 
     let (seconds, money) = (&total.gpu_seconds, &total.usd);
     let body = html! {
-        div.title { h1 { "Cost" } p.muted { "Month " (month) ", in UTC" } }
+        div.title { h1 { "Cost" } p.muted { "Month " (month) ", in UTC. Running tasks count until now." } }
         div.tiles id="tiles" {
             (tile("Total", &usd(money.total), &format!("{} GPU-hours", hours(seconds.total)), None))
-            (tile("Useful work", &usd(money.useful), &format!("{} GPU-hours", hours(seconds.useful)), None))
-            (tile("Unused or lost by jobs", &usd(money.held_empty + money.lost),
-                &format!("{} GPU-hours", hours(seconds.held_empty + seconds.lost)), None))
-            (tile("Free capacity", &usd(money.idle), &format!("{} GPU-hours", hours(seconds.idle)), None))
+            @for ((name, time), (_, cost)) in parts(seconds).into_iter().zip(in_cents(parts(money))) {
+                (tile(name, &usd(cost), &format!("{} GPU-hours", hours(time)), None))
+            }
         }
         @if seconds.total > 0.0 {
             (card("GPU time by class", html! {
@@ -150,6 +173,22 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
 mod tests {
     use super::*;
     use muster_core::api_types::parse_rfc3339;
+
+    #[test]
+    fn dashboard_cost_tiles_add_up_to_the_total() {
+        let doc = ClassesDoc {
+            useful: 1.004,
+            idle: 1.004,
+            held_empty: 1.004,
+            waiting_for_peers: 1.0,
+            starting: 1.0,
+            restarting: 1.0,
+            lost: 1.0,
+            unhealthy: 1.004,
+            total: 8.016,
+        };
+        assert_eq!(usd(in_cents(parts(&doc)).iter().map(|(_, amount)| amount).sum()), usd(doc.total));
+    }
 
     #[test]
     fn dashboard_months_go_back_over_the_year() {

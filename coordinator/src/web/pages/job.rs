@@ -164,7 +164,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         (job_cards::approvals(&visit, &approvals))
         @if let Some(doc) = &explained {
             (job_cards::failures(doc, last_lines.as_ref()))
-            @if approvals.is_empty() || job.counts.ready > 0 { (job_cards::waits(doc, now)) }
+            @if approvals.is_empty() || job.counts.ready > 0 { (job_cards::waits(doc, &job, now)) }
         }
         (tiles(&job, cost.as_ref(), now))
         @if let Some(picture) = &picture {

@@ -62,8 +62,14 @@ pub fn failures(doc: &ExplainDoc, last_lines: Option<&Log>) -> Markup {
     }
 }
 
+/// The number of GPUs in the requests of a task, if it needs several whole ones.
+fn several_gpus(requests: &str) -> Option<u32> {
+    let amount = requests.strip_prefix("GPUs ")?.split([',', '(']).next()?;
+    amount.trim().parse::<u32>().ok().filter(|gpus| *gpus > 1)
+}
+
 /// Why tasks wait, and when they start.
-pub fn waits(doc: &ExplainDoc, now: i64) -> Markup {
+pub fn waits(doc: &ExplainDoc, job: &JobDoc, now: i64) -> Markup {
     // A task that waits only for its parents needs no explanation while others are ready.
     let has_ready = doc.tasks.iter().any(|task| task.state != "waiting" && !task.blockers.is_empty());
     let shown: Vec<_> = doc
@@ -77,6 +83,15 @@ pub fn waits(doc: &ExplainDoc, now: i64) -> Markup {
             section.callout.warn id="waits" {
                 h2 { "Why it waits" }
                 p { (expected_start(doc, now)) }
+                @for task in shown.iter().filter(|task| task.state == "ready") {
+                    @let own = job.tasks.iter().find(|own| own.name == task.task);
+                    @if let Some(gpus) = own.and_then(|own| own.requests.as_deref()).and_then(several_gpus) {
+                        p {
+                            code { (task.task) } " needs " strong { (gpus) " GPUs on one worker" }
+                            ". Free GPUs of different workers do not add up to that."
+                        }
+                    }
+                }
                 ul { @for task in &shown { @for blocker in task.blockers.iter().take(DESCRIBED) {
                     li {
                         code { (task.task) } ": "
@@ -184,4 +199,19 @@ pub fn events(job: &JobDoc) -> Markup {
             }
         },
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dashboard_finds_a_request_for_several_gpus() {
+        for requests in ["GPUs 8", "GPUs 8, time limit 1h", "GPUs 8 (H100), time limit 1h"] {
+            assert_eq!(several_gpus(requests), Some(8), "{requests}");
+        }
+        for requests in ["GPUs 1", "GPUs 0.500", "GPUs 2 of 1g.10gb", "time limit 1h"] {
+            assert_eq!(several_gpus(requests), None, "{requests}");
+        }
+    }
 }

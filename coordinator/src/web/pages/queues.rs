@@ -99,7 +99,8 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         ">Recent share",
         "In use and quota",
     ];
-    let of_pools = ["Pool", ">Present", ">Wanted", ">Booting", ">Limits", ">Price an hour", "Reason"];
+    let of_pools =
+        ["Pool", ">Present", ">Wanted", ">Booting", ">Limits", ">Price per machine-hour", "Reason"];
     let pool_rows = html! { @for one in &pools.pools { (pool(one)) } };
     let body = html! {
         div.title { h1 { "Queues and pools" } }

@@ -48,8 +48,11 @@ pub fn list(all: &[SloDoc]) -> Markup {
         }
     };
     let content = html! {
-        (table("Service levels", &["Of", "Objective", "State", "Burn", ">Breaches", "Details"], rows))
-        p.muted { "Burn is the used part of the allowed misses, or of the allowed age." }
+        (table("Service levels", &["Of", "Objective", "State", "Allowance used", ">Breaches", "Details"], rows))
+        p.muted {
+            "An objective allows some misses, or some age. Above 100 %, more than that is used: "
+            "1000 % is ten times the allowance. Commands call this figure burn."
+        }
     };
     html! { @if !all.is_empty() { (card("Service levels", content)) } }
 }

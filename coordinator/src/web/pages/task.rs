@@ -325,7 +325,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
             p.callout.calm id="outcome" { (reason) }
         }
         @if let Some(doc) = used.as_ref().filter(|_| attempt.is_some()) { (usage::diverged(doc)) }
-        @if let Some(doc) = &explained { (job_cards::waits(doc, now)) }
+        @if let Some(doc) = &explained { (job_cards::waits(doc, &job, now)) }
         @if task.reused > 0 { p.callout.good id="reused" { (job_cards::reused(task)) } }
         @if one.is_none() {
             @if let Some(doc) = &used { (usage::results(&visit, number, doc)) }

@@ -26,11 +26,11 @@ type Quantity = (&'static str, f64, fn(f64) -> String);
 /// With a top of 0, the scale ends at the highest value.
 const GPU_USE: Quantity = ("GPU use", 1_000.0, |permille| format!("{:.0} %", permille / 10.0));
 const GPU_MEMORY: Quantity = ("GPU memory", 0.0, |bytes| words::bytes(bytes as u64));
-const POWER: Quantity = ("GPU power", 0.0, |milliwatts| format!("{:.0} W", milliwatts / 1_000.0));
+const POWER: Quantity = ("GPU power, sum", 0.0, |milliwatts| format!("{:.0} W", milliwatts / 1_000.0));
 const HEAT: Quantity = ("GPU temperature", 100.0, |degrees| format!("{degrees:.0} °C"));
 const CPUS: Quantity = ("CPUs", 1_000.0, |milli| figure(milli / 1_000.0));
 const CPU_USE: Quantity = ("CPU use", GPU_USE.1, GPU_USE.2);
-const MEMORY: Quantity = ("Memory", 0.0, GPU_MEMORY.2);
+const MEMORY: Quantity = ("Host memory", 0.0, GPU_MEMORY.2);
 
 fn over_time((name, top, value): Quantity, summary: String, lines: Vec<Vec<(f64, f64)>>) -> Markup {
     let position = |ms: f64| time(&rfc3339(ms as i64));
@@ -49,6 +49,21 @@ fn used(
     let mean = all.iter().map(|one| one.mean as f64).sum::<f64>() / all.len() as f64;
     let text = |peak: u64| format!("mean {}, peak {}", (quantity.2)(mean), (quantity.2)(peak as f64));
     over_time(quantity, all.iter().map(|one| one.peak).max().map(text).unwrap_or_default(), lines.collect())
+}
+
+/// Explains a peak of memory that is above its curve.
+fn memory_peak(ranks: &[AttemptUsageDoc]) -> Markup {
+    let sampled = ranks.iter().flat_map(|rank| &rank.measured.points).filter_map(|point| point.memory).max();
+    let peak = ranks.iter().filter_map(|rank| rank.measured.summary.memory).map(|memory| memory.peak).max();
+    html! {
+        @if let Some((sampled, peak)) = sampled.zip(peak).filter(|(sampled, peak)| peak > sampled) {
+            p.muted {
+                "The highest sample of host memory is " (words::bytes(sampled)) ". The peak of "
+                (words::bytes(peak)) " is the kernel's figure for the largest process, which includes "
+                "its start and the time between samples."
+            }
+        }
+    }
 }
 
 fn last(metric: &TaskMetricDoc) -> Markup {
@@ -102,15 +117,28 @@ pub async fn of_attempt(visit: &Visit, id: String) -> Option<UsageDoc> {
 pub fn curves(doc: &UsageDoc) -> Markup {
     let ranks = &doc.attempts;
     let own = ranks.iter().map(|rank| &rank.measured).find(|measured| !measured.metrics.is_empty());
+    let gpus = ranks.first().map_or(&[][..], |rank| rank.measured.summary.gpus.as_slice());
+    let capacity: u64 = gpus.iter().map(|gpu| gpu.memory_total).sum();
+    let name = if gpus.len() > 1 { "GPU memory, sum" } else { GPU_MEMORY.0 };
+    let gpu_memory: Quantity = (name, capacity as f64, GPU_MEMORY.2);
     let uses = html! {
         div.curves {
             (used(ranks, GPU_USE, |point| point.gpu_permille, |all| all.gpu_permille.as_ref()))
-            (used(ranks, GPU_MEMORY, |point| point.gpu_memory, |all| all.gpu_memory.as_ref()))
+            (used(ranks, gpu_memory, |point| point.gpu_memory, |all| all.gpu_memory.as_ref()))
             (used(ranks, POWER, |point| point.power_milliwatts, |all| all.power_milliwatts.as_ref()))
             (used(ranks, CPUS, |point| point.cpu_milli, |all| all.cpu_milli.as_ref()))
             (used(ranks, MEMORY, |point| point.memory, |all| all.memory.as_ref()))
         }
         @if ranks.len() > 1 { p.muted { "One line for each of " (ranks.len()) " ranks." } }
+        @if !gpus.is_empty() {
+            p.muted {
+                @if gpus.len() > 1 {
+                    "GPU use is the mean of " (gpus.len()) " GPUs. GPU memory and power are their sums. "
+                }
+                @if capacity > 0 { "The capacity of GPU memory is " (words::bytes(capacity)) "." }
+            }
+        }
+        (memory_peak(ranks))
     };
     html! {
         @if let Some(own) = own {
@@ -164,7 +192,7 @@ pub fn results(visit: &Visit, job: u64, doc: &UsageDoc) -> Markup {
                 @for name in &names { th scope="col" { (name) } }
                 @for metric in metrics { (heading(visit, metric)) }
                 th.num scope="col" { "Mean GPU use" }
-                th.num scope="col" { "Peak memory" }
+                th.num scope="col" { "Peak host memory" }
             } }
             tbody { @for one in &doc.attempts {
                 @let summary = &one.measured.summary;
@@ -220,6 +248,18 @@ mod tests {
         let attempts = vec![AttemptUsageDoc { measured, ..AttemptUsageDoc::default() }];
         let doc = UsageDoc { attempts, ..UsageDoc::default() };
         html! { (diverged(&doc)) (curves(&doc)) }.into_string()
+    }
+
+    #[test]
+    fn dashboard_explains_a_peak_of_memory_above_the_curve() {
+        let note = |peak: u64| {
+            let mut rank = AttemptUsageDoc::default();
+            rank.measured.points.push(UsagePointDoc { memory: Some(3), ..UsagePointDoc::default() });
+            rank.measured.summary.memory = Some(MeanPeakDoc { mean: 3, peak });
+            memory_peak(&[rank]).into_string()
+        };
+        assert!(note(50).contains("is 3 B. The peak of 50 B"));
+        assert_eq!(note(3), "");
     }
 
     #[test]
