@@ -112,6 +112,7 @@ impl Service {
         let dropped =
             self.forward.read(|state| keep_own_receivers(state, &mut spec, caller_as_author(state).as_ref()));
         doc.warnings.extend(dropped);
+        doc.warnings.extend(self.forward.read(|state| state.moved_inputs(&spec)));
         let mut bytes = SpecBytes::encode(&spec);
         let unsent = self.admit_notify(&mut spec, &mut bytes).await?;
         doc.warnings.extend(unsent.map(|warning| warning.message));

@@ -185,14 +185,22 @@ impl JobFile {
 /// Checks that a stored file can run without an event.
 ///
 /// # Errors
-/// An input is only `run.event`.
+/// An input begins with `run.event`, and has no other value.
 pub fn check_without_event(json: &str) -> Result<(), DefinitionFault> {
     let parsed =
         json.contains("run.event").then(|| super::parse(json.as_bytes(), super::Format::Json, "job"));
     let Some(Ok(file)) = parsed else { return Ok(()) };
-    let is_event = |source: &str| source.split_whitespace().collect::<String>() == "{{run.event}}";
+    let after_event = |source: &str| {
+        source.split_whitespace().collect::<String>().strip_prefix("{{run.event}}").map(str::to_owned)
+    };
     for (name, task) in &file.tasks.0 {
-        let Some((input, _)) = task.inputs.iter().find(|(_, source)| is_event(source)) else { continue };
+        let found = task.inputs.iter().find_map(|(input, source)| Some((input, after_event(source)?)));
+        let Some((input, rest)) = found else { continue };
+        let (verb, value) = if rest.is_empty() {
+            ("is", "run.event or".to_owned())
+        } else {
+            ("begins with", format!("run.event ~ '{rest}' if run.event else"))
+        };
         let collection = file.automation().triggers.into_iter().find_map(|trigger| match trigger {
             Trigger::Artifact(collection) => Some(collection),
             _ => None,
@@ -200,12 +208,12 @@ pub fn check_without_event(json: &str) -> Result<(), DefinitionFault> {
         let collection = collection.unwrap_or_else(|| "COLLECTION".to_owned());
         return Err(DefinitionFault::invalid(
             format!(
-                "input \"{input}\" of task \"{name}\" is run.event, which is empty in runs by hand, \
+                "input \"{input}\" of task \"{name}\" {verb} run.event, which is empty in runs by hand, \
                  backfills and scheduled runs"
             ),
             format!(
-                "name a version for these runs, as in \"{{{{ run.event or '{collection}@latest' }}}}\" or \
-                 \"{{{{ run.event or '{collection}@' ~ run.date }}}}\""
+                "name a version for these runs, as in \"{{{{ {value} '{collection}@latest' }}}}\" or \
+                 \"{{{{ {value} '{collection}@' ~ run.date }}}}\""
             ),
         ));
     }
@@ -262,6 +270,8 @@ mod tests {
         let hint = check("{{ run.event }}").expect_err("no version").hint().expect("a hint");
         assert!(hint.contains("{{ run.event or 'raw@latest' }}"), "{hint}");
         assert_eq!(check("{{ run.event or 'raw@latest' }}"), Ok(()));
+        let hint = check("{{ run.event }}.fit.m").expect_err("no job").hint().expect("a hint");
+        assert!(hint.contains("{{ run.event ~ '.fit.m' if run.event else 'raw@latest' }}"), "{hint}");
     }
 
     #[test]

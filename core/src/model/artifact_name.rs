@@ -2,6 +2,7 @@
 //! `s3://bucket/key#sha256=…`. Out of scope: whether they exist.
 
 use super::artifact_fault::ArtifactFault;
+use super::run_facts::RunFacts;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -134,10 +135,22 @@ pub fn check_alias(text: &str) -> Result<(), ArtifactFault> {
             .to_owned()
     } else if !(1..=ALIAS_BYTES).contains(&text.len()) || !text.bytes().all(is_allowed) {
         format!("use 1 to {ALIAS_BYTES} letters, digits and the signs - _ . : +")
+    } else if is_wrong_date(text) {
+        "it looks like a date, but is none; write a day that exists as YYYY-MM-DD, as in 2026-12-01"
+            .to_owned()
     } else {
         return Ok(());
     };
     Err(ArtifactFault::invalid(format!("invalid alias {}", shown(text)), hint))
+}
+
+/// Whether an alias has the shape of a date, or of a time with one, without naming a day.
+fn is_wrong_date(alias: &str) -> bool {
+    let day = alias.split_once('T').map_or(alias, |(day, _)| day);
+    let lengths: Vec<usize> = day.split('-').map(str::len).collect();
+    matches!(lengths.as_slice(), [4, 1 | 2, 1 | 2] | [1 | 2, 1 | 2, 4])
+        && day.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-')
+        && RunFacts::parse(day).is_none()
 }
 
 fn is_word(text: &str) -> bool {
@@ -240,6 +253,16 @@ mod tests {
         assert_eq!(publication("a/b@prod"), Ok(("a/b", Some("prod"))));
         assert_eq!(publication("a/b@latest"), Ok(("a/b", None)));
         assert!(publication("a/b@20261201").is_err());
+    }
+
+    #[test]
+    fn alias_that_looks_like_a_date_must_be_one() {
+        for bad in ["2026-12-1", "2026-02-30", "2026-13-01T03:00:00Z", "01-12-2026"] {
+            assert!(check_alias(bad).expect_err(bad).hint.contains("YYYY-MM-DD"), "{bad}");
+        }
+        for good in ["2028-02-29", "2026-12-01T03:00:00+01:00", "2026-12", "2026-12-01-eu", "1-2-3"] {
+            assert_eq!(check_alias(good), Ok(()), "{good}");
+        }
     }
 
     #[test]

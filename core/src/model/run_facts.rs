@@ -82,6 +82,16 @@ impl RunFacts {
         date_of(&self.time)
     }
 
+    /// The text after `submitted by USER` in a timeline: logical date, definition and event.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let part = |word: &str, value: &str| {
+            if value.is_empty() { String::new() } else { format!(" {word} {value}") }
+        };
+        let after = format!("after {}", self.trigger);
+        [part("as", &self.definition), part("for", self.date()), part(&after, &self.event)].concat()
+    }
+
     /// The values of [`RUN_FIELDS`].
     #[must_use]
     pub fn values(&self) -> [&str; 6] {
@@ -124,6 +134,14 @@ mod tests {
     #[test]
     fn run_facts_are_absent_from_a_job_that_uses_none() {
         assert!(spec("tasks: {a: {run: 'torchrun {{ job.name }}'}}").unwrap().env.is_empty());
+    }
+
+    #[test]
+    fn run_text_names_definition_date_and_event() {
+        let mut facts = RunFacts::parse("2026-12-10").unwrap();
+        assert_eq!(facts.text(), " for 2026-12-10");
+        (facts.definition, facts.trigger, facts.event) = ("fit@2".into(), "artifact".into(), "raw@7".into());
+        assert_eq!(facts.text(), " as fit@2 for 2026-12-10 after artifact raw@7");
     }
 
     #[test]

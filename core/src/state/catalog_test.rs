@@ -102,6 +102,37 @@ fn publication_for_the_same_date_moves_its_alias_and_adds_no_duplicate() {
 }
 
 #[test]
+fn publication_of_an_older_job_leaves_the_alias_of_a_newer_one() {
+    let mut test = TestState::with_worker(0);
+    let file = format!("date: 2026-12-01\n{INGEST}");
+    let [first, wrong, equal, newest] = [(); 4].map(|()| submit(&mut test, &file, &["day=2026-12-01"]));
+    assert_eq!(run(&mut test, at(first, 0, 0), 1), [1]);
+    // The newest job adds no version, and still claims the alias.
+    for (job, content) in [(newest, 1), (wrong, 2), (equal, 1)] {
+        assert!(run(&mut test, at(job, 0, 0), content).is_empty());
+    }
+    assert_eq!(numbers(&test), [1]);
+    let job = |id: u64| test.state.job(JobId(id)).expect("a job");
+    let reason = "raw@2026-12-01 has the result of the newer job 4";
+    assert_eq!(job(wrong).notes[0].text, format!("2.a.out is not published: {reason}"));
+    assert_eq!(test.state.superseded(job(wrong)).as_deref(), Some(reason));
+    for id in [first, equal, newest] {
+        assert!(job(id).notes.is_empty() && test.state.superseded(job(id)).is_none());
+    }
+}
+
+#[test]
+fn pinned_input_whose_alias_has_moved_gets_a_warning() {
+    let mut test = TestState::new();
+    put(&mut test, 1, Some("prod"));
+    let spec = pinned(&test, "tasks: {a: {run: x, inputs: {a: raw@prod, b: raw@1}}}", &[]);
+    assert!(test.state.moved_inputs(&spec).is_empty());
+    put(&mut test, 2, Some("prod"));
+    let warnings = test.state.moved_inputs(&spec);
+    assert!(warnings.len() == 1 && warnings.iter().all(|text| text.contains("raw@prod is now raw@2")));
+}
+
+#[test]
 fn publication_needs_the_current_token_and_outlives_its_job() {
     let mut test = TestState::with_worker(0);
     let index = at(submit(&mut test, INGEST, &[]), 0, 0);

@@ -13,8 +13,10 @@ use crate::model::container::CONTAINER_VARIABLE;
 use crate::model::definition::{Reason, Trigger};
 use crate::model::ids::{IndexRef, JobId, TaskNo, Token};
 use crate::model::job::IndexState;
-use crate::model::job_spec::JsonText;
+use crate::model::job_spec::{JobSpec, JsonText, TaskCommon};
 use crate::model::reuse::FILES_VARIABLE;
+use crate::model::run_facts::RunFacts;
+use crate::model::task_artifacts::PinnedInput;
 use crate::model::time::Stamp;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -22,7 +24,8 @@ use std::sync::Arc;
 impl State {
     /// Publishes the outputs with `publish` of an index that has succeeded, after its artifacts are set.
     /// `attempt` has the number and the token of the attempt, and is `None` for outputs that are reused.
-    /// Returns an event for each new version.
+    /// Returns an event for each new version, and a note for each output that a newer job has superseded.
+    /// That one adds no version, because it would become `latest` and trigger runs.
     ///
     /// A rerun publishes a kept output only under a new name. The old name may mean newer content by now.
     pub(super) fn publish_outputs(
@@ -31,16 +34,16 @@ impl State {
         attempt: Option<(u32, Token)>,
         kept_from: Option<JobId>,
         stamp: Stamp,
-    ) -> Vec<Event> {
-        let Some(job) = self.jobs.get(&at.job) else { return Vec::new() };
-        let Some(wanted) = job.common(at.task).artifacts() else { return Vec::new() };
+    ) -> (Vec<Event>, Vec<String>) {
+        let Some(job) = self.jobs.get(&at.job) else { return (Vec::new(), Vec::new()) };
+        let Some(wanted) = job.common(at.task).artifacts() else { return (Vec::new(), Vec::new()) };
         let indices = &job.task(at.task).indices;
         if indices.state(at.index) != Some(IndexState::Succeeded) {
-            return Vec::new();
+            return (Vec::new(), Vec::new());
         }
         let old = kept_from.and_then(|id| self.jobs.get(&id));
         let earlier = old.and_then(|old| old.common(at.task).artifacts()).unwrap_or_default().outputs;
-        let (mut new, mut kept) = (Vec::new(), Vec::new());
+        let (mut new, mut kept, mut notes) = (Vec::new(), Vec::new(), Vec::new());
         for output in &wanted.outputs {
             let artifact = indices.artifacts(at.index).iter().find(|artifact| artifact.name == output.output);
             let name = output.name(at.index).and_then(|name| publication(name).ok());
@@ -58,6 +61,17 @@ impl State {
                 kept.extend(found.map(|(number, _)| (id.clone(), number, origin)));
                 continue;
             }
+            if let Some(alias) = alias
+                && let Some((version, newer)) = self.of_newer_job(&id, alias, job.id)
+                && version.manifest != artifact.manifest
+            {
+                let index = origin.index.map_or_else(String::new, |index| format!("[{index}]"));
+                notes.push(format!(
+                    "{}.{}{index}.{} is not published: {collection}@{alias} has the result of the newer job {}",
+                    job.id, origin.task, origin.output, newer.job
+                ));
+                continue;
+            }
             let (manifest, size, user) = (artifact.manifest, artifact.size, job.user.clone());
             let (origin, repeats) = (Some(origin), Vec::new());
             new.push((id, alias, Version { manifest, size, created: stamp, user, origin, repeats }));
@@ -65,7 +79,74 @@ impl State {
         for (id, number, origin) in kept {
             self.add_repeat(&id, number, Some(origin));
         }
-        new.into_iter().filter_map(|(id, alias, version)| self.publish(&id, alias, version).1).collect()
+        let events = new.into_iter().filter_map(|(id, alias, version)| self.publish(&id, alias, version).1);
+        (events.collect(), notes)
+    }
+
+    /// The version of an alias and its newest producer, if that was submitted after `job`. A rerun that
+    /// only keeps an old output has produced nothing.
+    fn of_newer_job(&self, id: &CollectionId, alias: &str, job: JobId) -> Option<(&Version, &Origin)> {
+        let number = *self.catalog.aliases.get(&(id.clone(), alias.to_owned()))?;
+        let version: &Version = self.catalog.versions.get(&(id.clone(), number))?;
+        let is_kept = |origin: &Origin| {
+            let kept_from = |rerun: &Job| rerun.common(rerun.spec.find(&origin.task)?).kept_from();
+            origin.attempt.is_none() && self.job(origin.job).and_then(kept_from).is_some()
+        };
+        let repeats = version.repeats.iter().filter(|origin| !is_kept(origin));
+        let newest = version.origin.iter().chain(repeats).max_by_key(|origin| origin.job)?;
+        (newest.job > job).then_some((version, newest))
+    }
+
+    /// Why the results of a job are not those of its logical date: an alias with this date has other content,
+    /// from a newer job with the same name.
+    pub(super) fn superseded(&self, job: &Job) -> Option<String> {
+        let facts = RunFacts::of(&job.spec)?;
+        let replaced = |namespace: &str, name: &str| {
+            let (collection, alias) = publication(name).ok()?;
+            let alias = alias.filter(|alias| alias.contains(facts.date()))?;
+            let (version, newer) =
+                self.of_newer_job(&CollectionId::new(namespace, collection), alias, job.id)?;
+            let is_equal = version.origin.iter().chain(&version.repeats).any(|origin| origin.job == job.id);
+            (!is_equal && newer.job_name == job.spec.name)
+                .then(|| format!("{name} has the result of the newer job {}", newer.job))
+        };
+        job.spec.commons.iter().filter_map(TaskCommon::artifacts).find_map(|wanted| {
+            let mut names = wanted.outputs.iter().flat_map(|output| &output.names);
+            names.find_map(|name| replaced(&wanted.namespace, name))
+        })
+    }
+
+    /// A warning for each pinned input whose name means other content by now. The version of an event is
+    /// compared with that of the job's logical date.
+    #[must_use]
+    pub fn moved_inputs(&self, spec: &JobSpec) -> BTreeSet<String> {
+        let facts = RunFacts::of(spec);
+        let moved = |namespace: &str, input: &PinnedInput| {
+            let Ok(ArtifactName::Version { collection, selector }) = ArtifactName::parse(&input.source)
+            else {
+                return None;
+            };
+            let selector = match selector.unwrap_or(Selector::Latest) {
+                Selector::Number(_) => {
+                    Selector::Alias(facts.as_ref().filter(|run| run.event == input.source)?.date().to_owned())
+                }
+                other => other,
+            };
+            let id = CollectionId::new(namespace, &collection);
+            let (number, version) = self.catalog.select(&id, &selector).ok()?;
+            (input.manifest() != Some(version.manifest)).then(|| {
+                format!(
+                    "the new job reads {} like the old one, but {collection}@{selector} is now \
+                     {collection}@{number}; to read that version, submit the job again",
+                    input.reference
+                )
+            })
+        };
+        let mut warnings = BTreeSet::new();
+        for wanted in spec.commons.iter().filter_map(TaskCommon::artifacts) {
+            warnings.extend(wanted.inputs.iter().filter_map(|input| moved(&wanted.namespace, input)));
+        }
+        warnings
     }
 
     /// The versions of other jobs that an input repeats, if it is an output with `publish`. The reader

@@ -1,15 +1,16 @@
 //! I24: no live artifact is deleted, and a stale attempt never publishes. A version is live while it has an
 //! alias, or while an unfinished job reads it. Each success of a task that publishes adds one version, with
-//! the output of that attempt.
+//! the output of that attempt, unless its alias has the result of a newer job.
 
 use crate::world::World;
 use muster_core::command::Command;
 use muster_core::event::Event;
+use muster_core::model::artifact_name::{Selector, publication};
 use muster_core::model::attempt::Cause;
 use muster_core::model::catalog::{CatalogChange, CollectionId, Version};
 use muster_core::model::ids::{IndexRef, JobId, Token};
 use muster_core::model::job_spec::TaskCommon;
-use muster_core::state::Applied;
+use muster_core::state::{Applied, State};
 use std::collections::{BTreeMap, BTreeSet};
 
 type VersionId = (CollectionId, u64);
@@ -19,6 +20,8 @@ type VersionId = (CollectionId, u64);
 pub struct Published {
     versions: BTreeSet<VersionId>,
     aliases: BTreeSet<(CollectionId, String)>,
+    /// The job that made the version of each alias.
+    producers: BTreeMap<(CollectionId, String), JobId>,
     /// The jobs that were submitted with each version as an input.
     readers: BTreeMap<VersionId, Vec<JobId>>,
 }
@@ -33,9 +36,13 @@ pub(crate) fn on_applied(world: &mut World, m: usize, command: &Command, applied
     let known = &mut world.oracle.published;
     known.versions = catalog.versions().keys().cloned().collect();
     known.aliases.clear();
+    known.producers.clear();
     for id in catalog.collections().keys() {
         for (alias, number) in catalog.aliases_of(id) {
             known.aliases.insert((id.clone(), alias.to_owned()));
+            let origin =
+                catalog.versions().get(&(id.clone(), number)).and_then(|found| found.origin.as_ref());
+            known.producers.extend(origin.map(|origin| ((id.clone(), alias.to_owned()), origin.job)));
             if !known.versions.contains(&(id.clone(), number)) {
                 wrong.push(format!("I24: {}@{number} was deleted with its alias {alias}", id.name));
             }
@@ -82,6 +89,20 @@ fn deletions(world: &mut World, m: usize, command: &Command, applied: &Applied) 
     wrong
 }
 
+/// Whether the alias that an index publishes has a result of a newer job.
+fn is_superseded(state: &State, at: IndexRef) -> bool {
+    let Some(wanted) = state.job(at.job).and_then(|job| job.common(at.task).artifacts()) else {
+        return false;
+    };
+    wanted.outputs.iter().filter_map(|output| output.name(at.index)).any(|name| {
+        let Ok((collection, Some(alias))) = publication(name) else { return false };
+        let id = CollectionId::new(&wanted.namespace, collection);
+        state.catalog().select(&id, &Selector::Alias(alias.to_owned())).is_ok_and(|(_, version)| {
+            version.origin.iter().chain(&version.repeats).any(|origin| origin.job > at.job)
+        })
+    })
+}
+
 fn publications(world: &World, m: usize, command: &Command, applied: &Applied) -> Vec<String> {
     let (state, oracle) = (&world.members[m].state, &world.oracle);
     let publishes = |at: &IndexRef| {
@@ -90,13 +111,22 @@ fn publications(world: &World, m: usize, command: &Command, applied: &Applied) -
     };
     let mut successes: BTreeSet<Token> = BTreeSet::new();
     let mut announced: BTreeSet<VersionId> = BTreeSet::new();
+    let (mut wrong, mut required) = (Vec::new(), 0);
     for event in &applied.events {
         match event {
             Event::AttemptEnded { at, token, cause: Cause::Exit(0), .. } if publishes(at) => {
                 successes.insert(*token);
+                required += usize::from(!is_superseded(state, *at));
             }
-            Event::ArtifactPublished { namespace, collection, version, .. } => {
-                announced.insert((CollectionId::new(namespace, collection), *version));
+            Event::ArtifactPublished { namespace, collection, version, alias, job } => {
+                let id = CollectionId::new(namespace, collection);
+                if let (Some(alias), Some(job)) = (alias, job)
+                    && let Some(before) = oracle.published.producers.get(&(id.clone(), alias.clone()))
+                    && before > job
+                {
+                    wrong.push(format!("I24: job {job} has taken {collection}@{alias} from job {before}"));
+                }
+                announced.insert((id, *version));
             }
             _ => {}
         }
@@ -107,7 +137,6 @@ fn publications(world: &World, m: usize, command: &Command, applied: &Applied) -
         Some(None) => matches!(command, Command::Cache(_)),
         None => matches!(command, Command::ChangeCatalog { .. }),
     };
-    let mut wrong = Vec::new();
     let new = state.catalog().versions().iter().filter(|(id, _)| !oracle.published.versions.contains(*id));
     for (id, version) in new {
         if !is_current(version) {
@@ -117,7 +146,8 @@ fn publications(world: &World, m: usize, command: &Command, applied: &Applied) -
         }
     }
     let is_repeated = announced.iter().any(|id| oracle.published.versions.contains(id));
-    if is_repeated || (matches!(command, Command::Reports { .. }) && announced.len() != successes.len()) {
+    let is_complete = (required..=successes.len()).contains(&announced.len());
+    if is_repeated || (matches!(command, Command::Reports { .. }) && !is_complete) {
         wrong.push(format!("I24: the successes of {successes:?} have published {announced:?}"));
     }
     wrong

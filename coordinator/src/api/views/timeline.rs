@@ -8,6 +8,7 @@ use muster_core::model::budget::{Scope, usd};
 use muster_core::model::checkpoint::Checkpoint;
 use muster_core::model::ids::{IndexRef, TaskNo, Token};
 use muster_core::model::job_change::UpdatedLimits;
+use muster_core::model::run_facts::RunFacts;
 use muster_core::state::{Job, State};
 
 /// Maximum number of listed checkpoints, in the order of the job's indices.
@@ -15,7 +16,9 @@ const CHECKPOINTS_MAX: usize = 1_000;
 
 /// The timeline of these `tasks`. `numbers` begins with their numbers, in the same order.
 pub(super) fn timeline(state: &State, job: &Job, numbers: &[TaskNo], tasks: &[TaskDoc]) -> Vec<TimelineDoc> {
-    let mut all = vec![entry(&time(job.submitted), "job_submitted", format!("submitted by {}", job.user))];
+    let run = RunFacts::of(&job.spec).map(|facts| facts.text()).unwrap_or_default();
+    let mut all =
+        vec![entry(&time(job.submitted), "job_submitted", format!("submitted by {}{run}", job.user))];
     // A requeue has the same time as the stops that it causes, and precedes them.
     all.extend(job.notes.iter().map(|note| entry(&time(note.at), &note.verb, note.text.clone())));
     for (no, task) in numbers.iter().zip(tasks) {

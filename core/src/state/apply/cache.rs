@@ -85,7 +85,7 @@ impl Apply<'_> {
         if !artifacts.is_empty() {
             job.set_artifacts(at.task, at.index, artifacts);
             let kept_from = if let Found::Kept(old) = found { Some(old) } else { None };
-            self.events.extend(self.state.publish_outputs(at, None, kept_from, self.stamp));
+            self.publish_outputs(at, None, kept_from);
         }
     }
 

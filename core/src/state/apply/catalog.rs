@@ -1,9 +1,11 @@
-//! Changes of collections by users, and the check of a submission against the catalog.
+//! Changes of collections by users and tasks, and the check of a submission against the catalog.
 
 use super::{Answer, Apply};
 use crate::model::artifact_fault::{ArtifactFault, ArtifactFaultKind};
 use crate::model::artifact_name::{Selector, check_alias, check_collection};
 use crate::model::catalog::{CATALOG_MAX, CatalogChange, CollectionId, Retention, Version};
+use crate::model::ids::{IndexRef, JobId, Token};
+use crate::model::job_change::{JobNote, NOTES_MAX};
 use crate::model::job_spec::{JobSpec, TaskCommon};
 use crate::reply::{Rejection, Reply};
 
@@ -13,6 +15,26 @@ const NAMED_MAX: usize = 5;
 const EMPTY_KEPT_BELOW: usize = CATALOG_MAX / 2;
 
 impl Apply<'_> {
+    /// Publishes the outputs of an index. The timeline of its job names those that a newer job has
+    /// superseded. These entries never displace those of users.
+    pub(super) fn publish_outputs(
+        &mut self,
+        at: IndexRef,
+        attempt: Option<(u32, Token)>,
+        kept_from: Option<JobId>,
+    ) {
+        let stamp = self.stamp;
+        let (events, texts) = self.state.publish_outputs(at, attempt, kept_from, stamp);
+        self.events.extend(events);
+        for text in texts {
+            let notes = &mut self.job_mut(at.job).facts_mut().notes;
+            if notes.len() < NOTES_MAX {
+                let number = notes.last().map_or(1, |note| note.number + 1);
+                notes.push(JobNote { number, at: stamp, verb: "superseded".to_owned(), text });
+            }
+        }
+    }
+
     pub(super) fn change_catalog(&mut self, id: &CollectionId, change: &CatalogChange, user: &str) -> Answer {
         self.changed_catalog(id, change, user).map_err(Rejection::Artifact)
     }

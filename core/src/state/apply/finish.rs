@@ -122,12 +122,7 @@ impl Apply<'_> {
         let is_over = run.indices.is_over();
         let waits = run.phase == Phase::Waiting;
         if next.state == IndexState::Succeeded && !artifacts.is_empty() {
-            self.events.extend(self.state.publish_outputs(
-                at,
-                Some((attempt.number, token)),
-                None,
-                self.stamp,
-            ));
+            self.publish_outputs(at, Some((attempt.number, token)), None);
         }
         if next.state == IndexState::Succeeded {
             self.store_result(&attempt, artifacts);

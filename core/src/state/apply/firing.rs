@@ -138,7 +138,7 @@ impl Apply<'_> {
                     let is_named = |it: &Trigger| matches!(it, Trigger::Artifact(name) if name == collection);
                     let (listeners, job) = (self.listeners(namespace, is_named), *job);
                     let (event, alias) = (format!("{collection}@{version}"), alias.clone());
-                    self.trigger(&listeners, Reason::Artifact, &event, job, alias.as_deref());
+                    self.trigger(&listeners, Reason::Artifact, &event, job, alias.as_deref(), None);
                 }
                 _ => {}
             }
@@ -185,10 +185,12 @@ impl Apply<'_> {
             matches!(trigger, Trigger::Job { name, succeeded }
                 if *name == found.spec.name && succeeded.is_none_or(|wanted| wanted == has_succeeded))
         });
+        let skipped =
+            if has_succeeded && !listeners.is_empty() { self.state.superseded(found) } else { None };
         if let Some((id, number)) = self.state.definitions.run_of(job).cloned() {
             self.set_firing(&id, number, state);
         }
-        self.trigger(&listeners, Reason::Job, &job.to_string(), Some(job), None);
+        self.trigger(&listeners, Reason::Job, &job.to_string(), Some(job), None, skipped);
     }
 
     fn listeners(&self, namespace: &str, matches: impl Fn(&Trigger) -> bool) -> Vec<DefinitionId> {
@@ -199,7 +201,7 @@ impl Apply<'_> {
     }
 
     /// Adds a run to each definition. It has the date that the alias of a version names, or else the logical
-    /// time of the job that caused the event.
+    /// time of the job that caused the event. `skipped` is the reason why the runs get no job.
     fn trigger(
         &mut self,
         listeners: &[DefinitionId],
@@ -207,6 +209,7 @@ impl Apply<'_> {
         event: &str,
         source: Option<JobId>,
         alias: Option<&str>,
+        skipped: Option<String>,
     ) {
         if listeners.is_empty() {
             return;
@@ -225,7 +228,9 @@ impl Apply<'_> {
             ))
         });
         let inherited = named.or_else(|| facts.map(|facts| (facts.time, facts.previous_time)));
-        let run = Firing { event: event.to_owned(), inherited, depth, ..Firing::pending(reason, time) };
+        let state = skipped.map_or(FiringState::Pending, FiringState::Skipped);
+        let run =
+            Firing { event: event.to_owned(), inherited, depth, state, ..Firing::pending(reason, time) };
         listeners.iter().for_each(|id| self.add_firing(id, run.clone()));
     }
 
