@@ -282,7 +282,8 @@ fn trigger_takes_its_date_from_an_alias_that_is_one() {
         let (request, collection) = (test.0.request(), CollectionId::new("default", "raw"));
         test.0.apply(Command::ChangeCatalog { request, collection, change: Box::new(change) });
     }
-    let times = test.0.state.definitions().firings(&id("a")).map(|(_, run)| run.inherited.clone());
+    let definition = id("a");
+    let times = test.0.state.definitions().firings(&definition).map(|(_, run)| run.inherited.clone());
     let times: Vec<String> = times.map(|times| times.unwrap_or_default().0).collect();
     assert_eq!(times, ["2026-12-21", "2026-12-21T03:00:00+01:00", ""]);
 }
