@@ -4,7 +4,7 @@
 use super::cluster::{Change, Cluster, Id};
 use super::error;
 use crate::args::Global;
-use crate::client::interrupt::Interrupts;
+use crate::client::interrupt::{Interrupt, Interrupts};
 use crate::commands::enter::{exec, pty};
 use crate::commands::job::batch::Batch;
 use crate::failure::{DONE, Done, Failure};
@@ -14,6 +14,7 @@ use muster_core::job_file::slurm_tools::Allocation;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 /// The name of the process with which `salloc` keeps its job. The job ends with the stdin of this process, so
@@ -25,6 +26,8 @@ const HOLDING: &str = "env | grep '^SLUR[M]_[A-Z_]*='; echo; exec cat";
 /// Variables of the job that describe a process in it, and not the allocation.
 const OF_PROCESS: [&str; 5] =
     ["SLURM_PROCID", "SLURM_LOCALID", "SLURM_NODEID", "SLURM_GTIDS", "SLURM_TASK_PID"];
+/// Time between two questions whether a job still waits.
+const POLL: Duration = Duration::from_millis(200);
 
 /// The job of `salloc`, or the one in which this process runs.
 fn current_job() -> Option<String> {
@@ -86,6 +89,20 @@ async fn submit(
     Batch::read(&words)?.submit(cluster.client()?).await
 }
 
+/// With `--immediate`, waits until the job has its workers, and cancels it if that takes too long.
+async fn placed_in_time(job: u64, call: &Allocation) -> Result<(), Failure> {
+    let Some(seconds) = call.patience_s else { return Ok(()) };
+    let (mut cluster, start) = (Cluster::default(), Instant::now());
+    while cluster.job(job).await?.rows.iter().any(|row| row.state == "PENDING" && row.reason != "Prolog") {
+        if start.elapsed().as_secs() >= u64::from(seconds) {
+            cluster.change(Id { job, index: None }, Change::Cancel).await?;
+            return Err(error("Unable to allocate resources: Requested nodes are busy"));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(())
+}
+
 /// # Errors
 /// An option is invalid, the job is rejected, or no member is reachable.
 pub async fn srun(words: &[String]) -> Done {
@@ -102,18 +119,24 @@ pub async fn srun(words: &[String]) -> Done {
     let name = Path::new(program).file_name().map_or_else(|| "srun".into(), |name| name.to_string_lossy());
     let mut interrupts = Interrupts::listen();
     let job = submit(&mut cluster, &call, &name, &pty::command(step(&call.step))).await?;
+    tokio::select! {
+        placed = placed_in_time(job, &call) => placed?,
+        interrupt = interrupts.signal() => return revoke(&mut cluster, job, interrupt).await,
+    }
     connect(&mut cluster, job, call.has_terminal, &mut interrupts).await
 }
 
 async fn connect(cluster: &mut Cluster, job: u64, has_terminal: bool, interrupts: &mut Interrupts) -> Done {
     match pty::connect(&Global::default(), cluster.client()?, job, has_terminal, interrupts).await {
         Ok(done) => done,
-        Err(interrupt) => {
-            cluster.change(Id { job, index: None }, Change::Cancel).await?;
-            output::talk(&format!("Job allocation {job} has been revoked"));
-            Ok(interrupt.end_process())
-        }
+        Err(interrupt) => revoke(cluster, job, interrupt).await,
     }
+}
+
+async fn revoke(cluster: &mut Cluster, job: u64, interrupt: Interrupt) -> Done {
+    cluster.change(Id { job, index: None }, Change::Cancel).await?;
+    output::talk(&format!("Job allocation {job} has been revoked"));
+    Ok(interrupt.end_process())
 }
 
 /// The process [`HOLDER`].
@@ -143,8 +166,12 @@ pub async fn salloc(words: &[String]) -> Done {
     let command = if has_shell { pty::command(holding) } else { holding };
     let job = submit(&mut cluster, &call, "interactive", &command).await?;
     let id = Id { job, index: None };
+    let waiting = async {
+        placed_in_time(job, &call).await?;
+        granted(job, has_shell).await
+    };
     let granted = tokio::select! {
-        granted = granted(job, has_shell) => granted?,
+        granted = waiting => granted?,
         interrupt = interrupts.signal() => {
             cluster.change(id, Change::Cancel).await?;
             say(format!("Job allocation {job} has been revoked."));
@@ -176,7 +203,7 @@ async fn granted(
         let mut cluster = Cluster::default();
         loop {
             match cluster.job(job).await?.rows.first().map(|row| row.state.as_str()) {
-                Some("PENDING") => tokio::time::sleep(std::time::Duration::from_millis(200)).await,
+                Some("PENDING") => tokio::time::sleep(POLL).await,
                 Some("RUNNING") => return Ok(None),
                 _ => return Err(ended()),
             }

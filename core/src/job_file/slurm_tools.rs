@@ -41,6 +41,8 @@ pub struct Allocation {
     pub job_id: Option<String>,
     pub has_terminal: bool,
     pub is_quiet: bool,
+    /// The seconds of `--immediate`: how long the job may wait for resources.
+    pub patience_s: Option<u32>,
     pub command: Vec<String>,
 }
 
@@ -59,6 +61,15 @@ impl Allocation {
                 "jobid" => found.job_id = Some(value),
                 "pty" => found.has_terminal = true,
                 "quiet" => found.is_quiet = true,
+                "immediate" => {
+                    let seconds = if value.is_empty() { Ok(1) } else { value.parse::<u32>() };
+                    let invalid = |_| {
+                        values::fault(format!("invalid number of seconds \"{value}\""))
+                            .hint("write --immediate=60")
+                    };
+                    found.patience_s = Some(seconds.map_err(invalid)?.max(1));
+                    found.all.push(text);
+                }
                 _ => {
                     let is_of_step = OF_STEP.contains(&name) || SRUN.own.iter().any(|own| own.name == name);
                     found.all.push(text.clone());

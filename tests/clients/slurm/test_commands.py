@@ -99,6 +99,14 @@ class Commands(WithSlurm):
         self.assertEqual(steps, [job, job])
         self.becomes(f"sacct -nPX -j {job} -o state,nnodes", "COMPLETED|2")
 
+    def test_immediate_gives_up_a_job_that_waits(self) -> None:
+        for program in ("srun", "salloc"):
+            ran = self.call(f"{program} --immediate=1 --begin=now+1hour -J late-{program} true", codes=[1])
+            self.assertIn("Unable to allocate resources", ran.stderr)
+            self.becomes(f"sacct -nPX --name late-{program} -o state", "CANCELLED")
+            self.assertEqual(self.out(f"{program} -I60 echo hi"), "hi")
+        self.assertIn("invalid number of seconds", self.call("srun --immediate=x true", codes=[1]).stderr)
+
     def test_sinfo_lists_workers_as_nodes(self) -> None:
         self.assertRegex(self.out("sinfo -h -o '%P %D %c %G'"), r"^\w+\* 2 4 gpu:h100:2$")
         names = self.out("scontrol show hostnames $(sinfo -h -o %N)").split()
