@@ -15,8 +15,23 @@ const SUBMIT_DIR: &str = "SLURM_SUBMIT_DIR";
 /// Commands that the start files of a login shell usually define. Slurm passes them on from the shell of the
 /// user.
 const LOGIN_COMMANDS: [&str; 2] = ["module", "conda activate"];
-/// Variables that only the processes of `srun` always have.
-const OF_STEPS: [&str; 3] = ["SLURM_LOCALID", "SLURM_NTASKS_PER_NODE", "SLURM_STEP_ID"];
+/// Variables that `srun` sets for its processes, and that a script may lack.
+const OF_STEPS: [&str; 14] = [
+    "SLURMD_NODENAME",
+    "SLURM_GTIDS",
+    "SLURM_LAUNCH_NODE_IPADDR",
+    "SLURM_LOCALID",
+    "SLURM_NTASKS_PER_NODE",
+    "SLURM_SRUN_COMM_HOST",
+    "SLURM_STEPID",
+    "SLURM_STEP_GPUS",
+    "SLURM_STEP_ID",
+    "SLURM_STEP_NODELIST",
+    "SLURM_STEP_NUM_NODES",
+    "SLURM_STEP_NUM_TASKS",
+    "SLURM_STEP_TASKS_PER_NODE",
+    "SLURM_TASKS_PER_NODE",
+];
 /// Variables of a batch job that only its worker knows.
 const OF_WORKERS: [&str; 6] = [
     "SLURM_JOB_START_TIME",
@@ -223,6 +238,14 @@ mod tests {
             warnings("#!/bin/sh\n#SBATCH -a 0-2\nmkdir /tmp/$SLURM_JOB_ID $SLURM_JOB_NODELIST\n", true),
             [""; 0]
         );
+    }
+
+    #[test]
+    fn slurm_variable_of_a_step_gets_no_warning() {
+        let script = "#!/bin/bash\nsrun sh -c 'echo $SLURM_STEP_NODELIST $SLURM_LAUNCH_NODE_IPADDR'\n";
+        assert_eq!(warnings(script, true), [""; 0]);
+        let found = warnings("#!/bin/bash\necho $SLURM_STEP_NODELIST\n", true);
+        assert!(found.len() == 1 && found[0].contains("write `srun` before"), "{found:?}");
     }
 
     #[test]
