@@ -41,10 +41,13 @@ pub(super) fn sealed(export: &Export, request_id: &str) -> Result<(Vec<u8>, Stri
             (if name == muster_worker::srun::OWN_STARTUP { "BASH_ENV".to_owned() } else { name }, value)
         });
     let is_in_job = std::env::var_os("MUSTER_JOB_ID").is_some();
+    // Only a batch job has the name of the cluster. There, the number of threads is the user's.
+    let sets_threads = is_in_job && std::env::var_os("SLURM_CLUSTER_NAME").is_none();
     let of_job = |name: &str| {
-        "MASTER_ADDR MASTER_PORT RANK NODE_RANK LOCAL_RANK WORLD_SIZE LOCAL_WORLD_SIZE NNODES NPROC_PER_NODE OMP_NUM_THREADS"
+        "MASTER_ADDR MASTER_PORT RANK NODE_RANK LOCAL_RANK WORLD_SIZE LOCAL_WORLD_SIZE NNODES NPROC_PER_NODE"
             .split(' ')
             .any(|known| is_in_job && known == name)
+            || (sets_threads && name == "OMP_NUM_THREADS")
     };
     let wanted = own.filter(|(name, _)| (export.all && !of_job(name)) || export.names.contains(name));
     let all: BTreeMap<String, String> = wanted.chain(export.values.iter().cloned()).collect();

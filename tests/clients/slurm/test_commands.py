@@ -107,6 +107,11 @@ class Commands(WithSlurm):
             self.assertEqual(self.out(f"{program} -I60 echo hi"), "hi")
         self.assertIn("invalid number of seconds", self.call("srun --immediate=x true", codes=[1]).stderr)
 
+    def test_number_of_threads_is_that_of_the_submitter(self) -> None:
+        job = "sbatch -W -o out -n2 -c2 --gres=gpu:1 --wrap 'srun sh -c \"echo x\\$OMP_NUM_THREADS\"'"
+        self.assertEqual(self.out(f"env -u OMP_NUM_THREADS {job} >&2; cat out"), "x\nx")
+        self.assertEqual(self.out(f"OMP_NUM_THREADS=4 {job} >&2; cat out"), "x4\nx4")
+
     def test_sinfo_lists_workers_as_nodes(self) -> None:
         self.assertRegex(self.out("sinfo -h -o '%P %D %c %G'"), r"^\w+\* 2 4 gpu:h100:2$")
         names = self.out("scontrol show hostnames $(sinfo -h -o %N)").split()

@@ -130,7 +130,9 @@ impl Step<'_> {
         // Muster divides the CPUs of the task by its GPUs, but here the processes share them.
         let gpus = number(self.env, "MUSTER_GPU_COUNT").unwrap_or(0).max(1);
         let per_gpu = number(self.env, "MUSTER_CPUS").map(|cpus| (cpus / gpus).max(1));
-        if ranks.len() > 1 && per_gpu.is_some() && number(self.env, "OMP_NUM_THREADS") == per_gpu {
+        // Only a batch job has the name of the cluster. There, the number of threads is the user's.
+        let is_shared = ranks.len() > 1 && !self.env.contains_key("SLURM_CLUSTER_NAME");
+        if is_shared && per_gpu.is_some() && number(self.env, "OMP_NUM_THREADS") == per_gpu {
             all.push(("OMP_NUM_THREADS", self.cpus.to_string()));
         }
         all.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()

@@ -237,7 +237,9 @@ fn resources(task: &TaskEnv, env: &mut Environment) {
     env.set("MUSTER_MEMORY", some(task.memory_bytes));
     // OpenBLAS, MKL, BLIS and numexpr read this variable too. A training usually starts one process
     // for each GPU, and each process starts this many threads.
-    if asks_for_cpus(task.cpu_millis, &task.user) && !env.0.contains_key("OMP_NUM_THREADS") {
+    // Slurm does not set it, so a batch job has only the value of its submitter.
+    let is_batch = task.slurm.as_ref().is_some_and(|slurm| slurm.is_batch);
+    if !is_batch && asks_for_cpus(task.cpu_millis, &task.user) && !env.0.contains_key("OMP_NUM_THREADS") {
         env.set("OMP_NUM_THREADS", (cpus / task.gpus.len().max(1) as u64).max(1));
     }
 }
