@@ -198,7 +198,12 @@ pub fn parse_submitted(
         job.compat = Some(CompatFile::Slurm);
         let own = if file == "-" { "sbatch" } else { file.rsplit('/').next().unwrap_or(file) };
         let name = converted.batch.name.clone().or_else(|| options.name.is_none().then(|| own.to_owned()));
-        let (command, arguments) = (Some(file.to_owned()), real.to_vec());
+        // Scripts read their path from `scontrol show job`. Stdin and `--wrap` have none.
+        let is_relative = !file.starts_with('/') && !matches!(file, "-" | "wrap");
+        let path = here.directory.as_deref().filter(|_| is_relative).map(|directory| {
+            format!("{}/{}", directory.trim_end_matches('/'), file.strip_prefix("./").unwrap_or(file))
+        });
+        let (command, arguments) = (path.or_else(|| Some(file.to_owned())), real.to_vec());
         job.slurm = Some(Box::new(Batch { name, command, arguments, ..converted.batch }));
     }
     let needs_environment = for_slurm && converted.needs_environment;

@@ -112,6 +112,11 @@ class Commands(WithSlurm):
         self.assertEqual(self.out(f"env -u OMP_NUM_THREADS {job} >&2; cat out"), "x\nx")
         self.assertEqual(self.out(f"OMP_NUM_THREADS=4 {job} >&2; cat out"), "x4\nx4")
 
+    def test_command_of_a_job_is_an_absolute_path(self) -> None:
+        (self.dir / "job.sh").write_text("#!/bin/sh\ntrue\n")
+        job = self.out("sbatch --parsable --wait ./job.sh")
+        self.assertIn(f"Command={self.dir.resolve()}/job.sh\n", self.out(f"scontrol show job {job}"))
+
     def test_sinfo_lists_workers_as_nodes(self) -> None:
         self.assertRegex(self.out("sinfo -h -o '%P %D %c %G'"), r"^\w+\* 2 4 gpu:h100:2$")
         names = self.out("scontrol show hostnames $(sinfo -h -o %N)").split()
