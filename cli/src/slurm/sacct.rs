@@ -148,6 +148,9 @@ pub async fn sacct(words: &[String]) -> Done {
         output::data(&fields().map(|(name, _)| name).collect::<Vec<_>>().join("\n"))?;
         return Ok(DONE);
     }
+    if options.has("duplicates") {
+        output::talk("sacct: warning: --duplicates has no effect; `muster show ID` lists earlier attempts");
+    }
     let variable = std::env::var("SACCT_FORMAT").unwrap_or_else(|_| DEFAULT.to_owned());
     let default = if options.has("brief") {
         BRIEF

@@ -37,6 +37,10 @@ impl Reader<'_> {
         let start = self.value("begin", |text| begin(text, here)).flatten();
         self.found.after.extend(start);
         self.found.batch.dependency = self.text("dependency");
+        if self.text("kill-on-invalid-dep").is_some_and(|text| text.eq_ignore_ascii_case("no")) {
+            let message = "`no` has no effect: a job whose dependency can never hold is cancelled";
+            self.warn("kill-on-invalid-dep", message.to_owned());
+        }
         self.found.batch.no_requeue = self.given.contains_key("no-requeue");
     }
 

@@ -122,7 +122,7 @@ static OPTIONS: [SlurmOption; 107] = [
     option("ignore-pbs", "", No, Silent),
     option("input", "i", Required, Served),
     option("job-name", "J", Required, Served),
-    option("kill-on-invalid-dep", "", Required, Silent),
+    option("kill-on-invalid-dep", "", Required, Served),
     option("licenses", "L", Required, Ignored("Muster does not count licences")),
     option("mail-type", "", Required, Served),
     option("mail-user", "", Required, Served),

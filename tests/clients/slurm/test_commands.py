@@ -117,6 +117,11 @@ class Commands(WithSlurm):
         job = self.out("sbatch --parsable --wait ./job.sh")
         self.assertIn(f"Command={self.dir.resolve()}/job.sh\n", self.out(f"scontrol show job {job}"))
 
+    def test_options_without_an_effect_get_a_warning(self) -> None:
+        self.assertIn("--duplicates has no effect", self.call("sacct -D").stderr)
+        self.assertIn("has no effect", self.call("sbatch -W --kill-on-invalid-dep=no --wrap true").stderr)
+        self.assertNotIn("has no effect", self.call("sbatch -W --kill-on-invalid-dep=yes --wrap true").stderr)
+
     def test_sinfo_lists_workers_as_nodes(self) -> None:
         self.assertRegex(self.out("sinfo -h -o '%P %D %c %G'"), r"^\w+\* 2 4 gpu:h100:2$")
         names = self.out("scontrol show hostnames $(sinfo -h -o %N)").split()
