@@ -249,7 +249,7 @@ mod tests {
             Some(ids.iter().map(Id::to_string).collect::<Vec<_>>().join(" "))
         };
         assert_eq!(read("42,43_7,44_[1-2,5%2],45_*").as_deref(), Some("42 43_7 44_1 44_2 44_5 45"));
-        assert_eq!(read("1000420000007").as_deref(), Some("42_7"));
+        assert_eq!(read("1000420160405").as_deref(), Some("42_7"));
         assert!(
             ["x", "42_", "42_[3-1]", "42_[0-4000000000]", "-1"].into_iter().all(|text| read(text).is_none())
         );

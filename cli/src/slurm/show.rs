@@ -239,7 +239,7 @@ mod tests {
         let mut jobs = [array()];
         jobs[0].batch.output = Some("/a/%x-%A_%3a.%%%t".to_owned());
         let lines = job(&Selection::default().records(&jobs)[0], 0);
-        assert_eq!(lines[0], "JobId=1000420000001 ArrayJobId=42 ArrayTaskId=1 JobName=long-job-name");
+        assert_eq!(lines[0], "JobId=1000420160399 ArrayJobId=42 ArrayTaskId=1 JobName=long-job-name");
         assert_eq!(lines[3], "JobState=FAILED Reason=NonZeroExitCode Dependency=(null)");
         assert_eq!(lines.last().unwrap(), "StdOut=/a/long-job-name-42_001.%%t");
     }

@@ -163,7 +163,7 @@ fn sbatch_variables_have_the_forms_of_slurm() {
             &["a"][..],
             "MEM_PER_CPU=1024 MEM_PER_NODE= JOB_ACCOUNT=lab JOB_PARTITION=gpu",
         ),
-        ("-a 3 --gpus-per-task=2", &["a"][..], "JOB_ID=1000070000003 ARRAY_JOB_ID=7 GPUS_PER_TASK=2"),
+        ("-a 3 --gpus-per-task=2", &["a"][..], "JOB_ID=1000070026736 ARRAY_JOB_ID=7 GPUS_PER_TASK=2"),
         ("-a 2,5,6 --mincpus=4 -c2", &["a"][..], "ARRAY_TASK_STEP=1 TASKS_PER_NODE=2 NTASKS= EXPORT_ENV="),
         ("--export=DATA", &["a"][..], "EXPORT_ENV=DATA"),
     ] {
