@@ -109,19 +109,15 @@ fn caller_as_owner(state: &State, user: &str, namespace: &str) -> Owner {
 
 /// Why the cluster cannot submit jobs in the name of an owner, with the next step. `None` if it can.
 fn owner_fault(state: &State, owner: &Owner, namespace: &str) -> Option<String> {
-    if state.access().is_revoked(owner.token.as_deref()) {
-        return Some(format!(
-            "the token of the owner {:?} was revoked; the user who runs `muster job put` next becomes the owner",
-            owner.account
-        ));
-    }
-    (!owner.has_role_of_login && !has_stored_role(state, &owner.account, namespace)).then(|| {
-        format!(
-            "the owner {:?} was removed or is no submitter in namespace {namespace:?}; the user who runs \
-             `muster job put` next becomes the owner",
-            owner.account
-        )
-    })
+    let account = &owner.account;
+    let fault = if !owner.has_role_of_login && !has_stored_role(state, account, namespace) {
+        format!("the owner {account:?} was removed or is no submitter in namespace {namespace:?}")
+    } else if state.access().is_revoked(owner.token.as_deref()) {
+        format!("the token of the owner {account:?} was revoked")
+    } else {
+        return None;
+    };
+    Some(format!("{fault}; the user who runs `muster job put` next becomes the owner"))
 }
 
 #[cfg(test)]
