@@ -20,7 +20,7 @@ pub use output::schema_in;
 pub use process::run;
 
 use crate::isolation::Account;
-use crate::shim::protocol::LaunchFailure;
+use crate::shim::protocol::{CONTRACTS_FILE, LaunchFailure, VERDICT_FILE};
 use muster_core::contract::{CONTRACTS_VARIABLE, Contract, Contracts};
 use muster_core::leader::instruction::LaunchOrder;
 use muster_core::model::reuse::WITHOUT_TIMES;
@@ -31,9 +31,6 @@ use std::path::{Path, PathBuf};
 
 /// The hidden verb of `muster` that runs a task and checks its outputs.
 pub const VERB: &str = "contract-run";
-/// The files in the directory of the attempt.
-pub(crate) const PLAN: &str = "contracts";
-pub(crate) const VERDICT: &str = "verdict";
 /// Maximum length of a violation, in characters.
 const VIOLATION_MAX: usize = 1_000;
 
@@ -81,7 +78,7 @@ pub fn around(
         Some(Promised { name: name.clone(), path: out.join(path), contract: contracts.remove(name)? })
     };
     let plan: Vec<Promised> = order.outputs.iter().filter_map(promised).collect();
-    for (name, bytes) in [(PLAN, serde_json::to_vec(&plan)?), (VERDICT, Vec::new())] {
+    for (name, bytes) in [(CONTRACTS_FILE, serde_json::to_vec(&plan)?), (VERDICT_FILE, Vec::new())] {
         // A repeated launch finds the file.
         let _ = std::fs::remove_file(root.join(name));
         let mut file =
@@ -100,10 +97,10 @@ impl Verdict {
     /// Without a readable verdict, the contract of the `first` output does not hold.
     #[must_use]
     pub fn of(root: &Path, first: &str) -> Option<Self> {
-        root.join(PLAN).symlink_metadata().ok()?;
+        root.join(CONTRACTS_FILE).symlink_metadata().ok()?;
         // The task can replace the file.
         let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
-        let file = std::fs::File::options().read(true).custom_flags(flags).open(root.join(VERDICT));
+        let file = std::fs::File::options().read(true).custom_flags(flags).open(root.join(VERDICT_FILE));
         let mut bytes = Vec::new();
         let _ = file.and_then(|file| file.take(16 << 10).read_to_end(&mut bytes));
         Some(match serde_json::from_slice(&bytes) {

@@ -4,8 +4,8 @@
 //! ends as the program did, so a contract changes neither a stop nor an exit code.
 
 use super::output::{Stamps, check, schema_in};
-use super::{PLAN, Promised, VERDICT, Verdict, one_line};
-use crate::shim::protocol::LaunchFailure;
+use super::{Promised, Verdict, one_line};
+use crate::shim::protocol::{CONTRACTS_FILE, LaunchFailure, VERDICT_FILE};
 use crate::supervising::{command, end_as, set_signals};
 use muster_core::contract::schema::Schema;
 use muster_core::model::job_spec::{EXIT_ZERO_DONE, EXIT_ZERO_VARIABLE};
@@ -35,8 +35,8 @@ pub fn run(mut args: impl Iterator<Item = OsString>) -> i32 {
 }
 
 fn supervise(root: &Path, argv: &[OsString]) -> io::Result<i32> {
-    let plan: Vec<Promised> = serde_json::from_slice(&std::fs::read(root.join(PLAN))?)?;
-    let mut file = File::options().write(true).open(root.join(VERDICT))?;
+    let plan: Vec<Promised> = serde_json::from_slice(&std::fs::read(root.join(CONTRACTS_FILE))?)?;
+    let mut file = File::options().write(true).open(root.join(VERDICT_FILE))?;
     // Before the program, which may change the files of the workdir.
     let workdir = PathBuf::from(std::env::var_os("MUSTER_WORKDIR").unwrap_or_default());
     let schemas: Vec<_> = plan

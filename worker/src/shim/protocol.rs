@@ -27,6 +27,11 @@ pub const OLDEST: u16 = 1;
 /// arguments.
 pub const FRAME_MAX: usize = 8 << 20;
 
+/// The contracts of the outputs, in the directory of an attempt.
+pub(crate) const CONTRACTS_FILE: &str = "contracts";
+/// The result of their check, in the same directory.
+pub(crate) const VERDICT_FILE: &str = "verdict";
+
 /// A request of the agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {

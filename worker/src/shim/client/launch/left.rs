@@ -10,6 +10,7 @@ use crate::checkpoint::{SAVES, committed, writing};
 use crate::isolation::{ROOM, with_rights_of};
 use crate::logs_upload;
 use crate::shim::engine::{PROGRAM, RECORD};
+use crate::shim::protocol::{CONTRACTS_FILE, VERDICT_FILE};
 use crate::srun;
 use std::fs::Metadata;
 use std::io;
@@ -62,8 +63,8 @@ const OWN: [&str; 32] = [
     ROOM,
     PROGRAM,
     RECORD,
-    crate::contract::PLAN,
-    crate::contract::VERDICT,
+    CONTRACTS_FILE,
+    VERDICT_FILE,
     srun::DIR,
     crate::guest::socket::DIR,
 ];
