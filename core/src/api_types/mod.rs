@@ -20,6 +20,7 @@ mod device;
 mod end;
 mod event;
 mod explain;
+pub mod gateway;
 mod index;
 mod job;
 mod join_token;

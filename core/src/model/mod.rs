@@ -60,6 +60,7 @@ pub mod row_key;
 pub mod run_facts;
 pub mod saving;
 pub mod secret;
+pub mod service;
 pub mod size;
 pub mod slo;
 pub mod slurm;
