@@ -15,6 +15,7 @@ const PUBLIC: &[&str] = &[
     "rerun.proto",
     "reservation.proto",
     "secret.proto",
+    "service.proto",
     "slurm.proto",
     "usage.proto",
 ];

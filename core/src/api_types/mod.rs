@@ -34,6 +34,7 @@ mod reservation;
 mod sample;
 mod secret;
 mod security;
+pub mod service;
 mod signal;
 mod slo;
 mod slurm;

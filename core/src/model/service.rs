@@ -190,7 +190,9 @@ pub enum Verdict {
     RollingOut,
     /// It became the stable revision, and may have been replaced since.
     Promoted,
-    RolledBack { reason: String },
+    RolledBack {
+        reason: String,
+    },
 }
 
 /// A version of a service. The job from which its replicas are made is in a row of its own.
@@ -256,18 +258,31 @@ pub struct Service {
 /// A decision of the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    Want { replicas: u32, because: String },
+    Want {
+        replicas: u32,
+        because: String,
+    },
     /// Submits the jobs of new replicas.
-    Start { revision: u32, count: u32 },
+    Start {
+        revision: u32,
+        count: u32,
+    },
     /// Cancels the job of a replica. A `failure` counts against its revision.
-    Stop { replica: JobId, failure: Option<String> },
+    Stop {
+        replica: JobId,
+        failure: Option<String>,
+    },
     Enter(Phase),
     /// The new revision becomes the stable one, and the waiting task succeeds.
     Promote,
     /// The rollout ends, and the waiting task fails. Later steps stop the new replicas.
-    RollBack { reason: String },
+    RollBack {
+        reason: String,
+    },
     /// A replica of this revision has run well, so its failures no longer count.
-    Forgive { revision: u32 },
+    Forgive {
+        revision: u32,
+    },
 }
 
 /// A change of a service.
