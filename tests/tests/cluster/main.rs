@@ -78,6 +78,7 @@ mod rest;
 mod results;
 mod samples;
 mod secrets;
+mod serving;
 mod shims;
 mod size;
 mod slices;
