@@ -12,6 +12,7 @@ use muster_core::model::definition::DefinitionFault;
 use muster_core::model::queue::QueueFault;
 use muster_core::model::reservation::ReservationFault;
 use muster_core::model::secret::SecretFault;
+use muster_core::model::service_rows::ServiceFault;
 use muster_core::reply::Rejection;
 use muster_core::version::ClusterVersion;
 use muster_proto::convert::{BadBytes, BadTarget};
@@ -410,6 +411,7 @@ impl ApiError {
             }
             Self::Rejected(Rejection::Artifact(fault)) => return Some(fault.hint.clone()),
             Self::Rejected(Rejection::Definition(fault)) => return fault.hint(),
+            Self::Rejected(Rejection::Service(fault)) => return Some(fault.hint()),
             Self::Rejected(Rejection::Queue(fault)) => return fault.hint(),
             Self::Rejected(Rejection::Reservation(fault)) => return Some(fault.hint()),
             Self::Rejected(Rejection::Secret(SecretFault::Outdated)) => "repeat the command",
@@ -444,6 +446,7 @@ impl ApiError {
                 | Rejection::NoRule { .. }
                 | Rejection::NoUserToken(_)
                 | Rejection::Definition(DefinitionFault::Unknown(_))
+                | Rejection::Service(ServiceFault::Unknown(_))
                 | Rejection::Secret(SecretFault::Unknown(_))
                 | Rejection::Reservation(ReservationFault::Unknown(_))
                 | Rejection::Queue(QueueFault::Unknown(_) | QueueFault::NotCreated(_)),

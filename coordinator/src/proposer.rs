@@ -14,6 +14,7 @@ use muster_core::model::cache::CacheCommand;
 use muster_core::model::device_event::Judged;
 use muster_core::model::queue::{QueueChange, QueueSetting};
 use muster_core::model::secret::SecretChange;
+use muster_core::model::service::ServiceChange;
 use muster_core::model::time::Stamp;
 use muster_core::reply::Replies;
 use muster_failpoint::{Point, pass};
@@ -75,6 +76,10 @@ pub fn weight(commands: &[Command]) -> usize {
             Command::Cache(CacheCommand::LookUp { own, .. }) => 64 + own.len() * 50,
             Command::ChangeNotify { .. } => 16 << 10,
             Command::ChangeDefinition { change, .. } => change.weight(),
+            Command::ChangeService { change, .. } => match &**change {
+                ServiceChange::Steps { steps, .. } => 256 + steps.len() * 512,
+                _ => 1024,
+            },
             Command::Fire(step) => step.weight(),
             Command::SetPoolLeases { leases } => 64 + leases.len() * 96,
             Command::ChangeSecret { change, .. } => 512 + secrets(change),
@@ -119,6 +124,7 @@ fn report(report: &Report) -> usize {
         }
         ReportKind::Running | ReportKind::Storing => 64,
         ReportKind::Saved(_) => 160,
+        ReportKind::Health(_) => 1024,
     }
 }
 

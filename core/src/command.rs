@@ -28,6 +28,7 @@ use crate::model::placement::Seat;
 use crate::model::queue::QueueChange;
 use crate::model::reservation::NewReservation;
 use crate::model::secret::SecretChange;
+use crate::model::service::{Health, ServiceChange, ServiceId};
 use crate::model::time::{Stamp, Tick};
 use crate::model::worker::{Incarnation, WorkerSpec};
 use crate::version::ClusterVersion;
@@ -109,6 +110,8 @@ pub enum ReportKind {
     },
     /// All processes of the rank have ended, and their results are being stored. `Ended` follows.
     Storing,
+    /// The health of a replica has changed.
+    Health(Health),
 }
 
 /// Parts of an attempt's seat on this worker that were idle for a time, oldest first.
@@ -439,4 +442,10 @@ pub enum Command {
     },
     /// A step from a date or an event to the job of a definition.
     Fire(Box<FiringStep>),
+    /// Changes a service. `request` is `None` for the decisions of the leader.
+    ChangeService {
+        request: Option<Request>,
+        id: ServiceId,
+        change: Box<ServiceChange>,
+    },
 }

@@ -8,6 +8,7 @@ use crate::model::ids::{JobId, MemberId, Token, WorkerId};
 use crate::model::queue::QueueFault;
 use crate::model::reservation::ReservationFault;
 use crate::model::secret::SecretFault;
+use crate::model::service_rows::ServiceFault;
 use serde::{Deserialize, Serialize};
 
 /// The replies of one [`crate::command::Batch`], in order.
@@ -126,6 +127,8 @@ pub enum Rejection {
     NoRule { why: String, hint: String },
     #[error("{0}")]
     Definition(DefinitionFault),
+    #[error("{0}")]
+    Service(ServiceFault),
 }
 
 /// The user who did something, as the end of a sentence. Empty if unknown.
@@ -188,6 +191,8 @@ impl Rejection {
             Self::Secret(SecretFault::TooMany { .. } | SecretFault::TooLarge { .. }) => "TOO_MANY_SECRETS",
             Self::Definition(DefinitionFault::Unknown(_)) => "DEFINITION_NOT_FOUND",
             Self::Definition(_) => "BAD_DEFINITION",
+            Self::Service(ServiceFault::Unknown(_)) => "SERVICE_NOT_FOUND",
+            Self::Service(_) => "WRONG_STATE",
             Self::Queue(QueueFault::Unknown(_) | QueueFault::NotCreated(_)) => "QUEUE_NOT_FOUND",
             Self::Queue(QueueFault::HasJobs { .. } | QueueFault::HasChildren { .. }) => "QUEUE_IN_USE",
             Self::Queue(QueueFault::InUse { .. }) => "QUOTA_IN_USE",

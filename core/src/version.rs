@@ -116,6 +116,8 @@ pub const CONTRACTS: ClusterVersion = ClusterVersion(2);
 pub const CACHE: ClusterVersion = ClusterVersion(2);
 /// From this version on, jobs can start in a shared directory, wait for other jobs, and be batch jobs.
 pub const BATCH_JOBS: ClusterVersion = ClusterVersion(2);
+/// From this version on, the log has services, and workers report the health of replicas.
+pub const SERVICES: ClusterVersion = ClusterVersion(2);
 /// The newest version that this program supports.
 pub const CURRENT: ClusterVersion = ClusterVersion(2);
 
@@ -168,6 +170,7 @@ pub fn needed_by(command: &Command) -> ClusterVersion {
         Command::ChangeReservation { .. } => RESERVATIONS,
         Command::ChargeMachine { .. } => UNJOINED_MACHINES_COST,
         Command::Cache(_) => CACHE,
+        Command::ChangeService { .. } => SERVICES,
         Command::CountOutage => PROMISED_TIMES_ARE_KEPT,
         _ => FIRST,
     }

@@ -264,6 +264,7 @@ fn job(rng: &mut Rng, number: u64) -> JobSpec {
         workdir: None,
         params: BTreeMap::new(),
         compat_slurm: false,
+        replica: None,
         budget: None,
         commons,
         tasks,

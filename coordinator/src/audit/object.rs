@@ -51,6 +51,7 @@ fn object(state: &State, command: &Command) -> Option<String> {
         Command::ChangeQueue { change, .. } if change.queue() == ALL_QUEUES => "all queues".to_owned(),
         Command::ChangeQueue { change, .. } => format!("queue {}", change.queue()),
         Command::ChangeDefinition { id, .. } => format!("definition {}, namespace {}", id.name, id.namespace),
+        Command::ChangeService { id, .. } => format!("service {}, namespace {}", id.name, id.namespace),
         Command::Fire(step) => match &**step {
             FiringStep::Hook { namespace, name, call } => {
                 format!("call {call} of {name}, namespace {namespace}")

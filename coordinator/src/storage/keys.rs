@@ -52,6 +52,7 @@ const FIRING: u8 = 0x27;
 const ARCHIVED: u8 = 0x2a;
 const SECRETS_KEY: u8 = 0x2c;
 const SECRET: u8 = 0x2d;
+const SERVICE: u8 = 0x2e;
 const LOGIN: u8 = 0x33;
 const USER: u8 = 0x34;
 const USER_TOKEN: u8 = 0x35;
@@ -147,6 +148,7 @@ pub fn encode(key: &Key) -> Vec<u8> {
         Key::UserToken(id) => Bytes::of(USER_TOKEN).text(id),
         Key::Namespace(queue) => Bytes::of(NAMESPACE).text(queue),
         Key::Notify(key) => Bytes(postcard::to_extend(key, vec![NOTIFY]).unwrap_or_default()),
+        Key::Service(key) => Bytes(postcard::to_extend(key, vec![SERVICE]).unwrap_or_default()),
         Key::Audit => Bytes::of(AUDIT),
         Key::SecretsKey => Bytes::of(SECRETS_KEY),
         // Names contain no zero byte.
@@ -195,6 +197,7 @@ pub fn decode(bytes: &[u8]) -> Option<Key> {
         VERSION => Key::Version,
         EVENTS => Key::Events,
         NOTIFY => postcard::from_bytes(rest).ok().map(Key::Notify).filter(|key| encode(key) == bytes)?,
+        SERVICE => postcard::from_bytes(rest).ok().map(Key::Service).filter(|key| encode(key) == bytes)?,
         AUDIT => Key::Audit,
         SECRETS_KEY => Key::SecretsKey,
         SECRET => {

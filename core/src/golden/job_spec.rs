@@ -54,6 +54,7 @@ pub fn job_spec() -> JobSpec {
         workdir: Some(blob(4)),
         params: BTreeMap::from([("lr".to_owned(), JsonText("0.5".into()))]),
         compat_slurm: true,
+        replica: None,
         budget: Some(budget()),
         commons: vec![TaskCommon::default(), task_common()],
         tasks: vec![

@@ -47,7 +47,10 @@ impl SpecBytes {
     /// Never: every field of a job has an encoding.
     #[must_use]
     pub fn encode(spec: &JobSpec) -> Self {
-        let plain = postcard::to_stdvec(spec).expect("a job encodes");
+        let mut plain = postcard::to_stdvec(spec).expect("a job encodes");
+        if let Some(replica) = &spec.replica {
+            plain.extend(postcard::to_stdvec(replica).expect("a replica encodes"));
+        }
         let mut bytes = vec![VERSION];
         bytes.extend(lz4_flex::block::compress_prepend_size(&plain));
         Self(bytes)
@@ -70,7 +73,11 @@ impl SpecBytes {
             return Err(SpecBytesError::TooLarge(size));
         }
         let plain = lz4_flex::block::decompress(data, size).map_err(|_| SpecBytesError::Compression)?;
-        let mut spec: JobSpec = postcard::from_bytes(&plain).map_err(|_| SpecBytesError::Encoding)?;
+        let (mut spec, rest): (JobSpec, &[u8]) =
+            postcard::take_from_bytes(&plain).map_err(|_| SpecBytesError::Encoding)?;
+        if !rest.is_empty() {
+            spec.replica = Some(postcard::from_bytes(rest).map_err(|_| SpecBytesError::Encoding)?);
+        }
         // The job stays in memory, so release the unused capacity that decoding left for up to
         // twice as many tasks.
         spec.tasks.shrink_to_fit();

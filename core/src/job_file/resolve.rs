@@ -161,6 +161,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
         workdir,
         params: file.params.iter().map(|(name, value)| (name.clone(), value.0.clone())).collect(),
         compat_slurm: file.compat.is_some(),
+        replica: None,
         budget: file.budget.as_ref().and_then(BudgetFile::budget),
         commons,
         tasks,

@@ -169,7 +169,7 @@ impl Leader {
                     self.reports.add(&self.view, worker, report);
                 }
                 ReportKind::Ended { .. } => settled.push(report.token),
-                ReportKind::Running | ReportKind::Storing => {
+                ReportKind::Running | ReportKind::Storing | ReportKind::Health(_) => {
                     self.sessions.send(session, Instruction::Kill { token: report.token });
                 }
             }

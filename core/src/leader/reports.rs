@@ -49,6 +49,7 @@ impl Reports {
             ReportKind::Running => !self.starting.insert(key),
             ReportKind::Storing => !self.storing.insert(key),
             ReportKind::Saved(saved) => self.saving.insert(key, saved) == Some(saved),
+            ReportKind::Health(_) => false,
         };
         if !on_its_way {
             self.waiting.entry(worker).or_default().push(report);
@@ -91,6 +92,7 @@ impl Reports {
                     ReportKind::Ended { .. } => proposed.ends.push((report.token, report.rank)),
                     ReportKind::Storing => proposed.stores.push((report.token, report.rank)),
                     ReportKind::Saved(_) => proposed.saves.push((worker, report.clone())),
+                    ReportKind::Health(_) => {}
                 }
             }
             let incarnation = row.worker.incarnation.clone();

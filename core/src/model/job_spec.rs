@@ -20,6 +20,7 @@ use super::plain_text;
 use super::resources::Resources;
 use super::retry::RetryPolicy;
 use super::secret::{SECRETS_VARIABLE, SecretUse, read_namespace, read_uses, write_namespace};
+use super::service::ReplicaOf;
 use super::string_list::Words;
 
 /// The environment variable with the CPUs of a task. The specification contains it only if the user
@@ -69,6 +70,9 @@ pub struct JobSpec {
     pub commons: Vec<TaskCommon>,
     /// The tasks in file order; `TaskNo` is the position.
     pub tasks: Vec<TaskSpec>,
+    /// Set in the job of a replica. Released formats have no field for it, so it follows the encoded job.
+    #[serde(skip)]
+    pub replica: Option<Box<ReplicaOf>>,
 }
 
 /// One task of the DAG: one command with one or many indices.

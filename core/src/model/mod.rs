@@ -61,6 +61,7 @@ pub mod run_facts;
 pub mod saving;
 pub mod secret;
 pub mod service;
+pub mod service_rows;
 pub mod size;
 pub mod slo;
 pub mod slurm;

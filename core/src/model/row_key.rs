@@ -9,6 +9,7 @@ use super::identity::IdentityKey;
 use super::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use super::notify::NotifyKey;
 use super::secret::SecretId;
+use super::service_rows::ServiceKey;
 use serde::{Deserialize, Serialize};
 
 /// Key of a row. Rows are restored in this order, for example a job before its tasks.
@@ -91,4 +92,6 @@ pub enum Key {
     Notify(NotifyKey),
     /// A job definition, one of its versions, or one of its runs.
     Definition(Box<DefinitionKey>),
+    /// A service, one of its revisions, or one of its replicas.
+    Service(Box<ServiceKey>),
 }

@@ -70,6 +70,7 @@ mod rerun_test;
 mod restore;
 pub mod rows;
 mod secret;
+mod services;
 #[cfg(test)]
 mod state_test;
 mod store;

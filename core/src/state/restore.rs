@@ -103,6 +103,7 @@ impl State {
             Key::Cache(key) => self.cache_row(*key).map(|row| Row::Cache(Box::new(row))),
             Key::Login(id) => self.access.logins.get(id).cloned().map(Row::Login),
             Key::Definition(key) => self.definitions.row(key).map(|row| Row::Definition(Box::new(row))),
+            Key::Service(key) => self.services.row(key),
             Key::Queue(name) => self.queues.row(name).map(Row::Queue),
             Key::PastUse(name) => self.queues.past.get(name).copied().map(Row::PastUse),
             Key::Reservation(name) => {
@@ -277,6 +278,9 @@ impl State {
                 if !self.definitions.restore((*inner).clone(), *row) {
                     return Err(RestoreError::WrongKind { key: Key::Definition(inner) });
                 }
+            }
+            (Key::Service(inner), row) => {
+                self.services.restore(*inner, row).ok_or(RestoreError::WrongKind { key })?;
             }
             (Key::Queue(name), Row::Queue(settings)) => {
                 self.queues.put(name, Some(Arc::new(QueueSpec::of(&settings))));

@@ -35,6 +35,7 @@ use crate::model::ranges::Ranges;
 use crate::model::reservation::Reservation;
 use crate::model::row_key::Key;
 use crate::model::secret::{Secret, SecretsKey};
+use crate::model::service_rows::ServiceRow;
 use crate::model::time::{Stamp, Tick, Wall};
 use crate::model::worker::{RemovedWorker, Worker};
 use crate::queues::PastUse;
@@ -101,6 +102,7 @@ pub enum Row {
     Cache(Box<CacheRow>),
     Notify(Box<NotifyRow>),
     Definition(Box<DefinitionRow>),
+    Service(Box<ServiceRow>),
 }
 
 impl Row {

@@ -13,6 +13,7 @@ use super::notify::Notifications;
 use super::queues::Queues;
 use super::rows::{Admission, EventsRow, MembersRow, Meta, PartRow, RequestRow, Row};
 use super::secret::Secrets;
+use super::services::Services;
 use super::unfinished::Unfinished;
 use crate::accounting::{Ledger, Totals};
 use crate::change_tracking::{Single, Table};
@@ -69,6 +70,7 @@ pub struct State {
     pub(super) catalog: Catalog,
     pub(super) queues: Queues,
     pub(super) definitions: Definitions,
+    pub(super) services: Services,
     pub(super) reservations: Table<String, Reservation>,
     // Derived maps, never stored.
     pub(super) names: BTreeMap<String, WorkerId>,
@@ -388,6 +390,7 @@ impl State {
         keys.extend(self.secrets.keys());
         keys.extend(self.catalog.keys());
         keys.extend(self.definitions.keys());
+        keys.extend(self.services.keys());
         keys.extend(self.queues.keys());
         keys.extend(self.reservations.keys().cloned().map(Key::Reservation));
         keys
@@ -430,6 +433,7 @@ impl State {
         keys.extend(self.secrets.take_changed());
         keys.extend(self.catalog.take_changed());
         keys.extend(self.definitions.take_changed());
+        keys.extend(self.services.take_changed());
         keys.extend(self.queues.take_changed());
         keys.extend(self.reservations.take_changed().map(Key::Reservation));
         keys.into_iter().collect()

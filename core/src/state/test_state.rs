@@ -46,6 +46,7 @@ impl TestJob {
             workdir: None,
             params: BTreeMap::new(),
             compat_slurm: false,
+            replica: None,
             budget: None,
             commons: Vec::new(),
             tasks: Vec::new(),

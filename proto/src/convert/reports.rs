@@ -17,13 +17,16 @@ pub fn reports_message(reports: Vec<Report>) -> Reports {
 }
 
 fn is_newer(report: &Report) -> bool {
-    matches!(report.kind, ReportKind::Storing | ReportKind::Ended { outcome: Outcome::ShimEnded, .. })
+    matches!(
+        report.kind,
+        ReportKind::Storing | ReportKind::Health(_) | ReportKind::Ended { outcome: Outcome::ShimEnded, .. }
+    )
 }
 
 /// The report as every member understands it. `None` if there is no such form.
 fn for_all(mut report: Report) -> Option<Report> {
     match &mut report.kind {
-        ReportKind::Storing => return None,
+        ReportKind::Storing | ReportKind::Health(_) => return None,
         ReportKind::Ended { outcome, .. } if *outcome == Outcome::ShimEnded => *outcome = Outcome::Fenced,
         _ => {}
     }

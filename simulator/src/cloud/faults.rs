@@ -246,6 +246,7 @@ fn pool_job(rng: &mut Rng, number: u64) -> JobSpec {
         workdir: None,
         params: BTreeMap::new(),
         compat_slurm: false,
+        replica: None,
         commons,
         tasks,
     }

@@ -91,6 +91,7 @@ impl Job {
             workdir: None,
             params: BTreeMap::new(),
             compat_slurm: false,
+            replica: None,
             budget: None,
             commons: vec![self.common.clone()],
             tasks: vec![task],

@@ -40,6 +40,7 @@ mod reservation;
 mod restored;
 mod retire;
 mod secret;
+mod service;
 mod slo;
 mod submit;
 mod task_transitions;
@@ -287,6 +288,10 @@ impl Apply<'_> {
                 let asked = Command::ChangeDefinition { request: by, id: id.clone(), change: asked };
                 self.once(request, &asked, |a| a.change_definition(id, change))
             }
+            Command::ChangeService { request: Some(request), id, change } => {
+                self.once(request, command, |a| a.change_service(id, change))
+            }
+            Command::ChangeService { request: None, id, change } => self.change_service(id, change),
             Command::Fire(step) => self.fire(step, command),
             Command::ChangeQueue { request, change } => {
                 self.once(request, command, |a| a.change_queue(change))

@@ -54,7 +54,11 @@ impl Apply<'_> {
                     self.running(report);
                     self.storing(report);
                 }
-                ReportKind::Running | ReportKind::Saved(_) | ReportKind::Storing => {}
+                ReportKind::Health(health) if attempt.is_some() => {
+                    self.running(report);
+                    self.note_health(report, health);
+                }
+                ReportKind::Running | ReportKind::Saved(_) | ReportKind::Storing | ReportKind::Health(_) => {}
             }
         }
         Ok(Reply::Reported { settled, fenced })
