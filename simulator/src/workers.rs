@@ -261,6 +261,8 @@ impl World {
             }
             // The workload sends no signals.
             Action::Signal { .. } => {}
+            // Without an answer, a drain takes its whole time.
+            Action::Drain { .. } => {}
             Action::Probe { uuids } => {
                 let well = uuids.into_iter().filter(|uuid| !machine.sick.contains(uuid)).collect();
                 self.see(w, well, &DeviceEventKind::Recovered);

@@ -271,6 +271,8 @@ impl<'a> Machine<'a> {
                 Action::DeviceEvents(_) | Action::Probe { .. } => {}
                 // Its tasks save nothing, and its machine is never reclaimed.
                 Action::Notice(_) | Action::Verdict { .. } | Action::Signal { .. } => {}
+                // It runs no services.
+                Action::Drain { .. } => {}
             }
         }
         inputs

@@ -7,12 +7,29 @@
 use super::instruction::StartOrder;
 use crate::model::job_spec::LEASE_VARIABLE;
 use crate::model::lease::{LEASE_MAX_MS, LEASE_MS};
+use crate::model::service::Listening;
 use std::collections::BTreeMap;
 
 /// The granted lease, ms.
 const GRANTED_VARIABLE: &str = "MUSTER_LEASE_MS";
 /// The timeout of the attempt, ms.
 const TIMEOUT_VARIABLE: &str = "MUSTER_TIMEOUT_MS";
+/// The [`Listening`] of a replica as JSON. The task does not get it. A cluster has services only after
+/// its last released worker has left.
+pub const LISTENING_VARIABLE: &str = "MUSTER_LISTENING";
+
+/// How the replica of a start order listens. `None` for other attempts.
+#[must_use]
+pub fn listening(order: &StartOrder) -> Option<Listening> {
+    let (_, json) = order.launch.env.iter().find(|(name, _)| name == LISTENING_VARIABLE)?;
+    serde_json::from_str(json).ok()
+}
+
+/// The variable from which [`listening`] reads.
+#[must_use]
+pub fn listening_variable(listening: &Listening) -> (String, String) {
+    (LISTENING_VARIABLE.to_owned(), serde_json::to_string(listening).unwrap_or_default())
+}
 
 /// What a worker enforces by itself while it has no leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -52,6 +52,7 @@ pub mod pool;
 pub mod queue;
 pub mod queue_order;
 pub mod ranges;
+pub mod replica_stop;
 pub mod reservation;
 pub mod resources;
 pub mod retry;

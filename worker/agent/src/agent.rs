@@ -7,19 +7,21 @@
 //! processes when the lease expires, because the agent may hang. The agent is only informed.
 
 use crate::events::Events;
-use crate::evict::Evictions;
+use crate::evict::{Evictions, sooner};
 use crate::input::{Action, Adopted, Input, Instruction, Journaled, StartOrder};
 use crate::lease::{self, Lease};
+use crate::replicas::Replicas;
 use crate::saving::Saving;
 use muster_core::command::{Report, ReportKind};
 use muster_core::health::{AGENT_RESTARTED, ENDED_BEFORE};
-use muster_core::leader::terms::Terms;
+use muster_core::leader::terms::{Terms, listening};
 use muster_core::model::artifact::Artifact;
 use muster_core::model::attempt::Outcome;
 use muster_core::model::checkpoint::{Saved, Verdict};
 use muster_core::model::device_event::DeviceEvent;
 use muster_core::model::ids::{IndexRef, Token};
 use muster_core::model::lease::RENEW_MS;
+use muster_core::model::service::Health;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of forgotten tokens that are stored individually, so that tokens may arrive out of order.
@@ -39,6 +41,7 @@ pub struct Agent {
     next_heartbeat: u64,
     events: Events,
     evictions: Evictions,
+    replicas: Replicas,
 }
 
 #[derive(Debug, Clone)]
@@ -97,6 +100,7 @@ impl Agent {
             next_heartbeat: 0,
             events: Events::default(),
             evictions: Evictions::default(),
+            replicas: Replicas::default(),
         }
     }
 
@@ -104,6 +108,16 @@ impl Agent {
     /// for its last save.
     pub fn adopt(&mut self, now: u64, adopted: &Adopted) {
         self.evictions.adopted(now, adopted);
+    }
+
+    /// Makes an attempt a replica of a service, after [`Self::adopt`]. One that `was_ready` may have
+    /// requests. A start order needs no such call.
+    pub fn adopt_replica(&mut self, token: Token, drain_ms: u64, was_ready: bool) {
+        let Some(rank) = self.held.get(&token).map(|held| held.rank) else { return };
+        self.evictions.serves(token, drain_ms, rank);
+        if rank == 0 {
+            self.replicas.add(token, drain_ms, was_ready);
+        }
     }
 
     /// Handles one input at `now` (boot-time clock, ms) and returns the actions in their order.
@@ -125,7 +139,10 @@ impl Agent {
                 self.saved(now, token, saved, &mut out);
             }
             Input::DeviceEvents(seen) => self.saw(now, seen, &mut out),
+            Input::Health { token, health } => self.on_health(token, health, &mut out),
+            Input::Drained { token } => self.drained(now, token, &mut out),
         }
+        self.stop_replicas(now, &mut out);
         out
     }
 
@@ -145,17 +162,18 @@ impl Agent {
     /// When the next [`Input::Tick`] is due (boot-time clock, ms).
     #[must_use]
     pub fn next_wake(&self) -> Option<u64> {
-        self.session.then_some(self.next_heartbeat)
+        let replicas = self.replicas.drains().map(|(_, until)| until).chain(self.evictions.next_leave());
+        replicas.chain(self.session.then_some(self.next_heartbeat)).min()
     }
 
     fn instructed(&mut self, now: u64, instruction: Instruction, out: &mut Vec<Action>) {
         match instruction {
             Instruction::Start(order) => self.start(now, order, out),
             Instruction::Stop { token, signal, grace_ms, within_ms } => {
-                out.extend(self.stop(now, token, (signal, grace_ms), within_ms, true));
+                self.stop(now, token, (signal, grace_ms), (within_ms, true), out);
             }
             Instruction::StopNow { token, signal, grace_ms, within_ms } => {
-                out.extend(self.stop(now, token, (signal, grace_ms), within_ms, false));
+                self.stop(now, token, (signal, grace_ms), (within_ms, false), out);
             }
             Instruction::Checkpoint { token, step, verdict } => self.answered(token, step, verdict, out),
             Instruction::NoticeHeard => self.evictions.heard(now),
@@ -246,6 +264,9 @@ impl Agent {
         self.held.insert(token, Held::new(at, number, rank, Phase::Starting));
         out.push(Action::Journal(Journaled { at, number, rank, token, result: None }));
         self.evictions.launched(now, &order);
+        if let Some(listening) = listening(&order) {
+            self.adopt_replica(token, listening.drain_ms, false);
+        }
         out.push(Action::Launch { order, deadline });
     }
 
@@ -255,17 +276,61 @@ impl Agent {
         now: u64,
         token: Token,
         order: (i32, u64),
-        within_ms: Option<u64>,
-        awaited: bool,
-    ) -> Option<Action> {
+        (within_ms, awaited): (Option<u64>, bool),
+        out: &mut Vec<Action>,
+    ) {
         match self.held.get(&token) {
             // Nothing runs any more, but the time to store the results may have changed.
             Some(Held { phase: Phase::Storing { .. }, .. }) => {
-                Some(self.evictions.limited(now, token, order, within_ms))
+                out.push(self.evictions.limited(now, token, order, within_ms));
             }
-            Some(held) if held.is_live() => self.evictions.ordered(now, token, order, within_ms, awaited),
-            _ => None,
+            Some(held) if held.is_live() => {
+                let deadline = sooner(within_ms.map(|ms| now.saturating_add(ms)), self.evictions.deadline());
+                let was_draining = self.replicas.health(token) == Some(&Health::Draining);
+                if !self.replicas.holds_back(now, token, (order, deadline), out) {
+                    out.extend(self.evictions.ordered(now, token, order, within_ms, awaited));
+                }
+                if !was_draining {
+                    out.extend(self.health_report(token).map(|report| Action::Report(vec![report])));
+                }
+            }
+            _ => {}
         }
+    }
+
+    fn on_health(&mut self, token: Token, health: Health, out: &mut Vec<Action>) {
+        if self.held.get(&token).is_some_and(Held::is_live) && self.replicas.set_health(token, health) {
+            out.extend(self.health_report(token).map(|report| Action::Report(vec![report])));
+        }
+    }
+
+    /// The health of a replica, if there is one to send.
+    fn health_report(&self, token: Token) -> Option<Report> {
+        let health = self.replicas.health(token).filter(|_| self.session)?;
+        let held =
+            self.held.get(&token).filter(|held| !held.killed && !matches!(held.phase, Phase::Starting))?;
+        Some(Report { token, rank: held.rank, at: held.at, kind: ReportKind::Health(health.clone()) })
+    }
+
+    fn health_reports(&self) -> impl Iterator<Item = Report> {
+        self.replicas.tokens().filter_map(|token| self.health_report(token))
+    }
+
+    /// The drain of a replica has ended, so its stop goes on.
+    fn drained(&mut self, now: u64, token: Token, out: &mut Vec<Action>) {
+        if let Some(draining) = self.replicas.end_drain(token) {
+            let within_ms = draining.deadline.map(|deadline| deadline.saturating_sub(now));
+            self.stop(now, token, draining.order, (within_ms, false), out);
+        }
+    }
+
+    /// Stops the replicas whose time under a notice, or for a drain, is over.
+    fn stop_replicas(&mut self, now: u64, out: &mut Vec<Action>) {
+        while let Some((token, order, within_ms)) = self.evictions.take_leaving(now) {
+            self.stop(now, token, order, (within_ms, false), out);
+        }
+        let over: Vec<(Token, u64)> = self.replicas.drains().filter(|(_, until)| *until <= now).collect();
+        over.into_iter().for_each(|(token, _)| self.drained(now, token, out));
     }
 
     fn kill(&mut self, token: Token, out: &mut Vec<Action>) {
@@ -346,6 +411,7 @@ impl Agent {
         let (outcome, artifacts, ran_ms) = result;
         let outcome = self.evictions.outcome(token, outcome);
         self.evictions.forget(token);
+        self.replicas.forget(token);
         let result = (outcome.clone(), artifacts.clone(), ran_ms);
         out.push(Action::Journal(Journaled { at, number, rank, token, result: Some(result) }));
         held.phase = Phase::Ended { outcome, artifacts, ran_ms, reported: None };
@@ -391,7 +457,8 @@ impl Agent {
 
     fn report_all(&mut self, now: u64, out: &mut Vec<Action>) {
         let held = self.held.iter_mut().filter(|(_, held)| !held.killed);
-        let reports: Vec<Report> = held.flat_map(|(token, held)| held.reports(*token, now)).collect();
+        let mut reports: Vec<Report> = held.flat_map(|(token, held)| held.reports(*token, now)).collect();
+        reports.extend(self.health_reports());
         if !reports.is_empty() {
             out.push(Action::Report(reports));
         }
@@ -402,7 +469,8 @@ impl Agent {
     /// leader.
     fn report_due(&mut self, now: u64, out: &mut Vec<Action>) {
         let due = self.held.iter_mut().filter(|(_, held)| !held.killed);
-        let reports: Vec<Report> = due.flat_map(|(token, held)| held.due(*token, now)).collect();
+        let mut reports: Vec<Report> = due.flat_map(|(token, held)| held.due(*token, now)).collect();
+        reports.extend(self.health_reports());
         if !reports.is_empty() {
             out.push(Action::Report(reports));
         }
@@ -411,6 +479,7 @@ impl Agent {
     fn forget(&mut self, token: Token, out: &mut Vec<Action>) {
         self.held.remove(&token);
         self.evictions.forget(token);
+        self.replicas.forget(token);
         if token > self.floor {
             self.forgotten.insert(token);
         }

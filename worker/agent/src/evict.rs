@@ -10,6 +10,9 @@
 //! A program whose checkpoints are watched may have just saved, or be saving. Its signal then waits
 //! until that save is committed, if the time is enough for this and for the whole grace period.
 //!
+//! A replica of a service serves on, so that the leader can replace it first. It is stopped when the time
+//! is just enough for its drain.
+//!
 //! Out of scope: notices across an agent restart. The notice sources report again, and the leader's
 //! order to stop needs no state here.
 
@@ -19,6 +22,7 @@ use muster_core::model::ids::Token;
 use muster_core::model::lease::RENEW_MS;
 use muster_core::model::notice::{Notice, NoticeKind};
 use muster_core::model::placement::WHOLE;
+use muster_core::model::replica_stop::{drain_within, serves_on_ms};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -53,6 +57,8 @@ struct Task {
     evicted: bool,
     /// Its processes have ended, and its results are being stored. It is not asked to stop.
     storing: bool,
+    /// For a replica, the time of its drain, ms, and its rank.
+    replica: Option<(u64, u32)>,
 }
 
 /// The current notice of this machine's notice sources.
@@ -74,6 +80,8 @@ pub(crate) struct Evictions {
     tasks: BTreeMap<Token, Task>,
     /// The end of the grace period of each attempt that was asked to stop (boot-time clock, ms).
     asked: BTreeMap<Token, u64>,
+    /// When each replica is stopped that serves on under a notice, and its deadline (boot-time clock, ms).
+    leaving: BTreeMap<Token, (u64, Option<u64>)>,
 }
 
 /// How an attempt is stopped.
@@ -113,6 +121,7 @@ impl Evictions {
                 settle_ms: launch.checkpoint.watch.as_ref().map(|_| launch.checkpoint.settle_ms),
                 evicted: false,
                 storing: false,
+                replica: None,
             },
         );
     }
@@ -132,8 +141,30 @@ impl Evictions {
                 settle_ms: adopted.settle_ms,
                 evicted: false,
                 storing: false,
+                replica: None,
             },
         );
+    }
+
+    /// Records that a known attempt is a rank of a replica.
+    pub(crate) fn serves(&mut self, token: Token, drain_ms: u64, rank: u32) {
+        if let Some(task) = self.tasks.get_mut(&token) {
+            task.replica = Some((drain_ms, rank));
+        }
+    }
+
+    /// When the next replica has to stop because of a notice.
+    pub(crate) fn next_leave(&self) -> Option<u64> {
+        self.leaving.values().map(|(at, _)| *at).min()
+    }
+
+    /// Takes a replica that has to stop now, with its signal, its grace period and the time that is left.
+    pub(crate) fn take_leaving(&mut self, now: u64) -> Option<(Token, (i32, u64), Option<u64>)> {
+        let (&token, &(_, deadline)) = self.leaving.iter().find(|(_, (at, _))| *at <= now)?;
+        self.leaving.remove(&token);
+        let task = self.tasks.get_mut(&token)?;
+        task.evicted = true;
+        Some((token, (task.signal, task.grace_ms), deadline.map(|deadline| deadline.saturating_sub(now))))
     }
 
     /// Records a stored checkpoint and how long it took to store.
@@ -150,11 +181,13 @@ impl Evictions {
         if let Some(task) = self.tasks.get_mut(&token) {
             task.storing = true;
         }
+        self.leaving.remove(&token);
     }
 
     pub(crate) fn forget(&mut self, token: Token) {
         self.tasks.remove(&token);
         self.asked.remove(&token);
+        self.leaving.remove(&token);
     }
 
     /// The outcome to report. If this machine evicted the attempt, a failed exit, a signal, an OOM
@@ -235,6 +268,7 @@ impl Evictions {
             // Without a session, no save can be committed.
             actions.extend(self.evict(now, deadline, true, session));
         } else if changed && kind == NoticeKind::Withdrawn {
+            self.leaving.clear();
             actions.extend(self.relaxed());
         }
         actions
@@ -252,6 +286,9 @@ impl Evictions {
             NoticeKind::Advice => Vec::new(),
             NoticeKind::Withdrawn => {
                 self.own_notice.take_if(|own_notice| own_notice.heard);
+                if self.own_notice.as_ref().is_none_or(|own| own.notice.kind != NoticeKind::Preemption) {
+                    self.leaving.clear();
+                }
                 self.relaxed()
             }
         }
@@ -325,7 +362,7 @@ impl Evictions {
     }
 
     /// When the machine is reclaimed, according to its notice sources.
-    fn deadline(&self) -> Option<u64> {
+    pub(crate) fn deadline(&self) -> Option<u64> {
         let own_notice =
             self.own_notice.as_ref().filter(|own_notice| own_notice.notice.kind == NoticeKind::Preemption)?;
         own_notice.deadline
@@ -342,6 +379,17 @@ impl Evictions {
         let mut actions = Vec::with_capacity(order.len());
         for (_, token) in order {
             let Some(task) = self.tasks.get_mut(&token) else { continue };
+            if let Some((drain_ms, rank)) = task.replica {
+                let left = |from: u64| deadline.map(|deadline| deadline.saturating_sub(from));
+                let mut at = now.saturating_add(serves_on_ms(drain_ms, task.grace_ms, left(now)));
+                if rank > 0 {
+                    // Rank 0 needs this one until it has drained.
+                    at = at.saturating_add(drain_within(drain_ms, task.grace_ms, left(at)));
+                }
+                let leaving = self.leaving.entry(token).or_insert((at, deadline));
+                *leaving = (leaving.0.min(at), sooner(leaving.1, deadline));
+                continue;
+            }
             let fits = task.save_ms.is_none_or(|ms| promised.saturating_add(ms) <= room);
             promised += task.save_ms.filter(|_| fits).unwrap_or(0);
             task.evicted |= own;
@@ -365,7 +413,7 @@ impl Task {
 }
 
 /// The earlier of two times. `None` means never.
-fn sooner(a: Option<u64>, b: Option<u64>) -> Option<u64> {
+pub(crate) fn sooner(a: Option<u64>, b: Option<u64>) -> Option<u64> {
     match (a, b) {
         (Some(a), Some(b)) => Some(a.min(b)),
         (a, b) => a.or(b),

@@ -7,6 +7,7 @@ use muster_core::model::checkpoint::{Saved, Verdict};
 use muster_core::model::device_event::DeviceEvent;
 use muster_core::model::ids::{IndexRef, Token};
 use muster_core::model::notice::Notice;
+use muster_core::model::service::Health;
 use serde::{Deserialize, Serialize};
 
 pub use muster_core::leader::instruction::{Instruction, LaunchOrder, StartOrder};
@@ -72,6 +73,15 @@ pub enum Input {
         token: Token,
         saved: Saved,
     },
+    /// The health of a running replica has changed, see [`crate::HealthWatch`]. Only for rank 0.
+    Health {
+        token: Token,
+        health: Health,
+    },
+    /// The port of a replica has no connections any more after [`Action::Drain`].
+    Drained {
+        token: Token,
+    },
 }
 
 /// An action for the agent's shell. Actions are executed in order.
@@ -133,5 +143,10 @@ pub enum Action {
     /// Check these devices again. The healthy ones are reported as [`Input::DeviceEvents`].
     Probe {
         uuids: Vec<String>,
+    },
+    /// End the health checks of a replica, and answer with [`Input::Drained`]. [`Action::Stop`] follows
+    /// that answer, or the [`Input::Tick`] at which the time of the drain is over.
+    Drain {
+        token: Token,
     },
 }

@@ -8,15 +8,20 @@
 mod agent;
 mod events;
 mod evict;
+mod health;
 pub mod input;
 mod lease;
+mod replicas;
 mod saving;
 
 #[cfg(test)]
 mod agent_test;
 #[cfg(test)]
 mod evict_test;
+#[cfg(test)]
+mod replicas_test;
 
 pub use agent::Agent;
+pub use health::HealthWatch;
 pub use input::{Action, Adopted, Input, Instruction, Journaled, StartOrder};
 pub use lease::deadline;

@@ -250,6 +250,7 @@ impl ActionRunner {
                     self.preparer.savers.answer(token, step, verdict);
                 }
                 Action::Signal { token, signal } => self.shim.deliver(token.0, signal),
+                Action::Drain { .. } => {}
                 Action::Kill { token } => self.kill(token.0, &mut turn),
                 Action::Forget { token } => self.forget(token.0, &mut turn),
             }

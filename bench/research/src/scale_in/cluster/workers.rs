@@ -37,6 +37,7 @@ impl Cluster {
             | Action::DeviceEvents(_)
             | Action::Notice(_)
             | Action::Signal { .. }
+            | Action::Drain { .. }
             | Action::Probe { .. } => {}
         }
     }
