@@ -11,6 +11,7 @@ use muster_core::job_file::SpecErrors;
 use muster_core::model::definition::DefinitionFault;
 use muster_core::model::queue::QueueFault;
 use muster_core::model::reservation::ReservationFault;
+use muster_core::model::route::RoutingFault;
 use muster_core::model::secret::SecretFault;
 use muster_core::model::service_rows::ServiceFault;
 use muster_core::reply::Rejection;
@@ -414,6 +415,7 @@ impl ApiError {
             Self::Rejected(Rejection::Service(fault)) => return Some(fault.hint()),
             Self::Rejected(Rejection::Queue(fault)) => return fault.hint(),
             Self::Rejected(Rejection::Reservation(fault)) => return Some(fault.hint()),
+            Self::Rejected(Rejection::Routing(fault)) => fault.hint(),
             Self::Rejected(Rejection::Secret(SecretFault::Outdated)) => "repeat the command",
             Self::Rejected(Rejection::Secret(_)) => "`muster secret list` lists the secrets",
             Self::Rejected(Rejection::NoUserToken(_)) => "`muster token list` lists the tokens",
@@ -436,6 +438,7 @@ impl ApiError {
         match self {
             Self::Rejected(Rejection::Artifact(fault)) if fault.is_unknown() => Code::NotFound,
             Self::Rejected(Rejection::Artifact(fault)) if fault.is_invalid() => Code::InvalidArgument,
+            Self::Rejected(Rejection::Routing(RoutingFault::Invalid { .. })) => Code::InvalidArgument,
             Self::Rejected(
                 Rejection::NoJob(_)
                 | Rejection::NoTask { .. }
@@ -444,6 +447,7 @@ impl ApiError {
                 | Rejection::NoDevice(_)
                 | Rejection::NoUser(_)
                 | Rejection::NoRule { .. }
+                | Rejection::Routing(RoutingFault::NoRoute(_) | RoutingFault::NoKey(_))
                 | Rejection::NoUserToken(_)
                 | Rejection::Definition(DefinitionFault::Unknown(_))
                 | Rejection::Service(ServiceFault::Unknown(_))

@@ -74,6 +74,7 @@ pub fn weight(commands: &[Command]) -> usize {
                 512 + new.reason.len() + texts.map(|text| text.len() + 4).sum::<usize>()
             }
             Command::Cache(CacheCommand::LookUp { own, .. }) => 64 + own.len() * 50,
+            Command::ChangeRouting { change, .. } => change.weight(),
             Command::ChangeNotify { .. } => 16 << 10,
             Command::ChangeDefinition { change, .. } => change.weight(),
             Command::ChangeService { change, .. } => match &**change {

@@ -27,6 +27,7 @@ use crate::model::notify::NotifyChange;
 use crate::model::placement::Seat;
 use crate::model::queue::QueueChange;
 use crate::model::reservation::NewReservation;
+use crate::model::route::RoutingChange;
 use crate::model::secret::SecretChange;
 use crate::model::service::{Health, ServiceChange, ServiceId};
 use crate::model::time::{Stamp, Tick};
@@ -447,5 +448,10 @@ pub enum Command {
         request: Option<Request>,
         id: ServiceId,
         change: Box<ServiceChange>,
+    },
+    /// Changes routes, keys of clients or their ledger. `request` is `None` for the batch of a gateway.
+    ChangeRouting {
+        request: Option<Request>,
+        change: Box<RoutingChange>,
     },
 }

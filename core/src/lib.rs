@@ -56,6 +56,7 @@ pub mod queues;
 pub mod reply;
 pub mod rerun;
 pub mod scheduler;
+pub mod serving;
 pub mod spot;
 pub mod state;
 pub mod version;

@@ -7,6 +7,7 @@ use crate::model::identity::JoinTokenFault;
 use crate::model::ids::{JobId, MemberId, Token, WorkerId};
 use crate::model::queue::QueueFault;
 use crate::model::reservation::ReservationFault;
+use crate::model::route::RoutingFault;
 use crate::model::secret::SecretFault;
 use crate::model::service_rows::ServiceFault;
 use serde::{Deserialize, Serialize};
@@ -129,6 +130,8 @@ pub enum Rejection {
     Definition(DefinitionFault),
     #[error("{0}")]
     Service(ServiceFault),
+    #[error("{0}")]
+    Routing(RoutingFault),
 }
 
 /// The user who did something, as the end of a sentence. Empty if unknown.
@@ -169,6 +172,7 @@ impl Rejection {
             Self::WrongState { .. } | Self::Unchangeable { .. } => "WRONG_STATE",
             Self::BadSpec(_) => "BAD_SPEC",
             Self::Artifact(fault) => fault.code(),
+            Self::Routing(fault) => fault.code(),
             Self::MissingParts { .. } => "SUBMISSION_INCOMPLETE",
             Self::OldIncarnation { .. } => "OLD_INCARNATION",
             Self::Fenced { .. } => "FENCED",

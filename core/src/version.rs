@@ -110,6 +110,8 @@ pub const PROMISED_TIMES_ARE_KEPT: ClusterVersion = ClusterVersion(2);
 /// From this version on, the log has definitions of jobs with their schedules and triggers, and templates
 /// have `run`.
 pub const DEFINITIONS: ClusterVersion = ClusterVersion(2);
+/// From this version on, the log has routes, keys of clients and their ledger.
+pub const ROUTES: ClusterVersion = ClusterVersion(2);
 /// From this version on, outputs can have contracts, and rejected outputs are kept.
 pub const CONTRACTS: ClusterVersion = ClusterVersion(2);
 /// From this version on, tasks can reuse results and name their code.
@@ -170,6 +172,7 @@ pub fn needed_by(command: &Command) -> ClusterVersion {
         Command::ChangeReservation { .. } => RESERVATIONS,
         Command::ChargeMachine { .. } => UNJOINED_MACHINES_COST,
         Command::Cache(_) => CACHE,
+        Command::ChangeRouting { .. } => ROUTES,
         Command::ChangeService { .. } => SERVICES,
         Command::CountOutage => PROMISED_TIMES_ARE_KEPT,
         _ => FIRST,

@@ -8,6 +8,7 @@ use muster_core::model::identity::IdentityChange;
 use muster_core::model::ids::WorkerId;
 use muster_core::model::job_change::{JobChange, signal_text};
 use muster_core::model::queue::ALL_QUEUES;
+use muster_core::model::route::RoutingChange;
 use muster_core::model::secret::SecretChange;
 use muster_core::state::State;
 
@@ -47,6 +48,7 @@ fn object(state: &State, command: &Command) -> Option<String> {
         Command::ChangeAccess { change, .. } => changed_access(change),
         Command::ChangeIdentity { change, .. } => changed_identity(change),
         Command::ChangeCatalog { collection, change, .. } => changed_catalog(collection, change),
+        Command::ChangeRouting { change, .. } => changed_routing(change)?,
         Command::ChangeSecret { change, .. } => changed_secret(change),
         Command::ChangeQueue { change, .. } if change.queue() == ALL_QUEUES => "all queues".to_owned(),
         Command::ChangeQueue { change, .. } => format!("queue {}", change.queue()),
@@ -61,6 +63,17 @@ fn object(state: &State, command: &Command) -> Option<String> {
         Command::ChangeReservation { name, .. } => format!("reservation {name}"),
         _ => return None,
     })
+}
+
+fn changed_routing(change: &RoutingChange) -> Option<String> {
+    let (kind, id) = match change {
+        RoutingChange::PutRoute { id, .. } | RoutingChange::DeleteRoute { id } => ("route", id),
+        RoutingChange::CreateKey { id, .. }
+        | RoutingChange::LimitKey { id, .. }
+        | RoutingChange::RevokeKey { id } => ("key", id),
+        RoutingChange::Count { .. } => return None,
+    };
+    Some(format!("{kind} {}, namespace {}", id.name, id.namespace))
 }
 
 /// The name of a job, a task or an index, as users write it.

@@ -53,6 +53,7 @@ const ARCHIVED: u8 = 0x2a;
 const SECRETS_KEY: u8 = 0x2c;
 const SECRET: u8 = 0x2d;
 const SERVICE: u8 = 0x2e;
+const ROUTING: u8 = 0x32;
 const LOGIN: u8 = 0x33;
 const USER: u8 = 0x34;
 const USER_TOKEN: u8 = 0x35;
@@ -149,6 +150,7 @@ pub fn encode(key: &Key) -> Vec<u8> {
         Key::Namespace(queue) => Bytes::of(NAMESPACE).text(queue),
         Key::Notify(key) => Bytes(postcard::to_extend(key, vec![NOTIFY]).unwrap_or_default()),
         Key::Service(key) => Bytes(postcard::to_extend(key, vec![SERVICE]).unwrap_or_default()),
+        Key::Routing(key) => Bytes(postcard::to_extend(key, vec![ROUTING]).unwrap_or_default()),
         Key::Audit => Bytes::of(AUDIT),
         Key::SecretsKey => Bytes::of(SECRETS_KEY),
         // Names contain no zero byte.
@@ -198,6 +200,7 @@ pub fn decode(bytes: &[u8]) -> Option<Key> {
         EVENTS => Key::Events,
         NOTIFY => postcard::from_bytes(rest).ok().map(Key::Notify).filter(|key| encode(key) == bytes)?,
         SERVICE => postcard::from_bytes(rest).ok().map(Key::Service).filter(|key| encode(key) == bytes)?,
+        ROUTING => postcard::from_bytes(rest).ok().map(Key::Routing).filter(|key| encode(key) == bytes)?,
         AUDIT => Key::Audit,
         SECRETS_KEY => Key::SecretsKey,
         SECRET => {

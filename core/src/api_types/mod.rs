@@ -31,6 +31,7 @@ mod plan;
 mod pool;
 mod queue;
 mod reservation;
+pub mod route;
 mod sample;
 mod secret;
 mod security;

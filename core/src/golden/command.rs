@@ -231,6 +231,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             CountOutage,
             ChangeCatalog,
             Cache,
+            ChangeRouting,
             ChangeNotify,
             ChangeDefinition,
             Fire
@@ -243,6 +244,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             of_users(),
             vec![super::catalog::command()],
             super::cache::commands(),
+            vec![super::routing::command()],
             secret::commands(),
             super::definition::commands(),
             super::reservation::commands(),

@@ -29,6 +29,7 @@ mod pool;
 mod queue;
 mod reply;
 mod reservation;
+mod routing;
 mod row;
 mod secret;
 mod task_common;

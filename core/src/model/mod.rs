@@ -57,6 +57,7 @@ pub mod reservation;
 pub mod resources;
 pub mod retry;
 pub mod reuse;
+pub mod route;
 pub mod row_key;
 pub mod run_facts;
 pub mod saving;

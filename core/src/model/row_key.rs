@@ -8,6 +8,7 @@ use super::definition::DefinitionKey;
 use super::identity::IdentityKey;
 use super::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use super::notify::NotifyKey;
+use super::route::RoutingKey;
 use super::secret::SecretId;
 use super::service_rows::ServiceKey;
 use serde::{Deserialize, Serialize};
@@ -94,4 +95,6 @@ pub enum Key {
     Definition(Box<DefinitionKey>),
     /// A service, one of its revisions, or one of its replicas.
     Service(Box<ServiceKey>),
+    /// A route, a key of a client, or a row of their ledger.
+    Routing(Box<RoutingKey>),
 }

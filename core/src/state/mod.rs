@@ -68,6 +68,7 @@ mod quota_test;
 #[cfg(test)]
 mod rerun_test;
 mod restore;
+mod routing;
 pub mod rows;
 mod secret;
 mod services;
@@ -92,5 +93,6 @@ pub use job::{Job, Phase, TaskRun, indices};
 pub use notify::Notifications;
 pub use queues::Queues;
 pub use restore::RestoreError;
+pub use routing::Routing;
 pub use rows::{Admission, Changes, History, Row};
 pub use store::State;

@@ -101,6 +101,7 @@ impl State {
             }
             Key::Secret(id) => self.secrets.all.get(id).map(|s| Row::Secret(Box::new(s.clone()))),
             Key::Cache(key) => self.cache_row(*key).map(|row| Row::Cache(Box::new(row))),
+            Key::Routing(key) => self.routing.row(key).map(|row| Row::Routing(Box::new(row))),
             Key::Login(id) => self.access.logins.get(id).cloned().map(Row::Login),
             Key::Definition(key) => self.definitions.row(key).map(|row| Row::Definition(Box::new(row))),
             Key::Service(key) => self.services.row(key),
@@ -254,6 +255,11 @@ impl State {
             }
             (Key::Notify(inner), Row::Notify(row)) => {
                 if !self.notify.restore(inner, *row) {
+                    return Err(RestoreError::WrongKind { key });
+                }
+            }
+            (Key::Routing(inner), Row::Routing(row)) => {
+                if !self.routing.restore(*inner, *row) {
                     return Err(RestoreError::WrongKind { key });
                 }
             }

@@ -33,6 +33,7 @@ use crate::model::pool::PoolRecord;
 use crate::model::queue::QueueSetting;
 use crate::model::ranges::Ranges;
 use crate::model::reservation::Reservation;
+use crate::model::route::RoutingRow;
 use crate::model::row_key::Key;
 use crate::model::secret::{Secret, SecretsKey};
 use crate::model::service_rows::ServiceRow;
@@ -103,6 +104,7 @@ pub enum Row {
     Notify(Box<NotifyRow>),
     Definition(Box<DefinitionRow>),
     Service(Box<ServiceRow>),
+    Routing(Box<RoutingRow>),
 }
 
 impl Row {

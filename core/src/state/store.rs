@@ -11,6 +11,7 @@ use super::identity::Identities;
 use super::job::{Job, Jobs};
 use super::notify::Notifications;
 use super::queues::Queues;
+use super::routing::Routing;
 use super::rows::{Admission, EventsRow, MembersRow, Meta, PartRow, RequestRow, Row};
 use super::secret::Secrets;
 use super::services::Services;
@@ -67,6 +68,7 @@ pub struct State {
     pub(super) cache: Cache,
     pub(super) notify: Notifications,
     pub(super) secrets: Secrets,
+    pub(super) routing: Routing,
     pub(super) catalog: Catalog,
     pub(super) queues: Queues,
     pub(super) definitions: Definitions,
@@ -388,6 +390,7 @@ impl State {
         keys.extend((*self.audit.head != AuditHead::default()).then_some(Key::Audit));
         keys.extend(self.cache.keys());
         keys.extend(self.secrets.keys());
+        keys.extend(self.routing.keys());
         keys.extend(self.catalog.keys());
         keys.extend(self.definitions.keys());
         keys.extend(self.services.keys());
@@ -431,6 +434,7 @@ impl State {
         keys.extend(self.audit.head.take_changed().then_some(Key::Audit));
         keys.extend(self.cache.take_changed());
         keys.extend(self.secrets.take_changed());
+        keys.extend(self.routing.take_changed());
         keys.extend(self.catalog.take_changed());
         keys.extend(self.definitions.take_changed());
         keys.extend(self.services.take_changed());

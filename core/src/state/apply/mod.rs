@@ -39,6 +39,7 @@ mod rerun;
 mod reservation;
 mod restored;
 mod retire;
+mod routing;
 mod secret;
 mod service;
 mod slo;
@@ -206,6 +207,10 @@ impl Apply<'_> {
                 self.once(request, command, |a| a.change_notify(change, &request.user))
             }
             Command::ChangeNotify { request: None, change } => self.change_notify(change, ""),
+            Command::ChangeRouting { request: Some(request), change } => {
+                self.once(request, command, |a| a.change_routing(change, &request.user))
+            }
+            Command::ChangeRouting { request: None, change } => self.change_routing(change, ""),
             Command::UseJoinToken { id, machine, role, pool } => {
                 self.use_join_token(id, machine, *role, pool.as_deref())
             }

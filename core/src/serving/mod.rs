@@ -1,0 +1,3 @@
+//! Decisions about services, and the table of gateways.
+
+pub mod routes;
