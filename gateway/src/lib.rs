@@ -1,0 +1,42 @@
+//! The gateway passes the requests of clients on to the replicas of services. Members only give it a
+//! table of the replicas and take its reports, so it goes on without them.
+//!
+//! Each of its threads has a runtime and connections to replicas of its own. A request stays on one
+//! thread, and shares only the short lock of its service with the others.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `config`, `run`, `gateway` | settings, start and stop, and what all tasks share |
+//! | `members` | the table, its copy on disk, and reports |
+//! | `listen`, `clients`, `tls` | ports, and the connections of clients with their limits |
+//! | `dispatch`, `headers` | which service or route a request means, and its headers |
+//! | `keys`, `routes` | limits for each client, tiers and usage |
+//! | `table`, `balancer` | services; the choice of a replica, waiting requests and counts |
+//! | `proxy`, `upload`, `answer`, `tunnel` | a request with its retries, its two bodies, and upgrades |
+//! | `endpoint` | the connections to one replica |
+//! | `body`, `refusal`, `metrics` | bodies, the gateway's own errors, and `/metrics` |
+
+mod answer;
+mod balancer;
+mod body;
+mod clients;
+mod config;
+mod dispatch;
+mod endpoint;
+mod gateway;
+mod headers;
+mod listen;
+mod members;
+mod metrics;
+mod proxy;
+mod refusal;
+mod run;
+mod table;
+mod tls;
+mod tunnel;
+mod upload;
+
+pub use config::{Cluster, ClusterError, Config};
+pub use futures::future::BoxFuture;
+pub use run::{StartError, run};
+pub use tls::{Tls, TlsError};
