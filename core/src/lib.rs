@@ -27,6 +27,7 @@
 //! - `health`: policy for device faults
 //! - `spot`: spot instances and checkpoint intervals
 //! - `autoscale`: desired capacity of pools
+//! - `serving`: replicas, rollouts and scaling of services, and the table for gateways
 //! - `accounting`: the ledger of time and cost
 //! - `queues`: use, quotas and fair share of queues
 //! - `past`: past states, rebuilt from attempts and events

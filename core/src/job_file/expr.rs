@@ -160,7 +160,8 @@ pub(super) fn check(text: &str, scope: &Scope<'_>) -> Result<(), ExprError> {
     compile(text, scope).map(drop)
 }
 
-fn compile(text: &str, scope: &Scope<'_>) -> Result<Compiled, ExprError> {
+/// Parses an expression within the limits.
+pub(super) fn parse(text: &str) -> Result<Expression, ExprError> {
     if text.len() > limits::EXPRESSION_BYTES {
         return Err(ExprError::TooLarge(text.len()));
     }
@@ -169,10 +170,14 @@ fn compile(text: &str, scope: &Scope<'_>) -> Result<Compiled, ExprError> {
     }
     let parser =
         Parser::new().max_recursion_depth(32).error_recovery_limit(2).enable_ident_escape_syntax(true);
-    let mut expression = parser.parse(text).map_err(|e| {
+    parser.parse(text).map_err(|e| {
         let first = e.errors.first().map_or("it cannot be parsed", |e| e.msg.as_str());
         ExprError::Syntax(expr_syntax::fault(text, first))
-    })?;
+    })
+}
+
+fn compile(text: &str, scope: &Scope<'_>) -> Result<Compiled, ExprError> {
+    let mut expression = parse(text)?;
     let mut walk = Walk { scope, bound: Vec::new(), loops: 0 };
     walk.visit(&mut expression.expr)?;
     if matches!(scope, Scope::When(_)) {
@@ -435,7 +440,7 @@ fn hidden_name(path: &[String]) -> bool {
 
 /// The parts of a dotted name. `x["y"]` is the same as `x.y`. `None` if the expression is not just
 /// a name.
-fn path(expr: &Expr) -> Option<Vec<String>> {
+pub(super) fn path(expr: &Expr) -> Option<Vec<String>> {
     match expr {
         Expr::Ident(name) => Some(vec![name.strip_prefix('.').unwrap_or(name).to_owned()]),
         Expr::Select(select) => {

@@ -69,6 +69,7 @@ mod slurm_use;
 mod slurm_values;
 mod speeds;
 pub mod srun;
+pub mod stop_if;
 mod syntax;
 mod tables;
 mod template;

@@ -1,6 +1,7 @@
 //! Inputs and outputs of the leader.
 
 use super::instruction::Instruction;
+use crate::api_types::gateway::GatewayReportDoc;
 use crate::autoscale::{Decision, FailedRequest, GroupReport, Order};
 use crate::command::{Command, Report};
 use crate::model::device_event::DeviceEvent;
@@ -103,6 +104,8 @@ pub enum Input {
     },
     /// Why the current prices of these pools cannot be read.
     PriceFaults(BTreeMap<String, String>),
+    /// The report of a gateway. Its use for the ledger is ignored here.
+    Gateway(Box<GatewayReportDoc>),
     /// The answer to `Output::Confirm`: whether a quorum confirmed the leadership.
     Confirmed {
         batch: u64,

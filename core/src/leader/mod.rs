@@ -35,6 +35,7 @@ mod proposals;
 mod reconcile;
 mod replacements;
 mod reports;
+mod services;
 mod sessions;
 mod silences;
 #[cfg(test)]

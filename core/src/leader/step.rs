@@ -139,6 +139,7 @@ impl Leader {
                 self.scaling.on_termination_accepted(now, pool, instance);
             }
             Input::PriceFaults(faults) => self.scaling.on_price_faults(faults),
+            Input::Gateway(_) => {}
             Input::Confirmed { batch, ok } => self.on_confirmed(now, batch, ok),
             Input::Proposed { id, replies } => self.on_proposed(id, replies),
             Input::Refused { id } => self.on_rejected(id),

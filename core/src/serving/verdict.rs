@@ -1,0 +1,157 @@
+//! The verdict on a canary: `stop_if` over the calls that gateways have counted. Out of scope: the syntax
+//! (`job_file::stop_if`), and when a verdict is due (`rollout.rs`).
+//!
+//! A percentile of a few calls is mostly chance, and the leader looks at it every second. So the expression
+//! must also be true for *lenient* figures: each is moved by three standard errors in favour of the canary.
+
+use crate::api_types::gateway::{LATENCY_BUCKETS, RevisionCountsDoc, latency_limits_us};
+use crate::api_types::service::ServiceFiguresDoc;
+use crate::job_file::stop_if::{BASELINE, StopIf};
+
+pub use crate::job_file::stop_if::check;
+
+/// Number of standard errors by which lenient figures differ from the measured ones.
+const MARGIN: f64 = 3.0;
+
+/// The calls of one revision at all gateways.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Counts {
+    pub requests: u64,
+    pub errors: u64,
+    /// As [`RevisionCountsDoc::latency`].
+    pub latency: Vec<u64>,
+}
+
+impl Counts {
+    pub(super) fn add(&mut self, more: &RevisionCountsDoc) {
+        self.requests = self.requests.saturating_add(more.requests);
+        self.errors = self.errors.saturating_add(more.errors.min(more.requests));
+        self.latency.resize(self.latency.len().max(more.latency.len()).min(LATENCY_BUCKETS), 0);
+        for (sum, count) in self.latency.iter_mut().zip(&more.latency) {
+            *sum = sum.saturating_add(*count);
+        }
+    }
+
+    pub(super) fn doc(&self) -> ServiceFiguresDoc {
+        let [error_rate, p50_ms, p95_ms, p99_ms] =
+            ["error_rate", "p50", "p95", "p99"].map(|name| self.figure(name, 0.0).unwrap_or(0.0));
+        ServiceFiguresDoc { requests: self.requests, errors: self.errors, error_rate, p50_ms, p95_ms, p99_ms }
+    }
+
+    /// A figure of `stop_if`, moved by `z` standard errors. `None` without calls.
+    fn figure(&self, name: &str, z: f64) -> Option<f64> {
+        match name {
+            "requests" => Some(self.requests as f64),
+            "errors" => Some(self.errors as f64),
+            "error_rate" => self.error_rate(z),
+            "p50" => self.percentile(0.5, z),
+            "p95" => self.percentile(0.95, z),
+            _ => self.percentile(0.99, z),
+        }
+    }
+
+    /// An end of the Wilson score interval.
+    fn error_rate(&self, z: f64) -> Option<f64> {
+        let (calls, errors) = (self.requests as f64, self.errors as f64);
+        let margin = || z * (errors * (calls - errors) / calls + z * z / 4.0).sqrt();
+        (self.requests > 0).then(|| ((errors + z * z / 2.0 + margin()) / (calls + z * z)).clamp(0.0, 1.0))
+    }
+
+    /// The time in ms of the call whose rank is `z` standard errors from that of the percentile.
+    fn percentile(&self, share: f64, z: f64) -> Option<f64> {
+        let calls: f64 = self.latency.iter().map(|count| *count as f64).sum();
+        let rank = calls * share + z * (calls * share * (1.0 - share)).sqrt();
+        let rank = if z < 0.0 { rank.floor() } else { rank.ceil() }.min(calls).max(1.0);
+        let mut below = 0.0;
+        let bucket = self.latency.iter().position(|count| {
+            below += *count as f64;
+            below >= rank
+        })?;
+        // A bucket counts the times from the limit of the one before up to its own.
+        let bucket = if z < 0.0 { bucket.saturating_sub(1) } else { bucket };
+        latency_limits_us().get(bucket).map(|limit| *limit as f64 / 1e3)
+    }
+}
+
+/// What `stop_if` says.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Finding {
+    Good,
+    /// With the measured values.
+    Bad(String),
+    /// The result depends on figures of the stable revision, which has too few calls.
+    Unknown,
+}
+
+/// Evaluates `stop_if`. With `is_final` the canary's time is over, and error rates count as measured.
+pub(super) fn judge(stop_if: &StopIf, counts: &[Counts; 2], min_requests: u64, is_final: bool) -> Finding {
+    let [new, stable] = counts;
+    let figure = |name: &str, z: f64| {
+        let z = if is_final && name.ends_with("error_rate") { 0.0 } else { z };
+        match name.strip_prefix(BASELINE) {
+            Some(name) if name == "requests" || stable.requests >= min_requests => stable.figure(name, z),
+            Some(_) => None,
+            None => new.figure(name, -z),
+        }
+    };
+    match [0.0, MARGIN].map(|z| stop_if.holds(&|name| figure(name, z))) {
+        [Some(true), Some(true)] => {}
+        [None, _] | [Some(true), None] => return Finding::Unknown,
+        _ => return Finding::Good,
+    }
+    let text = |name: &String| match figure(name, 0.0) {
+        None => format!("{name} is unknown"),
+        Some(value) if name.ends_with("error_rate") => format!("{name} = {}", (value * 1e4).round() / 1e4),
+        Some(value) if name.ends_with('s') => format!("{name} = {value}"),
+        Some(value) => format!("{name} = {value:.1} ms"),
+    };
+    let mut values: Vec<String> = stop_if.names.iter().map(text).collect();
+    values.push(format!("{} of {} requests failed", new.errors, new.requests));
+    Finding::Bad(values.join(", "))
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    /// Calls with these numbers of times in ms.
+    pub fn calls(errors: u64, times: &[(u64, u64)]) -> Counts {
+        let (limits, mut latency) = (latency_limits_us(), vec![0; LATENCY_BUCKETS]);
+        for (count, ms) in times {
+            latency[limits.partition_point(|limit| *limit < ms * 1_000)] += count;
+        }
+        Counts { requests: latency.iter().sum(), errors, latency }
+    }
+
+    #[test]
+    fn canary_verdict_stops_what_is_plainly_broken_and_ignores_chance() {
+        let stop_if = StopIf::new("error_rate > 0.01 || p95 > 1.2 * baseline.p95").expect("valid");
+        let (usual, none) = (calls(0, &[(180, 10)]), Counts::default());
+        for (what, new, stable, is_final, expected) in [
+            ("equal", calls(0, &[(20, 10)]), &usual, true, "good"),
+            ("all fail", calls(20, &[(20, 10)]), &usual, false, "bad"),
+            ("all fail, no baseline", calls(20, &[(20, 10)]), &none, false, "bad"),
+            ("all slow", calls(0, &[(20, 15)]), &usual, false, "bad"),
+            ("all slow, no baseline", calls(0, &[(20, 15)]), &none, true, "unknown"),
+            ("3 of 20 slow", calls(0, &[(17, 10), (3, 900)]), &usual, true, "good"),
+            ("300 of 2000 slow", calls(0, &[(1_700, 10), (300, 900)]), &usual, false, "bad"),
+            ("one error early", calls(1, &[(20, 10)]), &usual, false, "good"),
+            ("one error at the end", calls(1, &[(20, 10)]), &usual, true, "bad"),
+        ] {
+            let found = match judge(&stop_if, &[new, stable.clone()], 20, is_final) {
+                Finding::Good => "good",
+                Finding::Bad(_) => "bad",
+                Finding::Unknown => "unknown",
+            };
+            assert_eq!(found, expected, "{what}");
+        }
+    }
+
+    #[test]
+    fn canary_verdict_has_the_measured_values() {
+        let stop_if = StopIf::new("error_rate > 0.01 || errors > baseline.errors").expect("valid");
+        let found = judge(&stop_if, &[calls(10, &[(30, 10)]), Counts::default()], 20, false);
+        let text = "error_rate = 0.3333, errors = 10, baseline.errors is unknown, 10 of 30 requests failed";
+        assert_eq!(found, Finding::Bad(text.to_owned()));
+    }
+}
