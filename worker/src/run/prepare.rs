@@ -328,10 +328,12 @@ impl Preparer {
 
     /// The device nodes that an attempt with these devices cannot open.
     fn denied(&self, inventory: &Inventory, numbers: &[usize]) -> Vec<Node> {
-        let majors = if self.majors == Majors::default() { Majors::read() } else { self.majors };
         // The driver has not listed its GPUs yet, so the machine has some that no attempt can use.
         let unlisted = [Device::default()];
         let devices: &[Device] = if inventory.is_unlisted { &unlisted[..] } else { &inventory.devices };
+        // The driver may have been loaded after the start of the worker.
+        let is_unknown = self.majors == Majors::default() && devices.iter().any(|device| !device.simulated);
+        let majors = if is_unknown { Majors::read() } else { self.majors };
         nodes::denied(devices, numbers, majors, Path::new("/dev"))
     }
 }
