@@ -11,7 +11,7 @@ use crate::usage_errors::{self, context_text};
 use clap::error::{ContextKind, ErrorKind};
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use muster_core::job_file::nearest;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 /// Runs jobs, arrays and DAGs on your machines, with GPUs, retries and stored results.
 #[derive(Debug, Parser)]
@@ -119,6 +119,40 @@ pub fn command() -> clap::Command {
     crate::watch::add_option(Cli::command())
 }
 
+/// Adds the options of a verb to its definition.
+type Define = fn(clap::Command) -> clap::Command;
+
+/// The verbs that scripts and tasks call many times.
+const FREQUENT: [(&str, Define); 10] = [
+    ("run", job::run::Args::augment_args),
+    ("submit", job::submit::Args::augment_args),
+    ("ps", job::ps::Args::augment_args),
+    ("show", job::show::Args::augment_args),
+    ("logs", job::logs::Args::augment_args),
+    ("wait", job::wait::Args::augment_args),
+    ("cancel", job::cancel::Args::augment_args),
+    ("exec", enter::exec::Args::augment_args),
+    ("checkpoint", checkpoint::Args::augment_args),
+    ("artifact", artifact::Args::augment_args),
+];
+
+/// The part of the definition that a correct call of a frequent verb needs, or `--version`. To build the
+/// whole takes longer than to run a task.
+fn short_command(first: &OsStr) -> Option<clap::Command> {
+    let program = clap::Command::new("muster");
+    if first == "--version" {
+        return Some(program.version(env!("CARGO_PKG_VERSION")));
+    }
+    let (name, define) = FREQUENT.iter().find(|(name, _)| first == *name)?;
+    Some(crate::watch::add_option(Global::augment_args(program).subcommand(define(clap::Command::new(name)))))
+}
+
+fn parse_with(definition: clap::Command, raw: &[OsString]) -> Result<Cli, clap::Error> {
+    let matches = definition.try_get_matches_from(raw)?;
+    let cli = Cli::from_arg_matches(&matches)?;
+    Ok(Cli { watched: crate::watch::is_wanted(&matches).then_some(matches), ..cli })
+}
+
 /// Parses the command line. Help and version are printed and end the process with exit code 0.
 ///
 /// # Errors
@@ -126,10 +160,13 @@ pub fn command() -> clap::Command {
 pub fn parse(raw: &[OsString], json: bool) -> Result<Cli, Failure> {
     let separated = usage_errors::separated(raw, command);
     let raw = &*separated;
-    let parsed = command().try_get_matches_from(raw).and_then(|matches| {
-        let cli = Cli::from_arg_matches(&matches)?;
-        Ok(Cli { watched: crate::watch::is_wanted(&matches).then_some(matches), ..cli })
-    });
+    // Help and errors come from the whole definition.
+    let short = raw.get(1).and_then(|first| short_command(first)).map(|short| parse_with(short, raw));
+    let parsed = match short {
+        Some(Ok(cli)) => Ok(cli),
+        Some(Err(version)) if version.kind() == ErrorKind::DisplayVersion => Err(version),
+        _ => parse_with(command(), raw),
+    };
     let error = match parsed {
         Ok(cli) => return Ok(cli),
         Err(error) => error,
@@ -204,6 +241,21 @@ mod tests {
     #[test]
     fn command_line_definition_is_consistent() {
         command().debug_assert();
+    }
+
+    #[test]
+    fn frequent_verbs_are_defined_as_in_the_whole_command_line() {
+        let whole = command();
+        for (name, _) in FREQUENT {
+            let short = short_command(OsStr::new(name)).unwrap();
+            let help =
+                |program: &clap::Command| program.find_subcommand(name).unwrap().clone().render_long_help();
+            assert_eq!(help(&short), help(&whole), "{name}");
+        }
+        let raw = ["muster", "run", "--address", "a:1", "--", "true"].map(OsString::from);
+        let short = parse_with(short_command(&raw[1]).unwrap(), &raw).unwrap();
+        assert_eq!(format!("{short:?}"), format!("{:?}", parse_with(whole.clone(), &raw).unwrap()));
+        assert_eq!(short_command(OsStr::new("--version")).unwrap().render_version(), whole.render_version());
     }
 
     fn usage_error(line: &str) -> String {
