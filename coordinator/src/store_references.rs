@@ -2,7 +2,7 @@
 //! number, and are not listed here.
 
 use muster_core::model::blob::BlobId;
-use muster_core::model::job_spec::TaskCommon;
+use muster_core::model::job_spec::{JobSpec, TaskCommon};
 use muster_core::state::Job;
 
 /// The manifests of the job's working directory, artifacts and inputs. Each names further blobs.
@@ -11,7 +11,12 @@ pub fn manifests(job: &Job) -> impl Iterator<Item = BlobId> {
         let indices = &task.indices;
         indices.with_artifacts().flat_map(move |i| indices.artifacts(i)).map(|artifact| artifact.manifest)
     });
-    let inputs = job.spec.commons.iter().flat_map(TaskCommon::pinned_inputs).filter_map(|i| i.manifest());
-    let code = job.spec.commons.iter().filter_map(TaskCommon::code_tree);
-    job.spec.workdir.into_iter().chain(code).chain(artifacts).chain(inputs)
+    of_spec(&job.spec).chain(artifacts)
+}
+
+/// The manifests of the working directory and the pinned inputs.
+pub fn of_spec(spec: &JobSpec) -> impl Iterator<Item = BlobId> {
+    let inputs = spec.commons.iter().flat_map(TaskCommon::pinned_inputs).filter_map(|i| i.manifest());
+    let code = spec.commons.iter().filter_map(TaskCommon::code_tree);
+    spec.workdir.into_iter().chain(code).chain(inputs)
 }

@@ -15,7 +15,7 @@ use crate::core_machine::CoreMachine;
 use crate::pruned_logs::{PrunedLogs, Pruner};
 use crate::raft::{Node, Role};
 use crate::store::{Store, StoreError};
-use crate::store_references::manifests;
+use crate::store_references::{manifests, of_spec};
 use futures::StreamExt;
 use muster_core::api_types::{StoreKindDoc, StorePruneDoc};
 use muster_core::model::blob::BlobId;
@@ -108,6 +108,7 @@ impl Needed {
         let cached = state.cached_manifests().filter(|(used, _)| time(used.0) >= limit);
         all.manifests.extend(cached.map(|(_, manifest)| manifest));
         all.manifests.extend(state.definitions().workdirs());
+        all.manifests.extend(state.revision_jobs().flat_map(of_spec));
         for attempt in state.live() {
             // Rank 0 of a gang may have stored its results already.
             all.manifests.extend(attempt.artifacts.iter().map(|artifact| artifact.manifest));

@@ -233,7 +233,12 @@ fn may_start(job: &Job, no: TaskNo, index: Option<u32>) -> bool {
         None => run.indices.count(IndexState::Pending) > 0,
     };
     let needs_answer = job.common(no).needs_approval() && run.phase != Phase::Open;
-    is_pending && !needs_answer && !job.held && !run.held && run.outcome().is_none()
+    is_pending
+        && !needs_answer
+        && !job.common(no).deploys()
+        && !job.held
+        && !run.held
+        && run.outcome().is_none()
 }
 
 impl Estimates {

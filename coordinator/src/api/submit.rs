@@ -23,7 +23,7 @@ use muster_core::reply::{Rejection, Reply};
 use muster_core::scheduler::cost_forecast::forecast;
 use muster_core::scheduler::{could_ever_fit, fits_empty, nearest, request_warnings, resolve_batch};
 use muster_core::state::State;
-use muster_core::version::{DEFINITIONS, HELD_SUBMISSIONS};
+use muster_core::version::{DEFINITIONS, HELD_SUBMISSIONS, SERVICES};
 use muster_failpoint::{Point, pass};
 use std::collections::BTreeMap;
 
@@ -139,6 +139,9 @@ impl Service {
         self.check_created(&resolved.queue)?;
         if RunFacts::of(&resolved).is_some() {
             super::versions::require(&self.forward, DEFINITIONS).await?;
+        }
+        if resolved.deploys() {
+            super::versions::require(&self.forward, SERVICES).await?;
         }
         self.check_secrets(&resolved).await?;
         let unsent = self.admit_notify(&mut resolved, &mut bytes).await?;

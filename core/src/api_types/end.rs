@@ -124,7 +124,9 @@ impl<'a> EndFacts<'a> {
 
     fn launch(&self, reason: &str) -> String {
         let place = self.worker.map_or_else(String::new, |worker| format!(" on {worker}"));
-        if reason.starts_with("program ") && reason.ends_with(" not found") {
+        if reason.starts_with(crate::model::service_rows::NOT_DEPLOYED) {
+            reason.to_owned()
+        } else if reason.starts_with("program ") && reason.ends_with(" not found") {
             format!("{reason}{place}")
         } else {
             format!("could not start{place}: {reason}")

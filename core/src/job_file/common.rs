@@ -17,6 +17,7 @@ use super::policy::{self, BackoffFile, CheckpointFile, ExitZeroFile, LogActionFi
 use super::request;
 use super::resources::resources;
 use super::secrets;
+use super::service;
 use super::speeds;
 use super::timeout::TimeoutFile;
 use crate::contract::CONTRACTS_VARIABLE;
@@ -83,7 +84,8 @@ impl<'a> Commons<'a> {
     }
 
     fn resolve(&mut self, task: &TaskFile, faults: &mut Faults) -> TaskCommon {
-        let defaults = &self.defaults;
+        let of_service = task.service.is_some().then(|| service::defaults(&self.defaults));
+        let defaults = of_service.as_ref().unwrap_or(&self.defaults);
         let mut env = defaults.env.clone();
         env.extend(task.env.iter().map(|(k, v)| (k.clone(), v.clone())));
         env_faults(&env, self.job_env, faults);
@@ -149,6 +151,7 @@ impl<'a> Commons<'a> {
         if let Some(contracts) = contract::resolve(task, faults) {
             env.insert(CONTRACTS_VARIABLE.to_owned(), contracts);
         }
+        service::resolve(task, resources.gpus.is_some(), &mut env, faults);
         let gang = gang::resolve(task, defaults, faults).map(Box::new);
         let common = TaskCommon {
             rule: task.rule.or(defaults.rule).map(Into::into).unwrap_or_default(),

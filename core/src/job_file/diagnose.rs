@@ -301,6 +301,10 @@ fn example(field: Option<&str>) -> Option<&'static str> {
         Some("checkpoint") => "checkpoint: {every: 10m}",
         Some("container") => "container: {image: python:3.12}",
         Some("defaults") => "defaults: {retry: {attempts: 3}}",
+        Some("deploy") => "deploy: {canary: {weight: 10, for: 15m}}",
+        Some("service") => "service: {replicas: 2, health: {path: /health}}",
+        Some("service.health") => "health: {path: /health}",
+        Some("service.replicas") => "replicas: {min: 0, max: 8}",
         Some("elastic") => "elastic: {min: 2, max: 8}",
         Some("env") => "env: {NAME: value}",
         Some("inputs") => "inputs: {data: prepare.data}",
@@ -336,6 +340,17 @@ fn unknown_hint(
     is_job: bool,
 ) -> SpecError {
     let names: Vec<&str> = known.keys().map(String::as_str).collect();
+    let is_task = known.contains_key("service");
+    if ["canary", "shadow", "strategy"].contains(&key) && (is_task || known.contains_key("gateway_port")) {
+        return error
+            .hint(format!("`{key}` belongs below `deploy`, next to `service`: deploy: {{{key}: …}}"));
+    }
+    if key == "deploy" && known.contains_key("gateway_port") {
+        return error.hint("`deploy` belongs to the task: put it next to `service`");
+    }
+    if is_task && ["replicas", "port", "health"].contains(&key) {
+        return error.hint(format!("`{key}` belongs below `service`: service: {{{key}: …}}"));
+    }
     // In a task, `after` most likely means `needs`.
     if !is_job && key != "after" && fields(&super::schema::inlined()).contains(&key) {
         return error

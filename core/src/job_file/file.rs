@@ -20,6 +20,7 @@ use super::policy::{CheckpointFile, RetryFile, RuleFile, SpotFile};
 use super::request::ResourcesFile;
 use super::schema::{OutputMap, ParamMap, TextMap};
 use super::secrets::SecretsFile;
+use super::service_file::{DeployFile, ServiceFile};
 use super::slo::SloFile;
 use super::timeout::TimeoutFile;
 use super::value::{NeedsFile, Ordered, RunFile, Texts, WorkdirFile, null_is_absent};
@@ -216,6 +217,12 @@ pub struct TaskFile {
     /// with `{NAME: env}` as variables. `muster secret set` sets them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secrets: Option<SecretsFile>,
+    /// Deploys the command as a service with replicas. The task ends with the rollout.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<Box<ServiceFile>>,
+    /// How a new revision of the `service` replaces the stable one. Default: rolling.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deploy: Option<Box<DeployFile>>,
 }
 
 /// Default settings of tasks. Tables are merged by field, `env` and `secrets` by name, and

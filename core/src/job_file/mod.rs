@@ -57,6 +57,10 @@ mod schema;
 pub mod script;
 mod script_arguments;
 mod secrets;
+mod service;
+mod service_file;
+#[cfg(test)]
+mod service_test;
 mod shell_use;
 mod slo;
 mod slurm;
@@ -117,6 +121,7 @@ pub use resolve::{Checked, check, line_of, load, load_with};
 pub use schema::job_schema;
 pub use script::is_script;
 pub use secrets::SecretsFile;
+pub use service_file::{DeployFile, ServiceFile};
 pub use slo::{FreshnessFile, SloFile};
 pub use template::{Rendered, Renderer, TemplateError};
 pub use text::read_text;

@@ -61,6 +61,7 @@ pub fn with_params(old: &JobSpec, texts: &[String]) -> Result<JobSpec, SpecError
         faults.push(SpecError::at(SpecCode::TooLarge, "tasks", message));
     }
     faults.extend(cache::complete(&mut spec).err());
+    faults.extend(super::service::set_names(&mut spec).err().map(|error| *error));
     faults.extend(when_trial::faults(&spec));
     if faults.is_empty() { Ok(spec) } else { Err(SpecErrors(faults)) }
 }

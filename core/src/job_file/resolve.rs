@@ -171,6 +171,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     }
     spec.set_artifacts(&artifacts);
     super::placing::resolve(file, &mut spec)?;
+    super::service::complete(file, &mut spec).map_err(|error| SpecErrors(vec![*error]))?;
     new_params::note_axes(file, &mut spec);
     cache::complete(&mut spec).map_err(|error| SpecErrors(vec![error]))?;
     spec.set_subscriptions(&subscriptions);
@@ -468,6 +469,9 @@ impl<'a> Resolver<'a> {
         let defaults = || self.file.defaults.as_ref().and_then(|defaults| defaults.container.as_ref());
         if let Some(container) = task.container.as_deref().or_else(defaults) {
             check("container", "container", &container.image);
+        }
+        if let Some(name) = task.service.as_ref().and_then(|service| service.name.as_ref()) {
+            check("service.name", "the name", name);
         }
         if self.env_templates {
             let defaults = self.file.defaults.iter().flat_map(|d| &d.env);

@@ -11,6 +11,7 @@ use super::file::{JobFile, OutputFile};
 use super::param_file::ParamFile;
 use super::request::{Fraction, GpuTable, GpusFile};
 use super::secrets::SecretsFile;
+use super::service_file::{ReplicaRangeFile, ReplicasFile};
 use super::timeout::TimeoutFile;
 use super::value::{
     Cpus, NeedFile, NeedTable, NeedsFile, Ordered, RunFile, Texts, WorkdirFile, WorkdirTable,
@@ -110,6 +111,10 @@ schema!(SecretsFile, "Secrets", false, |g| {
         "description": "The name of a secret, a list of names, or a table of names with `file` or `env`.",
         "anyOf": [{"type": "string"}, {"type": "array", "items": {"type": "string"}}, forms]
     })
+});
+schema!(ReplicasFile, "Replicas", false, |g| {
+    let table = g.subschema_for::<ReplicaRangeFile>();
+    json_schema!({ "description": "A number of replicas, or a table with min and max.", "anyOf": [{"type": "integer", "minimum": 0}, table] })
 });
 schema!(WorkdirFile, "Workdir", false, |g| {
     let table = g.subschema_for::<WorkdirTable>();

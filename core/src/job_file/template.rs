@@ -225,7 +225,8 @@ impl Renderer {
         let params = cache
             .entry(job)
             .or_insert_with(|| Values::of(&spec.params).with_run(RunFacts::of(spec).as_ref()));
-        context(params, &spec.name, job, task.array(), position)
+        let (job, name) = spec.deployed_by().unwrap_or((job, spec.name.as_str()));
+        context(params, name, job, task.array(), position)
     }
 }
 

@@ -348,8 +348,8 @@ impl JobSpec {
 /// Whether the variable of a specification is only for the members.
 #[must_use]
 pub fn is_for_members(variable: &str) -> bool {
-    [NOTIFY_VARIABLE, super::approval::APPROVE_VARIABLE, SLO_VARIABLE, super::service_rows::DEPLOY_VARIABLE]
-        .contains(&variable)
+    [NOTIFY_VARIABLE, super::approval::APPROVE_VARIABLE, SLO_VARIABLE].contains(&variable)
+        || variable.starts_with(super::service_rows::DEPLOY_VARIABLE)
 }
 
 #[cfg(test)]

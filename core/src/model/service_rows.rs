@@ -8,6 +8,14 @@ use serde::{Deserialize, Serialize};
 /// The variable of a task with its [`ServiceSpec`] as JSON, because released formats have no field for it.
 /// Tasks do not get it.
 pub const DEPLOY_VARIABLE: &str = "MUSTER_DEPLOY";
+/// The variable of such a task with the name of the service as written, which may be a template.
+pub const WRITTEN_NAME_VARIABLE: &str = "MUSTER_DEPLOY_NAME";
+/// Marks a job whose file sets a priority. Its replicas have that one.
+pub const OWN_PRIORITY_VARIABLE: &str = "MUSTER_DEPLOY_PRIORITY";
+/// The variable of a replica's job with the ID and the name of the job that has deployed it.
+pub const DEPLOYED_BY_VARIABLE: &str = "MUSTER_DEPLOYED_BY";
+/// Beginning of the reason of a task whose deployment has failed.
+pub const NOT_DEPLOYED: &str = "service ";
 
 /// Key of a row of a service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -78,6 +86,13 @@ impl JobSpec {
     #[must_use]
     pub fn replica(&self) -> Option<&ReplicaOf> {
         self.replica.as_deref()
+    }
+
+    /// The ID and the name of the job that has deployed this replica. Its templates get them as `job`.
+    #[must_use]
+    pub fn deployed_by(&self) -> Option<(JobId, &str)> {
+        let (id, name) = self.env.get(DEPLOYED_BY_VARIABLE)?.split_once(' ')?;
+        Some((JobId(id.parse().ok()?), name))
     }
 
     /// Whether a task deploys a service.

@@ -8,7 +8,7 @@ use crate::model::attempt::Attempt;
 use crate::model::ids::{IndexRef, JobId, TaskNo};
 use crate::model::job_spec::JobSpec;
 use crate::model::row_key::Key;
-use crate::model::service::{Health, Replica, Revision, Service, ServiceId};
+use crate::model::service::{Health, Replica, Revision, Rollout, Service, ServiceId, Verdict};
 use crate::model::service_rows::{ServiceKey, ServiceRow};
 use std::sync::Arc;
 
@@ -45,6 +45,23 @@ impl State {
     ) -> impl DoubleEndedIterator<Item = (u32, &'a Revision)> + use<'a> {
         let all = self.services.revisions.range((id.clone(), 0)..=(id.clone(), u32::MAX));
         all.map(|((_, number), revision)| (*number, revision))
+    }
+
+    /// The revision that was stable before the current one, to which a rollback returns.
+    #[must_use]
+    pub fn stable_before(&self, id: &ServiceId) -> Option<u32> {
+        let stable = self.service(id)?.stable?;
+        let found =
+            self.revisions(id).rfind(|(number, it)| *number < stable && it.verdict == Verdict::Promoted);
+        found.map(|(number, _)| number)
+    }
+
+    /// The rollout that a task waits for.
+    #[must_use]
+    pub fn rollout_of(&self, job: JobId, no: TaskNo) -> Option<(&ServiceId, &Rollout)> {
+        self.job(job).filter(|job| job.common(no).deploys())?;
+        let mut all = self.services().filter_map(|(id, service)| Some((id, service.rollout.as_ref()?)));
+        all.find(|(_, rollout)| rollout.waiting == Some((job, no)))
     }
 
     /// The job from which the replicas of a revision are made.

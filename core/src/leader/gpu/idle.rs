@@ -68,7 +68,9 @@ impl IdleGpus {
             let units = seat.devices.iter().filter(|share| is_idle(share.device));
             let units: u64 = units.map(|share| u64::from(share.milli)).sum();
             let counts = class_of(attempt, rank) == Class::Useful && !attempt.is_storing();
-            let is_all = counts && units == all && all > 0;
+            // A replica without requests is idle, and its service decides whether it is needed.
+            let serves = view.job(attempt.at.job).is_some_and(|job| job.spec.replica().is_some());
+            let is_all = counts && units == all && all > 0 && !serves;
             self.on_seat_measured((token, worker), tick, if counts { units } else { 0 }, is_all);
         }
     }

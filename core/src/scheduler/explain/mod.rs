@@ -16,7 +16,8 @@ mod queue;
 pub(super) mod reason;
 pub(super) mod request;
 pub(super) mod reserved;
-pub(super) mod suggestion;
+pub(super) mod rollout;
+mod suggestion;
 #[cfg(test)]
 mod suggestion_test;
 
@@ -401,6 +402,7 @@ fn of_job(
             let blocker = Blocker::new(job.common(no).approval()?.reason(), 1);
             return Some((vec![blocker], Some(format!("muster approve {}.{}", job.id, spec.name))));
         }
+        Phase::Deploying => return Some(rollout::blockers(cluster, job, no, now)),
         Phase::Open | Phase::Done(_) => {}
     }
     let count = |state| run.indices.count(state);

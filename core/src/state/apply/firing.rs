@@ -132,6 +132,7 @@ impl Apply<'_> {
         }
         for at in 0..self.events.len() {
             match &self.events[at] {
+                &Event::JobSubmitted { job } | &Event::JobFinished { job } if self.is_replica(job) => {}
                 &Event::JobSubmitted { job } => self.record_manual_run(job),
                 &Event::JobFinished { job } => self.job_has_ended(job),
                 Event::ArtifactPublished { namespace, collection, version, alias, job } => {

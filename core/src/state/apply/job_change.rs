@@ -99,6 +99,7 @@ impl Apply<'_> {
     ) -> Result<u64, Rejection> {
         let id = target.job;
         let job = &self.state.jobs[&id];
+        super::replica::refuse_replica(&job.spec)?;
         tasks.retain(|no| {
             job.task(*no).outcome().is_none() || (update.changes_tasks() && can_run_again(job, *no))
         });

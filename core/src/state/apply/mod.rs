@@ -11,6 +11,7 @@ mod cache;
 mod catalog;
 mod checkpoint;
 mod definition;
+mod deploy;
 mod device;
 mod doubt;
 mod failure_evidence;
@@ -34,6 +35,7 @@ mod pool;
 mod preempt;
 mod queue;
 mod removed_worker;
+mod replica;
 mod report;
 mod rerun;
 mod reservation;
@@ -100,6 +102,8 @@ pub(super) struct Apply<'a> {
     ran_ms: u64,
     /// Whether an earlier command with the same request ID had the effect.
     is_repeated: bool,
+    /// Number of `events` that were applied to services.
+    followed: usize,
 }
 
 /// The result of a command: a reply, or a rejection that changed nothing.
@@ -123,12 +127,13 @@ impl State {
             started_jobs: Vec::new(),
             ran_ms: 0,
             is_repeated: false,
+            followed: 0,
         };
         let reply = apply.command(entry.command).unwrap_or_else(Reply::Rejected);
-        apply.decide_waiters();
+        apply.follow_jobs();
         apply.follow_definitions(entry.command);
         // A definition may have cancelled a job.
-        apply.decide_waiters();
+        apply.follow_jobs();
         if apply.events.iter().any(|event| matches!(event, Event::WorkerChanged { .. })) {
             apply.keep_last_worker_open();
         }

@@ -123,7 +123,7 @@ impl Apply<'_> {
         let mut evicted: BTreeMap<(JobId, TaskNo), (u64, &Cause)> = BTreeMap::new();
         for event in &events {
             match event {
-                Event::JobSubmitted { job } => {
+                Event::JobSubmitted { job } if !self.is_replica(*job) => {
                     self.announce(*job, Kind::Submitted, None, "was submitted");
                     self.plan_wait(*job, Tick(0));
                     self.ask_first_gates(*job);
@@ -188,7 +188,8 @@ impl Apply<'_> {
     }
 
     fn event_of(&self, id: JobId, kind: Kind, task: Option<TaskNo>, text: &str) -> Option<JobEvent> {
-        let job = self.state.jobs.get(&id)?;
+        // No user has submitted a replica, and replicas come and go with the load.
+        let job = self.state.jobs.get(&id).filter(|job| job.spec.replica().is_none())?;
         let task = task.and_then(|no| Some((no, job.spec.task(no)?.name.to_string())));
         let of_task = task.as_ref().map_or_else(String::new, |(_, name)| format!("task {name} of "));
         Some(JobEvent {

@@ -70,6 +70,9 @@ impl Apply<'_> {
 
     /// Starts the runs of a job and its task, unless they are open.
     fn start_runs(&mut self, id: JobId, no: TaskNo) {
+        if self.is_replica(id) {
+            return;
+        }
         for key in [(id, None), (id, Some(no))] {
             if self.state.notify.runs.contains_key(&key) {
                 continue;

@@ -21,6 +21,7 @@ impl Apply<'_> {
     /// again: their inputs change.
     pub(super) fn rerun(&mut self, target: &Target) -> Answer {
         let tasks = self.tasks_of(target)?;
+        super::replica::refuse_replica(&self.state.jobs[&target.job].spec)?;
         let includes_dependents = self.state.version() >= RERUNS_INCLUDE_DEPENDENTS;
         let stopping = self.requeue_stopping(target);
         let mut repeated: Vec<TaskNo> = stopping.iter().map(|at| at.task).collect();
@@ -123,6 +124,10 @@ impl Apply<'_> {
         // their end, because an attempt may commit more until then.
         for no in dependents {
             self.forget_gate(id, no);
+            if self.state.jobs[&id].task(no).phase == Phase::Deploying {
+                self.abandon_rollout(id, no, "makes its inputs again");
+                self.job_mut(id).task_mut(no).phase = Phase::Waiting;
+            }
             let of_task = IndexRef::new(id, no, 0)..=IndexRef::new(id, no, u32::MAX);
             let saved: Vec<IndexRef> = self.state.checkpoints.range(of_task).map(|(at, _)| *at).collect();
             for at in saved {
@@ -196,7 +201,7 @@ fn reopen(job: &mut Job) {
         let is_over = job.task(no).indices.is_over();
         let run = job.task_mut(no);
         run.parents = Parents::default();
-        if !is_over {
+        if !is_over && run.phase != Phase::Deploying {
             run.phase = Phase::Waiting;
             run.reason = None;
         }

@@ -5,6 +5,7 @@ use crate::command::{Request, Target};
 use crate::event::Event;
 use crate::job_file::SpecBytes;
 use crate::model::ids::{JobId, TaskNo};
+use crate::model::job_spec::JobSpec;
 use crate::reply::{Rejection, Reply};
 use crate::state::job::{Job, Phase};
 use crate::state::rows::PartRow;
@@ -33,16 +34,29 @@ impl Apply<'_> {
         if !spec.is_sound() {
             return Err(Rejection::BadSpec("it refers to tasks that do not exist".to_owned()));
         }
+        self.check_services(&spec)?;
         self.check_queue(&spec, &request.user)?;
         self.check_artifacts(&spec)?;
         self.admit(&spec, forecast)?;
         self.drop_parts(&request_key(request));
+        let (tasks, indices) = (spec.tasks.len() as u32, spec.index_total());
+        let job = self.add_job(Arc::new(spec), request_key(request), request.user.clone(), forecast);
+        Ok(Reply::Submitted { job, tasks, indices })
+    }
+
+    /// Adds a job that was admitted.
+    pub(super) fn add_job(
+        &mut self,
+        spec: Arc<JobSpec>,
+        request: String,
+        user: String,
+        forecast: Option<u64>,
+    ) -> JobId {
         let meta = self.state.meta.edit();
         meta.last_job += 1;
         let id = JobId(meta.last_job);
         self.reserve(id, &spec, forecast);
-        let (tasks, indices) = (spec.tasks.len() as u32, spec.index_total());
-        let job = Job::new(id, Arc::new(spec), request_key(request), request.user.clone(), self.stamp);
+        let job = Job::new(id, spec, request, user, self.stamp);
         let free =
             (0..).zip(job.tasks()).filter(|(_, run)| run.phase != Phase::Waiting).map(|(no, _)| TaskNo(no));
         free.for_each(|no| self.changes.reread(id, no));
@@ -51,7 +65,7 @@ impl Apply<'_> {
         }
         self.state.jobs.insert(job);
         self.events.push(Event::JobSubmitted { job: id });
-        Ok(Reply::Submitted { job: id, tasks, indices })
+        id
     }
 
     /// Submits a job that is held from the beginning.

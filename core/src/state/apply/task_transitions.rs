@@ -54,12 +54,15 @@ impl Apply<'_> {
         }
     }
 
-    /// Lets the indices of the task be placed.
+    /// Lets the indices of the task be placed, or the task deploy its service.
     pub(super) fn make_ready(&mut self, id: JobId, no: TaskNo) {
         let Some(job) = self.state.jobs.get_mut(id) else { return };
-        job.task_mut(no).phase = Phase::Open;
+        let deploys = job.common(no).deploys();
+        job.task_mut(no).phase = if deploys { Phase::Deploying } else { Phase::Open };
         self.changes.reread(id, no);
-        self.events.push(Event::TaskReady { job: id, task: no });
+        if !deploys {
+            self.events.push(Event::TaskReady { job: id, task: no });
+        }
     }
 
     /// Skips all indices of the task that have not started.

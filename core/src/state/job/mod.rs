@@ -31,6 +31,8 @@ pub enum Phase {
     Looking(u16),
     /// The task could open, but waits for an approval.
     Gated,
+    /// The task deploys a service instead of running, and waits for the end of the rollout.
+    Deploying,
 }
 
 /// The phase of a task after the submission.
@@ -40,6 +42,7 @@ pub(super) fn first_phase(spec: &JobSpec, task: &TaskSpec) -> Phase {
         Verdict::Run if task.when().is_some() => Phase::Asking,
         Verdict::Run if spec.common(task).needs_approval() => Phase::Gated,
         Verdict::Run if spec.common(task).looks_up() => Phase::Looking(0),
+        Verdict::Run if spec.common(task).deploys() => Phase::Deploying,
         Verdict::Run => Phase::Open,
         Verdict::Wait | Verdict::Skip => Phase::Waiting,
     }
@@ -363,7 +366,7 @@ impl Job {
         let mut open = self
             .tasks
             .iter()
-            .filter(|t| matches!(t.phase, Phase::Open | Phase::Asking | Phase::Looking(_)))
+            .filter(|t| matches!(t.phase, Phase::Open | Phase::Asking | Phase::Looking(_) | Phase::Deploying))
             .peekable();
         open.peek().is_some()
             && open.all(|t| {
@@ -428,7 +431,7 @@ impl Job {
             Phase::Done(TaskOutcome::Cancelled) => "cancelled",
             _ if run.indices.count(IndexState::Live) > 0 => "running",
             _ if self.held || run.held || run.indices.count(IndexState::Pending) == 0 => "held",
-            Phase::Waiting | Phase::Asking | Phase::Looking(_) | Phase::Gated => "waiting",
+            Phase::Waiting | Phase::Asking | Phase::Looking(_) | Phase::Gated | Phase::Deploying => "waiting",
             Phase::Open => "ready",
         }
     }
