@@ -36,6 +36,7 @@ pub mod own_job;
 mod peer;
 pub mod pulse;
 pub mod removal;
+mod replica;
 mod run;
 mod running_stderr;
 pub mod secrets;

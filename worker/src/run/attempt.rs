@@ -19,11 +19,13 @@ use muster_core::model::attempt::{Outcome, TERM_TO_KILL_MS};
 use muster_core::model::ids::{IndexRef, Token};
 use muster_core::model::job_spec::{CheckpointSpec, EXIT_ZERO_DONE, EXIT_ZERO_VARIABLE};
 use muster_core::model::lease::{KILL_BEFORE_MS, LEASE_MS, RHO_PERCENT};
+use muster_core::model::service::Listening;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::SystemTime;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 /// The end of an attempt: outcome, outputs, and duration in milliseconds.
 pub type Result3 = (Outcome, Vec<Artifact>, u64);
@@ -82,6 +84,8 @@ pub struct KeptMore {
     pub timeout_ms: Option<u64>,
     /// Time between the first signal of a stop and SIGTERM, ms.
     pub grace_ms: u64,
+    /// How the replica of a service listens, and its port.
+    pub replica: Option<(Listening, u16)>,
 }
 
 impl KeptMore {
@@ -94,6 +98,7 @@ impl KeptMore {
             lease_ms: order.map_or(LEASE_MS, |order| Terms::of(order).lease_ms),
             timeout_ms: order.and_then(|order| Terms::of(order).timeout_ms),
             grace_ms: order.map_or(0, |order| order.launch.grace_ms),
+            replica: None,
         }
     }
 
@@ -168,6 +173,8 @@ pub struct Local {
     pub timed_out: bool,
     /// Why this worker ended the attempt, for the log of its task.
     pub remark: Option<String>,
+    /// The health checks or the drain of a replica, while its processes run.
+    pub watching: Option<AbortOnDropHandle<()>>,
 }
 
 /// The time in which a program that was asked to stop can save.
@@ -249,6 +256,7 @@ impl Local {
             renewed: 0,
             timed_out: false,
             remark: None,
+            watching: None,
         }
     }
 }

@@ -4,6 +4,7 @@ use super::prepare::{Preparer, refused};
 use crate::isolation::{Account, Isolation, Isolator, Task, give};
 use crate::shim::client::{HostEnv, TaskEnv};
 use muster_agent::StartOrder;
+use muster_core::leader::terms::listening;
 use muster_core::model::attempt::Outcome;
 use muster_core::model::job_spec::SUBMITTER_VARIABLE;
 use std::path::{Path, PathBuf};
@@ -56,7 +57,16 @@ impl Preparer {
             has_mps: !task.gpu_limits.is_empty(),
             secrets: task.secrets.as_deref(),
         };
-        self.isolator.isolate(&task, account).map(Box::new).map_err(|error| refused("its directories", error))
+        let isolation =
+            self.isolator.isolate(&task, account).map_err(|error| refused("its directories", error))?;
+        if isolation.room.as_ref().is_some_and(|room| room.is_offline) && listening(order).is_some() {
+            return Err(Outcome::Launch(format!(
+                "a replica needs a network, and worker {} has `isolation.offline`; constrain the service to \
+                 other workers",
+                self.worker
+            )));
+        }
+        Ok(Box::new(isolation))
     }
 }
 

@@ -41,6 +41,7 @@ use crate::join::{Identity, identity};
 use crate::metrics::{self, Board, Endpoint, Metrics, Sample};
 use crate::notice::{Notices, Pace};
 use crate::outage::Outage;
+use crate::replica::Ports;
 use crate::session::{Members, Session};
 use crate::shim::client::{Dirs, Held, HostEnv, ShimClient, ShimConfig};
 use crate::telemetry::Gauge;
@@ -272,8 +273,17 @@ async fn run_worker(mut config: WorkerConfig, shutdown: BoxFuture<'_, Shutdown>)
     let notices = Notices::start(&config.notice, &identity.name, Pace::default())
         .map_err(crate::config::ConfigError::from)?;
     let (gauge, given_up) = (Gauge::new(config.data_dir.clone()), store.given_up().clone());
-    let runner =
-        ActionRunner::new(Arc::new(preparer), opened.devices.clone(), client, journal, store, internal);
+    let ports =
+        Ports::new(if spec.address.is_empty() { &spec.host } else { &spec.address }, &identity.cluster_id);
+    let runner = ActionRunner::new(
+        Arc::new(preparer),
+        opened.devices.clone(),
+        client,
+        journal,
+        store,
+        ports,
+        internal,
+    );
     let members = Members::certified(&config, &identity, bearer.clone());
     let mut worker = Worker {
         agent: Agent::new(Vec::new(), Token(0), 0),

@@ -26,6 +26,7 @@ use muster_agent::StartOrder;
 use muster_core::contract::CONTRACTS_VARIABLE;
 use muster_core::health::DISK_FULL;
 use muster_core::leader::instruction::{DeviceOrder, GangOrder};
+use muster_core::leader::terms::LISTENING_VARIABLE;
 use muster_core::model::artifact::InputOrder;
 use muster_core::model::attempt::Outcome;
 use muster_core::model::container::{CONTAINER_VARIABLE, Runtime};
@@ -213,7 +214,7 @@ impl Preparer {
         let given = secrets::give(&what.env, files.secrets, &root, account.as_ref());
         let given = given.map_err(Outcome::Launch)?;
         let is_hidden = |name: &str| {
-            [CONTAINER_VARIABLE, CONTRACTS_VARIABLE, ARTIFACTS_VARIABLE].contains(&name)
+            [CONTAINER_VARIABLE, CONTRACTS_VARIABLE, ARTIFACTS_VARIABLE, LISTENING_VARIABLE].contains(&name)
                 || batch::is_hidden(name)
         };
         // A container has its own programs.

@@ -20,9 +20,13 @@ impl Worker {
                 ShimEvent::Exited(exit) => {
                     // A device fault that ended the task is reported before the task's end.
                     inputs.extend(self.runner.device_events());
+                    inputs.extend(self.runner.unwatch(exit.token));
                     inputs.extend(self.runner.exited(exit));
                 }
-                ShimEvent::Vanished { token } => inputs.extend(self.runner.vanished(token, true)),
+                ShimEvent::Vanished { token } => {
+                    inputs.extend(self.runner.unwatch(token));
+                    inputs.extend(self.runner.vanished(token, true));
+                }
                 ShimEvent::ShimEnded => self.runner.shim_ended(),
                 ShimEvent::Hangs { single, hangs } => self.runner.shim_hangs(single, hangs),
                 ShimEvent::Unkillable { token } => {

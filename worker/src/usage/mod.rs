@@ -15,7 +15,7 @@ use muster_core::api_types::MeasuredDoc;
 use muster_core::model::telemetry::DeviceSample;
 use muster_core::model::usage::MEASURED_FROM_MS;
 use parking_lot::Mutex;
-use processes::Processes;
+pub use processes::Processes;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

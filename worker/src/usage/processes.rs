@@ -89,7 +89,8 @@ impl Processes {
         of(first).filter(|own| group_name(own) != of_parent)
     }
 
-    fn members(&self, first: u32) -> Option<HashSet<u32>> {
+    /// The processes of the attempt with this first process. `None` if that has ended.
+    pub fn members(&self, first: u32) -> Option<HashSet<u32>> {
         self.all.get(&first)?;
         let group = self.own_cgroups(first).and_then(group_name).and_then(|name| self.groups.get(name));
         let mut open = group.cloned().unwrap_or_else(|| vec![first]);

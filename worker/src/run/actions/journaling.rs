@@ -3,6 +3,7 @@
 use super::ActionRunner;
 use crate::clock::boot_ms;
 use crate::journal::Record;
+use crate::replica::was_ready;
 use crate::run::attempt::{Kept, KeptMore, Local, Phase, Result3, read_kept};
 use muster_agent::{Action, Adopted, Agent, Journaled, StartOrder};
 use muster_core::model::ids::Token;
@@ -51,6 +52,10 @@ impl ActionRunner {
                 settle_ms: kept.checkpoint.watch.as_ref().map(|_| kept.checkpoint.settle_ms),
             };
             agent.adopt(now, &adopted);
+            if let Some((listening, _)) = &more.replica {
+                let root = self.preparer.dirs.of(*token).root;
+                agent.adopt_replica(Token(*token), listening.drain_ms, was_ready(&root));
+            }
         }
         agent
     }
@@ -107,7 +112,8 @@ impl ActionRunner {
             // separately.
             let alone = held.iter().filter(|device| !device.shared).map(|device| device.uuid.clone());
             self.devices.granted(&alone.collect::<Vec<_>>());
-            let kept = (Kept::new(journaled, order, held), KeptMore::new(order));
+            let replica = order.and_then(|order| self.choose_port(order));
+            let kept = (Kept::new(journaled, order, held), KeptMore { replica, ..KeptMore::new(order) });
             records.push(Record::Started { token, attempt: encode(&kept) });
             let phase = if order.is_some() { Phase::Launched } else { Phase::Over };
             let preparer = &self.preparer;

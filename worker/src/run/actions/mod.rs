@@ -10,6 +10,7 @@ mod leases;
 mod measuring;
 mod other_ranks;
 mod reading;
+mod serving;
 mod shim_ends;
 mod stopping;
 mod storing;
@@ -26,6 +27,7 @@ use crate::gpu::Devices;
 use crate::isolation::disk;
 use crate::journal::Journal;
 use crate::logs_upload::AttemptLogs;
+use crate::replica::Ports;
 use crate::session::Outbox;
 use crate::shim::client::{Exit, Launch, LaunchFailure, ShimClient};
 use checkpoint::CanSave;
@@ -89,6 +91,11 @@ pub enum Internal {
         token: u64,
     },
     Uploaded,
+    /// The result of the health checks or of the drain of a replica.
+    Watched {
+        token: u64,
+        input: Input,
+    },
     /// These attempts use too much disk space. `next` is when to measure again.
     DiskMeasured {
         excess: Vec<disk::Use>,
@@ -103,6 +110,7 @@ pub struct ActionRunner {
     shim: ShimClient,
     pub journal: Journal,
     store: Store,
+    ports: Ports,
     internal: UnboundedSender<Internal>,
     attempts: BTreeMap<u64, Local>,
     /// Log readers by attempt and request.
@@ -141,6 +149,7 @@ impl ActionRunner {
         shim: ShimClient,
         journal: Journal,
         store: Store,
+        ports: Ports,
         internal: UnboundedSender<Internal>,
     ) -> Self {
         let term = journal.term();
@@ -150,6 +159,7 @@ impl ActionRunner {
             shim,
             journal,
             store,
+            ports,
             internal,
             attempts: BTreeMap::new(),
             readers: BTreeMap::new(),
@@ -250,7 +260,7 @@ impl ActionRunner {
                     self.preparer.savers.answer(token, step, verdict);
                 }
                 Action::Signal { token, signal } => self.shim.deliver(token.0, signal),
-                Action::Drain { .. } => {}
+                Action::Drain { token } => self.drain(token.0),
                 Action::Kill { token } => self.kill(token.0, &mut turn),
                 Action::Forget { token } => self.forget(token.0, &mut turn),
             }
@@ -270,10 +280,12 @@ impl ActionRunner {
         turn.inputs
     }
 
-    fn launch(&mut self, order: Box<StartOrder>, deadline: u64, turn: &mut Turn) {
+    fn launch(&mut self, mut order: Box<StartOrder>, deadline: u64, turn: &mut Turn) {
         let token = order.token.0;
         if self.stopping {
             turn.inputs.extend(self.ended(token, Outcome::Launch("the worker is stopping".into())));
+        } else if let Err(reason) = self.give_port(&mut order) {
+            turn.inputs.extend(self.ended(token, Outcome::Launch(reason)));
         } else if is_quick(&order) {
             match self.preparer.prepare_quick(&order) {
                 Ok(launch) => {
@@ -389,6 +401,7 @@ impl ActionRunner {
             local.started.get_or_insert(at);
             local.saver.watch();
         }
+        self.check_health(token);
     }
 
     /// Handles an attempt that the shim could not start.
@@ -505,6 +518,7 @@ impl ActionRunner {
                 self.remove_if_unread(token);
                 None
             }
+            Internal::Watched { token, input } => self.watched(token, input),
             Internal::Uploaded => {
                 self.uploading = false;
                 None
