@@ -46,6 +46,7 @@ impl Leader {
         // 3. React to the changes.
         for id in workers {
             self.scaling.on_worker_changed(id);
+            self.reports.on_worker_changed(&self.view, id);
             self.sessions.on_worker_changed(&mut self.view, id);
             self.gpu_health.on_worker_changed(&self.view, &mut self.sessions, id);
         }

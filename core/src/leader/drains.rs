@@ -1,8 +1,10 @@
-//! Drains with a deadline: when the attempts on a draining worker have to stop.
+//! Drains with a deadline: when the attempts on a draining worker have to stop. The same for replicas under a
+//! preemption notice, which serve on until they are replaced or their time is over.
 
 use super::attempts::{is_open, lives_on};
 use crate::model::attempt::{STOP_SLACK_MS, TERM_TO_KILL_MS};
 use crate::model::ids::Token;
+use crate::model::replica_stop::serves_on_ms;
 use crate::model::time::Tick;
 use crate::model::worker::{Worker, WorkerState};
 use crate::scheduler::View;
@@ -20,7 +22,8 @@ pub(super) fn evict(view: &View, worker: &Worker, tick: Tick, evicted: &mut Vec<
     let open = |token: &Token| (is_open(view, *token) || stores(*token)) && lives_on(view, *token, worker.id);
     for token in view.tokens_of(worker.id).filter(open) {
         // The attempt has ended by the deadline.
-        let begin = deadline.0.saturating_sub(stop_takes(view, token));
+        let begin = replica_stops_at(view, token, worker.changed.tick, Some(deadline))
+            .unwrap_or_else(|| deadline.0.saturating_sub(stop_takes(view, token)));
         let wait = begin.saturating_sub(tick.0);
         if wait == 0 {
             // It stays due, because the proposal may be lost.
@@ -29,6 +32,37 @@ pub(super) fn evict(view: &View, worker: &Worker, tick: Tick, evicted: &mut Vec<
         next = Some(next.map_or(wait, |next| next.min(wait)));
     }
     next
+}
+
+/// As [`evict`], for the replicas on a worker with a preemption notice.
+pub(super) fn evict_replicas(
+    view: &View,
+    worker: &Worker,
+    tick: Tick,
+    evicted: &mut Vec<Token>,
+) -> Option<u64> {
+    let noticed = worker.notice.as_ref().filter(|_| worker.goes() && worker.state != WorkerState::Lost)?;
+    let mut next = None::<u64>;
+    for token in view.tokens_of(worker.id).filter(|it| is_open(view, *it) && lives_on(view, *it, worker.id)) {
+        let Some(begin) = replica_stops_at(view, token, noticed.since.tick, noticed.deadline) else {
+            continue;
+        };
+        let wait = begin.saturating_sub(tick.0);
+        if wait == 0 {
+            evicted.push(token);
+        }
+        next = Some(next.map_or(wait, |next| next.min(wait)));
+    }
+    next
+}
+
+/// When a running replica has to stop, if its deadline is known `since` then. `None` for other attempts.
+fn replica_stops_at(view: &View, token: Token, since: Tick, deadline: Option<Tick>) -> Option<u64> {
+    let drain_ms = view.replica_of(token)?.listening.drain_ms;
+    let attempt = &view.live.get(&token).filter(|live| !live.attempt.is_storing())?.attempt;
+    let spec = &view.job(attempt.at.job)?.spec;
+    let grace_ms = spec.common(spec.task(attempt.at.task)?).stop.grace_ms;
+    Some(since.plus(serves_on_ms(drain_ms, grace_ms, deadline.map(|deadline| deadline.since(since)))).0)
 }
 
 /// Maximum time from the instruction to stop until the attempt has ended, ms.

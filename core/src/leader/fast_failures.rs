@@ -8,6 +8,7 @@ use crate::health::{DISK_FULL, is_agent_restart};
 use crate::model::attempt::{Attempt, EXIT_SAVED, Outcome};
 use crate::model::breaker::FAST_MS;
 use crate::model::ids::WorkerId;
+use crate::model::service::Health;
 
 /// Whether the report is a failure within seconds that may not happen on another worker. A
 /// requested stop is no failure. With a gang, it is unknown which worker caused the failure.
@@ -31,7 +32,11 @@ impl Leader {
         let Some(attempt) = self.view.live.get(&report.token).map(|live| &live.attempt) else { return };
         let (at, tick) = (attempt.at, self.tick(self.clock));
         let started = attempt.started.map_or(tick, |started| started.tick);
-        if is_fast_failure(attempt, &report.kind) {
+        let is_fast = is_fast_failure(attempt, &report.kind);
+        if is_fast || matches!(report.kind, ReportKind::Health(Health::Failed { .. })) {
+            self.view.on_replica_failed(report.token, worker, tick);
+        }
+        if is_fast {
             self.view.avoid(at, worker, tick);
         } else if matches!(report.kind, ReportKind::Ended { outcome: Outcome::Exit(0), .. }) {
             self.view.trust(at, worker, started);

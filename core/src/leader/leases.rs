@@ -169,7 +169,7 @@ impl Leases {
         }
         self.next_check = now + CHECK_EVERY_MS;
         self.due = u64::MAX;
-        let mut evicted: Vec<Token> = Vec::new();
+        let (mut evicted, mut noticed): (Vec<Token>, Vec<Token>) = (Vec::new(), Vec::new());
         for (id, row) in &view.workers {
             let worker = &row.worker;
             let heard = *self.heard.entry(*id).or_insert(now);
@@ -192,9 +192,13 @@ impl Leases {
                 }
                 self.due = self.due.min(again);
             }
-            if let Some(wait) = drains::evict(view, worker, tick, &mut evicted) {
+            let drained = drains::evict(view, worker, tick, &mut evicted);
+            for wait in drained.into_iter().chain(drains::evict_replicas(view, worker, tick, &mut noticed)) {
                 self.due = self.due.min(now + wait);
             }
+        }
+        if !noticed.is_empty() {
+            commands.push(Command::Stop { tokens: noticed, reason: StopReason::Notice });
         }
         if !evicted.is_empty() {
             commands.push(Command::Stop { tokens: evicted, reason: StopReason::Drain });

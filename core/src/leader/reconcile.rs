@@ -7,13 +7,16 @@ use super::io::SessionId;
 use super::preemption;
 use super::step::Leader;
 use crate::command::{Report, ReportKind};
-use crate::model::attempt::{Attempt, AttemptState, Outcome, StopReason};
+use crate::model::attempt::{Attempt, AttemptState, Outcome, RankState, StopReason, TERM_TO_KILL_MS};
 use crate::model::ids::{Token, WorkerId};
+use crate::model::lease::RENEW_MS;
 use crate::version::{SAVES_ARE_AWAITED, STORING_ATTEMPTS, understood_by};
 
 /// Maximum grace period of a rank when another rank of its gang has failed, ms, so that all ranks end within
 /// 5 s.
 const PEER_GRACE_MS: u64 = 3_000;
+/// Time in which the other ranks of a replica end when one has failed, ms.
+const BROKEN_REPLICA_MS: u64 = 6_000;
 
 impl Leader {
     /// A heartbeat was acknowledged: starts attempts that the worker lacks, and stops or kills those that it
@@ -86,6 +89,13 @@ impl Leader {
                 let Some(job) = self.view.job(attempt.at.job) else { return };
                 let common = job.spec.common(&job.spec.tasks[attempt.at.task.0 as usize]);
                 let within_ms = preemption::time_left(&self.view, attempt, self.tick(self.clock));
+                let is_replica = job.spec.replica().is_some();
+                if is_replica && awaits_drain(attempt, rank, within_ms) {
+                    return;
+                }
+                // A replica without one of its ranks answers no request, so its drain is short.
+                let broken = (is_replica && attempt.stop.is_none()).then_some(BROKEN_REPLICA_MS);
+                let within_ms = within_ms.into_iter().chain(broken).min();
                 let (signal, grace_ms) = match attempt.stop {
                     // Another rank of its gang has failed, and a checkpoint without that rank is useless.
                     None => (15, common.stop.grace_ms.min(PEER_GRACE_MS)),
@@ -196,6 +206,16 @@ impl Leader {
             self.sessions.send(session, Instruction::Kill { token });
         }
     }
+}
+
+/// Whether this rank of a replica has to run on, because rank 0 still drains and stops. The instruction
+/// follows with a heartbeat, and early enough for the deadline.
+fn awaits_drain(attempt: &Attempt, rank: u32, within_ms: Option<u64>) -> bool {
+    rank > 0
+        && attempt.stop.is_some()
+        && attempt.failed.is_none()
+        && attempt.ranks.first() == Some(&RankState::Running)
+        && within_ms.is_none_or(|ms| ms > TERM_TO_KILL_MS + RENEW_MS)
 }
 
 /// Whether a rank of a gang has ended, and has stored no part that waits for those of the other

@@ -3,6 +3,7 @@
 use crate::command::{Command, Report, ReportKind};
 use crate::model::checkpoint::Saved;
 use crate::model::ids::{Token, WorkerId};
+use crate::model::service::Health;
 use crate::scheduler::View;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +24,8 @@ pub(super) struct Reports {
     storing: BTreeSet<(Token, u32)>,
     /// Checkpoints on their way into the log, by rank.
     saving: BTreeMap<(Token, u32), Saved>,
+    /// The last health of each replica that is in the log or on its way. Workers repeat it with each heartbeat.
+    health: BTreeMap<Token, Health>,
 }
 
 /// The reports of one proposal.
@@ -32,6 +35,7 @@ pub(super) struct Proposed {
     starts: Vec<(WorkerId, Report)>,
     stores: Vec<(Token, u32)>,
     saves: Vec<(WorkerId, Report)>,
+    healths: Vec<Token>,
 }
 
 impl Reports {
@@ -49,7 +53,9 @@ impl Reports {
             ReportKind::Running => !self.starting.insert(key),
             ReportKind::Storing => !self.storing.insert(key),
             ReportKind::Saved(saved) => self.saving.insert(key, saved) == Some(saved),
-            ReportKind::Health(_) => false,
+            ReportKind::Health(ref health) => {
+                self.health.insert(report.token, health.clone()).as_ref() == Some(health)
+            }
         };
         if !on_its_way {
             self.waiting.entry(worker).or_default().push(report);
@@ -66,7 +72,17 @@ impl Reports {
         self.starting.remove(&(token, rank));
         self.storing.remove(&(token, rank));
         self.saving.remove(&(token, rank));
+        self.health.remove(&token);
         self.ending.remove(&(token, rank))
+    }
+
+    /// The row of a worker has changed. The log may have refused its reports, so the next health counts as new.
+    pub fn on_worker_changed(&mut self, view: &View, worker: WorkerId) {
+        if !self.health.is_empty() {
+            for token in view.tokens_of(worker) {
+                self.health.remove(&token);
+            }
+        }
     }
 
     /// Moves waiting reports into the commands of a proposal.
@@ -92,7 +108,7 @@ impl Reports {
                     ReportKind::Ended { .. } => proposed.ends.push((report.token, report.rank)),
                     ReportKind::Storing => proposed.stores.push((report.token, report.rank)),
                     ReportKind::Saved(_) => proposed.saves.push((worker, report.clone())),
-                    ReportKind::Health(_) => {}
+                    ReportKind::Health(_) => proposed.healths.push(report.token),
                 }
             }
             let incarnation = row.worker.incarnation.clone();
@@ -117,6 +133,9 @@ impl Reports {
         proposed.ends.iter().for_each(|rank| {
             self.ending.remove(rank);
         });
+        for token in &proposed.healths {
+            self.health.remove(token);
+        }
         for (worker, start) in proposed.starts {
             self.starting.remove(&(start.token, start.rank));
             let live = view.live.get(&start.token);

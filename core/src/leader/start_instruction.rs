@@ -75,6 +75,11 @@ impl Leader {
         let timeout_ms = common.timeout_ms.filter(|_| common.gang.is_none());
         let mut env = terms::with_terms(env, attempt.lease_ms, timeout_ms);
         env.push((SUBMITTER_VARIABLE.to_owned(), job.user.clone()));
+        if let Some(of) = spec.replica() {
+            env.push(terms::listening_variable(&of.listening));
+            env.push(("MUSTER_SERVICE".to_owned(), of.service.name.clone()));
+            env.push(("MUSTER_REVISION".to_owned(), of.revision.to_string()));
+        }
         let launch = LaunchOrder {
             job_name: spec.name.clone(),
             task_name: task.name.to_string(),

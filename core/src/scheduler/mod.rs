@@ -34,6 +34,7 @@ mod preempt;
 mod preempt_test;
 mod quotas;
 mod ranking;
+mod replicas;
 mod reservations;
 #[cfg(test)]
 mod reservations_test;

@@ -40,6 +40,8 @@ pub(super) struct ClassFacts {
     pub candidates: Option<Vec<WorkerId>>,
     /// Machines that leave such tasks to a cheaper pool.
     pub spared: Vec<WorkerId>,
+    /// Workers on which another replica has the fixed port of this one, sorted.
+    pub barred: Vec<WorkerId>,
     /// Set for a class with a deadline.
     pub outlook: Option<Outlook>,
     /// Number of workers that are checked individually for each index.

@@ -9,10 +9,11 @@ use super::opened::{ClassFacts, Opened};
 use super::preempt::{ASKED_MS, Preemption, Preemptions};
 use super::quotas::within_quotas;
 use super::ranking::Ask;
+use super::replicas::Replicas;
 use super::reservations::{Asker, Need, Reservations};
 use super::spot::{DEADLINES_MAX, Outlook};
 use super::turns::{Turn, Turns};
-use super::view::{Class, View};
+use super::view::{Class, JobView, View};
 use crate::command::Placement;
 use crate::job_file::{Expressions, WorkerFacts, WorkerValue};
 use crate::model::directory::Traits;
@@ -83,6 +84,7 @@ pub fn plan(view: &mut View, now: Tick, policy: &Policy) -> Plan {
         reservations: Reservations::new(view, &mut board, now),
         searches: Searches::default(),
         refused: 0,
+        replicas: Replicas::default(),
     };
     let placements = cycle.run(view, &mut board, policy);
     cycle.move_to_faster_models(view);
@@ -157,6 +159,7 @@ pub(super) struct Cycle {
     pub(super) searches: Searches,
     /// Number of classes that reservations have kept from a worker, see [`REFUSED_MAX`].
     refused: usize,
+    pub(super) replicas: Replicas,
 }
 
 impl Cycle {
@@ -215,6 +218,8 @@ impl Cycle {
     ) -> Then {
         let served = &self.first_turns.served;
         let Some(at) = turn.opened.indices.find(|at| !served.contains(at)) else { return Then::NextClass };
+        let job: &'a JobView = turn.opened.job;
+        let replica = job.spec.replica();
         // 1. The first index of a class is always tried, so that no class waits forever.
         if let Some(facts) = &turn.opened.facts {
             self.looks += facts.looks;
@@ -222,7 +227,10 @@ impl Cycle {
                 return Then::NextClass;
             }
         } else {
-            turn.opened.facts = Some(self.class_facts(view, turn.opened.common));
+            let barred =
+                replica.map_or(Some(Vec::new()), |of| self.without_port(view, of, turn.opened.request));
+            let Some(barred) = barred else { return Then::NextClass };
+            turn.opened.facts = Some(self.class_facts(view, turn.opened.common, barred));
         }
         let (queue, opened) = (turn.queue, &turn.opened);
         let Some(facts) = &opened.facts else { return Then::NextClass };
@@ -249,6 +257,8 @@ impl Cycle {
         }
         let mut hidden = board.hide(avoided);
         hidden.extend(board.hide(&facts.spared));
+        hidden.extend(board.hide(&facts.barred));
+        self.replicas.set_current(replica);
         self.reservations.has_refused = false;
         let asker = (!self.reservations.is_empty()).then(|| Asker::of(opened, tree, queue));
         let placement = match &asker {
@@ -257,6 +267,7 @@ impl Cycle {
             }
             None => self.place_index(view, board, (facts, &common, &ask), at),
         };
+        self.replicas.set_current(None);
         for worker in hidden {
             board.show(worker, self.used_of(view, worker.0));
         }
@@ -276,6 +287,11 @@ impl Cycle {
             if may_preempt && self.preempt(view, board, (tree, queue), (opened, &common), at) {
                 self.release(view, board, opened.class);
                 return Then::NextIndex;
+            }
+            // An equal request without the port may fit, and no reservation would free the port.
+            if let Some(of) = replica.filter(|_| !facts.barred.is_empty()) {
+                self.replicas.on_stuck(of, opened.request);
+                return Then::NextClass;
             }
             if may_preempt && !self.first_turns.is_current {
                 let need = Need { at, asker: Asker::of(opened, tree, queue), ask: ask.into_owned() };
@@ -308,6 +324,9 @@ impl Cycle {
         self.preemptions.on_placed(&common, &placement.seats);
         if let Some(asker) = &asker {
             self.count_in_reservations(view, board, asker, &placement.seats);
+        }
+        if let Some(of) = replica {
+            self.replicas.add(view, of, &placement.seats, true);
         }
         self.placed += placement.seats.len();
         placements.push(placement);
@@ -343,7 +362,9 @@ impl Cycle {
             let candidates = self.unreserved(view, (asker, ask), candidates);
             return self.place_gang(view, board, &candidates, common, at);
         }
-        let skips = |worker: &WorkerId| avoided.contains(worker) || facts.spared.contains(worker);
+        let skips = |worker: &WorkerId| {
+            avoided.contains(worker) || facts.spared.contains(worker) || facts.barred.contains(worker)
+        };
         let mut seat = self.reserved_seat(view, (asker, ask), true, &skips);
         if seat.is_none() {
             if let Some(placement) = self.place_index(view, board, (facts, common, ask), at) {
@@ -363,9 +384,12 @@ impl Cycle {
     }
 
     /// What is equal for all indices of a class.
-    fn class_facts(&mut self, view: &View, common: &TaskCommon) -> ClassFacts {
+    fn class_facts(&mut self, view: &View, common: &TaskCommon, barred: Vec<WorkerId>) -> ClassFacts {
         let ask = Ask { resources: common.resources.clone(), constraints: common.constraints.clone() };
-        let candidates = common.gang.as_ref().map(|_| self.candidates(view, &ask));
+        let mut candidates = common.gang.as_ref().map(|_| self.candidates(view, &ask));
+        if let Some(candidates) = candidates.as_mut().filter(|_| !barred.is_empty()) {
+            candidates.retain(|worker| barred.binary_search(worker).is_err());
+        }
         let spared = if candidates.is_none() { self.spared(view, &ask) } else { Vec::new() };
         let has_deadline = common.deadline.is_some() && candidates.is_none();
         let outlook = has_deadline.then(|| self.outlook(view, &ask));
@@ -374,7 +398,7 @@ impl Cycle {
             None if names_workers(&ask) => view.workers.len(),
             None => 0,
         };
-        ClassFacts { ask, candidates, spared, outlook, looks }
+        ClassFacts { ask, candidates, spared, barred, outlook, looks }
     }
 
     /// Frees the resources of a placement that is not made.
@@ -393,7 +417,8 @@ impl Cycle {
         ask: &Ask,
         at: IndexRef,
     ) -> Option<Placement> {
-        let (worker, devices) = self.choose(view, board, ask)?;
+        let choice = self.choose(view, board, ask)?;
+        let (worker, devices) = self.spread(view, board, ask, choice);
         let taken = self.used_of(view, worker);
         taken.take(&ask.resources, &devices);
         board.update(worker, taken);
@@ -429,7 +454,10 @@ impl Cycle {
         common: &TaskCommon,
         at: IndexRef,
     ) -> Option<Placement> {
-        let placement = self.gangs.place(view, &mut self.used, candidates, common, at)?;
+        let preferred = self.replicas.preferred(view, candidates);
+        let mut tries = preferred.iter().map(Vec::as_slice).chain([candidates]);
+        let placement =
+            tries.find_map(|workers| self.gangs.place(view, &mut self.used, workers, common, at))?;
         for seat in &placement.seats {
             if let Some(used) = self.used.get(&seat.worker) {
                 board.update(seat.worker, used);

@@ -126,6 +126,9 @@ impl Cycle {
         let tokens: Vec<Token> = victims.iter().map(|victim| victim.token).collect();
         self.stop_later(view, &tokens);
         self.hold(view, board, common, &seats);
+        if let Some(of) = opened.job.spec.replica() {
+            self.replicas.add(view, of, &seats, true);
+        }
         if seats.iter().any(|seat| self.is_restricted_on(seat.worker)) {
             self.count_in_reservations(view, board, &asker, &seats);
         }
@@ -441,6 +444,7 @@ impl Cycle {
         // A task with a deadline also waits for the right kind of worker, which this does not decide.
         common.deadline.is_none()
             && !self.reservations.barred.contains(&id)
+            && facts.barred.binary_search(&id).is_err()
             && self.facts.hold(&facts.ask, id, &worker.worker.spec)
     }
 

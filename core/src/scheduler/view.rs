@@ -8,6 +8,7 @@ use super::backfill::Backfill;
 use super::capacity_index::CapacityIndex;
 use super::first_turns::Preemptor;
 use super::lanes::Lanes;
+use super::replicas::KnownReplicas;
 use super::slices::Slices;
 use super::spared::Spared;
 use super::spot::SpotPools;
@@ -138,6 +139,7 @@ pub struct View {
     pub(super) backfill: Backfill,
     /// The order in queues with time slices.
     pub(super) slices: Slices,
+    pub(super) replicas: KnownReplicas,
 }
 
 impl View {
@@ -313,7 +315,14 @@ impl View {
                 self.running.remove(&(at.job, at.task));
             }
         }
-        if matches!(attempt.stop, Some(StopReason::Notice | StopReason::Drain)) {
+        if job.spec.replica().is_some() {
+            // An evicted replica needs no reserved capacity, because its replacement is another job.
+            if add && !attempt.is_storing() {
+                self.replicas.live.insert(attempt.token);
+            } else {
+                self.replicas.live.remove(&attempt.token);
+            }
+        } else if matches!(attempt.stop, Some(StopReason::Notice | StopReason::Drain)) {
             let class = job.class(at.job, at.task);
             let evicting = self.evicting.entry(class).or_default();
             if add {

@@ -16,7 +16,7 @@ use crate::model::worker::{Device, Worker, WorkerSpec, WorkerState};
 use crate::scheduler::feasible::{accepts, can_take, fits_empty, gpu_memory};
 use crate::scheduler::plan::facts_of;
 use crate::scheduler::spot::{ON_DEMAND, SPOT};
-use crate::state::State;
+use crate::state::{Job, State};
 
 /// An obstacle to a placement. Obstacles are checked in this order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -169,6 +169,19 @@ pub(in crate::scheduler) fn obstacle(
         return Some(Obstacle::Busy);
     }
     paused(state, worker, now).map(Obstacle::Breaker)
+}
+
+/// The fixed port of a replica, if another replica has it on this worker.
+pub(super) fn taken_port(state: &State, worker: &Worker, job: &Job) -> Option<Obstacle> {
+    let port = |job: &Job| job.spec.replica()?.listening.port;
+    let own = port(job)?;
+    let attempts = state.tokens_of(worker.id).into_iter().filter_map(|token| state.attempt(token));
+    let mut others = attempts.filter(|it| !it.is_storing()).filter_map(|it| state.job(it.at.job));
+    others.any(|other| port(other) == Some(own)).then(|| {
+        Obstacle::Never(format!(
+            "another replica has port {own} on the worker; without `port`, each replica gets its own $MUSTER_PORT"
+        ))
+    })
 }
 
 /// Why the worker's breaker is open, and when the next probe is due. `None` if it lets tasks pass.

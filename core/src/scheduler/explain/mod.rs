@@ -37,7 +37,7 @@ use crate::model::time::Tick;
 use crate::model::worker::Worker;
 use crate::state::{Job, Phase, State, command_key};
 use avoided_worker::{has_failed, is_avoided};
-use blocker::{Obstacle, obstacle};
+use blocker::{Obstacle, obstacle, taken_port};
 use checkpoint::advice;
 use holders::{awaits_slice, endless, later_preemption, own_preemption, past_preemption, preemption_off};
 use queue::{FullModels, lacks_model, models, of_queue, preempted};
@@ -134,7 +134,9 @@ pub fn explain_to(
     let suggested =
         || smallest(state, common, now, sees, &|ends| reserved.decisive_end(job, no, index, ends));
     // More room on the workers starts no task that its quota blocks.
-    let smallest_change = if !is_short || exceeds_quota {
+    // The suggestions know nothing about ports.
+    let lacks_port = || state.workers().any(|worker| taken_port(state, worker, job).is_some());
+    let smallest_change = if !is_short || exceeds_quota || lacks_port() {
         None
     } else if found.may_end && reserved.restricts(job, no) {
         found.shorter
@@ -231,6 +233,8 @@ fn of_cluster(
         workers += 1;
         any_spot |= worker.spec.spot;
         let unreserved = obstacle(state, worker, common, now, &mut expressions);
+        let could_fit = unreserved.as_ref().is_none_or(Obstacle::may_end);
+        let unreserved = taken_port(state, worker, job).filter(|_| could_fit).or(unreserved);
         let has_room = unreserved.is_none();
         let quota = full.on(worker, common).filter(|_| has_room || unreserved == Some(Obstacle::Busy));
         with_room.extend((has_room && quota.is_none()).then_some(worker));

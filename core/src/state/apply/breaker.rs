@@ -11,12 +11,14 @@ use crate::model::job_spec::JobSpec;
 use crate::model::placement::Seat;
 
 /// The breaker of a command. Jobs share it if they have the same queue, name, command and working
-/// directory.
+/// directory. Replicas also need the same revision, because revisions may differ only in their model.
 #[must_use]
 pub fn command_key(spec: &JobSpec, no: TaskNo) -> BreakerKey {
     let run = spec.task(no).map(|task| &task.run);
     let bytes = postcard::to_extend(&(&spec.queue, &spec.name, run, &spec.workdir), Vec::new());
-    let digest = blake3::hash(&bytes.unwrap_or_default());
+    let mut bytes = bytes.unwrap_or_default();
+    bytes.extend(spec.replica().into_iter().flat_map(|of| of.revision.to_be_bytes()));
+    let digest = blake3::hash(&bytes);
     let mut first = [0; 8];
     first.copy_from_slice(&digest.as_bytes()[..8]);
     BreakerKey::Command(u64::from_be_bytes(first))
@@ -27,6 +29,11 @@ pub(super) fn workers_of(seats: &[Seat]) -> Vec<WorkerId> {
 }
 
 impl Apply<'_> {
+    /// Whether the attempt is a replica of a service.
+    pub(super) fn is_of_replica(&self, attempt: &Attempt) -> bool {
+        self.state.jobs.get(&attempt.at.job).is_some_and(|job| job.spec.replica().is_some())
+    }
+
     /// Whether no breaker blocks this placement.
     pub(super) fn breakers_let_pass(&self, placement: &Placement) -> bool {
         // There are usually no breakers, and a digest costs more than all other checks here.

@@ -16,7 +16,8 @@
 //! Whatever works on the suspected worker itself clears it. Faults of the machine count at once.
 //!
 //! The failures of a command pause the command itself once one of its tasks has no attempt left: a
-//! program may need several attempts, and its job allows them.
+//! program may need several attempts, and its job allows them. Replicas are never paused in this way,
+//! because their service delays their replacement. A replica works when it is ready.
 
 use super::Apply;
 use super::breaker::{command_key, workers_of};
@@ -26,7 +27,7 @@ use crate::health::{is_machine_fault, store_outage};
 use crate::model::attempt::{Attempt, AttemptState, Cause, Outcome};
 use crate::model::breaker::{Breaker, BreakerKey, FAST_MS, Failure, Gate, TASKS_MAX};
 use crate::model::container_fault::is_container_fault;
-use crate::model::ids::{IndexRef, JobId, TaskNo, WorkerId};
+use crate::model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use crate::model::job::IndexState;
 use crate::model::time::Tick;
 use crate::version::WORKER_FAILURES_NEED_PROOF;
@@ -135,6 +136,7 @@ impl Apply<'_> {
         }
         if let Some(worker) = workers.first()
             && !by_machine
+            && !self.is_of_replica(attempt)
             && (is_launch || matches!(cause, Cause::Exit(_) | Cause::Signal(_)))
         {
             let key = BreakerKey::Command(command);
@@ -145,6 +147,16 @@ impl Apply<'_> {
         }
         // Ends the probes that were not counted above.
         self.end_probe(attempt, false);
+    }
+
+    /// A replica is ready. It never ends with a success, so as a probe it would block its worker for good.
+    pub(super) fn weigh_ready(&mut self, token: Token) {
+        if let Some(attempt) =
+            self.state.live.get(&token).filter(|_| !self.state.breakers.is_empty()).cloned()
+        {
+            self.weigh_work(&attempt, false);
+            self.end_probe(&attempt, true);
+        }
     }
 
     fn is_probe(&self, key: BreakerKey, attempt: &Attempt) -> bool {

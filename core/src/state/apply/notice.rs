@@ -2,10 +2,12 @@
 //! be reclaimed, the entry also asks all attempts on the worker to stop, including all ranks of a
 //! gang. An index stays live until its process has certainly ended, so that it is not granted twice
 //! (I3). Capacity for its next attempt is reserved at once (`scheduler/reserve.rs`).
+//!
+//! Replicas of services serve on. The leader stops them later (`leader/drains.rs`).
 
 use super::{Answer, Apply};
 use crate::event::Event;
-use crate::model::attempt::StopReason;
+use crate::model::attempt::{Attempt, StopReason};
 use crate::model::ids::WorkerId;
 use crate::model::notice::{Notice, NoticeKind, Noticed};
 use crate::model::worker::{Incarnation, WorkerState};
@@ -58,7 +60,8 @@ impl Apply<'_> {
         let mut indices = 0;
         if goes {
             for token in self.state.tokens_of(id) {
-                if self.state.live.get(&token).is_some_and(|attempt| attempt.lives_on(id)) {
+                let stops = |attempt: &Attempt| attempt.lives_on(id) && !self.is_of_replica(attempt);
+                if self.state.live.get(&token).is_some_and(stops) {
                     indices += u64::from(self.stop_attempt(token, StopReason::Notice));
                 }
             }

@@ -8,6 +8,7 @@ use crate::command::{Report, ReportKind};
 use crate::event::Event;
 use crate::model::attempt::{Attempt, AttemptState, Cause, RankState};
 use crate::model::ids::{Token, WorkerId};
+use crate::model::service::Health;
 use crate::model::worker::Incarnation;
 use crate::reply::Reply;
 
@@ -57,6 +58,9 @@ impl Apply<'_> {
                 ReportKind::Health(health) if attempt.is_some() => {
                     self.running(report);
                     self.note_health(report, health);
+                    if matches!(health, Health::Ready { .. }) {
+                        self.weigh_ready(report.token);
+                    }
                 }
                 ReportKind::Running | ReportKind::Saved(_) | ReportKind::Storing | ReportKind::Health(_) => {}
             }
