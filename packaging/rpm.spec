@@ -17,7 +17,8 @@ Group: System Environment/Daemons
 
 %description
 Muster runs jobs, arrays and DAGs on a cluster of machines, with GPUs, retries, leases and stored
-results. This package contains the command for users, the members of the cluster and the workers.
+results. This package contains the command for users, the members of the cluster, the workers and
+the gateway.
 
 %package debuginfo
 Summary: Debug symbols of muster

@@ -48,12 +48,14 @@ new_root() { # new_root DIR
 installed() {
     chroot "$1" /usr/bin/muster --version >/dev/null || fail "the installed program does not start"
     local found
-    found=$(cd "$1" && stat -c '%n %a %u:%g' etc/muster{,/tls,/coordinator.toml,/worker.toml} var/lib/muster/*)
+    found=$(cd "$1" && stat -c '%n %a %u:%g' etc/muster{,/tls,/coordinator.toml,/worker.toml,/gateway.toml} \
+        var/lib/muster/*)
     diff - <(echo "$found") <<'TXT' || fail "wrong owners or permissions (left: expected)"
 etc/muster 750 0:970
 etc/muster/tls 750 0:970
 etc/muster/coordinator.toml 640 0:970
 etc/muster/worker.toml 640 0:970
+etc/muster/gateway.toml 640 0:970
 var/lib/muster/backups 700 970:970
 var/lib/muster/coordinator 700 970:970
 var/lib/muster/worker 711 0:0
@@ -65,6 +67,9 @@ TXT
         grep -qx "data_dir = \"/var/lib/muster/$daemon\"" "$1/etc/muster/$daemon.toml" \
             || fail "$daemon.toml does not set the data directory"
     done
+    grep -qx 'data_dir = "/var/lib/muster-gateway"' "$1/etc/muster/gateway.toml" \
+        || fail "gateway.toml does not set the data directory"
+    [ -s "$1/usr/lib/systemd/system/muster-gateway.service" ] || fail "the unit of the gateway is missing"
 }
 # An upgrade and a removal must keep what an operator has written.
 operate() { echo '# by the operator' >>"$1/etc/muster/worker.toml"; touch "$1/var/lib/muster/coordinator/member.toml"; }

@@ -27,6 +27,7 @@ text usr/share/zsh/site-functions/_muster completions zsh
 # The maintainer scripts copy these files to /etc/muster if there are none, and never change them afterwards.
 text usr/share/muster/coordinator.toml coordinator --data-dir /var/lib/muster/coordinator --print-config
 text usr/share/muster/worker.toml worker --data-dir /var/lib/muster/worker --print-config
+text usr/share/muster/gateway.toml gateway --data-dir /var/lib/muster-gateway --print-config
 
 # The units and the settings of the system. They are in the Ansible collection, because ansible-galaxy only
 # installs what is in its directory.

@@ -16,7 +16,7 @@ if command -v systemd-tmpfiles >/dev/null; then systemd-tmpfiles --create muster
 mkdir -p /etc/muster
 
 # 2. The settings belong to the operator, so an existing file never changes.
-for daemon in coordinator worker; do
+for daemon in coordinator worker gateway; do
     file=/etc/muster/$daemon.toml
     if [ ! -e "$file" ]; then
         cp "/usr/share/muster/$daemon.toml" "$file"
@@ -33,6 +33,10 @@ systemctl kill --kill-who=main --signal=HUP systemd-logind.service || true
 [ -n "$is_upgrade" ] || exit 0
 # The tasks continue while the agent restarts.
 systemctl try-restart muster-worker.service || true
+if systemctl --quiet is-active muster-gateway.service; then
+    echo "muster: the gateway on this machine still runs the previous version."
+    echo "muster: when another gateway takes its requests: systemctl restart muster-gateway"
+fi
 if systemctl --quiet is-active muster-coordinator.service; then
     echo "muster: the member on this machine still runs the previous version."
     echo "muster: when all members are upgraded, restart them one after another: muster cluster restart"

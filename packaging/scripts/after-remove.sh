@@ -6,7 +6,7 @@ case "$1" in
     remove | 0) ;;
     purge)
         # Certificates and keys stay: there may be no other copy.
-        rm -f /etc/muster/coordinator.toml /etc/muster/worker.toml
+        rm -f /etc/muster/coordinator.toml /etc/muster/worker.toml /etc/muster/gateway.toml
         rmdir /etc/muster/tls /etc/muster 2>/dev/null || true
         ;;
     *) exit 0 ;;

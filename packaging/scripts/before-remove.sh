@@ -10,4 +10,5 @@ esac
 if systemctl --quiet is-active muster-worker.service; then
     echo "muster: the tasks on this machine end when their leases expire"
 fi
-systemctl disable --now muster-backup.timer muster-worker.service muster-coordinator.service || true
+systemctl disable --now muster-backup.timer muster-gateway.service muster-worker.service \
+    muster-coordinator.service || true

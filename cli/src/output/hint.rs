@@ -47,6 +47,7 @@ const VERBS: &[&str] = &[
     "run",
     "schedule",
     "secret",
+    "service",
     "show",
     "signal",
     "slo",

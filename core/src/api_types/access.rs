@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// A role of a user.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct GrantDoc {
-    /// `admin`, `operator`, `submitter`, `viewer`, `autoscaler` or `metrics`.
+    /// `admin`, `operator`, `submitter`, `viewer`, `autoscaler`, `metrics` or `gateway`.
     pub role: String,
     /// `null` if the role applies to the whole cluster.
     pub namespace: Option<String>,

@@ -86,7 +86,7 @@ fn access_encoding_is_stable() {
     let mut golden = super::open("access");
     golden.variants(
         "role",
-        &variants!(Role { Viewer, Submitter, Operator, Admin, Autoscaler, Metrics }, Role::ALL),
+        &variants!(Role { Viewer, Submitter, Operator, Admin, Autoscaler, Metrics, Gateway }, Role::ALL),
     );
     golden.variants("change", &changes());
     golden.variants("audit", &audit_commands());

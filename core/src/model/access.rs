@@ -21,11 +21,12 @@ pub enum Role {
     Admin,
     Autoscaler,
     Metrics,
+    Gateway,
 }
 
 impl Role {
-    pub const ALL: [Self; 6] =
-        [Self::Admin, Self::Operator, Self::Submitter, Self::Viewer, Self::Autoscaler, Self::Metrics];
+    pub const ALL: [Self; 7] =
+        [Self::Admin, Self::Operator, Self::Submitter, Self::Viewer, Self::Autoscaler, Self::Metrics, Self::Gateway];
 
     /// The role with this name.
     #[must_use]
@@ -42,6 +43,7 @@ impl Role {
             Self::Admin => "admin",
             Self::Autoscaler => "autoscaler",
             Self::Metrics => "metrics",
+            Self::Gateway => "gateway",
         }
     }
 
@@ -54,7 +56,8 @@ impl Role {
             Self::Operator => "submitter, and change budgets; for the whole cluster also workers and members",
             Self::Admin => "everything, with users, tokens and the audit log",
             Self::Autoscaler => "read scaling targets and workers, and drain workers",
-            Self::Metrics => "read `/metrics`",
+            Self::Metrics => "read `/metrics` and the endpoints of services",
+            Self::Gateway => "read endpoints, routes and hashes of keys, and report load and usage",
         }
     }
 
@@ -65,7 +68,7 @@ impl Role {
             Self::Admin => true,
             Self::Operator => other != Self::Admin,
             Self::Submitter => matches!(other, Self::Submitter | Self::Viewer),
-            Self::Viewer | Self::Autoscaler | Self::Metrics => self == other,
+            Self::Viewer | Self::Autoscaler | Self::Metrics | Self::Gateway => self == other,
         }
     }
 }
@@ -209,8 +212,8 @@ mod tests {
             let all = Role::ALL.into_iter().filter(move |other| role.includes(*other));
             all.map(Role::as_str).collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(included(Role::Admin), "admin operator submitter viewer autoscaler metrics");
-        assert_eq!(included(Role::Operator), "operator submitter viewer autoscaler metrics");
+        assert_eq!(included(Role::Admin), "admin operator submitter viewer autoscaler metrics gateway");
+        assert_eq!(included(Role::Operator), "operator submitter viewer autoscaler metrics gateway");
         assert_eq!(included(Role::Submitter), "submitter viewer");
         assert_eq!(included(Role::Viewer), "viewer");
         assert_eq!(included(Role::Metrics), "metrics");

@@ -3,6 +3,7 @@ common_files:
   - usr/lib/systemd/system/muster-backup.service
   - usr/lib/systemd/system/muster-backup.timer
   - usr/lib/systemd/system/muster-coordinator.service
+  - usr/lib/systemd/system/muster-gateway.service
   - usr/lib/systemd/system/muster-worker.service
   - usr/lib/systemd/logind.conf.d/muster.conf
   - usr/lib/sysctl.d/50-muster.conf

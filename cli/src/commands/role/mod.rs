@@ -8,7 +8,7 @@ use crate::args::Global;
 use crate::failure::Done;
 
 /// The names of the roles, the strongest first.
-pub const ROLES: [&str; 6] = ["admin", "operator", "submitter", "viewer", "autoscaler", "metrics"];
+pub const ROLES: [&str; 7] = ["admin", "operator", "submitter", "viewer", "autoscaler", "metrics", "gateway"];
 
 /// Gives roles to users, and takes them away.
 #[derive(Debug, clap::Args)]

@@ -17,7 +17,7 @@ const WITHIN: Duration = Duration::from_secs(20);
 const DOCTOR_WITHIN: Duration = Duration::from_secs(90);
 /// The end of a log that is included, in bytes.
 const LOG_BYTES: u64 = 5 << 20;
-const UNITS: [&str; 3] = ["muster-coordinator.service", "muster-worker.service", "muster-backup.service"];
+const UNITS: [&str; 4] = ["muster-coordinator.service", "muster-worker.service", "muster-gateway.service", "muster-backup.service"];
 
 /// Files that describe the system.
 const SYSTEM: [&str; 8] = [

@@ -17,8 +17,8 @@ use serde_json::json;
 use std::path::PathBuf;
 
 /// The roles of users, and then those of machines.
-const ROLES: [&str; 8] =
-    ["admin", "operator", "submitter", "viewer", "autoscaler", "metrics", "member", "worker"];
+const ROLES: [&str; 9] =
+    ["admin", "operator", "submitter", "viewer", "autoscaler", "metrics", "gateway", "member", "worker"];
 /// Lifetime of a user's token.
 const QUARTER: Millis = Millis::from_secs(90 * 86_400);
 
@@ -120,7 +120,9 @@ impl Args {
             output::talk(&format!(
                 "{user} has the role {role}; token {id} is {valid} and is not shown again"
             ));
-            if self.role != "metrics" {
+            if self.role == "gateway" {
+                output::talk("a gateway reads the token from a file: muster gateway --token-file FILE");
+            } else if self.role != "metrics" {
                 output::talk(&self.next_step(global, user)?);
             }
             if let Some(namespace) = &self.namespace {

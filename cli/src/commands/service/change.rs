@@ -1,0 +1,97 @@
+//! `muster service scale` and `muster service delete`, and what all changes share.
+
+use super::Named;
+use crate::args::Global;
+use crate::client::{Client, parse, request_id, user};
+use crate::failure::{DONE, Done, Failure};
+use crate::output::{self, OutputArgs, plural::plural};
+use muster_core::api_types::service::ServiceChangedDoc;
+use muster_proto::api::{ChangeServiceRequest, ScaleServiceRequest};
+
+/// The options of every change.
+#[derive(Debug, clap::Args)]
+pub(super) struct Common {
+    /// Request ID: repeated calls with the same one take effect only once.
+    #[arg(long, value_name = "ID")]
+    request_id: Option<String>,
+    #[command(flatten)]
+    pub output: OutputArgs,
+}
+
+impl Common {
+    pub(super) fn request(&self, named: &Named, revision: Option<u32>, reason: String) -> ChangeServiceRequest {
+        let ((name, namespace), request_id) = (named.fields(), request_id(self.request_id.as_deref()));
+        ChangeServiceRequest { request_id, user: user(), name, namespace, revision, reason }
+    }
+
+    /// Parses the answer, and prints it for `--output json`.
+    pub(super) fn answer(&self, json: &str) -> Result<ServiceChangedDoc, Failure> {
+        if self.output.is_json() {
+            output::document(json)?;
+        }
+        parse(json)
+    }
+}
+
+/// Sets the number of replicas, or its range. The setting holds until the next deployment.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  muster service scale digits 4\n  muster service scale digits --min 0 --max 8\n  muster service scale digits --auto"
+)]
+pub(super) struct Scale {
+    #[command(flatten)]
+    named: Named,
+    /// Number of replicas, whatever the load. 0 stops the service.
+    #[arg(value_name = "N", required_unless_present_any = ["min", "max", "auto"])]
+    replicas: Option<u32>,
+    /// Fewest replicas. With 0, a request starts the first one.
+    #[arg(long, value_name = "N", conflicts_with = "replicas")]
+    min: Option<u32>,
+    /// Most replicas.
+    #[arg(long, value_name = "N", conflicts_with = "replicas")]
+    max: Option<u32>,
+    /// Return to the range of the job file.
+    #[arg(long, conflicts_with_all = ["replicas", "min", "max"])]
+    auto: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Scale {
+    pub(super) async fn run(self, global: &Global) -> Done {
+        let ((name, namespace), request_id) = (self.named.fields(), request_id(self.common.request_id.as_deref()));
+        let (min, max) = (self.replicas.or(self.min), self.replicas.or(self.max));
+        let request = ScaleServiceRequest { request_id, user: user(), name, namespace, min, max, auto: self.auto };
+        let answer = Client::new(global)?.change(async |api| api.services.scale(request.clone()).await).await?;
+        let doc = self.common.answer(&answer.json)?.service;
+        let range = if doc.min == doc.max {
+            plural(doc.max.into(), "replica")
+        } else {
+            format!("{} to {} replicas, by load", doc.min, doc.max)
+        };
+        let until = if doc.scaled_by_hand { "until the next deployment or --auto" } else { "as in its job file" };
+        output::talk(&format!("{}: {range}, {until}; {} ready now", doc.name, doc.ready));
+        Ok(DONE)
+    }
+}
+
+/// Stops all replicas of a service and removes it with its revisions. Open requests end first.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Example:\n  muster service delete digits")]
+pub(super) struct Delete {
+    #[command(flatten)]
+    named: Named,
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Delete {
+    pub(super) async fn run(self, global: &Global) -> Done {
+        let request = self.common.request(&self.named, None, String::new());
+        let answer = Client::new(global)?.change(async |api| api.services.delete(request.clone()).await).await?;
+        let doc = self.common.answer(&answer.json)?.service;
+        let replicas = if doc.ready > 0 { "; its replicas stop when their requests have ended" } else { "" };
+        output::talk(&format!("{}: deleted{replicas}", doc.name));
+        Ok(DONE)
+    }
+}

@@ -1,0 +1,49 @@
+//! `muster service list`: one line for each service.
+
+use crate::args::Global;
+use crate::client::view;
+use crate::failure::Done;
+use crate::output::{self, OutputArgs, table::Table};
+use muster_core::api_types::service::ServicesDoc;
+use muster_proto::api::ListServicesRequest;
+
+/// Lists the services with their state, replicas and address.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Example:\n  muster service list")]
+pub(super) struct Args {
+    /// Only the services of this namespace.
+    #[arg(long, value_name = "NAME")]
+    namespace: Option<String>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+impl Args {
+    pub(super) async fn run(self, global: &Global) -> Done {
+        let request = ListServicesRequest { namespace: self.namespace.unwrap_or_default(), job: None };
+        view::print(global, self.output, async |api| api.services.list(request.clone()).await, text).await
+    }
+}
+
+fn text(all: &ServicesDoc) -> String {
+    if all.services.is_empty() {
+        output::talk("no services; a task with `service` in a job file deploys one");
+    } else if all.gateways.is_empty() {
+        output::talk("warning: no gateway runs, so the services have no address; start one: muster gateway");
+    }
+    let mut table = Table::new(&["NAME", "=NAMESPACE", "*STATE", ">REVISION", ">READY", "?IN FLIGHT", "URL"]);
+    for doc in &all.services {
+        let stable = doc.revision.map(|revision| revision.to_string());
+        let new = doc.rollout.as_ref().map(|rollout| rollout.to.to_string());
+        table.row([
+            doc.name.clone(),
+            doc.namespace.clone(),
+            doc.state.clone(),
+            stable.into_iter().chain(new).collect::<Vec<_>>().join("->"),
+            format!("{}/{}", doc.ready, doc.wanted),
+            doc.load.as_ref().map(|load| format!("{:.1}", load.in_flight)).unwrap_or_default(),
+            doc.urls.first().cloned().unwrap_or_default(),
+        ]);
+    }
+    table.render()
+}

@@ -1,0 +1,101 @@
+//! `muster service`: services, their replicas and rollouts. A job file deploys them.
+
+mod change;
+mod endpoints;
+mod list;
+mod logs;
+mod rollout;
+mod show;
+
+use crate::args::Global;
+use crate::client::Client;
+use crate::failure::{Done, Failure};
+use crate::output::{self, visible::visible};
+use muster_core::api_types::service::{ServiceDetailsDoc, ServiceDoc, ServicesDoc};
+use muster_proto::api::{GetServiceRequest, ListServicesRequest};
+
+/// Shows, scales and rolls back services. A task with `service` in a job file deploys one.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Example:\n  muster service list")]
+pub struct Args {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Verb {
+    List(list::Args),
+    Show(show::Args),
+    Scale(change::Scale),
+    Rollout(rollout::RollOut),
+    Rollback(rollout::RollBack),
+    Logs(logs::Args),
+    Delete(change::Delete),
+    Endpoints(endpoints::Args),
+}
+
+impl Args {
+    /// # Errors
+    /// The verb fails.
+    pub async fn run(self, global: &Global) -> Done {
+        match self.verb {
+            Verb::List(args) => args.run(global).await,
+            Verb::Show(args) => args.run(global).await,
+            Verb::Scale(args) => args.run(global).await,
+            Verb::Rollout(args) => args.run(global).await,
+            Verb::Rollback(args) => args.run(global).await,
+            Verb::Logs(args) => args.run(global).await,
+            Verb::Delete(args) => args.run(global).await,
+            Verb::Endpoints(args) => args.run(global).await,
+        }
+    }
+}
+
+/// The service that a verb is about.
+#[derive(Debug, clap::Args)]
+struct Named {
+    /// Name of the service.
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Its namespace [default: the only one that has this name].
+    #[arg(long, value_name = "NAME")]
+    namespace: Option<String>,
+}
+
+impl Named {
+    /// The name and the namespace, as calls have them.
+    fn fields(&self) -> (String, String) {
+        (self.name.clone(), self.namespace.clone().unwrap_or_default())
+    }
+}
+
+/// The service as the received text and as a value.
+async fn get(
+    client: &mut Client,
+    (name, namespace): (String, String),
+) -> Result<(String, ServiceDetailsDoc), Failure> {
+    let request = GetServiceRequest { name, namespace };
+    client.document(async |api| api.services.get(request.clone()).await).await
+}
+
+fn warn(doc: &ServiceDoc) {
+    doc.warnings.iter().for_each(|warning| output::talk(&format!("warning: {}", visible(warning))));
+}
+
+/// Tells how to reach the services that a job has deployed. The job has ended, whether this can be read or
+/// not.
+pub async fn tell_deployed(client: &mut Client, job: u64) {
+    let request = ListServicesRequest { job: Some(job), ..ListServicesRequest::default() };
+    let listed = client.document::<ServicesDoc>(async |api| api.services.list(request.clone()).await).await;
+    for doc in listed.map(|(_, all)| all.services).unwrap_or_default() {
+        output::talk(&format!("service {}: {}", doc.name, visible(&doc.summary)));
+        if let (Some(url), Some(_)) = (doc.urls.first(), doc.revision) {
+            let key = if doc.needs_key { "; requests need a key: `muster key create NAME`" } else { "" };
+            output::talk(&format!("it answers at {url}{key}"));
+        }
+        warn(&doc);
+        if let Some(failure) = doc.last_failure.as_ref().filter(|it| Some(it.revision) >= doc.revision) {
+            output::talk(&format!("hint: `{}` prints the output of the replica that has failed", failure.logs));
+        }
+    }
+}
