@@ -4,7 +4,7 @@ use crate::commands::enter;
 use crate::commands::{
     artifact, audit, auth, autoscale, bench, budget, checkpoint, cluster, context, cost, daemon, dashboard,
     definition, doctor, drill, events, gpus, job, login, logout, meta, notify, pool, queue, quota,
-    reservation, role, secret, slo, store, support_bundle, token, top, user, worker,
+    reservation, role, secret, service, slo, store, support_bundle, token, top, user, worker,
 };
 use crate::failure::Failure;
 use crate::usage_errors::{self, context_text};
@@ -49,6 +49,7 @@ pub enum Command {
     Dev(daemon::dev::Args),
     Coordinator(Box<daemon::coordinator::Args>),
     Worker(Box<worker::Args>),
+    Gateway(Box<daemon::gateway::Args>),
     Submit(job::submit::Args),
     Run(Box<job::run::Args>),
     Validate(job::validate::Args),
@@ -76,6 +77,7 @@ pub enum Command {
     Job(definition::JobArgs),
     Schedule(definition::ScheduleArgs),
     Backfill(Box<definition::backfill::Args>),
+    Service(service::Args),
     Workers(worker::list::Args),
     Checkpoint(checkpoint::Args),
     Artifact(artifact::Args),

@@ -1,6 +1,7 @@
 //! [`CoreMachine`]: connects `muster_core::State` to the replicated log. After the rows of an entry
 //! are stored, its changes are published to the leader's thread and to watchers, in log order.
 
+use crate::gateway_table;
 use crate::leader::thread::{LeaderHandle, ToLeader};
 use crate::learnt::Learnt;
 use crate::raft::{Applied, Machine, RestoreError, Rows};
@@ -37,6 +38,8 @@ pub struct CoreMachine {
     applied_at: Option<u64>,
     /// Index of the last entry that the state contains. Its rows may not be stored yet.
     applied: u64,
+    /// Version of the table of gateways, from 1.
+    table_version: u64,
     /// Workers with leases that no leader renews any more.
     unrenewed: Unrenewed,
     /// Events of entries that are applied but not stored yet.
@@ -59,6 +62,7 @@ impl CoreMachine {
             leading: false,
             applied_at: None,
             applied: 0,
+            table_version: 1,
             unrenewed: Unrenewed::default(),
             events: Vec::new(),
             changes: Changes::default(),
@@ -89,6 +93,12 @@ impl CoreMachine {
     #[must_use]
     pub fn applied(&self) -> u64 {
         self.applied
+    }
+
+    /// Version of the table of gateways in the state.
+    #[must_use]
+    pub fn table_version(&self) -> u64 {
+        self.table_version
     }
 
     /// This member's estimate of the log's current tick. Only for documents, never for decisions.
@@ -140,6 +150,7 @@ impl CoreMachine {
     fn publish(&mut self) {
         let changes = std::mem::take(&mut self.changes);
         self.hub.publish(std::mem::take(&mut self.events), &changes);
+        self.hub.tables.publish(self.table_version);
     }
 }
 
@@ -184,6 +195,9 @@ impl Machine for CoreMachine {
             changes.merge(applied.changes);
         }
         self.unrenewed.learn(&self.state, &changes, boot_ms());
+        if gateway_table::is_changed(&self.state, &changes, index) {
+            self.table_version = index.max(1);
+        }
         let mut touched: Vec<(Vec<u8>, Option<Vec<u8>>)> = changes
             .keys
             .iter()
@@ -254,6 +268,8 @@ impl Machine for CoreMachine {
         self.traces.restored();
         self.events.clear();
         self.changes = Changes::default();
+        self.table_version = applied.max(1);
+        self.hub.tables.publish(self.table_version);
         self.hub.resync();
         Ok(())
     }

@@ -33,6 +33,7 @@ pub mod drills;
 pub mod error;
 mod error_status;
 pub mod forward;
+pub mod gateway_table;
 #[cfg(test)]
 mod golden;
 pub mod history;

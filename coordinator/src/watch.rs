@@ -1,6 +1,7 @@
 //! Notifies the watchers of a job about its changes, after the changed rows are stored. No watcher
 //! has to poll.
 
+use crate::gateway_table::Tables;
 use muster_core::event::Event;
 use muster_core::model::budget::Scope;
 use muster_core::model::ids::JobId;
@@ -28,6 +29,8 @@ const BACKLOG: usize = 1024;
 #[derive(Debug, Default)]
 pub struct Hub {
     jobs: Mutex<HashMap<JobId, broadcast::Sender<Change>>>,
+    /// For the gateways that wait for a change of their table.
+    pub tables: Tables,
 }
 
 /// A watcher of one job.

@@ -6,11 +6,13 @@ use crate::api::access_client::AccessClient;
 use crate::api::api_client::ApiClient;
 use crate::api::artifacts_client::ArtifactsClient;
 use crate::api::definitions_client::DefinitionsClient;
+use crate::api::gateways_client::GatewaysClient;
 use crate::api::notifications_client::NotificationsClient;
 use crate::api::queues_client::QueuesClient;
 use crate::api::reruns_client::RerunsClient;
 use crate::api::reservations_client::ReservationsClient;
 use crate::api::secrets_client::SecretsClient;
+use crate::api::services_client::ServicesClient;
 use crate::api::slurm_jobs_client::SlurmJobsClient;
 use crate::api::tasks_client::TasksClient;
 use crate::api::usage_client::UsageClient;
@@ -41,6 +43,8 @@ pub struct Api {
     pub artifacts: ArtifactsClient<Connection>,
     pub notifications: NotificationsClient<Connection>,
     pub definitions: DefinitionsClient<Connection>,
+    pub services: ServicesClient<Connection>,
+    pub gateways: GatewaysClient<Connection>,
     pub queues: QueuesClient<Connection>,
     pub reruns: RerunsClient<Connection>,
     pub reservations: ReservationsClient<Connection>,
@@ -249,6 +253,10 @@ impl Caller {
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
             queues: QueuesClient::with_interceptor(channel.clone(), headers.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
+            services: ServicesClient::with_interceptor(channel.clone(), headers.clone())
+                .max_decoding_message_size(MESSAGE_BYTES_MAX),
+            gateways: GatewaysClient::with_interceptor(channel.clone(), headers.clone())
+                .max_decoding_message_size(8 * MESSAGE_BYTES_MAX),
             reruns: RerunsClient::with_interceptor(channel.clone(), headers.clone()),
             notifications: NotificationsClient::with_interceptor(channel.clone(), headers.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),

@@ -75,6 +75,12 @@ impl Client {
         self.caller.current()
     }
 
+    /// The addresses of the members, as the last answer has named them.
+    #[must_use]
+    pub fn members(&self) -> &[String] {
+        self.caller.members()
+    }
+
     /// Drops the connection and selects the next address.
     pub fn turn(&mut self) {
         self.caller.turn();

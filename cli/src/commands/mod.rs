@@ -35,6 +35,7 @@ pub mod rejected_token;
 pub mod reservation;
 pub mod role;
 pub mod secret;
+pub mod service;
 pub mod shim;
 pub mod slo;
 pub mod slurm_step;
@@ -61,7 +62,7 @@ pub fn run(cli: Cli) -> Done {
         choose_context(name);
     }
     // The daemons call members at other addresses than those of the context.
-    let is_daemon = matches!(command, Command::Dev(_) | Command::Coordinator(_));
+    let is_daemon = matches!(command, Command::Dev(_) | Command::Coordinator(_) | Command::Gateway(_));
     if let Some(context) = crate::context::resolve(&global).ok().filter(|_| !is_daemon) {
         act_as(&context.token);
     }
@@ -80,6 +81,7 @@ fn perform(command: Command, global: &Global) -> Done {
         Command::Dev(args) => args.run(),
         Command::Coordinator(args) => args.run(global),
         Command::Worker(args) => args.run(global),
+        Command::Gateway(args) => args.run(global),
         Command::Submit(args) => block_on(args.run(global)),
         Command::Run(args) => block_on(args.run(global)),
         Command::Validate(args) => args.run(),
@@ -115,6 +117,7 @@ fn perform(command: Command, global: &Global) -> Done {
         Command::Job(args) => block_on(args.run(global)),
         Command::Schedule(args) => block_on(args.run(global)),
         Command::Backfill(args) => block_on(args.run(global)),
+        Command::Service(args) => block_on(args.run(global)),
         Command::Quota(args) => block_on(args.run(global)),
         Command::Reservation(args) => block_on(args.run(global)),
         Command::Pool(args) => block_on(args.run(global)),

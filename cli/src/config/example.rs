@@ -114,6 +114,7 @@ mod tests {
         }
         check::<CoordinatorFile>();
         check::<WorkerFile>();
+        check::<crate::config::gateway::GatewayFile>();
     }
 
     #[test]

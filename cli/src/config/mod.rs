@@ -1,11 +1,12 @@
 //! The settings of the daemons: flags override the environment, which overrides one TOML file.
 //!
-//! `coordinator`, `worker`, `notice` and `shared` define them, one row each.
+//! `coordinator`, `worker`, `gateway`, `notice` and `shared` define them, one row each.
 
 pub mod coordinator;
 pub mod example;
 pub mod faults;
 pub mod flags;
+pub mod gateway;
 pub mod layers;
 pub mod log;
 mod log_throttle;

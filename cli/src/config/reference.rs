@@ -6,6 +6,7 @@
 
 use super::coordinator::CoordinatorFile;
 use super::flags::{Flags, Settings};
+use super::gateway::GatewayFile;
 use super::layers::merge;
 use super::setting::{Kind, Section, Setting, Unset};
 use super::worker::WorkerFile;
@@ -17,7 +18,7 @@ const PAGE: &str = "../docs/src/reference/configuration.md";
 fn configuration_page_has_all_settings() {
     let old = std::fs::read_to_string(PAGE).expect("the page");
     let mut page = old.clone();
-    for section in CoordinatorFile::SECTIONS.iter().chain(WorkerFile::SECTIONS) {
+    for section in CoordinatorFile::SECTIONS.iter().chain(WorkerFile::SECTIONS).chain(GatewayFile::SECTIONS) {
         let marker = format!("<!-- settings: {} -->", section.name());
         let (before, after) = page.split_once(&marker).unwrap_or_else(|| panic!("{PAGE} has no {marker}"));
         let rest: Vec<&str> = after.trim_start().lines().skip_while(|line| line.starts_with('|')).collect();
@@ -38,6 +39,7 @@ fn configuration_page_has_all_settings() {
 fn settings_are_the_keys_that_the_structs_accept() {
     compare_keys::<CoordinatorFile>(&["pool", "quota", "oidc"]);
     compare_keys::<WorkerFile>(&[]);
+    compare_keys::<GatewayFile>(&[]);
 }
 
 #[test]
@@ -46,6 +48,7 @@ fn setting_defaults_are_those_of_the_code() {
     compare_defaults(&member, |file: CoordinatorFile| file.check(None).expect("a configuration"));
     let worker = [("MUSTER_WORKER_DATA_DIR", "w1"), ("MUSTER_WORKER_JOIN", "127.0.0.1:7070")];
     compare_defaults(&worker, |file: WorkerFile| file.check().expect("a configuration"));
+    compare_defaults(&[], |file: GatewayFile| file);
 }
 
 /// Compares the settings with the keys of the structs, except for tables that only the file has.

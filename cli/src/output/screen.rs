@@ -58,8 +58,10 @@ fn colour_code(state: &str) -> Option<u8> {
     match state {
         "running" | "ready" | "healthy" | "leader" | "ok" => Some(32),
         "pending" | "waiting" | "held" | "starting" | "stopping" | "storing" | "evicted" | "joining"
-        | "draining" | "paused" | "suspect" | "learner" | "degraded" | "rolling_out" | "unknown" | "warning" => Some(33),
-        "failed" | "failing" | "unhealthy" | "lost" | "quarantined" | "unreachable" | "disk full" | "shim hangs" | "error" => Some(31),
+        | "draining" | "paused" | "suspect" | "learner" | "degraded" | "rolling_out" | "unknown"
+        | "warning" => Some(33),
+        "failed" | "failing" | "unhealthy" | "lost" | "quarantined" | "unreachable" | "disk full"
+        | "shim hangs" | "error" => Some(31),
         "cancelled" | "skipped" | "drained" | "drained, off" | "ended" | "idle" | "stopped" => Some(2),
         _ if state.starts_with("silent ") => Some(31),
         _ => None,

@@ -19,6 +19,7 @@ pub mod reflection;
 pub mod reruns;
 pub mod reservations;
 pub mod secrets;
+pub mod services;
 pub mod slurm;
 pub mod timeout;
 pub mod usage;

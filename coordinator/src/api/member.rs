@@ -37,7 +37,7 @@ use muster_proto::member::{
     DrillDone, DrillOrder, HeartbeatsReply, HeartbeatsRequest, JoinMemberReply, JoinMemberRequest,
     PrepareSecretReply, PrepareSecretRequest, ReadIndexReply, ReadIndexRequest, RelayDown, RelayUp,
     RemovedNotice, RemovedReply, ReportReply, ReportRequest, RestartDone, RestartOrder, RestoreAdminReply,
-    RestoreAdminRequest, SecretUse, SignalsReply, SignalsRequest, StandingReply, StandingRequest,
+    RestoreAdminRequest, SecretUse, Serving, SignalsReply, SignalsRequest, StandingReply, StandingRequest,
     TaskReservationsReply, TaskReservationsRequest, TelemetryReply, TelemetryRequest, TokenUse,
     TokenUsesReply, TokenUsesRequest, WorkerLogChunk, WorkerLogRequest,
 };
@@ -269,6 +269,15 @@ impl MemberApi for Members {
         self.gate.member(&call)?;
         let kept = self.leader.task_reservations().await;
         Ok(Response::new(TaskReservationsReply { reservations: pack(&kept) }))
+    }
+
+    async fn gateways(&self, call: Request<Serving>) -> Result<Response<Serving>, Status> {
+        self.gate.member(&call)?;
+        let bad = |error: serde_json::Error| Status::internal(error.to_string());
+        let report = serde_json::from_str(&call.into_inner().json).map_err(bad)?;
+        let loads = self.leader.serving(report).await;
+        let loads = loads.ok_or_else(|| Status::unavailable("the called member does not lead"))?;
+        Ok(Response::new(Serving { json: serde_json::to_string(&loads).map_err(bad)? }))
     }
 
     async fn signals(&self, call: Request<SignalsRequest>) -> Result<Response<SignalsReply>, Status> {

@@ -56,6 +56,7 @@ pub(crate) mod scrape;
 pub mod secrets;
 mod secure;
 pub mod service;
+pub mod services;
 mod shim_ends;
 pub mod signals;
 mod slo;

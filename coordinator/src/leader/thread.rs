@@ -11,6 +11,7 @@ use crate::metrics::Counters;
 use crate::util::abort_on_panic::Vital;
 use crate::util::clock::{SUSPENDED_MS, boot_ms};
 use bytes::Bytes;
+use muster_core::api_types::gateway::GatewayReportDoc;
 use muster_core::autoscale::{FailedRequest, GroupReport};
 use muster_core::command::{Command, Report};
 use muster_core::health::XidPolicy;
@@ -24,6 +25,7 @@ use muster_core::model::telemetry::Telemetry;
 use muster_core::model::worker::Incarnation;
 use muster_core::reply::Replies;
 use muster_core::scheduler::KeptReservation;
+use muster_core::serving::load::Loads;
 use muster_core::state::Delta;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -156,6 +158,8 @@ pub enum ToLeader {
     },
     /// Asks for the reservations of waiting tasks. The sender is dropped if this member does not lead.
     TaskReservations(oneshot::Sender<Vec<KeptReservation>>),
+    /// See [`LeaderHandle::serving`]. The sender is dropped if this member does not lead.
+    Serving(Option<Box<GatewayReportDoc>>, oneshot::Sender<Loads>),
     Stop,
 }
 
@@ -215,6 +219,14 @@ impl LeaderHandle {
         let (reply, answer) = oneshot::channel();
         self.send(ToLeader::TaskReservations(reply));
         answer.await.unwrap_or_default()
+    }
+
+    /// Passes on the report of a gateway, with an empty result. Without a report, returns what gateways have
+    /// reported. `None` if this member does not lead.
+    pub async fn serving(&self, report: Option<GatewayReportDoc>) -> Option<Loads> {
+        let (reply, answer) = oneshot::channel();
+        self.send(ToLeader::Serving(report.map(Box::new), reply));
+        answer.await.ok()
     }
 
     /// Opens a line for the sessions of one member. `None` if this member does not lead. The
@@ -407,6 +419,14 @@ impl<H: SideEffects> Thread<H> {
             ToLeader::MajorityReturned { away_ms } => Input::MajorityReturned { away_ms },
             ToLeader::TaskReservations(reply) => {
                 let _ = reply.send(self.leader.task_reservations());
+                return 1;
+            }
+            ToLeader::Serving(Some(report), reply) => {
+                let _ = reply.send(Loads::default());
+                Input::Gateway(report)
+            }
+            ToLeader::Serving(None, reply) => {
+                let _ = reply.send(self.leader.service_loads(boot_ms()));
                 return 1;
             }
             ToLeader::Stop => return 1,

@@ -11,6 +11,7 @@ use crate::api::grpc::queues::QueueCalls;
 use crate::api::grpc::reruns::RerunCalls;
 use crate::api::grpc::reservations::ReservationCalls;
 use crate::api::grpc::secrets::SecretCalls;
+use crate::api::grpc::services::ServiceCalls;
 use crate::api::grpc::slurm::SlurmCalls;
 use crate::api::grpc::usage::UsageCalls;
 use crate::api::grpc::{Grpc, reflection, timeout};
@@ -32,6 +33,8 @@ pub(super) fn routes(service: &Service, guard: Guard, stop: &CancellationToken) 
         .add_service(TaskCalls::server(service.clone()))
         .add_service(NotifyCalls::server(service.clone()))
         .add_service(DefinitionCalls::server(service.clone()))
+        .add_service(ServiceCalls::server(service.clone()))
+        .add_service(ServiceCalls::for_gateways(service.clone()))
         .add_service(QueueCalls::server(service.clone()))
         .add_service(RerunCalls::server(service.clone()))
         .add_service(ArtifactCalls::server(service.clone()))

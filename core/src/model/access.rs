@@ -25,8 +25,15 @@ pub enum Role {
 }
 
 impl Role {
-    pub const ALL: [Self; 7] =
-        [Self::Admin, Self::Operator, Self::Submitter, Self::Viewer, Self::Autoscaler, Self::Metrics, Self::Gateway];
+    pub const ALL: [Self; 7] = [
+        Self::Admin,
+        Self::Operator,
+        Self::Submitter,
+        Self::Viewer,
+        Self::Autoscaler,
+        Self::Metrics,
+        Self::Gateway,
+    ];
 
     /// The role with this name.
     #[must_use]

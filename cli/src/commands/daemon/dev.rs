@@ -8,12 +8,14 @@
 
 use super::death::die;
 use super::dev_context::{self, Written};
+use super::gateway;
 use super::member_context::follow;
 use super::{Ending, block_on, ending, ending_with_terminal, warn};
 use crate::client::{Client, request_id, user};
 use crate::commands::job::plural;
 use crate::config::coordinator::socket;
 use crate::config::flags::Flags;
+use crate::config::gateway::GatewaySection;
 use crate::config::layers::{Merged, merge};
 use crate::config::log::{self, LogFormat};
 use crate::config::notice::NoticeSection;
@@ -90,6 +92,9 @@ pub struct Args {
     /// Mark the workers as spot instances.
     #[arg(long)]
     spot: bool,
+    /// Also run a gateway for services, at this address on loopback or else at 127.0.0.1:8080.
+    #[arg(long, value_name = "ADDR", num_args = 0..=1, default_missing_value = "127.0.0.1:8080")]
+    gateway: Option<String>,
     /// Origins of web pages that may call the REST API from a browser, or `*` for all.
     #[arg(long, value_name = "URL,…", value_delimiter = ',')]
     cors_origins: Vec<String>,
@@ -105,7 +110,8 @@ impl Args {
     /// The port or directory is in use, or a member or worker cannot start or continue.
     pub fn run(self) -> Done {
         let listen = socket(&self.listen)?;
-        if !listen.ip().is_loopback() {
+        let gateway = self.gateway.as_deref().map(socket).transpose()?;
+        if let Some(listen) = gateway.into_iter().chain([listen]).find(|at| !at.ip().is_loopback()) {
             return Err(Failure::new(
                 "BAD_CONFIG",
                 format!("`muster dev` listens on loopback only, not on {listen}"),
@@ -183,6 +189,9 @@ impl Args {
                 Failure::new("BAD_CONFIG", error.to_string()).hint(hint)
             })?;
         }
+        let settings =
+            self.gateway.clone().map(|listen| GatewaySection { listen, ..GatewaySection::default() });
+        let ports = settings.as_ref().map(gateway::open).transpose()?;
         // 2. Start the member and write the context with its address.
         let mut running = tokio::select! {
             running = muster_coordinator::start(config) => running.map_err(|error| not_started(error, dir))?,
@@ -194,7 +203,7 @@ impl Args {
             Context { addresses: vec![address.clone()], token: running.user_token.clone(), tls: None };
         let written = dev_context::write(context.clone())?;
         tokio::spawn(follow(running.user_tokens.clone(), running.node_status()));
-        let mut client = Client::of(context);
+        let mut client = Client::of(context.clone());
         undrain(&mut client).await?;
         // 3. Start the workers.
         let (stop, stopping) = watch::channel(None);
@@ -215,7 +224,8 @@ impl Args {
         await_ready(&mut client, usize::from(self.workers), &mut workers).await?;
         let link = crate::commands::dashboard::link(&mut client, false).await?;
         // One write, because a script may close the pipe after the first line.
-        output::data(&format!("address: {address}\ndashboard: {}", link.url))?;
+        let served = ports.as_ref().map(|it| format!("\ngateway: http://{}", gateway::address(it)));
+        output::data(&format!("address: {address}\ndashboard: {}{}", link.url, served.unwrap_or_default()))?;
         let Written { name, current } = written;
         output::talk(&format!("{} in {}", plural(self.workers.into(), "worker"), dir.display()));
         if name == current {
@@ -231,7 +241,12 @@ impl Args {
         ));
         // 4. Run until a signal or a failure.
         let death = running.asked_to_die();
+        let mut serving = Box::pin(async {
+            let Some(ports) = ports else { return Ok(DONE) };
+            gateway::serve(ports, context, None, std::future::pending()).await
+        });
         let failed = tokio::select! {
+            Err(failure) = &mut serving => Some(failure),
             how = ending_with_terminal() => {
                 let how = match how {
                     Ending::Interrupt => {
@@ -249,6 +264,7 @@ impl Args {
             error = running.failed() => Some(Failure::from(error)),
             Some(ended) = workers.join_next() => Some(worker_failure(ended)),
         };
+        drop(serving);
         // 5. Stop the workers first, because their last reports need a member.
         if failed.is_some() {
             let _ = stop.send(Some(Shutdown::LeaveTasks));

@@ -1,11 +1,13 @@
-//! The long-running verbs: member, worker, and both in one process. Shared here: the runtime, the
-//! limit on open files, signals.
+//! The long-running verbs: member, worker, gateway, and all in one process. Shared here: the runtime,
+//! the limit on open files, signals.
 
 pub mod coordinator;
 pub mod death;
 pub mod dev;
 pub mod dev_context;
 mod fixed_settings;
+pub mod gateway;
+mod gateway_calls;
 pub mod member_context;
 mod reload;
 mod restart;
@@ -25,7 +27,7 @@ use tokio::signal::unix::{SignalKind, signal};
 const TERMINAL_LOOKS: u32 = 10;
 const TERMINAL_LOOK: Duration = Duration::from_millis(50);
 
-/// Options of both daemons that are not settings.
+/// Options of the daemons that are not settings.
 #[derive(Debug, clap::Args)]
 pub struct ConfigArgs {
     /// TOML file with the configuration; flags and MUSTER_<SECTION>_<KEY> variables override it.

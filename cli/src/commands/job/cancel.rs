@@ -6,6 +6,7 @@ use crate::client::Client;
 use crate::client::job_name::resolve_for_change;
 use crate::client::job_page::fetch;
 use crate::client::mutate::{MutateArgs, Verb, mutate};
+use crate::commands::service;
 use crate::failure::{Done, Failure};
 use crate::output;
 use muster_core::api_types::{AttemptDoc, JobDoc, TaskDoc};
@@ -45,7 +46,8 @@ impl Args {
     }
 }
 
-/// Names the tasks that had finished before the cancel, and whose results are still being stored.
+/// Names the tasks that had finished before the cancel, and whose results are still being stored, and
+/// the replicas that will be replaced.
 async fn finished(global: &Global, ids: &[String]) -> Result<Vec<String>, Failure> {
     let mut found = Vec::new();
     if ids.is_empty() || ids.len() > TARGETS_MAX {
@@ -59,6 +61,7 @@ async fn finished(global: &Global, ids: &[String]) -> Result<Vec<String>, Failur
         // A job that does not exist was reported before.
         if let Ok(page) = fetch(&mut client, &request).await {
             found.extend(page.job.tasks.iter().filter_map(|task| line(&page.job, task)));
+            found.extend(service::replacement_note(&mut client, &page.job).await);
         }
     }
     Ok(found)

@@ -7,6 +7,7 @@ use crate::client::change::keeps_times;
 use crate::client::interrupt::Interrupts;
 use crate::client::{Client, follow, request_id, ship, stdin, submit, watch};
 use crate::commands::definition::put;
+use crate::commands::service;
 use crate::failure::{DONE, Done, Failure};
 use crate::job_input::definition::Storable;
 use crate::job_input::{self, InputArgs};
@@ -216,6 +217,7 @@ pub(super) async fn wait_for_jobs(
         output::talk(&format!("job {job} {}{}", ended.state, reused.unwrap_or_default()));
         let printed = if follow.is_some() { Printed::Output } else { Printed::Nothing };
         print_cause(client, job, &ended, printed).await;
+        service::tell_deployed(client, job).await;
         if code == DONE {
             code = ended.code;
         }

@@ -19,7 +19,12 @@ pub(super) struct Common {
 }
 
 impl Common {
-    pub(super) fn request(&self, named: &Named, revision: Option<u32>, reason: String) -> ChangeServiceRequest {
+    pub(super) fn request(
+        &self,
+        named: &Named,
+        revision: Option<u32>,
+        reason: String,
+    ) -> ChangeServiceRequest {
         let ((name, namespace), request_id) = (named.fields(), request_id(self.request_id.as_deref()));
         ChangeServiceRequest { request_id, user: user(), name, namespace, revision, reason }
     }
@@ -59,17 +64,21 @@ pub(super) struct Scale {
 
 impl Scale {
     pub(super) async fn run(self, global: &Global) -> Done {
-        let ((name, namespace), request_id) = (self.named.fields(), request_id(self.common.request_id.as_deref()));
+        let ((name, namespace), request_id) =
+            (self.named.fields(), request_id(self.common.request_id.as_deref()));
         let (min, max) = (self.replicas.or(self.min), self.replicas.or(self.max));
-        let request = ScaleServiceRequest { request_id, user: user(), name, namespace, min, max, auto: self.auto };
-        let answer = Client::new(global)?.change(async |api| api.services.scale(request.clone()).await).await?;
+        let request =
+            ScaleServiceRequest { request_id, user: user(), name, namespace, min, max, auto: self.auto };
+        let answer =
+            Client::new(global)?.change(async |api| api.services.scale(request.clone()).await).await?;
         let doc = self.common.answer(&answer.json)?.service;
         let range = if doc.min == doc.max {
             plural(doc.max.into(), "replica")
         } else {
             format!("{} to {} replicas, by load", doc.min, doc.max)
         };
-        let until = if doc.scaled_by_hand { "until the next deployment or --auto" } else { "as in its job file" };
+        let until =
+            if doc.scaled_by_hand { "until the next deployment or --auto" } else { "as in its job file" };
         output::talk(&format!("{}: {range}, {until}; {} ready now", doc.name, doc.ready));
         Ok(DONE)
     }
@@ -88,7 +97,8 @@ pub(super) struct Delete {
 impl Delete {
     pub(super) async fn run(self, global: &Global) -> Done {
         let request = self.common.request(&self.named, None, String::new());
-        let answer = Client::new(global)?.change(async |api| api.services.delete(request.clone()).await).await?;
+        let answer =
+            Client::new(global)?.change(async |api| api.services.delete(request.clone()).await).await?;
         let doc = self.common.answer(&answer.json)?.service;
         let replicas = if doc.ready > 0 { "; its replicas stop when their requests have ended" } else { "" };
         output::talk(&format!("{}: deleted{replicas}", doc.name));

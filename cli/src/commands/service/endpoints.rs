@@ -9,7 +9,9 @@ use muster_proto::api::EndpointsRequest;
 
 /// Lists the addresses of the replicas that take requests, also for Prometheus, Traefik or Envoy.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Examples:\n  muster service endpoints\n  muster service endpoints digits --format envoy")]
+#[command(
+    after_help = "Examples:\n  muster service endpoints\n  muster service endpoints digits --format envoy"
+)]
 pub(super) struct Args {
     /// Only this service.
     #[arg(value_name = "NAME")]
@@ -27,17 +29,23 @@ pub(super) struct Args {
 impl Args {
     pub(super) async fn run(self, global: &Global) -> Done {
         let is_json = self.format.is_some() || self.output.is_json();
-        let [format, name, namespace] = [self.format, self.name, self.namespace].map(Option::unwrap_or_default);
+        let [format, name, namespace] =
+            [self.format, self.name, self.namespace].map(Option::unwrap_or_default);
         let request = EndpointsRequest { format, name, namespace };
-        // A proxy keeps its own list if this fails, and that may be newer than a stale answer.
-        let json = Client::new(global)?.call(async |api| api.services.endpoints(request.clone()).await).await?.json;
-        if is_json { output::document(&json)? } else { output::data(&text(&parse(&json)?))? }
+        let json =
+            Client::new(global)?.call(async |api| api.services.endpoints(request.clone()).await).await?.json;
+        if is_json {
+            output::document(&json)?
+        } else {
+            output::data(&text(&parse(&json)?))?
+        }
         Ok(DONE)
     }
 }
 
 fn text(all: &GatewayTableDoc) -> String {
-    let mut table = Table::new(&["SERVICE", "=NAMESPACE", "ADDRESS", ">REVISION", ">REPLICA", "WORKER", "ROLE"]);
+    let mut table =
+        Table::new(&["SERVICE", "=NAMESPACE", "ADDRESS", ">REVISION", ">REPLICA", "WORKER", "ROLE"]);
     for service in &all.services {
         let canary = service.canary.iter().map(|it| {
             (&it.endpoints, format!("{} ({} %)", if it.shadow { "shadow" } else { "canary" }, it.weight))

@@ -13,7 +13,9 @@ use muster_proto::api::{ListJobsRequest, LogsRequest};
 ///
 /// Each replica is a job, so `muster logs ID` prints the output of a single one.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Examples:\n  muster service logs digits --tail 20\n  muster service logs digits --revision 3 -f")]
+#[command(
+    after_help = "Examples:\n  muster service logs digits --tail 20\n  muster service logs digits --revision 3 -f"
+)]
 pub(super) struct Args {
     #[command(flatten)]
     named: Named,
@@ -51,7 +53,8 @@ impl Args {
 
     async fn print(&self, global: &Global, job: u64) -> Result<(), Failure> {
         output::talk(&format!("replica {job}:"));
-        let request = LogsRequest { job, follow: self.follow, tail: self.tail, both: true, ..LogsRequest::default() };
+        let request =
+            LogsRequest { job, follow: self.follow, tail: self.tail, both: true, ..LogsRequest::default() };
         follow(&mut Client::new(global)?, request, &mut Printer::new(false, false)).await.map(drop)
     }
 

@@ -11,6 +11,7 @@ use crate::args::Global;
 use crate::client::Client;
 use crate::failure::{Done, Failure};
 use crate::output::{self, visible::visible};
+use muster_core::api_types::JobDoc;
 use muster_core::api_types::service::{ServiceDetailsDoc, ServiceDoc, ServicesDoc};
 use muster_proto::api::{GetServiceRequest, ListServicesRequest};
 
@@ -95,7 +96,21 @@ pub async fn tell_deployed(client: &mut Client, job: u64) {
         }
         warn(&doc);
         if let Some(failure) = doc.last_failure.as_ref().filter(|it| Some(it.revision) >= doc.revision) {
-            output::talk(&format!("hint: `{}` prints the output of the replica that has failed", failure.logs));
+            output::talk(&format!(
+                "hint: `{}` prints the output of the replica that has failed",
+                failure.logs
+            ));
         }
     }
+}
+
+/// What follows the cancel of a job, if it is a replica of a service.
+pub async fn replacement_note(client: &mut Client, job: &JobDoc) -> Option<String> {
+    let name = job.labels.get("service").filter(|_| job.labels.contains_key("revision"))?;
+    get(client, (name.clone(), String::new())).await.ok()?;
+    Some(format!(
+        "job {} is a replica of service {name}, which replaces it\nhint: `muster service scale {name} N` changes \
+         the number of replicas, and `muster service delete {name}` ends the service",
+        job.id
+    ))
 }

@@ -108,5 +108,6 @@ async fn conclude(client: &mut Client, changed: ServiceChangedDoc, waits: bool) 
     let revision = details.revisions.into_iter().find(|it| it.revision == rollout.to);
     let reason = revision.and_then(|it| it.reason).unwrap_or_else(|| "its rollout was ended".to_owned());
     let message = format!("revision {} of {} was rolled back: {}", rollout.to, doc.name, visible(&reason));
-    Err(Failure::new("ROLLED_BACK", message).hint(format!("`muster service show {}` has the details", doc.name)))
+    Err(Failure::new("ROLLED_BACK", message)
+        .hint(format!("`muster service show {}` has the details", doc.name)))
 }

@@ -7,6 +7,8 @@ use crate::failure::{DONE, Done};
 use crate::output::time::{ago, now_ms, span};
 use crate::output::{self, OutputArgs, table::Table, visible::visible, zone};
 use muster_core::api_types::service::{ServiceCanaryDoc, ServiceDetailsDoc, ServiceDoc};
+use muster_core::model::access::DEFAULT_NAMESPACE;
+use muster_core::model::service::Protocol;
 use std::fmt::Write;
 
 /// Shows a service: its address, load, rollout, replicas and revisions.
@@ -44,13 +46,22 @@ fn head(doc: &ServiceDoc, now: i64) -> String {
     line("now", &doc.summary);
     let key = if doc.needs_key { " (needs a key)" } else { "" };
     doc.urls.iter().for_each(|url| line("url", &format!("{url}{key}")));
-    let because = if doc.wanted_because.is_empty() { String::new() } else { format!(" ({})", doc.wanted_because) };
+    if doc.protocol == Protocol::Grpc {
+        let namespace =
+            if doc.namespace == DEFAULT_NAMESPACE { String::new() } else { format!(".{}", doc.namespace) };
+        line("metadata", &format!("muster-service: {}{namespace}", doc.name));
+    }
+    let because =
+        if doc.wanted_because.is_empty() { String::new() } else { format!(" ({})", doc.wanted_because) };
     line("replicas", &format!("{} ready, {} wanted{because}", doc.ready, doc.wanted));
     let source = if doc.scaled_by_hand { ", set by `muster service scale`" } else { "" };
     line("range", &format!("{} to {}{source}", doc.min, doc.max));
     if let Some(load) = &doc.load {
         let queue = duration(load.queue_time_ms);
-        line("load", &format!("{:.1} in flight, {} waiting, queue time {queue}", load.in_flight, load.waiting));
+        line(
+            "load",
+            &format!("{:.1} in flight, {} waiting, queue time {queue}", load.in_flight, load.waiting),
+        );
     }
     if let Some(ms) = doc.cold_start_ms {
         line("cold start", &duration(ms));
@@ -61,7 +72,8 @@ fn head(doc: &ServiceDoc, now: i64) -> String {
             "canary" | "shadow" => format!("{left} left"),
             _ => format!("fails after {left} without progress"),
         };
-        let task = rollout.task.as_ref().map(|task| format!("; task {task} waits for it")).unwrap_or_default();
+        let task =
+            rollout.task.as_ref().map(|task| format!("; task {task} waits for it")).unwrap_or_default();
         let strategy = rollout.strategy.replace('_', "-");
         line("rollout", &format!("to revision {} ({strategy}): {}, {end}{task}", rollout.to, rollout.phase));
         if let Some(stop_if) = rollout.canary.as_ref().and_then(|canary| canary.stop_if.as_ref()) {
@@ -81,7 +93,8 @@ fn comparison(canary: &ServiceCanaryDoc) -> String {
     let new = format!("{} ({} %)", if canary.shadow { "shadow" } else { "canary" }, canary.weight);
     for (name, of) in [(new, &canary.figures), ("baseline".to_owned(), &canary.baseline)] {
         let time = |ms: f64| if of.requests == 0 { String::new() } else { format!("{ms:.1}ms") };
-        let (requests, errors, rate) = (of.requests.to_string(), of.errors.to_string(), format!("{:.3}", of.error_rate));
+        let (requests, errors, rate) =
+            (of.requests.to_string(), of.errors.to_string(), format!("{:.3}", of.error_rate));
         table.row([name, requests, errors, rate, time(of.p50_ms), time(of.p95_ms), time(of.p99_ms)]);
     }
     table.render()

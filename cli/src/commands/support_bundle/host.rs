@@ -17,7 +17,12 @@ const WITHIN: Duration = Duration::from_secs(20);
 const DOCTOR_WITHIN: Duration = Duration::from_secs(90);
 /// The end of a log that is included, in bytes.
 const LOG_BYTES: u64 = 5 << 20;
-const UNITS: [&str; 4] = ["muster-coordinator.service", "muster-worker.service", "muster-gateway.service", "muster-backup.service"];
+const UNITS: [&str; 4] = [
+    "muster-coordinator.service",
+    "muster-worker.service",
+    "muster-gateway.service",
+    "muster-backup.service",
+];
 
 /// Files that describe the system.
 const SYSTEM: [&str; 8] = [
@@ -37,7 +42,7 @@ const PROGRAMS: [(&str, &[&str]); 5] = [
     ("lscpu", &[]),
     ("nvidia-smi", &["-q"]),
     ("timedatectl", &["--no-pager"]),
-    ("systemctl", &["--no-pager", "status", UNITS[0], UNITS[1], UNITS[2]]),
+    ("systemctl", &["--no-pager", "status", UNITS[0], UNITS[1], UNITS[2], UNITS[3]]),
 ];
 
 /// Adds the report of `muster doctor`. It has a process of its own, because a disk or a driver can block it

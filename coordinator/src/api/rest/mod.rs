@@ -52,6 +52,7 @@ mod problem;
 mod publish;
 mod query;
 mod rerun;
+mod services;
 mod session;
 mod slo;
 mod transfer;
@@ -104,6 +105,7 @@ fn api() -> Api {
         changes::routes,
         job_change::routes,
         definitions::routes,
+        services::routes,
         rerun::routes,
         logs::routes,
         outputs::routes,

@@ -211,6 +211,7 @@ const ABOUT: &str = "REST API of a Muster cluster. Every member accepts all call
 /// The groups of calls.
 const TAGS: &[(&str, &str)] = &[
     ("jobs", "Jobs, their tasks and their output"),
+    ("services", "Services, their rollouts and endpoints"),
     ("artifacts", "Collections of artifacts, outputs of jobs, and their lineage"),
     ("workers", "Machines and their devices"),
     ("scaling", "Pools and their desired number of workers, cost and budgets"),
@@ -376,6 +377,7 @@ mod tests {
                 "listPools",
                 "listQueues",
                 "listReservations",
+                "listServices",
                 "listSlos",
                 "listSubscriptions"
             ]

@@ -9,6 +9,7 @@ mod counters;
 mod member;
 mod notify;
 mod pools;
+mod services;
 mod workers;
 
 use super::Service;
@@ -80,6 +81,7 @@ impl Service {
         cluster::write_gpu_use(&mut all, &gpus);
         cluster::write_waits(&mut all, &seen.queues, &waits);
         self.forward.read_now(|state, now| notify::write(&mut all, state, now));
+        self.forward.read_now(|state, now| services::write(&mut all, state, now));
         // 3. What the leader knows.
         if let Ok(Ok(signals)) = &signals {
             pools::write_pools(&mut all, &signals.pools, &failed_scale_outs);

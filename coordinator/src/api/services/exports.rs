@@ -64,8 +64,7 @@ pub(super) fn traefik(services: &[GatewayServiceDoc]) -> Value {
                 defined[&name] = if canary.shadow {
                     json!({"mirroring": {"service": main, "mirrors": [{"name": new, "percent": canary.weight}]}})
                 } else {
-                    let weights =
-                        json!([{"name": main, "weight": rest(service, canary)}, {"name": new, "weight": canary.weight}]);
+                    let weights = json!([{"name": main, "weight": rest(service, canary)}, {"name": new, "weight": canary.weight}]);
                     json!({"weighted": {"services": weights}})
                 };
             }
@@ -138,17 +137,24 @@ mod tests {
 
     #[test]
     fn envoy_gives_a_canary_its_share_and_a_shadow_none() {
-        let hosts = |shadow| envoy(&with_canary(shadow), 7)["resources"][0]["endpoints"][0]["lb_endpoints"].clone();
+        let hosts =
+            |shadow| envoy(&with_canary(shadow), 7)["resources"][0]["endpoints"][0]["lb_endpoints"].clone();
         let all = hosts(false);
         assert_eq!([0, 1, 2].map(|n| all[n]["load_balancing_weight"].as_u64()), [90, 90, 20].map(Some));
-        assert_eq!(all[2]["endpoint"]["address"]["socket_address"], json!({"address": "fd00::3", "port_value": 81}));
+        assert_eq!(
+            all[2]["endpoint"]["address"]["socket_address"],
+            json!({"address": "fd00::3", "port_value": 81})
+        );
         assert_eq!(hosts(true).as_array().map(Vec::len), Some(2));
     }
 
     #[test]
     fn traefik_weighs_a_canary_and_mirrors_to_a_shadow() {
         let service = |shadow| traefik(&with_canary(shadow))["http"]["services"]["digits.vision"].clone();
-        assert_eq!(service(false)["weighted"]["services"][1], json!({"name": "digits.vision.canary", "weight": 10}));
+        assert_eq!(
+            service(false)["weighted"]["services"][1],
+            json!({"name": "digits.vision.canary", "weight": 10})
+        );
         assert_eq!(service(true)["mirroring"]["service"], "digits.vision.main");
     }
 

@@ -70,6 +70,34 @@ pub(super) static RULES: &[Rule] = &[
     change(&["schedule run"], SUBMIT, &["Definitions/Submit", "POST /v1/definitions/{name}/submit"]),
     change(&["backfill"], SUBMIT, &["Definitions/Backfill", "POST /v1/definitions/{name}/backfill"]),
     change(&[], Needs::Signature, &["POST /v1/hooks/{name}"]),
+    // Services.
+    read(&["service list"], VIEW, &["Services/List", "GET /v1/services"]),
+    read(&["service show", "service logs"], VIEW, &["Services/Get", "GET /v1/services/{name}"]),
+    change(&["service scale"], SUBMIT, &["Services/Scale", "POST /v1/services/{name}/scale"]),
+    change(
+        &["service rollout"],
+        SUBMIT,
+        &[
+            "Services/RollOut",
+            "Services/Promote",
+            "POST /v1/services/{name}/rollout",
+            "POST /v1/services/{name}/promote",
+        ],
+    ),
+    change(&["service rollback"], SUBMIT, &["Services/RollBack", "POST /v1/services/{name}/rollback"]),
+    change(&["service delete"], SUBMIT, &["Services/Delete", "DELETE /v1/services/{name}"]),
+    read(
+        &["service endpoints"],
+        Needs::InNamespace(&[Role::Viewer, Role::Metrics, Role::Gateway]),
+        &[
+            "Services/Endpoints",
+            "GET /v1/endpoints/prometheus",
+            "GET /v1/endpoints/traefik",
+            "GET /v1/endpoints/envoy",
+        ],
+    ),
+    // A gateway reports every second, so its calls are not in the audit log.
+    read(&["gateway"], Needs::InCluster(&[Role::Gateway]), &["Gateways/Table", "Gateways/Report"]),
     // Artifacts.
     read(&["artifact list"], VIEW, &["Artifacts/List", "GET /v1/artifacts"]),
     read(&["artifact show"], VIEW, &["Artifacts/Show", "GET /v1/artifacts/info"]),
@@ -296,6 +324,7 @@ pub(super) static RULES: &[Rule] = &[
             "muster.member.v1.MemberApi/Heartbeats",
             "muster.member.v1.MemberApi/TaskReservations",
             "muster.member.v1.MemberApi/Signals",
+            "muster.member.v1.MemberApi/Gateways",
             "muster.member.v1.MemberApi/Drill",
             "muster.member.v1.MemberApi/Restart",
             "muster.member.v1.MemberApi/ChangeMembers",

@@ -1,0 +1,202 @@
+//! `muster gateway`: settings, ports and signals. The crate `muster-gateway` passes on the requests.
+
+use super::gateway_calls;
+use super::reload::{Reload, Usage};
+use super::{ConfigArgs, asked_to_stop, block_on, chain, ending, systemd, warn};
+use crate::args::Global;
+use crate::config::coordinator::socket;
+use crate::config::flags::Flags;
+use crate::config::gateway::{GatewayFile, GatewaySection};
+use crate::config::layers::{Merged, merge};
+use crate::config::{example, faults, log, ready};
+use crate::context::{self, Context, TlsFiles};
+use crate::failure::{DONE, Done, Failure};
+use crate::output;
+use muster_gateway::{Config, Tls};
+use muster_worker::shim::open_files;
+use std::net::{SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Passes requests on to the replicas of services.
+///
+/// It learns the replicas from any member, and goes on with the last known ones if none answers. Any number
+/// of gateways can run at the same time. Without `--members` it uses the current context.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  muster gateway\n  muster gateway --config /etc/muster/gateway.toml\nthen:\n  curl http://127.0.0.1:8080/digits/health"
+)]
+pub struct Args {
+    #[command(flatten)]
+    config: ConfigArgs,
+    #[command(flatten)]
+    settings: Flags<GatewayFile>,
+}
+
+impl Args {
+    /// # Errors
+    /// The configuration is invalid, a port is in use, or the members reject the token at the start.
+    pub fn run(self, global: &Global) -> Done {
+        let (file, flags) = (self.config.config, self.settings);
+        let Merged { settings, table, warnings } = merge(file.as_deref(), &flags, std::env::vars())?;
+        warn(&warnings);
+        if self.config.print_config {
+            output::data(&example::text::<GatewayFile>(&table))?;
+            return Ok(DONE);
+        }
+        let GatewayFile { gateway, log } = settings;
+        faults::all(faults::of_shared_sections(None, Usage::Client, &log))?;
+        check(&gateway)?;
+        if self.config.check_config {
+            ready::report(members(&gateway, global).err().as_slice());
+            return Ok(DONE);
+        }
+        let context = members(&gateway, global)?;
+        log::start(log.level.as_deref(), log.format, "info");
+        let config = open(&gateway)?;
+        let reload = Reload {
+            tls: None,
+            usage: Usage::Client,
+            level: move || -> Result<Option<String>, Failure> {
+                Ok(merge(file.as_deref(), &flags, std::env::vars())?.settings.log.level)
+            },
+            default_level: "info",
+        };
+        block_on(async {
+            // Each request needs a connection to its client and one to its replica.
+            open_files::raise(1 << 19);
+            reload.start();
+            output::data(&format!("address: {}", address(&config)))?;
+            systemd::Start::begin().ends_after(async {});
+            let (first, again) = tokio::sync::oneshot::channel();
+            let shutdown = async {
+                asked_to_stop().await;
+                let _ = first.send(());
+            };
+            // A second signal does not wait for the open requests.
+            let impatient = async {
+                let _ = again.await;
+                ending().await
+            };
+            tokio::select! {
+                ended = serve(config, context, gateway.token_file.as_deref(), shutdown) => ended,
+                _ = impatient => Ok(DONE),
+            }
+        })
+    }
+}
+
+/// Runs a gateway until `shutdown` ends.
+pub(super) async fn serve(
+    config: Config,
+    context: Context,
+    token_file: Option<&Path>,
+    shutdown: impl Future<Output = ()>,
+) -> Done {
+    let (cluster, calls) = gateway_calls::channel();
+    tokio::select! {
+        ended = muster_gateway::run(config, cluster, shutdown) => {
+            ended.map(|()| DONE).map_err(|error| Failure::new("NO_START", chain(&error)))
+        }
+        Err(failure) = calls.answer(context, token_file) => Err(failure),
+    }
+}
+
+fn bad(message: impl Into<String>, hint: &str) -> Failure {
+    Failure::new("BAD_CONFIG", message).hint(hint)
+}
+
+/// Checks what does not depend on the cluster.
+fn check(settings: &GatewaySection) -> Result<(), Failure> {
+    let addresses = std::iter::once(&settings.listen).chain(&settings.metrics_listen);
+    let mut found: Vec<Failure> = addresses.filter_map(|address| socket(address).err()).collect();
+    found.extend(tls(settings).err());
+    if let Some(url) =
+        settings.url.as_ref().filter(|url| !url.starts_with("http://") && !url.starts_with("https://"))
+    {
+        found.push(bad(
+            format!("gateway.url is `{url}`, which is not a URL"),
+            "begin it with http:// or https://",
+        ));
+    }
+    if settings.client_certificate.is_some() != settings.client_key.is_some() {
+        found.push(bad("gateway.client_certificate and gateway.client_key belong together", "set both"));
+    }
+    let limits = [
+        ("max_connections", u64::from(settings.max_connections)),
+        ("head_timeout", settings.head_timeout.0),
+        ("idle_timeout", settings.idle_timeout.0),
+    ];
+    for (key, _) in limits.into_iter().filter(|(_, value)| *value == 0) {
+        found.push(bad(
+            format!("gateway.{key} is 0, so no request would pass"),
+            "remove the setting, or raise it",
+        ));
+    }
+    faults::all(found)
+}
+
+fn tls(settings: &GatewaySection) -> Result<Option<Tls>, Failure> {
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    match (&settings.tls_certificate, &settings.tls_key) {
+        (None, None) => Ok(None),
+        (Some(certificate), Some(key)) => Tls::load(certificate, key)
+            .map(Some)
+            .map_err(|error| bad(error.to_string(), "name a certificate chain and its key, as PEM files")),
+        _ => Err(bad("TLS needs a certificate and its key", "set both --tls-certificate and --tls-key")),
+    }
+}
+
+/// How the gateway calls the members: as its settings say, and otherwise as the other verbs do.
+fn members(settings: &GatewaySection, global: &Global) -> Result<Context, Failure> {
+    let address = if settings.members.is_empty() { &global.address } else { &settings.members };
+    let global = Global { address: address.clone(), context: global.context.clone() };
+    let mut context = context::resolve(&global).map_err(|failure| {
+        if failure.code != "NO_CONTEXT" || global.context.is_some() {
+            return failure;
+        }
+        bad("the gateway knows no member", "set --members and --token-file, or start `muster dev`")
+    })?;
+    if let Some(ca) = settings.ca.clone() {
+        let file = |file: &Option<PathBuf>| file.clone().unwrap_or_default();
+        let files =
+            TlsFiles { ca, certificate: file(&settings.client_certificate), key: file(&settings.client_key) };
+        faults::certificates(&muster_proto::channel::Tls::from(&files), Usage::Client)?;
+        context.tls = Some(files);
+    }
+    if let Some(file) = &settings.token_file {
+        context.token = gateway_calls::read_token(file)?;
+    }
+    if context.token.is_empty() {
+        return Err(bad("the gateway has no token", gateway_calls::NEW_TOKEN));
+    }
+    Ok(context)
+}
+
+/// Opens the ports.
+pub(super) fn open(settings: &GatewaySection) -> Result<Config, Failure> {
+    let bind = |address: &str| {
+        TcpListener::bind(socket(address)?).map_err(|error| {
+            Failure::new("NO_START", format!("cannot listen on {address}: {error}"))
+                .hint("choose another address, or stop the program that uses this port")
+        })
+    };
+    let mut config = Config::new(bind(&settings.listen)?);
+    config.metrics_listener = settings.metrics_listen.as_deref().map(bind).transpose()?;
+    config.tls = tls(settings)?;
+    let (at, scheme) = (address(&config), if config.tls.is_some() { "https" } else { "http" });
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").ok().filter(|_| at.ip().is_unspecified());
+    config.url = settings.url.clone().or_else(|| Some(format!("{scheme}://{}:{}", host?.trim(), at.port())));
+    config.data_dir.clone_from(&settings.data_dir);
+    config.max_connections = settings.max_connections as usize;
+    config.threads = settings.threads.into();
+    [config.head_timeout, config.idle_timeout, config.stop_delay, config.stop_timeout] =
+        [settings.head_timeout, settings.idle_timeout, settings.stop_delay, settings.stop_timeout]
+            .map(|time| Duration::from_millis(time.0));
+    Ok(config)
+}
+
+/// The address for clients.
+pub(super) fn address(config: &Config) -> SocketAddr {
+    config.listener.local_addr().unwrap_or_else(|_| SocketAddr::from(([127, 0, 0, 1], 0)))
+}

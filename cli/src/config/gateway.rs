@@ -1,0 +1,133 @@
+//! The settings of `muster gateway`.
+
+use super::flags::Settings;
+use super::log::LogConfig;
+use super::setting::{NO_FLAG, Section, list, number, text};
+use super::shared::LOG;
+use muster_core::model::duration::Millis;
+use serde::Deserialize;
+use std::path::PathBuf;
+
+/// The whole configuration file.
+#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct GatewayFile {
+    pub gateway: GatewaySection,
+    pub log: LogConfig,
+}
+
+/// The table `[gateway]`. [`GATEWAY`] describes the fields.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct GatewaySection {
+    pub listen: String,
+    pub url: Option<String>,
+    pub members: Vec<String>,
+    pub token_file: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
+    pub client_certificate: Option<PathBuf>,
+    pub client_key: Option<PathBuf>,
+    pub tls_certificate: Option<PathBuf>,
+    pub tls_key: Option<PathBuf>,
+    pub data_dir: Option<PathBuf>,
+    pub metrics_listen: Option<String>,
+    pub max_connections: u32,
+    pub threads: u16,
+    pub head_timeout: Millis,
+    pub idle_timeout: Millis,
+    pub stop_delay: Millis,
+    pub stop_timeout: Millis,
+}
+
+impl Default for GatewaySection {
+    fn default() -> Self {
+        Self {
+            listen: "127.0.0.1:8080".to_owned(),
+            url: None,
+            members: Vec::new(),
+            token_file: None,
+            ca: None,
+            client_certificate: None,
+            client_key: None,
+            tls_certificate: None,
+            tls_key: None,
+            data_dir: None,
+            metrics_listen: None,
+            max_connections: muster_gateway::Config::MAX_CONNECTIONS as u32,
+            threads: 0,
+            head_timeout: Millis::from_secs(10),
+            idle_timeout: Millis::from_secs(75),
+            stop_delay: Millis::from_secs(1),
+            stop_timeout: Millis::from_secs(30),
+        }
+    }
+}
+
+impl Settings for GatewayFile {
+    const COMMAND: &'static str = "gateway";
+    const SECTIONS: &'static [Section] = &[GATEWAY, LOG];
+}
+
+const GATEWAY: Section = Section {
+    heading: None,
+    settings: &[
+        text("gateway.listen", "--listen ADDR")
+            .default("127.0.0.1:8080")
+            .help("Address for clients; the ports of services are opened at the same IP address"),
+        text("gateway.url", "--url URL")
+            .example("https://models.example.com")
+            .default_is("from `listen`; with the host name if that is a wildcard")
+            .help("Address of the gateway that `muster service` shows"),
+        list("gateway.members", "--members ADDR,…")
+            .example("10.0.0.1:7070,10.0.0.2:7070,10.0.0.3:7070")
+            .default_is("those of the context")
+            .help("Addresses of members, separated by commas"),
+        text("gateway.token_file", "--token-file FILE")
+            .example("/etc/muster/gateway-token")
+            .default_is("the token of the context")
+            .help(
+                "File with a token that has the role `gateway`; read again if the members reject the token",
+            ),
+        text("gateway.ca", "--ca FILE")
+            .example("/etc/muster/tls/ca.pem")
+            .default_is("that of the context")
+            .help("CA that signed the certificates of the members, PEM"),
+        text("gateway.client_certificate", NO_FLAG)
+            .example("/etc/muster/tls/cert.pem")
+            .help("Certificate for members that require one from their clients, PEM"),
+        text("gateway.client_key", NO_FLAG)
+            .example("/etc/muster/tls/key.pem")
+            .help("Private key of that certificate, PEM"),
+        text("gateway.tls_certificate", "--tls-certificate FILE")
+            .example("/etc/muster/tls/gateway.pem")
+            .help("Certificate chain for clients, who then need TLS, PEM; read again when it changes")
+            .arg(|arg| arg.alias("tls-cert")),
+        text("gateway.tls_key", "--tls-key FILE")
+            .example("/etc/muster/tls/gateway-key.pem")
+            .help("Private key of that certificate, PEM"),
+        text("gateway.data_dir", "--data-dir DIR")
+            .example("/var/lib/muster-gateway")
+            .help("Directory for the last table, with which the gateway starts while no member answers"),
+        text("gateway.metrics_listen", "--metrics-listen ADDR")
+            .example("127.0.0.1:9465")
+            .help("Address at which Prometheus reads `/metrics`, without TLS and without a token"),
+        number("gateway.max_connections", "--max-connections N")
+            .default("20000")
+            .help("Most connections of clients"),
+        number("gateway.threads", "--threads N")
+            .default("0")
+            .help("Threads for requests; 0 is one for each core, up to 16"),
+        text("gateway.head_timeout", "--head-timeout TIME")
+            .default("10s")
+            .help("Longest time from the first byte of a request to the end of its headers"),
+        text("gateway.idle_timeout", "--idle-timeout TIME")
+            .default("75s")
+            .help("Time after which a connection is closed if its client sends or reads nothing"),
+        text("gateway.stop_delay", "--stop-delay TIME")
+            .default("1s")
+            .help("How long a gateway that stops still takes requests, while `/-/ready` fails"),
+        text("gateway.stop_timeout", "--stop-timeout TIME")
+            .default("30s")
+            .help("Longest wait for open requests after that"),
+    ],
+};
