@@ -78,6 +78,7 @@ pub enum Command {
     Schedule(definition::ScheduleArgs),
     Backfill(Box<definition::backfill::Args>),
     Service(service::Args),
+    Score(Box<job::score::Args>),
     Workers(worker::list::Args),
     Checkpoint(checkpoint::Args),
     Artifact(artifact::Args),

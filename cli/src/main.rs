@@ -55,6 +55,10 @@ fn main() -> ExitCode {
     if raw.get(1).is_some_and(|verb| verb == muster_worker::contract::VERB) {
         return commands::contract_run::run(raw.into_iter().skip(2));
     }
+    if raw.get(1).is_some_and(|verb| verb == muster_worker::score::VERB) {
+        let args: Vec<String> = raw[2..].iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
+        return ExitCode::from(muster_worker::score::run(&args));
+    }
     if let Some(code) = commands::enter::hidden(&raw) {
         return code;
     }

@@ -39,6 +39,7 @@ pub mod removal;
 mod replica;
 mod run;
 mod running_stderr;
+pub mod score;
 pub mod secrets;
 pub mod session;
 pub mod shim;

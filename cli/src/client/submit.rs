@@ -101,6 +101,25 @@ pub async fn send(
     })
 }
 
+/// Submits a job that fits into one message, prints the warnings of the server, and returns the job.
+///
+/// # Errors
+/// The server rejects the job, or no coordinator is reachable.
+pub async fn one_part(client: &mut Client, part: &SubmitPart) -> Result<u64, Failure> {
+    let sent = client.call(async |api| api.submit(tokio_stream::iter(vec![part.clone()])).await).await;
+    let reply = sent.map_err(|failure| {
+        if client.may_have_effect(&failure) {
+            failure.hint("the job may still start; `muster ps --mine` shows whether it exists")
+        } else {
+            not_submitted(failure)
+        }
+    })?;
+    for JobWarning { message, .. } in &reply.warnings {
+        crate::output::talk(&format!("warning: {message}"));
+    }
+    Ok(reply.job)
+}
+
 /// The messages with the JSON text of a job.
 pub fn parts(job: &str) -> Vec<SubmitPart> {
     let chunks = job.as_bytes().chunks(PART_BYTES);

@@ -108,6 +108,7 @@ fn perform(command: Command, global: &Global) -> Done {
         Command::Reject(args) => block_on(args.run(global)),
         Command::Notify(args) => block_on(args.run(global)),
         Command::Slo(args) => block_on(args.run(global)),
+        Command::Score(args) => block_on(args.run(global)),
         Command::Workers(args) => block_on(args.run(global)),
         Command::Checkpoint(args) => args.run(global),
         Command::Artifact(args) => block_on(args.run(global)),

@@ -131,6 +131,7 @@ impl Grpc {
             format: Format::Json,
             hold: first.hold,
             no_cache: first.no_cache,
+            replicas_of: Some(first.replicas_of).filter(|name| !name.is_empty()),
         };
         let file = self.0.guard.job_file();
         file.add(submission.job.len()).map_err(ApiError::from)?;

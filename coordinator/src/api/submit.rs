@@ -46,6 +46,8 @@ pub struct Submission {
     pub hold: bool,
     /// Whether tasks with `cache: true` run in any case.
     pub no_cache: bool,
+    /// The service whose replicas a job of `muster score` starts.
+    pub replicas_of: Option<String>,
 }
 
 /// What a job of a definition has in addition to its file.
@@ -107,7 +109,7 @@ impl Service {
         submission: Submission,
         of: Option<OfDefinition>,
     ) -> Result<Submitted, ApiError> {
-        let Submission { request, params, workdir, job, format, hold, no_cache } = submission;
+        let Submission { request, params, workdir, job, format, hold, no_cache, replicas_of } = submission;
         let request = request.ok_or_else(|| {
             ApiError::BadRequest("the first message of a submission must contain the request".to_owned())
         })?;
@@ -158,6 +160,10 @@ impl Service {
         }
         let is_pinned = self.pin_artifacts(&request, &mut resolved).await?;
         if self.resolve_code(&mut resolved).await? || is_pinned {
+            bytes = SpecBytes::encode(&resolved);
+        }
+        if let Some(name) = &replicas_of {
+            self.forward.read(|state| super::scoring::add_replica(state, &mut resolved, name))?;
             bytes = SpecBytes::encode(&resolved);
         }
         self.check_contracts(&resolved).await?;

@@ -50,18 +50,8 @@ impl Args {
     /// # Errors
     /// The artifact does not exist, the path is taken or cannot be written, or no coordinator is reachable.
     pub async fn run(self, global: &Global) -> Done {
-        let mut client = Client::new(global)?;
         let request = ArtifactRequest { name: self.name.clone(), namespace: self.namespace.clone() };
-        let (_, doc) =
-            client.document::<ArtifactDoc>(async |api| api.artifacts.show(request.clone()).await).await?;
-        let request = DownloadArtifactRequest {
-            name: doc.id.clone(),
-            namespace: Some(doc.namespace.clone()),
-            hash: Some(doc.hash.clone()),
-            skip: 0,
-        };
-        let mut blobs = Blobs { client, request, stream: None };
-        let tree = blobs.tree(doc.hash.parse().map_err(damaged)?).await?;
+        let (doc, tree, mut blobs) = open(Client::new(global)?, request).await?;
         if doc.rejected {
             output::talk(&format!("warning: {} is rejected: its task broke a contract", doc.id));
         }
@@ -82,6 +72,34 @@ impl Args {
         }
         Ok(DONE)
     }
+}
+
+/// Begins the download of an artifact.
+async fn open(mut client: Client, request: ArtifactRequest) -> Result<(ArtifactDoc, Tree, Blobs), Failure> {
+    let (_, doc) =
+        client.document::<ArtifactDoc>(async |api| api.artifacts.show(request.clone()).await).await?;
+    let request = DownloadArtifactRequest {
+        name: doc.id.clone(),
+        namespace: Some(doc.namespace.clone()),
+        hash: Some(doc.hash.clone()),
+        skip: 0,
+    };
+    let mut blobs = Blobs { client, request, stream: None };
+    let tree = blobs.tree(doc.hash.parse().map_err(damaged)?).await?;
+    Ok((doc, tree, blobs))
+}
+
+/// The text of an output that is a single small file.
+///
+/// # Errors
+/// It does not exist or is a directory, or no coordinator is reachable.
+pub async fn small_file(client: Client, name: String) -> Result<String, Failure> {
+    let (doc, tree, mut blobs) = open(client, ArtifactRequest { name, namespace: None }).await?;
+    let mut bytes = Vec::new();
+    for id in printed_chunks(&tree, &doc.id, false)? {
+        bytes.extend_from_slice(&blobs.next(*id).await?);
+    }
+    String::from_utf8(bytes).map_err(damaged)
 }
 
 /// The chunks of the artifact `id` for stdout.

@@ -1,10 +1,10 @@
 //! Verbs for artifacts: versions of collections, and outputs of jobs.
 
 mod change;
-mod get;
+pub mod get;
 pub mod lineage;
 mod list;
-mod put;
+pub mod put;
 mod show;
 
 use crate::args::Global;

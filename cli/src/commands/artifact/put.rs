@@ -64,7 +64,7 @@ impl Args {
 
 /// Packs the files without their times. Unlike the output of a task, an upload can be repeated, so it fails
 /// if a file would be missing.
-fn pack(path: &Path) -> Result<Packed, Failure> {
+pub fn pack(path: &Path) -> Result<Packed, Failure> {
     let real = path.canonicalize().map_err(|error| Failure::io("read", path, &error))?;
     let packed = blobs::pack(&real).and_then(|packed| packed.without_times().map_err(BlobError::from));
     let packed = packed.map_err(|error| Failure::new("IO", error.to_string()))?;

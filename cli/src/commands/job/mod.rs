@@ -24,6 +24,7 @@ pub mod rerun;
 mod rerun_from;
 mod reuse;
 pub mod run;
+pub mod score;
 pub mod show;
 mod show_parts;
 pub mod signal;

@@ -22,7 +22,7 @@ const fn change(verbs: &'static [&'static str], needs: Needs, calls: &'static [&
 
 pub(super) static RULES: &[Rule] = &[
     // Jobs.
-    change(&["submit", "run"], SUBMIT, &["Api/Submit", "POST /v1/jobs"]),
+    change(&["submit", "run", "score"], SUBMIT, &["Api/Submit", "POST /v1/jobs"]),
     Rule {
         verbs: &[],
         needs: SUBMIT,

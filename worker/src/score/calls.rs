@@ -1,0 +1,154 @@
+//! Sends rows to a service: several at once, at a limited rate, and again after a transient failure.
+
+use super::results::{Outcome, Results};
+use super::rows::Row;
+use super::{BYTES_MAX, Settings};
+use bytes::Bytes;
+use futures::stream::{FuturesOrdered, StreamExt};
+use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
+use reqwest::{Certificate, Client};
+use std::cell::Cell;
+use std::error::Error;
+use std::io;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// Rows in memory for each call that may be open. Later rows go on while an earlier one is slow.
+const WINDOW: usize = 4;
+/// The first pause before a retry, which doubles, and the longest one.
+const PAUSE: Duration = Duration::from_millis(200);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// Timers have a resolution of 1 ms, so calls may catch up on this much to reach a high rate.
+const CATCH_UP: Duration = Duration::from_millis(10);
+/// After this many failed calls in a row, the service or the settings are at fault, and not the rows.
+const FAILURES_MAX: u32 = 100;
+
+pub struct Caller {
+    pub client: Client,
+    settings: Settings,
+    key: Option<String>,
+    open: Semaphore,
+    /// The earliest time of the next call.
+    next: Cell<Instant>,
+}
+
+struct Answer {
+    status: u16,
+    retry_after: Option<Duration>,
+    body: Vec<u8>,
+}
+
+/// The error with its causes, which name what went wrong.
+pub fn with_causes(error: reqwest::Error) -> String {
+    let causes = std::iter::successors(error.source(), |&cause| cause.source());
+    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
+}
+
+impl Caller {
+    pub fn new(settings: Settings, key: Option<String>) -> io::Result<Self> {
+        if settings.urls.is_empty() {
+            return Err(io::Error::other("the service has no address"));
+        }
+        // reqwest requires a TLS provider even for plain HTTP. An error means that one is installed already.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let mut builder = Client::builder()
+            .no_proxy()
+            .redirect(reqwest::redirect::Policy::none())
+            .timeout(Duration::from_millis(settings.timeout_ms));
+        if let Some(pem) = &settings.authority {
+            builder = builder.tls_certs_only(Certificate::from_pem_bundle(pem.as_bytes()).map_err(io::Error::other)?);
+        } else if settings.urls.iter().all(|url| url.starts_with("http://")) {
+            // A container may have no certificates.
+            builder = builder.tls_certs_only([]);
+        }
+        let client = builder.build().map_err(|error| io::Error::other(with_causes(error)))?;
+        let open = Semaphore::new(settings.concurrency.max(1) as usize);
+        Ok(Self { client, settings, key, open, next: Cell::new(Instant::now()) })
+    }
+
+    /// Sends the numbered rows, and adds their results in the same order.
+    pub async fn send_all(
+        &self,
+        rows: &mut dyn Iterator<Item = (u64, io::Result<Row>)>,
+        results: &mut Results,
+    ) -> io::Result<()> {
+        let window = self.open.available_permits() * WINDOW;
+        let mut open = FuturesOrdered::new();
+        let (mut failures, mut has_worked) = (0, false);
+        loop {
+            while open.len() < window
+                && let Some((number, row)) = rows.next()
+            {
+                open.push_back(self.send(number, row?));
+            }
+            let Some((outcome, body)) = open.next().await else { return Ok(()) };
+            results.add(&outcome, &outcome.line(&body))?;
+            // Once a row has passed, the settings are right, and any number of other rows may be invalid.
+            let is_of_row = matches!(outcome.status, Some(400 | 404 | 413..=422 | 500));
+            match outcome.failure() {
+                None => (failures, has_worked) = (0, true),
+                Some(_) if has_worked && is_of_row => failures = 0,
+                Some(last) if failures + 1 == FAILURES_MAX => {
+                    return Err(io::Error::other(format!("stopped after {FAILURES_MAX} failures in a row; {last}")));
+                }
+                Some(_) => failures += 1,
+            }
+        }
+    }
+
+    /// The outcome of a row, and the body of a good answer.
+    async fn send(&self, row: u64, body: Row) -> (Outcome, Vec<u8>) {
+        let body = match body {
+            Ok(body) => Bytes::from(body),
+            Err(why) => return (Outcome::failed(row, Some(400), &format!("not sent: {why}")), Vec::new()),
+        };
+        // It is kept during pauses, so an overloaded service gets fewer calls.
+        let _permit = self.open.acquire().await;
+        let (mut retries, mut pause) = (0, PAUSE);
+        loop {
+            if let Some(rate) = self.settings.rate {
+                let at = self.next.get().max(Instant::now() - CATCH_UP);
+                self.next.set(at + Duration::from_secs_f64(1.0 / rate));
+                sleep_until(at).await;
+            }
+            let (status, error, wait) = match self.call(row + u64::from(retries), body.clone()).await {
+                Ok(Answer { body, status, .. }) if body.len() > BYTES_MAX => {
+                    (Some(status), "the answer is longer than 16 MiB".to_owned(), None)
+                }
+                Ok(Answer { status: status @ 200..=299, body, .. }) => {
+                    return (Outcome { row, status: Some(status), error: None }, body);
+                }
+                Ok(Answer { status, retry_after, body }) => {
+                    (Some(status), String::from_utf8_lossy(&body).into_owned(), retry_after)
+                }
+                Err(error) => (None, with_causes(error), None),
+            };
+            let is_transient = matches!(status, None | Some(408 | 429 | 500 | 502..=504));
+            if !is_transient || retries >= self.settings.retries {
+                return (Outcome::failed(row, status, &error), Vec::new());
+            }
+            sleep(wait.unwrap_or_default().clamp(pause, PAUSE_MAX)).await;
+            (retries, pause) = (retries + 1, PAUSE_MAX.min(pause * 2));
+        }
+    }
+
+    /// One call. Gateways take turns.
+    async fn call(&self, turn: u64, body: Bytes) -> reqwest::Result<Answer> {
+        let Settings { urls, path, .. } = &self.settings;
+        let url = format!("{}{path}", urls[turn as usize % urls.len()].trim_end_matches('/'));
+        let mut request = self.client.post(url).header(CONTENT_TYPE, "application/json").body(body);
+        if let Some(key) = &self.key {
+            request = request.bearer_auth(key.trim());
+        }
+        let mut response = request.send().await?;
+        let seconds = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+        let mut body = Vec::new();
+        while body.len() <= BYTES_MAX
+            && let Some(chunk) = response.chunk().await?
+        {
+            body.extend_from_slice(&chunk);
+        }
+        Ok(Answer { status: response.status().as_u16(), retry_after: seconds.map(Duration::from_secs), body })
+    }
+}

@@ -1,0 +1,129 @@
+//! `muster score-run`: the tasks of a job of `muster score`. Out of scope: the job itself, which the command
+//! line writes.
+//!
+//! | arguments | task |
+//! |---|---|
+//! | `rows SETTINGS` | sends the rows to a gateway |
+//! | `rows SETTINGS HEALTH exec\|shell COMMAND…` | starts a replica, and sends it a share of the rows |
+//! | `merge SHARES` | joins the results of the replicas |
+//! | `check` | fails if a row has failed, and else passes on the results for their publication |
+//!
+//! Code map: `rows` reads the input · `calls` sends rows · `replica` a server of the task's own · `results` the
+//! outputs.
+
+mod calls;
+mod replica;
+mod results;
+mod rows;
+
+pub use results::Summary;
+
+use crate::shim::client::environment::input_variable;
+use serde::{Deserialize, Serialize};
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+/// The hidden verb of `muster`.
+pub const VERB: &str = "score-run";
+/// The input with the data set. A task with a replica also has the inputs of the service.
+pub const ROWS_INPUT: &str = "score-rows";
+/// The variable with the key for the gateway, unless it is a secret.
+pub const KEY_VARIABLE: &str = "SCORE_KEY";
+/// The files of the outputs.
+pub const RESULTS_FILE: &str = "results.jsonl";
+pub const SUMMARY_FILE: &str = "summary.json";
+/// Maximum size of a row and of an answer, bytes.
+const BYTES_MAX: usize = 16 << 20;
+
+/// How rows are sent.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Settings {
+    /// The addresses of the service, one for each gateway. Empty for a replica of the task's own.
+    pub urls: Vec<String>,
+    /// Begins with `/`.
+    pub path: String,
+    /// Calls for each second, of this task.
+    pub rate: Option<f64>,
+    pub concurrency: u32,
+    pub retries: u32,
+    /// Longest time of one call.
+    pub timeout_ms: u64,
+    /// Number of tasks that take rows in turn.
+    pub shares: u32,
+    /// Columns of CSV files that are never numbers.
+    pub text: Vec<String>,
+    /// The secret with the key for the gateway.
+    pub secret: Option<String>,
+    /// The certificates that a gateway's is checked with, as PEM. `None` for those of the system.
+    pub authority: Option<String>,
+}
+
+/// Runs with these arguments, and returns the exit code.
+#[must_use]
+pub fn run(args: &[String]) -> u8 {
+    let done = match args {
+        [verb, settings, server @ ..] if verb == "rows" => score(settings, server),
+        [verb, shares] if verb == "merge" => merge(shares),
+        [verb] if verb == "check" => check(),
+        _ => Err(io::Error::other("this verb is only for the tasks of `muster score`")),
+    };
+    u8::from(done.inspect_err(|error| say(&format!("error: {error}"))).is_err())
+}
+
+fn say(line: &str) {
+    let _ = writeln!(io::stderr(), "{line}");
+}
+
+fn path_in(variable: &str) -> io::Result<PathBuf> {
+    std::env::var_os(variable).map(PathBuf::from).ok_or_else(|| io::Error::other(format!("{variable} is not set")))
+}
+
+fn score(settings: &str, server: &[String]) -> io::Result<()> {
+    let mut settings: Settings = serde_json::from_str(settings)?;
+    let share: u64 = std::env::var("MUSTER_INDEX").ok().and_then(|index| index.parse().ok()).unwrap_or(0);
+    let shares = u64::from(settings.shares.max(1));
+    let rows = rows::Rows::open(&path_in(&input_variable(ROWS_INPUT))?, settings.text.clone())?;
+    let mut rows = (1..).zip(rows).filter(|(number, row)| (number - 1) % shares == share || row.is_err());
+    let key = match &settings.secret {
+        Some(name) => Some(std::fs::read_to_string(path_in(crate::secrets::DIR_VARIABLE)?.join(name))?),
+        None => std::env::var(KEY_VARIABLE).ok().filter(|_| server.is_empty()),
+    };
+    let mut results = results::Results::create(&path_in("MUSTER_OUTPUT_DIR")?)?;
+    let mut replica = if server.is_empty() { None } else { Some(replica::Replica::start(server)?) };
+    settings.urls.extend(replica.iter().map(replica::Replica::url));
+    let caller = calls::Caller::new(settings, key)?;
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        if let Some(replica) = &mut replica {
+            replica.wait_ready(&caller.client).await?;
+        }
+        let ended = async {
+            match &mut replica {
+                Some(replica) => replica.ended().await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            done = caller.send_all(&mut rows, &mut results) => done,
+            error = ended => Err(error),
+        }
+    })?;
+    results.finish()
+}
+
+fn merge(shares: &str) -> io::Result<()> {
+    let top = path_in(&input_variable("shares"))?;
+    let shares: u32 = shares.parse().map_err(io::Error::other)?;
+    let files: Vec<PathBuf> = (0..shares).map(|share| top.join(share.to_string()).join(RESULTS_FILE)).collect();
+    results::merge(&files, &path_in("MUSTER_OUTPUT_DIR")?)
+}
+
+fn check() -> io::Result<()> {
+    let summary: Summary = serde_json::from_slice(&std::fs::read(path_in(&input_variable("summary"))?)?)?;
+    if let Some(first) = &summary.first_failure {
+        return Err(io::Error::other(format!("{} of {} rows failed; {first}", summary.failed, summary.rows)));
+    }
+    if let Ok(results) = path_in(&input_variable("results")) {
+        std::fs::copy(results, path_in("MUSTER_OUTPUT_DIR")?.join(RESULTS_FILE))?;
+    }
+    Ok(())
+}
