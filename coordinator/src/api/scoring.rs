@@ -12,7 +12,7 @@ use muster_core::reply::Rejection;
 use muster_core::state::State;
 
 fn refused(why: String, hint: &str) -> ApiError {
-    Rejection::from(ServiceFault::Refused { why, hint: hint.to_owned() }).into()
+    Rejection::Service(ServiceFault::Refused { why, hint: hint.to_owned() }).into()
 }
 
 /// Adds the stable revision of the service `name`, in the namespace of the job, to its first task.
@@ -21,7 +21,7 @@ fn refused(why: String, hint: &str) -> ApiError {
 /// There is no such revision, or it cannot run in a task.
 pub(super) fn add_replica(state: &State, spec: &mut JobSpec, name: &str) -> Result<(), ApiError> {
     let id = ServiceId { namespace: state.access().namespace_of(&spec.queue).to_owned(), name: name.to_owned() };
-    let service = state.service(&id).ok_or_else(|| Rejection::from(ServiceFault::Unknown(id.clone())))?;
+    let service = state.service(&id).ok_or_else(|| Rejection::Service(ServiceFault::Unknown(id.clone())))?;
     let stable = service.stable.and_then(|n| state.revision(&id, n).zip(state.revision_job(&id, n)));
     let Some((revision, job)) = stable else {
         return Err(refused(format!("service {name:?} has no stable revision"), "wait for its deployment"));

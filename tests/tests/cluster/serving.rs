@@ -233,3 +233,43 @@ impl Drop for Load {
         self.shared.stop.store(true, Ordering::Release);
     }
 }
+
+/// A cluster with `members` members, two workers and a gateway, in which the service `web` answers `v1`.
+pub fn serving_web(members: usize, service: &str) -> (Cluster, Gateway) {
+    let cluster = Cluster::start(members, 2, WORKER);
+    let gateway = Gateway::start(&cluster, &[]);
+    deploy(&cluster, "web", "v1", service, "");
+    gateway.wait_answer("/web/", "v1");
+    (cluster, gateway)
+}
+
+/// The replicas in a document of `muster service show`.
+pub fn replicas(doc: &Value) -> &[Value] {
+    doc["replicas"].as_array().map_or(&[], Vec::as_slice)
+}
+
+/// Waits until `web` has exactly `count` replicas, all of them ready and of this revision.
+pub fn wait_settled(cluster: &Cluster, revision: u32, count: usize) -> Value {
+    wait_service(cluster, "web", &format!("{count} ready replicas of revision {revision}"), |doc| {
+        let is_right = |replica: &Value| replica["state"] == "ready" && replica["revision"] == revision;
+        replicas(doc).len() == count && replicas(doc).iter().all(is_right)
+    })
+}
+
+/// Waits until a deployment of `web` has failed, and returns why its revision was rolled back.
+pub fn rolled_back(cluster: &Cluster, job: u64) -> String {
+    assert_eq!(cluster.finished(job, LIMIT)["state"], "failed");
+    let doc = cluster.cli.json(&["service", "show", "web"]).unwrap();
+    let revision = doc["revisions"].as_array().unwrap().iter().find(|revision| revision["job"] == job).unwrap();
+    assert_eq!(revision["verdict"], "rolled_back", "{doc}");
+    revision["reason"].as_str().unwrap().to_owned()
+}
+
+/// The path of a file of the test that does not exist yet.
+pub fn flag(cluster: &Cluster, name: &str) -> String {
+    cluster.dir.path().join(name).display().to_string()
+}
+
+pub fn wait_file(path: &str) {
+    until(path, LIMIT, || std::fs::metadata(path));
+}
