@@ -6,7 +6,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
 
-.PHONY: help setup build package demo test test-gpu test-real test-docs test-clients test-slurm test-ui test-ansible sim sim-plants model fuzz chaos soak check fix bench bench-pipelines docs clean
+.PHONY: help setup build package demo test test-gpu test-real test-docs test-clients test-serving test-slurm test-ui test-ansible sim sim-plants model fuzz chaos soak check fix bench bench-pipelines bench-serving docs clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 17
@@ -37,6 +37,9 @@ test-docs: build ## run all examples of the documentation, also the long ones; i
 
 test-clients: build ## generate clients in Go, Java and Python, and run a job with them
 	@scripts/test-clients.sh
+
+test-serving: build ## run uvicorn, grpcio and an embedding model as services; installs 800 MB once
+	@scripts/test-serving.sh all
 
 test-slurm: build ## run the same scripts on Slurm and on Muster, and print the differences; needs root
 	@scripts/slurm-tools.sh
@@ -83,6 +86,9 @@ bench: build ## run the benchmarks of docs/src/contributing/benchmarks.md on thi
 
 bench-pipelines: build ## compare a pipeline in Muster, Airflow and Prefect; SYSTEMS=airflow runs only one
 	@bench/pipelines/compare.py $(SYSTEMS)
+
+bench-serving: build ## compare the gateway with nginx, and count failed requests during faults; needs wrk and nginx
+	@bench/serving/compare.py
 
 docs: ## build the book in target/book (needs mdbook)
 	@command -v mdbook >/dev/null || { echo "error: mdbook is not installed" >&2; echo "hint: cargo install mdbook, or read docs/src as it is" >&2; exit 1; }

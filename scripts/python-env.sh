@@ -13,6 +13,8 @@
 #   scripts/python-env.sh prefect   Prefect, for `make bench-pipelines`
 #   scripts/python-env.sh slurm     submitit and simple-slurm, for `make test`
 #   scripts/python-env.sh workflows dask-jobqueue and Snakemake, for `make test-clients`
+#   scripts/python-env.sh serving   examples/serve, websockets and grpcio, for `make test`
+#   scripts/python-env.sh embedding the same with onnxruntime, for `make test-serving`
 #   scripts/python-env.sh ansible   Ansible and ansible-lint, for the collection in ansible/
 #   scripts/python-env.sh lint      ruff and mypy, for `make check`
 #   scripts/python-env.sh k8s       kubernetes-validate, for `make check`
@@ -74,6 +76,16 @@ workflows)
     requirements=(tests/clients/slurm/requirements-large.txt)
     what="dask-jobqueue and Snakemake into $venv (about 400 MB, once)"
     ;;
+serving)
+    venv="$MUSTER_CACHE/venv-serving"
+    requirements=(examples/serve/requirements.txt tests/serving/requirements.txt)
+    what="scikit-learn, FastAPI, uvicorn, websockets and grpcio into $venv (about 330 MB, once)"
+    ;;
+embedding)
+    venv="$MUSTER_CACHE/venv-embedding"
+    requirements=(examples/serve/requirements.txt tests/serving/requirements-large.txt)
+    what="FastAPI, uvicorn, onnxruntime and tokenizers into $venv (about 420 MB, once)"
+    ;;
 ansible)
     venv="$MUSTER_CACHE/venv-ansible"
     requirements=(ansible/tests/requirements.txt)
@@ -101,7 +113,7 @@ torch)
     ;;
 *)
     echo "error: unknown environment \"$1\"" >&2
-    echo "hint: scripts/python-env.sh [digits|moto|api|ansible|clients|generator|airflow|prefect|slurm|workflows|k8s|lint|lineage|pytest|torch]" >&2
+    echo "hint: scripts/python-env.sh [digits|moto|api|ansible|clients|generator|airflow|prefect|slurm|workflows|serving|embedding|k8s|lint|lineage|pytest|torch]" >&2
     exit 2
     ;;
 esac

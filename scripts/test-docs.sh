@@ -23,6 +23,7 @@ scripts/python-env.sh moto >/dev/null
 scripts/node-env.sh oidc >/dev/null || true
 [ "${1:-}" != --long ] || scripts/python-env.sh torch >/dev/null
 if tools=$(scripts/python-env.sh clients); then PATH+=:$tools; fi
+if tools=$(scripts/python-env.sh serving); then PATH+=:$tools; fi
 if tools=$(scripts/node-env.sh typescript); then PATH+=:$tools/.bin; fi
 # `make test-clients` installs grpcurl there.
 PATH+=:$MUSTER_CACHE/clients-conda/bin

@@ -84,6 +84,10 @@ python=0
 slurm=0
 [ "$#" -gt 0 ] || scripts/test-slurm-clients.sh || slurm=$?
 
+# Real servers as services.
+serving=0
+[ "$#" -gt 0 ] || scripts/test-serving.sh || serving=$?
+
 packages=0
 [ "$#" -gt 0 ] || packaging/test.sh || packages=$?
 
@@ -118,6 +122,9 @@ fi
 if [ "$slurm" -ne 0 ]; then
     echo "tests of the commands of Slurm failed, see above; scripts/test-slurm-clients.sh repeats them" >&2
 fi
+if [ "$serving" -ne 0 ]; then
+    echo "tests of real servers failed, see above; scripts/test-serving.sh repeats them" >&2
+fi
 if [ "$packages" -ne 0 ]; then
     echo "tests of the packages failed, see above; packaging/test.sh repeats them" >&2
 fi
@@ -128,4 +135,4 @@ if [ "$ansible" -ne 0 ]; then
     echo "tests of the Ansible collection failed, see above; scripts/test-ansible.sh short repeats them" >&2
 fi
 [ "$pages" -eq 0 ] && [ "$real" -eq 0 ] && [ "$python" -eq 0 ] && [ "$slurm" -eq 0 ] \
-    && [ "$packages" -eq 0 ] && [ "$ui" -eq 0 ] && [ "$ansible" -eq 0 ]
+    && [ "$serving" -eq 0 ] && [ "$packages" -eq 0 ] && [ "$ui" -eq 0 ] && [ "$ansible" -eq 0 ]

@@ -20,7 +20,8 @@ fn refused(why: String, hint: &str) -> ApiError {
 /// # Errors
 /// There is no such revision, or it cannot run in a task.
 pub(super) fn add_replica(state: &State, spec: &mut JobSpec, name: &str) -> Result<(), ApiError> {
-    let id = ServiceId { namespace: state.access().namespace_of(&spec.queue).to_owned(), name: name.to_owned() };
+    let id =
+        ServiceId { namespace: state.access().namespace_of(&spec.queue).to_owned(), name: name.to_owned() };
     let service = state.service(&id).ok_or_else(|| Rejection::Service(ServiceFault::Unknown(id.clone())))?;
     let stable = service.stable.and_then(|n| state.revision(&id, n).zip(state.revision_job(&id, n)));
     let Some((revision, job)) = stable else {
@@ -31,13 +32,20 @@ pub(super) fn add_replica(state: &State, spec: &mut JobSpec, name: &str) -> Resu
 }
 
 /// The error is the reason and the next step.
-fn combine(spec: &mut JobSpec, job: &JobSpec, listening: &Listening) -> Result<(), (&'static str, &'static str)> {
+fn combine(
+    spec: &mut JobSpec,
+    job: &JobSpec,
+    listening: &Listening,
+) -> Result<(), (&'static str, &'static str)> {
     let without = "leave out --replicas to use the replicas of the service";
     let (Some(server), Some(task)) = (job.task(TaskNo(0)), spec.task(TaskNo(0))) else {
         return Err(("has no task", without));
     };
     let (Run::Exec(words), Protocol::Http) = (&task.run, listening.protocol) else {
-        return Err(("cannot score the rows of this job", "use `muster score` with a service that speaks HTTP"));
+        return Err((
+            "cannot score the rows of this job",
+            "use `muster score` with a service that speaks HTTP",
+        ));
     };
     if job.common(server).gang.is_some() {
         return Err(("has replicas on several workers, which a scoring job cannot start", without));

@@ -1,7 +1,8 @@
 //! Servers and clients that misbehave: the state is clear, the old revision goes on, and limits hold.
 
 use crate::serving::{
-    Gateway, LIMIT, WORKER, begin_deployment, deploy, flag, rolled_back, serving_web, wait_service, wait_settled,
+    Gateway, LIMIT, WORKER, begin_deployment, deploy, flag, rolled_back, serving_web, wait_service,
+    wait_settled,
 };
 use muster_tests::{Cluster, skip, until};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -13,7 +14,8 @@ fn refused(args: &str) -> String {
     let (cluster, gateway) = serving_web(1, "");
     let load = gateway.load("/web/", 2);
     let health = "health: {path: /health, every: 200ms, start: 2s}";
-    let reason = rolled_back(&cluster, begin_deployment(&cluster, "web", args, health, "deploy: {deadline: 1m}"));
+    let reason =
+        rolled_back(&cluster, begin_deployment(&cluster, "web", args, health, "deploy: {deadline: 1m}"));
     wait_settled(&cluster, 1, 1);
     assert_eq!(load.end_without_failures().into_keys().collect::<Vec<_>>(), ["v1"]);
     reason
@@ -79,7 +81,9 @@ fn service_request_with_a_body_that_never_ends_is_refused() {
     let begin = || {
         let mut stream = TcpStream::connect(&gateway.address).unwrap();
         stream.set_read_timeout(Some(LIMIT)).unwrap();
-        stream.write_all(b"POST /web/ HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n1\r\nx\r\n").unwrap();
+        stream
+            .write_all(b"POST /web/ HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n1\r\nx\r\n")
+            .unwrap();
         stream
     };
     let status = |mut stream: &TcpStream| {

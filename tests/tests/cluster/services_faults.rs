@@ -36,14 +36,20 @@ fn service_replica_on_a_preempted_machine_serves_until_its_replacement_is_ready(
 
     let _ = cluster.cli.run(&["worker", "notice", old["worker"].as_str().unwrap(), "--in", "10m"]).ok();
 
-    wait_service(&cluster, "web", "a replacement that starts", |doc| {
-        matches!(replicas(doc), [old, new] if old["state"] == "ready" && new["state"] == "starting")
-    });
+    wait_service(
+        &cluster,
+        "web",
+        "a replacement that starts",
+        |doc| matches!(replicas(doc), [old, new] if old["state"] == "ready" && new["state"] == "starting"),
+    );
     load.wait_more(200);
     std::fs::write(other, "").unwrap();
-    wait_service(&cluster, "web", "only the replacement", |doc| {
-        matches!(replicas(doc), [new] if new["state"] == "ready" && new["worker"] != old["worker"])
-    });
+    wait_service(
+        &cluster,
+        "web",
+        "only the replacement",
+        |doc| matches!(replicas(doc), [new] if new["state"] == "ready" && new["worker"] != old["worker"]),
+    );
     load.end_without_failures();
 }
 
@@ -75,7 +81,8 @@ fn service_loses_no_request_without_a_leader_or_a_majority() {
 
 #[test]
 fn service_scales_to_zero_and_back_with_a_held_request() {
-    let (cluster, gateway) = serving_web(1, "replicas: {min: 0, max: 3}, scale: {in_flight: 2, down_after: 1s}");
+    let (cluster, gateway) =
+        serving_web(1, "replicas: {min: 0, max: 3}, scale: {in_flight: 2, down_after: 1s}");
     wait_settled(&cluster, 1, 0);
 
     let answer = gateway.request("POST", "/web/").send();

@@ -87,7 +87,9 @@ fn service_drain_cuts_no_slow_request_and_no_stream() {
     // The server would end at SIGTERM. A whole rollout takes longer than the shortest drain.
     deploy(&cluster, "web", "v3", "", "");
     gateway.wait_answer("/web/", "v3");
-    wait_service(&cluster, "web", "the end of revision 2", |doc| replicas(doc).iter().all(|r| r["revision"] != 2));
+    wait_service(&cluster, "web", "the end of revision 2", |doc| {
+        replicas(doc).iter().all(|r| r["revision"] != 2)
+    });
     cluster.file("slow", "");
     cluster.file("stream", "");
 

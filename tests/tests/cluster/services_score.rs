@@ -22,7 +22,8 @@ fn service_score_keeps_the_order_and_marks_failed_rows() {
         let doc = cluster.cli.json(&["service", "list"])?;
         doc["gateways"][0].is_string().then_some(()).ok_or(doc.to_string())
     });
-    let rows = [json!({"seconds": 0.3}), json!({"status": 422}), json!({"fail_once": flag(&cluster, "once")})];
+    let rows =
+        [json!({"seconds": 0.3}), json!({"status": 422}), json!({"fail_once": flag(&cluster, "once")})];
     let input = cluster.file("rows.jsonl", &format!("{}\n{}\nno JSON\n{}\n", rows[0], rows[1], rows[2]));
 
     let ran = score(&cluster, &input, &["--publish", "scores"]);

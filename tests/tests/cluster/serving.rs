@@ -260,7 +260,8 @@ pub fn wait_settled(cluster: &Cluster, revision: u32, count: usize) -> Value {
 pub fn rolled_back(cluster: &Cluster, job: u64) -> String {
     assert_eq!(cluster.finished(job, LIMIT)["state"], "failed");
     let doc = cluster.cli.json(&["service", "show", "web"]).unwrap();
-    let revision = doc["revisions"].as_array().unwrap().iter().find(|revision| revision["job"] == job).unwrap();
+    let revision =
+        doc["revisions"].as_array().unwrap().iter().find(|revision| revision["job"] == job).unwrap();
     assert_eq!(revision["verdict"], "rolled_back", "{doc}");
     revision["reason"].as_str().unwrap().to_owned()
 }

@@ -57,7 +57,8 @@ impl Caller {
             .redirect(reqwest::redirect::Policy::none())
             .timeout(Duration::from_millis(settings.timeout_ms));
         if let Some(pem) = &settings.authority {
-            builder = builder.tls_certs_only(Certificate::from_pem_bundle(pem.as_bytes()).map_err(io::Error::other)?);
+            builder = builder
+                .tls_certs_only(Certificate::from_pem_bundle(pem.as_bytes()).map_err(io::Error::other)?);
         } else if settings.urls.iter().all(|url| url.starts_with("http://")) {
             // A container may have no certificates.
             builder = builder.tls_certs_only([]);
@@ -90,7 +91,9 @@ impl Caller {
                 None => (failures, has_worked) = (0, true),
                 Some(_) if has_worked && is_of_row => failures = 0,
                 Some(last) if failures + 1 == FAILURES_MAX => {
-                    return Err(io::Error::other(format!("stopped after {FAILURES_MAX} failures in a row; {last}")));
+                    return Err(io::Error::other(format!(
+                        "stopped after {FAILURES_MAX} failures in a row; {last}"
+                    )));
                 }
                 Some(_) => failures += 1,
             }

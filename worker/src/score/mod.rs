@@ -75,7 +75,9 @@ fn say(line: &str) {
 }
 
 fn path_in(variable: &str) -> io::Result<PathBuf> {
-    std::env::var_os(variable).map(PathBuf::from).ok_or_else(|| io::Error::other(format!("{variable} is not set")))
+    std::env::var_os(variable)
+        .map(PathBuf::from)
+        .ok_or_else(|| io::Error::other(format!("{variable} is not set")))
 }
 
 fn score(settings: &str, server: &[String]) -> io::Result<()> {
@@ -113,7 +115,8 @@ fn score(settings: &str, server: &[String]) -> io::Result<()> {
 fn merge(shares: &str) -> io::Result<()> {
     let top = path_in(&input_variable("shares"))?;
     let shares: u32 = shares.parse().map_err(io::Error::other)?;
-    let files: Vec<PathBuf> = (0..shares).map(|share| top.join(share.to_string()).join(RESULTS_FILE)).collect();
+    let files: Vec<PathBuf> =
+        (0..shares).map(|share| top.join(share.to_string()).join(RESULTS_FILE)).collect();
     results::merge(&files, &path_in("MUSTER_OUTPUT_DIR")?)
 }
 

@@ -41,7 +41,8 @@ impl Replica {
         };
         let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
         server.args(rest).env("MUSTER_HOST", "127.0.0.1").env("MUSTER_PORT", address.port().to_string());
-        let process = server.spawn().map_err(|error| io::Error::other(format!("cannot start {first}: {error}")))?;
+        let process =
+            server.spawn().map_err(|error| io::Error::other(format!("cannot start {first}: {error}")))?;
         Ok(Self { process, address, health })
     }
 
@@ -68,7 +69,9 @@ impl Replica {
                 },
             };
             if begun.elapsed() > Duration::from_millis(self.health.start_ms) {
-                return Err(io::Error::other(format!("the replica was not ready within `health.start`: {found}")));
+                return Err(io::Error::other(format!(
+                    "the replica was not ready within `health.start`: {found}"
+                )));
             }
             tokio::time::sleep(EVERY).await;
         }

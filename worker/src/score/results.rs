@@ -114,8 +114,10 @@ mod tests {
 
     #[test]
     fn score_results_of_shares_are_merged_in_order() {
-        let good = |row, answer: &str| Outcome { row, status: Some(200), error: None }.line(answer.as_bytes());
-        let lines = [good(1, "{\"b\":\n1.10}\n"), Outcome::failed(2, Some(422), "no\nx").line(b""), good(3, "a\n")];
+        let good =
+            |row, answer: &str| Outcome { row, status: Some(200), error: None }.line(answer.as_bytes());
+        let lines =
+            [good(1, "{\"b\":\n1.10}\n"), Outcome::failed(2, Some(422), "no\nx").line(b""), good(3, "a\n")];
         let dir = tempfile::tempdir().unwrap();
         let shares = ["0", "1"].map(|name| dir.path().join(name));
         std::fs::write(&shares[0], format!("{}\n{}\n", lines[0], lines[2])).unwrap();

@@ -73,7 +73,9 @@ impl Iterator for Rows {
     type Item = io::Result<Row>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.read().map_err(|error| io::Error::other(format!("cannot read {}: {error}", self.name))).transpose()
+        self.read()
+            .map_err(|error| io::Error::other(format!("cannot read {}: {error}", self.name)))
+            .transpose()
     }
 }
 
@@ -104,7 +106,9 @@ fn line(mut reader: &mut dyn BufRead) -> io::Result<Option<Row>> {
         let text = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line).trim_ascii();
         if !text.is_empty() {
             let checked = serde_json::from_slice::<IgnoredAny>(text);
-            return Ok(Some(checked.map(|_| text.to_vec()).map_err(|error| format!("invalid JSON: {error}"))));
+            return Ok(Some(
+                checked.map(|_| text.to_vec()).map_err(|error| format!("invalid JSON: {error}")),
+            ));
         }
     }
 }
@@ -124,7 +128,11 @@ fn record(
         return Err(io::Error::other("a row is longer than 16 MiB; a quote may be missing"));
     }
     if record.len() != header.len() {
-        return Ok(Some(Err(format!("the header has {} fields, and the row {}", header.len(), record.len()))));
+        return Ok(Some(Err(format!(
+            "the header has {} fields, and the row {}",
+            header.len(),
+            record.len()
+        ))));
     }
     let Ok(record) = csv::StringRecord::from_byte_record(record) else {
         return Ok(Some(Err("the row is not UTF-8".to_owned())));
@@ -175,7 +183,10 @@ mod tests {
     fn score_row_without_an_end_is_not_kept_in_memory() {
         let long = "1".repeat(BYTES_MAX + (1 << 20));
         let found = rows(&[("a.jsonl", format!("{long}\n{{\n2\n").as_str())]).unwrap();
-        assert_eq!([found[0].as_str(), &found[1][..12], &found[2]], ["the row is longer than 16 MiB", "invalid JSON", "2"]);
+        assert_eq!(
+            [found[0].as_str(), &found[1][..12], &found[2]],
+            ["the row is longer than 16 MiB", "invalid JSON", "2"]
+        );
         let error = rows(&[("a.csv", format!("a\n\"{long}").as_str())]).unwrap_err();
         assert!(error.to_string().starts_with("cannot read a.csv: a row is longer"), "{error}");
     }

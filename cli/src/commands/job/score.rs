@@ -98,15 +98,19 @@ impl Args {
             return Err(Failure::new(fault.code(), &fault.message).hint(&fault.hint));
         }
         let is_local = Path::new(&self.input).exists();
-        if !is_local && !(ArtifactName::is_external(&self.input) && ArtifactName::parse(&self.input).is_ok()) {
+        if !is_local && !(ArtifactName::is_external(&self.input) && ArtifactName::parse(&self.input).is_ok())
+        {
             return Err(Failure::usage(format!("--input: {} is neither a file nor an artifact", self.input))
                 .hint("name an artifact as in datasets/scans@latest or 42.prepare.rows"));
         }
         let unset = |name: &String| Failure::usage(format!("--key-env: the variable {name} is not set"));
-        let key = self.key_env.as_ref().map(|name| std::env::var(name).map_err(|_| unset(name))).transpose()?;
+        let key =
+            self.key_env.as_ref().map(|name| std::env::var(name).map_err(|_| unset(name))).transpose()?;
         let mut client = Client::new(global)?;
-        let request =
-            GetServiceRequest { name: self.service.clone(), namespace: self.namespace.clone().unwrap_or_default() };
+        let request = GetServiceRequest {
+            name: self.service.clone(),
+            namespace: self.namespace.clone().unwrap_or_default(),
+        };
         let (_, ServiceDetailsDoc { service, revisions, .. }) =
             client.document(async |api| api.services.get(request.clone()).await).await?;
         let settings = self.settings(&service)?;
@@ -168,16 +172,21 @@ impl Args {
                 return refused("needs a key", "add --key-secret NAME, or start replicas with --replicas N");
             }
             Some(url) if !url.starts_with("http://") && !url.starts_with("https://") => {
-                return Err(Failure::usage(format!("--gateway: {url} does not begin with http:// or https://")));
+                return Err(Failure::usage(format!(
+                    "--gateway: {url} does not begin with http:// or https://"
+                )));
             }
-            Some(url) if namespace == DEFAULT_NAMESPACE => vec![format!("{}/{name}", url.trim_end_matches('/'))],
+            Some(url) if namespace == DEFAULT_NAMESPACE => {
+                vec![format!("{}/{name}", url.trim_end_matches('/'))]
+            }
             Some(url) => vec![format!("{}/{name}.{namespace}", url.trim_end_matches('/'))],
             None if service.urls.is_empty() => {
                 return refused("has no gateway", "start `muster gateway`, or add --replicas N");
             }
             None => service.urls.clone(),
         };
-        let read = |path: &Path| std::fs::read_to_string(path).map_err(|error| Failure::io("read", path, &error));
+        let read =
+            |path: &Path| std::fs::read_to_string(path).map_err(|error| Failure::io("read", path, &error));
         let shares = self.replicas.unwrap_or(1);
         Ok(Settings {
             urls,

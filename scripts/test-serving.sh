@@ -1,0 +1,25 @@
+#!/usr/bin/env bash
+# Runs unchanged servers from PyPI as services. Needs the binary of `make build`.
+#
+#   scripts/test-serving.sh        examples/serve, WebSockets, events and gRPC; part of `make test`
+#   scripts/test-serving.sh all    also an embedding model from Hugging Face; `make test-serving`
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+export MUSTER_BIN="${MUSTER_BIN:-$PWD/target/release/muster}" PYTHONDONTWRITEBYTECODE=1
+export PYTHONPATH="$PWD/tests/serving:$PWD/tests/real"
+failed=0
+
+run() { # run ENVIRONMENT TEST…
+    local programs
+    if programs=$(scripts/python-env.sh "$1"); then
+        PATH="$programs:$PATH" python3 -m unittest --verbose "${@:2}" || failed=1
+    elif python3 -m pip index versions --retries 1 uvicorn >/dev/null 2>&1; then
+        failed=1
+    else
+        echo "${*:2}: skipped, PyPI cannot be reached" >&2
+    fi
+}
+run serving test_example test_streams
+[ "${1:-}" != all ] || run embedding test_embeddings
+exit "$failed"
