@@ -4,15 +4,11 @@
 use crate::store_outage::Outages;
 use crate::store_patience::{deadline, patiently};
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt};
 use muster_core::model::blob::BlobId;
 use muster_failpoint::{Point, pass};
 pub use muster_store::{StoreError, others_can_enter};
 use std::ops::Deref;
 use std::path::Path;
-
-/// Blobs whose existence is checked in parallel.
-const LOOKS_AT_ONCE: usize = 16;
 
 /// A handle to the store. Cloning it is cheap.
 #[derive(Debug, Clone)]
@@ -64,14 +60,12 @@ impl Store {
     }
 
     async fn put_blobs_once(&self, blobs: Vec<(BlobId, Bytes)>) -> Result<(), StoreError> {
-        let look = |(id, bytes): (BlobId, Bytes)| async move {
-            Ok::<_, StoreError>((!self.reuse(id).await?).then(|| (id.store_key(), bytes)))
-        };
         // Existing blobs are not written, so no write would notice that the store belongs to another cluster.
         self.check_owner().await?;
-        let looks: Vec<_> = blobs.into_iter().map(look).collect();
-        let found: Vec<_> = futures::stream::iter(looks).buffered(LOOKS_AT_ONCE).try_collect().await?;
-        let missing: Vec<_> = found.into_iter().flatten().collect();
+        let ids: Vec<BlobId> = blobs.iter().map(|(id, _)| *id).collect();
+        let found = self.reuse_all(&ids).await?;
+        let missing = blobs.into_iter().zip(found).filter(|(_, exists)| !exists);
+        let missing: Vec<_> = missing.map(|((id, bytes), _)| (id.store_key(), bytes)).collect();
         if !missing.is_empty() {
             pass(Point::StorePutBefore);
             self.put_all(missing).await?;

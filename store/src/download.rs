@@ -1,22 +1,21 @@
 //! Downloads files from a cloud in ranges: several in parallel, written and hashed in order.
 
 use crate::StoreError;
-use crate::limits::{FETCH_TRIES, IN_FLIGHT_BYTES, PART_BYTES};
+use crate::digest::{Check, Digest};
+use crate::limits::{FETCH_TRIES, IN_FLIGHT_BYTES, PART_BYTES, PIECE_BYTES};
 use crate::local::blocking;
 use crate::open::Client;
+use crate::room::{Room, Space};
 use crate::target::Target;
-use crate::upload::{space, tried};
-use bytes::Bytes;
+use crate::upload::tried;
 use futures::{StreamExt, stream};
-use muster_core::model::checkpoint::Sha256;
 use object_store::path::Path as Key;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt};
-use sha2::{Digest, Sha256 as Hasher};
 use std::io::Write;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Downloads the object to `to`. If the digest does not match, it downloads the object again,
@@ -26,8 +25,8 @@ pub(crate) async fn fetch(
     path: &Key,
     key: &str,
     to: &Path,
-    expected: (u64, Sha256),
-    room: &Arc<Semaphore>,
+    expected: (u64, Digest),
+    room: &Arc<Room>,
 ) -> Result<(), StoreError> {
     for _ in 1..FETCH_TRIES {
         match fetch_once(client, path, key, to, expected, room).await {
@@ -43,10 +42,10 @@ async fn fetch_once(
     path: &Key,
     key: &str,
     to: &Path,
-    (size, sha256): (u64, Sha256),
-    room: &Arc<Semaphore>,
+    (size, digest): (u64, Digest),
+    room: &Arc<Room>,
 ) -> Result<(), StoreError> {
-    let (mut target, mut hasher) = (Target::beside(to)?, Hasher::new());
+    let (mut target, mut check) = (Target::beside(to)?, Check::new(digest));
     if size == 0 {
         // An empty object has no valid range to request.
         let found = client.objects.head(path).await.map_err(|error| StoreError::of(key, &error))?.size;
@@ -71,18 +70,18 @@ async fn fetch_once(
         let (bytes, space) =
             part.unwrap_or_else(|error| Err(StoreError::unreachable(key, error.to_string())))?;
         let place = to.to_owned();
-        (target, hasher) = blocking(move |_| {
-            target.file.write_all(&bytes).map_err(StoreError::local("write", &place))?;
-            hasher.update(&bytes);
-            Ok((target, hasher))
+        (target, check) = blocking(move |_| {
+            // The piece is still in the cache of the processor when it is written.
+            for piece in bytes.chunks(PIECE_BYTES) {
+                check.update(piece);
+                target.file.write_all(piece).map_err(StoreError::local("write", &place))?;
+            }
+            space.give_back(bytes);
+            Ok((target, check))
         })
         .await?;
-        drop(space);
     }
-    let digest = Sha256(hasher.finalize().into());
-    if digest != sha256 {
-        return Err(StoreError::damaged(key, format!("its SHA-256 is {digest}, not {sha256}")));
-    }
+    check.finish(key)?;
     target.keep_as(to)
 }
 
@@ -102,21 +101,29 @@ struct Part {
 }
 
 impl Part {
-    async fn fetch(self, room: Arc<Semaphore>) -> Result<(Bytes, OwnedSemaphorePermit), StoreError> {
+    async fn fetch(self, room: Arc<Room>) -> Result<(Vec<u8>, Space), StoreError> {
         let length = self.range.end - self.range.start;
-        let space = space(&room, length).await?;
-        let bytes = tried(|| async {
+        let (space, mut buffer) = room.take(length).await?;
+        buffer.reserve_exact(usize::try_from(length).unwrap_or_default());
+        // Each try fills the same buffer.
+        let buffer = Mutex::new(buffer);
+        tried(|| async {
             let options = GetOptions { range: Some(self.range.clone().into()), ..GetOptions::default() };
             let got = self.objects.get_opts(&self.path, options).await.map_err(|error| self.said(&error))?;
             is_as_long(&self.key, got.meta.size, self.size)?;
-            let bytes = got.bytes().await.map_err(|error| self.said(&error))?;
+            let (mut body, mut bytes) = (got.into_stream(), buffer.lock().await);
+            bytes.clear();
+            while let Some(piece) = body.next().await {
+                bytes.extend_from_slice(&piece.map_err(|error| self.said(&error))?);
+            }
             if bytes.len() as u64 == length {
-                Ok(bytes)
+                Ok(())
             } else {
                 Err(StoreError::unreachable(&self.key, format!("{} of {length} bytes came", bytes.len())))
             }
-        });
-        Ok((bytes.await?, space))
+        })
+        .await?;
+        Ok((buffer.into_inner(), space))
     }
 
     fn said(&self, error: &object_store::Error) -> StoreError {

@@ -2,14 +2,14 @@
 //!
 //! Supported stores: a directory (`file://`), Amazon S3 and compatible services (`s3://`), Google
 //! Cloud Storage (`gs://`) and Azure Blob Storage (`az://`). Small objects are transferred whole.
-//! Large files are transferred between disk and store in parts, in parallel, with a SHA-256
+//! Large files are transferred between disk and store in parts, in parallel, with digests
 //! computed during the transfer. A reader never sees a partial object. The error types separate
 //! missing, damaged, denied, full and unreachable.
 //!
 //! Code map: `address` store URLs · `open` creates a client from a URL · `store`, `listing` the calls ·
 //! `upload`, `download` large files in a cloud · `local`, `copy` large files in a directory ·
 //! `marker`, `owned` to which cluster a store belongs · `private` who can read it · `staged` durable files of a directory, one or
-//! many · `reuse` blobs that exist ·
+//! many · `disk` one sync for many · `reuse` blobs that exist · `digest` hashes of files · `room` memory for parts ·
 //! `foreign` buckets of users · `target` a file that appears atomically · `calls` metrics · `error` ·
 //! `limits` all constants.
 //!
@@ -18,6 +18,8 @@
 mod address;
 mod calls;
 mod copy;
+mod digest;
+mod disk;
 mod download;
 mod error;
 mod foreign;
@@ -29,6 +31,7 @@ mod open;
 mod owned;
 mod private;
 mod reuse;
+mod room;
 mod staged;
 mod store;
 mod target;
@@ -36,6 +39,7 @@ mod upload;
 
 pub use address::{StoreConfig, StoreOptions, check_url};
 pub use calls::Calls;
+pub use digest::{Digest, Digests};
 pub use error::StoreError;
 pub use listing::Listed;
 pub use marker::{Marker, expect_marker, inherit_store};

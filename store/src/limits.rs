@@ -51,10 +51,20 @@ pub const OWNER_KNOWN_FOR: Duration = Duration::from_secs(60);
 /// Additional time for each key of a deletion, on top of [`CALL_WITHIN`].
 pub const DELETE_WITHIN: Duration = Duration::from_millis(20);
 /// Size of the pieces in which files are copied to and from a directory.
-pub const PIECE_BYTES: usize = 1 << 20;
+pub const PIECE_BYTES: usize = 512 << 10;
+/// A file that is copied to a directory is synced after so many bytes, while the copy goes on.
+pub const SYNC_AFTER_BYTES: u64 = 32 << 20;
 
 /// Objects of a batch that are uploaded to a cloud in parallel.
 pub const PUTS_AT_ONCE: usize = 32;
+/// Calls that look for blobs in parallel, and the blobs for each such call to a directory.
+pub const LOOKS_AT_ONCE: usize = 32;
+pub const LOOKS_TOGETHER: usize = 64;
+/// Minimum number of files for which the whole file system is synced, instead of each file.
+pub const TOGETHER_MIN: usize = 128;
+/// Such a sync also waits for the data of other programs. So much of it takes about as long as the sync of
+/// one file: 0.1 ms at 1 GB/s.
+pub const UNWRITTEN_KIB_PER_FILE: usize = 128;
 /// Maximum number of files that are open while a batch is written to a directory. Systems allow a
 /// process 4,096 or more.
 pub const STAGED_MAX: usize = 1_024;

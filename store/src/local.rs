@@ -3,13 +3,14 @@
 //! by which it is recognised.
 
 use crate::StoreError;
-use crate::copy::{CopyError, copy_hashed};
+use crate::copy::{CopyError, copy_in, copy_out};
+use crate::digest::{Check, Digest, Digests};
+use crate::limits::RENEW_AFTER;
 use crate::marker::{self, MARKER, Marker};
 use crate::private;
 use crate::staged::{Staged, write_all};
 use crate::target::Target;
 use bytes::Bytes;
-use muster_core::model::checkpoint::Sha256;
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Key;
@@ -90,12 +91,26 @@ impl Local {
             .await
     }
 
-    /// Gives an existing object the current time. Returns false if that is not possible: the object may
-    /// have been deleted, or belong to another user.
-    pub(crate) async fn renew(&self, path: &Key, key: &str) -> Result<bool, StoreError> {
-        let place = self.place(path, key)?;
-        let renewed = move || File::open(place)?.set_modified(SystemTime::now());
-        blocking(move |_| Ok(renewed().is_ok())).await
+    /// Which of these objects a writer can use. An old one gets the current time. That fails if it was just
+    /// deleted, or belongs to another user. `key` is named in errors.
+    pub(crate) async fn reuse(&self, paths: Vec<Key>, key: &str) -> Result<Vec<bool>, StoreError> {
+        let places = paths.iter().map(|path| self.place(path, key)).collect::<Result<Vec<_>, _>>()?;
+        let reuse = |place: PathBuf| -> io::Result<bool> {
+            let found = match std::fs::metadata(&place) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+                found => found?,
+            };
+            // A time in the future is one of a clock that is ahead.
+            let is_old = found.modified()?.elapsed().is_ok_and(|age| age >= RENEW_AFTER);
+            let renew = || File::open(&place)?.set_modified(SystemTime::now());
+            Ok(found.is_file() && (!is_old || renew().is_ok()))
+        };
+        let key = key.to_owned();
+        blocking(move |_| {
+            let found: io::Result<_> = places.into_iter().map(reuse).collect();
+            found.map_err(|error| StoreError::of_disk(&key, &error))
+        })
+        .await
     }
 
     /// Removes the remaining files of a folder whose objects are deleted: uploads that a crashed
@@ -117,12 +132,12 @@ impl Local {
         key: &str,
         mut from: impl Read + Send + 'static,
         size: u64,
-    ) -> Result<Sha256, StoreError> {
+    ) -> Result<Digests, StoreError> {
         let place = self.place(path, key)?;
         let key = key.to_owned();
         blocking(move |stop| {
-            let mut staged = Staged::beside(&place).map_err(|error| StoreError::of_disk(&key, &error))?;
-            let copied = copy_hashed(&mut from, &mut staged.file, size, stop);
+            let staged = Staged::beside(&place).map_err(|error| StoreError::of_disk(&key, &error))?;
+            let copied = copy_in(&mut from, &staged.file, size, stop);
             let digest = copied.map_err(|error| match error {
                 CopyError::Read(error) => StoreError::of_source(&key, error),
                 CopyError::Write(error) => StoreError::of_disk(&key, &error),
@@ -140,7 +155,12 @@ impl Local {
         let place = |(path, bytes): (Key, Bytes)| Ok((self.place(&path, key)?, bytes));
         let files = objects.into_iter().map(place).collect::<Result<Vec<_>, StoreError>>()?;
         let key = key.to_owned();
-        blocking(move |_| write_all(&files).map_err(|error| StoreError::of_disk(&key, &error))).await
+        blocking(move |stop| {
+            let syncs = write_all(&files, stop).map_err(|error| StoreError::of_disk(&key, &error))?;
+            tracing::debug!(files = files.len(), syncs, "stored a batch");
+            Ok(())
+        })
+        .await
     }
 
     pub(crate) async fn get_file(
@@ -148,7 +168,7 @@ impl Local {
         path: &Key,
         key: &str,
         to: &Path,
-        (size, sha256): (u64, Sha256),
+        (size, digest): (u64, Digest),
     ) -> Result<(), StoreError> {
         let place = self.place(path, key)?;
         let (name, to) = (key.to_owned(), to.to_owned());
@@ -160,17 +180,14 @@ impl Local {
             if found != size {
                 return Err(StoreError::damaged(key, format!("it has {found} bytes, not {size}")));
             }
-            let mut target = Target::beside(&to)?;
-            let digest =
-                copy_hashed(&mut file, &mut target.file, size, stop).map_err(|error| match error {
-                    CopyError::Read(error) => of_disk(error),
-                    CopyError::Write(error) => StoreError::local("write", &to)(error),
-                    CopyError::Length => StoreError::damaged(key, "it changed while it was read"),
-                    CopyError::Stopped => stopped(key),
-                })?;
-            if digest != sha256 {
-                return Err(StoreError::damaged(key, format!("its SHA-256 is {digest}, not {sha256}")));
-            }
+            let (target, mut check) = (Target::beside(&to)?, Check::new(digest));
+            copy_out(&mut file, &target.file, size, &mut check, stop).map_err(|error| match error {
+                CopyError::Read(error) => of_disk(error),
+                CopyError::Write(error) => StoreError::local("write", &to)(error),
+                CopyError::Length => StoreError::damaged(key, "it changed while it was read"),
+                CopyError::Stopped => stopped(key),
+            })?;
+            check.finish(key)?;
             target.keep_as(&to)
         })
         .await

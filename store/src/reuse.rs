@@ -1,9 +1,11 @@
 //! Blobs that are used again. A blob without a reference is deleted when it is old. A writer that finds an
 //! old one therefore renews it, and the deletion spares it until the writer's job refers to it.
 
-use crate::limits::RENEW_AFTER;
+use crate::calls::Operation;
+use crate::limits::{CALL_WITHIN, LOOKS_AT_ONCE, LOOKS_TOGETHER, RENEW_AFTER};
 use crate::open::Backend;
 use crate::{Store, StoreError};
+use futures::{StreamExt, TryStreamExt};
 use muster_core::model::blob::BlobId;
 
 impl Store {
@@ -13,15 +15,34 @@ impl Store {
     /// # Errors
     /// An error of the store.
     pub async fn reuse(&self, id: BlobId) -> Result<bool, StoreError> {
-        let key = id.store_key();
-        let Some(found) = self.look_at(&key).await? else { return Ok(false) };
-        // A time in the future is one of a clock that is ahead.
-        if found.modified.elapsed().is_ok_and(|age| age >= RENEW_AFTER) {
-            return match &self.0.backend {
-                Backend::Local(local) => local.renew(&self.path(&key), &key).await,
-                Backend::Cloud(_) => Ok(false),
-            };
+        Ok(self.reuse_some(&[id]).await? == [true])
+    }
+
+    /// [`Store::reuse`] for each of `ids`, in their order.
+    ///
+    /// # Errors
+    /// The first error of the store.
+    pub async fn reuse_all(&self, ids: &[BlobId]) -> Result<Vec<bool>, StoreError> {
+        let together = if matches!(self.0.backend, Backend::Local(_)) { LOOKS_TOGETHER } else { 1 };
+        let looks = futures::stream::iter((0..ids.len()).step_by(together));
+        let looks = looks.map(|at| self.reuse_some(&ids[at..ids.len().min(at + together)]));
+        looks.buffered(LOOKS_AT_ONCE).try_concat().await
+    }
+
+    /// One call. `ids` is not empty, and for a bucket it has one blob.
+    async fn reuse_some(&self, ids: &[BlobId]) -> Result<Vec<bool>, StoreError> {
+        let key = ids[0].store_key();
+        let Backend::Local(local) = &self.0.backend else {
+            // A time in the future is one of a clock that is ahead.
+            let age = self.look_at(&key).await?.map(|found| found.modified.elapsed().unwrap_or_default());
+            return Ok(vec![age.is_some_and(|age| age < RENEW_AFTER)]);
+        };
+        let paths = ids.iter().map(|id| self.path(&id.store_key())).collect();
+        let found = self.call(Operation::Look, &key, CALL_WITHIN, local.reuse(paths, &key)).await?;
+        // A directory that has disappeared has not lost its objects.
+        if found.contains(&false) {
+            self.admit(&key).await?;
         }
-        Ok(true)
+        Ok(found)
     }
 }

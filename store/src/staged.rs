@@ -1,20 +1,28 @@
 //! Durable files of a store that is a directory. Each is written under another name, synced and
 //! renamed, so a reader never sees a partial file, and a power failure never leaves one.
 //!
-//! Waiting for the disk takes milliseconds for each file. A batch therefore syncs its files in
-//! parallel, and each folder once.
+//! Waiting for the disk takes milliseconds for each file. A large batch therefore syncs the whole
+//! file system, once for the files and once for their names. Where [`Disk`] rules that out, it syncs its
+//! files in parallel, and each folder once.
 
+use crate::copy::joined;
+use crate::disk::Disk;
 use crate::limits::{STAGED_MAX, SYNC_THREADS};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 /// A file of the store that is being written. Lists omit names that end in `#` and a number.
 pub(crate) struct Staged {
     pub file: File,
+    name: Name,
+}
+
+/// The name of a staged file, which may be closed. The file is removed unless it is published.
+struct Name {
     path: PathBuf,
     published: bool,
 }
@@ -26,7 +34,7 @@ impl Staged {
             path.push(format!("#{}", rand::random::<u64>()));
             let path = PathBuf::from(path);
             match std::fs::OpenOptions::new().write(true).create_new(true).open(&path) {
-                Ok(file) => return Ok(Self { file, path, published: false }),
+                Ok(file) => return Ok(Self { file, name: Name { path, published: false } }),
                 // This also happens if a deletion has just removed the empty folder.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => make_folder(place)?,
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
@@ -37,10 +45,12 @@ impl Staged {
 
     pub(crate) fn publish(mut self, place: &Path) -> io::Result<()> {
         self.file.sync_all()?;
-        self.rename(place)?;
+        self.name.rename(place)?;
         place.parent().map_or(Ok(()), sync_folder)
     }
+}
 
+impl Name {
     /// Gives the file its name. The file must be synced before, and its folder afterwards.
     fn rename(&mut self, place: &Path) -> io::Result<()> {
         std::fs::rename(&self.path, place)?;
@@ -49,7 +59,7 @@ impl Staged {
     }
 }
 
-impl Drop for Staged {
+impl Drop for Name {
     fn drop(&mut self) {
         if !self.published {
             let _ = std::fs::remove_file(&self.path);
@@ -57,15 +67,27 @@ impl Drop for Staged {
     }
 }
 
-/// Writes `files` and returns when all of them are durable. After an error, some of them exist.
-pub(crate) fn write_all(files: &[(PathBuf, Bytes)]) -> io::Result<()> {
-    files.chunks(STAGED_MAX).try_for_each(write_group)
+/// Writes `files` and returns when all of them are durable, with the number of syncs. After an error, some
+/// of them exist. No file gets its name once `stop` is set, because a later write may have the same name.
+pub(crate) fn write_all(files: &[(PathBuf, Bytes)], stop: &AtomicBool) -> io::Result<usize> {
+    match Disk::for_batch(&folders(files), files.len()) {
+        Some(disk) => write_together(files, &disk, stop),
+        None => files.chunks(STAGED_MAX).map(|group| write_group(group, stop)).sum(),
+    }
 }
 
-fn write_group(files: &[(PathBuf, Bytes)]) -> io::Result<()> {
+fn write_together(files: &[(PathBuf, Bytes)], disk: &Disk, stop: &AtomicBool) -> io::Result<usize> {
+    folders(files).into_iter().try_for_each(std::fs::create_dir_all)?;
+    let names = files.iter().map(|file| Ok(stage(file)?.name)).collect::<io::Result<Vec<_>>>()?;
+    disk.sync()?;
+    rename_all(names, files, stop)?;
+    disk.sync()?;
+    Ok(2)
+}
+
+fn write_group(files: &[(PathBuf, Bytes)], stop: &AtomicBool) -> io::Result<usize> {
     // 1. Create the missing folders, and make their names durable.
-    let folders: Vec<&Path> =
-        files.iter().filter_map(|(place, _)| place.parent()).collect::<BTreeSet<_>>().into_iter().collect();
+    let folders = folders(files);
     let mut changed = BTreeSet::new();
     for folder in &folders {
         let missing = folder.ancestors().take_while(|folder| !folder.exists());
@@ -75,18 +97,31 @@ fn write_group(files: &[(PathBuf, Bytes)]) -> io::Result<()> {
     let changed: Vec<&Path> = changed.into_iter().collect();
     in_parallel(&changed, |folder| sync_folder(folder))?;
     // 2. Write the files, then wait for the disk.
-    let mut staged = Vec::with_capacity(files.len());
-    for (place, bytes) in files {
-        let mut one = Staged::beside(place)?;
-        one.file.write_all(bytes)?;
-        staged.push(one);
-    }
+    let staged = files.iter().map(stage).collect::<io::Result<Vec<_>>>()?;
     in_parallel(&staged, |one| one.file.sync_all())?;
     // 3. Give them their names, and make these durable.
-    for (one, (place, _)) in staged.iter_mut().zip(files) {
-        one.rename(place)?;
-    }
-    in_parallel(&folders, |folder| sync_folder(folder))
+    rename_all(staged.into_iter().map(|one| one.name).collect(), files, stop)?;
+    in_parallel(&folders, |folder| sync_folder(folder))?;
+    Ok(changed.len() + files.len() + folders.len())
+}
+
+fn folders(files: &[(PathBuf, Bytes)]) -> Vec<&Path> {
+    // Paths are compared by their components, which takes several times as long.
+    let folders: BTreeSet<_> =
+        files.iter().filter_map(|(place, _)| Some(place.parent()?.as_os_str())).collect();
+    folders.into_iter().map(Path::new).collect()
+}
+
+fn stage((place, bytes): &(PathBuf, Bytes)) -> io::Result<Staged> {
+    let mut staged = Staged::beside(place)?;
+    staged.file.write_all(bytes)?;
+    Ok(staged)
+}
+
+fn rename_all(names: Vec<Name>, files: &[(PathBuf, Bytes)], stop: &AtomicBool) -> io::Result<()> {
+    names.into_iter().zip(files).try_for_each(|(mut name, (place, _))| {
+        if stop.load(Ordering::Relaxed) { Err(io::ErrorKind::Interrupted.into()) } else { name.rename(place) }
+    })
 }
 
 /// Runs `work` for each item on several threads. Returns the first error.
@@ -103,10 +138,7 @@ fn in_parallel<T: Sync>(items: &[T], work: impl Fn(&T) -> io::Result<()> + Sync)
     }
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..items.len().min(SYNC_THREADS)).map(|_| scope.spawn(run)).collect();
-        threads.into_iter().try_for_each(|thread| match thread.join() {
-            Ok(done) => done,
-            Err(panic) => std::panic::resume_unwind(panic),
-        })
+        threads.into_iter().try_for_each(joined)
     })
 }
 
@@ -127,14 +159,42 @@ fn sync_folder(folder: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
+    static GO: AtomicBool = AtomicBool::new(false);
+
+    #[test]
+    fn batch_syncs_twice_or_each_file_and_folder_once() {
+        let top = tempfile::tempdir().unwrap();
+        let files = |dir: &str| -> Vec<_> {
+            let name = |n: usize| top.path().join(format!("{dir}/{}/{n}", n % 4));
+            (0..200).map(|n| (name(n), Bytes::from(n.to_string()))).collect()
+        };
+        let disk = Disk(File::open(top.path()).unwrap());
+        assert_eq!(write_together(&files("a"), &disk, &GO).unwrap(), 2);
+        // The two folders that get new ones, the files, and their folders.
+        assert_eq!(write_group(&files("b"), &GO).unwrap(), 2 + 200 + 4);
+        for (place, bytes) in [files("a"), files("b")].concat() {
+            assert_eq!(std::fs::read(place).unwrap(), bytes);
+        }
+        assert_eq!(std::fs::read_dir(top.path().join("a/0")).unwrap().count(), 50);
+    }
+
+    #[test]
+    fn batch_that_is_stopped_leaves_no_file() {
+        let top = tempfile::tempdir().unwrap();
+        let files = ["a", "b"].map(|name| (top.path().join(name), Bytes::from_static(b"x")));
+        let (disk, stop) = (Disk(File::open(top.path()).unwrap()), AtomicBool::new(true));
+        assert!(write_together(&files, &disk, &stop).is_err() && write_group(&files, &stop).is_err());
+        assert_eq!(std::fs::read_dir(top.path()).unwrap().count(), 0);
+    }
+
     #[test]
     fn batch_writes_every_file_and_leaves_no_others() {
         let top = tempfile::tempdir().unwrap();
         let name = |n: usize| top.path().join(format!("new/{:02}/{n}", n % 7));
         let files: Vec<_> = (0..100).map(|n| (name(n), Bytes::from(n.to_string()))).collect();
-        write_all(&files).unwrap();
+        write_all(&files, &GO).unwrap();
         // The same file again, and twice in a batch.
-        write_all(&[files[3].clone(), files[3].clone()]).unwrap();
+        write_all(&[files[3].clone(), files[3].clone()], &GO).unwrap();
         for (place, bytes) in &files {
             assert_eq!(std::fs::read(place).unwrap(), *bytes);
         }
@@ -147,7 +207,7 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         std::fs::write(top.path().join("file"), "").unwrap();
         let files = ["a", "file/b"].map(|name| (top.path().join(name), Bytes::from_static(b"x")));
-        assert!(write_all(&files).is_err());
+        assert!(write_all(&files, &GO).is_err());
         assert_eq!(std::fs::read_dir(top.path()).unwrap().count(), 1);
     }
 }

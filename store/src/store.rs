@@ -3,20 +3,19 @@
 
 use crate::address::Address;
 use crate::calls::{Calls, Operation};
-use crate::limits::{
-    CALL_WITHIN, CHECK_WITHIN, IN_FLIGHT_BYTES, PART_BYTES, PUTS_AT_ONCE, transfer_within, upload_within,
-};
+use crate::digest::{Digest, Digests};
+use crate::limits::{CALL_WITHIN, CHECK_WITHIN, PART_BYTES, PUTS_AT_ONCE, transfer_within, upload_within};
 use crate::listing::Listed;
 use crate::marker::{MARKER, Owner, PROBES};
 use crate::open::{Backend, Client, open};
+use crate::room::Room;
 use crate::upload::Source;
 use crate::{StoreError, StoreOptions, download, upload};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use muster_core::model::blob::BlobId;
-use muster_core::model::checkpoint::Sha256;
 use object_store::path::Path as Key;
-use object_store::{ObjectStore, ObjectStoreExt, PutMode};
+use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, PutMode};
 use percent_encoding::percent_decode_str;
 use std::fmt;
 use std::fs::File;
@@ -24,7 +23,6 @@ use std::io::{Read, Seek};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
 
 /// A handle to the store. Cheap to clone.
 #[derive(Clone)]
@@ -35,8 +33,7 @@ pub(crate) struct Inner {
     /// The prefix of all keys.
     prefix: Key,
     pub(crate) backend: Backend,
-    /// Available memory for parts, in KiB.
-    room: Arc<Semaphore>,
+    room: Arc<Room>,
     /// The cluster to which the store must belong. `None` for tools, which use any store.
     pub(crate) owner: Option<Owner>,
     /// The place of the marker, for people.
@@ -122,8 +119,7 @@ impl Store {
         environment: &[(String, String)],
     ) -> Result<Self, StoreError> {
         let (backend, prefix) = open(address, environment)?;
-        let room = usize::try_from(IN_FLIGHT_BYTES >> 10).unwrap_or(Semaphore::MAX_PERMITS);
-        let room = Arc::new(Semaphore::new(room));
+        let room = Room::new();
         let marker = address.place_of(MARKER);
         let (url, calls) = (address.to_string(), Calls::default());
         Ok(Self(Arc::new(Inner { url, prefix, backend, room, owner, marker, calls })))
@@ -329,7 +325,7 @@ impl Store {
         self.told(key, read.await).await
     }
 
-    /// Uploads `file`, which must have exactly `size` bytes, and returns the digest of the uploaded
+    /// Uploads `file`, which must have exactly `size` bytes, and returns the digests of the uploaded
     /// bytes. Files over 16 MiB are uploaded in parts, several in parallel, and each part is
     /// retried separately. A failed upload leaves nothing in the store. If the caller drops the
     /// future, the upload ends soon.
@@ -337,7 +333,7 @@ impl Store {
     /// # Errors
     /// [`StoreError::Changed`] if the file is shorter or longer, [`StoreError::Local`] if it cannot
     /// be read, or another error of the store.
-    pub async fn put_file(&self, key: &str, file: File, size: u64) -> Result<Sha256, StoreError> {
+    pub async fn put_file(&self, key: &str, file: File, size: u64) -> Result<Digests, StoreError> {
         self.admit(key).await?;
         self.call(Operation::Write, key, self.write_within(size), async {
             match &self.0.backend {
@@ -365,7 +361,7 @@ impl Store {
         key: &str,
         from: impl Read + Send + 'static,
         size: u64,
-    ) -> Result<Sha256, StoreError> {
+    ) -> Result<Digests, StoreError> {
         self.admit(key).await?;
         self.call(Operation::Write, key, self.write_within(size), async {
             match &self.0.backend {
@@ -379,7 +375,7 @@ impl Store {
         .await
     }
 
-    /// Downloads the object of `size` bytes and digest `sha256` to the file `to`. Replaces an
+    /// Downloads the object of `size` bytes and this `digest` to the file `to`. Replaces an
     /// existing file atomically. Large objects are downloaded in parts, several in parallel. The
     /// file is not synced to disk.
     ///
@@ -387,12 +383,19 @@ impl Store {
     /// [`StoreError::Missing`]; [`StoreError::Damaged`] if size or digest do not match, also after
     /// a second download; [`StoreError::Local`] if `to` cannot be written; or another error of the
     /// store.
-    pub async fn get_file(&self, key: &str, to: &Path, size: u64, sha256: Sha256) -> Result<(), StoreError> {
+    pub async fn get_file(
+        &self,
+        key: &str,
+        to: &Path,
+        size: u64,
+        digest: impl Into<Digest>,
+    ) -> Result<(), StoreError> {
+        let digest = digest.into();
         let got = self.call(Operation::Read, key, transfer_within(size), async {
             match &self.0.backend {
-                Backend::Local(local) => local.get_file(&self.path(key), key, to, (size, sha256)).await,
+                Backend::Local(local) => local.get_file(&self.path(key), key, to, (size, digest)).await,
                 Backend::Cloud(client) => {
-                    download::fetch(client, &self.path(key), key, to, (size, sha256), &self.0.room).await
+                    download::fetch(client, &self.path(key), key, to, (size, digest), &self.0.room).await
                 }
             }
         });
@@ -414,6 +417,15 @@ impl Store {
         let method = if writes { reqwest::Method::PUT } else { reqwest::Method::GET };
         let signed = client.signer.signed_url(method, &self.path(key), time).await;
         signed.map(Some).map_err(|error| StoreError::of(key, &error))
+    }
+
+    /// Begins an upload in parts with the bare client, to compare the store with it. `None` for a directory.
+    ///
+    /// # Errors
+    /// An error of the store.
+    pub async fn plain_upload(&self, key: &str) -> Result<Option<Box<dyn MultipartUpload>>, StoreError> {
+        let Backend::Cloud(client) = &self.0.backend else { return Ok(None) };
+        client.objects.put_multipart(&self.path(key)).await.map(Some).map_err(not_put(key))
     }
 
     async fn size_at(&self, key: &str) -> Result<Option<u64>, StoreError> {

@@ -2,20 +2,20 @@
 //! separately.
 
 use crate::StoreError;
-use crate::limits::{IN_FLIGHT_BYTES, PART_BYTES, PART_TRIES, RETRY_PAUSE, part_bytes};
+use crate::digest::{Digests, Hashers};
+use crate::limits::{PART_BYTES, PART_TRIES, PIECE_BYTES, RETRY_PAUSE, part_bytes};
 use crate::local::blocking;
 use crate::open::Client;
+use crate::room::{Room, Space};
 use crate::store::not_put;
 use bytes::Bytes;
-use muster_core::model::checkpoint::Sha256;
 use object_store::ObjectStoreExt;
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path as Key;
-use sha2::{Digest, Sha256 as Hasher};
+use sha2::Digest as _;
 use std::fs::File;
 use std::io::{Read, Seek};
 use std::sync::Arc;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
 /// The data to upload, read in order, piece by piece.
@@ -24,7 +24,7 @@ pub(crate) struct Source {
     key: String,
     size: u64,
     left: u64,
-    hasher: Hasher,
+    hashers: Box<Hashers>,
 }
 
 enum From {
@@ -35,22 +35,22 @@ enum From {
 
 impl Source {
     pub(crate) fn file(key: &str, file: File, size: u64) -> Self {
-        Self { from: From::File(file), key: key.to_owned(), size, left: size, hasher: Hasher::new() }
+        Self { from: From::File(file), key: key.to_owned(), size, left: size, hashers: Box::default() }
     }
 
     /// Exactly `size` bytes of a reader, which may block.
     pub(crate) fn reader(key: &str, reader: Box<dyn Read + Send>, size: u64) -> Self {
         let from = From::Reader(reader);
-        Self { from, key: key.to_owned(), size, left: size, hasher: Hasher::new() }
+        Self { from, key: key.to_owned(), size, left: size, hashers: Box::default() }
     }
 
     pub(crate) fn bytes(bytes: Bytes) -> Self {
         let size = bytes.len() as u64;
-        Self { from: From::Bytes(bytes), key: String::new(), size, left: size, hasher: Hasher::new() }
+        Self { from: From::Bytes(bytes), key: String::new(), size, left: size, hashers: Box::default() }
     }
 
-    /// Reads the next `bytes`, or the rest. Blocks.
-    fn next(&mut self, bytes: u64) -> Result<Bytes, StoreError> {
+    /// Reads the next `bytes`, or the rest, into the empty buffer `piece`. Blocks.
+    fn next(&mut self, bytes: u64, mut piece: Vec<u8>) -> Result<Bytes, StoreError> {
         let bytes = bytes.min(self.left);
         let first = self.left == self.size;
         self.left -= bytes;
@@ -67,42 +67,49 @@ impl Source {
                 file
             }
         };
-        let mut piece = Vec::with_capacity(usize::try_from(bytes).unwrap_or_default());
+        piece.reserve_exact(usize::try_from(bytes).unwrap_or_default());
         from.take(bytes).read_to_end(&mut piece).map_err(read)?;
         let longer = self.left == 0 && from.read(&mut [0]).map_err(read)? > 0;
         if piece.len() as u64 != bytes || longer {
             return Err(StoreError::Changed { key: key.clone(), bytes: self.size });
         }
-        self.hasher.update(&piece);
+        let Hashers { sha256, blake3 } = &mut *self.hashers;
+        std::thread::scope(|scope| {
+            let mut second = || {
+                blake3::Hasher::update(blake3, &piece);
+            };
+            if piece.len() > PIECE_BYTES {
+                scope.spawn(second);
+            } else {
+                second();
+            }
+            sha256.update(&piece);
+        });
         Ok(piece.into())
-    }
-
-    fn digest(self) -> Sha256 {
-        Sha256(self.hasher.finalize().into())
     }
 }
 
 /// Reads the next piece on a blocking thread.
-async fn read(mut source: Source, bytes: u64) -> Result<(Source, Bytes), StoreError> {
-    blocking(move |_| source.next(bytes).map(|piece| (source, piece))).await
+async fn read(mut source: Source, bytes: u64, buffer: Vec<u8>) -> Result<(Source, Bytes), StoreError> {
+    blocking(move |_| source.next(bytes, buffer).map(|piece| (source, piece))).await
 }
 
-/// Uploads `source` whole or in parts, and returns the digest of the bytes.
+/// Uploads `source` whole or in parts, and returns the digests of the bytes.
 pub(crate) async fn send(
     client: &Client,
     path: &Key,
     key: &str,
     source: Source,
-    room: &Arc<Semaphore>,
-) -> Result<Sha256, StoreError> {
+    room: &Arc<Room>,
+) -> Result<Digests, StoreError> {
     if source.size > PART_BYTES {
         return in_parts(client, path, key, source, room).await;
     }
-    let _space = space(room, source.size).await?;
+    let (_space, buffer) = room.take(source.size).await?;
     let size = source.size;
-    let (source, bytes) = read(source, size).await?;
+    let (source, bytes) = read(source, size, buffer).await?;
     tried(|| async { client.objects.put(path, bytes.clone().into()).await.map_err(not_put(key)) }).await?;
-    Ok(source.digest())
+    Ok(source.hashers.finish())
 }
 
 /// Uploads `source` in parts. A failed or dropped upload is aborted in the store too.
@@ -111,8 +118,8 @@ pub(crate) async fn in_parts(
     path: &Key,
     key: &str,
     mut source: Source,
-    room: &Arc<Semaphore>,
-) -> Result<Sha256, StoreError> {
+    room: &Arc<Room>,
+) -> Result<Digests, StoreError> {
     let bytes = part_bytes(source.size);
     let id = tried(|| async { client.parts.create_multipart(path).await.map_err(not_put(key)) }).await?;
     let mut upload = Upload { store: client.parts.clone(), path: path.clone(), id, open: true };
@@ -123,8 +130,8 @@ pub(crate) async fn in_parts(
         while let Some(part) = sending.try_join_next() {
             sent.push(joined(part, key)?);
         }
-        let space = space(room, bytes).await?;
-        let (rest, piece) = read(source, bytes).await?;
+        let (space, buffer) = room.take(bytes).await?;
+        let (rest, piece) = read(source, bytes, buffer).await?;
         let number = sent.len() + sending.len();
         sending.spawn(upload.part(key, number, piece, space));
         source = rest;
@@ -136,7 +143,7 @@ pub(crate) async fn in_parts(
     let parts = sent.into_iter().map(|(_, part)| part).collect();
     complete(client, path, key, &upload.id, parts, source.size).await?;
     upload.open = false;
-    Ok(source.digest())
+    Ok(source.hashers.finish())
 }
 
 /// Completes an upload of `size` bytes. If the response is lost, the object shows whether the store has
@@ -192,7 +199,7 @@ impl Upload {
         key: &str,
         number: usize,
         bytes: Bytes,
-        space: OwnedSemaphorePermit,
+        space: Space,
     ) -> impl Future<Output = Result<Sent, StoreError>> + Send + 'static {
         let (store, path, id, key) = (self.store.clone(), self.path.clone(), self.id.clone(), key.to_owned());
         async move {
@@ -200,7 +207,7 @@ impl Upload {
                 store.put_part(&path, &id, number, bytes.clone().into()).await.map_err(not_put(&key))
             });
             let part = part.await?;
-            drop(space);
+            space.give_back(bytes.try_into_mut().map(Into::into).unwrap_or_default());
             Ok((number, part))
         }
     }
@@ -222,13 +229,6 @@ impl Drop for Upload {
             });
         }
     }
-}
-
-/// Waits until the memory limit allows `bytes` more.
-pub(crate) async fn space(room: &Arc<Semaphore>, bytes: u64) -> Result<OwnedSemaphorePermit, StoreError> {
-    let kib = u32::try_from(bytes.min(IN_FLIGHT_BYTES).div_ceil(1 << 10)).unwrap_or(u32::MAX);
-    let space = room.clone().acquire_many_owned(kib).await;
-    space.map_err(|error| StoreError::unreachable("a part", error.to_string()))
 }
 
 /// Retries a call up to [`PART_TRIES`] times while its error is temporary.

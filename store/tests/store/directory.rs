@@ -35,7 +35,7 @@ async fn directory_files_round_trip_and_leave_no_residue() {
     let to = top.path().join("got");
     for (key, bytes) in [("c/none", 0), ("c/d/a b#1%2", 5), ("c/large", LARGE)] {
         let (file, sha256) = file(top.path(), bytes);
-        assert_eq!(store.put_file(key, file, bytes as u64).await.unwrap(), sha256, "{key}");
+        assert_eq!(store.put_file(key, file, bytes as u64).await.unwrap().sha256, sha256, "{key}");
         store.get_file(key, &to, bytes as u64, sha256).await.unwrap();
         assert_eq!(digest(&to), sha256, "{key}");
     }
@@ -60,7 +60,7 @@ async fn object_is_written_from_a_reader_or_not_at_all() {
     let Rig { top, root, store } = &Rig::new();
     let (mut sent, sha256) = file(top.path(), LARGE);
     sent.rewind().unwrap();
-    assert_eq!(store.put_from("p/f", sent, LARGE as u64).await.unwrap(), sha256);
+    assert_eq!(store.put_from("p/f", sent, LARGE as u64).await.unwrap().sha256, sha256);
     assert_eq!(store.address_of("p/f"), format!("file://{}/p/f", root.display()));
     assert_eq!(digest(&root.join("p/f")), sha256);
     let lost = store.put_from("p/g", Read::chain(&b"ab"[..], Lost), 3).await;
@@ -245,4 +245,16 @@ async fn local_disk_error_does_not_mean_a_lost_object() {
     let to = top.path().join("no/such/directory");
     let local = store.get_file("f", &to, 5, digest(&root.join("f"))).await.unwrap_err();
     assert!(matches!(local, StoreError::Local { .. }) && !local.is_lost(), "{local:?}");
+}
+
+#[tokio::test]
+async fn directory_tells_for_each_of_many_blobs_whether_it_exists() {
+    let Rig { top: _top, store, .. } = &Rig::new();
+    let blobs: Vec<_> = (0..500).map(|n| Bytes::from(format!("{n}"))).collect();
+    let ids: Vec<_> = blobs.iter().map(|bytes| muster_core::model::blob::BlobId::of(bytes)).collect();
+    let stored = ids.iter().zip(blobs).step_by(3).map(|(id, bytes)| (id.store_key(), bytes));
+    store.put_all(stored.collect()).await.unwrap();
+    let expected: Vec<_> = (0..500).map(|n| n % 3 == 0).collect();
+    assert_eq!(store.reuse_all(&ids).await.unwrap(), expected);
+    assert!(store.reuse_all(&[]).await.unwrap().is_empty());
 }

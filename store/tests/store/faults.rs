@@ -41,7 +41,7 @@ async fn upload_retries_only_the_failed_part() {
         let before = rig.server.count(part).1;
         rig.server.plan(second_part, times, fault);
         let (file, sha256) = rig.file(LARGE);
-        assert_eq!(rig.store.put_file("f", file, LARGE as u64).await.unwrap(), sha256);
+        assert_eq!(rig.store.put_file("f", file, LARGE as u64).await.unwrap().sha256, sha256);
         assert_eq!(rig.server.count(part).1 - before, 3, "no part reached the store twice");
         rig.store.get_file("f", &rig.place("got"), LARGE as u64, sha256).await.unwrap();
         assert_eq!(digest(&rig.place("got")), sha256);
@@ -80,7 +80,7 @@ async fn upload_that_is_completed_without_a_response_succeeds() {
     let Some(rig) = Rig::new().await else { return };
     rig.server.plan(completion, 1, Fault::CutAnswer);
     let (file, sha256) = rig.file(LARGE);
-    assert_eq!(rig.store.put_file("f", file, LARGE as u64).await.unwrap(), sha256);
+    assert_eq!(rig.store.put_file("f", file, LARGE as u64).await.unwrap().sha256, sha256);
     rig.store.get_file("f", &rig.place("got"), LARGE as u64, sha256).await.unwrap();
     // The older object under the same key does not count as the result.
     rig.server.plan(completion, 1, Fault::Status(400, "<Error><Code>InvalidPart</Code></Error>"));

@@ -21,8 +21,11 @@ async fn s3_objects_are_stored_read_listed_and_deleted() {
 
     for (key, bytes) in [("c/none", 0), ("c/a b#1%2+é", 5), ("c/large", LARGE)] {
         let (file, sha256) = rig.file(bytes);
-        assert_eq!(store.put_file(key, file, bytes as u64).await.unwrap(), sha256, "{key}");
+        let digests = store.put_file(key, file, bytes as u64).await.unwrap();
+        assert_eq!(digests.sha256, sha256, "{key}");
         let to = rig.place("got");
+        store.get_file(key, &to, bytes as u64, muster_store::Digest::Blake3(digests.blake3)).await.unwrap();
+        assert_eq!(BlobId::of(&std::fs::read(&to).unwrap()), digests.blake3, "{key}");
         store.get_file(key, &to, bytes as u64, sha256).await.unwrap();
         assert_eq!(digest(&to), sha256, "{key}");
     }
@@ -46,7 +49,7 @@ async fn s3_object_is_written_from_a_reader() {
     for bytes in [5, LARGE] {
         let (mut file, sha256) = rig.file(bytes);
         file.rewind().unwrap();
-        assert_eq!(rig.store.put_from("p/f", file, bytes as u64).await.unwrap(), sha256);
+        assert_eq!(rig.store.put_from("p/f", file, bytes as u64).await.unwrap().sha256, sha256);
         rig.store.get_file("p/f", &rig.place("got"), bytes as u64, sha256).await.unwrap();
     }
     assert_eq!(rig.store.address_of("p/f"), "s3://bucket/some/prefix/p/f");

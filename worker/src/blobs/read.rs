@@ -140,6 +140,8 @@ impl Reader {
         while size < meta.len() {
             buffer.clear();
             let wanted = (meta.len() - size).min(CHUNK_BYTES as u64);
+            // Else a small file takes several reads.
+            buffer.reserve(wanted as usize);
             let read = file.by_ref().take(wanted).read_to_end(&mut buffer);
             let length = read.map_err(BlobError::file("read", path))?;
             if length == 0 {

@@ -3,10 +3,9 @@
 use super::{BlobError, GivenUp, Waiting};
 use bytes::Bytes;
 use muster_core::model::blob::BlobId;
-use muster_core::model::checkpoint::Sha256;
 use muster_core::model::tree::{Manifest, Tree};
 use muster_failpoint::{Point, pass};
-use muster_store::StoreError;
+use muster_store::{Digest, Digests, StoreError};
 use std::fs::File;
 use std::ops::Deref;
 use std::path::Path;
@@ -170,11 +169,11 @@ impl Store {
     }
 
     /// Uploads `file`, which must have exactly `size` bytes, as the object `key`. Returns the
-    /// digest of the uploaded bytes.
+    /// digests of the uploaded bytes.
     ///
     /// # Errors
     /// The file is longer or shorter or cannot be read, or another error of the store.
-    pub async fn put_file(&self, key: &str, file: File, size: u64) -> Result<Sha256, BlobError> {
+    pub async fn put_file(&self, key: &str, file: File, size: u64) -> Result<Digests, BlobError> {
         Ok(self.0.put_file(key, file, size).await?)
     }
 
@@ -187,9 +186,9 @@ impl Store {
         &self,
         key: &str,
         to: &Path,
-        (size, sha256): (u64, Sha256),
+        (size, digest): (u64, Digest),
     ) -> Result<(), BlobError> {
-        Ok(self.0.get_file(key, to, size, sha256).await?)
+        Ok(self.0.get_file(key, to, size, digest).await?)
     }
 
     /// Keys and sizes of all objects below the folder `prefix`, sorted by key.
@@ -244,12 +243,13 @@ mod tests {
         let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
         let (from, to) = (top.path().join("from"), top.path().join("to"));
         std::fs::write(&from, "hello").unwrap();
-        let sha256 = store.put_file("a/b", File::open(&from).unwrap(), 5).await.unwrap();
-        store.get_file("a/b", &to, (5, sha256)).await.unwrap();
+        let digest =
+            Digest::Blake3(store.put_file("a/b", File::open(&from).unwrap(), 5).await.unwrap().blake3);
+        store.get_file("a/b", &to, (5, digest)).await.unwrap();
         assert_eq!(std::fs::read(&to).unwrap(), b"hello");
         assert_eq!(store.list("a").await.unwrap(), [("a/b".to_owned(), 5)]);
         store.delete(vec!["a/b".to_owned(), "a/c".to_owned()]).await.unwrap();
-        let gone = store.get_file("a/b", &to, (5, sha256)).await.unwrap_err();
+        let gone = store.get_file("a/b", &to, (5, digest)).await.unwrap_err();
         assert_eq!(gone.trouble(), Trouble::Gone);
         let changed = store.put_file("a/b", File::open(&from).unwrap(), 6).await.unwrap_err();
         assert_eq!(changed.trouble(), Trouble::Local);

@@ -4,12 +4,10 @@ use super::{BlobError, Packed, Source, Store};
 use futures::{StreamExt, TryStreamExt};
 use muster_core::model::blob::BlobId;
 
-/// Blobs whose existence is checked in parallel.
-const LOOKS_AT_ONCE: usize = 32;
 /// Maximum size of a batch of blobs, and of batches that are uploaded in parallel. A batch is read
 /// into memory.
 const BATCH_BYTES: usize = 8 << 20;
-const BATCH_BLOBS: usize = 1_024;
+const BATCH_BLOBS: usize = 2_048;
 const BATCHES_AT_ONCE: usize = 4;
 
 /// Uploads the blobs that the store lacks, and the manifest last, because it names the others.
@@ -19,11 +17,9 @@ const BATCHES_AT_ONCE: usize = 4;
 pub async fn upload(packed: &Packed, store: &Store) -> Result<(), BlobError> {
     // Existing blobs are not written, so no write would notice that the store belongs to another cluster.
     store.check_owner().await?;
-    let look = |id: BlobId| async move { Ok::<_, BlobError>((id, store.reuse(id).await?)) };
-    let looks: Vec<_> =
-        packed.blobs.keys().filter(|id| **id != packed.manifest).map(|id| look(*id)).collect();
-    let found: Vec<_> = futures::stream::iter(looks).buffer_unordered(LOOKS_AT_ONCE).try_collect().await?;
-    let missing = found.into_iter().filter(|(_, exists)| !exists).map(|(id, _)| id);
+    let ids: Vec<BlobId> = packed.blobs.keys().copied().filter(|id| *id != packed.manifest).collect();
+    let found = store.reuse_all(&ids).await?;
+    let missing = ids.into_iter().zip(found).filter(|(_, exists)| !exists).map(|(id, _)| id);
     let sends: Vec<_> = batches(packed, missing).into_iter().map(|batch| send(batch, store)).collect();
     futures::stream::iter(sends).buffer_unordered(BATCHES_AT_ONCE).try_collect::<()>().await?;
     store.put_as(packed.manifest, packed.read(packed.manifest)?).await

@@ -257,6 +257,28 @@ async fn checkpoint_round_trips_and_unchanged_files_are_sent_once() {
 }
 
 #[tokio::test]
+async fn checkpoint_of_many_small_files_and_a_large_one_is_verified() {
+    let rig = Rig::new();
+    for n in 0..300 {
+        rig.write(&format!("s/{n}"), &n.to_string());
+    }
+    let large = "x".repeat(2 << 20);
+    rig.write("s/large", &large);
+    rig.saver.commit(commit("s", 1)).await.unwrap();
+    rig.write("s/7", "8");
+    rig.saver.commit(commit("s", 2)).await.unwrap();
+    assert_eq!(rig.objects().len(), 302 + 2, "one file and one manifest are new");
+    assert!(rig.resume().await.unwrap() == (2, read(&rig.top.path().join("ckpt/s"))));
+    // The large file keeps its hash in the next checkpoint, and the small ones have none.
+    let manifest = rig.objects().into_iter().find(|object| object.ends_with("2/rank-0.json")).unwrap();
+    assert_eq!(fs::read_to_string(manifest).unwrap().matches("blake3").count(), 1);
+    let object = rig.objects().into_iter().find(|object| fs::metadata(object).unwrap().len() == 2 << 20);
+    fs::write(object.unwrap(), large.replacen('x', "y", 1)).unwrap();
+    let resumed = rig.resume().await.map(drop);
+    assert!(matches!(&resumed, Err(Outcome::BadCheckpoint { reason, .. }) if reason.contains("BLAKE3")));
+}
+
+#[tokio::test]
 async fn checkpoint_steps_only_increase_and_never_change_content() {
     let rig = Rig::new();
     rig.write("s/a", "one");

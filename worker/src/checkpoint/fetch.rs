@@ -14,6 +14,7 @@ use futures::{StreamExt, TryStreamExt};
 use muster_core::model::attempt::Outcome;
 use muster_core::model::checkpoint::Part;
 use muster_core::model::tree::times::Modified;
+use muster_store::Digest;
 use std::collections::HashMap;
 use std::fs::{File, Permissions};
 use std::io;
@@ -64,7 +65,8 @@ pub(super) async fn fetch_within(
         manifest.files.iter().map(|row| row.path.as_str()).zip(manifest.times.iter().copied()).collect();
     let bring = async |row: &FileRow| {
         let path = to.join(&row.path);
-        let get = || store.get_file(&row.key, &path, (row.size, row.sha256));
+        let digest = row.blake3.map_or(Digest::Sha256(row.sha256), Digest::Blake3);
+        let get = || store.get_file(&row.key, &path, (row.size, digest));
         patiently(patience, WHAT, get).await.map_err(|error| ended(of, &error))?;
         known(row, &path, modified.get(row.path.as_str())).map_err(|error| unwritten(&error))
     };

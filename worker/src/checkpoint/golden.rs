@@ -27,6 +27,7 @@ fn checkpoint_manifest_keeps_its_encoding() {
         size: 308,
         mode: 0o640,
         sha256: sha256(b"model"),
+        blake3: None,
         key: of().file_key("step/model.bin"),
     });
     manifest.links.push(LinkRow { path: "latest".to_owned(), to: "step".to_owned() });
@@ -64,6 +65,7 @@ fn checkpoint_sent_file_keeps_its_encoding() {
         stamp: Some(Stamp { dev: 314, ino: 315, size: 316, modified: (317, 318) }),
         sample: sha256(b"sample"),
         sha256: sha256(b"model"),
+        blake3: None,
         key: "checkpoints/key".to_owned(),
     };
     golden.coded("sent", &known, &sent);

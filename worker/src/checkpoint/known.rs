@@ -6,7 +6,8 @@
 //! size must be the same, then the digest of three pieces, then the digest of the whole file.
 
 use super::listing::Stamp;
-use super::manifest::{FileRow, Manifest, from_hex, sha256, to_hex};
+use super::manifest::{FileRow, Manifest, from_hex, optional_hex, sha256, to_hex};
+use muster_core::model::blob::BlobId;
 use muster_core::model::checkpoint::Sha256;
 use muster_core::model::ids::Token;
 use serde::{Deserialize, Serialize};
@@ -32,11 +33,13 @@ pub struct KnownFile {
     /// The stamp of the file when it was read. `None` if the file was too young for a reliable
     /// modification time.
     pub stamp: Option<Stamp>,
-    /// Digest of three pieces of the file.
+    /// Digest of three pieces of the file. Zeros if the file is only compared as a whole.
     #[serde(serialize_with = "to_hex", deserialize_with = "from_hex")]
     pub sample: Sha256,
     #[serde(serialize_with = "to_hex", deserialize_with = "from_hex")]
     pub sha256: Sha256,
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "optional_hex")]
+    pub blake3: Option<BlobId>,
     pub key: String,
 }
 
@@ -97,6 +100,7 @@ impl KnownFile {
             stamp: None,
             sample: Sha256::default(),
             sha256: row.sha256,
+            blake3: row.blake3,
             key: row.key.clone(),
         }
     }
@@ -106,7 +110,7 @@ impl KnownFile {
     /// # Errors
     /// The file cannot be read.
     pub fn of(row: &FileRow, file: &File, stamp: Stamp, now_ms: i64) -> io::Result<Self> {
-        let sample = sample(file, stamp.size)?;
+        let sample = if stamp.size > 3 * PIECE { sample(file, stamp.size)? } else { Sha256::default() };
         let is_old = stamp.modified.0.saturating_mul(1_000).saturating_add(YOUNG_MS) < now_ms;
         Ok(Self {
             path: row.path.clone(),
@@ -114,6 +118,7 @@ impl KnownFile {
             stamp: is_old.then_some(stamp),
             sample,
             sha256: row.sha256,
+            blake3: row.blake3,
             key: row.key.clone(),
         })
     }
@@ -127,7 +132,7 @@ impl KnownFile {
             return Ok(true);
         }
         let is_alike = self.sample == Sha256::default() || self.sample == sample(file, stamp.size)?;
-        Ok(is_alike && digest(file)? == self.sha256)
+        Ok(is_alike && digest(file, stamp.size)? == self.sha256)
     }
 }
 
@@ -146,9 +151,10 @@ pub fn sample(file: &File, size: u64) -> io::Result<Sha256> {
 }
 
 /// The digest of a whole file.
-fn digest(file: &mut File) -> io::Result<Sha256> {
+fn digest(file: &mut File, size: u64) -> io::Result<Sha256> {
     file.rewind()?;
-    let (mut hash, mut buffer) = (sha2::Sha256::new(), vec![0; CHUNK]);
+    let length = usize::try_from(size).unwrap_or(CHUNK).clamp(1, CHUNK);
+    let (mut hash, mut buffer) = (sha2::Sha256::new(), vec![0; length]);
     loop {
         let read = file.read(&mut buffer)?;
         if read == 0 {
@@ -171,6 +177,7 @@ mod tests {
             size: bytes.len() as u64,
             mode: 0o644,
             sha256: sha256(&bytes),
+            blake3: None,
             key: "k".into(),
         };
         KnownFile::of(&row, &file, stamp, now_ms).unwrap()

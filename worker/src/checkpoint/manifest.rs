@@ -2,6 +2,7 @@
 //! the log.
 
 use super::listing::{FILES_MAX, PATH_MAX};
+use muster_core::model::blob::BlobId;
 use muster_core::model::checkpoint::{Sha256, manifest_key, prefix, step_prefix};
 use muster_core::model::ids::{IndexRef, Token};
 use muster_core::model::tree::stays_inside;
@@ -58,6 +59,9 @@ pub struct FileRow {
     pub mode: u32,
     #[serde(serialize_with = "to_hex", deserialize_with = "from_hex")]
     pub sha256: Sha256,
+    /// Of a large file, because a download verifies it faster. Released workers ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "optional_hex")]
+    pub blake3: Option<BlobId>,
     /// The key in the store.
     pub key: String,
 }
@@ -240,6 +244,19 @@ pub fn from_hex<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Sha256, D:
     Ok(Sha256(digest))
 }
 
+/// A BLAKE3 hash that may be missing, as 64 hexadecimal digits.
+pub mod optional_hex {
+    use super::{BlobId, Deserializer, Serialize, Serializer, from_hex};
+
+    pub fn serialize<S: Serializer>(hash: &Option<BlobId>, serializer: S) -> Result<S::Ok, S::Error> {
+        hash.map(|hash| hash.to_string()).serialize(serializer)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<BlobId>, D::Error> {
+        from_hex(deserializer).map(|digest| Some(BlobId(digest.0)))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -254,6 +271,7 @@ mod tests {
             size: 5,
             mode: 0o644,
             sha256: sha256(path.as_bytes()),
+            blake3: None,
             key: of().file_key(path),
         };
         Manifest {
@@ -272,6 +290,16 @@ mod tests {
         assert!(text.starts_with(start), "{text}");
         assert_eq!(Manifest::decode(&bytes, of(), Some(sha256(&bytes))).unwrap(), manifest());
         assert_eq!(manifest().size(), 10);
+    }
+
+    #[test]
+    fn manifest_has_the_blake3_hash_of_a_file_in_a_field_of_its_own() {
+        let (mut manifest, hash) = (manifest(), BlobId::of(b"a"));
+        let without = String::from_utf8(manifest.encode()).unwrap();
+        manifest.files[0].blake3 = Some(hash);
+        let text = String::from_utf8(manifest.encode()).unwrap();
+        assert_eq!(Manifest::decode(text.as_bytes(), of(), None).unwrap(), manifest);
+        assert!(text != without && text.replace(&format!(r#""blake3":"{hash}","#), "") == without, "{text}");
     }
 
     #[test]

@@ -123,6 +123,7 @@ mod tests {
             stamp: None,
             sample: Sha256([1; 32]),
             sha256: Sha256([2; 32]),
+            blake3: None,
             key: format!("k/{path}"),
         }
     }

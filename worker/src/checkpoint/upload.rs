@@ -12,6 +12,7 @@ use super::manifest::{DirRow, FileRow, LinkRow, MANIFEST_MAX, Manifest, Of, sha2
 use super::sent::Sent;
 use crate::blobs::{BlobError, Store};
 use crate::clock::wall_ms;
+use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use muster_core::model::checkpoint::{Part, Sha256};
 use muster_core::model::tree::stays_inside;
@@ -19,6 +20,7 @@ use muster_failpoint::{Point, hit};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -28,6 +30,21 @@ const FILES_AT_ONCE: usize = 8;
 /// Minimum size of a file that is compared with the others. Reading it again takes less time than
 /// another upload.
 const COPY_MIN: u64 = 1 << 20;
+/// Maximum size of a file that is uploaded in a batch, for which a directory waits for its disk once. The
+/// manifest has no BLAKE3 hash of such a file: it would save no time.
+const SMALL_MAX: u64 = 256 << 10;
+/// Maximum size of a batch, which is read into memory, and batches that are uploaded in parallel.
+const BATCH_BYTES: u64 = 8 << 20;
+const BATCH_FILES: usize = 2_048;
+const BATCHES_AT_ONCE: usize = 4;
+
+/// A file of the checkpoint, and stored files that may be identical to it.
+struct Wanted {
+    /// It has no digests yet.
+    row: FileRow,
+    stamp: Stamp,
+    candidates: Vec<KnownFile>,
+}
 
 /// The files to store, and the identity of the checkpoint.
 #[derive(Debug, Clone, Copy)]
@@ -92,12 +109,13 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
         let listing = listing.clone();
         blocking(move || Ok(copies(&listing))).await?
     };
-    let send = async |path: &str, mode: u32, stamp: &Stamp, original: Option<KnownFile>| {
+    let wanted = |path: &str, mode: u32, stamp: &Stamp, original: Option<KnownFile>| {
         let row = FileRow {
             path: path.to_owned(),
             size: stamp.size,
             mode,
             sha256: Default::default(),
+            blake3: None,
             key: what.of.file_key(path),
         };
         let mut candidates: Vec<KnownFile> = Vec::new();
@@ -111,30 +129,37 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
                 candidates.extend(first.candidates(path, stamp).filter(named));
             }
         }
-        let (file, found) = look(&listing, row, *stamp, candidates).await?;
-        match found {
-            Ok(found) => Ok((mode, found)),
-            Err(_) if known.is_some() => Err(CommitError::StepTaken { step: what.of.step }),
-            Err(row) => {
-                let found = send_file(store, &listing, row, *stamp, file).await?;
-                have.sent.lock().add(found.clone());
-                Ok((mode, found))
-            }
-        }
+        Wanted { row, stamp: *stamp, candidates }
     };
+    let taken = known.is_some().then_some(what.of.step);
+    // A batch that fails may have replaced some objects, so it has none that an earlier try has recorded.
+    let (small, single): (Vec<_>, Vec<_>) = listing
+        .files()
+        .partition(|(path, _, stamp)| stamp.size <= SMALL_MAX && have.sent.lock().get(path).is_none());
     let mut files: Vec<(u32, KnownFile)> = Vec::new();
     for is_copy in [false, true] {
         let mut sending = Vec::new();
-        for (path, mode, stamp) in listing.files() {
+        for &(path, mode, stamp) in &single {
             let original = copies.get(path);
             if original.is_some() == is_copy {
                 let sent = files.iter().find(|(_, file)| Some(&file.path) == original);
-                sending.push(send(path, mode, stamp, sent.map(|(_, file)| file.clone())));
+                let file = wanted(path, mode, stamp, sent.map(|(_, file)| file.clone()));
+                sending.push(send_file(store, &listing, file, taken, have.sent));
             }
         }
         let sending = futures::stream::iter(sending).buffer_unordered(FILES_AT_ONCE);
         files.extend(sending.try_collect::<Vec<_>>().await?);
     }
+    let (mut sending, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for (number, &(path, mode, stamp)) in small.iter().enumerate() {
+        bytes += stamp.size;
+        batch.push(wanted(path, mode, stamp, None));
+        if bytes >= BATCH_BYTES || batch.len() == BATCH_FILES || number + 1 == small.len() {
+            sending.push(send_batch(store, &listing, std::mem::take(&mut batch), taken, have.sent));
+            bytes = 0;
+        }
+    }
+    files.extend(futures::stream::iter(sending).buffer_unordered(BATCHES_AT_ONCE).try_concat().await?);
     files.sort_by(|(_, a), (_, b)| a.path.cmp(&b.path));
     // 3. Check that no file has changed since the listing.
     let again = listing.clone();
@@ -186,53 +211,103 @@ fn copies(listing: &Listing) -> HashMap<String, String> {
     copies
 }
 
-/// Opens a file and compares it with `candidates`. Returns the identical candidate, or the manifest
-/// row for the upload.
-async fn look(
-    listing: &Arc<Listing>,
-    row: FileRow,
-    stamp: Stamp,
-    candidates: Vec<KnownFile>,
-) -> Result<(File, Result<KnownFile, FileRow>), CommitError> {
-    let listing = listing.clone();
-    blocking(move || {
-        let mut file = listing.open(&row.path, &stamp)?;
-        for known in candidates {
-            match known.is(&mut file, &stamp) {
-                Ok(true) => {
-                    let sha256 = known.sha256;
-                    let row = FileRow { sha256, key: known.key, ..row };
-                    let known = KnownFile::of(&row, &file, stamp, now_ms());
-                    return Ok((file, Ok(known.map_err(|_| listing.changed(&row.path))?)));
-                }
-                Ok(false) => {}
-                Err(_) => return Err(listing.changed(&row.path)),
-            }
+/// Opens a file and compares it with its candidates. Returns the identical one too, if there is one.
+/// `taken` is the step if it was stored before, so that there must be one. Blocks.
+fn look(
+    listing: &Listing,
+    wanted: &Wanted,
+    taken: Option<u64>,
+) -> Result<(File, Option<KnownFile>), CommitError> {
+    let Wanted { row, stamp, candidates } = wanted;
+    let changed = |_| listing.changed(&row.path);
+    let mut file = listing.open(&row.path, stamp)?;
+    for known in candidates {
+        if known.is(&mut file, stamp).map_err(changed)? {
+            let row =
+                FileRow { sha256: known.sha256, blake3: known.blake3, key: known.key.clone(), ..row.clone() };
+            let known = KnownFile::of(&row, &file, *stamp, now_ms()).map_err(changed)?;
+            return Ok((file, Some(known)));
         }
-        Ok((listing.open(&row.path, &stamp)?, Err(row)))
-    })
-    .await
+    }
+    if !candidates.is_empty() {
+        // A file that has changed meanwhile is no other content of the step.
+        file = listing.open(&row.path, stamp)?;
+    }
+    taken.map_or(Ok((file, None)), |step| Err(CommitError::StepTaken { step }))
 }
 
+/// Uploads a file unless the store has it. Returns it with its mode.
 async fn send_file(
     store: &Store,
     listing: &Arc<Listing>,
-    row: FileRow,
-    stamp: Stamp,
-    file: File,
-) -> Result<KnownFile, CommitError> {
+    wanted: Wanted,
+    taken: Option<u64>,
+    sent: &Mutex<Sent>,
+) -> Result<(u32, KnownFile), CommitError> {
+    let (row, stamp, listed) = (wanted.row.clone(), wanted.stamp, listing.clone());
+    let mode = row.mode;
+    let (file, found) = blocking(move || look(&listed, &wanted, taken)).await?;
+    if let Some(found) = found {
+        return Ok((mode, found));
+    }
     let reading =
         file.try_clone().map_err(|source| CommitError::Read { path: row.path.clone().into(), source })?;
-    let sent = store.put_file(&row.key, reading, row.size).await;
+    let digests = store.put_file(&row.key, reading, row.size).await;
     // If the file changed while it was read, this is the reason to report, whatever the store
     // returned.
     if Stamp::of_file(&file).ok() != Some(stamp) {
         return Err(listing.changed(&row.path));
     }
-    let row = FileRow { sha256: sent?, ..row };
+    let digests = digests?;
+    let row =
+        FileRow { sha256: digests.sha256, blake3: (row.size > SMALL_MAX).then_some(digests.blake3), ..row };
     let listing = listing.clone();
-    blocking(move || KnownFile::of(&row, &file, stamp, now_ms()).map_err(|_| listing.changed(&row.path)))
-        .await
+    let known = move || KnownFile::of(&row, &file, stamp, now_ms()).map_err(|_| listing.changed(&row.path));
+    let known = blocking(known).await?;
+    sent.lock().add(known.clone());
+    Ok((mode, known))
+}
+
+/// As [`send_file`], for small files, which become durable together.
+async fn send_batch(
+    store: &Store,
+    listing: &Arc<Listing>,
+    batch: Vec<Wanted>,
+    taken: Option<u64>,
+    sent: &Mutex<Sent>,
+) -> Result<Vec<(u32, KnownFile)>, CommitError> {
+    let listing = listing.clone();
+    let read = blocking(move || {
+        let (mut old, mut new, mut objects) = (Vec::new(), Vec::new(), Vec::new());
+        for wanted in batch {
+            let (file, found) = look(&listing, &wanted, taken)?;
+            let Wanted { mut row, stamp, .. } = wanted;
+            if let Some(found) = found {
+                old.push((row.mode, found));
+                continue;
+            }
+            let mut bytes = vec![0; row.size as usize];
+            let read = file.read_exact_at(&mut bytes, 0);
+            row.sha256 = sha256(&bytes);
+            let known = read.and_then(|()| KnownFile::of(&row, &file, stamp, now_ms()));
+            if Stamp::of_file(&file).ok() != Some(stamp) {
+                return Err(listing.changed(&row.path));
+            }
+            new.push((
+                row.mode,
+                known.map_err(|source| CommitError::Read { path: row.path.into(), source })?,
+            ));
+            objects.push((row.key, Bytes::from(bytes)));
+        }
+        Ok((old, new, objects))
+    });
+    let (mut files, new, objects) = read.await?;
+    store.put_all(objects).await.map_err(BlobError::from)?;
+    for (_, known) in &new {
+        sent.lock().add(known.clone());
+    }
+    files.extend(new);
+    Ok(files)
 }
 
 fn manifest_of(what: &What<'_>, listing: &Listing, files: &[(u32, KnownFile)]) -> Manifest {
@@ -242,6 +317,7 @@ fn manifest_of(what: &What<'_>, listing: &Listing, files: &[(u32, KnownFile)]) -
         size: file.size,
         mode: *mode,
         sha256: file.sha256,
+        blake3: file.blake3,
         key: file.key.clone(),
     });
     manifest.files = rows.collect();

@@ -4,7 +4,6 @@ use crate::error::ApiError;
 use crate::store::Store;
 use crate::store_patience::{deadline, patiently};
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt};
 use muster_core::model::blob::BlobId;
 use muster_proto::api::{Blob, BlobIds};
 use tonic::{Response, Status, Streaming};
@@ -32,13 +31,13 @@ pub async fn missing(store: &Store, ids: Vec<Bytes>) -> Result<Response<BlobIds>
     }
     let until = deadline();
     patiently(until, || store.check_owner()).await.map_err(ApiError::from)?;
-    let asked = futures::stream::iter(ids).map(|bytes| async move {
-        let id = blob_id(&bytes)?;
-        Ok::<_, ApiError>((!patiently(until, || store.reuse(id)).await?).then_some(bytes))
-    });
-    // The first error ends the call, because an outage would delay the look at each blob.
-    let answers: Vec<Option<_>> = asked.buffered(16).try_collect().await?;
-    Ok(Response::new(BlobIds { ids: answers.into_iter().flatten().collect() }))
+    let mut missing = Vec::new();
+    for some in ids.chunks(BATCH_BLOBS) {
+        let asked = some.iter().map(|bytes| blob_id(bytes)).collect::<Result<Vec<_>, _>>()?;
+        let found = patiently(until, || store.reuse_all(&asked)).await.map_err(ApiError::from)?;
+        missing.extend(some.iter().zip(found).filter(|(_, exists)| !exists).map(|(id, _)| id.clone()));
+    }
+    Ok(Response::new(BlobIds { ids: missing }))
 }
 
 /// Stores the blobs.
