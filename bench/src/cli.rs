@@ -53,7 +53,7 @@ pub enum Verb {
     Estimate(estimate::EstimateArgs),
     /// Cost of a submission with an empty queue, and behind 100,000 waiting jobs.
     Queue(queue::QueueArgs),
-    /// Transfer of files to the store and back, compared with cp or one plain stream.
+    /// Transfer of files to the store and back, compared with cp, tar and a plain S3 client.
     Store(store::StoreArgs),
     /// Latency of one command in a container, compared with podman run.
     Container(container::ContainerArgs),

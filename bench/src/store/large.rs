@@ -1,93 +1,26 @@
-//! `muster bench store`: transfer of files to the store and back, compared with the simplest
-//! alternative: `cp` for a directory, one stream of PUT and GET for a cloud. Both transfer the same
-//! bytes in the same run, in alternating order.
+//! Large files, transferred as those of a checkpoint.
 
-use crate::cli::Env;
+use super::{median, settle};
 use crate::report::{Recorder, say};
 use anyhow::{Context, Result, ensure};
-use futures::StreamExt;
 use futures::future::try_join_all;
-use muster_core::model::checkpoint::Sha256;
-use muster_core::model::size::Size;
-use muster_store::Store;
+use muster_store::limits::{IN_FLIGHT_BYTES, PART_BYTES};
+use muster_store::{Digest, Digests, Store};
 use std::fs::File;
 use std::io::Write;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
+use tokio::task::{JoinSet, spawn_blocking};
 
 /// Validity of the signed URL for the plain client.
 const SIGNED_FOR: Duration = Duration::from_secs(3_600);
-/// Size of the pieces that the plain client reads and writes, bytes.
+/// Size of the pieces in which a file is filled, bytes.
 const PIECE: usize = 1 << 20;
-
-#[derive(Debug, clap::Args)]
-#[command(
-    after_help = "Examples:\n  muster bench store --size 2GiB\n  muster bench store --url 's3://bucket/prefix?endpoint=http://127.0.0.1:9000' --files 4"
-)]
-pub struct StoreArgs {
-    /// URL of the store, with its settings in the query. Default: a directory in --dir.
-    #[arg(long, value_name = "URL")]
-    url: Option<String>,
-    /// Total size of all files.
-    #[arg(long, value_name = "SIZE", default_value = "2GiB")]
-    size: Size,
-    /// Number of files; Muster transfers them concurrently.
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
-    files: u32,
-    /// Repetitions; the results are medians.
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
-    runs: u32,
-}
-
-pub async fn run(args: StoreArgs, env: &Env<'_>, record: &mut Recorder) -> Result<()> {
-    let dir = tempfile::tempdir_in(&env.dir).with_context(|| format!("cannot use {}", env.dir.display()))?;
-    let url = args.url.unwrap_or_else(|| format!("file://{}", dir.path().join("store").display()));
-    let store = Store::open(&url)?;
-    store.check().await?;
-    let bench = Bench::new(store, dir.path(), args.size.bytes() / u64::from(args.files), args.files)?;
-    let mut all = Vec::new();
-    for round in 1..=args.runs {
-        let times = bench.round(round % 2 == 1).await;
-        // Delete the stored files, even after a failure.
-        bench.clean().await?;
-        let times = times?;
-        say(&format!(
-            "run {round}: up {:.2} s, plain {:.2} s; back {:.2} s, plain {:.2} s",
-            times.up, times.plain_up, times.back, times.plain_back
-        ));
-        all.push(times);
-    }
-    let median = |of: fn(&Times) -> f64| {
-        let mut values: Vec<_> = all.iter().map(of).collect();
-        values.sort_by(f64::total_cmp);
-        values[values.len() / 2]
-    };
-    let megabytes = (bench.bytes * u64::from(args.files)) as f64 / 1e6;
-    for (name, time) in [
-        ("upload", median(|t| t.up)),
-        ("plain_upload", median(|t| t.plain_up)),
-        ("restore", median(|t| t.back)),
-        ("plain_restore", median(|t| t.plain_back)),
-    ] {
-        record.figure(format!("{name}_rate"), megabytes / time, "MB/s");
-    }
-    record.figure("upload_ratio", median(|t| t.plain_up / t.up), "ratio");
-    record.figure("restore_ratio", median(|t| t.plain_back / t.back), "ratio");
-    if bench.root().is_some() {
-        record.figure("upload_ratio_synced", median(|t| t.plain_up_synced / t.up), "ratio");
-        record
-            .note("plain: cp; an upload includes fsync, cp does not; synced: cp with an fsync of each file");
-    } else {
-        record.note(
-            "plain: one PUT and one GET of each file to a signed URL, one after the other, without a digest",
-        );
-    }
-    record
-        .note(format!("{} files of {} bytes in total, medians of {} runs", args.files, args.size, args.runs));
-    Ok(())
-}
+/// The plain client transfers as many parts at once as the store.
+const PARTS_AT_ONCE: usize = (IN_FLIGHT_BYTES / PART_BYTES) as usize;
 
 /// Results of one round, s.
 struct Times {
@@ -99,8 +32,8 @@ struct Times {
 }
 
 /// The files to transfer, and the store.
-struct Bench {
-    store: Store,
+pub struct Bench {
+    pub store: Store,
     /// Prefix of all objects of this run.
     prefix: String,
     dir: PathBuf,
@@ -110,7 +43,7 @@ struct Bench {
 }
 
 impl Bench {
-    fn new(store: Store, dir: &Path, bytes: u64, files: u32) -> Result<Self> {
+    pub fn new(store: Store, dir: &Path, bytes: u64, files: u32) -> Result<Self> {
         let (from, to) = (dir.join("from"), dir.join("to"));
         std::fs::create_dir(&from)?;
         std::fs::create_dir(to)?;
@@ -120,6 +53,43 @@ impl Bench {
         }
         let prefix = format!(".muster-bench/{:016x}", rand::random::<u64>());
         Ok(Self { store, prefix, dir: dir.to_owned(), bytes, sources })
+    }
+
+    /// Records the medians of `runs` rounds, under names that begin with `prefix`.
+    pub async fn measure(&self, prefix: &str, runs: u32, record: &mut Recorder) -> Result<()> {
+        let mut all = Vec::new();
+        for round in 1..=runs {
+            let times = self.round(round % 2 == 1).await;
+            // Delete the stored files, even after a failure.
+            self.clean().await?;
+            let times = times?;
+            say(&format!(
+                "run {round}: up {:.2} s, plain {:.2} s; back {:.2} s, plain {:.2} s",
+                times.up, times.plain_up_synced, times.back, times.plain_back
+            ));
+            all.push(times);
+        }
+        let median = |of: fn(&Times) -> f64| median(all.iter().map(of));
+        let megabytes = (self.bytes * self.sources.len() as u64) as f64 / 1e6;
+        for (name, time) in [
+            ("upload", median(|t| t.up)),
+            ("plain_upload", median(|t| t.plain_up)),
+            ("restore", median(|t| t.back)),
+            ("plain_restore", median(|t| t.plain_back)),
+        ] {
+            record.figure(format!("{prefix}{name}_rate"), megabytes / time, "MB/s");
+        }
+        record.figure(format!("{prefix}upload_ratio"), median(|t| t.plain_up / t.up), "ratio");
+        record.figure(format!("{prefix}restore_ratio"), median(|t| t.plain_back / t.back), "ratio");
+        if self.root().is_some() {
+            record.figure("upload_ratio_synced", median(|t| t.plain_up_synced / t.up), "ratio");
+            record.note(
+                "plain: cp; an upload includes fsync, cp does not; synced: cp with an fsync of each file",
+            );
+        } else {
+            record.note("plain for a bucket: eight parts of 16 MiB at once, without a digest of the file");
+        }
+        Ok(())
     }
 
     /// The directory of a `file://` store.
@@ -165,7 +135,7 @@ impl Bench {
         Ok(times)
     }
 
-    async fn upload(&self) -> Result<Vec<Sha256>> {
+    async fn upload(&self) -> Result<Vec<Digests>> {
         let sends = self.sources.iter().enumerate().map(async |(number, path)| {
             let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
             Ok::<_, anyhow::Error>(self.store.put_file(&self.key("ours", number), file, self.bytes).await?)
@@ -173,10 +143,10 @@ impl Bench {
         try_join_all(sends).await
     }
 
-    async fn restore(&self, digests: &[Sha256]) -> Result<()> {
-        let fetches = digests.iter().enumerate().map(async |(number, sha256)| {
+    async fn restore(&self, digests: &[Digests]) -> Result<()> {
+        let fetches = digests.iter().enumerate().map(async |(number, digests)| {
             let (key, to) = (self.key("ours", number), self.target("ours", number));
-            self.store.get_file(&key, &to, self.bytes, *sha256).await
+            self.store.get_file(&key, &to, self.bytes, Digest::Blake3(digests.blake3)).await
         });
         try_join_all(fetches).await?;
         Ok(())
@@ -189,15 +159,20 @@ impl Bench {
             return copy(self.sources.iter().map(PathBuf::as_path), &to).await;
         }
         for (number, path) in self.sources.iter().enumerate() {
-            let url = self.signed("plain", number, true).await?;
-            let file = tokio::fs::File::open(path).await?;
-            let body = futures::stream::try_unfold(file, async |mut file| {
-                let mut piece = Vec::with_capacity(PIECE);
-                (&mut file).take(PIECE as u64).read_to_end(&mut piece).await?;
-                Ok::<_, std::io::Error>((!piece.is_empty()).then_some((piece, file)))
-            });
-            let put = reqwest::Client::new().put(url).header("content-length", self.bytes);
-            put.body(reqwest::Body::wrap_stream(body)).send().await?.error_for_status()?;
+            let upload = self.store.plain_upload(&self.key("plain", number)).await?;
+            let (mut upload, file) =
+                (upload.context("a directory has no parts")?, Arc::new(File::open(path)?));
+            let mut sending = JoinSet::new();
+            for (start, length) in self.parts() {
+                leave(&mut sending, PARTS_AT_ONCE - 1).await?;
+                let (file, mut part) = (file.clone(), vec![0_u8; length as usize]);
+                let part =
+                    spawn_blocking(move || file.read_exact_at(&mut part, start).map(|()| part)).await??;
+                let sent = upload.put_part(part.into());
+                sending.spawn(async move { sent.await.context("cannot send a part") });
+            }
+            leave(&mut sending, 0).await?;
+            upload.complete().await?;
         }
         Ok(())
     }
@@ -210,13 +185,22 @@ impl Bench {
             return copy(from.iter().map(PathBuf::as_path), &self.dir.join("to")).await;
         }
         for number in 0..self.sources.len() {
-            let url = self.signed("plain", number, false).await?;
-            let mut body = reqwest::get(url).await?.error_for_status()?.bytes_stream();
-            let mut file = tokio::fs::File::create(self.target("plain", number)).await?;
-            while let Some(piece) = body.next().await {
-                file.write_all(&piece?).await?;
+            let url = self.store.signed_url(&self.key("plain", number), false, SIGNED_FOR).await?;
+            let (url, client) = (url.context("a directory has no URLs")?, reqwest::Client::new());
+            let file = Arc::new(File::create(self.target("plain", number))?);
+            let mut fetching = JoinSet::new();
+            for (start, length) in self.parts() {
+                leave(&mut fetching, PARTS_AT_ONCE - 1).await?;
+                let range = format!("bytes={start}-{}", start + length - 1);
+                let (get, file) = (client.get(url.clone()).header("range", range), file.clone());
+                fetching.spawn(async move {
+                    let part = get.send().await?.error_for_status()?.bytes().await?;
+                    spawn_blocking(move || file.write_all_at(&part, start))
+                        .await?
+                        .context("cannot write a part")
+                });
             }
-            file.flush().await?;
+            leave(&mut fetching, 0).await?;
         }
         Ok(())
     }
@@ -229,9 +213,10 @@ impl Bench {
         Ok(())
     }
 
-    async fn signed(&self, kind: &str, number: usize, writes: bool) -> Result<reqwest::Url> {
-        let url = self.store.signed_url(&self.key(kind, number), writes, SIGNED_FOR).await?;
-        url.context("a directory has no URLs")
+    /// Start and length of each part of a file.
+    fn parts(&self) -> Vec<(u64, u64)> {
+        let starts = (0..self.bytes).step_by(PART_BYTES as usize);
+        starts.map(|start| (start, PART_BYTES.min(self.bytes - start))).collect()
     }
 
     async fn clean(&self) -> Result<()> {
@@ -244,9 +229,12 @@ impl Bench {
     }
 }
 
-/// Flushes pending writes to disk, so that they do not slow down the next measurement.
-fn settle() {
-    nix::unistd::sync();
+/// Waits until at most `count` transfers are left.
+async fn leave(transfers: &mut JoinSet<Result<()>>, count: usize) -> Result<()> {
+    while transfers.len() > count {
+        transfers.join_next().await.context("a transfer is lost")???;
+    }
+    Ok(())
 }
 
 async fn copy(from: impl Iterator<Item = &Path>, to: &Path) -> Result<()> {
