@@ -10,6 +10,8 @@ use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_core::model::notify::NotifyKey;
 use muster_core::model::row_key::Key;
 use muster_core::model::secret::SecretId;
+use muster_core::model::service::ServiceId;
+use muster_core::model::service_rows::ServiceKey;
 use muster_golden::{Codec, variants};
 
 fn samples() -> Vec<Key> {
@@ -53,6 +55,10 @@ fn samples() -> Vec<Key> {
         Key::SecretsKey,
         Key::Secret(SecretId { namespace: text("vision"), name: text("HF_TOKEN") }),
         Key::Routing(Box::new(muster_core::model::route::RoutingKey::Reporter(text("g1")))),
+        Key::Service(Box::new(ServiceKey::Revision(
+            ServiceId { namespace: text("vision"), name: text("digits") },
+            327,
+        ))),
         Key::Login(text("l4f9a2c1")),
         Key::Queue(text("research")),
         Key::PastUse(text("night")),
@@ -106,6 +112,7 @@ fn golden_encoding_of_row_keys() {
             SecretsKey,
             Secret,
             Routing,
+            Service,
             Login,
             Queue,
             PastUse,

@@ -33,14 +33,18 @@ fn reports() -> Vec<Report> {
         ran_ms: 1_011,
     }));
     kinds.push(ReportKind::Storing);
-    let kinds = variants!(ReportKind { Running, Saved, Ended, Storing }, kinds);
+    kinds.push(ReportKind::Health(crate::model::service::Health::Draining));
+    let kinds = variants!(ReportKind { Running, Saved, Ended, Storing, Health }, kinds);
     let report = |(_, kind)| Report { token: Token(1_012), rank: 1_013, at: index_ref(), kind };
     kinds.into_iter().map(report).collect()
 }
 
 /// Whether the released versions do not have this kind. Their list of reports stays as it is.
 fn is_newer(report: &Report) -> bool {
-    matches!(report.kind, ReportKind::Storing | ReportKind::Ended { outcome: Outcome::ShimEnded, .. })
+    matches!(
+        report.kind,
+        ReportKind::Storing | ReportKind::Health(_) | ReportKind::Ended { outcome: Outcome::ShimEnded, .. }
+    )
 }
 
 fn of_jobs() -> Vec<Command> {
@@ -232,6 +236,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             ChangeCatalog,
             Cache,
             ChangeRouting,
+            ChangeService,
             ChangeNotify,
             ChangeDefinition,
             Fire
@@ -244,7 +249,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             of_users(),
             vec![super::catalog::command()],
             super::cache::commands(),
-            vec![super::routing::command()],
+            vec![super::routing::command(), super::service::command()],
             secret::commands(),
             super::definition::commands(),
             super::reservation::commands(),
@@ -264,6 +269,9 @@ fn command_encoding_is_stable() {
     let actions = [IdleAction::Warn, IdleAction::Requeue, IdleAction::Kill];
     golden.variants("idle_action", &variants!(IdleAction { Warn, Requeue, Kill }, actions));
     golden.value("batch", &Batch { stamp: stamp(1_061), commands: vec![Command::Settle, Command::Restored] });
-    golden.value("newer_reports", &reports().into_iter().filter(is_newer).collect::<Vec<_>>());
+    let newer = reports().into_iter().filter(is_newer);
+    let (health, others): (Vec<_>, Vec<_>) = newer.partition(|it| matches!(it.kind, ReportKind::Health(_)));
+    golden.value("newer_reports", &others);
+    golden.value("health_reports", &health);
     golden.finish();
 }

@@ -134,8 +134,12 @@ fn job_row_encoding_is_stable() {
         Phase::Done(TaskOutcome::Skipped),
         Phase::Looking(3),
         Phase::Gated,
+        Phase::Deploying,
     ];
-    golden.variants("phase", &variants!(Phase { Waiting, Asking, Open, Done, Looking, Gated }, phases));
+    golden.variants(
+        "phase",
+        &variants!(Phase { Waiting, Asking, Open, Done, Looking, Gated, Deploying }, phases),
+    );
     let states =
         variants!(IndexState { Pending, Live, Held, Succeeded, Failed, Skipped, Cancelled }, IndexState::ALL);
     golden.variants("index_state", &states);

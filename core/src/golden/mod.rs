@@ -32,6 +32,7 @@ mod reservation;
 mod routing;
 mod row;
 mod secret;
+mod service;
 mod task_common;
 mod telemetry;
 mod tree;

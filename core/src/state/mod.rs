@@ -71,6 +71,8 @@ mod restore;
 mod routing;
 pub mod rows;
 mod secret;
+#[cfg(test)]
+mod service_test;
 mod services;
 #[cfg(test)]
 mod state_test;

@@ -356,6 +356,13 @@ impl State {
                 }
             }
         }
+        if self.services != again.services {
+            return Err(format!("services: kept {:?}, is {:?}", self.services, again.services));
+        }
+        let has_ended = |job: JobId| self.job(job).is_none_or(|job| job.ended.is_some());
+        if let Some((id, job)) = self.services.replicas.keys().find(|(_, job)| has_ended(*job)) {
+            return Err(format!("job {job} has ended, but is a replica of {id:?}"));
+        }
         if self.checkpoints != again.checkpoints {
             return Err(format!("checkpoints: kept {:?}, is {:?}", self.checkpoints, again.checkpoints));
         }

@@ -182,7 +182,27 @@ fn summary(job: &Loaded) -> String {
     let output = BatchDoc::of(spec)
         .and_then(|batch| batch.output)
         .map_or_else(String::new, |path| format!("\noutput: {path}"));
-    format!("{}: valid ({counts}){hold}\n{}{more}{directory}{output}", job.source, table.render().trim_end())
+    let services: String =
+        spec.tasks.iter().filter_map(|task| service_line(spec, task)).take(ROWS_MAX).collect();
+    let table = table.render();
+    format!("{}: valid ({counts}){hold}\n{}{more}{directory}{output}{services}", job.source, table.trim_end())
+}
+
+/// The service that a task deploys, after a line break.
+fn service_line(spec: &JobSpec, task: &TaskSpec) -> Option<String> {
+    let service = spec.common(task).service()?;
+    let (min, max) = (service.scaling.min, service.scaling.max);
+    let from = if min < max { format!("{min} to ") } else { String::new() };
+    let canary = service.rollout.canary.map_or_else(String::new, |canary| {
+        let kind = if canary.is_shadow { "shadow" } else { "canary" };
+        format!(", {kind} with {} % for {}", canary.weight, Millis(canary.for_ms))
+    });
+    Some(format!(
+        "\n{} deploys service {}: {from}{}{canary}",
+        task.name,
+        service.name,
+        plural(u64::from(max), "replica")
+    ))
 }
 
 /// GPUs as in `--gpus`, for example `2xH100`.
