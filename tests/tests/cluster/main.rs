@@ -78,6 +78,7 @@ mod rest;
 mod results;
 mod samples;
 mod secrets;
+mod service_commands;
 mod services_bad_input;
 mod services_faults;
 mod services_rollouts;

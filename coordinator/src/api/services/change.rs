@@ -7,7 +7,6 @@ use crate::error::ApiError;
 use muster_core::api_types::service::{ServiceChangedDoc, ServiceDoc};
 use muster_core::command::{Command, Request};
 use muster_core::model::service::{REPLICAS_MAX, Service as Head, ServiceChange, ServiceId};
-use muster_core::reply::Reply;
 use muster_core::state::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -70,7 +69,10 @@ impl Asked {
         user: &str,
     ) -> Result<Option<ServiceChange>, ApiError> {
         Ok(Some(match self {
-            Self::Scale(asked) => ServiceChange::Scale { range: asked.after(range(state, id, head))? },
+            Self::Scale(asked) => match asked.after(range(state, id, head))? {
+                range if range == head.range => return Ok(None),
+                range => ServiceChange::Scale { range },
+            },
             Self::RollOut(revision) => {
                 let newest = state.revisions(id).next_back().map(|(number, _)| number);
                 let is_reached = match &head.rollout {
@@ -122,11 +124,11 @@ impl Service {
             }
             found => found?,
         };
-        let mut changed = false;
+        let changed = change.is_some();
         if let Some(change) = change {
             let command =
                 Command::ChangeService { request: Some(request), id: id.clone(), change: Box::new(change) };
-            changed = self.forward.one(command).await? != Reply::Changed { indices: 0 };
+            self.forward.one(command).await?;
         }
         if deletes {
             return Ok(ServiceChangedDoc { service: before, changed });

@@ -1,0 +1,169 @@
+//! The verbs of services, the rights of users and gateways, and the exports of endpoints.
+
+use crate::prometheus::{self, Prometheus};
+use crate::serving::{Gateway, HEALTH, LIMIT, WORKER, begin_deployment, deploy, server, wait_service};
+use muster_tests::{Answer, Cluster, Http, Ran, until};
+use nix::sys::signal::{Signal, kill};
+use serde_json::Value;
+
+fn token(cluster: &Cluster, user: &str, role: &[&str]) -> String {
+    cluster.cli.run(&[&["token", "create", "--user", user, "--role"], role].concat()).ok().trim().to_owned()
+}
+
+fn run_as(cluster: &Cluster, token: &str, args: &[&str]) -> Ran {
+    cluster.cli.run_in(cluster.dir.path(), &[("MUSTER_TOKEN", token)], args)
+}
+
+fn rest(cluster: &Cluster, token: &str, method: &str, path: &str) -> Answer {
+    Http::new(&cluster.member_address(0), method, path)
+        .header("authorization", &format!("Bearer {token}"))
+        .send()
+}
+
+fn assert_says(ran: &Ran, code: i32, words: &str) {
+    assert!(
+        ran.code == Some(code) && (ran.stdout.contains(words) || ran.stderr.contains(words)),
+        "{words}: {ran:?}"
+    );
+}
+
+#[test]
+fn service_verbs_show_scale_roll_back_and_delete() {
+    let cluster = Cluster::start(1, 1, WORKER);
+    let run = |args: &[&str]| cluster.cli.run(&[&["service"], args].concat());
+    let reaches = |state: &str, ready: u64| {
+        wait_service(&cluster, "m", state, |doc| {
+            doc["service"]["state"] == state && doc["service"]["ready"] == ready
+        })
+    };
+
+    // 1. A deployment ends with the address, or with the step that gives it one.
+    let text = |answer: &str| {
+        format!("name: m\ntasks: {{t: {{run: '{}', service: {{{HEALTH}}}}}}}\n", server(&cluster, answer))
+    };
+    assert_says(
+        &cluster.cli.run(&["submit", "--wait", &cluster.file("1.yaml", &text("one"))]),
+        0,
+        "no gateway runs",
+    );
+    let gateway = Gateway::start(&cluster, &[]);
+    let url = format!("http://{}/m", gateway.address);
+    wait_service(&cluster, "m", "a URL", |doc| doc["service"]["urls"][0] == url.as_str());
+    assert_says(&cluster.cli.run(&["submit", "--wait", &cluster.file("2.yaml", &text("two"))]), 0, &url);
+    assert_says(&run(&["list"]), 0, &url);
+
+    // 2. A rollback, and the way forward again.
+    assert_says(&run(&["rollback", "m", "--reason", "wrong labels", "--wait"]), 0, "revision 1");
+    gateway.wait_answer("/m/", "one");
+    assert_says(&run(&["show", "m"]), 0, "asked for it: wrong labels");
+    assert_says(&run(&["rollout", "m", "--revision", "9"]), 1, "has no revision 9");
+    assert_says(&run(&["rollout", "m", "--promote"]), 1, "has no canary");
+    assert_says(&run(&["rollout", "m", "--wait"]), 0, "revision 2");
+    gateway.wait_answer("/m/", "two");
+
+    // 3. The number of replicas.
+    assert_says(&run(&["scale", "m", "--min", "3", "--max", "2"]), 1, "above the maximum");
+    assert_says(&run(&["scale", "m", "0"]), 0, "0 replicas");
+    reaches("stopped", 0);
+    assert_says(&run(&["scale", "m", "--auto"]), 0, "as in its job file");
+    let doc = reaches("ready", 1);
+    let replicas = doc["replicas"].as_array().expect("replicas");
+    let replica = replicas.iter().find(|it| it["state"] == "ready").expect("a replica")["job"].to_string();
+    assert_says(&run(&["logs", "m"]), 0, &format!("replica {replica}:"));
+    assert_says(&cluster.cli.run(&["cancel", &replica]), 0, "muster service delete m");
+    reaches("ready", 1);
+
+    // 4. The end.
+    assert_says(&run(&["delete", "m"]), 0, "deleted");
+    assert_says(&run(&["show", "m", "-o", "json"]), 1, "SERVICE_NOT_FOUND");
+    let audit = cluster.cli.run(&["audit", "list", "-o", "json"]).ok();
+    assert!(audit.contains("Services/Delete") && !audit.contains("Gateways/"), "{audit}");
+}
+
+#[test]
+fn service_that_fails_names_the_output_of_its_replica() {
+    let cluster = Cluster::start(1, 1, WORKER);
+    let file = cluster.file("m.yaml", "name: m\ntasks: {t: {run: 'echo no model; exit 3', service: {}}}\n");
+    assert_says(&cluster.cli.run(&["submit", "--wait", &file]), 125, "muster logs");
+    let doc = wait_service(&cluster, "m", "a failure", |doc| doc["service"]["state"] == "failing");
+    let command: Vec<&str> =
+        doc["service"]["last_failure"]["logs"].as_str().expect("a command").split(' ').collect();
+    assert_says(&cluster.cli.run(&command[1..]), 0, "no model");
+}
+
+#[test]
+fn service_calls_need_a_role_in_the_namespace_and_a_gateway_its_own() {
+    let cluster = Cluster::start(1, 1, WORKER);
+    deploy(&cluster, "m", "one", "", "");
+    let (viewer, submitter) = (token(&cluster, "v", &["viewer"]), token(&cluster, "s", &["submitter"]));
+    let stranger = token(&cluster, "x", &["admin", "--namespace", "vision"]);
+    assert_eq!(rest(&cluster, &viewer, "GET", "/v1/services/m").json()["service"]["state"], "ready");
+    assert_eq!(rest(&cluster, &viewer, "DELETE", "/v1/services/m").status, 403);
+    assert_eq!(
+        rest(&cluster, &stranger, "DELETE", "/v1/services/m").problem(),
+        (404, "SERVICE_NOT_FOUND".to_owned())
+    );
+    assert_eq!(rest(&cluster, &stranger, "GET", "/v1/endpoints/prometheus").text(), "[]");
+    assert_says(&run_as(&cluster, &submitter, &["service", "scale", "m", "1"]), 0, "1 replica");
+    assert_says(&run_as(&cluster, &submitter, &["gateway", "--listen", "127.0.0.1:0"]), 1, "--role gateway");
+
+    let own = token(&cluster, "g", &["gateway"]);
+    assert_eq!(rest(&cluster, &own, "GET", "/v1/jobs").status, 403);
+    let gateway = Gateway::start(&cluster, &["--token-file", &cluster.file("token", &own)]);
+    gateway.wait_answer("/m/", "one");
+}
+
+#[test]
+fn gateway_leaves_a_member_that_hangs_and_starts_without_members() {
+    let mut cluster = Cluster::start(3, 1, WORKER);
+    deploy(&cluster, "m", "one", "", "");
+    let follower = (cluster.leader().0 + 1) % 3;
+    let members = [0, 1, 2].map(|step| cluster.member_address((follower + step) % 3)).join(",");
+    let dir = cluster.dir.path().join("gateway").display().to_string();
+    let options = ["--members", members.as_str(), "--data-dir", dir.as_str()];
+    let mut gateway = Gateway::start(&cluster, &options);
+    kill(cluster.member_process(follower), Signal::SIGSTOP).expect("stop a member");
+    deploy(&cluster, "m", "two", "", "");
+    gateway.wait_answer("/m/", "two");
+    kill(cluster.member_process(follower), Signal::SIGCONT).expect("continue the member");
+    wait_service(&cluster, "m", "one replica", |doc| {
+        doc["replicas"].as_array().is_some_and(|all| all.len() == 1)
+    });
+
+    (0..3).for_each(|at| cluster.kill_member(at));
+    gateway.wait_answer("/m/", "two");
+    let process = nix::unistd::Pid::from_raw(gateway.process.id().try_into().expect("a process ID"));
+    kill(process, Signal::SIGTERM).expect("stop the gateway");
+    assert!(gateway.process.wait().expect("its end").success(), "{}", gateway.log());
+    Gateway::start(&cluster, &options).wait_answer("/m/", "two");
+}
+
+#[test]
+fn service_endpoints_are_exported_with_the_weight_of_a_canary() {
+    let cluster = Cluster::start(1, 1, WORKER);
+    deploy(&cluster, "m", "one", "", "");
+    begin_deployment(&cluster, "m", "two", "", "deploy: {canary: {weight: 10, for: 1h}}");
+    wait_service(&cluster, "m", "a canary", |doc| doc["service"]["rollout"]["phase"] == "canary");
+    let metrics = token(&cluster, "prometheus", &["metrics"]);
+    let traefik = rest(&cluster, &metrics, "GET", "/v1/endpoints/traefik").json();
+    assert_eq!(traefik["http"]["services"]["m"]["weighted"]["services"][1]["weight"], 10, "{traefik}");
+    let envoy = cluster.cli.json(&["service", "endpoints", "m", "--format", "envoy"]).expect("endpoints");
+    let hosts = &envoy["resources"][0]["endpoints"][0]["lb_endpoints"];
+    assert_eq!([0, 1].map(|n| hosts[n]["load_balancing_weight"].as_u64()), [Some(90), Some(10)], "{envoy}");
+
+    let Some(program) = prometheus::program() else { return };
+    let config = format!(
+        "scrape_configs:\n- job_name: replicas\n  http_sd_configs:\n  - url: http://{}/v1/endpoints/prometheus\n    \
+         authorization: {{credentials: '{metrics}'}}\n",
+        cluster.member_address(0)
+    );
+    let prometheus = Prometheus::start(&program, cluster.dir.path(), &config);
+    until("a target for each revision", LIMIT, || {
+        let targets = prometheus.get("/api/v1/targets");
+        let has = |revision: &str| {
+            let is_it = |target: &Value| target["labels"]["revision"] == revision;
+            targets["activeTargets"].as_array().is_some_and(|all| all.iter().any(is_it))
+        };
+        if has("1") && has("2") { Ok(()) } else { Err(targets.to_string()) }
+    });
+}
