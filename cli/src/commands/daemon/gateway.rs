@@ -13,7 +13,6 @@ use crate::context::{self, Context, TlsFiles};
 use crate::failure::{DONE, Done, Failure};
 use crate::output;
 use muster_gateway::{Config, Tls};
-use muster_worker::shim::open_files;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -63,8 +62,6 @@ impl Args {
             default_level: "info",
         };
         block_on(async {
-            // Each request needs a connection to its client and one to its replica.
-            open_files::raise(1 << 19);
             reload.start();
             output::data(&format!("address: {}", address(&config)))?;
             systemd::Start::begin().ends_after(async {});

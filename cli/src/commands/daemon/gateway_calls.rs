@@ -18,7 +18,7 @@ pub(super) const NEW_TOKEN: &str = "create one with `muster token create --user 
 /// hangs.
 const WAIT_MS: u64 = 800;
 /// After this time without a change, the gateway gets the current table.
-const REFRESH: Duration = Duration::from_secs(10);
+const REFRESH: Duration = Duration::from_secs(25);
 /// A member that lags behind does not know a new token, so others are asked too.
 const REJECTIONS_MAX: u64 = 2;
 
@@ -88,7 +88,8 @@ async fn answer(
     token_file: Option<&Path>,
 ) -> Result<(), Failure> {
     let mut client = Client::of(context.clone());
-    let mut rejections = 0;
+    // The newest version of the table.
+    let (mut rejections, mut newest) = (0, 0);
     while let Some((call, mut reply)) = calls.recv().await {
         let done = tokio::select! {
             done = make(&mut client, &call) => Some(done),
@@ -107,12 +108,19 @@ async fn answer(
             if let Some(token) = token {
                 context.token = token;
                 client = Client::of(context.clone());
-            } else if rejections >= REJECTIONS_MAX && matches!(call, Call::Table(0)) {
+            } else if rejections >= REJECTIONS_MAX && newest == 0 && matches!(call, Call::Table(_)) {
                 return Err(failure.clone().hint(format!("a gateway needs another token: {NEW_TOKEN}")));
             } else {
                 rejections += 1;
                 client.turn();
             }
+        }
+        if let Ok(Some(table)) = &done {
+            if table.version < newest {
+                // This member may be cut off from the others.
+                client.turn();
+            }
+            newest = newest.max(table.version);
         }
         // Members are added and replaced while a gateway runs. Other addresses are those of a load balancer.
         let is_direct = client.members().iter().any(|it| context.addresses.contains(it));
