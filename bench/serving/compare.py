@@ -40,8 +40,7 @@ http {{
   {servers}
 }}
 """
-BACKEND = """limit_req_zone all zone=slow:1m rate=20r/s;
-server {{ listen $MUSTER_HOST:$MUSTER_PORT;
+BACKEND = """server {{ listen $MUSTER_HOST:$MUSTER_PORT;
   location /health {{ return 200; }} location /pid {{ return 200 \\$pid; }} location / {{ {answer} }} }}"""
 PROXY = """upstream backend {{ server {backend}; keepalive 256; keepalive_requests 100000000; }}
 server {{ listen {address}; location /web/ {{
@@ -178,7 +177,8 @@ def compare(cluster: Cluster, threads: int, rounds: int, seconds: int) -> None:
     cluster.deploy({})
     backend, proxy = cluster.settled(1)[0]["address"], free_address()
     servers = PROXY.format(backend=backend, address=proxy)
-    (cluster.top / "nginx.conf").write_text(NGINX_CONF.format(processes=f"worker_processes {threads};", servers=servers))
+    conf = NGINX_CONF.format(processes=f"worker_processes {threads};", servers=servers)
+    (cluster.top / "nginx.conf").write_text(conf)
     cluster.spawn("nginx", str(NGINX), "-e", "stderr", "-p", str(cluster.top), "-c", "nginx.conf")
     ways = {"direct": f"http://{backend}/", "nginx": f"http://{proxy}/web/", "gateway": cluster.url}
     until("all three ways", lambda: all(get(url) == "ok" for url in ways.values()))
@@ -222,10 +222,8 @@ def faults(cluster: Cluster, requests: int) -> int:
             raise RuntimeError(f"the deployment has {found}: {cluster.muster('service', 'show', 'web')}")
 
     def stop_canary() -> None:
-        # A slow revision, because a client without retries would see the errors of a broken one.
-        canary = {"weight": 10, "for": "10m", "stop_if": "p95 > 5.0 * baseline.p95"}
-        slow = "limit_req zone=slow burst=1000; try_files /nginx.conf =404; root .;"
-        expect("failed", cluster.deploy(service, {"canary": canary}, slow))
+        canary = {"weight": 10, "for": "10m", "stop_if": "error_rate > 0.01"}
+        expect("failed", cluster.deploy(service, {"canary": canary}, "return 500;"))
 
     def kill_replica() -> None:
         before = {one["job"] for one in cluster.settled(2)}

@@ -1,6 +1,6 @@
-"""Calls the service through a gateway: client.py traffic|check GATEWAY.
+"""Calls the service through a gateway, and fails at the first error: client.py traffic|check GATEWAY.
 
-traffic   sends requests until the broken revision has come and gone; like a real client, it repeats failed ones
+traffic   sends requests until the broken model has come and gone
 check     fails unless the better model answers
 """
 
@@ -18,38 +18,35 @@ from typing import Any
 mode, gateway = sys.argv[1:]
 rows = Path(os.environ["MUSTER_INPUT_ROWS"]).read_text().splitlines()
 opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-seen: Counter[str] = Counter()
 
 
-def predict(row: str) -> dict[str, Any]:
-    request = urllib.request.Request(f"{gateway}/digits/predict", row.encode(), {"content-type": "application/json"})
-    for _ in range(30):
-        try:
-            with opener.open(request, timeout=60) as response:
-                answer: dict[str, Any] = json.load(response)
-            seen[answer["model"]] += 1
-            return answer
-        except urllib.error.HTTPError as error:
-            seen[f"status {error.code}"] += 1
-        except OSError as error:
-            print(f"{gateway}: {error}; is `muster gateway` running?")
-            time.sleep(1)
-    sys.exit(f"a request has failed 30 times: {dict(seen)}")
+def call(path: str, row: str = "") -> dict[str, Any]:
+    request = urllib.request.Request(f"{gateway}/digits{path}", row.encode() or None)
+    request.add_header("content-type", "application/json")
+    try:
+        with opener.open(request, timeout=60) as response:
+            return dict(json.load(response))
+    except urllib.error.HTTPError as error:
+        sys.exit(f"status {error.code}: {error.read().decode()}")
+    except OSError as error:
+        sys.exit(f"{gateway}: {error}\nhint: start `muster gateway`, and give its URL with --param gateway=URL")
 
 
 if mode == "traffic":
-    good_in_a_row = 0
-    for row in itertools.cycle(rows):
-        errors = seen["status 500"]
-        predict(row)
-        good_in_a_row = good_in_a_row + 1 if seen["status 500"] == errors else 0
-        if errors and good_in_a_row == 100:
+    models: Counter[str] = Counter()
+    last_broken = None
+    for number, row in enumerate(itertools.cycle(rows)):
+        models[call("/predict", row)["model"]] += 1
+        # No client sees a prediction fail, because the gateway repeats it on another replica.
+        if call("/health")["model"] == "broken":
+            last_broken = number
+        if last_broken == number - 100:
             break
         time.sleep(0.01)
-    print(f"no request was lost: {dict(seen)}")
+    print(f"no request has failed; answers by model: {dict(models)}")
 else:
-    answers = [predict(row) for row in rows]
+    answers = [call("/predict", row) for row in rows]
     right = sum(answer["digit"] == json.loads(row)["digit"] for answer, row in zip(answers, rows, strict=True))
-    models = {answer["model"] for answer in answers}
-    print(f"{' and '.join(sorted(models))} answers: {right} of {len(rows)} digits are right")
-    sys.exit(models != {"better"})
+    names = {answer["model"] for answer in answers}
+    print(f"{' and '.join(sorted(names))} answers: {right} of {len(rows)} digits are right")
+    sys.exit(names != {"better"})

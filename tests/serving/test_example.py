@@ -20,8 +20,10 @@ class Example(Serving):
         self.assertIn("error_rate", revisions[0]["reason"])
 
         score = ["score", "--service", "digits", "--input", f"{job}.train.rows", "--path", "/predict"]
-        artifacts = [f"{job}.train.rows"] + [self.cluster.json(*score, *more)["results"] for more in ([], ["--replicas", "2"])]
+        results = [self.cluster.json(*score, *more)["results"] for more in ([], ["--replicas", "2"])]
+        artifacts = [f"{job}.train.rows", *results]
         rows, through_gateway, own = (self.cluster.muster("artifact", "get", name, "-").stdout for name in artifacts)
         self.assertEqual(through_gateway, own)
         pairs = zip(rows.splitlines(), own.splitlines(), strict=True)
-        self.assertGreater(sum(json.loads(row)["digit"] == json.loads(line)["result"]["digit"] for row, line in pairs), 435)
+        right = sum(json.loads(row)["digit"] == json.loads(line)["result"]["digit"] for row, line in pairs)
+        self.assertGreater(right, 435)

@@ -47,14 +47,15 @@ fn service_blue_green_rollout_waits_for_approval_and_all_replicas() {
 }
 
 #[test]
-fn service_canary_that_is_slow_is_stopped() {
+fn service_canary_that_is_slow_or_fails_is_stopped() {
     let (cluster, gateway) = serving_web(1, "");
     let load = gateway.load("/web/", 8);
-    let canary = "deploy: {canary: {weight: 30, for: 10m, stop_if: 'p50 > 3.0 * baseline.p50'}}";
+    let canary = "deploy: {canary: {weight: 30, for: 10m, stop_if: 'errors > 0 || p50 > 3 * baseline.p50'}}";
 
-    let reason = rolled_back(&cluster, begin_deployment(&cluster, "web", "v2 --delay 0.2", "", canary));
+    let [slow, broken] = ["v2 --delay 0.2", "v3 --fail"]
+        .map(|args| rolled_back(&cluster, begin_deployment(&cluster, "web", args, "", canary)));
 
-    assert!(reason.contains("baseline.p50"), "{reason}");
+    assert!(slow.contains("errors = 0") && !broken.contains("errors = 0"), "{slow}\n{broken}");
     wait_settled(&cluster, 1, 1);
     assert_eq!(load.end_without_failures().into_keys().collect::<Vec<_>>(), ["v1", "v2"]);
 }
