@@ -1,1 +1,164 @@
-//! See the code map in `lib.rs`.
+//! Finds the service or route that a request means, and adds the headers of a proxy.
+
+use crate::body::{Body, Request, Response};
+use crate::gateway::Gateway;
+use crate::headers;
+use crate::refusal::Refusal;
+use crate::table::{Service, Table};
+use hyper::header::{CONNECTION, HOST, HeaderValue};
+use hyper::{Method, StatusCode, Uri, Version};
+use muster_core::api_types::route::RouteEntry;
+use muster_core::model::access::DEFAULT_NAMESPACE;
+use std::sync::Arc;
+
+/// Where a request comes from.
+pub(crate) struct Origin {
+    /// The IP address of the client.
+    pub address: HeaderValue,
+    /// The port, if it belongs to a service.
+    pub port: Option<u16>,
+}
+
+enum Target<'a> {
+    Service(&'a Service),
+    Route(Arc<RouteEntry>),
+}
+
+pub(crate) async fn handle(gateway: &Gateway, origin: &Origin, request: Request) -> Response {
+    let (is_grpc, is_http2) = (headers::is_grpc(request.headers()), request.version() == Version::HTTP_2);
+    let mut response = pass_on(gateway, origin, request).await.unwrap_or_else(|refusal| {
+        *gateway.refusals.lock().entry(refusal.code).or_default() += 1;
+        refusal.into_response(is_grpc)
+    });
+    // A busy client learns of the stop with an answer, so that no request of it meets a closed connection.
+    if gateway.is_stopping() && !is_http2 && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
+}
+
+/// The answer to `/-/healthy` and `/-/ready`.
+pub(crate) fn probe(gateway: &Gateway, path: &str) -> Option<Result<Response, Refusal>> {
+    match path {
+        "/-/ready" if gateway.is_stopping() => {
+            let (message, hint) = ("this gateway is stopping", "use another gateway");
+            Some(Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "stopping", message, hint)))
+        }
+        "/-/ready" if gateway.table().version.is_none() => Some(Err(no_table())),
+        "/-/ready" | "/-/healthy" => Some(Ok(Response::new(Body::full("ok\n")))),
+        _ => None,
+    }
+}
+
+fn no_table() -> Refusal {
+    let (message, hint) = ("this gateway has not reached a member yet", "see the log of the gateway");
+    Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "no_table", message, hint).retry_after(1)
+}
+
+async fn pass_on(gateway: &Gateway, origin: &Origin, mut request: Request) -> Result<Response, Refusal> {
+    if origin.port.is_none()
+        && let Some(answer) = probe(gateway, request.uri().path())
+    {
+        return answer;
+    }
+    if request.method() == Method::CONNECT {
+        let (message, hint) = ("the gateway does not support CONNECT", "use HTTP/1.1 for WebSockets");
+        return Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "connect", message, hint));
+    }
+    let table = gateway.table();
+    if table.version.is_none() {
+        return Err(no_table());
+    }
+    set_headers(&mut request, origin, gateway.tls.is_some());
+    let target = find(gateway, &table, origin, &mut request)?;
+    match target {
+        Target::Service(service) => gateway.routing.send_to_service(service, request).await,
+        // Boxed, because it would make the future of every request larger.
+        Target::Route(route) => Box::pin(gateway.routing.send_to_route(&table, &route, request)).await,
+    }
+}
+
+fn set_headers(request: &mut Request, origin: &Origin, is_tls: bool) {
+    let authority = request.uri().authority().and_then(|host| HeaderValue::from_str(host.as_str()).ok());
+    if request.uri().authority().is_some() {
+        *request.uri_mut() = request.uri().path_and_query().cloned().map(Uri::from).unwrap_or_default();
+    }
+    let may_upgrade = request.version() == Version::HTTP_11;
+    let all = request.headers_mut();
+    let upgrade = headers::upgrade(all).filter(|_| may_upgrade);
+    headers::remove_local(all);
+    if let Some(protocol) = upgrade {
+        headers::set_upgrade(all, protocol);
+    }
+    if let Some(host) = authority {
+        all.insert(HOST, host);
+    }
+    match all.get(HOST).cloned() {
+        Some(host) => all.insert(&headers::FORWARDED_HOST, host),
+        None => all.remove(&headers::FORWARDED_HOST),
+    };
+    all.insert(&headers::FORWARDED_PROTO, HeaderValue::from_static(if is_tls { "https" } else { "http" }));
+    headers::append(all, &headers::FORWARDED_FOR, origin.address.clone());
+}
+
+/// `name` is `NAME` or `NAME.NAMESPACE`.
+fn named<'a>(gateway: &Gateway, table: &'a Table, name: &str) -> Option<Target<'a>> {
+    let (name, namespace) = name.split_once('.').unwrap_or((name, DEFAULT_NAMESPACE));
+    match gateway.routing.route(namespace, name) {
+        Some(route) => Some(Target::Route(route)),
+        None => table.service(namespace, name).map(|service| Target::Service(service)),
+    }
+}
+
+/// By `hosts` of a service, or as `NAME.NAMESPACE.DOMAIN` or `NAME.DOMAIN`.
+fn by_host<'a>(gateway: &Gateway, table: &'a Table, request: &Request) -> Option<Target<'a>> {
+    let host = request.headers().get(HOST)?.to_str().ok()?;
+    let host = host.split_once(':').map_or(host, |(name, _)| name);
+    let is_address = host.starts_with('[') || host.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    if is_address || host.eq_ignore_ascii_case(&gateway.own_host) {
+        return None;
+    }
+    let host = host.to_ascii_lowercase();
+    if let Some(service) = table.hosts.get(&host) {
+        return Some(Target::Service(service));
+    }
+    let mut dots = host.match_indices('.').map(|(at, _)| at);
+    let (first, second) = (dots.next()?, dots.next());
+    second.and_then(|at| named(gateway, table, &host[..at])).or_else(|| named(gateway, table, &host[..first]))
+}
+
+fn find<'a>(
+    gateway: &Gateway,
+    table: &'a Table,
+    origin: &Origin,
+    request: &mut Request,
+) -> Result<Target<'a>, Refusal> {
+    let unknown = |message: String| {
+        let hint = "use the path `/NAME/…` or the header `muster-service: NAME`; see `muster service list`";
+        Refusal::new(StatusCode::NOT_FOUND, "unknown_service", message, hint)
+    };
+    let by_name = |name: &str| {
+        named(gateway, table, name).ok_or_else(|| unknown(format!("there is no service or route `{name:.80}`")))
+    };
+    let header = request.headers_mut().remove(&headers::SERVICE);
+    if let Some(port) = origin.port {
+        let service = table.ports.get(&port).ok_or_else(|| unknown(format!("no service has port {port}")))?;
+        return Ok(Target::Service(service));
+    }
+    if let Some(name) = header {
+        return by_name(name.to_str().unwrap_or_default());
+    }
+    if let Some(target) = by_host(gateway, table, request) {
+        return Ok(target);
+    }
+    let whole = request.uri().path_and_query().map_or("/", |whole| whole.as_str());
+    let end = whole.bytes().skip(1).position(|byte| byte == b'/' || byte == b'?');
+    let (prefix, rest) = whole.split_at(end.map_or(whole.len(), |at| at + 1));
+    let target = by_name(prefix.strip_prefix('/').unwrap_or(prefix))?;
+    let path = if rest.starts_with('/') { rest.to_owned() } else { format!("/{rest}") };
+    if let (Ok(prefix), Ok(path)) = (HeaderValue::from_str(prefix), Uri::try_from(path)) {
+        request.headers_mut().insert(&headers::FORWARDED_PREFIX, prefix);
+        *request.uri_mut() = path;
+    }
+    Ok(target)
+}

@@ -11,7 +11,7 @@
 //! | `listen`, `clients`, `tls` | ports, and the connections of clients with their limits |
 //! | `dispatch`, `headers` | which service or route a request means, and its headers |
 //! | `keys`, `routes` | limits for each client, tiers and usage |
-//! | `table`, `balancer` | services; the choice of a replica, waiting requests and counts |
+//! | `table`, `balancer`, `replicas` | services; waiting requests and counts; the choice of a replica |
 //! | `proxy`, `upload`, `answer`, `tunnel` | a request with its retries, its two bodies, and upgrades |
 //! | `endpoint` | the connections to one replica |
 //! | `body`, `refusal`, `metrics` | bodies, the gateway's own errors, and `/metrics` |
@@ -31,6 +31,7 @@ mod members;
 mod metrics;
 mod proxy;
 mod refusal;
+mod replicas;
 mod routes;
 mod run;
 mod table;

@@ -1,1 +1,199 @@
-//! See the code map in `lib.rs`.
+//! The calls of the members: the table with its copy on disk, and reports.
+
+use crate::config::{Cluster, ClusterError};
+use crate::gateway::Gateway;
+use futures::future::BoxFuture;
+use muster_core::api_types::gateway::{GatewayReportDoc, GatewayTableDoc};
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+const TABLE_FILE: &str = "table.json";
+/// Above the 30 s that a long poll may take.
+const TABLE_TIMEOUT: Duration = Duration::from_secs(40);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+/// Least time between two reports or two calls for the table.
+const CALL_PAUSE: Duration = Duration::from_millis(20);
+/// After a failed call, and one without news.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// A member that has a leader catches up within this time. If its table stays older, the log itself has
+/// gone back: the cluster was restored, or it is another one.
+const CATCH_UP: Duration = Duration::from_secs(10);
+
+/// Decides about tables that are older than that of the gateway.
+#[derive(Default)]
+struct Behind {
+    /// Since when the tables are older although reports succeed.
+    since: Option<Instant>,
+}
+
+impl Behind {
+    /// Whether the older table that has just come is to be used.
+    fn accepts(&mut self, has_leader: bool, now: Instant) -> bool {
+        self.since = has_leader.then(|| self.since.unwrap_or(now));
+        self.since.is_some_and(|since| now.duration_since(since) >= CATCH_UP)
+    }
+}
+
+async fn within<T>(limit: Duration, call: BoxFuture<'_, Result<T, ClusterError>>) -> Result<T, String> {
+    match tokio::time::timeout(limit, call).await {
+        Ok(result) => result.map_err(|error| error.to_string()),
+        Err(_) => Err(format!("no answer within {limit:?}")),
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Members {
+    gateway: Arc<Gateway>,
+    cluster: Arc<dyn Cluster>,
+    id: String,
+    started: Instant,
+}
+
+impl Members {
+    pub fn new(gateway: Arc<Gateway>, cluster: Arc<dyn Cluster>) -> Self {
+        Self { gateway, cluster, id: format!("{:016x}", rand::random::<u64>()), started: Instant::now() }
+    }
+
+    /// Installs each new table, and puts it in `current`.
+    pub async fn follow(self, current: watch::Sender<Option<Arc<GatewayTableDoc>>>) {
+        let (mut behind, mut is_failing) = (Behind::default(), false);
+        // 0 gets an answer at once, also from a cluster whose log is shorter than ours.
+        let mut after = 0;
+        loop {
+            let answer = within(TABLE_TIMEOUT, self.cluster.table(after)).await;
+            let known = current.borrow().clone();
+            let mut pause = RETRY_PAUSE;
+            after = 0;
+            match answer {
+                Err(error) => {
+                    if !is_failing {
+                        tracing::warn!("cannot get the table, and going on with the last one: {error}");
+                    }
+                    (behind, is_failing) = (Behind::default(), true);
+                }
+                Ok(table) => {
+                    if std::mem::take(&mut is_failing) {
+                        tracing::info!("reached a member again");
+                    }
+                    let is_older = known.as_ref().is_some_and(|known| table.version < known.version);
+                    if !is_older || behind.accepts(self.has_leader(), Instant::now()) {
+                        if is_older {
+                            tracing::warn!("using an older table: the cluster was restored or replaced");
+                        }
+                        (behind, after) = (Behind::default(), table.version);
+                        if known.as_deref() != Some(&table) {
+                            self.gateway.install(&table);
+                            current.send_replace(Some(Arc::new(table)));
+                            pause = CALL_PAUSE;
+                        }
+                    }
+                }
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    fn has_leader(&self) -> bool {
+        let reported = *self.gateway.reported.lock();
+        reported > self.started && reported.elapsed() < 3 * REPORT_EVERY
+    }
+
+    async fn report(&self, is_last: bool) -> Result<(), String> {
+        let (table, now) = (self.gateway.table(), Instant::now());
+        let usage = self.gateway.routing.batch(is_last);
+        let sequence = usage.as_ref().map(|usage| usage.sequence);
+        let report = GatewayReportDoc {
+            gateway: self.id.clone(),
+            url: self.gateway.url.clone(),
+            version: table.version.unwrap_or(0),
+            services: table.services().map(|service| service.balancer.load(now)).collect(),
+            usage,
+        };
+        within(REPORT_TIMEOUT, self.cluster.report(report)).await?;
+        *self.gateway.reported.lock() = Instant::now();
+        if let Some(sequence) = sequence {
+            self.gateway.routing.reported(sequence);
+        }
+        Ok(())
+    }
+
+    pub async fn keep_reporting(self) {
+        let held = self.gateway.table().held.clone();
+        let mut is_failing = false;
+        loop {
+            let result = self.report(false).await;
+            if let (Err(error), false) = (&result, is_failing) {
+                tracing::warn!("cannot report to the leader: {error}");
+            }
+            is_failing = result.is_err();
+            tokio::time::sleep(CALL_PAUSE).await;
+            let _ = tokio::time::timeout(REPORT_EVERY - CALL_PAUSE, held.notified()).await;
+        }
+    }
+
+    /// Sends the usage that is left.
+    pub async fn report_last(&self) {
+        while self.gateway.routing.batch(true).is_some() {
+            if let Err(error) = self.report(true).await {
+                tracing::warn!("the last usage is lost: {error}");
+                return;
+            }
+        }
+    }
+}
+
+/// The table of the last run. Creates the directory.
+pub(crate) fn load_table(dir: &Path) -> io::Result<Option<GatewayTableDoc>> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    let path = dir.join(TABLE_FILE);
+    match fs::read(&path).and_then(|text| serde_json::from_slice(&text).map_err(io::Error::from)) {
+        Ok(table) => return Ok(Some(table)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => tracing::warn!("ignoring {}: {error}", path.display()),
+    }
+    Ok(None)
+}
+
+/// Only for the owner, because it has the hashes of keys.
+fn save_table(dir: &Path, table: &GatewayTableDoc) {
+    let (new, path) = (dir.join("table.new"), dir.join(TABLE_FILE));
+    let save = || -> io::Result<()> {
+        let _ = fs::remove_file(&new);
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
+        file.write_all(&serde_json::to_vec(table)?)?;
+        file.sync_all()?;
+        fs::rename(&new, &path)
+    };
+    if let Err(error) = save() {
+        tracing::warn!("cannot write {}: {error}", path.display());
+    }
+}
+
+/// Saves the tables apart from their use, so that a slow disk delays no change. Ends after the last one.
+pub(crate) async fn keep_saving(dir: PathBuf, mut current: watch::Receiver<Option<Arc<GatewayTableDoc>>>) {
+    while current.changed().await.is_ok() {
+        let (dir, table) = (dir.clone(), current.borrow_and_update().clone());
+        if let Some(table) = table {
+            let _ = tokio::task::spawn_blocking(move || save_table(&dir, &table)).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_table_is_used_only_after_a_time_with_a_leader() {
+        let (mut behind, start) = (Behind::default(), Instant::now());
+        let answers = [(0, false), (60, false), (61, true), (70, true), (71, false), (72, true), (82, true)];
+        let accepted = answers.map(|(at, has_leader)| behind.accepts(has_leader, start + Duration::from_secs(at)));
+        assert_eq!(accepted, [false, false, false, false, false, false, true]);
+    }
+}

@@ -1,21 +1,170 @@
 //! Start and stop.
 
 use crate::config::{Cluster, Config};
+use crate::endpoint::THREAD;
+use crate::gateway::Gateway;
+use crate::listen::{Port, Server};
+use crate::members::{self, Members};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
+use tokio::sync::{oneshot, watch};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+/// Open files for all but the connections.
+const FILES_RESERVED: u64 = 128;
+const TIDY_EVERY: Duration = Duration::from_millis(250);
 
 /// Why a gateway cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error("cannot listen")]
-    Listen(#[source] std::io::Error),
+    Listen(#[source] io::Error),
+    #[error("cannot start a thread")]
+    Thread(#[source] io::Error),
+    #[error("cannot create {}", path.display())]
+    DataDir { path: PathBuf, source: io::Error },
 }
 
 /// Serves until `shutdown` ends and the open requests have finished.
 pub async fn run(
-    _config: Config,
-    _cluster: Arc<dyn Cluster>,
+    config: Config,
+    cluster: Arc<dyn Cluster>,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), StartError> {
+    let running = Running::start(config, cluster).await?;
     shutdown.await;
+    running.stop().await;
     Ok(())
+}
+
+/// Everything ends when this is dropped.
+struct Running {
+    gateway: Arc<Gateway>,
+    members: Members,
+    listeners: [AbortOnDropHandle<()>; 2],
+    tasks: Vec<AbortOnDropHandle<()>>,
+    saving: Option<AbortOnDropHandle<()>>,
+    threads: tokio_util::sync::DropGuard,
+    stop_delay: Duration,
+    stop_timeout: Duration,
+}
+
+impl Running {
+    async fn start(config: Config, cluster: Arc<dyn Cluster>) -> Result<Self, StartError> {
+        let address = config.listener.local_addr().map_err(StartError::Listen)?;
+        let scheme = if config.tls.is_some() { "https" } else { "http" };
+        let url = config.url.unwrap_or_else(|| format!("{scheme}://{address}"));
+        let count = match config.threads {
+            0 => std::thread::available_parallelism().map_or(1, |cores| cores.get().min(16)),
+            count => count,
+        };
+        let gateway = Arc::new(Gateway::new(url, config.tls, fit_to_files(config.max_connections), count));
+
+        let mut saved = None;
+        if let Some(path) = &config.data_dir {
+            let failed = |source| StartError::DataDir { path: path.clone(), source };
+            saved = members::load_table(path).map_err(failed)?;
+        }
+        if let Some(table) = &saved {
+            gateway.install(table);
+        }
+        let (current, changes) = watch::channel(saved.map(Arc::new));
+        let saving = config.data_dir.map(|dir| spawn(members::keep_saving(dir, changes)));
+
+        let stop = CancellationToken::new();
+        let threads = stop.clone().drop_guard();
+        let mut handles = Vec::new();
+        for number in 0..count {
+            handles.push(start_thread(number, stop.clone()).await.map_err(StartError::Thread)?);
+        }
+        let server = Server { gateway: gateway.clone(), threads: handles.into() };
+        let members = Members::new(gateway.clone(), cluster);
+        let mut tasks = vec![
+            spawn(members.clone().follow(current)),
+            spawn(members.clone().keep_reporting()),
+            spawn(keep_tidy(gateway.clone(), config.head_timeout, config.idle_timeout)),
+        ];
+        if let Some(listener) = config.metrics_listener {
+            tasks.push(server.listen(listener, Port::Metrics).map_err(StartError::Listen)?);
+        }
+        let main = server.listen(config.listener, Port::Main).map_err(StartError::Listen)?;
+        let listeners = [main, spawn(server.keep_ports(address.ip()))];
+        let (stop_delay, stop_timeout) = (config.stop_delay, config.stop_timeout);
+        Ok(Self { gateway, members, listeners, tasks, saving, threads, stop_delay, stop_timeout })
+    }
+
+    async fn stop(self) {
+        self.gateway.is_stopping.store(true, Ordering::Relaxed);
+        tokio::time::sleep(self.stop_delay).await;
+        drop(self.listeners);
+        let (clients, since) = (&self.gateway.clients, Instant::now());
+        while clients.count() > 0 && since.elapsed() < self.stop_timeout {
+            clients.finish_all(Instant::now());
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        if clients.count() > 0 {
+            tracing::warn!("closing {} connections after {:?}", clients.count(), self.stop_timeout);
+        }
+        drop(self.threads);
+        // The requests that are dropped with the threads still add their usage.
+        while clients.count() > 0 && since.elapsed() < self.stop_timeout + Duration::from_secs(1) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        drop(self.tasks);
+        self.members.report_last().await;
+        if let Some(saving) = self.saving {
+            let _ = tokio::time::timeout(Duration::from_secs(5), saving).await;
+        }
+    }
+}
+
+fn spawn(task: impl Future<Output = ()> + Send + 'static) -> AbortOnDropHandle<()> {
+    AbortOnDropHandle::new(tokio::spawn(task))
+}
+
+/// Raises the limit of open files, and returns how many clients fit, each with a connection to a replica.
+fn fit_to_files(wanted: usize) -> usize {
+    let hard = getrlimit(Resource::Nofile).maximum;
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: hard, maximum: hard });
+    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let fitting = usize::try_from(files.saturating_sub(FILES_RESERVED) / 2).unwrap_or(usize::MAX);
+    if fitting < wanted {
+        tracing::warn!("the limit of {files} open files allows only {fitting} connections of clients");
+    }
+    wanted.min(fitting).max(1)
+}
+
+/// Starts a thread with a runtime, which drops its tasks at `stop`.
+async fn start_thread(number: usize, stop: CancellationToken) -> io::Result<Handle> {
+    let (started, handle) = oneshot::channel();
+    std::thread::Builder::new().name(format!("gateway-{number}")).spawn(move || {
+        THREAD.set(number);
+        match tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build() {
+            Ok(runtime) => {
+                let _ = started.send(Ok(runtime.handle().clone()));
+                runtime.block_on(stop.cancelled());
+            }
+            Err(error) => drop(started.send(Err(error))),
+        }
+    })?;
+    handle.await.map_err(io::Error::other)?
+}
+
+async fn keep_tidy(gateway: Arc<Gateway>, head_timeout: Duration, idle_timeout: Duration) {
+    loop {
+        for _ in 0..4 {
+            tokio::time::sleep(TIDY_EVERY).await;
+            gateway.tidy(Instant::now());
+        }
+        gateway.clients.sweep(head_timeout, idle_timeout, Instant::now());
+        if let Some(tls) = &gateway.tls {
+            tls.reload();
+        }
+    }
 }

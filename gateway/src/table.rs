@@ -6,6 +6,7 @@ use muster_core::model::service::{Protocol, Traffic};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// A longer time could overflow an `Instant`.
 const YEAR_MS: u64 = 365 * 24 * 3_600_000;
@@ -36,6 +37,8 @@ pub(crate) struct Table {
     services: HashMap<String, HashMap<String, Arc<Service>>>,
     pub hosts: HashMap<String, Arc<Service>>,
     pub ports: HashMap<u16, Arc<Service>>,
+    /// Asks for a report at once, because a request waits for a service without replicas.
+    pub held: Arc<Notify>,
 }
 
 impl Table {
@@ -49,11 +52,11 @@ impl Table {
 
     /// The table after this one. The balancers that both have get their new endpoints.
     pub fn next(&self, version: u64, docs: &[GatewayServiceDoc], threads: usize) -> Self {
-        let mut next = Self { version: Some(version), ..Self::default() };
+        let mut next = Self { version: Some(version), held: self.held.clone(), ..Self::default() };
         for doc in docs {
             let balancer = match self.service(&doc.namespace, &doc.name) {
                 Some(known) => known.balancer.clone(),
-                None => Arc::new(Balancer::new(&doc.namespace, &doc.name)),
+                None => Arc::new(Balancer::new(&doc.namespace, &doc.name, self.held.clone())),
             };
             balancer.update(doc, threads);
             let service = Arc::new(Service {

@@ -1,0 +1,272 @@
+//! The replicas of a service, and which of them gets the next call.
+
+use crate::endpoint::Endpoint;
+use muster_core::api_types::gateway::{EndpointDoc, GatewayServiceDoc};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Number of errors in a row that open the breaker of a replica.
+const ERRORS_TO_OPEN: u32 = 5;
+/// Most copies of requests that are open for a service. Further requests are not copied.
+const COPIES_MAX: u32 = 64;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Group {
+    Stable,
+    Canary,
+    Shadow,
+    /// No longer in the table. Its connections are cut at this time.
+    Left(Instant),
+}
+
+struct Slot {
+    endpoint: Arc<Endpoint>,
+    group: Group,
+    outstanding: u32,
+    /// Number of its last call among those of the service.
+    turn: u64,
+    errors_in_a_row: u32,
+    /// While the breaker is open, it gets calls only if no other replica is left.
+    open_until: Option<Instant>,
+}
+
+impl Slot {
+    fn is_open(&self, now: Instant) -> bool {
+        self.open_until.is_some_and(|until| now < until)
+    }
+
+    /// For 1 s, and twice as long after each further error, up to 16 s.
+    fn open(&mut self, now: Instant) {
+        let doublings = self.errors_in_a_row.saturating_sub(ERRORS_TO_OPEN).min(4);
+        self.open_until = Some(now + Duration::from_secs(1 << doublings));
+    }
+}
+
+/// How a call went.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Good,
+    Bad,
+    /// No connection. This opens the breaker at once.
+    Unreachable,
+}
+
+#[derive(Default)]
+pub(crate) struct Replicas {
+    slots: Vec<Slot>,
+    concurrency: u32,
+    drain: Duration,
+    weight: u32,
+    /// Each request adds `weight`, and a call of the canary costs 100.
+    credit: u32,
+    turns: u64,
+}
+
+impl Replicas {
+    pub fn update(&mut self, doc: &GatewayServiceDoc, threads: usize, now: Instant) {
+        self.concurrency = doc.traffic.concurrency;
+        // The worker waits at least 1 s too.
+        self.drain = Duration::from_millis(doc.drain_ms.clamp(1_000, u64::from(u32::MAX)));
+        self.weight = doc.canary.as_ref().map_or(0, |canary| canary.weight.min(100));
+        let mut listed: Vec<(&EndpointDoc, Group)> =
+            doc.endpoints.iter().map(|endpoint| (endpoint, Group::Stable)).collect();
+        if let Some(canary) = &doc.canary {
+            let group = if canary.shadow { Group::Shadow } else { Group::Canary };
+            listed.extend(canary.endpoints.iter().map(|endpoint| (endpoint, group)));
+        }
+        self.set(listed, threads, now);
+    }
+
+    pub fn remove_all(&mut self, now: Instant) {
+        self.set(Vec::new(), 0, now);
+    }
+
+    fn set(&mut self, mut listed: Vec<(&EndpointDoc, Group)>, threads: usize, now: Instant) {
+        for slot in &mut self.slots {
+            let known = &slot.endpoint.doc;
+            let at = listed.iter().position(|(doc, _)| {
+                (doc.job, doc.token) == (known.job, known.token) && doc.address == known.address
+            });
+            slot.group = match (at, slot.group) {
+                (Some(at), _) => listed.swap_remove(at).1,
+                (None, Group::Left(cut)) => Group::Left(cut),
+                (None, _) => Group::Left(now + self.drain),
+            };
+            slot.endpoint.set_left(at.is_none());
+        }
+        self.slots.extend(listed.into_iter().map(|(doc, group)| Slot {
+            endpoint: Arc::new(Endpoint::new(doc, threads)),
+            group,
+            outstanding: 0,
+            turn: 0,
+            errors_in_a_row: 0,
+            open_until: None,
+        }));
+    }
+
+    /// Closes idle connections, and all those of replicas whose drain time is over.
+    pub fn tidy(&mut self, now: Instant) {
+        self.slots.retain(|slot| {
+            slot.endpoint.close_idle(now);
+            let is_over = matches!(slot.group, Group::Left(cut) if cut <= now);
+            if is_over {
+                slot.endpoint.cut.cancel();
+            }
+            !is_over
+        });
+    }
+
+    /// Whether it has none, not even one that has left.
+    pub fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    fn of(&self, group: Group) -> impl Iterator<Item = &Slot> {
+        self.slots.iter().filter(move |slot| slot.group == group)
+    }
+
+    /// The group for repeated calls, and for those that the canary does not get.
+    fn main_group(&self) -> Group {
+        if self.of(Group::Stable).next().is_some() { Group::Stable } else { Group::Canary }
+    }
+
+    /// Whether a replica that is not among these jobs could answer.
+    pub fn has_other(&self, tried: &[u64]) -> bool {
+        self.of(self.main_group()).any(|slot| !tried.contains(&slot.endpoint.doc.job))
+    }
+
+    /// The numbers of replicas in the table, and of those with an open breaker.
+    pub fn count(&self, now: Instant) -> (u64, u64) {
+        let listed = self.slots.iter().filter(|slot| !matches!(slot.group, Group::Left(_)));
+        listed.fold((0, 0), |(all, open), slot| (all + 1, open + u64::from(slot.is_open(now))))
+    }
+
+    fn take_of(&mut self, group: Group, tried: &[u64], now: Instant) -> Option<Arc<Endpoint>> {
+        // A canary has no breaker, because the verdict has to see its errors.
+        let slot = self.slots.iter_mut().filter(|slot| slot.group == group).min_by_key(|slot| {
+            let is_open = group == Group::Stable && slot.is_open(now);
+            (tried.contains(&slot.endpoint.doc.job), is_open, slot.outstanding, slot.turn)
+        })?;
+        if self.concurrency != 0 && slot.outstanding >= self.concurrency {
+            return None;
+        }
+        if slot.open_until.is_some() {
+            // This call is the trial. Others stay away until it has succeeded.
+            slot.open(now);
+        }
+        self.turns += 1;
+        slot.turn = self.turns;
+        slot.outstanding += 1;
+        Some(slot.endpoint.clone())
+    }
+
+    /// The replica for a call, if one has room. `tried` are the jobs that have failed for this request.
+    pub fn take(&mut self, tried: &[u64], now: Instant) -> Option<Arc<Endpoint>> {
+        let is_split = tried.is_empty() && self.weight > 0 && self.of(Group::Canary).next().is_some();
+        if is_split
+            && self.credit + self.weight >= 100
+            && let Some(endpoint) = self.take_of(Group::Canary, tried, now)
+        {
+            self.credit = self.credit + self.weight - 100;
+            return Some(endpoint);
+        }
+        let endpoint = self.take_of(self.main_group(), tried, now)?;
+        if is_split {
+            self.credit = (self.credit + self.weight).min(99);
+        }
+        Some(endpoint)
+    }
+
+    /// The replica for the copy of a request, if this one is to be copied.
+    pub fn take_shadow(&mut self, now: Instant) -> Option<Arc<Endpoint>> {
+        self.of(Group::Shadow).next()?;
+        self.credit += self.weight;
+        self.credit = self.credit.checked_sub(100)?;
+        if self.of(Group::Shadow).map(|slot| slot.outstanding).sum::<u32>() >= COPIES_MAX {
+            return None;
+        }
+        self.take_of(Group::Shadow, &[], now)
+    }
+
+    fn slot(&mut self, endpoint: &Arc<Endpoint>) -> Option<&mut Slot> {
+        self.slots.iter_mut().find(|slot| Arc::ptr_eq(&slot.endpoint, endpoint))
+    }
+
+    pub fn give_back(&mut self, endpoint: &Arc<Endpoint>) {
+        if let Some(slot) = self.slot(endpoint) {
+            slot.outstanding -= 1;
+        }
+    }
+
+    pub fn note(&mut self, endpoint: &Arc<Endpoint>, outcome: Outcome, now: Instant) {
+        let Some(slot) = self.slot(endpoint) else { return };
+        slot.errors_in_a_row = match outcome {
+            Outcome::Good => 0,
+            Outcome::Bad => slot.errors_in_a_row.saturating_add(1),
+            Outcome::Unreachable => slot.errors_in_a_row.saturating_add(1).max(ERRORS_TO_OPEN),
+        };
+        slot.open_until = None;
+        if slot.errors_in_a_row >= ERRORS_TO_OPEN {
+            slot.open(now);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_core::api_types::gateway::GatewayCanaryDoc;
+
+    fn replicas(stable: &[u64], canary: &[u64], weight: u32) -> Replicas {
+        let docs = |jobs: &[u64]| -> Vec<EndpointDoc> {
+            jobs.iter().map(|job| EndpointDoc { job: *job, ..EndpointDoc::default() }).collect()
+        };
+        let canary = Some(GatewayCanaryDoc { weight, shadow: false, endpoints: docs(canary) });
+        let doc = GatewayServiceDoc { endpoints: docs(stable), canary, ..GatewayServiceDoc::default() };
+        let mut replicas = Replicas::default();
+        replicas.update(&doc, 1, Instant::now());
+        replicas
+    }
+
+    /// Makes calls one after the other, of which those of job 9 fail. Returns their number.
+    fn bad_calls(replicas: &mut Replicas, count: usize, now: Instant) -> usize {
+        let mut bad = 0;
+        for _ in 0..count {
+            let endpoint = replicas.take(&[], now).unwrap();
+            let is_bad = endpoint.doc.job == 9;
+            replicas.note(&endpoint, if is_bad { Outcome::Bad } else { Outcome::Good }, now);
+            replicas.give_back(&endpoint);
+            bad += usize::from(is_bad);
+        }
+        bad
+    }
+
+    #[test]
+    fn the_replica_with_the_fewest_open_calls_is_next() {
+        let (mut replicas, now) = (replicas(&[1, 2], &[], 0), Instant::now());
+        let _slow = replicas.take(&[], now).unwrap();
+        for _ in 0..3 {
+            let fast = replicas.take(&[], now).unwrap();
+            assert_eq!(fast.doc.job, 2);
+            replicas.give_back(&fast);
+        }
+    }
+
+    #[test]
+    fn a_canary_gets_its_exact_weight_whatever_its_errors() {
+        let now = Instant::now();
+        assert_eq!(bad_calls(&mut replicas(&[1, 2], &[9], 10), 10, now), 1);
+        assert_eq!(bad_calls(&mut replicas(&[1, 2], &[9], 35), 100, now), 35);
+        assert_eq!(bad_calls(&mut replicas(&[1], &[8, 9], 100), 100, now), 50);
+        assert_eq!(bad_calls(&mut replicas(&[1], &[], 50), 10, now), 0);
+        assert_eq!(bad_calls(&mut replicas(&[], &[9], 10), 10, now), 10);
+    }
+
+    #[test]
+    fn an_open_breaker_allows_one_trial_and_never_rejects() {
+        let (mut two, now) = (replicas(&[1, 9], &[], 0), Instant::now());
+        assert_eq!(bad_calls(&mut two, 100, now), 5);
+        assert_eq!(bad_calls(&mut two, 100, now + Duration::from_secs(1)), 1);
+        assert_eq!(bad_calls(&mut replicas(&[9], &[], 0), 100, now), 100);
+    }
+}
