@@ -67,7 +67,9 @@ impl HttpBody for Answer {
         this.waiting_since = None;
         match &next {
             None => this.has_ended = true,
-            Some(Ok(frame)) if frame.trailers_ref().is_some_and(is_grpc_fault) => this.lease.note(Outcome::Bad),
+            Some(Ok(frame)) if frame.trailers_ref().is_some_and(is_grpc_fault) => {
+                this.lease.note(Outcome::Bad)
+            }
             Some(Err(_)) if this.upload.error().is_none() => this.lease.note(Outcome::Bad),
             Some(_) => {}
         }

@@ -247,9 +247,13 @@ impl Balancer {
     fn refusal(&self, state: &State, hold: Duration) -> Refusal {
         let name = &self.name;
         let (code, message) = match (&state.unavailable, state.has_replicas()) {
-            (_, true) => ("replicas_busy", format!("all replicas of service `{name}` were busy for {hold:?}")),
+            (_, true) => {
+                ("replicas_busy", format!("all replicas of service `{name}` were busy for {hold:?}"))
+            }
             (Some(reason), _) => ("unavailable", format!("service `{name}` has no replica: {reason}")),
-            (None, _) => ("no_replica", format!("no replica of service `{name}` became ready within {hold:?}")),
+            (None, _) => {
+                ("no_replica", format!("no replica of service `{name}` became ready within {hold:?}"))
+            }
         };
         Refusal::new(StatusCode::SERVICE_UNAVAILABLE, code, message, self.hint()).retry_after(1)
     }
@@ -276,7 +280,8 @@ impl Balancer {
             name: self.name.clone(),
             in_flight_milli: mean.max(u64::from(state.has_had_request || state.open > 0)),
             waiting: state.queue.len() as u32,
-            queue_time_ms: state.queue_time.max(state.longest_wait(now).unwrap_or_default()).as_millis() as u64,
+            queue_time_ms: state.queue_time.max(state.longest_wait(now).unwrap_or_default()).as_millis()
+                as u64,
             cold_start_ms: state.cold_start.map(|took| took.as_millis() as u64),
             rollout: state.rollout.0,
             revisions: state.revisions.clone(),

@@ -138,7 +138,8 @@ fn find<'a>(
         Refusal::new(StatusCode::NOT_FOUND, "unknown_service", message, hint)
     };
     let by_name = |name: &str| {
-        named(gateway, table, name).ok_or_else(|| unknown(format!("there is no service or route `{name:.80}`")))
+        named(gateway, table, name)
+            .ok_or_else(|| unknown(format!("there is no service or route `{name:.80}`")))
     };
     let header = request.headers_mut().remove(&headers::SERVICE);
     if let Some(port) = origin.port {

@@ -128,7 +128,12 @@ impl Endpoint {
         Ok(sender)
     }
 
-    pub async fn call_http1(&self, request: Request, timeout: Duration, now: Instant) -> Result<Head, Failure> {
+    pub async fn call_http1(
+        &self,
+        request: Request,
+        timeout: Duration,
+        now: Instant,
+    ) -> Result<Head, Failure> {
         let (mut connection, is_reused) = match self.take_idle(now) {
             Some(connection) => (connection, true),
             None => (Box::pin(self.connect_http1(timeout)).await.map_err(Failure::Unreachable)?, false),

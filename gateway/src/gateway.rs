@@ -66,7 +66,8 @@ impl Gateway {
         let new = Arc::new(old.next(doc.version, &doc.services, self.threads));
         self.routing.update(doc);
         *self.table.write() = new.clone();
-        for gone in old.services().filter(|service| new.service(&service.namespace, &service.name).is_none()) {
+        for gone in old.services().filter(|service| new.service(&service.namespace, &service.name).is_none())
+        {
             gone.balancer.retire();
             self.retired.lock().push(gone.balancer.clone());
         }

@@ -63,13 +63,13 @@ impl Members {
     /// Installs each new table, and puts it in `current`.
     pub async fn follow(self, current: watch::Sender<Option<Arc<GatewayTableDoc>>>) {
         let (mut behind, mut is_failing) = (Behind::default(), false);
-        // 0 gets an answer at once, also from a cluster whose log is shorter than ours.
-        let mut after = 0;
+        // 0 means no table. 1 gets an answer at once, also from a cluster whose log is shorter than ours.
+        let mut after = u64::from(current.borrow().is_some());
         loop {
             let answer = within(TABLE_TIMEOUT, self.cluster.table(after)).await;
             let known = current.borrow().clone();
             let mut pause = RETRY_PAUSE;
-            after = 0;
+            after = u64::from(known.is_some());
             match answer {
                 Err(error) => {
                     if !is_failing {
@@ -193,7 +193,8 @@ mod tests {
     fn an_older_table_is_used_only_after_a_time_with_a_leader() {
         let (mut behind, start) = (Behind::default(), Instant::now());
         let answers = [(0, false), (60, false), (61, true), (70, true), (71, false), (72, true), (82, true)];
-        let accepted = answers.map(|(at, has_leader)| behind.accepts(has_leader, start + Duration::from_secs(at)));
+        let accepted =
+            answers.map(|(at, has_leader)| behind.accepts(has_leader, start + Duration::from_secs(at)));
         assert_eq!(accepted, [false, false, false, false, false, false, true]);
     }
 }

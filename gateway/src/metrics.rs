@@ -14,7 +14,12 @@ use std::sync::atomic::Ordering;
 pub(crate) fn answer(gateway: &Gateway, request: &Request) -> Response {
     if request.uri().path() != "/metrics" {
         let answer = dispatch::probe(gateway, request.uri().path()).unwrap_or_else(|| {
-            Err(Refusal::new(StatusCode::NOT_FOUND, "not_found", "this port has only metrics", "get `/metrics`"))
+            Err(Refusal::new(
+                StatusCode::NOT_FOUND,
+                "not_found",
+                "this port has only metrics",
+                "get `/metrics`",
+            ))
         });
         return answer.unwrap_or_else(|refusal| refusal.into_response(false));
     }
@@ -43,7 +48,8 @@ fn write_gateway(all: &mut Exposition, gateway: &Gateway) {
     for (reason, count) in gateway.clients.closed() {
         family.count(&[("reason", reason)], count);
     }
-    let mut family = all.family(Kind::Counter, "muster_gateway_refusals_total", "Errors of the gateway itself.");
+    let mut family =
+        all.family(Kind::Counter, "muster_gateway_refusals_total", "Errors of the gateway itself.");
     let refusals = gateway.refusals.lock().clone();
     for (code, count) in refusals {
         family.count(&[("code", code)], count);
@@ -61,7 +67,8 @@ fn write_services(all: &mut Exposition, gateway: &Gateway) {
     let mut family = all.family(Kind::Counter, "muster_gateway_requests_total", "Answered requests.");
     for (service, _) in &services {
         let [namespace, name] = labels(service);
-        for (status, count) in ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(&service.balancer.answers) {
+        for (status, count) in ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(&service.balancer.answers)
+        {
             family.count(&[namespace, name, ("status", status)], count.load(Ordering::Relaxed));
         }
     }

@@ -100,10 +100,16 @@ pub(crate) async fn send(service: &Service, request: Request) -> Result<Response
 async fn exchange(service: &Service, request: Request) -> Result<Response, Refusal> {
     if service.protocol == Protocol::Tcp {
         let message = format!("service `{}` does not speak HTTP", service.name);
-        return Err(Refusal::new(StatusCode::BAD_REQUEST, "not_http", message, "connect to its `gateway_port`"));
+        return Err(Refusal::new(
+            StatusCode::BAD_REQUEST,
+            "not_http",
+            message,
+            "connect to its `gateway_port`",
+        ));
     }
     let (is_http2, timeout) = (service.protocol == Protocol::Grpc, service.timeout());
-    let manner = Manner { is_http2, timeout, pause: if is_http2 { timeout } else { timeout.min(BODY_PAUSE_MAX) } };
+    let manner =
+        Manner { is_http2, timeout, pause: if is_http2 { timeout } else { timeout.min(BODY_PAUSE_MAX) } };
     let (mut parts, body) = request.into_parts();
     let upgrade = parts.extensions.remove::<OnUpgrade>().filter(|_| parts.headers.contains_key(UPGRADE));
     let upload = Upload::new(body, service.traffic.body_bytes_max, manner.pause).await?;
@@ -155,7 +161,9 @@ async fn exchange(service: &Service, request: Request) -> Result<Response, Refus
         };
         if !goes_on {
             let (code, message) = match failure {
-                Failure::Unreachable(cause) => ("unreachable", format!("cannot connect to {replica}: {cause}")),
+                Failure::Unreachable(cause) => {
+                    ("unreachable", format!("cannot connect to {replica}: {cause}"))
+                }
                 _ => ("connection_broken", format!("the connection to {replica} broke before its answer")),
             };
             return Err(Refusal::new(StatusCode::BAD_GATEWAY, code, message, service.balancer.hint()));
@@ -217,7 +225,12 @@ fn request(parts: &Parts, body: Body, is_http2: bool) -> Request {
 }
 
 /// One call, until the head of its answer. Also returns whether that is a fault of the replica.
-async fn call(lease: &mut Lease, parts: &Parts, upload: &Upload, manner: Manner) -> Result<(Head, bool), Miss> {
+async fn call(
+    lease: &mut Lease,
+    parts: &Parts,
+    upload: &Upload,
+    manner: Manner,
+) -> Result<(Head, bool), Miss> {
     let result = {
         let (endpoint, started) = (&lease.endpoint, lease.started);
         let mut head = std::pin::pin!(async {
@@ -236,7 +249,11 @@ async fn call(lease: &mut Lease, parts: &Parts, upload: &Upload, manner: Manner)
             let (moved, is_starved) = upload.progress(started);
             let (now, end) = (Instant::now(), moved + if is_starved { manner.pause } else { manner.timeout });
             if now >= end {
-                break Err(if is_starved { Miss::Client(BodyError::Stalled(manner.pause)) } else { Miss::Timeout });
+                break Err(if is_starved {
+                    Miss::Client(BodyError::Stalled(manner.pause))
+                } else {
+                    Miss::Timeout
+                });
             }
             check = end.min(now + manner.pause);
         }
@@ -253,7 +270,13 @@ async fn call(lease: &mut Lease, parts: &Parts, upload: &Upload, manner: Manner)
     result.map(|head| (head, is_fault))
 }
 
-fn answer(head: Head, lease: Lease, upload: Upload, upgrade: Option<OnUpgrade>, timeout: Duration) -> Response {
+fn answer(
+    head: Head,
+    lease: Lease,
+    upload: Upload,
+    upgrade: Option<OnUpgrade>,
+    timeout: Duration,
+) -> Response {
     let (response, connection) = head;
     let (mut parts, body) = response.into_parts();
     let is_switching = parts.status == StatusCode::SWITCHING_PROTOCOLS;

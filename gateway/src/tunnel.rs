@@ -30,7 +30,11 @@ pub(crate) async fn join(client: Stream, replica: Stream, timeout: Duration) {
     }
 }
 
-async fn pump(mut from: ReadHalf<Stream>, mut to: WriteHalf<Stream>, moved: &Mutex<Instant>) -> io::Result<()> {
+async fn pump(
+    mut from: ReadHalf<Stream>,
+    mut to: WriteHalf<Stream>,
+    moved: &Mutex<Instant>,
+) -> io::Result<()> {
     let mut buffer = vec![0; 8 << 10];
     loop {
         let length = from.read(&mut buffer).await?;
