@@ -240,6 +240,8 @@ pub enum Event {
     },
     /// Leaders look at the job definitions.
     Automate,
+    /// Workers check their servers, gateways report, and users change services.
+    Traffic,
     // Faults.
     NextFault,
     CheckDisks,
@@ -328,6 +330,7 @@ impl Event {
             }
             Self::OrderDue(errand) => ("order", errand.member as u64, errand.given),
             Self::Automate => ("automate", 0, 0),
+            Self::Traffic => ("traffic", 0, 0),
             Self::Retire => ("retire", 0, 0),
             Self::Roll { step } => ("roll", *step as u64, 0),
             Self::NextFault => ("next-fault", 0, 0),

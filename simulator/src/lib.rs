@@ -36,6 +36,7 @@ mod reservations;
 mod rng;
 mod saver;
 mod secrets;
+mod services;
 mod shim;
 mod store;
 mod trace;

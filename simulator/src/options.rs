@@ -63,6 +63,8 @@ pub struct Options {
     pub publishing: bool,
     /// A schedule and triggers submit jobs, and clients only half as many. The wall clocks are right.
     pub automated: bool,
+    /// Users deploy services, and gateways report their load.
+    pub serving: bool,
     /// The options were created by [`Options::hostile`].
     pub hostile: bool,
     /// The bug to plant.
@@ -97,6 +99,7 @@ impl Options {
             cached: Rng::new(seed, "cached").chance(200),
             publishing: Rng::new(seed, "publishing").chance(250),
             automated: Rng::new(seed, "automated").chance(100),
+            serving: Rng::new(seed, "serving").chance(150),
             hostile: false,
             plant: None,
         }
@@ -141,6 +144,7 @@ impl Options {
         let plain = Self {
             plant: Some(plant),
             automated: plant.invariant() == "I26",
+            serving: plant.invariant() == "I27",
             full_disks: false,
             cached,
             publishing,

@@ -67,6 +67,7 @@ pub struct Oracle {
     pub published: invariants::i24_artifacts::Published,
     pub results: invariants::i25_cache::Results,
     pub firings: invariants::i26_firings::Firings,
+    pub served: invariants::i27_services::Served,
     pub ended: BTreeSet<Token>,
     pub succeeded: BTreeMap<IndexRef, Token>,
     /// Indices that have ended and stay ended until a rerun.
@@ -144,7 +145,11 @@ impl World {
             match event {
                 Event::JobSubmitted { job } => {
                     self.stats.jobs += 1;
-                    invariants::i1_submissions::on_submitted(self, m, *job);
+                    // No client has written the job of a replica.
+                    match self.members[m].state.job(*job).filter(|job| job.spec.replica().is_some()) {
+                        Some(replica) => self.oracle.reference.fired(*job, (*replica.spec).clone()),
+                        None => invariants::i1_submissions::on_submitted(self, m, *job),
+                    }
                 }
                 Event::AttemptPlaced { at, token, .. } => {
                     self.stats.attempts += 1;
@@ -219,6 +224,7 @@ impl World {
         invariants::i25_cache::on_applied(self, m, command);
         invariants::i24_artifacts::on_applied(self, m, command, applied);
         invariants::i26_firings::on_applied(self, m, command, applied);
+        invariants::i27_services::on_applied(self, m, command, applied);
         invariants::i21_ledger::on_applied(self, m, command);
         invariants::i22_blame::on_applied(self, m, command);
         invariants::i23_audit::on_applied(self, command, applied);

@@ -342,7 +342,7 @@ impl Reference {
         self.written.insert(request.to_owned(), spec.clone());
     }
 
-    /// The cluster has submitted the job of a definition.
+    /// The cluster has submitted the job of a definition or of a replica.
     pub(crate) fn fired(&mut self, job: JobId, spec: JobSpec) {
         self.jobs.insert(job, Job::new(spec));
     }

@@ -6,10 +6,11 @@ use crate::event::{Event, Notice};
 use crate::options::Options;
 use crate::rng::{Rng, mix};
 use crate::saver::{Saver, outcome_of};
+use crate::services::Server;
 use crate::world::World;
 use crate::{invariants, oracle};
 use muster_agent::StartOrder;
-use muster_core::leader::terms::Terms;
+use muster_core::leader::terms::{Terms, listening};
 use muster_core::model::attempt::Outcome;
 use muster_core::model::ids::{IndexRef, Token};
 use muster_core::model::lease::{KILL_BEFORE_MS, TERM_BEFORE_MS};
@@ -26,7 +27,7 @@ pub struct Process {
     pub deadline: u64,
     /// The length of its lease, ms.
     pub lease_ms: u64,
-    started: u64,
+    pub started: u64,
     obeys: bool,
     fenced: bool,
     stopping: bool,
@@ -37,6 +38,8 @@ pub struct Process {
     ended: Option<(Outcome, u64)>,
     /// The checkpoint state of the process.
     pub saver: Option<Saver>,
+    /// What it does as a replica of a service.
+    pub server: Option<Server>,
 }
 
 impl Process {
@@ -92,6 +95,8 @@ impl World {
     pub(crate) fn launch(&mut self, w: usize, local: u64, order: &StartOrder, deadline: u64) {
         let token = order.token;
         let fate = Fate::of(&self.options, order.at, order.number, order.rank);
+        let server = listening(order).map(|listening| Server::of(&listening));
+        let fate = server.map_or(fate.clone(), |server| server.fate(fate, self.healed));
         let devices = self.machines[w].shares(&order.devices);
         let is_late = local + KILL_BEFORE_MS >= deadline;
         if !is_late {
@@ -117,7 +122,7 @@ impl World {
         invariants::i3_one_process::on_start(self, w, token, order.at);
         invariants::i4_devices::on_start(self, w, token, &devices);
         invariants::i5_parents::on_start(self, w, token, order.at);
-        let saver = Saver::of(&self.options, order);
+        let saver = Saver::of(&self.options, order).filter(|_| server.is_none());
         let process = Process {
             at: order.at,
             rank: order.rank,
@@ -132,6 +137,7 @@ impl World {
             lingers_ms: fate.lingers_ms,
             ended: None,
             saver,
+            server,
         };
         self.oracle.started.insert(token, self.now);
         self.oracle.running.entry(order.at).or_default().insert((w, token));

@@ -6,6 +6,7 @@ use crate::event::{Event, Notice, Up};
 use crate::faults::Fault;
 use crate::network::Registration;
 use crate::rng::{Rng, mix};
+use crate::services::DRAIN_MS;
 use crate::shim::{Fate, Process};
 use crate::world::World;
 use muster_agent::{Action, Agent, Input, Journaled, StartOrder};
@@ -399,7 +400,10 @@ impl World {
             machine.journal.values().filter(|j| j.result.is_none()).map(|j| j.token).collect();
         for token in open {
             let machine = &mut self.machines[w];
-            if machine.processes.contains_key(&token) {
+            if let Some(process) = machine.processes.get(&token) {
+                if let Some(agent) = machine.agent.as_mut().filter(|_| process.server.is_some()) {
+                    agent.adopt_replica(token, DRAIN_MS, true);
+                }
                 self.notice(w, token, Notice::Started, 1);
                 self.saver_asks_again(w, token);
             } else if let Entry::Vacant(exit) = machine.exits.entry(token) {

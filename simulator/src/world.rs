@@ -20,6 +20,7 @@ use crate::reads::Reads;
 use crate::replicas::{Cluster, Member};
 use crate::reservations::Reservers;
 use crate::secrets::SecretAdmins;
+use crate::services::Serving;
 use crate::store::Store;
 use crate::trace::Trace;
 use crate::workers::Machine;
@@ -65,6 +66,7 @@ pub struct World {
     pub(crate) accounts: Accounts,
     pub(crate) queue_admins: QueueAdmins,
     pub(crate) automata: Automata,
+    pub(crate) serving: Serving,
     pub(crate) reservers: Reservers,
     pub(crate) curators: Curators,
     pub(crate) secret_admins: SecretAdmins,
@@ -102,6 +104,7 @@ impl World {
             accounts: Accounts::new(options.seed),
             queue_admins: QueueAdmins::new(options.seed),
             automata: Automata::new(&options),
+            serving: Serving::new(&options),
             reservers: Reservers::new(options.seed),
             curators: Curators::new(&options),
             secret_admins: SecretAdmins::new(options.seed),
@@ -128,6 +131,9 @@ impl World {
         if world.options.automated {
             world.at(1_000, Event::Automate);
         }
+        if world.options.serving {
+            world.at(1_000, Event::Traffic);
+        }
         world.at(5_000, Event::NextFault);
         if world.options.full_disks && world.options.fault_every_ms > 0 {
             world.at(5_000, Event::CheckDisks);
@@ -144,9 +150,11 @@ impl World {
         self.run_until(self.options.safety_ms, |_| false);
         // 2. Heal: no new faults, stopped components restart, held jobs are released.
         self.heal();
-        let healed = self.now;
-        // 3. Liveness: every call is answered and every job ends.
-        self.run_until(healed + LIVENESS_MS, Self::is_finished);
+        // 3. Liveness: services settle and are deleted, every call is answered, and every job ends.
+        if self.options.serving {
+            self.end_services();
+        }
+        self.run_until(self.now + LIVENESS_MS, Self::is_finished);
         invariants::i11_liveness::check(self);
         // 4. Scale-in: unused machines of pools are removed.
         if self.cloud.is_there() {
@@ -182,7 +190,7 @@ impl World {
         }
     }
 
-    fn run_until(&mut self, end: u64, done: impl Fn(&Self) -> bool) {
+    pub(crate) fn run_until(&mut self, end: u64, done: impl Fn(&Self) -> bool) {
         while let Some(Reverse((time, number))) = self.heap.peek().copied() {
             if time > end || !self.violations.is_empty() {
                 break;
@@ -302,6 +310,7 @@ impl World {
             Event::GroupTold { member, term, pool, told } => self.group_told(member, term, pool, told),
             Event::OrderDue(errand) => self.order_due(&errand),
             Event::Automate => self.automate(),
+            Event::Traffic => self.pass_traffic(),
             Event::Retire => self.retire(),
             Event::Roll { step } => self.roll(step),
             Event::Ask { op } => self.ask(op),
@@ -323,6 +332,7 @@ impl World {
         self.clients.all_answered()
             && self.reads.all_answered()
             && self.definitions_are_done()
+            && longest.services().next().is_none()
             && longest.jobs().all(|job| job.state().is_terminal())
     }
 

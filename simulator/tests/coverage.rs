@@ -59,3 +59,13 @@ fn workload_reaches_every_command_and_cause() {
         assert!(seen.contains(name), "{name} never happens; seen: {seen:?}");
     }
 }
+
+#[test]
+fn services_reach_every_decision() {
+    let all = (0..).map(Options::new).filter(|options| options.serving);
+    let seen: BTreeSet<String> = all.take(15).flat_map(|options| run_with(options).seen).collect();
+    let rollouts = ["ChangeService", "Promoted", "Canary", "CanaryStopped", "RolledBack"];
+    for name in rollouts.into_iter().chain(["ScaledToZero", "ScaledToMax", "ReplacedFirst"]) {
+        assert!(seen.contains(name), "{name} never happens; seen: {seen:?}");
+    }
+}

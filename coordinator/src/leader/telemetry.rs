@@ -6,7 +6,7 @@ use muster_core::model::ids::WorkerId;
 use muster_core::model::telemetry::{DeviceSample, Telemetry};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -25,6 +25,16 @@ impl Telemetries {
         let before = self.0.lock().insert(worker, (Instant::now(), telemetry));
         let did = before.is_some_and(|(_, before)| Looked::of(&before) != Looked::default());
         (did || now != Looked::default()).then_some(now)
+    }
+
+    /// The use of the GPUs of these workers in thousandths, by UUID, as far as it is known at `now`.
+    #[must_use]
+    pub fn gpu_permille(&self, workers: &BTreeSet<WorkerId>, now: Instant) -> BTreeMap<String, u32> {
+        let all = self.0.lock();
+        let known = workers.iter().filter_map(|worker| all.get(worker));
+        let fresh = known.filter(|(at, _)| now.saturating_duration_since(*at) < GOOD_FOR);
+        let devices = fresh.flat_map(|(_, telemetry)| &telemetry.devices);
+        devices.filter_map(|device| Some((device.uuid.clone(), device.utilization_permille?))).collect()
     }
 
     /// All measurements that are valid at `now`. Older ones are removed.

@@ -9,7 +9,7 @@ use super::signals::{Signals, signals_doc};
 use super::telemetry::{Looked, Telemetries};
 use crate::metrics::Counters;
 use crate::util::abort_on_panic::Vital;
-use crate::util::clock::{SUSPENDED_MS, boot_ms};
+use crate::util::clock::{SUSPENDED_MS, boot_ms, wall_ms};
 use bytes::Bytes;
 use muster_core::api_types::gateway::GatewayReportDoc;
 use muster_core::autoscale::{FailedRequest, GroupReport};
@@ -22,6 +22,7 @@ use muster_core::model::idle::IdlePolicy;
 use muster_core::model::ids::{Token, WorkerId};
 use muster_core::model::notice::Notice;
 use muster_core::model::telemetry::Telemetry;
+use muster_core::model::time::Wall;
 use muster_core::model::worker::Incarnation;
 use muster_core::reply::Replies;
 use muster_core::scheduler::KeptReservation;
@@ -310,6 +311,8 @@ pub struct Sides {
     /// Orders to providers.
     pub drives: Drives,
     pub counters: Counters,
+    /// The source of the use of GPUs, by which services scale.
+    pub telemetries: Telemetries,
 }
 
 struct Thread<H> {
@@ -355,6 +358,10 @@ impl<H: SideEffects> Thread<H> {
             }
             // 3. Let the core decide.
             if self.elected.is_some() {
+                if let Some(workers) = self.leader.workers_to_sample(boot_ms()) {
+                    let gpu_permille = self.sides.telemetries.gpu_permille(&workers, Instant::now());
+                    self.step(Input::Sampled { wall: Wall(wall_ms()), gpu_permille });
+                }
                 self.step(Input::Tick);
             }
         }

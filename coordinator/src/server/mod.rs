@@ -348,6 +348,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         signals: leader.signals().clone(),
         drives: driving.drives.clone(),
         counters: leader.counters().clone(),
+        telemetries: leader.telemetries().clone(),
     };
     let thread =
         thread::spawn(inputs, effects, config.health.clone(), config.idle, config.keep_jobs.0, sides)

@@ -8,7 +8,7 @@ use crate::model::device_event::DeviceEvent;
 use crate::model::fleet::Fleet;
 use crate::model::ids::{Token, WorkerId};
 use crate::model::notice::Notice;
-use crate::model::time::Tick;
+use crate::model::time::{Tick, Wall};
 use crate::model::worker::Incarnation;
 use crate::reply::Replies;
 use crate::state::Delta;
@@ -106,6 +106,12 @@ pub enum Input {
     PriceFaults(BTreeMap<String, String>),
     /// The report of a gateway. Its use for the ledger is ignored here.
     Gateway(Box<GatewayReportDoc>),
+    /// What services scale by, whenever `Leader::workers_to_sample` asks for it: the wall clock, and the use
+    /// of the GPUs of those workers in thousandths, by UUID.
+    Sampled {
+        wall: Wall,
+        gpu_permille: BTreeMap<String, u32>,
+    },
     /// The answer to `Output::Confirm`: whether a quorum confirmed the leadership.
     Confirmed {
         batch: u64,

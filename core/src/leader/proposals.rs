@@ -105,6 +105,7 @@ impl Leader {
             self.leases.on_proposed(&mut self.view, id, &commands);
             self.preemption.on_proposed(id, &commands);
             self.lookups.on_proposed(id, &commands);
+            self.services.on_proposed(id, &commands);
             outputs.push(Output::Propose { id, commands });
         }
         if self.must_plan && !self.proposals.has_plan() && self.view.has_ready() {
@@ -135,6 +136,7 @@ impl Leader {
     pub(super) fn on_proposed(&mut self, id: u64, replies: Option<Replies>) {
         let Some(what) = self.proposals.in_flight.remove(&id) else { return };
         self.lookups.on_answer(id, replies.is_some());
+        self.services.on_answer(id);
         self.must_plan = true;
         if replies.is_some() {
             self.leases.on_applied(&self.proposals);

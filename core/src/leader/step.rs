@@ -13,6 +13,7 @@ use super::preemption::Preemption;
 use super::proposals::Proposals;
 use super::replacements::Replacements;
 use super::reports::Reports;
+use super::services::Services;
 use super::sessions::Sessions;
 use super::silences::Silences;
 use super::timeouts::Timeouts;
@@ -59,6 +60,7 @@ pub struct Leader {
     pub(super) foreign_processes: ForeignProcesses,
     pub(super) idle_gpus: IdleGpus,
     pub(super) scaling: Scaling,
+    pub(super) services: Services,
     pub(super) renderer: Renderer,
 }
 
@@ -139,7 +141,8 @@ impl Leader {
                 self.scaling.on_termination_accepted(now, pool, instance);
             }
             Input::PriceFaults(faults) => self.scaling.on_price_faults(faults),
-            Input::Gateway(_) => {}
+            Input::Gateway(report) => self.services.on_report(now, *report),
+            Input::Sampled { wall, gpu_permille } => self.services.on_sampled(now, wall, gpu_permille),
             Input::Confirmed { batch, ok } => self.on_confirmed(now, batch, ok),
             Input::Proposed { id, replies } => self.on_proposed(id, replies),
             Input::Refused { id } => self.on_rejected(id),
@@ -178,6 +181,7 @@ impl Leader {
     fn on_elected(&mut self, now: u64, term: u64, mut state: Delta) {
         let sessions = std::mem::take(&mut self.sessions).next_term();
         *self = Self { term: Some(term), sessions, timers: Timers::new(now), ..self.next_term() };
+        self.services.on_listening(now);
         let known = std::mem::take(&mut state.unrenewed);
         self.on_delta(now, state);
         let tick = self.tick(now);
@@ -190,6 +194,7 @@ impl Leader {
         if self.term.is_some() {
             self.tick_at = now.min(self.tick_at + away_ms);
             self.leases.on_resumed(&self.view, now);
+            self.services.on_listening(now);
         }
     }
 

@@ -73,6 +73,7 @@ impl Leader {
             commands.push(Command::Settle);
         }
         commands.extend(self.idle_gpus.due(&self.view, now, tick));
+        commands.extend(self.services.due(&self.view, now, tick));
         if self.timers.is_spot_check_due(now) {
             self.view.look_at_spot();
             // An attempt that waited for a spot worker may have to take another one now.

@@ -205,6 +205,8 @@ pub struct Revision {
     pub user: String,
     pub created: Stamp,
     pub verdict: Verdict,
+    /// Whether it has had more than the requests of a canary. Its replicas then serve until they are replaced.
+    pub has_served: bool,
     /// Number of its replicas that have failed since one of them ran well, with the last time and cause.
     pub failures: u32,
     pub last_failure: Option<(Stamp, String)>,

@@ -52,6 +52,7 @@ mod spot_test;
 mod turns;
 #[cfg(test)]
 mod turns_test;
+mod unplaced;
 mod victims;
 mod view;
 mod waiting;

@@ -3,6 +3,16 @@
 //! (`scheduler`), and when the leader decides (`leader/services.rs`).
 
 pub mod load;
+mod replicas;
+mod rollout;
+#[cfg(test)]
+mod rollout_test;
 pub mod routes;
+mod scaling;
+mod situation;
 pub mod table;
 pub mod verdict;
+
+pub(crate) use rollout::{Judge, decide};
+pub(crate) use scaling::{Autoscaler, Signals};
+pub(crate) use situation::{Condition, ReplicaView, Situation};

@@ -18,12 +18,14 @@ use crate::model::pool::PoolRecord;
 use crate::model::queue::QueueSpec;
 use crate::model::reservation::Reservation;
 use crate::model::row_key::Key;
+use crate::model::service::{Replica, Revision, Service, ServiceId};
+use crate::model::service_rows::ServiceKey;
 use crate::model::task_artifacts::PinnedInput;
 use crate::model::time::Tick;
 use crate::model::worker::Worker;
 use crate::queues::PastUse;
 use crate::version::ClusterVersion;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// All changes for the view.
@@ -62,6 +64,8 @@ pub struct Delta {
     pub past_use: Vec<(String, Option<PastUse>)>,
     /// Reservations of operators by name. `None` if one was removed.
     pub reservations: Vec<(String, Option<Reservation>)>,
+    /// `None` if the service was deleted.
+    pub services: Vec<(ServiceId, Option<ServiceDelta>)>,
     /// The cluster version, if it changed.
     pub version: Option<ClusterVersion>,
     /// For how long at least a new leader has known that leases are not renewed any more, ms, see
@@ -102,6 +106,14 @@ pub struct LiveDelta {
     pub kept: Vec<Checkpoint>,
 }
 
+/// A service of which something has changed, with its revisions and replicas.
+#[derive(Debug, Clone)]
+pub struct ServiceDelta {
+    pub service: Service,
+    pub revisions: BTreeMap<u32, Revision>,
+    pub replicas: Vec<(JobId, Replica)>,
+}
+
 /// A task whose `when:` condition has to be evaluated.
 #[derive(Debug, Clone)]
 pub struct WhenDelta {
@@ -121,8 +133,16 @@ impl State {
             signals: changes.signals.clone(),
             ..Delta::default()
         };
+        let mut services = BTreeSet::new();
         for key in &changes.keys {
             match key {
+                Key::Service(key) => {
+                    let (ServiceKey::Head(id)
+                    | ServiceKey::Revision(id, _)
+                    | ServiceKey::Template(id, _)
+                    | ServiceKey::Replica(id, _)) = &**key;
+                    services.insert(id);
+                }
                 Key::Job(id) | Key::Spec(id) if delta.jobs.last().is_none_or(|j| j.id != *id) => {
                     delta.jobs.push(self.job_delta(*id));
                 }
@@ -156,6 +176,7 @@ impl State {
                 _ => {}
             }
         }
+        delta.services = services.into_iter().map(|id| (id.clone(), self.service_delta(id))).collect();
         // A queue may have time slices now.
         if !delta.queues.is_empty() && self.queues.specs().has_slices() {
             delta.worked.extend(self.checkpoints.keys().filter_map(|at| self.worked(*at)));
@@ -203,7 +224,16 @@ impl State {
         delta.reservations =
             self.reservations.iter().map(|(name, r)| (name.clone(), Some(r.clone()))).collect();
         delta.scales = self.scales().iter().map(|(name, scale)| (name.clone(), scale.clone())).collect();
+        delta.services = self.services().map(|(id, _)| (id.clone(), self.service_delta(id))).collect();
         delta
+    }
+
+    fn service_delta(&self, id: &ServiceId) -> Option<ServiceDelta> {
+        Some(ServiceDelta {
+            service: self.service(id)?.clone(),
+            revisions: self.revisions(id).map(|(number, revision)| (number, revision.clone())).collect(),
+            replicas: self.replicas(id).map(|(job, replica)| (job, replica.clone())).collect(),
+        })
     }
 
     fn job_delta(&self, id: JobId) -> JobDelta {

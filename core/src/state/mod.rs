@@ -90,7 +90,7 @@ pub use audit::AUDIT_REMOVED_MAX;
 pub use catalog::{Catalog, Readers};
 pub use cluster_events::ended_attempts;
 pub use definitions::Definitions;
-pub use delta::{Delta, JobDelta, LiveDelta, TaskDelta, WhenDelta};
+pub use delta::{Delta, JobDelta, LiveDelta, ServiceDelta, TaskDelta, WhenDelta};
 pub use job::{Job, Phase, TaskRun, indices};
 pub use notify::Notifications;
 pub use queues::Queues;

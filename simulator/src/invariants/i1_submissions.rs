@@ -58,8 +58,9 @@ pub(crate) fn check(world: &mut World) {
             Some(_) => {}
         }
     }
-    let requests: BTreeSet<&str> = state.jobs().map(|j| j.request.as_str()).collect();
-    if requests.len() != state.jobs().count() {
+    let submitted = || state.jobs().filter(|j| j.spec.replica().is_none());
+    let requests: BTreeSet<&str> = submitted().map(|j| j.request.as_str()).collect();
+    if requests.len() != submitted().count() {
         wrong.push("I1: one request created two jobs".to_owned());
     }
     wrong.into_iter().for_each(|w| world.violate(w));

@@ -34,7 +34,8 @@ pub(crate) fn on_start(world: &mut World, w: usize, token: Token, at: IndexRef) 
 pub(crate) fn check(world: &mut World) {
     let state = &world.members[world.most_applied()].state;
     let mut wrong = Vec::new();
-    for job in state.jobs() {
+    // Services end their own jobs, which the reference does not model.
+    for job in state.jobs().filter(|job| job.spec.replica().is_none() && !job.spec.deploys()) {
         for (no, task) in job.tasks().iter().enumerate() {
             for index in 0..task.indices.len() {
                 let at = IndexRef::new(job.id, TaskNo(no as u32), index);

@@ -17,6 +17,7 @@ pub mod i23_audit;
 pub mod i24_artifacts;
 pub mod i25_cache;
 pub mod i26_firings;
+pub mod i27_services;
 pub mod i2_results;
 pub mod i3_one_process;
 pub mod i4_devices;

@@ -84,6 +84,10 @@ impl World {
                 }
                 Input::Reports { session, reports }
             }
+            Input::Gateway(mut report) => {
+                self.plant_in_load(&mut report);
+                Input::Gateway(report)
+            }
             other => other,
         }
     }

@@ -14,6 +14,7 @@ mod definitions;
 mod hunt;
 mod leader;
 mod scale;
+mod services;
 mod state;
 mod worker;
 
@@ -101,6 +102,11 @@ pub enum Plant {
     IgnoresEnvironment,
     RepeatsDates,
     FiresAgain,
+    ServesStopped,
+    StopsFirst,
+    HidesErrors,
+    StartsTwice,
+    IgnoresLoad,
 }
 
 /// Plant, name, invariant that must catch it, description.
@@ -320,6 +326,11 @@ const TABLE: &[(Plant, &str, &str, &str)] = &[
         "the state forgets which dates of a schedule it has accepted",
     ),
     (Plant::FiresAgain, "fires-again", "I26", "the run of an event still waits after its job was submitted"),
+    (Plant::ServesStopped, "serves-stopped", "I27", "gateways get replicas that were asked to stop"),
+    (Plant::StopsFirst, "stops-first", "I27", "the leader stops a replica when it starts the next one"),
+    (Plant::HidesErrors, "hides-errors", "I27", "the leader does not learn of the errors of a canary"),
+    (Plant::StartsTwice, "starts-twice", "I27", "the leader starts each new replica twice"),
+    (Plant::IgnoresLoad, "ignores-load", "I27", "the leader does not learn of requests in flight"),
 ];
 
 impl Plant {

@@ -273,7 +273,8 @@ impl World {
             .any(|o| o != m && self.members[o].up && !self.members[o].paused && !self.network.is_cut(m, o));
         let ready = self.now + self.cluster.rng.range(1, 12);
         let now = self.now;
-        let commands = self.plant_in_log(commands);
+        let mut commands = self.plant_in_log(commands);
+        self.plant_in_steps(m, &mut commands);
         let wall = self.wall(m);
         let Some(led) = self.members[m].led.as_ref() else { return };
         let tick = led.clock.0.plus(now - led.clock.1);

@@ -122,6 +122,7 @@ impl Apply<'_> {
             user,
             created: self.stamp,
             verdict: Verdict::RollingOut,
+            has_served: false,
             failures: 0,
             last_failure: None,
             start_ms: None,

@@ -161,9 +161,21 @@ impl Apply<'_> {
         if let Some(rollout) = self.touch(id).and_then(|service| service.rollout.as_mut()) {
             (rollout.phase, rollout.since) = (phase, now);
         }
+        if phase == Phase::Rolling {
+            self.note_serving(id);
+        }
+    }
+
+    /// The new revision gets ordinary requests from now on.
+    fn note_serving(&mut self, id: &ServiceId) {
+        let to = self.state.service(id).and_then(|service| Some(service.rollout.as_ref()?.to));
+        if let Some(revision) = to.and_then(|to| self.revision_mut(id, to)) {
+            revision.has_served = true;
+        }
     }
 
     fn promote(&mut self, id: &ServiceId) {
+        self.note_serving(id);
         let Some(service) = self.touch(id) else { return };
         let Some(Rollout { to, waiting, .. }) = service.rollout.take() else { return };
         service.stable = Some(to);

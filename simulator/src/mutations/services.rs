@@ -1,0 +1,51 @@
+//! Planted bugs in services.
+
+use super::Plant;
+use crate::world::World;
+use muster_core::api_types::gateway::{EndpointDoc, GatewayReportDoc, GatewayServiceDoc};
+use muster_core::command::Command;
+use muster_core::model::service::{Health, ServiceChange, Step};
+
+impl World {
+    /// The table has each replica whose last report was that it is ready.
+    pub(crate) fn plant_in_table(&self, m: usize, tables: &mut [GatewayServiceDoc]) {
+        let state = &self.members[m].state;
+        for ((id, _), table) in state.services().zip(tables).filter(|_| self.planted.is(Plant::ServesStopped))
+        {
+            table.endpoints.extend(state.replicas(id).filter_map(|(job, replica)| {
+                let Some(Health::Ready { address }) = replica.health.clone() else { return None };
+                let token = state.replica_attempt(job)?.token.0;
+                Some(EndpointDoc { address, job: job.0, token, ..EndpointDoc::default() })
+            }));
+        }
+    }
+
+    /// Changes a report of a gateway before the leader gets it.
+    pub(super) fn plant_in_load(&self, report: &mut GatewayReportDoc) {
+        for load in &mut report.services {
+            if self.planted.is(Plant::HidesErrors) {
+                load.revisions.iter_mut().for_each(|counts| counts.errors = 0);
+            }
+            if self.planted.is(Plant::IgnoresLoad) {
+                (load.in_flight_milli, load.waiting) = (0, 0);
+            }
+        }
+    }
+
+    /// Changes the steps of the leader on their way into the log.
+    pub(crate) fn plant_in_steps(&self, m: usize, commands: &mut [Command]) {
+        for command in commands {
+            let Command::ChangeService { id, change, .. } = command else { continue };
+            let ServiceChange::Steps { steps, .. } = &mut **change else { continue };
+            let Some(start) = steps.iter().find(|step| matches!(step, Step::Start { .. })).cloned() else {
+                continue;
+            };
+            if self.planted.is(Plant::StartsTwice) {
+                steps.push(start);
+            } else if self.planted.is(Plant::StopsFirst) {
+                let replica = self.members[m].state.endpoints(id).first().map(|(job, ..)| *job);
+                steps.extend(replica.map(|replica| Step::Stop { replica, failure: None }));
+            }
+        }
+    }
+}
