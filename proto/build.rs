@@ -14,6 +14,7 @@ const PUBLIC: &[&str] = &[
     "queue.proto",
     "rerun.proto",
     "reservation.proto",
+    "route.proto",
     "secret.proto",
     "service.proto",
     "slurm.proto",

@@ -4,7 +4,7 @@ use crate::commands::enter;
 use crate::commands::{
     artifact, audit, auth, autoscale, bench, budget, checkpoint, cluster, context, cost, daemon, dashboard,
     definition, doctor, drill, events, gpus, job, login, logout, meta, notify, pool, queue, quota,
-    reservation, role, secret, service, slo, store, support_bundle, token, top, user, worker,
+    reservation, role, routing, secret, service, slo, store, support_bundle, token, top, user, worker,
 };
 use crate::failure::Failure;
 use crate::usage_errors::{self, context_text};
@@ -79,6 +79,8 @@ pub enum Command {
     Backfill(Box<definition::backfill::Args>),
     Service(service::Args),
     Score(Box<job::score::Args>),
+    Route(Box<routing::route::Args>),
+    Key(Box<routing::key::Args>),
     Workers(worker::list::Args),
     Checkpoint(checkpoint::Args),
     Artifact(artifact::Args),

@@ -11,6 +11,7 @@ use crate::api::notifications_client::NotificationsClient;
 use crate::api::queues_client::QueuesClient;
 use crate::api::reruns_client::RerunsClient;
 use crate::api::reservations_client::ReservationsClient;
+use crate::api::routing_client::RoutingClient;
 use crate::api::secrets_client::SecretsClient;
 use crate::api::services_client::ServicesClient;
 use crate::api::slurm_jobs_client::SlurmJobsClient;
@@ -48,6 +49,7 @@ pub struct Api {
     pub queues: QueuesClient<Connection>,
     pub reruns: RerunsClient<Connection>,
     pub reservations: ReservationsClient<Connection>,
+    pub routing: RoutingClient<Connection>,
     pub slurm: SlurmJobsClient<Connection>,
     pub usage: UsageClient<Connection>,
     pub secrets: SecretsClient<Connection>,
@@ -257,6 +259,8 @@ impl Caller {
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),
             gateways: GatewaysClient::with_interceptor(channel.clone(), headers.clone())
                 .max_decoding_message_size(8 * MESSAGE_BYTES_MAX),
+            routing: RoutingClient::with_interceptor(channel.clone(), headers.clone())
+                .max_decoding_message_size(MESSAGE_BYTES_MAX),
             reruns: RerunsClient::with_interceptor(channel.clone(), headers.clone()),
             notifications: NotificationsClient::with_interceptor(channel.clone(), headers.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX),

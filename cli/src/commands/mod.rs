@@ -34,6 +34,7 @@ pub mod quota;
 pub mod rejected_token;
 pub mod reservation;
 pub mod role;
+pub mod routing;
 pub mod secret;
 pub mod service;
 pub mod shim;
@@ -137,6 +138,8 @@ fn perform(command: Command, global: &Global) -> Done {
         Command::Token(args) => block_on(args.run(global)),
         Command::User(args) => block_on(args.run(global)),
         Command::Role(args) => block_on(args.run(global)),
+        Command::Route(args) => block_on(args.run(global)),
+        Command::Key(args) => block_on(args.run(global)),
         Command::Secret(args) => block_on(args.run(global)),
         Command::Auth(args) => block_on(args.run(global)),
         Command::Audit(args) => block_on(args.run(global)),

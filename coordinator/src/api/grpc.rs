@@ -18,6 +18,7 @@ pub mod queues;
 pub mod reflection;
 pub mod reruns;
 pub mod reservations;
+pub mod routing;
 pub mod secrets;
 pub mod services;
 pub mod slurm;

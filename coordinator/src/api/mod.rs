@@ -52,6 +52,7 @@ mod reservations;
 pub mod rest;
 mod restart;
 mod revoked;
+pub mod routing;
 mod scoring;
 pub(crate) mod scrape;
 pub mod secrets;

@@ -10,6 +10,7 @@ use crate::api::grpc::notify::NotifyCalls;
 use crate::api::grpc::queues::QueueCalls;
 use crate::api::grpc::reruns::RerunCalls;
 use crate::api::grpc::reservations::ReservationCalls;
+use crate::api::grpc::routing::RoutingCalls;
 use crate::api::grpc::secrets::SecretCalls;
 use crate::api::grpc::services::ServiceCalls;
 use crate::api::grpc::slurm::SlurmCalls;
@@ -36,6 +37,7 @@ pub(super) fn routes(service: &Service, guard: Guard, stop: &CancellationToken) 
         .add_service(ServiceCalls::server(service.clone()))
         .add_service(ServiceCalls::for_gateways(service.clone()))
         .add_service(QueueCalls::server(service.clone()))
+        .add_service(RoutingCalls::server(service.clone()))
         .add_service(RerunCalls::server(service.clone()))
         .add_service(ArtifactCalls::server(service.clone()))
         .add_service(ReservationCalls::server(service.clone()))

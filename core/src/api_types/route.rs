@@ -157,3 +157,12 @@ pub struct RouteUsageDoc {
     /// The sum for each target.
     pub totals: Vec<RouteUsageRowDoc>,
 }
+
+/// A route that was deleted, or a key that was revoked.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct RoutingRemovedDoc {
+    /// Its name.
+    pub name: String,
+    /// Its namespace.
+    pub namespace: String,
+}

@@ -51,6 +51,7 @@ mod policy;
 mod request;
 mod resolve;
 mod resources;
+mod route;
 mod rule_use;
 mod run_text;
 mod schema;
@@ -118,6 +119,7 @@ pub use policy::{
 };
 pub use request::{Fraction, GpuTable, GpusFile, LinkFile, ResourcesFile};
 pub use resolve::{Checked, check, line_of, load, load_with};
+pub use route::{ROUTE_BYTES_MAX, RouteFile, is_route_name, load_route};
 pub use schema::job_schema;
 pub use script::is_script;
 pub use secrets::SecretsFile;

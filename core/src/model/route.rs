@@ -190,6 +190,12 @@ pub struct ClientKey {
     pub spent: (Month, u64),
 }
 
+/// The key with these random bytes.
+#[must_use]
+pub fn new_key(random: [u8; 32]) -> String {
+    format!("{KEY_PREFIX}{}", blake3::Hash::from(random).to_hex())
+}
+
 /// What is stored of a key. A key has 256 random bits, so a fast hash is enough.
 #[must_use]
 pub fn key_hash(key: &str) -> String {

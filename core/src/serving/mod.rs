@@ -7,7 +7,10 @@ mod replicas;
 mod rollout;
 #[cfg(test)]
 mod rollout_test;
+pub mod route_docs;
 pub mod routes;
+#[cfg(test)]
+mod routes_test;
 mod scaling;
 mod situation;
 pub mod table;

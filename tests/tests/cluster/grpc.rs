@@ -109,6 +109,7 @@ fn grpc_reflection_replaces_the_proto_files() {
         "muster.api.v1.Queues",
         "muster.api.v1.Reruns",
         "muster.api.v1.Reservations",
+        "muster.api.v1.Routing",
         "muster.api.v1.Secrets",
         "muster.api.v1.Services",
         "muster.api.v1.SlurmJobs",

@@ -240,6 +240,10 @@ fn rest_documents_have_only_declared_fields() {
     let text = |value: &Value| value.as_str().expect("a text").to_owned();
     let (pool, uuid) = (text(&worker["pool"]), text(&worker["gpus"][0]["uuid"]));
 
+    let route = json!({ "name": "chat", "tiers": [{ "service": "small" }] }).to_string();
+    assert_eq!(ask(&cluster, "POST", "/v1/routes").body("application/json", &route).send().status, 200);
+    assert_eq!(ask(&cluster, "POST", "/v1/keys/app").send().status, 200);
+
     let stored = json!({ "name": pool, "tasks": { "a": { "run": "true" } } }).to_string();
     let put = ask(&cluster, "POST", "/v1/definitions").body("application/json", &stored).send();
     assert!(put.status < 300, "{}", put.text());
@@ -251,12 +255,14 @@ fn rest_documents_have_only_declared_fields() {
         if method != "GET" || schema.is_null() {
             continue;
         }
+        let path = path.replace("routes/{name}", "routes/chat");
         let path = path.replace("jobs/{id}", "jobs/1").replace("workers/{id}", "workers/w1");
         let path = path.replace("{task}", "fit").replace("{name}", &pool).replace("{uuid}", &uuid);
         let parameters = operation["parameters"].as_array().into_iter().flatten();
         let names: Vec<&str> = parameters.filter_map(|parameter| parameter["name"].as_str()).collect();
         let query = match names.as_slice() {
             ["job"] => "?job=1",
+            _ if path.starts_with("/v1/routes") => "",
             ["name", "namespace"] if !path.starts_with("/v1/definitions") => "?name=1.fit%5B0%5D.loss",
             names if names.contains(&"limit") => "?limit=1",
             _ => "",

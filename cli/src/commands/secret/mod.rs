@@ -2,7 +2,7 @@
 
 pub mod delete;
 pub mod list;
-mod namespace;
+pub(super) mod namespace;
 mod prompt;
 pub mod rotate_key;
 pub mod set;

@@ -52,6 +52,7 @@ mod problem;
 mod publish;
 mod query;
 mod rerun;
+mod routing;
 mod services;
 mod session;
 mod slo;
@@ -111,6 +112,7 @@ fn api() -> Api {
         outputs::routes,
         publish::routes,
         artifacts::routes,
+        routing::routes,
         workdirs::routes,
         checkpoints::routes,
         workers::routes,

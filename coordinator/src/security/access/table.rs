@@ -60,6 +60,16 @@ pub(super) static RULES: &[Rule] = &[
     read(&[], VIEW, &["GET /v1/jobs/{id}/outputs", "GET /v1/jobs/{id}/outputs/{task}/{name}"]),
     // A copy replaces an earlier one with its name.
     change(&[], SUBMIT, &["POST /v1/jobs/{id}/outputs/{task}/{name}/publish"]),
+    // Routes, and keys of the clients of gateways.
+    read(&["route list"], VIEW, &["Routing/ListRoutes", "GET /v1/routes"]),
+    read(&["route show"], VIEW, &["Routing/GetRoute", "GET /v1/routes/{name}"]),
+    read(&["route usage"], VIEW, &["Routing/GetRouteUsage", "GET /v1/route-usage"]),
+    change(&["route put"], SUBMIT, &["Routing/PutRoute", "POST /v1/routes"]),
+    change(&["route delete"], SUBMIT, &["Routing/DeleteRoute", "DELETE /v1/routes/{name}"]),
+    read(&["key list"], VIEW, &["Routing/ListKeys", "GET /v1/keys"]),
+    change(&["key create"], SUBMIT, &["Routing/CreateKey", "POST /v1/keys/{name}"]),
+    change(&["key update"], SUBMIT, &["Routing/UpdateKey", "POST /v1/keys/{name}/update"]),
+    change(&["key revoke"], SUBMIT, &["Routing/RevokeKey", "DELETE /v1/keys/{name}"]),
     // Definitions, schedules and triggers.
     read(&["job list", "schedule list"], VIEW, &["Definitions/List", "GET /v1/definitions"]),
     read(&["job show", "schedule show"], VIEW, &["Definitions/Get", "GET /v1/definitions/{name}"]),
