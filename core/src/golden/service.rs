@@ -83,6 +83,7 @@ fn rows() -> [ServiceRow; 3] {
         user: text("ada"),
         created: stamp(3_153),
         verdict: Verdict::Promoted,
+        has_served: true,
         failures: 3_155,
         last_failure: Some((stamp(3_156), text("oom"))),
         start_ms: Some(3_158),
