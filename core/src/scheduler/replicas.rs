@@ -15,6 +15,7 @@ use crate::model::service::{ReplicaOf, ServiceId};
 use crate::model::time::Tick;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The label of workers over whose values replicas are spread.
 const ZONE_LABEL: &str = "zone";
 
 /// A revision of a service.
