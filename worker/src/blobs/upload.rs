@@ -7,7 +7,7 @@ use muster_core::model::blob::BlobId;
 /// Maximum size of a batch of blobs, and of batches that are uploaded in parallel. A batch is read
 /// into memory.
 const BATCH_BYTES: usize = 8 << 20;
-const BATCH_BLOBS: usize = 2_048;
+const BATCH_BLOBS: usize = 1_024;
 const BATCHES_AT_ONCE: usize = 4;
 
 /// Uploads the blobs that the store lacks, and the manifest last, because it names the others.

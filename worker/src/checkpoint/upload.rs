@@ -35,7 +35,7 @@ const COPY_MIN: u64 = 1 << 20;
 const SMALL_MAX: u64 = 256 << 10;
 /// Maximum size of a batch, which is read into memory, and batches that are uploaded in parallel.
 const BATCH_BYTES: u64 = 8 << 20;
-const BATCH_FILES: usize = 2_048;
+const BATCH_FILES: usize = 1_024;
 const BATCHES_AT_ONCE: usize = 4;
 
 /// A file of the checkpoint, and stored files that may be identical to it.
