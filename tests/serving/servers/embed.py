@@ -8,7 +8,7 @@ from fastapi import Body, FastAPI
 from tokenizers import Tokenizer
 
 MODEL = os.environ["MUSTER_INPUT_MODEL"]
-tokenizer = Tokenizer.from_file(f"{MODEL}/tokenizer.json")
+tokenizer = Tokenizer.from_file(f"{MODEL}/tokenizer.json").compile()
 options = onnxruntime.SessionOptions()
 options.intra_op_num_threads = 1
 session = onnxruntime.InferenceSession(f"{MODEL}/onnx/model.onnx", options)
