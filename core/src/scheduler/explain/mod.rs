@@ -17,7 +17,7 @@ pub(super) mod reason;
 pub(super) mod request;
 pub(super) mod reserved;
 pub(super) mod rollout;
-mod suggestion;
+pub(super) mod suggestion;
 #[cfg(test)]
 mod suggestion_test;
 
