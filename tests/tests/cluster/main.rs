@@ -76,6 +76,7 @@ mod replay;
 mod reservations;
 mod rest;
 mod results;
+mod routes;
 mod samples;
 mod secrets;
 mod service_commands;
