@@ -1,0 +1,7 @@
+//! The gateway with real sockets on loopback. The tests play the clients, the replicas and the members.
+
+mod faults;
+mod grpc;
+mod lifetime;
+mod passing;
+mod rig;
