@@ -31,7 +31,8 @@ async fn a_request_that_was_read_is_repeated_only_if_it_is_idempotent() {
     ] {
         let (first, second) = (Replica::new(1).await, Replica::new(2).await);
         let rig = Rig::with(service(&[&first.doc, &second.doc])).await;
-        let mut client = rig.ask("POST /digits/", &format!("{header}transfer-encoding: chunked\r\n"), "").await;
+        let mut client =
+            rig.ask("POST /digits/", &format!("{header}transfer-encoding: chunked\r\n"), "").await;
         client.send("3\r\none\r\n3\r\ntwo\r\n0\r\n\r\n").await;
         let mut called = first.accept().await;
         called.until("\r\n0\r\n\r\n").await;

@@ -26,7 +26,10 @@ async fn headers_of_a_proxy_are_added_and_the_connection_is_used_again() {
     ];
     assert_has(&request, &expected);
     assert!(!request.contains("x-hop") && !request.contains("h2c"), "{request}");
-    assert_has(&client.message().await, &["200 OK", "muster-revision: 7\r\n", "muster-replica: 7\r\n", "ok\n"]);
+    assert_has(
+        &client.message().await,
+        &["200 OK", "muster-revision: 7\r\n", "muster-replica: 7\r\n", "ok\n"],
+    );
     client.send("GET /digits?a HTTP/1.1\r\n\r\n").await;
     assert_has(&called.head().await, &["GET /?a HTTP/1.1"]);
     let sample = r#"muster_gateway_requests_total{namespace="default",service="digits",status="2xx"} 1"#;
@@ -37,7 +40,8 @@ async fn headers_of_a_proxy_are_added_and_the_connection_is_used_again() {
 async fn a_service_is_found_by_path_header_or_host() {
     let mut first = service(&[&Replica::answering(1, OK).await]);
     first.traffic.hosts = vec!["Models.example.com".to_owned()];
-    let second = GatewayServiceDoc { namespace: "team".to_owned(), ..service(&[&Replica::answering(2, OK).await]) };
+    let second =
+        GatewayServiceDoc { namespace: "team".to_owned(), ..service(&[&Replica::answering(2, OK).await]) };
     let rig = Rig::start(|_| {});
     assert_has(&rig.get("/-/ready").await, &["503", "no_table"]);
     rig.set(vec![first, second]).await;

@@ -84,7 +84,10 @@ impl Replica {
     pub async fn new(job: u32) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        Self { listener, doc: EndpointDoc { address, job: job.into(), revision: job, ..EndpointDoc::default() } }
+        Self {
+            listener,
+            doc: EndpointDoc { address, job: job.into(), revision: job, ..EndpointDoc::default() },
+        }
     }
 
     pub async fn accept(&self) -> Wire {
@@ -113,7 +116,12 @@ pub fn service(endpoints: &[&EndpointDoc]) -> GatewayServiceDoc {
     GatewayServiceDoc {
         namespace: "default".to_owned(),
         name: "digits".to_owned(),
-        traffic: Traffic { timeout_ms: 60_000, hold_ms: 60_000, body_bytes_max: 1 << 20, ..Traffic::default() },
+        traffic: Traffic {
+            timeout_ms: 60_000,
+            hold_ms: 60_000,
+            body_bytes_max: 1 << 20,
+            ..Traffic::default()
+        },
         drain_ms: 60_000,
         endpoints: endpoints.iter().map(|doc| (*doc).clone()).collect(),
         ..GatewayServiceDoc::default()
@@ -202,7 +210,8 @@ impl Rig {
     /// Sends a request on a new connection. Each line of `headers` has its end.
     pub async fn ask(&self, line: &str, headers: &str, body: &str) -> Wire {
         let mut wire = self.connect().await;
-        let length = if body.is_empty() { String::new() } else { format!("content-length: {}\r\n", body.len()) };
+        let length =
+            if body.is_empty() { String::new() } else { format!("content-length: {}\r\n", body.len()) };
         let host = if headers.contains("host:") { "" } else { "host: 127.0.0.1\r\n" };
         wire.send(&format!("{line} HTTP/1.1\r\n{host}{headers}{length}\r\n{body}")).await;
         wire
