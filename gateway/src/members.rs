@@ -66,9 +66,11 @@ impl Members {
         // 0 means no table. 1 gets an answer at once, also from a cluster whose log is shorter than ours.
         let mut after = u64::from(current.borrow().is_some());
         loop {
+            let asked = Instant::now();
             let answer = within(TABLE_TIMEOUT, self.cluster.table(after)).await;
             let known = current.borrow().clone();
-            let mut pause = RETRY_PAUSE;
+            // After a long poll, a pause would only delay the next change.
+            let mut pause = RETRY_PAUSE.saturating_sub(asked.elapsed()).max(CALL_PAUSE);
             after = u64::from(known.is_some());
             match answer {
                 Err(error) => {
