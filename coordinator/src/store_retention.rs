@@ -451,6 +451,19 @@ mod tests {
         assert_eq!(needed.unlisted_since, Some(time(day(95).wall.0)), "its blobs stay");
     }
 
+    #[test]
+    fn retention_spares_the_workdir_of_a_revision_without_jobs() {
+        use muster_core::job_file::{Format, SpecBytes, load};
+        use muster_core::model::{service::ServiceId, service_rows::ServiceKey};
+        let mut spec =
+            load(b"tasks: {s: {run: x}}", Format::Yaml, "x.yaml", &[] as &[&str]).expect("valid").1.spec;
+        spec.workdir = Some(BlobId::of(b"files"));
+        let id = ServiceId { namespace: "default".to_owned(), name: "x".to_owned() };
+        let row = (Key::Service(Box::new(ServiceKey::Template(id, 1))), Row::Spec(SpecBytes::encode(&spec)));
+        let state = State::restore([row].into_iter()).expect("valid rows");
+        assert_eq!(Needed::of(&state, time(0)).manifests, BTreeSet::from([BlobId::of(b"files")]));
+    }
+
     #[tokio::test]
     async fn retention_tells_whether_a_job_directory_is_complete() {
         let rig = Rig::new();

@@ -300,9 +300,9 @@ impl Estimates {
     }
 }
 
-/// The nearest approval that the task or one before it still needs. A forecast never gives one.
+/// The nearest approval or rollout that the task or one before it still needs. A forecast ends neither.
 fn awaited_approval(job: &Job, no: TaskNo) -> Option<String> {
-    if !job.spec.commons.iter().any(TaskCommon::needs_approval) {
+    if !job.spec.commons.iter().any(TaskCommon::needs_approval) && !job.spec.deploys() {
         return None;
     }
     let (mut found, mut seen, mut next) = (vec![no], BTreeSet::new(), 0);
@@ -317,6 +317,9 @@ fn awaited_approval(job: &Job, no: TaskNo) -> Option<String> {
             }
             (Phase::Gated | Phase::Waiting | Phase::Asking, Some(approval)) => {
                 return Some(format!("task {name} will need approval by the role {}", approval.roles()));
+            }
+            (Phase::Waiting | Phase::Asking | Phase::Deploying, _) if job.common(at).deploys() => {
+                return Some(format!("task {name} deploys a service, and the end of its rollout is unknown"));
             }
             (Phase::Waiting, None) => {
                 found.extend(task.needs.iter().map(|need| need.task).filter(|parent| seen.insert(*parent)));

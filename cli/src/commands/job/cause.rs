@@ -8,6 +8,7 @@ use crate::failure::{Failure, NO_CODE};
 use crate::output::{self, visible::visible};
 use muster_core::api_types::{AttemptDoc, JobDoc, LIMIT_IS_NOW, TaskDoc};
 use muster_core::model::attempt::EXIT_SAVED;
+use muster_core::model::service_rows::NOT_DEPLOYED;
 use muster_proto::api::{JobPageRequest, LogsRequest};
 use muster_proto::convert::TargetName;
 
@@ -70,6 +71,7 @@ pub async fn print_cause_of(client: &mut Client, name: &TargetName, ended: &Ende
     let Ok(mut page) = fetch(client, &failed).await else { return };
     failed::keep_part(&mut page.job, name);
     page.job.tasks.iter_mut().for_each(failed::keep_failed);
+    page.job.tasks.iter().filter_map(failed_deployment).for_each(|line| output::talk(&line));
     let Some((task, attempt)) = decisive_failure(&page.job, ended.code) else { return };
     let cause = attempt.cause.as_deref().unwrap_or_default();
     if is_command && cause.starts_with("exit(") {
@@ -121,6 +123,13 @@ fn decisive_failure(job: &JobDoc, code: u8) -> Option<(&TaskDoc, &AttemptDoc)> {
         let has_code = attempt.cause.as_deref().is_some_and(|cause| code_of_cause(cause) == code);
         (!has_code, attempt.ended.clone())
     })
+}
+
+/// Why a task could not deploy its service. Such a task has no attempt with a cause.
+fn failed_deployment(task: &TaskDoc) -> Option<String> {
+    let reason =
+        task.reason.as_deref().filter(|it| task.state == "failed" && it.starts_with(NOT_DEPLOYED))?;
+    Some(format!("task \"{}\" failed: {}", task.name, visible(reason)))
 }
 
 /// Whether the program started, so that it may have written something.
@@ -312,6 +321,14 @@ mod tests {
         };
         let task = TaskDoc { name: "main".into(), state: "failed".into(), ..TaskDoc::default() };
         lines(36, &task, &attempt, written)
+    }
+
+    #[test]
+    fn failed_deployment_has_the_reason_of_the_rollback() {
+        let reason = Some("service a: revision 2 was rolled back: slow".to_owned());
+        let task = TaskDoc { name: "s".into(), state: "failed".into(), reason, ..TaskDoc::default() };
+        let line = "task \"s\" failed: service a: revision 2 was rolled back: slow";
+        assert_eq!(failed_deployment(&task).as_deref(), Some(line));
     }
 
     #[test]

@@ -186,7 +186,7 @@ fn replica_job(job: &Job, no: TaskNo, of: ReplicaOf) -> Result<JobSpec, String> 
         let name = input.name.to_string();
         artifacts.inputs.push(PinnedInput {
             name,
-            written: source,
+            written: reference.clone(),
             source: reference.clone(),
             reference,
             digest,
