@@ -210,6 +210,7 @@ fn first_phase(spec: &JobSpec, no: TaskNo) -> Phase {
         Some(task) if !task.needs.is_empty() => Phase::Waiting,
         Some(task) if task.when().is_some() => Phase::Asking,
         Some(task) if spec.common(task).looks_up() => Phase::Looking(0),
+        Some(task) if spec.common(task).deploys() => Phase::Deploying,
         _ => Phase::Open,
     }
 }
