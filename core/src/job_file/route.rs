@@ -4,7 +4,7 @@
 use super::error::{SpecCode, SpecError, SpecErrors};
 use super::parse::{Format, name_of_file, yaml_options};
 use super::text::read_text;
-use super::tree;
+use super::{syntax, tree};
 use crate::model::duration::Millis;
 use crate::model::name::NAME_MAX;
 use crate::model::route::{Classifier, Confidence, PICO, Price, RouteSpec, TIERS_MAX, Tier};
@@ -127,19 +127,33 @@ pub fn load_route(bytes: &[u8], file: &str) -> Result<(String, RouteSpec), SpecE
     }
     let text = read_text(bytes, place)?;
     let parsed = serde_saphyr::from_str_with_options::<RouteFile>(&text, yaml_options(text.len()));
+    let root = tree::read(&text, Format::Yaml);
     let route = parsed.map_err(|error| {
-        let hint = "a route looks like this: {name: chat, tiers: [{service: small}, {service: large}]}";
-        let error = SpecError::new(SpecCode::Syntax, error.without_snippet().to_string()).hint(hint);
-        SpecErrors::from(error).in_file(place)
+        let error = error.without_snippet();
+        let (at, message) = (error.location().map(|at| (at.line(), at.column())), error.to_string());
+        let message = message.rsplit_once(" at line ").map_or(message.as_str(), |(message, _)| message);
+        let message = message.replace("mapping start", "a table").replace("sequence start", "a list");
+        let field = at.and_then(|at| root.as_ref()?.path_at(syntax::byte_at(&text, Format::Yaml, at)?));
+        let hint =
+            "write a route as in {name: chat, tiers: [{service: a, price: {request: 0.01}}, {service: b}]}";
+        let error = SpecError {
+            field: field.filter(|it| !it.is_empty()),
+            ..SpecError::new(SpecCode::Syntax, message)
+        };
+        SpecErrors::from(syntax::at(error, at).hint(hint)).in_file(place)
     })?;
     let mut checks = Checks(Vec::new());
     let name = route.name.clone().or_else(|| (!file.is_empty()).then(|| name_of_file(file)));
-    let name = checks.name("name", name.unwrap_or_default());
+    if name.is_none() {
+        checks.0.push(
+            SpecError::new(SpecCode::MissingField, "`name` is missing").hint("add one, as in name: chat"),
+        );
+    }
+    let name = name.map(|name| checks.name("name", name)).unwrap_or_default();
     let spec = checks.route(route);
     if checks.0.is_empty() {
         return Ok((name, spec));
     }
-    let root = tree::read(&text, Format::Yaml);
     for error in &mut checks.0 {
         let line = root.as_ref().zip(error.field.as_deref()).map(|(root, field)| root.line_of(field));
         error.line = line.filter(|line| *line > 0);
@@ -323,6 +337,7 @@ mod tests {
             ("{service: a, next_if: {confidence: {below: 1}}}", "names 0 sources"),
             ("{service: a, next_if: {confidence: {logprobs: true, below: 0.7}}}", "is below 0.7"),
             ("{service: a, prize: 1}", "prize"),
+            ("{service: a, price: 3}", "tiers[0].price: expected a table"),
         ] {
             let text = format!("tiers:\n- {first}\n- service: z\n");
             let error = load_route(text.as_bytes(), "r.yaml").expect_err(first).to_string();

@@ -68,13 +68,13 @@ fn without_place(message: &str, place: Option<Place>) -> &str {
     message.strip_suffix(end.as_str()).unwrap_or(message)
 }
 
-fn at(error: SpecError, place: Option<Place>) -> SpecError {
+pub(super) fn at(error: SpecError, place: Option<Place>) -> SpecError {
     let number = |n: u64| u32::try_from(n).ok().filter(|n| *n > 0);
     SpecError { line: place.and_then(|p| number(p.0)), column: place.and_then(|p| number(p.1)), ..error }
 }
 
 /// The byte at a place that the parser has reported. `None` without a column.
-fn byte_at(text: &str, format: Format, (line, column): Place) -> Option<usize> {
+pub(super) fn byte_at(text: &str, format: Format, (line, column): Place) -> Option<usize> {
     let (above, before) = (line.checked_sub(1)?, column.checked_sub(1)?);
     let start: usize = text.split_inclusive('\n').take(usize::try_from(above).ok()?).map(str::len).sum();
     let before = usize::try_from(before).ok()?;

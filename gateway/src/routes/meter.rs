@@ -85,7 +85,9 @@ impl Call {
             response.headers_mut().remove(CONTENT_LENGTH);
         }
         let (open, scanner, line) = (Some((self, pass)), UsageScanner::default(), Vec::new());
-        response.map(|body| Body::boxed(Metered { body, open, scanner, line, filters, is_ended: false }))
+        response.map(|body| {
+            Body::boxed(Metered { body, open, scanner, line, filters, has_hidden: false, is_ended: false })
+        })
     }
 
     /// Reads a whole line of a stream. Returns whether the client gets it.
@@ -134,6 +136,8 @@ struct Metered {
     line: Vec<u8>,
     /// Whether only whole lines are passed on, so that one can be left out.
     filters: bool,
+    /// Whether the last line was left out. The empty line that ends its event is left out too.
+    has_hidden: bool,
     is_ended: bool,
 }
 
@@ -150,8 +154,9 @@ impl Metered {
             self.line.extend_from_slice(part);
             let is_whole = part.ends_with(b"\n");
             if is_whole || self.line.len() > LINE_BYTES_MAX {
-                let is_passed = !is_whole || call.on_line(&self.line);
-                if is_passed && self.filters {
+                let ends_hidden = self.has_hidden && self.line.trim_ascii().is_empty();
+                self.has_hidden = is_whole && !call.on_line(&self.line);
+                if self.filters && !self.has_hidden && !ends_hidden {
                     passed.append(&mut self.line);
                 }
                 self.line.clear();
@@ -237,7 +242,7 @@ mod tests {
             baseline: 7,
             ..Tally::default()
         };
-        assert_eq!(pass_on(stream.clone(), true).await, (format!("{WORD}\ndata: [DONE]"), tally));
+        assert_eq!(pass_on(stream.clone(), true).await, (format!("{WORD}data: [DONE]"), tally));
         assert_eq!(pass_on(stream.clone(), false).await, (stream, tally));
     }
 

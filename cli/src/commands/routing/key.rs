@@ -3,7 +3,7 @@
 use super::{Common, parsed, usd, warn};
 use crate::args::Global;
 use crate::client::{Client, request_id, user, view};
-use crate::failure::{DONE, Done};
+use crate::failure::{DONE, Done, Failure};
 use crate::output::{self, table::Table};
 use muster_core::api_types::route::{ClientKeyDoc, ClientKeysDoc};
 use muster_core::model::route::{key_hash, new_key};
@@ -64,6 +64,12 @@ struct Settings {
     common: Common,
 }
 
+impl Settings {
+    fn is_empty(&self) -> bool {
+        self.scope.is_empty() && self.rate.is_none() && self.concurrency.is_none() && self.budget.is_none()
+    }
+}
+
 impl Args {
     /// # Errors
     /// The cluster refuses the change, or no coordinator is reachable.
@@ -71,6 +77,10 @@ impl Args {
         let (settings, key, unset) = match self.verb {
             // The key never leaves this machine, and a repeated call has the same hash.
             Verb::Create(settings) => (settings, Some(new_key(rand::random())), Vec::new()),
+            Verb::Update { settings, unset } if unset.is_empty() && settings.is_empty() => {
+                let hint = "add --for, --rate, --concurrency, --budget or --unset";
+                return Err(Failure::usage("no limit to change is given").hint(hint));
+            }
             Verb::Update { settings, unset } => (settings, None, unset),
             Verb::Revoke { name, common } => return common.remove(Client::new(global)?, name, true).await,
             Verb::List(common) => {
