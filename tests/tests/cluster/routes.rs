@@ -13,7 +13,7 @@ const PRICED: &str = "tiers: [{service: small, price: {request: 1.85, input: 100
     next_if: {confidence: {header: x-confidence, below: LIMIT}}}, {service: large, price: {request: 20}}]";
 
 fn put(cluster: &Cluster, name: &str, text: &str) {
-    cluster
+    let _ = cluster
         .cli
         .run(&[
             "route",
@@ -97,7 +97,7 @@ fn route_with_all_tiers_down_answers_once_and_names_each() {
     let cluster = Cluster::start(1, 1, WORKER);
     deploy(&cluster, "broken", "broken --fail", "", "");
     deploy(&cluster, "off", "off", "", "");
-    cluster.cli.run(&["service", "scale", "off", "0"]).ok();
+    let _ = cluster.cli.run(&["service", "scale", "off", "0"]).ok();
     put(&cluster, "chat", "tiers: [{service: broken}, {service: off}, {service: nothing}]");
     let gateway = Gateway::start(&cluster, &[]);
 
@@ -146,9 +146,9 @@ fn key_has_a_scope_a_rate_a_concurrency_and_a_budget() {
 
     let status = || post(&gateway, CHAT, &paid, "{}").status;
     assert_eq!([status(), status(), status()], [200, 200, 402]);
-    cluster.cli.run(&["key", "update", "paid", "--budget", "100"]).ok();
+    let _ = cluster.cli.run(&["key", "update", "paid", "--budget", "100"]).ok();
     until("the new budget", LIMIT, || (status() == 200).then_some(()).ok_or("refused"));
-    cluster.cli.run(&["key", "revoke", "paid"]).ok();
+    let _ = cluster.cli.run(&["key", "revoke", "paid"]).ok();
     until("the revocation", LIMIT, || (status() == 401).then_some(()).ok_or("accepted"));
 }
 
