@@ -220,6 +220,9 @@ AuditEntryDoc = TypedDict("AuditEntryDoc", {
 })
 
 
+AuthFile: TypeAlias = "Literal['none', 'key']"
+
+
 Axis: TypeAlias = "str | list[Any]"
 
 
@@ -362,6 +365,14 @@ class BudgetsDoc(TypedDict):
     budgets: list[BudgetDoc]
 
 
+CanaryFile = TypedDict("CanaryFile", {
+    "for": "NotRequired[Duration | None]",
+    "min_requests": "NotRequired[int | None]",
+    "stop_if": "NotRequired[str | None]",
+    "weight": "NotRequired[int | None]",
+})
+
+
 CatchUp: TypeAlias = "Literal['last', 'all', 'none']"
 
 
@@ -453,6 +464,28 @@ class ClassesDoc(TypedDict):
     unhealthy: float
     useful: float
     waiting_for_peers: float
+
+
+class ClientKeyDoc(TypedDict):
+    """A key of a client of gateways."""
+
+    budget_usd: float | None
+    concurrency: int | None
+    created: str
+    key: str | None
+    name: str
+    namespace: str
+    rate: str | None
+    scope: list[str]
+    spent_usd: float
+    user: str
+    warnings: list[str]
+
+
+class ClientKeysDoc(TypedDict):
+    """Keys of clients of gateways."""
+
+    keys: list[ClientKeyDoc]
 
 
 class ClusterDoc(TypedDict):
@@ -685,6 +718,17 @@ class DeliveryDoc(TypedDict):
     tries: int
 
 
+class DeployFile(TypedDict):
+    """How a new revision replaces the stable one."""
+
+    canary: NotRequired[CanaryFile | None]
+    deadline: NotRequired[Duration | None]
+    shadow: NotRequired[CanaryFile | None]
+    strategy: NotRequired[StrategyFile | None]
+    surge: NotRequired[int | None]
+    unavailable: NotRequired[int | None]
+
+
 class DeviceDoc(TypedDict):
     """A device with its worker, health and attempts. `muster gpus show UUID` also includes its history."""
 
@@ -911,6 +955,16 @@ class GrantDoc(TypedDict):
     role: str
 
 
+class HealthFile(TypedDict):
+    """The health check of a replica."""
+
+    every: NotRequired[Duration | None]
+    failures: NotRequired[int | None]
+    path: NotRequired[str | None]
+    start: NotRequired[Duration | None]
+    timeout: NotRequired[Duration | None]
+
+
 class HolderDoc(TypedDict):
     """An attempt and its share of a device."""
 
@@ -1051,6 +1105,16 @@ class JobsDoc(TypedDict):
     jobs: list[JobSummary]
     next: int | None
     omitted: NotRequired[int | None]
+
+
+class KeySettings(TypedDict):
+    """Limits of a key. An update changes only those that are given."""
+
+    budget_usd: NotRequired[float | None]
+    concurrency: NotRequired[int | None]
+    rate: NotRequired[str | None]
+    scope: NotRequired[list[str] | None]
+    unset: NotRequired[list[str] | None]
 
 
 class LeaseDoc(TypedDict):
@@ -1456,6 +1520,16 @@ class RankDoc(TypedDict):
     worker: str
 
 
+class ReplicaRangeFile(TypedDict):
+    """The range of the number of replicas."""
+
+    max: NotRequired[int | None]
+    min: NotRequired[int | None]
+
+
+Replicas: TypeAlias = "int | ReplicaRangeFile"
+
+
 RerunChanges = TypedDict("RerunChanges", {
     "from": "NotRequired[list[str]]",
     "memory": "NotRequired[str | None]",
@@ -1536,6 +1610,126 @@ class ReuseDoc(TypedDict):
     total: int
 
 
+class RouteClassifierFile(TypedDict):
+    """A service that chooses the first tier to try."""
+
+    path: NotRequired[str | None]
+    price: NotRequired[float | None]
+    service: str
+    timeout: NotRequired[str | None]
+
+
+class RouteConfidenceFile(TypedDict):
+    """Where the confidence of an answer is, and its limit."""
+
+    below: float
+    field: NotRequired[str | None]
+    header: NotRequired[str | None]
+    logprobs: NotRequired[bool | None]
+
+
+class RouteDoc(TypedDict):
+    """A route."""
+
+    changed: str
+    classifier: str | None
+    name: str
+    namespace: str
+    needs_key: bool
+    tiers: list[RouteTierDoc]
+    usage: RouteUsageRowDoc
+    user: str
+    warnings: list[str]
+
+
+class RouteFile(TypedDict):
+    """A route: services in the order in which they are tried, with their prices."""
+
+    auth: NotRequired[str | None]
+    classifier: NotRequired[RouteClassifierFile | None]
+    name: NotRequired[str | None]
+    tiers: list[RouteTierFile]
+
+
+class RoutePriceFile(TypedDict):
+    """Prices in USD."""
+
+    input: NotRequired[float | None]
+    output: NotRequired[float | None]
+    request: NotRequired[float | None]
+
+
+class RouteRulesFile(TypedDict):
+    """When a request goes to the next tier. One rule is enough."""
+
+    confidence: NotRequired[RouteConfidenceFile | None]
+    error: NotRequired[bool | None]
+    header: NotRequired[dict[str, str] | None]
+    size: NotRequired[str | None]
+
+
+class RouteTierDoc(TypedDict):
+    """A tier of a route."""
+
+    input_usd: float
+    model: str | None
+    name: str
+    next_if: list[str]
+    output_usd: float
+    ready: int | None
+    request_usd: float
+    service: str
+
+
+class RouteTierFile(TypedDict):
+    """A tier of a route."""
+
+    hold: NotRequired[str | None]
+    model: NotRequired[str | None]
+    name: NotRequired[str | None]
+    next_if: NotRequired[RouteRulesFile | None]
+    price: NotRequired[RoutePriceFile | None]
+    service: str
+
+
+class RouteUsageDoc(TypedDict):
+    """The ledger of routes and keys for one month."""
+
+    month: str
+    rows: list[RouteUsageRowDoc]
+    totals: list[RouteUsageRowDoc]
+
+
+class RouteUsageRowDoc(TypedDict):
+    """The use of a tier with one key, or a sum of such rows."""
+
+    answered: int
+    cost_usd: float
+    escalated: int
+    failed: int
+    input_tokens: int
+    key: str
+    namespace: str
+    output_tokens: int
+    saving_usd: float
+    target: str
+    tier: str
+    unknown: int
+
+
+class RoutesDoc(TypedDict):
+    """Routes."""
+
+    routes: list[RouteDoc]
+
+
+class RoutingRemovedDoc(TypedDict):
+    """A route that was deleted, or a key that was revoked."""
+
+    name: str
+    namespace: str
+
+
 class RowRange(TypedDict):
     """Limits of the number of rows."""
 
@@ -1562,6 +1756,16 @@ class RunningDoc(TypedDict):
     workers: NotRequired[list[str]]
 
 
+class ScaleFile(TypedDict):
+    """Rules for the number of replicas. The largest result counts."""
+
+    down_after: NotRequired[Duration | None]
+    gpu: NotRequired[int | None]
+    in_flight: NotRequired[float | None]
+    queue_time: NotRequired[Duration | None]
+    schedule: NotRequired[list[ScheduledFile] | None]
+
+
 class ScheduleFile(TypedDict):
     """When a job is submitted again automatically."""
 
@@ -1572,10 +1776,185 @@ class ScheduleFile(TypedDict):
     timezone: NotRequired[str | None]
 
 
+ScheduledFile = TypedDict("ScheduledFile", {
+    "cron": "str",
+    "for": "Duration",
+    "min": "int",
+    "timezone": "NotRequired[str | None]",
+})
+
+
 SchemaSource: TypeAlias = "str | dict[str, Any]"
 
 
 Secrets: TypeAlias = "str | list[str] | TextMap"
+
+
+class ServiceCanaryDoc(TypedDict):
+    """The comparison of a new revision with the stable one."""
+
+    baseline: ServiceFiguresDoc
+    figures: ServiceFiguresDoc
+    min_requests: int
+    shadow: bool
+    stop_if: str | None
+    weight: int
+
+
+class ServiceChangedDoc(TypedDict):
+    """The result of a change of a service."""
+
+    changed: bool
+    service: ServiceDoc
+
+
+class ServiceDemandDoc(TypedDict):
+    """The load of a service at all gateways."""
+
+    in_flight: float
+    queue_time_ms: int
+    waiting: int
+
+
+class ServiceDetailsDoc(TypedDict):
+    """Output of `muster service show`."""
+
+    replicas: list[ServiceReplicaDoc]
+    revisions: list[ServiceRevisionDoc]
+    service: ServiceDoc
+
+
+class ServiceDoc(TypedDict):
+    """A service and how it is doing."""
+
+    cold_start_ms: int | None
+    last_failure: ServiceFailureDoc | None
+    load: ServiceDemandDoc | None
+    max: int
+    min: int
+    name: str
+    namespace: str
+    needs_key: bool
+    protocol: ServiceProtocol
+    ready: int
+    revision: int | None
+    rollout: ServiceRolloutDoc | None
+    scaled_by_hand: bool
+    state: str
+    summary: str
+    urls: list[str]
+    wanted: int
+    wanted_because: str
+    warnings: list[str]
+
+
+class ServiceFailureDoc(TypedDict):
+    """Why a replica has failed."""
+
+    at: str
+    cause: str
+    logs: str
+    revision: int
+
+
+class ServiceFiguresDoc(TypedDict):
+    """The calls of the replicas of one revision."""
+
+    error_rate: float
+    errors: int
+    p50_ms: float
+    p95_ms: float
+    p99_ms: float
+    requests: int
+
+
+class ServiceFile(TypedDict):
+    """A service whose replicas run the command of the task."""
+
+    auth: NotRequired[AuthFile | None]
+    concurrency: NotRequired[int | None]
+    drain: NotRequired[Duration | None]
+    gateway_port: NotRequired[int | None]
+    health: NotRequired[HealthFile | None]
+    hold: NotRequired[Duration | None]
+    hosts: NotRequired[Texts | None]
+    idempotent: NotRequired[bool | None]
+    max_body: NotRequired[Size | None]
+    name: NotRequired[str | None]
+    port: NotRequired[int | None]
+    protocol: NotRequired[ServiceProtocol | None]
+    replicas: NotRequired[Replicas | None]
+    scale: NotRequired[ScaleFile | None]
+    timeout: NotRequired[Duration | None]
+
+
+ServiceProtocol: TypeAlias = "Literal['http', 'grpc', 'tcp']"
+
+
+class ServiceRange(TypedDict):
+    """The range of replicas until the next deployment."""
+
+    auto: NotRequired[bool]
+    max: NotRequired[int | None]
+    min: NotRequired[int | None]
+
+
+class ServiceReplicaDoc(TypedDict):
+    """A replica whose job has not ended."""
+
+    address: str | None
+    created: str
+    detail: str | None
+    job: int
+    revision: int
+    state: str
+    worker: str | None
+
+
+class ServiceRevisionDoc(TypedDict):
+    """A version of a service."""
+
+    created: str
+    failures: int
+    inputs: dict[str, str]
+    job: int
+    reason: str | None
+    revision: int
+    user: str
+    verdict: str
+
+
+class ServiceRollbackRequest(TypedDict):
+    """The return to an earlier revision."""
+
+    reason: NotRequired[str | None]
+    revision: NotRequired[int | None]
+
+
+ServiceRolloutDoc = TypedDict("ServiceRolloutDoc", {
+    "canary": "ServiceCanaryDoc | None",
+    "from": "int | None",
+    "left_ms": "int",
+    "number": "int",
+    "phase": "str",
+    "ready": "int",
+    "strategy": "str",
+    "task": "str | None",
+    "to": "int",
+})
+
+
+class ServiceRolloutRequest(TypedDict):
+    """The start of a rollout."""
+
+    revision: NotRequired[int | None]
+
+
+class ServicesDoc(TypedDict):
+    """Output of `muster service list`."""
+
+    gateways: list[str]
+    services: list[ServiceDoc]
 
 
 class SessionDoc(TypedDict):
@@ -1635,6 +2014,9 @@ class SlosDoc(TypedDict):
 
 
 SpotFile: TypeAlias = "Literal['allow', 'require', 'avoid']"
+
+
+StrategyFile: TypeAlias = "Literal['rolling', 'blue_green']"
 
 
 class Submitted(TypedDict):
@@ -1735,6 +2117,7 @@ class TaskFile(TypedDict):
     constraints: NotRequired[Texts | None]
     container: NotRequired[ContainerFile | None]
     deadline: NotRequired[Duration | None]
+    deploy: NotRequired[DeployFile | None]
     elastic: NotRequired[ElasticFile | None]
     env: NotRequired[TextMap | None]
     expected: NotRequired[Duration | None]
@@ -1748,6 +2131,7 @@ class TaskFile(TypedDict):
     rule: NotRequired[RuleFile | None]
     run: NotRequired[Run | None]
     secrets: NotRequired[Secrets | None]
+    service: NotRequired[ServiceFile | None]
     spot: NotRequired[SpotFile | None]
     timeout: NotRequired[Timeout | None]
     topology: NotRequired[TopologyFile | None]

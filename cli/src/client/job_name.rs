@@ -12,6 +12,7 @@ use muster_core::api_types::{JobSummary, JobsDoc};
 use muster_core::job_file::nearest;
 use muster_proto::api::ListJobsRequest;
 use muster_proto::convert::TargetName;
+use std::collections::BTreeMap;
 
 /// Name of the user's newest job, whatever its own name is.
 const LAST: &str = "last";
@@ -153,13 +154,24 @@ fn numbered(job: u64, rest: &str) -> String {
     if rest.contains('[') { format!("'{job}{rest}'") } else { format!("{job}{rest}") }
 }
 
-/// The newest job that matches the request. Members of an older version ignore the name.
+/// The service of which a job with this name and these labels is a replica.
+#[must_use]
+pub fn service_of<'a>(name: &str, labels: &'a BTreeMap<String, String>) -> Option<&'a String> {
+    let revision = labels.get("revision")?;
+    labels.get("service").filter(|_| name.ends_with(&format!("-r{revision}")))
+}
+
+/// The newest job that matches the request. Members of an older version ignore the name. Without a name, replicas
+/// do not count, because the user has not submitted them.
 async fn first(client: &mut Client, mut request: ListJobsRequest) -> Result<Option<JobSummary>, Failure> {
     for limit in [1, SEARCHED] {
         request.limit = limit;
         let (_, found) = client.document::<JobsDoc>(async |api| api.list_jobs(request.clone()).await).await?;
         let is_empty = found.jobs.is_empty();
-        let has_name = |job: &JobSummary| request.name.is_empty() || job.name == request.name;
+        let has_name = |job: &JobSummary| match request.name.as_str() {
+            "" => service_of(&job.name, &job.labels).is_none(),
+            name => job.name == name,
+        };
         let job = found.jobs.into_iter().find(has_name);
         if job.is_some() || is_empty {
             return Ok(job);

@@ -33,7 +33,7 @@ fn backoff_ms(revision: &Revision, count: u32) -> u64 {
 
 pub(super) fn stop(replica: &ReplicaView) -> Step {
     let failure = match &replica.condition {
-        Condition::Failed(detail) => Some(detail.clone()),
+        Condition::Failed(detail) => Some(format!("replica {}: {detail}", replica.job)),
         _ => None,
     };
     Step::Stop { replica: replica.job, failure }

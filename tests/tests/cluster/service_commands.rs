@@ -70,6 +70,7 @@ fn service_verbs_show_scale_roll_back_and_delete() {
     let replicas = doc["replicas"].as_array().expect("replicas");
     let replica = replicas.iter().find(|it| it["state"] == "ready").expect("a replica")["job"].to_string();
     assert_says(&run(&["logs", "m"]), 0, &format!("replica {replica}:"));
+    assert_eq!(cluster.cli.json(&["show", "last"]).expect("a job")["name"], "m", "a replica is not `last`");
     assert_says(&cluster.cli.run(&["cancel", &replica]), 0, "muster service delete m");
     reaches("ready", 1);
 
@@ -154,7 +155,7 @@ fn service_endpoints_are_exported_with_the_weight_of_a_canary() {
     let Some(program) = prometheus::program() else { return };
     let config = format!(
         "scrape_configs:\n- job_name: replicas\n  http_sd_configs:\n  - url: http://{}/v1/endpoints/prometheus\n    \
-         authorization: {{credentials: '{metrics}'}}\n",
+         authorization: {{type: Bearer, credentials: '{metrics}'}}\n",
         cluster.member_address(0)
     );
     let prometheus = Prometheus::start(&program, cluster.dir.path(), &config);

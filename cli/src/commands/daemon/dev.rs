@@ -36,6 +36,7 @@ use muster_worker::notice::NoticeConfig;
 use muster_worker::{ConfigError, Shutdown, WorkerConfig, WorkerError};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -189,8 +190,11 @@ impl Args {
                 Failure::new("BAD_CONFIG", error.to_string()).hint(hint)
             })?;
         }
-        let settings =
-            self.gateway.clone().map(|listen| GatewaySection { listen, ..GatewaySection::default() });
+        let settings = self.gateway.clone().map(|listen| GatewaySection {
+            listen,
+            max_connections: 1_000,
+            ..GatewaySection::default()
+        });
         let ports = settings.as_ref().map(gateway::open).transpose()?;
         // 2. Start the member and write the context with its address.
         let mut running = tokio::select! {
@@ -241,8 +245,8 @@ impl Args {
         ));
         // 4. Run until a signal or a failure.
         let death = running.asked_to_die();
-        let mut serving = Box::pin(async {
-            let Some(ports) = ports else { return Ok(DONE) };
+        let mut serving: Pin<Box<dyn Future<Output = Done>>> = Box::pin(async {
+            let Some(ports) = ports else { return std::future::pending().await };
             gateway::serve(ports, context, None, std::future::pending()).await
         });
         let failed = tokio::select! {
@@ -253,7 +257,11 @@ impl Args {
                         // The token changes with the secret of the cluster.
                         let token = running.user_tokens.borrow().clone();
                         let context = Context { addresses: vec![address.clone()], token, tls: None };
-                        drain(&mut Client::of(context), || running.stop_takes()).await
+                        let mut client = Client::of(context);
+                        tokio::select! {
+                            how = drain(&mut client, || running.stop_takes()) => how,
+                            _ = &mut serving => Shutdown::LeaveTasks,
+                        }
                     }
                     Ending::Terminate => Shutdown::LeaveTasks,
                 };

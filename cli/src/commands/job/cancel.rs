@@ -61,7 +61,7 @@ async fn finished(global: &Global, ids: &[String]) -> Result<Vec<String>, Failur
         // A job that does not exist was reported before.
         if let Ok(page) = fetch(&mut client, &request).await {
             found.extend(page.job.tasks.iter().filter_map(|task| line(&page.job, task)));
-            found.extend(service::replacement_note(&mut client, &page.job).await);
+            found.extend(service::replacement_note(&page.job));
         }
     }
     Ok(found)

@@ -9,6 +9,7 @@ mod show;
 
 use crate::args::Global;
 use crate::client::Client;
+use crate::client::job_name::service_of;
 use crate::failure::{Done, Failure};
 use crate::output::{self, visible::visible};
 use muster_core::api_types::JobDoc;
@@ -89,7 +90,10 @@ pub async fn tell_deployed(client: &mut Client, job: u64) {
     let request = ListServicesRequest { job: Some(job), ..ListServicesRequest::default() };
     let listed = client.document::<ServicesDoc>(async |api| api.services.list(request.clone()).await).await;
     for doc in listed.map(|(_, all)| all.services).unwrap_or_default() {
-        output::talk(&format!("service {}: {}", doc.name, visible(&doc.summary)));
+        // The cause of the job's failure was printed before.
+        let summary =
+            if doc.state == "failing" && doc.revision.is_none() { "no revision runs" } else { &doc.summary };
+        output::talk(&format!("service {}: {}", doc.name, visible(summary)));
         if let (Some(url), Some(_)) = (doc.urls.first(), doc.revision) {
             let key = if doc.needs_key { "; requests need a key: `muster key create NAME`" } else { "" };
             output::talk(&format!("it answers at {url}{key}"));
@@ -105,9 +109,9 @@ pub async fn tell_deployed(client: &mut Client, job: u64) {
 }
 
 /// What follows the cancel of a job, if it is a replica of a service.
-pub async fn replacement_note(client: &mut Client, job: &JobDoc) -> Option<String> {
-    let name = job.labels.get("service").filter(|_| job.labels.contains_key("revision"))?;
-    get(client, (name.clone(), String::new())).await.ok()?;
+#[must_use]
+pub fn replacement_note(job: &JobDoc) -> Option<String> {
+    let name = service_of(&job.name, &job.labels)?;
     Some(format!(
         "job {} is a replica of service {name}, which replaces it\nhint: `muster service scale {name} N` changes \
          the number of replicas, and `muster service delete {name}` ends the service",

@@ -136,7 +136,7 @@ fn condition(
     doc: &ServiceDoc,
     revision: Option<&Revision>,
 ) -> (&'static str, String) {
-    let ServiceDoc { ready, wanted, .. } = *doc;
+    let wanted = doc.wanted;
     let cause_in = |number: u32| {
         let failing = state.revision(id, number).filter(|revision| revision.failures > 0);
         failing.and_then(|it| it.last_failure.as_ref()).map(|(_, cause)| format!("; last failure: {cause}"))
@@ -158,7 +158,7 @@ fn condition(
         let reason = revision.and_then(reason).map(|reason| format!(": {reason}")).unwrap_or_default();
         return ("failing", format!("no revision runs; the last one was rolled back{reason}"));
     };
-    let cause = cause_in(stable);
+    let (ready, cause) = (ready_of(state, id, stable), cause_in(stable));
     let counts = format!("{ready} of {wanted} replicas of revision {stable} are ready");
     let is_stuck = |(job, replica): (JobId, &Replica)| {
         matches!(replica_state(state, job, replica).0, "waiting" | "unhealthy" | "failed")
@@ -176,6 +176,11 @@ fn condition(
         _ if state.replicas(id).any(is_stuck) => ("degraded", counts),
         _ => ("ready", counts),
     }
+}
+
+/// Number of the replicas of a revision that can take requests.
+fn ready_of(state: &State, id: &ServiceId, revision: u32) -> u32 {
+    state.endpoints(id).iter().filter(|(_, replica, _)| replica.revision == revision).count() as u32
 }
 
 fn reason(revision: &Revision) -> Option<String> {
@@ -207,8 +212,7 @@ fn rollout_doc(
         strategy: if plan.strategy == Strategy::BlueGreen { "blue_green" } else { "rolling" }.to_owned(),
         phase: phase.to_owned(),
         left_ms: limit_ms.saturating_sub(now.since(rollout.since)),
-        ready: state.endpoints(id).iter().filter(|(_, replica, _)| replica.revision == rollout.to).count()
-            as u32,
+        ready: ready_of(state, id, rollout.to),
         task: rollout.waiting.and_then(task),
         canary: plan.canary.as_ref().filter(|_| head.stable.is_some()).map(|canary| ServiceCanaryDoc {
             weight: canary.weight,
