@@ -32,6 +32,8 @@ struct Files {
     durable: LocalFileSystem,
     /// The same directory, but writes do not wait for the disk.
     soon: LocalFileSystem,
+    /// Its path without links, as these two have it.
+    root: PathBuf,
 }
 
 impl Local {
@@ -67,7 +69,12 @@ impl Local {
     }
 
     fn place(&self, path: &Key, key: &str) -> Result<PathBuf, StoreError> {
-        let place = self.files(key)?.durable.path_to_filesystem(path);
+        let (files, text): (_, &str) = (self.files(key)?, path.as_ref());
+        // The client converts through a URL, which takes as long as a look at the file.
+        if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'/' | b'-')) {
+            return Ok(files.root.join(text));
+        }
+        let place = files.durable.path_to_filesystem(path);
         place.map_err(|error| StoreError::of(key, &error))
     }
 
@@ -196,8 +203,9 @@ impl Local {
 
 impl Files {
     fn open(root: &Path) -> io::Result<Self> {
-        let soon = LocalFileSystem::new_with_prefix(root).map_err(io::Error::other)?;
-        Ok(Self { durable: soon.clone().with_fsync(true).with_automatic_cleanup(true), soon })
+        let root = root.canonicalize().map_err(io::Error::other)?;
+        let soon = LocalFileSystem::new_with_prefix(&root).map_err(io::Error::other)?;
+        Ok(Self { durable: soon.clone().with_fsync(true).with_automatic_cleanup(true), soon, root })
     }
 }
 
