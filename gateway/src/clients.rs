@@ -32,6 +32,9 @@ struct Activity {
     head_since: Option<Instant>,
     /// Since when the client takes no data.
     blocked_since: Option<Instant>,
+    /// Number of HTTP/2 answers that wait for the client to ask for more, and when one has last moved.
+    ready: u32,
+    answered: Instant,
     is_http2: bool,
     order: Order,
     waker: Option<Waker>,
@@ -40,6 +43,11 @@ struct Activity {
 impl Activity {
     fn is_idle(&self) -> bool {
         self.open == 0 && self.blocked_since.is_none()
+    }
+
+    /// In HTTP/2, a client that does not read still takes the bytes of the socket.
+    fn unread_since(&self) -> Option<Instant> {
+        self.blocked_since.or((self.ready > 0 && self.ready == self.open).then_some(self.answered))
     }
 
     fn give(&mut self, order: Order) {
@@ -73,7 +81,7 @@ impl Client {
         activity.open += 1;
         activity.head_since = None;
         activity.is_http2 = is_http2;
-        OpenRequest(self.clone())
+        OpenRequest { client: self.clone(), is_http2, is_ready: false }
     }
 
     /// The connection is never idle again.
@@ -82,11 +90,28 @@ impl Client {
     }
 }
 
-pub(crate) struct OpenRequest(Client);
+pub(crate) struct OpenRequest {
+    client: Client,
+    is_http2: bool,
+    is_ready: bool,
+}
+
+impl OpenRequest {
+    /// Whether the answer now waits for the client, and not for the replica.
+    pub fn set_ready(&mut self, is_ready: bool) {
+        if self.is_http2 {
+            let mut activity = self.client.0.lock();
+            activity.ready = activity.ready + u32::from(is_ready) - u32::from(self.is_ready);
+            activity.answered = Instant::now();
+            self.is_ready = is_ready;
+        }
+    }
+}
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
-        let mut activity = self.0.0.lock();
+        let mut activity = self.client.0.lock();
+        activity.ready -= u32::from(self.is_ready);
         activity.open -= 1;
         activity.idle_since = Instant::now();
     }
@@ -135,6 +160,8 @@ impl Clients {
             idle_since: now,
             head_since: None,
             blocked_since: None,
+            ready: 0,
+            answered: now,
             is_http2: false,
             order: Order::Serve,
             waker: None,
@@ -155,7 +182,7 @@ impl Clients {
             let mut activity = client.0.lock();
             let (order, reason) = match activity.order {
                 Order::Abort => continue,
-                _ if is_over(activity.blocked_since, idle_timeout) => (Order::Abort, "not_reading"),
+                _ if is_over(activity.unread_since(), idle_timeout) => (Order::Abort, "not_reading"),
                 _ if !activity.is_idle() => continue,
                 Order::Finish(since) => {
                     if is_over(Some(since.max(activity.idle_since)), FINISH_MAX) {

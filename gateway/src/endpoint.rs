@@ -23,6 +23,10 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Below the times after which servers close their side: 2 s for gunicorn, 5 s for uvicorn.
 const IDLE_MAX: Duration = Duration::from_secs(1);
+/// What a replica may send ahead in one HTTP/2 stream. The connection has the largest window there is, or a
+/// few clients that do not read would stop the calls of all others.
+const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = u32::MAX >> 1;
 
 thread_local! {
     /// Number of this thread, and so of its pools.
@@ -159,7 +163,10 @@ impl Endpoint {
             return Ok(sender);
         }
         let socket = TokioIo::new(self.connect(false, timeout).await?);
-        let handshake = http2::handshake(TokioExecutor::new(), socket);
+        let handshake = http2::Builder::new(TokioExecutor::new())
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .handshake(socket);
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         tokio::spawn(connection);
         *self.pool().shared.lock() = Some(sender.clone());

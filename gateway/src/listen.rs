@@ -34,6 +34,9 @@ const BACKLOG: i32 = 4_096;
 const HEAD_BYTES_MAX: u32 = 64 << 10;
 /// Most open requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 256;
+/// What a client may send ahead in one of them, and in all. A few that wait must not stop the others.
+const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 /// After an error such as too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -152,6 +155,8 @@ fn serve_http(stream: Stream, front: Front) -> BoxFuture<'static, ()> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder.http1().header_read_timeout(None::<Duration>).max_buf_size(HEAD_BYTES_MAX as usize);
     builder.http2().max_concurrent_streams(STREAMS_MAX).max_header_list_size(HEAD_BYTES_MAX);
+    builder.http2().initial_stream_window_size(STREAM_WINDOW_BYTES);
+    builder.http2().initial_connection_window_size(CONNECTION_WINDOW_BYTES);
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), front).into_owned();
     let mut connection = Box::pin(connection);
     let mut is_finishing = false;
@@ -184,7 +189,7 @@ impl hyper::service::Service<hyper::Request<Incoming>> for Front {
 
     fn call(&self, request: hyper::Request<Incoming>) -> Self::Future {
         let caller = self.0.clone();
-        let open = caller.client.begin(request.version() == Version::HTTP_2);
+        let mut open = caller.client.begin(request.version() == Version::HTTP_2);
         Box::pin(async move {
             let request = request.map(Body::Incoming);
             let response = if caller.port == Port::Metrics {
@@ -195,7 +200,8 @@ impl hyper::service::Service<hyper::Request<Incoming>> for Front {
             if response.status() == StatusCode::SWITCHING_PROTOCOLS {
                 caller.client.become_tunnel();
             }
-            Ok(response.map(|body| Outgoing { body, _open: open }))
+            open.set_ready(true);
+            Ok(response.map(|body| Outgoing { body, open }))
         })
     }
 }
@@ -203,7 +209,7 @@ impl hyper::service::Service<hyper::Request<Incoming>> for Front {
 /// The request is open until its answer is written.
 struct Outgoing {
     body: Body,
-    _open: OpenRequest,
+    open: OpenRequest,
 }
 
 impl HttpBody for Outgoing {
@@ -211,7 +217,10 @@ impl HttpBody for Outgoing {
     type Error = BodyError;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Polled {
-        Pin::new(&mut self.get_mut().body).poll_frame(cx)
+        let this = self.get_mut();
+        let poll = Pin::new(&mut this.body).poll_frame(cx);
+        this.open.set_ready(poll.is_ready());
+        poll
     }
 
     fn is_end_stream(&self) -> bool {

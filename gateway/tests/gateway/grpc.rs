@@ -1,11 +1,12 @@
 //! HTTP/2 on both sides.
 
-use crate::rig::{Replica, Rig, counts, service, soon};
+use crate::rig::{Replica, Rig, assert_has, counts, service, soon};
 use bytes::Bytes;
 use hyper::header::HeaderValue;
 use hyper::{HeaderMap, Request, Response};
 use muster_core::api_types::gateway::GatewayServiceDoc;
 use muster_core::model::service::Protocol;
+use std::time::Duration;
 
 fn request(service: &str) -> Request<()> {
     let request = Request::post("http://127.0.0.1/digits.Model/Predict");
@@ -55,4 +56,40 @@ async fn streams_and_trailers_pass_and_own_errors_are_a_status() {
     let answer = soon(answer).await.unwrap();
     assert_eq!(answer.status(), 200);
     assert_eq!(answer.headers()["grpc-status"], "12");
+}
+
+#[tokio::test]
+async fn clients_that_do_not_read_delay_no_other_and_are_closed() {
+    let replica = Replica::new(1).await;
+    let rig = Rig::start(|config| config.idle_timeout = Duration::from_secs(3));
+    rig.set(vec![GatewayServiceDoc { protocol: Protocol::Grpc, ..service(&[&replica.doc]) }]).await;
+    tokio::spawn(async move {
+        let mut connection = h2::server::handshake(replica.accept().await.0).await.unwrap();
+        while let Some(Ok((_, mut respond))) = connection.accept().await {
+            let mut answer = respond.send_response(Response::new(()), false).unwrap();
+            answer.send_data(Bytes::from(vec![0; 2 << 20]), true).unwrap();
+        }
+    });
+    let mut calls = Vec::new();
+    for _ in 0..8 {
+        let (client, connection) = h2::client::handshake(rig.connect().await.0).await.unwrap();
+        let connection = tokio::spawn(connection);
+        let mut client = client.ready().await.unwrap();
+        let (answer, _) = client.send_request(request("digits"), true).unwrap();
+        calls.push((soon(answer).await.unwrap().into_body(), client, connection));
+    }
+
+    let (mut body, _client, _) = calls.pop().unwrap();
+    let mut length = 0;
+    while let Some(data) = soon(body.data()).await {
+        let part = data.unwrap().len();
+        body.flow_control().release_capacity(part).unwrap();
+        length += part;
+    }
+
+    assert_eq!(length, 2 << 20);
+    for (_body, _client, connection) in calls {
+        let _ = soon(connection).await.unwrap();
+    }
+    assert_has(&rig.scrape().await, &[r#"{reason="not_reading"} 7"#]);
 }
