@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -14,6 +14,8 @@ use tokio::net::TcpStream;
 const IDLE_MIN: Duration = Duration::from_millis(100);
 /// Time for an idle connection to say goodbye.
 const FINISH_MAX: Duration = Duration::from_millis(900);
+/// How much longer a client may go on sending a body that was refused.
+const LINGER: Duration = Duration::from_secs(4);
 
 /// What the task of a connection has to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -227,7 +229,14 @@ impl Drop for Place {
 /// The socket of a client. It notes what moves, and breaks on [`Order::Abort`].
 pub(crate) struct ClientSocket {
     pub stream: TcpStream,
-    pub place: Place,
+    place: Place,
+    is_lingering: bool,
+}
+
+impl ClientSocket {
+    pub fn new(stream: TcpStream, place: Place) -> Self {
+        Self { stream, place, is_lingering: false }
+    }
 }
 
 impl AsyncRead for ClientSocket {
@@ -277,7 +286,26 @@ impl AsyncWrite for ClientSocket {
         Poll::Ready(Ok(()))
     }
 
+    /// A socket that is closed with unread data is reset, and its client loses the answer. So the rest of a
+    /// request is read and dropped for some time.
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().stream).poll_shutdown(cx)
+        let this = self.get_mut();
+        if !this.is_lingering {
+            ready!(Pin::new(&mut this.stream).poll_shutdown(cx))?;
+            let mut activity = this.place.client.0.lock();
+            if activity.open > 0 || activity.order != Order::Serve {
+                return Poll::Ready(Ok(()));
+            }
+            activity.order = Order::Finish(Instant::now() + LINGER);
+            this.is_lingering = true;
+        }
+        let mut dropped = [0; 16 << 10];
+        loop {
+            let mut buf = ReadBuf::new(&mut dropped);
+            ready!(Pin::new(&mut *this).poll_read(cx, &mut buf))?;
+            if buf.filled().is_empty() {
+                return Poll::Ready(Ok(()));
+            }
+        }
     }
 }

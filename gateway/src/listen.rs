@@ -119,7 +119,7 @@ async fn serve(gateway: Arc<Gateway>, stream: std::net::TcpStream, peer: IpAddr,
     let Ok(stream) = TcpStream::from_std(stream) else { return };
     let _ = stream.set_nodelay(true);
     let client = place.client.clone();
-    let socket = ClientSocket { stream, place };
+    let socket = ClientSocket::new(stream, place);
     let own_port = if let Port::Service(number) = port { Some(number) } else { None };
     let service = own_port.and_then(|number| gateway.table().ports.get(&number).cloned());
     if let Some(service) = service.filter(|service| service.protocol == Protocol::Tcp) {

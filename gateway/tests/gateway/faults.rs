@@ -161,3 +161,10 @@ async fn a_new_connection_displaces_an_idle_one_but_no_busy_one() {
     called.send(OK).await;
     assert_has(&busy.message().await, &["200 OK"]);
 }
+
+#[tokio::test]
+async fn a_client_that_sends_a_refused_body_to_its_end_gets_the_answer() {
+    let rig = Rig::with(service(&[])).await;
+    let mut client = rig.ask("POST /digits/", "", &"x".repeat(32 << 20)).await;
+    assert_has(&client.message().await, &["413", "body_too_long"]);
+}
