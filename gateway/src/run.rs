@@ -148,7 +148,10 @@ async fn start_thread(number: usize, stop: CancellationToken) -> io::Result<Hand
         match tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build() {
             Ok(runtime) => {
                 let _ = started.send(Ok(runtime.handle().clone()));
-                runtime.block_on(stop.cancelled());
+                // Without an earlier timer, that of a request would cost a system call to wake the runtime.
+                runtime.block_on(async {
+                    while tokio::time::timeout(TIDY_EVERY, stop.cancelled()).await.is_err() {}
+                });
             }
             Err(error) => drop(started.send(Err(error))),
         }
