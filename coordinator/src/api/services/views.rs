@@ -86,6 +86,10 @@ pub(in crate::api) fn service_doc(
     let measured = measured.map(|(_, measured)| measured.clone()).unwrap_or_default();
     let gateways = loads.iter().flat_map(|loads| &loads.gateways);
     let (min, max) = range(state, id, head);
+    // Ready replicas of other revisions only fill in, and most of them are about to stop.
+    let current = [head.stable, head.rollout.as_ref().map(|rollout| rollout.to)];
+    let all = state.endpoints(id);
+    let own = all.iter().filter(|(_, replica, _)| current.contains(&Some(replica.revision))).count() as u32;
     let mut doc = ServiceDoc {
         name: id.name.clone(),
         namespace: id.namespace.clone(),
@@ -93,7 +97,7 @@ pub(in crate::api) fn service_doc(
         needs_key: revision.is_some_and(|it| it.spec.traffic.needs_key),
         urls: gateways.filter_map(|gateway| Some(url(gateway, id, &revision?.spec))).collect(),
         revision: head.stable,
-        ready: state.endpoints(id).len() as u32,
+        ready: own.max(head.wanted.min(all.len() as u32)),
         wanted: head.wanted,
         wanted_because: head.wanted_because.clone(),
         min,
