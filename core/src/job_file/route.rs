@@ -137,7 +137,7 @@ pub fn load_route(bytes: &[u8], file: &str) -> Result<(String, RouteSpec), SpecE
         let hint =
             "write a route as in {name: chat, tiers: [{service: a, price: {request: 0.01}}, {service: b}]}";
         let error = SpecError {
-            field: field.filter(|it| !it.is_empty()),
+            field: field.filter(|it| !it.is_empty() && !message.starts_with("missing")),
             ..SpecError::new(SpecCode::Syntax, message)
         };
         SpecErrors::from(syntax::at(error, at).hint(hint)).in_file(place)
