@@ -26,11 +26,12 @@ use muster_coordinator::StartError;
 use muster_coordinator::config::{CoordinatorConfig, StoreConfig};
 use muster_coordinator::notify::NotifyConfig;
 use muster_coordinator::storage::{DirLock, Holder, StorageError};
+use muster_core::api_types::service::{ServiceDetailsDoc, ServicesDoc};
 use muster_core::api_types::{WorkerDoc, WorkersDoc};
 use muster_core::model::lease::{KILL_BEFORE_MS, LEASE_DEFAULT_MS, worker_lease_ms};
 use muster_core::model::notice::NoticeSource;
 use muster_core::model::size::Size;
-use muster_proto::api::{DrainRequest, ListRequest};
+use muster_proto::api::{DrainRequest, GetServiceRequest, ListRequest, ListServicesRequest};
 use muster_worker::isolation::Level;
 use muster_worker::notice::NoticeConfig;
 use muster_worker::{ConfigError, Shutdown, WorkerConfig, WorkerError};
@@ -46,6 +47,8 @@ use tokio::time::{Instant, sleep};
 const REASON: &str = "muster dev stops";
 /// Time that tasks may continue after Ctrl-C, before they are asked to stop.
 const DRAIN: Duration = Duration::from_secs(10);
+/// Time in which replicas end if nothing else runs. With a longer one, they would first serve on.
+const REPLICAS_END: Duration = Duration::from_secs(5);
 /// A deadline that no upload reaches: a year.
 const FAR_DEADLINE: Duration = Duration::from_secs(YEAR_S);
 const YEAR_S: u64 = 31_536_000;
@@ -385,17 +388,21 @@ async fn drain(client: &mut Client, stop_takes: impl Fn() -> Duration) -> Shutdo
         if !is_busy(client, &none).await {
             return Shutdown::StopTasks;
         }
-        // 1. The tasks continue.
-        output::talk(&format!("stopping: running tasks have {} s to finish", DRAIN.as_secs()));
-        output::talk(&exit_line(&leases(client).await));
+        // 1. The tasks continue. Replicas of services never finish.
+        let replicas = replicas(client).await.unwrap_or_default();
+        if is_busy(client, &replicas).await {
+            output::talk(&format!("stopping: running tasks have {} s to finish", DRAIN.as_secs()));
+            output::talk(&exit_line(&leases(client).await));
+        }
         drain_workers(client, None).await;
-        if is_idle_within(client, &none, DRAIN).await {
+        if is_idle_within(client, &replicas, DRAIN).await && replicas.is_empty() {
             return Shutdown::StopTasks;
         }
         // 2. The tasks that still run save and stop.
         let finished = storing(client).await;
         if is_busy(client, &finished).await {
-            evict(client, &finished, stop_takes()).await;
+            let has_tasks = is_busy(client, &(&finished | &replicas)).await;
+            evict(client, &finished, if has_tasks { stop_takes() } else { REPLICAS_END }).await;
         }
         // 3. The next start continues the uploads of finished tasks, which a stop would discard.
         let unstored = storing(client).await.intersection(&finished).count() as u64;
@@ -460,6 +467,22 @@ async fn storing(client: &mut Client) -> BTreeSet<u64> {
     let workers = list(client).await.map(|doc| doc.workers).unwrap_or_default();
     let leases = workers.iter().flat_map(|worker| &worker.leases);
     leases.filter(|lease| lease.state == "storing").map(|lease| lease.token).collect()
+}
+
+/// The tokens of the replicas of services.
+async fn replicas(client: &mut Client) -> Result<BTreeSet<u64>, Failure> {
+    let (_, all): (_, ServicesDoc) =
+        client.document(async |api| api.services.list(ListServicesRequest::default()).await).await?;
+    let mut jobs = BTreeSet::new();
+    for service in all.services {
+        let request = GetServiceRequest { name: service.name, namespace: service.namespace };
+        let (_, details): (_, ServiceDetailsDoc) =
+            client.document(async |api| api.services.get(request.clone()).await).await?;
+        jobs.extend(details.replicas.iter().map(|replica| replica.job));
+    }
+    let workers = list(client).await?.workers;
+    let leases = workers.iter().flat_map(|worker| &worker.leases);
+    Ok(leases.filter(|lease| jobs.contains(&lease.job)).map(|lease| lease.token).collect())
 }
 
 /// Whether a worker has an attempt whose token is not in `except`.
