@@ -249,6 +249,7 @@ class BackfillDoc(TypedDict):
     """Output of `muster backfill`."""
 
     dates: list[BackfillDateDoc]
+    in_order: bool
     runs: int
 
 

@@ -115,6 +115,8 @@ pub struct BackfillDoc {
     pub runs: u64,
     /// The dates of the range, in the order in which they run.
     pub dates: Vec<BackfillDateDoc>,
+    /// Whether each date reads the result of the one before it, so that only one runs at a time.
+    pub in_order: bool,
 }
 
 /// One date of a backfill.

@@ -33,7 +33,7 @@ fn automation() -> Automation {
     };
     let job = Trigger::Job { name: text("ingest"), succeeded: Some(false) };
     let triggers = vec![Trigger::Artifact(text("raw")), job, Trigger::Webhook(text("hook"))];
-    Automation { schedule: Some(schedule), triggers, publishes: vec![text("model")] }
+    Automation { schedule: Some(schedule), triggers, publishes: vec![text("model")], reads_previous: true }
 }
 
 pub fn head() -> DefinitionRow {

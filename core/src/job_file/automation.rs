@@ -2,6 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 use super::calendar::{Calendar, parse_cron, parse_zone};
 use super::error::{SpecCode, SpecError, SpecErrors, SpecWarning};
@@ -178,8 +179,27 @@ impl JobFile {
             schedule: self.schedule.as_ref().map(ScheduleFile::resolve),
             triggers: self.on.iter().filter_map(|trigger| trigger.resolve().ok()).collect(),
             publishes,
+            reads_previous: self.reads_previous(),
         }
     }
+
+    /// Whether an input has `run.previous` and a collection to which the job publishes. Names with templates
+    /// are compared as they are written.
+    fn reads_previous(&self) -> bool {
+        let tasks = || self.tasks.0.iter().map(|(_, task)| task);
+        let compact = |text: &str| text.split_whitespace().collect::<String>();
+        let inputs = tasks().flat_map(|task| task.inputs.values());
+        let inputs: Vec<String> =
+            inputs.filter(|it| it.contains("run.previous")).map(|it| compact(it)).collect();
+        let read: BTreeSet<&str> = inputs.iter().flat_map(|it| collections_in(it)).collect();
+        let published = tasks().flat_map(|task| task.outputs.values()).filter_map(|it| it.publish.as_deref());
+        published.map(compact).any(|it| collections_in(&it).iter().any(|name| read.contains(name)))
+    }
+}
+
+/// What stands before each `@` of a name or a template, back to the last quote.
+fn collections_in(text: &str) -> Vec<&str> {
+    text.split(['\'', '"']).filter_map(|part| Some(part.split_once('@')?.0)).collect()
 }
 
 /// Checks that a stored file can run without an event.
@@ -212,8 +232,8 @@ pub fn check_without_event(json: &str) -> Result<(), DefinitionFault> {
                  backfills and scheduled runs"
             ),
             format!(
-                "name a version for these runs, as in \"{{{{ {value} '{collection}@latest' }}}}\" or \
-                 \"{{{{ {value} '{collection}@' ~ run.date }}}}\""
+                "name a version for these runs, as in \"{{{{ {value} '{collection}@' ~ run.date }}}}\"; \
+                 with '{collection}@latest' instead, all dates of a backfill read the same version"
             ),
         ));
     }
@@ -268,17 +288,33 @@ mod tests {
             check_without_event(&parse(text.as_bytes(), Format::Yaml, "x.yaml").expect("a file").to_json())
         };
         let hint = check("{{ run.event }}").expect_err("no version").hint().expect("a hint");
-        assert!(hint.contains("{{ run.event or 'raw@latest' }}"), "{hint}");
+        assert!(hint.contains("as in \"{{ run.event or 'raw@' ~ run.date }}"), "{hint}");
         assert_eq!(check("{{ run.event or 'raw@latest' }}"), Ok(()));
         let hint = check("{{ run.event }}.fit.m").expect_err("no job").hint().expect("a hint");
-        assert!(hint.contains("{{ run.event ~ '.fit.m' if run.event else 'raw@latest' }}"), "{hint}");
+        assert!(hint.contains("{{ run.event ~ '.fit.m' if run.event else 'raw@' ~ run.date }}"), "{hint}");
+    }
+
+    #[test]
+    fn job_that_reads_its_own_previous_result_is_recognized() {
+        for (input, publish, expected) in [
+            ("sum@{{ run.previous }}", "sum@{{ run.date }}", true),
+            ("{{ 'seed@1' if params.new else 'sum@' ~ run.previous }}", "sum@{{ run.date }}", true),
+            ("sum-{{params.n}}@{{ run.previous_time }}", "sum-{{ params.n }}@{{ run.time }}", true),
+            ("checksum@{{ run.previous }}", "sum@{{ run.date }}", false),
+            ("sum@prod", "sum@{{ run.date }}", false),
+        ] {
+            let outputs = format!("{{o: {{path: o, publish: {publish:?}}}}}");
+            let text = format!("tasks: {{a: {{run: x, inputs: {{i: {input:?}}}, outputs: {outputs}}}}}");
+            let file = parse(text.as_bytes(), Format::Yaml, "x.yaml").expect("a job file");
+            assert_eq!(file.automation().reads_previous, expected, "{input}");
+        }
     }
 
     #[test]
     fn schedule_and_triggers_have_defaults() {
         let found =
             checked("schedule: {cron: '0 3 * * *', catch_up: all}\non: [{job: a}, {job: b, when: finished}]");
-        let Automation { schedule, triggers, publishes } = found.expect("valid");
+        let Automation { schedule, triggers, publishes, .. } = found.expect("valid");
         assert_eq!(schedule.map(|it| (it.timezone, it.overlap)), Some(("UTC".to_owned(), Overlap::Queue)));
         let job = |name: &str, succeeded| Trigger::Job { name: name.to_owned(), succeeded };
         assert_eq!((triggers, publishes), (vec![job("a", Some(true)), job("b", None)], vec!["m".to_owned()]));

@@ -125,6 +125,8 @@ pub struct Automation {
     pub triggers: Vec<Trigger>,
     /// Collections to which the job publishes, as far as their names have no templates.
     pub publishes: Vec<String>,
+    /// Whether a date reads what the date before it publishes. The dates then run one after the other.
+    pub reads_previous: bool,
 }
 
 /// A definition without its versions and runs.

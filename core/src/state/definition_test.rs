@@ -236,6 +236,23 @@ fn backfill_respects_its_limit_and_earlier_results() {
 }
 
 #[test]
+fn dates_that_read_the_previous_one_run_alone_and_oldest_first() {
+    let mut test = Test::with("a", Automation { reads_previous: true, ..hourly(Overlap::Replace) });
+    let cursor = test.0.state.definitions().heads()[&id("a")].cursor.0;
+    test.due(cursor, cursor + 5_000);
+    let times = [2_000, 1_000].map(|ms| BackfillDate { time: Wall(ms), day: None }).to_vec();
+    let (reprocess, owner) = (Reprocess::None, Owner::default());
+    test.change("a", DefinitionChange::Backfill { times, reprocess, max_running: 4, owner });
+    assert_eq!([test.fire("a"), test.fire("a")], [1, 0]);
+    assert_eq!(test.runs("a"), "Pending Pending Running");
+    test.end(1, 0);
+    assert_eq!((test.fire("a"), test.runs("a").as_str()), (1, "Pending Running Succeeded"));
+    test.end(2, 1);
+    let has_failed = |time: &str| test.0.state.definitions().has_failed(&id("a"), time, false);
+    assert_eq!(["1970-01-01T00:00:01Z", "1970-01-01T00:00:02Z"].map(has_failed), [false, true]);
+}
+
+#[test]
 fn backfill_counts_each_run_of_a_day_that_has_one_date() {
     let mut all = super::definitions::Definitions::default();
     let run = |time, state| Firing { state, ..Firing::pending(Reason::Job, Wall(time)) };

@@ -1,6 +1,7 @@
 //! The tables of definitions, and which of their runs can be submitted now.
 
 use super::store::State;
+use crate::api_types::parse_rfc3339;
 use crate::change_tracking::Table;
 use crate::job_file::nearest;
 use crate::model::blob::BlobId;
@@ -10,7 +11,7 @@ use crate::model::definition::{
 };
 use crate::model::ids::JobId;
 use crate::model::row_key::Key;
-use crate::model::run_facts::date_of;
+use crate::model::run_facts::{RunFacts, date_of};
 use crate::model::time::Wall;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -135,14 +136,48 @@ impl Definitions {
         let mut backfills = free(Reason::Backfill, most);
         let is_paused = head.is_none_or(|head| head.paused);
         let take = |left: &mut usize| std::mem::replace(left, left.saturating_sub(1)) > 0;
-        let ready = self.open(id).filter(move |(_, reason, runs)| match reason {
+        let in_order = head.is_some_and(|head| head.automation.reads_previous);
+        let next = if in_order { self.next_in_order(id) } else { None };
+        let ready = self.open(id).filter(move |(number, reason, runs)| match reason {
             _ if *runs => false,
+            _ if in_order => next == Some(*number) && (*reason == Reason::Backfill || !is_paused),
             Reason::Backfill => take(&mut backfills),
             _ if is_paused => false,
             Reason::Schedule => take(&mut dates),
             _ => true,
         });
         ready.map(|(number, ..)| number)
+    }
+
+    /// The waiting run with the oldest logical time, if no run has a job that has not ended.
+    fn next_in_order(&self, id: &DefinitionId) -> Option<u64> {
+        if self.open_counts(id).0 == 0 || self.open(id).any(|(.., runs)| runs) {
+            return None;
+        }
+        // The alias of a version may name another date than that of the event.
+        let named = |run: &Firing| {
+            let (time, _) = run.inherited.as_ref().filter(|_| run.reason == Reason::Artifact)?;
+            parse_rfc3339(&RunFacts::parse(time)?.time).ok().map(Wall)
+        };
+        let waiting = self.firings(id).filter(|(_, run)| run.state.is_open());
+        waiting.map(|(number, run)| (named(run).unwrap_or(run.time), number)).min().map(|(_, number)| number)
+    }
+
+    /// Whether the last run of a logical time failed, was cancelled or was refused. With `whole_day`, each
+    /// run of its day counts.
+    #[must_use]
+    pub fn has_failed(&self, id: &DefinitionId, time: &str, whole_day: bool) -> bool {
+        let at = parse_rfc3339(time).ok().map(Wall);
+        let mut runs = self.firings(id).rev().filter(|(_, run)| match &run.inherited {
+            Some((own, _)) if whole_day => date_of(own) == date_of(time),
+            _ => Some(run.time) == at,
+        });
+        let last = runs.find_map(|(_, run)| match run.state {
+            FiringState::Succeeded(_) => Some(false),
+            FiringState::Failed(_) | FiringState::Cancelled(_) | FiringState::Refused(_) => Some(true),
+            FiringState::Pending | FiringState::Running(_) | FiringState::Skipped(_) => None,
+        });
+        last.unwrap_or(false)
     }
 
     /// For each date: whether a backfill runs it, and its last run that waits or has a job. One that has

@@ -92,6 +92,36 @@ tasks:
 }
 
 #[test]
+fn backfill_of_dates_that_read_the_previous_one_runs_in_order_and_stops_at_a_failure() {
+    let cluster = Cluster::start(1, 1, &WORKER);
+    let cli = &cluster.cli;
+    let _ = cli.run(&["artifact", "put", "sum@2026-02-28", &cluster.file("first", "0")]).ok();
+    let backfill = |step: &str| {
+        let job = "tasks:
+  t:
+    inputs: {i: 'sum@{{ run.previous }}'}
+    run: echo $(($(cat $MUSTER_INPUT_I) + STEP)) | tee $MUSTER_OUTPUT_DIR/o | grep .
+    outputs: {o: {path: o, publish: 'sum@{{ run.date }}'}}";
+        put(&cluster, "sum", &job.replace("STEP", step));
+        let started =
+            cli.run(&["backfill", "sum", "--from", "2026-03-01", "--to", "2026-03-03", "--reprocess", "all"]);
+        assert!(started.stderr.contains("one after the other"), "{started:?}");
+    };
+    for (step, count, sum) in [("1", 3, "3"), ("10", 6, "30")] {
+        backfill(step);
+        assert_eq!(output(&cluster, &runs(&cluster, "sum", count, "succeeded", SOON)[count - 1]), sum);
+    }
+    backfill("1 / 0");
+    until("two refused dates", SOON, || {
+        let shown = cli.run(&["schedule", "show", "sum"]).ok();
+        let has = |day: &str| shown.contains(&format!("it reads the result of 2026-03-{day}"));
+        if has("01") && has("02") { Ok(()) } else { Err(shown) }
+    });
+    let refused = cli.run(&["backfill", "sum", "--from", "2026-03-01", "--reverse"]);
+    assert!(refused.stderr.contains("leave out --reverse"), "{refused:?}");
+}
+
+#[test]
 fn schedule_show_lists_the_runs_that_wait() {
     // Without a worker, the first date never ends.
     let cluster = Cluster::start(1, 0, &[]);

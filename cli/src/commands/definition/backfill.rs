@@ -94,6 +94,14 @@ impl Args {
                 "{name}: runs {runs} of {all} dates; `muster schedule show {name}` shows the progress"
             ),
         });
+        if doc.in_order && !cancel {
+            output::talk(
+                "the dates run one after the other, because each reads the result of the one before it",
+            );
+            if max_running.is_some_and(|most| most > 1) {
+                output::talk("warning: --max-running has no effect on these dates");
+            }
+        }
         if request.to.as_deref().is_some_and(|to| is_future(to, output::time::now_ms())) {
             output::talk("dates after now are left out: a backfill runs only the past");
         }

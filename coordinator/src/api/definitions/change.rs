@@ -13,7 +13,7 @@ use muster_core::command::{Command, Request};
 use muster_core::job_file::{self, Calendar, Format, JobFile};
 use muster_core::model::blob::BlobId;
 use muster_core::model::definition::{
-    BACKFILL_RUNNING, BackfillDate, DefinitionChange, DefinitionFault, DefinitionId, FILE_BYTES_MAX,
+    BACKFILL_RUNNING, BackfillDate, CatchUp, DefinitionChange, DefinitionFault, DefinitionId, FILE_BYTES_MAX,
     Reprocess,
 };
 use muster_core::model::job_spec::JobSpec;
@@ -129,8 +129,17 @@ impl Service {
             let before = state.definitions().heads().get(&id).map(|head| u64::from(head.version));
             (id, owner, before)
         });
-        let change =
-            DefinitionChange::Put { file: json, workdir, owner, automation: file.automation(), backfill };
+        let automation = file.automation();
+        if automation.reads_previous
+            && automation.schedule.as_ref().is_some_and(|it| it.catch_up != CatchUp::All)
+        {
+            warnings.push(
+                "each date reads the result of the one before it, so a date that is left out stops all later \
+                 ones; `catch_up: all` leaves none out"
+                    .to_owned(),
+            );
+        }
+        let change = DefinitionChange::Put { file: json, workdir, owner, automation, backfill };
         let version = self.propose_change(request, &id, change).await?;
         let mut definition = self.doc_after_change(&id).await?;
         definition.warnings.append(&mut warnings);
@@ -223,13 +232,14 @@ impl Service {
     ) -> Result<BackfillDoc, ApiError> {
         let bad = |message: &str| ApiError::BadRequest(message.to_owned());
         self.forward.catch_up().await?;
-        let (id, schedule, file, owner) = self.forward.read(|state| {
+        let (id, schedule, in_order, file, owner) = self.forward.read(|state| {
             let (id, head) = named.whole(state)?;
             let (file, schedule) =
                 (named.version(state)?.version.file.clone(), head.automation.schedule.clone());
             Ok::<_, ApiError>((
                 id.clone(),
                 schedule,
+                head.automation.reads_previous,
                 file,
                 caller_as_owner(state, &request.user, &id.namespace),
             ))
@@ -237,7 +247,7 @@ impl Service {
         let from = match (asked.from, asked.cancel) {
             (None, true) if !asked.dry_run => {
                 let runs = self.propose_change(request, &id, DefinitionChange::CancelBackfill).await?;
-                return Ok(BackfillDoc { runs, dates: Vec::new() });
+                return Ok(BackfillDoc { runs, dates: Vec::new(), in_order });
             }
             (_, true) => return Err(bad("a cancel has no dates and no dry run")),
             (None, false) => return Err(bad("a backfill needs its first date: `from`")),
@@ -254,6 +264,10 @@ impl Service {
         let max_running = asked.max_running.unwrap_or(BACKFILL_RUNNING);
         if max_running == 0 {
             return Err(bad("max_running is 0; at least one job must run at a time"));
+        }
+        if in_order && asked.reverse {
+            let message = "each date reads the result of the one before it, so the newest cannot run first";
+            return Err(DefinitionFault::invalid(message, "leave out --reverse").into());
         }
         let (to, reverse) = (asked.to, asked.reverse);
         let dates = tokio::task::spawn_blocking(move || {
@@ -292,7 +306,7 @@ impl Service {
             let change = DefinitionChange::Backfill { times, reprocess, max_running, owner };
             self.propose_change(request, &id, change).await?
         };
-        Ok(BackfillDoc { runs, dates })
+        Ok(BackfillDoc { runs, dates, in_order })
     }
 
     async fn propose_change(

@@ -10,6 +10,7 @@ use crate::security::access::call::{self, Call, Identity};
 use crate::security::access::{UNKNOWN, rule_of};
 use crate::util::clock::wall_ms;
 use futures::StreamExt;
+use muster_core::api_types::parse_rfc3339;
 use muster_core::command::{Command, Request};
 use muster_core::job_file::{Calendar, check_without_event};
 use muster_core::model::access::{self, Grant};
@@ -178,6 +179,9 @@ async fn submit(service: &Service, id: &DefinitionId, ready: Ready) -> Result<()
     } else {
         RunFacts::at(run.time.0)
     };
+    if head.automation.reads_previous {
+        check_previous(service, id, &Calendar::of(schedule)?, &times)?;
+    }
     let (trigger, definition) = (run.reason.as_str().to_owned(), format!("{}@{}", id.name, head.version));
     let from = format!("{trigger} of {definition}");
     let facts = RunFacts { trigger, event: run.event, definition, depth: run.depth, ..times };
@@ -198,6 +202,29 @@ async fn submit(service: &Service, id: &DefinitionId, ready: Ready) -> Result<()
     let (name, rule) = rule_of("Definitions/Submit").unwrap_or(("", &UNKNOWN));
     let call = Arc::new(Call::new(name, rule, caller, from));
     call::within(call, service.submit_of(submission, Some(of))).await.map(drop)
+}
+
+/// Refuses a run whose previous date has failed: its input would be the result of an earlier job.
+fn check_previous(
+    service: &Service,
+    id: &DefinitionId,
+    calendar: &Calendar,
+    facts: &RunFacts,
+) -> Result<(), DefinitionFault> {
+    let previous = facts.previous_time.as_str();
+    let is_alone = |ms: i64| calendar.with_days(&[Wall(ms)]).iter().all(|date| date.day.is_some());
+    let whole_day = !previous.starts_with(facts.date()) && parse_rfc3339(previous).is_ok_and(is_alone);
+    if !service.forward.read(|state| state.definitions().has_failed(id, previous, whole_day)) {
+        return Ok(());
+    }
+    let date = previous.split('T').next().filter(|_| whole_day).unwrap_or(previous);
+    Err(DefinitionFault::invalid(
+        format!("it reads the result of {date}, whose last run did not succeed"),
+        format!(
+            "fix the first date that failed, then run `muster backfill {} --from DATE --reprocess all`",
+            id.name
+        ),
+    ))
 }
 
 /// Whether the same submission would fail again.
