@@ -58,7 +58,9 @@ impl Members {
             Self::V1 { dir, .. } => {
                 let mut byte = [0u8; 1];
                 let is_empty = rustix::io::read(procs(dir)?, &mut byte)? == 0;
-                Ok(is_empty && nested::processes(&nested::path_of(dir)).is_empty())
+                // A group without groups in it has two links. Its path in /proc is slow to look up.
+                let is_flat = || rustix::fs::fstat(dir).is_ok_and(|found| found.st_nlink <= 2);
+                Ok(is_empty && (is_flat() || nested::processes(&nested::path_of(dir)).is_empty()))
             }
             // A subreaper without children has no descendants.
             Self::Descendants => {

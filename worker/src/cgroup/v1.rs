@@ -212,7 +212,9 @@ impl Backend for V1 {
             remove_everywhere(&self.base.freezer.join(format!("g{}", group.id)));
             return self.remove_dirs(group.id);
         }
-        let memory = self.base.memory.as_ref().map(|base| base.join(format!("g{}", group.id)));
+        // Only a group with a limit exists in the hierarchy of memory.
+        let memory = self.base.memory.as_ref().filter(|_| group.limits.memory_bytes > 0);
+        let memory = memory.map(|base| base.join(format!("g{}", group.id)));
         if self.pool.len() >= POOL_MAX
             || memory.is_some_and(|dir| holds_memory(&dir, "memory.usage_in_bytes"))
         {

@@ -6,7 +6,9 @@
 //! allocates nothing, takes no lock, and only makes system calls. It writes errors into [`Report`].
 
 use std::ffi::{CString, c_char, c_int, c_void};
+use std::fs::File;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::ptr;
 
@@ -55,6 +57,8 @@ struct Plan {
     join_count: usize,
     descriptors: libc::rlimit,
     data_limit: u64,
+    /// The child inherits an adjustment of its OOM score, and must remove it.
+    is_adjusted: bool,
     /// The CPUs on which the child starts. An all-zero set allows all CPUs.
     cpus: libc::cpu_set_t,
     parent: libc::pid_t,
@@ -71,6 +75,8 @@ pub struct Spawner {
     parent: libc::pid_t,
     /// `clone3` does not work here, so the children join their v2 cgroups themselves.
     is_clone3_denied: bool,
+    /// `oom_score_adj` of the shim. It is read for each child, because an operator can change it.
+    adjustment: Option<File>,
 }
 
 /// The cgroup and the outputs of a child.
@@ -115,7 +121,9 @@ impl Spawner {
         let stack = map(STACK_BYTES, libc::MAP_PRIVATE | libc::MAP_STACK)?;
         let report = map(size_of::<Report>(), libc::MAP_SHARED)?.cast();
         // SAFETY: getpid has no preconditions.
-        Ok(Self { stack, report, descriptors, parent: unsafe { libc::getpid() }, is_clone3_denied: false })
+        let parent = unsafe { libc::getpid() };
+        let adjustment = File::open("/proc/self/oom_score_adj").ok();
+        Ok(Self { stack, report, descriptors, parent, is_clone3_denied: false, adjustment })
     }
 
     /// Starts the program of `launch`. Returns the process ID once the program is executing.
@@ -167,6 +175,7 @@ impl Spawner {
             join_count: join.len(),
             descriptors: self.descriptors,
             data_limit: place.data_limit,
+            is_adjusted: !self.adjustment.as_ref().is_some_and(reads_zero),
             cpus: cpu_set(&launch.limits.cpus),
             parent: place.entry.map_or(self.parent, |entry| entry.parent(self.parent)),
             entry: place.entry.map_or(ptr::null(), ptr::from_ref),
@@ -234,6 +243,12 @@ impl Spawner {
         // makes only system calls.
         unsafe { clone3(&args, plan) }
     }
+}
+
+/// Whether the number in `file` is 0. One read is much cheaper than a child's own path in /proc.
+fn reads_zero(file: &File) -> bool {
+    let mut text = [0; 8];
+    file.read_at(&mut text, 0).is_ok_and(|length| text[..length] == *b"0\n")
 }
 
 /// Opens the file with which a process joins the v2 cgroup in `dir`.
@@ -362,10 +377,12 @@ extern "C" fn child(plan: *mut c_void) -> c_int {
         // The priority of the worker and its protection from the OOM killer are not for tasks. An
         // error is ignored: without privileges, a worker cannot raise the priority again.
         libc::syscall(libc::SYS_setpriority, libc::PRIO_PROCESS, 0, 0);
-        let adjustment = libc::open(c"/proc/self/oom_score_adj".as_ptr(), libc::O_WRONLY | libc::O_CLOEXEC);
-        if adjustment >= 0 {
-            libc::write(adjustment, c"0".as_ptr().cast(), 1);
-            libc::close(adjustment);
+        if plan.is_adjusted {
+            let file = libc::open(c"/proc/self/oom_score_adj".as_ptr(), libc::O_WRONLY | libc::O_CLOEXEC);
+            if file >= 0 {
+                libc::write(file, c"0".as_ptr().cast(), 1);
+                libc::close(file);
+            }
         }
         if plan.data_limit > 0 {
             let limit = libc::rlimit { rlim_cur: plan.data_limit, rlim_max: plan.data_limit };
@@ -484,4 +501,18 @@ fn is_file(path: &CString, cwd: &str) -> bool {
 
 fn system(step: &str, error: std::io::Error) -> LaunchFailure {
     LaunchFailure::System { step: step.to_owned(), error: error.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn oom_adjustment_is_inherited_only_while_it_is_zero() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (text, expected) in [("0\n", true), ("-900\n", false), ("500\n", false), ("", false)] {
+            std::fs::write(file.path(), text).unwrap();
+            assert_eq!(reads_zero(file.as_file()), expected, "{text}");
+        }
+    }
 }

@@ -7,6 +7,7 @@
 
 mod kept;
 mod left;
+mod untouched;
 
 pub use left::{begin_preparing, end_preparing, mark};
 
@@ -21,6 +22,7 @@ use crate::ballast;
 use crate::secrets;
 use crate::shim::protocol::Token;
 use kept::Kept;
+use untouched::Empties;
 
 /// A longer shell command is written to a file. The kernel accepts 128 KiB in one argument,
 /// including the final zero byte.
@@ -28,7 +30,6 @@ pub const INLINE_MAX: usize = (128 << 10) - 1;
 
 /// Maximum number of empty directory sets that are kept for reuse.
 const SPARE_MAX: usize = 64;
-const SETS: [&str; 3] = ["scratch", "out", "ckpt"];
 
 /// The directories of one attempt. These are only paths: [`Dirs::prepare`] creates the first four
 /// directories.
@@ -100,6 +101,7 @@ pub struct Dirs {
     spare: Mutex<Vec<PathBuf>>,
     next: AtomicU64,
     kept: Kept,
+    empties: Empties,
 }
 
 impl Dirs {
@@ -117,7 +119,7 @@ impl Dirs {
             _ => {}
         }
         ballast::with_space(worker_dir, || std::fs::create_dir(&dirs.spares))?;
-        Ok(dirs)
+        Ok(Self { empties: Empties::below(&dirs.attempts), ..dirs })
     }
 
     /// Computes the paths only, and creates nothing.
@@ -132,6 +134,7 @@ impl Dirs {
             spare: Mutex::default(),
             next: AtomicU64::new(0),
             kept: Kept::at(dir.join("kept")),
+            empties: Empties::default(),
             is_full: AtomicBool::new(false),
             worker: dir,
         }
@@ -173,7 +176,7 @@ impl Dirs {
     /// [`Dirs::stored`] excludes stored outputs. Returns whether there may be such files.
     pub fn ended(&self, token: Token, name: &str) -> bool {
         let dirs = self.of(token);
-        let may_exist = left::may_exist(&dirs);
+        let may_exist = !self.empties.is_untouched(&dirs, SystemTime::now()) && left::may_exist(&dirs);
         if may_exist && let Err(error) = left::record(&dirs, name, &[]) {
             tracing::error!(token, %error, "cannot keep the files of an attempt");
         }
@@ -273,7 +276,7 @@ impl Dirs {
         let dirs = self.of(token);
         // Without their link, which is in these directories, the files of secrets would stay in memory.
         secrets::remove(&dirs.root)?;
-        if self.spare().len() < SPARE_MAX && untouched(&dirs) {
+        if self.spare().len() < SPARE_MAX && self.empties.is_untouched(&dirs, SystemTime::now()) {
             let set = self.spares.join(self.next.fetch_add(1, Ordering::Relaxed).to_string());
             if std::fs::rename(&dirs.root, &set).is_ok() {
                 self.spare().push(set);
@@ -300,25 +303,6 @@ impl Dirs {
     fn spare(&self) -> std::sync::MutexGuard<'_, Vec<PathBuf>> {
         self.spare.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Whether the set consists of exactly the three directories, and all are empty.
-fn untouched(dirs: &AttemptDirs) -> bool {
-    use std::os::unix::fs::MetadataExt;
-    let names = |dir: &Path| -> Option<Vec<_>> {
-        Some(std::fs::read_dir(dir).ok()?.flatten().map(|e| e.file_name()).collect())
-    };
-    let Some(top) = names(&dirs.root) else { return false };
-    // A task may have changed the modes of its directories, and the next task must not inherit
-    // them.
-    let plain =
-        |dir: &Path, like: u32| std::fs::symlink_metadata(dir).is_ok_and(|m| m.is_dir() && m.mode() == like);
-    let Ok(mode) = std::fs::symlink_metadata(&dirs.root).map(|m| m.mode()) else { return false };
-    top.len() == SETS.len()
-        && SETS.iter().all(|s| top.iter().any(|t| t == s))
-        && [&dirs.scratch, &dirs.out, &dirs.ckpt]
-            .iter()
-            .all(|d| plain(d, mode) && names(d).is_some_and(|n| n.is_empty()))
 }
 
 /// Words that the shell handles itself, also if it is bash.
@@ -415,7 +399,7 @@ mod tests {
             std::fs::write(dirs.root.join(name), "").unwrap();
             all.remove(7).unwrap();
             let fresh = all.prepare(8).unwrap();
-            assert!(untouched(&fresh), "{name}");
+            assert!(all.empties.is_untouched(&fresh, SystemTime::now()), "{name}");
             std::fs::remove_dir_all(&fresh.root).unwrap();
         }
     }
