@@ -201,8 +201,22 @@ impl Cluster {
     /// # Errors
     /// A daemon does not start.
     pub async fn with_worker(parent: &Path, cpus: u32, keep: bool, tls: bool) -> Result<Self> {
+        Self::with_members(parent, 1, cpus, keep, tls).await
+    }
+
+    /// As [`Cluster::with_worker`], with `members` members.
+    ///
+    /// # Errors
+    /// A daemon does not start.
+    pub async fn with_members(
+        parent: &Path,
+        members: usize,
+        cpus: u32,
+        keep: bool,
+        tls: bool,
+    ) -> Result<Self> {
         let certify = |dir: &Path| tls.then(|| crate::tls::certify(dir)).transpose();
-        let mut cluster = Self::start_with(parent, 1, keep, certify).await?;
+        let mut cluster = Self::start_with(parent, members, keep, certify).await?;
         cluster.start_worker(cpus).await?;
         Ok(cluster)
     }

@@ -1,5 +1,5 @@
 //! `muster bench latency`: one command on an idle cluster, with the command line and with a client
-//! that is already connected.
+//! that is already connected. `muster --version` shows how much of it is the start of the program.
 
 use crate::cli::Env;
 use crate::client;
@@ -57,6 +57,9 @@ pub async fn run(args: LatencyArgs, env: &Env<'_>, record: &mut Recorder) -> Res
         }
         figures(record, "run", walls);
     }
+    let count = args.count;
+    let starts = tokio::task::spawn_blocking(move || starts(count)).await??;
+    figures(record, "version", starts);
     let job = jobs::single();
     let mut walls = Vec::new();
     for round in 0..args.count + WARM_UP {
@@ -77,13 +80,23 @@ pub async fn run(args: LatencyArgs, env: &Env<'_>, record: &mut Recorder) -> Res
     Ok(())
 }
 
+/// Times of `muster --version`, ms.
+fn starts(count: u32) -> Result<Vec<f64>> {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg("--version").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut walls = (0..count + WARM_UP).map(|_| timed(&mut command)).collect::<Result<Vec<_>>>()?;
+    Ok(walls.split_off(WARM_UP as usize))
+}
+
 fn timed(command: &mut Command) -> Result<f64> {
     let started = Instant::now();
     let output = command.output().context("cannot start this program")?;
     let ms = started.elapsed().as_secs_f64() * 1000.0;
     if !output.status.success() {
+        let args: Vec<_> = command.get_args().map(|arg| arg.to_string_lossy()).collect();
         bail!(
-            "`muster run -- /bin/true` ended with {}: {}",
+            "`muster {}` ended with {}: {}",
+            args.join(" "),
             output.status,
             String::from_utf8_lossy(&output.stderr).trim()
         );
