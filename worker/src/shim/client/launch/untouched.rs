@@ -13,9 +13,9 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-/// ext4, XFS, Btrfs, ZFS and tmpfs, see statfs(2). Others may use the clock of another machine, or
-/// keep no times for directories.
-const KINDS: [FsWord; 5] = [0xef53, 0x5846_5342, 0x9123_683e, 0x2fc1_2fc1, 0x0102_1994];
+/// ext4, XFS, Btrfs, ZFS, tmpfs and overlayfs, see statfs(2). Others may use the clock of another
+/// machine, or keep no times for directories.
+const KINDS: [FsWord; 6] = [0xef53, 0x5846_5342, 0x9123_683e, 0x2fc1_2fc1, 0x0102_1994, 0x794c_7630];
 /// Two changes within one tick of the kernel's clock, at most 10 ms, can have the same time.
 const SETTLED: Duration = Duration::from_millis(100);
 /// The same for file systems that count whole seconds.
