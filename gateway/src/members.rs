@@ -66,7 +66,8 @@ impl Members {
         // 0 means no table. 1 gets an answer at once, also from a cluster whose log is shorter than ours.
         let mut after = u64::from(current.borrow().is_some());
         loop {
-            let asked = Instant::now();
+            // A member without a majority also answers a call that does not wait.
+            let (asked, waits) = (Instant::now(), after > 1);
             let answer = within(TABLE_TIMEOUT, self.cluster.table(after)).await;
             let known = current.borrow().clone();
             // After a long poll, a pause would only delay the next change.
@@ -80,7 +81,7 @@ impl Members {
                     (behind, is_failing) = (Behind::default(), true);
                 }
                 Ok(table) => {
-                    if std::mem::take(&mut is_failing) {
+                    if waits && std::mem::take(&mut is_failing) {
                         tracing::info!("reached a member again");
                     }
                     let is_older = known.as_ref().is_some_and(|known| table.version < known.version);

@@ -6,6 +6,7 @@ use crate::failure::Done;
 use crate::output::{self, OutputArgs, table::Table};
 use muster_core::api_types::service::ServicesDoc;
 use muster_proto::api::ListServicesRequest;
+use std::collections::BTreeSet;
 
 /// Lists the services with their state, replicas and address.
 #[derive(Debug, clap::Args)]
@@ -28,9 +29,9 @@ impl Args {
 fn text(all: &ServicesDoc) -> String {
     if all.services.is_empty() {
         output::talk("no services; a task with `service` in a job file deploys one");
-    } else if all.gateways.is_empty() {
-        output::talk("warning: no gateway runs, so the services have no address; start one: muster gateway");
     }
+    let warnings: BTreeSet<&String> = all.services.iter().flat_map(|doc| &doc.warnings).collect();
+    warnings.iter().for_each(|warning| output::talk(&format!("warning: {warning}")));
     let mut table = Table::new(&["NAME", "=NAMESPACE", "*STATE", ">REVISION", ">READY", "?IN FLIGHT", "URL"]);
     for doc in &all.services {
         let stable = doc.revision.map(|revision| revision.to_string());

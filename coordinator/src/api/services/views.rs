@@ -113,7 +113,7 @@ pub(in crate::api) fn service_doc(
     (doc.state, doc.summary) = (word.to_owned(), summary);
     if loads.is_some_and(|loads| loads.gateways.is_empty()) {
         doc.warnings
-            .push("no gateway runs, so the service has no address; start one: muster gateway".to_owned());
+            .push("no gateway runs, so services have no address; start one: muster gateway".to_owned());
     }
     doc
 }
