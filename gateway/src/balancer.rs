@@ -28,6 +28,7 @@ type Ticket = (bool, u64);
 struct Waiter {
     since: Instant,
     tried: Vec<u64>,
+    only: Option<u32>,
     grant: oneshot::Sender<Arc<Endpoint>>,
 }
 
@@ -59,7 +60,7 @@ impl State {
     }
 
     fn has_replicas(&self) -> bool {
-        self.replicas.has_other(&[])
+        self.replicas.has_other(&[], None)
     }
 
     fn longest_wait(&self, now: Instant) -> Option<Duration> {
@@ -72,15 +73,15 @@ impl State {
         let mut from: Ticket = (false, 0);
         while let Some((&ticket, waiter)) = self.queue.range(from..).next() {
             from = (ticket.0, ticket.1 + 1);
-            match self.replicas.take(&waiter.tried, now) {
+            match self.replicas.take(&waiter.tried, waiter.only, now) {
                 Some(endpoint) => {
                     let Some(waiter) = self.queue.remove(&ticket) else { return };
                     self.queue_time = self.queue_time.max(now.duration_since(waiter.since));
                     // The receiver lives as long as the waiter is in the queue.
                     let _ = waiter.grant.send(endpoint);
                 }
-                None if ticket.0 => return,
-                // A repeated call waits for certain replicas, and others may have room.
+                None if ticket.0 && waiter.only.is_none() => return,
+                // A repeated call, or one for a revision, waits for certain replicas, and others may have room.
                 None => {}
             }
         }
@@ -164,6 +165,8 @@ impl Balancer {
             if !had_replicas {
                 state.cold_start = state.longest_wait(now).or(state.cold_start);
             }
+            let State { queue, replicas, .. } = &mut *state;
+            queue.retain(|_, waiter| !replicas.is_replaced(waiter.only));
             state.serve_queue(now);
         } else if state.unavailable.is_some() {
             state.queue.clear();
@@ -188,12 +191,12 @@ impl Balancer {
     }
 
     pub fn has_replicas(&self) -> bool {
-        self.has_other(&[])
+        self.has_other(&[], None)
     }
 
     /// Whether a replica that is not among these jobs could answer.
-    pub fn has_other(&self, tried: &[u64]) -> bool {
-        self.state.lock().replicas.has_other(tried)
+    pub fn has_other(&self, tried: &[u64], only: Option<u32>) -> bool {
+        self.state.lock().replicas.has_other(tried, only)
     }
 
     pub fn has_shadow(&self) -> bool {
@@ -201,21 +204,29 @@ impl Balancer {
     }
 
     /// A replica for one call. Waits up to `hold` if none has room. `tried` are the jobs that have failed
-    /// for this request.
-    pub async fn lease(self: &Arc<Self>, tried: &[u64], hold: Duration) -> Result<Lease, Refusal> {
+    /// for this request, and `only` is the revision that it asks for.
+    pub async fn lease(
+        self: &Arc<Self>,
+        tried: &[u64],
+        only: Option<u32>,
+        hold: Duration,
+    ) -> Result<Lease, Refusal> {
         let now = Instant::now();
         let mut waiting = {
             let mut state = self.state.lock();
             state.has_had_request = true;
             if state.queue.is_empty()
-                && let Some(endpoint) = state.replicas.take(tried, now)
+                && let Some(endpoint) = state.replicas.take(tried, only, now)
             {
                 state.change_open(1, now);
                 return Ok(Lease::new(self, endpoint, now, false));
             }
+            if state.replicas.is_replaced(only) {
+                return Err(self.refusal(&state, only, hold));
+            }
             if !state.has_replicas() {
                 if state.unavailable.is_some() {
-                    return Err(self.refusal(&state, hold));
+                    return Err(self.refusal(&state, only, hold));
                 }
                 if state.queue.is_empty() {
                     self.held.notify_one();
@@ -230,7 +241,7 @@ impl Balancer {
             state.tickets += 1;
             let ticket = (tried.is_empty(), state.tickets);
             let (grant, granted) = oneshot::channel();
-            state.queue.insert(ticket, Waiter { since: now, tried: tried.to_vec(), grant });
+            state.queue.insert(ticket, Waiter { since: now, tried: tried.to_vec(), only, grant });
             state.change_open(1, now);
             state.serve_queue(now);
             Waiting { balancer: self, ticket, granted, has_lease: false }
@@ -241,11 +252,15 @@ impl Balancer {
             return Ok(Lease::new(self, endpoint, Instant::now(), false));
         }
         drop(waiting);
-        Err(self.refusal(&self.state.lock(), hold))
+        Err(self.refusal(&self.state.lock(), only, hold))
     }
 
-    fn refusal(&self, state: &State, hold: Duration) -> Refusal {
+    fn refusal(&self, state: &State, only: Option<u32>, hold: Duration) -> Refusal {
         let name = &self.name;
+        if let Some(revision) = only.filter(|_| state.replicas.is_replaced(only)) {
+            let message = format!("revision {revision} of service `{name}` does not serve");
+            return Refusal::new(StatusCode::CONFLICT, "revision_gone", message, self.hint());
+        }
         let (code, message) = match (&state.unavailable, state.has_replicas()) {
             (_, true) => {
                 ("replicas_busy", format!("all replicas of service `{name}` were busy for {hold:?}"))
@@ -330,6 +345,8 @@ pub(crate) struct Lease {
     balancer: Arc<Balancer>,
     pub endpoint: Arc<Endpoint>,
     pub started: Instant,
+    /// Whether it counts in the comparison of a canary with the stable revision.
+    pub is_compared: bool,
     is_copy: bool,
     is_noted: bool,
     has_failed: bool,
@@ -337,7 +354,15 @@ pub(crate) struct Lease {
 
 impl Lease {
     fn new(balancer: &Arc<Balancer>, endpoint: Arc<Endpoint>, started: Instant, is_copy: bool) -> Self {
-        Self { balancer: balancer.clone(), endpoint, started, is_copy, is_noted: false, has_failed: false }
+        Self {
+            balancer: balancer.clone(),
+            endpoint,
+            started,
+            is_compared: true,
+            is_copy,
+            is_noted: false,
+            has_failed: false,
+        }
     }
 
     /// Counts the call when the head of its answer is there or has failed. A later error changes the
@@ -350,7 +375,7 @@ impl Lease {
         self.has_failed = outcome != Outcome::Good;
         let mut state = self.balancer.state.lock();
         state.replicas.note(&self.endpoint, outcome, now);
-        if self.started >= state.counting_since {
+        if self.is_compared && self.started >= state.counting_since {
             let counts = state.counts(self.endpoint.doc.revision);
             counts.errors += u64::from(self.has_failed);
             if !self.is_noted {
@@ -373,7 +398,7 @@ impl Drop for Lease {
         let now = Instant::now();
         let mut state = self.balancer.state.lock();
         // A client that gives up is no error. Its time counts, or a canary that hangs would look fast.
-        if !self.is_noted && self.started >= state.counting_since {
+        if !self.is_noted && self.is_compared && self.started >= state.counting_since {
             count_latency(state.counts(self.endpoint.doc.revision), now.duration_since(self.started));
         }
         if !self.is_copy {

@@ -73,8 +73,12 @@ async fn pass_on(gateway: &Gateway, origin: &Origin, mut request: Request) -> Re
     let target = find(gateway, &table, origin, &mut request)?;
     match target {
         Target::Service(service) => gateway.routing.send_to_service(service, request).await,
-        // Boxed, because it would make the future of every request larger.
-        Target::Route(route) => Box::pin(gateway.routing.send_to_route(&table, &route, request)).await,
+        Target::Route(route) => {
+            // Each tier has revisions of its own.
+            request.headers_mut().remove(&headers::ONLY_REVISION);
+            // Boxed, because it would make the future of every request larger.
+            Box::pin(gateway.routing.send_to_route(&table, &route, request)).await
+        }
     }
 }
 

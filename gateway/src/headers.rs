@@ -5,6 +5,7 @@ use hyper::header::{CONNECTION, CONTENT_TYPE, COOKIE, HeaderName, HeaderValue, U
 
 pub(crate) static SERVICE: HeaderName = HeaderName::from_static("muster-service");
 pub(crate) static REVISION: HeaderName = HeaderName::from_static("muster-revision");
+pub(crate) static ONLY_REVISION: HeaderName = HeaderName::from_static("muster-only-revision");
 pub(crate) static REPLICA: HeaderName = HeaderName::from_static("muster-replica");
 pub(crate) static SHADOW: HeaderName = HeaderName::from_static("muster-shadow");
 pub(crate) static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");

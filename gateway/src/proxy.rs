@@ -55,6 +55,8 @@ enum Miss {
 #[derive(Default)]
 struct Tried {
     jobs: Vec<u64>,
+    /// The revision that the request asks for.
+    only: Option<u32>,
     /// When the last of them failed for the first time.
     since: Option<Instant>,
 }
@@ -66,7 +68,7 @@ impl Tried {
             self.jobs.push(lease.endpoint.doc.job);
             self.since = Some(Instant::now());
         }
-        service.balancer.has_other(&self.jobs)
+        service.balancer.has_other(&self.jobs, self.only)
     }
 
     /// Whether a request that was not delivered goes on. Pauses if only failed replicas are left.
@@ -112,11 +114,13 @@ async fn exchange(service: &Service, request: Request) -> Result<Response, Refus
         Manner { is_http2, timeout, pause: if is_http2 { timeout } else { timeout.min(BODY_PAUSE_MAX) } };
     let (mut parts, body) = request.into_parts();
     let upgrade = parts.extensions.remove::<OnUpgrade>().filter(|_| parts.headers.contains_key(UPGRADE));
+    let only = only_revision(&mut parts)?;
     let upload = Upload::new(body, service.traffic.body_bytes_max, manner.pause).await?;
     set_version(&mut parts, is_http2);
-    let (mut tried, mut calls, mut stale) = (Tried::default(), 0, 0);
+    let (mut tried, mut calls, mut stale) = (Tried { only, ..Tried::default() }, 0, 0);
     loop {
-        let mut lease = service.balancer.lease(&tried.jobs, service.hold()).await?;
+        let mut lease = service.balancer.lease(&tried.jobs, only, service.hold()).await?;
+        lease.is_compared = only.is_none();
         let failure = match call(&mut lease, &parts, &upload, manner).await {
             Ok((head, is_fault)) => {
                 calls += 1;
@@ -129,7 +133,7 @@ async fn exchange(service: &Service, request: Request) -> Result<Response, Refus
                     service.balancer.retries.fetch_add(1, Ordering::Relaxed);
                     continue;
                 }
-                if upgrade.is_none() && service.balancer.has_shadow() {
+                if upgrade.is_none() && only.is_none() && service.balancer.has_shadow() {
                     copy(service, parts, &upload, manner);
                 }
                 return Ok(answer(head, lease, upload, upgrade, timeout));
@@ -170,6 +174,15 @@ async fn exchange(service: &Service, request: Request) -> Result<Response, Refus
         }
         service.balancer.retries.fetch_add(1, Ordering::Relaxed);
     }
+}
+
+/// Takes the header with which a request asks for one revision.
+fn only_revision(parts: &mut Parts) -> Result<Option<u32>, Refusal> {
+    let Some(value) = parts.headers.remove(&headers::ONLY_REVISION) else { return Ok(None) };
+    value.to_str().ok().and_then(|text| text.parse::<u32>().ok()).map(Some).ok_or_else(|| {
+        let (message, hint) = ("`muster-only-revision` is not a number", "see `muster service list`");
+        Refusal::new(StatusCode::BAD_REQUEST, "bad_revision", message, hint)
+    })
 }
 
 fn replica(service: &Service, lease: &Lease) -> String {
@@ -319,7 +332,7 @@ fn copy(service: &Service, mut parts: Parts, upload: &Upload, manner: Manner) {
 /// Joins the connection of a client with one to a replica.
 pub(crate) async fn send_tcp(service: &Service, client: Stream) {
     let mut tried = Tried::default();
-    while let Ok(mut lease) = service.balancer.lease(&tried.jobs, service.hold()).await {
+    while let Ok(mut lease) = service.balancer.lease(&tried.jobs, None, service.hold()).await {
         let connected = lease.endpoint.connect(false, service.timeout()).await;
         if let Ok(replica) = connected {
             lease.note(Outcome::Good);

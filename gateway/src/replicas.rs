@@ -31,6 +31,10 @@ struct Slot {
 }
 
 impl Slot {
+    fn fits(&self, group: Group, only: Option<u32>) -> bool {
+        self.group == group && only.is_none_or(|revision| revision == self.endpoint.doc.revision)
+    }
+
     fn is_open(&self, now: Instant) -> bool {
         self.open_until.is_some_and(|until| now < until)
     }
@@ -131,8 +135,14 @@ impl Replicas {
     }
 
     /// Whether a replica that is not among these jobs could answer.
-    pub fn has_other(&self, tried: &[u64]) -> bool {
-        self.of(self.main_group()).any(|slot| !tried.contains(&slot.endpoint.doc.job))
+    pub fn has_other(&self, tried: &[u64], only: Option<u32>) -> bool {
+        let group = if only.is_some() { Group::Stable } else { self.main_group() };
+        self.slots.iter().any(|slot| slot.fits(group, only) && !tried.contains(&slot.endpoint.doc.job))
+    }
+
+    /// Whether a request asks for one revision, and only others serve.
+    pub fn is_replaced(&self, only: Option<u32>) -> bool {
+        only.is_some() && self.of(Group::Stable).next().is_some() && !self.has_other(&[], only)
     }
 
     /// The numbers of replicas in the table, and of those with an open breaker.
@@ -141,9 +151,15 @@ impl Replicas {
         listed.fold((0, 0), |(all, open), slot| (all + 1, open + u64::from(slot.is_open(now))))
     }
 
-    fn take_of(&mut self, group: Group, tried: &[u64], now: Instant) -> Option<Arc<Endpoint>> {
+    fn take_of(
+        &mut self,
+        group: Group,
+        tried: &[u64],
+        only: Option<u32>,
+        now: Instant,
+    ) -> Option<Arc<Endpoint>> {
         // A canary has no breaker, because the verdict has to see its errors.
-        let slot = self.slots.iter_mut().filter(|slot| slot.group == group).min_by_key(|slot| {
+        let slot = self.slots.iter_mut().filter(|slot| slot.fits(group, only)).min_by_key(|slot| {
             let is_open = group == Group::Stable && slot.is_open(now);
             (tried.contains(&slot.endpoint.doc.job), is_open, slot.outstanding, slot.turn)
         })?;
@@ -161,16 +177,20 @@ impl Replicas {
     }
 
     /// The replica for a call, if one has room. `tried` are the jobs that have failed for this request.
-    pub fn take(&mut self, tried: &[u64], now: Instant) -> Option<Arc<Endpoint>> {
+    /// A call for `only` one revision never goes to a canary, and does not count for its weight.
+    pub fn take(&mut self, tried: &[u64], only: Option<u32>, now: Instant) -> Option<Arc<Endpoint>> {
+        if only.is_some() {
+            return self.take_of(Group::Stable, tried, only, now);
+        }
         let is_split = tried.is_empty() && self.weight > 0 && self.of(Group::Canary).next().is_some();
         if is_split
             && self.credit + self.weight >= 100
-            && let Some(endpoint) = self.take_of(Group::Canary, tried, now)
+            && let Some(endpoint) = self.take_of(Group::Canary, tried, None, now)
         {
             self.credit = self.credit + self.weight - 100;
             return Some(endpoint);
         }
-        let endpoint = self.take_of(self.main_group(), tried, now)?;
+        let endpoint = self.take_of(self.main_group(), tried, None, now)?;
         if is_split {
             self.credit = (self.credit + self.weight).min(99);
         }
@@ -185,7 +205,7 @@ impl Replicas {
         if self.of(Group::Shadow).map(|slot| slot.outstanding).sum::<u32>() >= COPIES_MAX {
             return None;
         }
-        self.take_of(Group::Shadow, &[], now)
+        self.take_of(Group::Shadow, &[], None, now)
     }
 
     fn slot(&mut self, endpoint: &Arc<Endpoint>) -> Option<&mut Slot> {
@@ -232,7 +252,7 @@ mod tests {
     fn bad_calls(replicas: &mut Replicas, count: usize, now: Instant) -> usize {
         let mut bad = 0;
         for _ in 0..count {
-            let endpoint = replicas.take(&[], now).unwrap();
+            let endpoint = replicas.take(&[], None, now).unwrap();
             let is_bad = endpoint.doc.job == 9;
             replicas.note(&endpoint, if is_bad { Outcome::Bad } else { Outcome::Good }, now);
             replicas.give_back(&endpoint);
@@ -244,9 +264,9 @@ mod tests {
     #[test]
     fn the_replica_with_the_fewest_open_calls_is_next() {
         let (mut replicas, now) = (replicas(&[1, 2], &[], 0), Instant::now());
-        let _slow = replicas.take(&[], now).unwrap();
+        let _slow = replicas.take(&[], None, now).unwrap();
         for _ in 0..3 {
-            let fast = replicas.take(&[], now).unwrap();
+            let fast = replicas.take(&[], None, now).unwrap();
             assert_eq!(fast.doc.job, 2);
             replicas.give_back(&fast);
         }

@@ -27,6 +27,13 @@ pub(super) fn add_replica(state: &State, spec: &mut JobSpec, name: &str) -> Resu
     let Some((revision, job)) = stable else {
         return Err(refused(format!("service {name:?} has no stable revision"), "wait for its deployment"));
     };
+    // The job names the revision that its client has seen.
+    if spec.labels.get("revision").is_some_and(|seen| seen.parse::<u32>().ok() != service.stable) {
+        return Err(refused(
+            format!("service {name:?} has just changed its revision"),
+            "run the command again",
+        ));
+    }
     combine(spec, job, &revision.spec.listening)
         .map_err(|(why, hint)| refused(format!("service {name:?} {why}"), hint))
 }

@@ -154,6 +154,27 @@ async fn the_errors_of_a_canary_are_counted_and_hidden_from_clients() {
 }
 
 #[tokio::test]
+async fn a_request_for_one_revision_gets_no_other_and_leaves_a_canary_its_weight() {
+    let (old, new) = (Replica::answering(1, OK).await, Replica::answering(2, OK).await);
+    let canary = Some(GatewayCanaryDoc { weight: 50, shadow: false, endpoints: vec![new.clone()] });
+    let rig = Rig::with(GatewayServiceDoc { canary, rollout: 2, ..service(&[&old]) }).await;
+    let only = "muster-only-revision: 1\r\n";
+    for _ in 0..10 {
+        assert_has(&rig.ask("GET /digits", only, "").await.message().await, &["muster-revision: 1"]);
+        rig.get("/digits").await;
+    }
+    rig.load(|load| counts(load) == [(1, 5, 0), (2, 5, 0)]).await;
+
+    rig.set(vec![service(&[])]).await;
+    let mut held = rig.ask("GET /digits", only, "").await;
+    rig.load(|load| load.waiting == 1).await;
+    rig.set(vec![service(&[&new])]).await;
+
+    assert_has(&held.message().await, &["409", "revision_gone"]);
+    assert_has(&rig.ask("GET /digits", only, "").await.message().await, &["409", "revision_gone"]);
+}
+
+#[tokio::test]
 async fn a_shadow_gets_a_copy_and_does_not_delay_the_client() {
     let (stable, shadow) = (Replica::new(1).await, Replica::new(2).await);
     let canary = Some(GatewayCanaryDoc { weight: 100, shadow: true, endpoints: vec![shadow.doc.clone()] });

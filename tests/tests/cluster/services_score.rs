@@ -35,6 +35,10 @@ fn service_score_keeps_the_order_and_marks_failed_rows() {
     assert_eq!((&found[1]["status"], &found[2]["status"]), (&json!(422), &json!(400)));
     assert_eq!((found.len(), &found[3]["result"]["row"]), (4, &rows[2]));
 
+    let job = ran.stdout.split('.').next().unwrap();
+    let again = cluster.cli.run(&["rerun", job, "--failed"]);
+    assert!(again.stderr.contains(&format!("muster rerun {job} --from score")), "{again:?}");
+
     // A table, at a limited rate.
     let input = cluster.file("rows.csv", &format!("n,zip\n{}", "1,2\n".repeat(21)));
     let begun = Instant::now();
@@ -46,6 +50,16 @@ fn service_score_keeps_the_order_and_marks_failed_rows() {
     let input = cluster.file("bad.jsonl", &"{\"status\": 404}\n".repeat(1_000));
     let ran = score(&cluster, &input, &[]);
     assert!(ran.code == Some(1) && ran.stdout.is_empty() && ran.stderr.contains("100 failures"), "{ran:?}");
+    assert!(ran.stderr.contains("--path"), "{ran:?}");
+
+    // A rollout does not mix two revisions.
+    let input = cluster.file("long.jsonl", &"{}\n".repeat(10_000));
+    let job = score(&cluster, &input, &["--rate", "20", "--publish", "mixed", "--detach"]).ok();
+    deploy(&cluster, "web", "v2", "replicas: 2", "");
+    let doc = cluster.finished(job.trim().parse().unwrap(), LIMIT);
+    assert_eq!((&doc["state"], &doc["labels"]["revision"]), (&json!("failed"), &json!("1")));
+    let logs = cluster.cli.run(&["logs", &format!("{}.score", job.trim())]);
+    assert!(format!("{logs:?}").contains("no longer serves"), "{logs:?}");
 }
 
 #[test]

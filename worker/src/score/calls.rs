@@ -1,6 +1,6 @@
 //! Sends rows to a service: several at once, at a limited rate, and again after a transient failure.
 
-use super::results::{Outcome, Results};
+use super::results::{Outcome, Results, path_hint};
 use super::rows::Row;
 use super::{BYTES_MAX, Settings};
 use bytes::Bytes;
@@ -23,11 +23,15 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 const CATCH_UP: Duration = Duration::from_millis(10);
 /// After this many failed calls in a row, the service or the settings are at fault, and not the rows.
 const FAILURES_MAX: u32 = 100;
+/// Retries before a revision counts as gone. The table of a gateway may be a moment behind.
+const GONE_RETRIES: u32 = 3;
 
 pub struct Caller {
     pub client: Client,
     settings: Settings,
     key: Option<String>,
+    /// The revision that gateways have to use. `None` for a replica of the task's own.
+    only: Option<u32>,
     open: Semaphore,
     /// The earliest time of the next call.
     next: Cell<Instant>,
@@ -37,6 +41,10 @@ struct Answer {
     status: u16,
     retry_after: Option<Duration>,
     body: Vec<u8>,
+    revision: Option<u32>,
+    tier: Option<String>,
+    /// The gateway has refused, because the revision does not serve.
+    is_gone: bool,
 }
 
 /// The error with its causes, which name what went wrong.
@@ -46,7 +54,7 @@ pub fn with_causes(error: reqwest::Error) -> String {
 }
 
 impl Caller {
-    pub fn new(settings: Settings, key: Option<String>) -> io::Result<Self> {
+    pub fn new(settings: Settings, key: Option<String>, only: Option<u32>) -> io::Result<Self> {
         if settings.urls.is_empty() {
             return Err(io::Error::other("the service has no address"));
         }
@@ -65,7 +73,7 @@ impl Caller {
         }
         let client = builder.build().map_err(|error| io::Error::other(with_causes(error)))?;
         let open = Semaphore::new(settings.concurrency.max(1) as usize);
-        Ok(Self { client, settings, key, open, next: Cell::new(Instant::now()) })
+        Ok(Self { client, settings, key, only, open, next: Cell::new(Instant::now()) })
     }
 
     /// Sends the numbered rows, and adds their results in the same order.
@@ -83,7 +91,7 @@ impl Caller {
             {
                 open.push_back(self.send(number, row?));
             }
-            let Some((outcome, body)) = open.next().await else { return Ok(()) };
+            let Some((outcome, body)) = open.next().await.transpose()? else { return Ok(()) };
             results.add(&outcome, &outcome.line(&body))?;
             // Once a row has passed, the settings are right, and any number of other rows may be invalid.
             let is_of_row = matches!(outcome.status, Some(400 | 404 | 413..=422 | 500));
@@ -91,8 +99,9 @@ impl Caller {
                 None => (failures, has_worked) = (0, true),
                 Some(_) if has_worked && is_of_row => failures = 0,
                 Some(last) if failures + 1 == FAILURES_MAX => {
+                    let hint = path_hint(&last).map(|hint| format!("\nhint: {hint}")).unwrap_or_default();
                     return Err(io::Error::other(format!(
-                        "stopped after {FAILURES_MAX} failures in a row; {last}"
+                        "stopped after {FAILURES_MAX} failures in a row; {last}{hint}"
                     )));
                 }
                 Some(_) => failures += 1,
@@ -100,11 +109,23 @@ impl Caller {
         }
     }
 
-    /// The outcome of a row, and the body of a good answer.
-    async fn send(&self, row: u64, body: Row) -> (Outcome, Vec<u8>) {
+    /// Why the job ends: its results would come from two revisions.
+    fn other_revision(&self, why: &str) -> io::Error {
+        let origin = &self.settings.origin;
+        io::Error::other(format!(
+            "revision {} of service {:?} {why}; there are no results, because all must come from one revision\n\
+             hint: run `muster score` again; with --replicas N, rollouts do not affect it",
+            origin.revision, origin.service
+        ))
+    }
+
+    /// The outcome of a row, and the body of a good answer. An error ends the job.
+    async fn send(&self, row: u64, body: Row) -> io::Result<(Outcome, Vec<u8>)> {
         let body = match body {
             Ok(body) => Bytes::from(body),
-            Err(why) => return (Outcome::failed(row, Some(400), &format!("not sent: {why}")), Vec::new()),
+            Err(why) => {
+                return Ok((Outcome::failed(row, Some(400), &format!("not sent: {why}")), Vec::new()));
+            }
         };
         // It is kept during pauses, so an overloaded service gets fewer calls.
         let _permit = self.open.acquire().await;
@@ -119,17 +140,27 @@ impl Caller {
                 Ok(Answer { body, status, .. }) if body.len() > BYTES_MAX => {
                     (Some(status), "the answer is longer than 16 MiB".to_owned(), None)
                 }
-                Ok(Answer { status: status @ 200..=299, body, .. }) => {
-                    return (Outcome { row, status: Some(status), error: None }, body);
+                Ok(Answer { status: status @ 200..=299, body, revision, tier, .. }) => {
+                    if self.only.is_some() && tier.is_none() && revision != self.only {
+                        return Err(
+                            self.other_revision("is not in the header `muster-revision` of an answer")
+                        );
+                    }
+                    let tier = tier.map(|tier| (tier, revision));
+                    return Ok((Outcome { row, status: Some(status), error: None, tier }, body));
                 }
-                Ok(Answer { status, retry_after, body }) => {
+                Ok(Answer { is_gone: true, .. }) if retries >= self.settings.retries.min(GONE_RETRIES) => {
+                    return Err(self.other_revision("no longer serves"));
+                }
+                Ok(Answer { is_gone: true, .. }) => (None, String::new(), None),
+                Ok(Answer { status, retry_after, body, .. }) => {
                     (Some(status), String::from_utf8_lossy(&body).into_owned(), retry_after)
                 }
                 Err(error) => (None, with_causes(error), None),
             };
             let is_transient = matches!(status, None | Some(408 | 429 | 500 | 502..=504));
             if !is_transient || retries >= self.settings.retries {
-                return (Outcome::failed(row, status, &error), Vec::new());
+                return Ok((Outcome::failed(row, status, &error), Vec::new()));
             }
             sleep(wait.unwrap_or_default().clamp(pause, PAUSE_MAX)).await;
             (retries, pause) = (retries + 1, PAUSE_MAX.min(pause * 2));
@@ -144,7 +175,14 @@ impl Caller {
         if let Some(key) = &self.key {
             request = request.bearer_auth(key.trim());
         }
+        if let Some(revision) = self.only {
+            request = request.header("muster-only-revision", revision);
+        }
         let mut response = request.send().await?;
+        let header = |name: &str| Some(response.headers().get(name)?.to_str().ok()?.to_owned());
+        let revision = header("muster-revision").and_then(|text| text.parse().ok());
+        let (tier, is_gone) =
+            (header("muster-tier"), header("muster-error").as_deref() == Some("revision_gone"));
         let seconds = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
         let mut body = Vec::new();
         while body.len() <= BYTES_MAX
@@ -152,6 +190,13 @@ impl Caller {
         {
             body.extend_from_slice(&chunk);
         }
-        Ok(Answer { status: response.status().as_u16(), retry_after: seconds.map(Duration::from_secs), body })
+        Ok(Answer {
+            status: response.status().as_u16(),
+            retry_after: seconds.map(Duration::from_secs),
+            body,
+            revision,
+            tier,
+            is_gone,
+        })
     }
 }

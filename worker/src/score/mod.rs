@@ -6,17 +6,19 @@
 //! | `rows SETTINGS` | sends the rows to a gateway |
 //! | `rows SETTINGS HEALTH exec\|shell COMMAND…` | starts a replica, and sends it a share of the rows |
 //! | `merge SHARES` | joins the results of the replicas |
-//! | `check` | fails if a row has failed, and else passes on the results for their publication |
+//! | `check TASK` | fails if a row has failed, and else passes on the results for their publication |
 //!
-//! Code map: `rows` reads the input · `calls` sends rows · `replica` a server of the task's own · `results` the
-//! outputs.
+//! Code map: `input` checks the input · `rows` reads it · `calls` sends rows · `replica` a server of the task's
+//! own · `results` the outputs.
 
 mod calls;
+mod input;
 mod replica;
 mod results;
 mod rows;
 
-pub use results::Summary;
+pub use input::Input;
+pub use results::{Origin, Summary};
 
 use crate::shim::client::environment::input_variable;
 use serde::{Deserialize, Serialize};
@@ -29,6 +31,9 @@ pub const VERB: &str = "score-run";
 pub const ROWS_INPUT: &str = "score-rows";
 /// The variable with the key for the gateway, unless it is a secret.
 pub const KEY_VARIABLE: &str = "SCORE_KEY";
+/// The labels of the job with the name of the service, and with its revision.
+pub const SERVICE_LABEL: &str = "scores";
+pub const REVISION_LABEL: &str = "revision";
 /// The files of the outputs.
 pub const RESULTS_FILE: &str = "results.jsonl";
 pub const SUMMARY_FILE: &str = "summary.json";
@@ -38,6 +43,8 @@ const BYTES_MAX: usize = 16 << 20;
 /// How rows are sent.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Settings {
+    /// What has to answer all rows.
+    pub origin: Origin,
     /// The addresses of the service, one for each gateway. Empty for a replica of the task's own.
     pub urls: Vec<String>,
     /// Begins with `/`.
@@ -64,7 +71,7 @@ pub fn run(args: &[String]) -> u8 {
     let done = match args {
         [verb, settings, server @ ..] if verb == "rows" => score(settings, server),
         [verb, shares] if verb == "merge" => merge(shares),
-        [verb] if verb == "check" => check(),
+        [verb, task] if verb == "check" => check(task),
         _ => Err(io::Error::other("this verb is only for the tasks of `muster score`")),
     };
     u8::from(done.inspect_err(|error| say(&format!("error: {error}"))).is_err())
@@ -84,16 +91,21 @@ fn score(settings: &str, server: &[String]) -> io::Result<()> {
     let mut settings: Settings = serde_json::from_str(settings)?;
     let share: u64 = std::env::var("MUSTER_INDEX").ok().and_then(|index| index.parse().ok()).unwrap_or(0);
     let shares = u64::from(settings.shares.max(1));
-    let rows = rows::Rows::open(&path_in(&input_variable(ROWS_INPUT))?, settings.text.clone())?;
-    let mut rows = (1..).zip(rows).filter(|(number, row)| (number - 1) % shares == share || row.is_err());
+    let input = Input::check(&path_in(&input_variable(ROWS_INPUT))?, &settings.text)?;
+    input.warnings.iter().for_each(|warning| say(&format!("warning: {warning}")));
+    let origin = Some(settings.origin.clone());
+    let summary = Summary { origin, warnings: input.warnings.clone(), ..Summary::default() };
+    let mut rows =
+        (1..).zip(input.rows()).filter(|(number, row)| (number - 1) % shares == share || row.is_err());
     let key = match &settings.secret {
         Some(name) => Some(std::fs::read_to_string(path_in(crate::secrets::DIR_VARIABLE)?.join(name))?),
         None => std::env::var(KEY_VARIABLE).ok().filter(|_| server.is_empty()),
     };
-    let mut results = results::Results::create(&path_in("MUSTER_OUTPUT_DIR")?)?;
+    let mut results = results::Results::create(&path_in("MUSTER_OUTPUT_DIR")?, summary)?;
     let mut replica = if server.is_empty() { None } else { Some(replica::Replica::start(server)?) };
     settings.urls.extend(replica.iter().map(replica::Replica::url));
-    let caller = calls::Caller::new(settings, key)?;
+    let only = server.is_empty().then_some(settings.origin.revision);
+    let caller = calls::Caller::new(settings, key, only)?;
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         if let Some(replica) = &mut replica {
             replica.wait_ready(&caller.client).await?;
@@ -117,13 +129,29 @@ fn merge(shares: &str) -> io::Result<()> {
     let shares: u32 = shares.parse().map_err(io::Error::other)?;
     let files: Vec<PathBuf> =
         (0..shares).map(|share| top.join(share.to_string()).join(RESULTS_FILE)).collect();
-    results::merge(&files, &path_in("MUSTER_OUTPUT_DIR")?)
+    let first = path_in(&input_variable("summaries"))?.join("0").join(SUMMARY_FILE);
+    let Summary { origin, warnings, .. } = serde_json::from_slice(&std::fs::read(first)?)?;
+    results::merge(&files, &path_in("MUSTER_OUTPUT_DIR")?, Summary { origin, warnings, ..Summary::default() })
 }
 
-fn check() -> io::Result<()> {
+/// How the rows of a job are sent again. `task` is the one that has sent them.
+#[must_use]
+pub fn again_hint(job: &str, task: &str) -> String {
+    format!(
+        "`muster rerun {job} --from {task}` sends all rows to the same revision again; for another \
+         revision or other options, run `muster score` again"
+    )
+}
+
+fn check(task: &str) -> io::Result<()> {
     let summary: Summary = serde_json::from_slice(&std::fs::read(path_in(&input_variable("summary"))?)?)?;
     if let Some(first) = &summary.first_failure {
-        return Err(io::Error::other(format!("{} of {} rows failed; {first}", summary.failed, summary.rows)));
+        let Summary { failed, rows, .. } = summary;
+        let hint = match results::path_hint(first).filter(|_| failed == rows) {
+            Some(hint) => hint.to_owned(),
+            None => again_hint(&std::env::var("MUSTER_JOB_ID").unwrap_or_default(), task),
+        };
+        return Err(io::Error::other(format!("{failed} of {rows} rows failed; {first}\nhint: {hint}")));
     }
     if let Ok(results) = path_in(&input_variable("results")) {
         std::fs::copy(results, path_in("MUSTER_OUTPUT_DIR")?.join(RESULTS_FILE))?;

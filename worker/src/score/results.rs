@@ -3,6 +3,7 @@
 use super::{RESULTS_FILE, SUMMARY_FILE, say};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -13,6 +14,15 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 /// Maximum length of an error, in characters.
 const ERROR_MAX: usize = 1_000;
 
+/// The revision that gives the results.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    pub service: String,
+    pub revision: u32,
+    /// What its inputs are pinned to, as in `models/digits@3`.
+    pub inputs: BTreeMap<String, String>,
+}
+
 /// The output `summary`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
@@ -20,21 +30,36 @@ pub struct Summary {
     pub failed: u64,
     /// The first failed row with its cause.
     pub first_failure: Option<String>,
+    /// `None` if a route has answered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
+    /// What the user should know about the input.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// What became of a row. It is also read from a line, without the result.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Outcome {
     /// Number of the row, from 1.
     pub row: u64,
     /// `None` without an answer.
     pub status: Option<u16>,
     pub error: Option<String>,
+    /// The tier of a route that has answered, and its revision.
+    #[serde(skip)]
+    pub tier: Option<(String, Option<u32>)>,
+}
+
+/// The next step if all rows end with this failure, and it points to the path.
+pub fn path_hint(failure: &str) -> Option<&'static str> {
+    let is_of_path = ["status 404: ", "status 405: "].iter().any(|status| failure.contains(status));
+    is_of_path.then_some("name the path that takes the rows with --path, as in `--path /predict`")
 }
 
 impl Outcome {
     pub fn failed(row: u64, status: Option<u16>, error: &str) -> Self {
-        Self { row, status, error: Some(error.trim().chars().take(ERROR_MAX).collect()) }
+        Self { row, status, error: Some(error.trim().chars().take(ERROR_MAX).collect()), tier: None }
     }
 
     /// Why the row has failed.
@@ -54,7 +79,10 @@ impl Outcome {
         } else {
             serde_json::Value::from(&*text).to_string()
         };
-        format!(r#"{{"row":{},"status":{status},"result":{result}}}"#, self.row)
+        let tier = self.tier.as_ref().map_or_else(String::new, |(tier, revision)| {
+            format!(r#""tier":{},"revision":{},"#, serde_json::json!(tier), serde_json::json!(revision))
+        });
+        format!(r#"{{"row":{},"status":{status},{tier}"result":{result}}}"#, self.row)
     }
 }
 
@@ -67,13 +95,16 @@ pub struct Results {
 }
 
 impl Results {
-    pub fn create(dir: &Path) -> io::Result<Self> {
+    pub fn create(dir: &Path, summary: Summary) -> io::Result<Self> {
         let file = BufWriter::new(File::create(dir.join(RESULTS_FILE))?);
-        Ok(Self { dir: dir.to_owned(), file, summary: Summary::default(), told: Instant::now() })
+        Ok(Self { dir: dir.to_owned(), file, summary, told: Instant::now() })
     }
 
     pub fn add(&mut self, outcome: &Outcome, line: &str) -> io::Result<()> {
         self.summary.rows += 1;
+        if outcome.tier.is_some() {
+            self.summary.origin = None;
+        }
         if let Some(failure) = outcome.failure() {
             self.summary.failed += 1;
             self.summary.first_failure.get_or_insert(failure);
@@ -97,8 +128,8 @@ impl Results {
 }
 
 /// Writes the outputs from the results of shares, which have taken the rows in turn.
-pub fn merge(shares: &[PathBuf], dir: &Path) -> io::Result<()> {
-    let mut results = Results::create(dir)?;
+pub fn merge(shares: &[PathBuf], dir: &Path, summary: Summary) -> io::Result<()> {
+    let mut results = Results::create(dir, summary)?;
     let open = |path: &PathBuf| File::open(path).map(|file| BufReader::new(file).lines());
     let mut shares = shares.iter().map(open).collect::<io::Result<Vec<_>>>()?;
     for turn in (0..shares.len()).cycle() {
@@ -113,9 +144,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn score_result_of_a_route_names_its_tier_and_revision() {
+        let outcome =
+            Outcome { row: 1, status: Some(200), error: None, tier: Some(("small".into(), Some(3))) };
+        assert_eq!(outcome.line(b"7"), r#"{"row":1,"status":200,"tier":"small","revision":3,"result":7}"#);
+    }
+
+    #[test]
     fn score_results_of_shares_are_merged_in_order() {
-        let good =
-            |row, answer: &str| Outcome { row, status: Some(200), error: None }.line(answer.as_bytes());
+        let good = |row, answer: &str| {
+            Outcome { row, status: Some(200), ..Outcome::default() }.line(answer.as_bytes())
+        };
         let lines =
             [good(1, "{\"b\":\n1.10}\n"), Outcome::failed(2, Some(422), "no\nx").line(b""), good(3, "a\n")];
         let dir = tempfile::tempdir().unwrap();
@@ -123,7 +162,7 @@ mod tests {
         std::fs::write(&shares[0], format!("{}\n{}\n", lines[0], lines[2])).unwrap();
         std::fs::write(&shares[1], format!("{}\n", lines[1])).unwrap();
 
-        merge(&shares, dir.path()).unwrap();
+        merge(&shares, dir.path(), Summary::default()).unwrap();
 
         let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap();
         let expected = [

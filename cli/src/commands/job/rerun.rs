@@ -13,6 +13,7 @@ use crate::usage_errors::SUBMIT_AGAIN;
 use muster_core::api_types::{JobDoc, TaskDoc};
 use muster_proto::api::JobPageRequest;
 use muster_proto::convert::TargetName;
+use muster_worker::score::{SERVICE_LABEL, again_hint};
 use std::collections::{BTreeMap, HashSet};
 
 /// Up to this number of jobs, the tasks that run again because of others are named.
@@ -85,6 +86,10 @@ impl Args {
         resolve_for_change(global, &mut self.mutate.ids, Verb::Rerun).await?;
         let named = named(&self.mutate.ids);
         let before = documents(global, &named).await?;
+        let is_whole = |job: &&JobDoc| named.get(&job.id).is_some_and(Vec::is_empty);
+        if let Some(failure) = before.values().filter(is_whole).find_map(only_checks_scores) {
+            return Err(failure);
+        }
         let targets: Vec<TargetName> = self.mutate.ids.iter().filter_map(|id| target(id).ok()).collect();
         let first = targets.first().and_then(|target| before.get(&target.job));
         let done = mutate(self.mutate, global, Verb::Rerun)
@@ -110,6 +115,18 @@ impl Args {
         let mut seen = HashSet::new();
         Ok((done, targets.iter().map(|target| target.job).filter(|job| seen.insert(*job)).collect()))
     }
+}
+
+/// The refusal for a job of `muster score` with failed rows: its task `check` would only find them again.
+fn only_checks_scores(job: &JobDoc) -> Option<Failure> {
+    let task = |name: &str| job.tasks.iter().find(|task| task.name == name);
+    if !job.labels.contains_key(SERVICE_LABEL) || task("score")?.counts.succeeded == 0 {
+        return None;
+    }
+    let sender = if task("replica").is_some() { "replica" } else { "score" };
+    let message = format!("job {} has scored its rows, so --failed would send none of them again", job.id);
+    (task("check")?.counts.failed > 0)
+        .then(|| Failure::new("WRONG_STATE", message).hint(again_hint(&job.id.to_string(), sender)))
 }
 
 /// The failure, with the tasks of the job that can run again, or the command that runs a succeeded job again.

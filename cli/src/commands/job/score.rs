@@ -16,7 +16,10 @@ use muster_core::model::duration::Millis;
 use muster_core::model::plain_text::escape;
 use muster_core::model::service::Protocol;
 use muster_proto::api::{GetServiceRequest, PutArtifactRequest, SubmitPart};
-use muster_worker::score::{KEY_VARIABLE, RESULTS_FILE, ROWS_INPUT, SUMMARY_FILE, Settings, Summary, VERB};
+use muster_worker::score::{
+    Input, KEY_VARIABLE, Origin, RESULTS_FILE, REVISION_LABEL, ROWS_INPUT, SERVICE_LABEL, SUMMARY_FILE,
+    Settings, Summary, VERB,
+};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -89,6 +92,16 @@ fn rate(text: &str) -> Result<f64, &'static str> {
     text.parse().ok().filter(|rate| (0.001..=1e9).contains(rate)).ok_or("expected a number from 0.001")
 }
 
+fn warn(warnings: &[String]) {
+    warnings.iter().for_each(|warning| output::talk(&format!("warning: {warning}")));
+}
+
+fn scored_by(origin: Origin) -> String {
+    let inputs: Vec<String> = origin.inputs.into_values().collect();
+    let with = if inputs.is_empty() { String::new() } else { format!(" with {}", inputs.join(", ")) };
+    format!("scored by revision {} of {}{with}", origin.revision, origin.service)
+}
+
 impl Args {
     /// # Errors
     /// The service or the input does not exist, the job is rejected, or no coordinator is reachable.
@@ -103,6 +116,10 @@ impl Args {
             return Err(Failure::usage(format!("--input: {} is neither a file nor an artifact", self.input))
                 .hint("name an artifact as in datasets/scans@latest or 42.prepare.rows"));
         }
+        if is_local {
+            let input = Input::check(Path::new(&self.input), &self.text);
+            warn(&input.map_err(|error| Failure::usage(error.to_string()))?.warnings);
+        }
         let unset = |name: &String| Failure::usage(format!("--key-env: the variable {name} is not set"));
         let key =
             self.key_env.as_ref().map(|name| std::env::var(name).map_err(|_| unset(name))).transpose()?;
@@ -113,10 +130,14 @@ impl Args {
         };
         let (_, ServiceDetailsDoc { service, revisions, .. }) =
             client.document(async |api| api.services.get(request.clone()).await).await?;
-        let settings = self.settings(&service)?;
-        if let Some(stable) = revisions.iter().find(|one| Some(one.revision) == service.revision)
-            && self.queue.is_none()
-        {
+        let Some(stable) = revisions.into_iter().find(|one| Some(one.revision) == service.revision) else {
+            let message = format!("service {:?} has no stable revision", service.name);
+            return Err(Failure::new("WRONG_STATE", message).hint("wait for its deployment"));
+        };
+        let origin =
+            Origin { service: service.name.clone(), revision: stable.revision, inputs: stable.inputs };
+        let settings = self.settings(&service, origin)?;
+        if self.queue.is_none() {
             self.queue = super::get(&mut client, stable.job).await.ok().map(|(_, job)| job.queue);
         }
         // 2. Submit the job.
@@ -143,14 +164,24 @@ impl Args {
             Err(_) if code != DONE => return Ok(code),
             Err(failure) => return Err(failure),
         };
-        let Summary { rows, failed, .. } = summary;
+        let Summary { rows, failed, origin, warnings, .. } = summary;
+        if !is_local {
+            warn(&warnings);
+        }
+        let revision = origin.as_ref().map(|origin| origin.revision);
+        output::talk(
+            &origin.map_or_else(|| "scored by a route; each row names its tier".to_owned(), scored_by),
+        );
         let published = match &self.publish {
             Some(collection) if code == DONE => format!("; published in {collection}"),
             Some(_) => "; nothing was published".to_owned(),
             None => String::new(),
         };
         output::talk(&format!("{}, {failed} failed{published}", plural(rows, "row")));
-        self.print(&results, &json!({"job": job, "results": results, "rows": rows, "failed": failed}))?;
+        self.print(
+            &results,
+            &json!({"job": job, "results": results, "rows": rows, "failed": failed, "revision": revision}),
+        )?;
         Ok(code)
     }
 
@@ -158,7 +189,7 @@ impl Args {
         if self.output.is_json() { output::document(&doc.to_string()) } else { output::data(text) }
     }
 
-    fn settings(&self, service: &ServiceDoc) -> Result<Settings, Failure> {
+    fn settings(&self, service: &ServiceDoc, origin: Origin) -> Result<Settings, Failure> {
         let ServiceDoc { name, namespace, .. } = service;
         let refused = |why: &str, hint: &str| {
             Err(Failure::new("WRONG_STATE", format!("service {name:?} {why}")).hint(hint))
@@ -189,6 +220,7 @@ impl Args {
             |path: &Path| std::fs::read_to_string(path).map_err(|error| Failure::io("read", path, &error));
         let shares = self.replicas.unwrap_or(1);
         Ok(Settings {
+            origin,
             urls,
             path: format!("/{}", self.path.trim_start_matches('/')),
             rate: self.rate.map(|rate| rate / f64::from(shares)),
@@ -213,7 +245,9 @@ impl Args {
         if let Some(key) = key {
             sending["env"] = json!({KEY_VARIABLE: escape(key)});
         }
-        let mut check = json!({"run": ["muster", VERB, "check"], "inputs": {"summary": "score.summary"}});
+        let sender = if self.replicas.is_some() { "replica" } else { "score" };
+        let mut check =
+            json!({"run": ["muster", VERB, "check", sender], "inputs": {"summary": "score.summary"}});
         if let Some(collection) = &self.publish {
             check["inputs"]["results"] = json!("score.results");
             check["outputs"] = json!({"results": {"path": RESULTS_FILE, "publish": collection}});
@@ -223,12 +257,15 @@ impl Args {
             Some(count) => {
                 sending["array"] = json!(format!("0-{}", count - 1));
                 let run = json!(["muster", VERB, "merge", count.to_string()]);
-                let merge = json!({"run": run, "inputs": {"shares": "replica.results"}, "outputs": outputs});
+                let inputs = json!({"shares": "replica.results", "summaries": "replica.summary"});
+                let merge = json!({"run": run, "inputs": inputs, "outputs": outputs});
                 json!({"replica": sending, "score": merge, "check": check})
             }
         };
         let name: String = format!("score-{}", self.service).chars().take(63).collect();
-        let text = json!({"name": name, "labels": {"scores": self.service}, "tasks": tasks}).to_string();
+        let labels =
+            json!({SERVICE_LABEL: self.service, REVISION_LABEL: settings.origin.revision.to_string()});
+        let text = json!({"name": name, "labels": labels, "tasks": tasks}).to_string();
         let mut file = job_file::parse(text.as_bytes(), Format::Json, "score")?;
         file.tasks.0.sort_by_key(|(name, _)| name == "check");
         file.queue.clone_from(&self.queue);
