@@ -109,6 +109,8 @@ impl Needed {
         all.manifests.extend(cached.map(|(_, manifest)| manifest));
         all.manifests.extend(state.definitions().workdirs());
         all.manifests.extend(state.revision_jobs().flat_map(of_spec));
+        // The version of a revision's image is among the logs of the job that has deployed it.
+        all.jobs.extend(state.revision_jobs().filter_map(|spec| spec.deployed_by()).map(|(id, _)| id.0));
         for attempt in state.live() {
             // Rank 0 of a gang may have stored its results already.
             all.manifests.extend(attempt.artifacts.iter().map(|artifact| artifact.manifest));

@@ -3,7 +3,7 @@
 use crate::balancer::Lease;
 use crate::body::{BodyError, Polled};
 use crate::endpoint::Connection;
-use crate::headers::is_grpc_fault;
+use crate::headers::{is_grpc_client_error, is_grpc_fault};
 use crate::replicas::Outcome;
 use crate::upload::Upload;
 use bytes::Bytes;
@@ -69,6 +69,9 @@ impl HttpBody for Answer {
             None => this.has_ended = true,
             Some(Ok(frame)) if frame.trailers_ref().is_some_and(is_grpc_fault) => {
                 this.lease.note(Outcome::Bad)
+            }
+            Some(Ok(frame)) if frame.trailers_ref().is_some_and(is_grpc_client_error) => {
+                this.lease.note_client_error();
             }
             Some(Err(_)) if this.upload.error().is_none() => this.lease.note(Outcome::Bad),
             Some(_) => {}

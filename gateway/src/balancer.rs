@@ -277,6 +277,11 @@ impl Balancer {
         format!("see `muster service show {}`", self.name)
     }
 
+    /// The hint for a replica that has failed a call.
+    pub fn logs_hint(&self) -> String {
+        format!("{} and `muster service logs {}`", self.hint(), self.name)
+    }
+
     /// A replica for the copy of a request, if this one is to be copied.
     pub fn shadow_lease(self: &Arc<Self>) -> Option<Lease> {
         let now = Instant::now();
@@ -384,6 +389,14 @@ impl Lease {
             }
         }
         self.is_noted = true;
+    }
+
+    /// The replica has blamed the client. That counts for a rollout, but not for the breaker.
+    pub fn note_client_error(&self) {
+        let mut state = self.balancer.state.lock();
+        if !self.has_failed && self.is_compared && self.started >= state.counting_since {
+            state.counts(self.endpoint.doc.revision).client_errors += 1;
+        }
     }
 
     /// The call says nothing about the replica.

@@ -94,3 +94,9 @@ pub(crate) fn is_grpc_fault(headers: &HeaderMap) -> bool {
     let status = headers.get("grpc-status").map(HeaderValue::as_bytes);
     matches!(status, Some(b"2" | b"4" | b"12" | b"13" | b"14" | b"15"))
 }
+
+/// Whether the gRPC status corresponds to an HTTP status from 400 to 499. A cancelled call has none.
+pub(crate) fn is_grpc_client_error(headers: &HeaderMap) -> bool {
+    let status = headers.get("grpc-status").map(HeaderValue::as_bytes);
+    matches!(status, Some(b"3" | b"5" | b"6" | b"7" | b"8" | b"9" | b"10" | b"11" | b"16"))
+}

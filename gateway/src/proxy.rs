@@ -170,7 +170,7 @@ async fn exchange(service: &Service, request: Request) -> Result<Response, Refus
                 }
                 _ => ("connection_broken", format!("the connection to {replica} broke before its answer")),
             };
-            return Err(Refusal::new(StatusCode::BAD_GATEWAY, code, message, service.balancer.hint()));
+            return Err(Refusal::new(StatusCode::BAD_GATEWAY, code, message, service.balancer.logs_hint()));
         }
         service.balancer.retries.fetch_add(1, Ordering::Relaxed);
     }
@@ -275,7 +275,14 @@ async fn call(
         response.status().as_u16() >= 500 || (manner.is_http2 && headers::is_grpc_fault(response.headers()))
     });
     match &result {
-        Ok(_) if !is_fault => lease.note(Outcome::Good),
+        Ok((response, _)) if !is_fault => {
+            lease.note(Outcome::Good);
+            if response.status().is_client_error()
+                || (manner.is_http2 && headers::is_grpc_client_error(response.headers()))
+            {
+                lease.note_client_error();
+            }
+        }
         Err(Miss::Client(_) | Miss::Failed(Failure::Stale)) => {}
         Err(Miss::Failed(Failure::Unreachable(_))) => lease.note(Outcome::Unreachable),
         _ => lease.note(Outcome::Bad),

@@ -127,7 +127,7 @@ impl Serving {
         let gang = if self.rng.chance(150) { "workers: 2, " } else { "" };
         let file = format!(
             "{{name: {name}, queue: serving, tasks: {{serve: {{run: [/bin/true], lease: 10s, {gang}\
-             resources: {{cpus: 0.02, memory: 64MiB}}, deploy: {{deadline: 30s, {pace}{canary}}}, \
+             resources: {{cpus: 0.02, memory: 64MiB}}, deploy: {{deadline: 30s, settle: 1s, {pace}{canary}}}, \
              service: {{replicas: {{min: {min}, max: {REPLICAS_MAX}}}, health: {{path: /{server:?}}}, \
              drain: {DRAIN_MS}ms, scale: {{in_flight: {IN_FLIGHT}, down_after: 4s}}}}}}}}}}"
         );

@@ -101,6 +101,9 @@ pub struct RevisionCountsDoc {
     /// Those of them with a status from 500, a gRPC status of a server's fault, a timeout or a broken
     /// connection.
     pub errors: u64,
+    /// Those of them with a status from 400 to 499, or a gRPC status of a client's fault.
+    #[serde(default)]
+    pub client_errors: u64,
     /// Number of calls by the time until the head of the answer. The first element counts times up to
     /// 0.1 ms, and the limit of each further one is 5 % higher. Zeros at the end are left out.
     pub latency: Vec<u64>,

@@ -84,6 +84,20 @@ pub struct ServiceRolloutDoc {
     pub canary: Option<ServiceCanaryDoc>,
 }
 
+impl ServiceRolloutDoc {
+    /// The requests that a canary still needs for its verdict, in words.
+    #[must_use]
+    pub fn missing_requests(&self) -> Option<String> {
+        let canary = self.canary.as_ref().filter(|_| matches!(self.phase.as_str(), "canary" | "shadow"))?;
+        let (got, before, needed) = (canary.figures.requests, canary.baseline.requests, canary.min_requests);
+        if got < needed {
+            return Some(format!("waits for requests: {got} of {needed}"));
+        }
+        (self.left_ms == 0 && before < needed)
+            .then(|| format!("waits for requests of the stable revision: {before} of {needed}"))
+    }
+}
+
 /// The comparison of a new revision with the stable one.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceCanaryDoc {
@@ -107,6 +121,8 @@ pub struct ServiceFiguresDoc {
     pub errors: u64,
     /// From 0 to 1.
     pub error_rate: f64,
+    /// The share of answers with a status from 400 to 499, from 0 to 1.
+    pub client_error_rate: f64,
     /// Times until the head of the answer. 0 without requests.
     pub p50_ms: f64,
     pub p95_ms: f64,

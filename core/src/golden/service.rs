@@ -26,7 +26,7 @@ fn spec() -> ServiceSpec {
     let scheduled =
         ScheduledMinimum { cron: text("0 8 * * *"), timezone: text("UTC"), for_ms: 3_105, min: 3_106 };
     let stop_if = Some(text("errors > 0"));
-    let canary = Canary { weight: 3_107, for_ms: 3_108, stop_if, min_requests: 3_109, is_shadow: true };
+    let canary = Canary { weight: 3_107, for_ms: 3_108, min_requests: 3_109, is_shadow: true };
     ServiceSpec {
         name: text("digits"),
         listening: Listening { port: Some(3_110), protocol: Protocol::Grpc, health, drain_ms: 3_111 },
@@ -49,13 +49,25 @@ fn spec() -> ServiceSpec {
             hosts: vec![text("api.example.com")],
             gateway_port: Some(3_122),
         },
-        rollout: RolloutPlan { canary: Some(canary), strategy: Strategy::BlueGreen, deadline_ms: 3_123 },
+        rollout: RolloutPlan {
+            canary: Some(canary),
+            strategy: Strategy::BlueGreen,
+            deadline_ms: 3_123,
+            settle_ms: 3_124,
+            stop_if,
+        },
     }
 }
 
 pub fn replica_row() -> ServiceRow {
     let (health, first_ready) = (Some(Health::Draining), Some(stamp(3_130)));
-    ServiceRow::Replica(Replica { revision: 3_132, created: stamp(3_133), health, first_ready })
+    ServiceRow::Replica(Replica {
+        revision: 3_132,
+        created: stamp(3_133),
+        health,
+        first_ready,
+        since: Tick(3_134),
+    })
 }
 
 fn rows() -> [ServiceRow; 3] {

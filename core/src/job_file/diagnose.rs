@@ -78,6 +78,9 @@ impl Walk {
                     Some(format!("write `{name}: …`, with a colon and a space after the name"))
                 }
                 (Kind::Integer(count), _) if field == Some("retry") => attempts("retry", *count),
+                _ if matches!(field, Some("deploy.canary.weight" | "deploy.shadow.weight")) => {
+                    Some("the weight is in whole percent: write 10 for a tenth of the requests".to_owned())
+                }
                 _ if field == Some("priority") => Some("write a number from 0 to 100".to_owned()),
                 _ => example(field).map(|example| format!("write {example}")),
             };
@@ -341,9 +344,14 @@ fn unknown_hint(
 ) -> SpecError {
     let names: Vec<&str> = known.keys().map(String::as_str).collect();
     let is_task = known.contains_key("service");
-    if ["canary", "shadow", "strategy"].contains(&key) && (is_task || known.contains_key("gateway_port")) {
+    if ["canary", "shadow", "strategy", "settle", "stop_if"].contains(&key)
+        && (is_task || known.contains_key("gateway_port"))
+    {
         return error
             .hint(format!("`{key}` belongs below `deploy`, next to `service`: deploy: {{{key}: …}}"));
+    }
+    if ["down_after", "in_flight", "queue_time"].contains(&key) {
+        return error.hint(format!("`{key}` belongs below `scale`: service: {{scale: {{{key}: …}}}}"));
     }
     if key == "deploy" && known.contains_key("gateway_port") {
         return error.hint("`deploy` belongs to the task: put it next to `service`");

@@ -3,7 +3,7 @@
 
 use serde::de::IgnoredAny;
 
-use super::error::SpecErrors;
+use super::error::{SpecCode, SpecError, SpecErrors};
 use super::file::JobFile;
 use super::text::{correct_line_ends, read_text};
 use super::{diagnose, limits, param_file, syntax, tables, tree};
@@ -82,7 +82,8 @@ pub fn parse(bytes: &[u8], format: Format, file: &str) -> Result<JobFile, SpecEr
     match parsed {
         Ok(mut job) => {
             if format == Format::Yaml
-                && let Some(error) = super::joined_lines::dropped_interpreter(text)
+                && let Some(error) =
+                    super::joined_lines::dropped_interpreter(text).or_else(|| empty_service(text))
             {
                 return Err(SpecErrors::from(error).in_file(file));
             }
@@ -95,6 +96,26 @@ pub fn parse(bytes: &[u8], format: Format, file: &str) -> Result<JobFile, SpecEr
         }
         Err((message, place)) => Err(syntax::faults(text, format, &message, place).in_file(file)),
     }
+}
+
+/// Finds a `service:`, `canary:` or `shadow:` in YAML that lacks its value. It would count as absent, like the
+/// `null` that programs write.
+fn empty_service(text: &str) -> Option<SpecError> {
+    let keys = ["service", "deploy.canary", "deploy.shadow"];
+    if !["service:", "canary:", "shadow:"].iter().any(|key| text.contains(key)) {
+        return None;
+    }
+    let root = tree::read(text, Format::Yaml)?;
+    let tree::Kind::Table(tasks) = &root.get("tasks")?.kind else { return None };
+    tasks.iter().find_map(|task| {
+        let is_null = |key: &&str| task.value.get(key).is_some_and(|it| matches!(it.kind, tree::Kind::Null));
+        let key = keys.into_iter().find(is_null)?;
+        let (path, name) = (format!("tasks.{}.{key}", task.key), key.trim_start_matches("deploy."));
+        let line = Some(root.line_of(&path));
+        let error = SpecError::at(SpecCode::InvalidValue, path, format!("`{name}` is empty"));
+        let hint = format!("write {name}: {{}} for the defaults, indent its fields, or remove it");
+        Some(SpecError { line, ..error.hint(hint) })
+    })
 }
 
 fn json(text: &str) -> serde_json::Result<JobFile> {

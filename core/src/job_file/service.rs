@@ -12,8 +12,8 @@ use crate::model::duration::Millis;
 use crate::model::job_spec::JobSpec;
 use crate::model::name::NAME_MAX;
 use crate::model::service::{
-    Canary, HealthCheck, Listening, Protocol, REPLICAS_MAX, RolloutPlan, Scaling, ScheduledMinimum,
-    ServiceSpec, Strategy, Traffic,
+    Canary, HealthCheck, Listening, MIN_REQUESTS, Protocol, REPLICAS_MAX, RolloutPlan, Scaling,
+    ScheduledMinimum, ServiceSpec, Strategy, Traffic,
 };
 use crate::model::service_rows::{DEPLOY_VARIABLE, OWN_PRIORITY_VARIABLE, WRITTEN_NAME_VARIABLE};
 use std::collections::BTreeMap;
@@ -237,7 +237,18 @@ impl Check<'_> {
             self.wrong("deploy.shadow", "the connections of a TCP service cannot be copied", "use `canary`");
         }
         let canary = file.canary.as_ref().or(file.shadow.as_ref());
+        let of_canary = canary.and_then(|canary| canary.stop_if.clone());
+        if of_canary.is_some() && file.stop_if.is_some() {
+            self.wrong(
+                "deploy.stop_if",
+                "`deploy` has `stop_if` twice",
+                "keep one, and join the rules with ||",
+            );
+        }
+        self.stop_if("deploy", file.stop_if.as_deref());
         RolloutPlan {
+            stop_if: of_canary.or_else(|| file.stop_if.clone()),
+            settle_ms: self.time("deploy.settle", file.settle, 3 * SECOND, 0),
             canary: canary.map(|canary| self.canary(canary, file.canary.is_none())),
             strategy: if is_blue_green {
                 Strategy::BlueGreen
@@ -253,17 +264,20 @@ impl Check<'_> {
         }
     }
 
+    fn stop_if(&mut self, table: &str, text: Option<&str>) {
+        if let Some(Err(message)) = text.map(stop_if::check) {
+            let hint = "expressions are CEL, as in \"error_rate > 0.01 || p95 > 1.2 * baseline.p95\"";
+            self.0.push_with(SpecCode::InvalidExpression, &format!("{table}.stop_if"), message, hint);
+        }
+    }
+
     fn canary(&mut self, file: &CanaryFile, is_shadow: bool) -> Canary {
         let (field, weight) = if is_shadow { ("deploy.shadow", 100) } else { ("deploy.canary", 10) };
-        if let Some(Err(message)) = file.stop_if.as_deref().map(stop_if::check) {
-            let hint = "expressions are CEL, as in \"error_rate > 0.01 || p95 > 1.2 * baseline.p95\"";
-            self.0.push_with(SpecCode::InvalidExpression, &format!("{field}.stop_if"), message, hint);
-        }
+        self.stop_if(field, file.stop_if.as_deref());
         Canary {
             weight: self.number(&format!("{field}.weight"), file.weight.unwrap_or(weight), 1, 100),
             for_ms: self.time(&format!("{field}.for"), file.length, 15 * MINUTE, SECOND),
-            stop_if: file.stop_if.clone(),
-            min_requests: file.min_requests.map_or(20, u64::from),
+            min_requests: file.min_requests.map_or(MIN_REQUESTS, u64::from),
             is_shadow,
         }
     }

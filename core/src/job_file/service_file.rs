@@ -147,6 +147,12 @@ pub struct DeployFile {
     /// Longest time without progress. Default: `health.start` and 10m.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Millis>,
+    /// How long a new replica has to be ready before it replaces an old one. Default: 3s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settle: Option<Millis>,
+    /// CEL expression. The revision is rolled back if it is true. `"false"` switches the default rule off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_if: Option<String>,
     /// The new revision first gets a part of the requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<CanaryFile>,

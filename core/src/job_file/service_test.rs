@@ -29,7 +29,7 @@ fn service_has_defaults() {
 
     let found = service("service: {replicas: {min: 0, max: 8}}, deploy: {shadow: {for: 1m}}").unwrap();
     assert_eq!(found.scaling.in_flight_milli, Some(4_000));
-    let shadow = Canary { weight: 100, for_ms: 60_000, stop_if: None, min_requests: 20, is_shadow: true };
+    let shadow = Canary { weight: 100, for_ms: 60_000, min_requests: 20, is_shadow: true };
     assert_eq!(found.rollout.canary, Some(shadow));
     assert_eq!(service("service: {replicas: 3, auth: none}").unwrap().scaling.max, 3);
 }
@@ -61,6 +61,8 @@ fn service_errors_name_the_field_and_the_next_step() {
         ("service: {}, timeout: 1h", "`service.timeout` limits a request"),
         ("service: {}, retry: {attempts: 2}", "cannot have `retry`"),
         ("service: {}, outputs: {a: {path: a}}", "cannot have `outputs`"),
+        ("service: null", "tasks.s.service: `service` is empty; write service: {}"),
+        ("service: {}, deploy: {canary: null}", "`canary` is empty"),
         ("deploy: {}", "but no `service`"),
         ("service: {canary: {weight: 10}}", "belongs below `deploy`"),
         ("service: {name: My.Model}", "invalid service name \"My.Model\""),
@@ -75,6 +77,11 @@ fn service_errors_name_the_field_and_the_next_step() {
         ("service: {protocol: tcp}", "add gateway_port"),
         ("service: {protocol: tcp, gateway_port: 9000}, deploy: {shadow: {}}", "cannot be copied"),
         ("service: {}, deploy: {surge: 0}", "both 0"),
+        ("service: {}, deploy: {canary: {weight: 0.1}}", "whole percent"),
+        ("service: {}, deploy: {stop_if: 'error_rate > 5'}", "write 0.05 for 5 %"),
+        ("service: {}, deploy: {stop_if: 'false', canary: {stop_if: 'false'}}", "twice"),
+        ("service: {down_after: 1m}", "service: {scale: {down_after: …}}"),
+        ("service: {replicas: {max: 2, down_after: 1m}}", "service: {scale: {down_after: …}}"),
         ("service: {}, deploy: {canary: {weight: 101}}", "`weight` is 101"),
         ("service: {}, deploy: {canary: {stop_if: 'p96 > 1'}}", "deploy.canary.stop_if"),
     ] {

@@ -8,7 +8,7 @@ use super::expr::{self, path};
 use cel::common::ast::{Expr, LiteralValue, operators};
 
 /// The figures of a revision. Each of them also exists with the prefix [`BASELINE`].
-pub const FIGURES: [&str; 6] = ["requests", "errors", "error_rate", "p50", "p95", "p99"];
+pub const FIGURES: [&str; 7] = ["requests", "errors", "error_rate", "client_error_rate", "p50", "p95", "p99"];
 /// Prefix for the figures of the stable revision.
 pub const BASELINE: &str = "baseline.";
 
@@ -32,7 +32,8 @@ impl StopIf {
     /// # Errors
     /// What is wrong with the text.
     pub fn new(text: &str) -> Result<Self, String> {
-        let expr = expr::parse(text).map_err(|error| error.to_string())?.expr;
+        let expr =
+            expr::parse(text).map_err(|error| unit_fault(text).unwrap_or_else(|| error.to_string()))?.expr;
         let mut names = Vec::new();
         if !is_truth(&expr, &mut names)? {
             return Err(
@@ -94,7 +95,41 @@ fn is_truth(expr: &Expr, names: &mut Vec<String>) -> Result<bool, String> {
         let operator = call.func_name.replace('_', "");
         return Err(format!("the expression mixes numbers and truth values at `{operator}`"));
     }
+    if let [a, b] = call.args.as_slice()
+        && result
+    {
+        check_rate(&a.expr, &b.expr, call.func_name == operators::GREATER)?;
+        check_rate(&b.expr, &a.expr, call.func_name == operators::LESS)?;
+    }
     Ok(result)
+}
+
+/// Refuses the comparison of a rate with a number that can only be meant as percent.
+fn check_rate(rate: &Expr, limit: &Expr, must_exceed: bool) -> Result<(), String> {
+    let name = path(rate).map(|parts| parts.join(".")).filter(|name| name.ends_with("error_rate"));
+    match (name, value(limit, &|_| None)) {
+        (Some(name), Some(limit)) if limit > 1.0 || (must_exceed && limit >= 1.0) => Err(format!(
+            "`{name}` is a share from 0 to 1; write {} for {limit} %",
+            (limit * 1e4).round() / 1e6
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// What is wrong with a text that has a number with a unit.
+fn unit_fault(text: &str) -> Option<String> {
+    let mut words = text.split(|c: char| !c.is_ascii_alphanumeric() && !".%_".contains(c));
+    words.find_map(|word| {
+        let (number, unit) = word.split_at(word.find(|c: char| !c.is_ascii_digit() && c != '.')?);
+        let number: f64 = number.parse().ok()?;
+        let (kind, meant) = match unit {
+            "ms" => ("times are numbers of milliseconds", number),
+            "s" => ("times are numbers of milliseconds", (number * 1e6).round() / 1e3),
+            "%" => ("rates are shares from 0 to 1", (number * 1e4).round() / 1e6),
+            _ => return None,
+        };
+        Some(format!("{kind}; write {meant} for {word}"))
+    })
 }
 
 fn unknown(name: &str) -> String {
@@ -164,6 +199,7 @@ mod tests {
             ("p95 > 200", Some(true)),
             ("errors / requests >= 1 / 50 && !(p95 - 1 == -249.0)", Some(true)),
             ("requests > 100 ? double(errors) > 5.0 : baseline.errors == 0", Some(false)),
+            ("error_rate >= 1", Some(false)),
             ("0 / 0 > 1", None),
         ] {
             assert_eq!(StopIf::new(text).map(|it| it.holds(&figure)), Ok(expected), "{text}");
@@ -177,6 +213,11 @@ mod tests {
             ("baseline.p96 > 1", "does not exist"),
             ("p95", "is a number"),
             ("p95 > '200ms'", "numbers of milliseconds"),
+            ("p95 > 200ms", "milliseconds; write 200 for 200ms"),
+            ("p99 > 1.5s", "write 1500 for 1.5s"),
+            ("error_rate > 5%", "write 0.05 for 5%"),
+            ("p95 > 9 || error_rate > 5", "write 0.05 for 5 %"),
+            ("1 < client_error_rate", "write 0.01 for 1 %"),
             ("errors || p95 > 1", "at `||`"),
             ("errors > 1 or p95 > 1", "use `||`"),
         ] {

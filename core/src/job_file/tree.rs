@@ -70,6 +70,12 @@ impl Node {
         line
     }
 
+    /// The value at `path`.
+    pub fn get(&self, path: &str) -> Option<&Self> {
+        let (_, value, rest) = self.step(path)?;
+        if rest.is_empty() { Some(value) } else { value.get(rest) }
+    }
+
     /// The path of the value at this byte, or after the key there, such as `tasks.train.run`.
     pub fn path_at(&self, byte: usize) -> Option<String> {
         let below = |step: &dyn fmt::Display, value: &Self| {

@@ -96,10 +96,7 @@ impl Services {
     fn learn(&mut self, id: ServiceId, rows: Option<ServiceDelta>) {
         let old = self.all.remove(&id);
         let Some(rows) = rows else { return };
-        let compiled = || {
-            let canary = rows.service.rollout.as_ref()?.plan.canary.as_ref()?;
-            StopIf::new(canary.stop_if.as_deref()?).ok()
-        };
+        let compiled = || StopIf::new(rows.service.rollout.as_ref()?.plan.stop_if.as_deref()?).ok();
         let number = |rows: &ServiceDelta| rows.service.rollout.as_ref().map(|rollout| rollout.number);
         let tracked = match old {
             Some(old) if number(&old.rows) == number(&rows) => Tracked { rows, ..old },
@@ -259,7 +256,7 @@ fn replica_view(
         job,
         revision: replica.revision,
         created: replica.created.tick,
-        first_ready: replica.first_ready.map(|at| at.tick),
+        since: replica.since,
         condition,
         leaves: seats.iter().filter_map(worker).any(|it| it.drain.is_some() || it.notice.is_some()),
         place: first.map(|it| (it.spec.labels.get(ZONE_LABEL).cloned().unwrap_or_default(), it.id)),

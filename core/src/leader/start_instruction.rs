@@ -9,6 +9,7 @@ use crate::model::ids::Token;
 use crate::model::job_spec::{CheckpointSpec, OutputSpec, Run, SUBMITTER_VARIABLE, TaskCommon};
 use crate::model::placement::Share;
 use crate::model::reuse::WITHOUT_TIMES;
+use crate::model::service_rows::SERVICE_JOB_VARIABLE;
 use crate::model::slurm::SlurmProcess;
 use crate::model::task_artifacts::ARTIFACTS_VARIABLE;
 use crate::spot::effective_every;
@@ -79,6 +80,7 @@ impl Leader {
             env.push(terms::listening_variable(&of.listening));
             env.push(("MUSTER_SERVICE".to_owned(), of.service.name.clone()));
             env.push(("MUSTER_REVISION".to_owned(), of.revision.to_string()));
+            env.extend(spec.deployed_by().map(|(id, _)| (SERVICE_JOB_VARIABLE.to_owned(), id.0.to_string())));
         }
         let launch = LaunchOrder {
             job_name: spec.name.clone(),

@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 pub const SERVICES_MAX: usize = 1_000;
 /// Maximum of `replicas.max`.
 pub const REPLICAS_MAX: u32 = 1_000;
+/// Default of `min_requests`.
+pub const MIN_REQUESTS: u64 = 20;
 /// Number of revisions that a service keeps.
 pub const REVISIONS_KEPT: usize = 10;
 
@@ -114,8 +116,6 @@ pub struct Canary {
     /// Percent of the requests.
     pub weight: u32,
     pub for_ms: u64,
-    /// CEL expression. The revision is rolled back if it is true.
-    pub stop_if: Option<String>,
     /// Number of requests without which there is no verdict.
     pub min_requests: u64,
     /// The new revision gets copies of the requests, and its answers are dropped.
@@ -138,6 +138,10 @@ pub struct RolloutPlan {
     pub strategy: Strategy,
     /// Longest time without progress, for example because no replica can be placed.
     pub deadline_ms: u64,
+    /// How long a new replica has to be ready before it replaces an old one.
+    pub settle_ms: u64,
+    /// CEL expression. The revision is rolled back if it is true.
+    pub stop_if: Option<String>,
 }
 
 /// `service` and `deploy` of a task.
@@ -182,6 +186,8 @@ pub struct Replica {
     pub health: Option<Health>,
     /// When it was ready for the first time.
     pub first_ready: Option<Stamp>,
+    /// When `health` last changed.
+    pub since: Tick,
 }
 
 /// The state of a revision.
@@ -231,7 +237,7 @@ pub struct Rollout {
     /// Number among the rollouts of the service, from 1. Gateways count requests for each number.
     pub number: u32,
     pub to: u32,
-    /// That of the revision. A return to an older revision has no canary.
+    /// That of the revision. A return to an older revision has no canary and no `stop_if`.
     pub plan: RolloutPlan,
     pub phase: Phase,
     /// When the phase began, or a new replica last became ready outside of the canary.

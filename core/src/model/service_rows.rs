@@ -14,6 +14,8 @@ pub const WRITTEN_NAME_VARIABLE: &str = "MUSTER_DEPLOY_NAME";
 pub const OWN_PRIORITY_VARIABLE: &str = "MUSTER_DEPLOY_PRIORITY";
 /// The variable of a replica's job with the ID and the name of the job that has deployed it.
 pub const DEPLOYED_BY_VARIABLE: &str = "MUSTER_DEPLOYED_BY";
+/// The variable of a replica with the ID of the job that has deployed it. Its image has the version of that job.
+pub const SERVICE_JOB_VARIABLE: &str = "MUSTER_SERVICE_JOB";
 /// Beginning of the reason of a task whose deployment has failed.
 pub const NOT_DEPLOYED: &str = "service ";
 

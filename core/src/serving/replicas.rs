@@ -52,7 +52,7 @@ pub(super) fn forgive(situation: &Situation<'_>, number: u32) -> Option<Step> {
 pub(super) fn settle(situation: &Situation<'_>, group: &[&ReplicaView], aim: Aim) -> Vec<Step> {
     let (own, mut others): (Vec<&ReplicaView>, Vec<&ReplicaView>) =
         group.iter().copied().partition(|it| it.stays_in(aim.revision));
-    let ready = group.iter().filter(|it| it.is_ready()).count();
+    let ready = group.iter().filter(|it| situation.relies_on(it)).count();
     let (count, floor) = (aim.count as usize, aim.floor as usize);
     let mut spare = ready.saturating_sub(floor);
     let mut steps = Vec::new();

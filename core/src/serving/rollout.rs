@@ -9,10 +9,10 @@
 
 use super::replicas::{Aim, forgive, settle, stop};
 use super::situation::{Condition, ReplicaView, Situation, range};
-use super::verdict::{Counts, Finding, judge};
+use super::verdict::{Counts, Finding, clearly_worse, judge};
 use crate::job_file::stop_if::StopIf;
 use crate::model::duration::Millis;
-use crate::model::service::{Canary, Phase, Revision, Rollout, Step, Strategy};
+use crate::model::service::{Canary, MIN_REQUESTS, Phase, Revision, Rollout, Step, Strategy};
 
 /// Number of failed replicas after which a new revision is rolled back.
 const FAILURES_MAX: u32 = 2;
@@ -154,10 +154,15 @@ impl Progress<'_> {
         let is_over = canary.is_some_and(|canary| spent_ms >= canary.for_ms) && judge.has_heard_all;
         let finding = self.finding(judge, is_over);
         if let Some(Finding::Bad(values)) = &finding {
-            let text = self.canary.and_then(|canary| canary.stop_if.as_deref()).unwrap_or_default();
+            let text = self.rollout.plan.stop_if.as_deref().unwrap_or_default();
             return roll_back(format!("stop_if is true ({text}): {values}"));
         }
+        if let Some(reason) = self.regression(judge) {
+            return roll_back(reason);
+        }
         let ready = situation.ready(to);
+        let settled =
+            situation.replicas.iter().filter(|it| it.stays_in(to) && situation.relies_on(it)).count() as u32;
         let enter = |phase| Some(vec![Step::Enter(phase)]);
         match (self.rollout.phase, self.canary) {
             (Phase::Starting, Some(_)) if ready >= self.first_count() && self.has_baseline() => {
@@ -171,7 +176,7 @@ impl Progress<'_> {
                 return enter(Phase::Rolling);
             }
             (Phase::Canary, _) => {}
-            (Phase::Starting | Phase::Rolling, _) if self.is_complete(ready) => {
+            (Phase::Starting | Phase::Rolling, _) if self.is_complete(settled) => {
                 let because = "the rollout has started them".to_owned();
                 let want = (self.goal != self.wanted).then_some(Step::Want { replicas: self.goal, because });
                 return Some([Step::Promote].into_iter().chain(want).collect());
@@ -180,7 +185,8 @@ impl Progress<'_> {
         }
         let deadline_ms = self.rollout.plan.deadline_ms;
         let limit_ms = deadline_ms.saturating_add(canary.map_or(0, |canary| canary.for_ms));
-        if spent_ms < limit_ms || !judge.has_heard_all {
+        let settle_ms = if settled < ready && canary.is_none() { self.rollout.plan.settle_ms } else { 0 };
+        if spent_ms < limit_ms.saturating_add(settle_ms) || !judge.has_heard_all {
             return None;
         }
         let Some(canary) = canary.filter(|_| ready > 0) else {
@@ -224,11 +230,33 @@ impl Progress<'_> {
 
     /// What `stop_if` says. `None` while the new revision has too few calls.
     fn finding(&self, seen: Judge<'_>, is_final: bool) -> Option<Finding> {
-        let canary = self.canary.filter(|_| self.rollout.phase != Phase::Starting)?;
+        let min_requests = self.canary.map_or(MIN_REQUESTS, |canary| canary.min_requests);
         let requests = seen.counts[0].requests;
-        (requests >= canary.min_requests).then(|| match seen.stop_if.filter(|_| requests > 0) {
-            Some(stop_if) => judge(stop_if, seen.counts, canary.min_requests.max(1), is_final),
+        let is_due = self.rollout.phase != Phase::Starting && requests >= min_requests;
+        is_due.then(|| match seen.stop_if.filter(|_| requests > 0) {
+            Some(stop_if) => judge(stop_if, seen.counts, min_requests.max(1), is_final),
             None => Finding::Good,
+        })
+    }
+
+    /// The reason for a rollback by the default rule. It spares a return to an older revision, and the
+    /// successor of a revision that is down.
+    fn regression(&self, seen: Judge<'_>) -> Option<String> {
+        let situation = self.situation;
+        let stable = situation.service.stable.filter(|stable| *stable < self.rollout.to)?;
+        let is_sick = |it: &ReplicaView| {
+            it.revision == stable && matches!(it.condition, Condition::Unhealthy(_) | Condition::Failed(_))
+        };
+        let fails = situation.revisions.get(&stable)?.failures > 0 || situation.replicas.iter().any(is_sick);
+        let is_early = self.rollout.phase == Phase::Starting
+            || self.canary.is_some_and(|canary| seen.counts[0].requests < canary.min_requests);
+        if is_early || (fails && !self.stable_serves()) {
+            return None;
+        }
+        let found = clearly_worse(seen.stop_if, seen.counts)?;
+        Some(match self.new.last_failure.as_ref().filter(|_| self.new.failures > 0) {
+            Some((_, cause)) => format!("{found}; {cause}"),
+            None => format!("{found}; if that is intended, write deploy: {{stop_if: \"false\"}}"),
         })
     }
 
@@ -245,7 +273,7 @@ impl Progress<'_> {
     /// Why the rollout does not go on.
     fn obstacle(&self) -> String {
         let situation = self.situation;
-        let late = situation.replicas.iter().filter(|it| !it.is_ready() || it.leaves);
+        let late = situation.replicas.iter().filter(|it| !situation.relies_on(it) || it.leaves);
         let Some(replica) = late.min_by_key(|it| it.revision != self.rollout.to) else {
             return "no further replica was started".to_owned();
         };
@@ -255,6 +283,7 @@ impl Progress<'_> {
             Condition::Starting(detail) => format!("is still starting: {detail}"),
             Condition::Unhealthy(detail) | Condition::Failed(detail) => format!("is unhealthy: {detail}"),
             Condition::Lost => "is on a lost worker".to_owned(),
+            Condition::Ready if !replica.leaves => "does not stay ready".to_owned(),
             Condition::Ready => "is on a worker that leaves, and has no replacement".to_owned(),
         };
         format!("replica {} of revision {} {state}", replica.job, replica.revision)

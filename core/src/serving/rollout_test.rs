@@ -7,7 +7,7 @@ use super::{Autoscaler, Condition, Judge, ReplicaView, Signals, Situation, decid
 use crate::job_file::stop_if::StopIf;
 use crate::job_file::{Format, load};
 use crate::model::ids::{JobId, TaskNo, WorkerId};
-use crate::model::service::{Phase, Revision, Rollout, Service, Step, Verdict};
+use crate::model::service::{Phase, Revision, Rollout, RolloutPlan, Service, Step, Verdict};
 use crate::model::time::{Stamp, Tick, Wall};
 use Condition::{Lost, Ready, Waiting};
 use std::collections::BTreeMap;
@@ -21,6 +21,7 @@ struct Case {
     replicas: Vec<ReplicaView>,
     counts: [Counts; 2],
     autoscaler: Autoscaler,
+    settle_ms: u64,
 }
 
 impl Case {
@@ -56,11 +57,12 @@ impl Case {
             replicas: Vec::new(),
             counts: Default::default(),
             autoscaler: Autoscaler::default(),
+            settle_ms: 0,
         }
     }
 
     fn in_phase(mut self, phase: Phase) -> Self {
-        let plan = self.revisions[&2].spec.rollout.clone();
+        let plan = RolloutPlan { settle_ms: self.settle_ms, ..self.revisions[&2].spec.rollout.clone() };
         self.service.rollout = Some(Rollout { number: 2, to: 2, plan, phase, since: Tick(0), waiting: None });
         self
     }
@@ -73,7 +75,7 @@ impl Case {
                 job: JobId(job),
                 revision,
                 created: Tick(0),
-                first_ready: Some(Tick(0)),
+                since: Tick(0),
                 condition: condition.clone(),
                 leaves: false,
                 place: Some((String::new(), WorkerId(job))),
@@ -91,7 +93,7 @@ impl Case {
 
     fn steps(&self, seconds: u64) -> Vec<Step> {
         let Self { service, revisions, replicas, counts, .. } = self;
-        let text = service.rollout.as_ref().and_then(|it| it.plan.canary.as_ref()?.stop_if.as_deref());
+        let text = service.rollout.as_ref().and_then(|it| it.plan.stop_if.as_deref());
         let stop_if = text.map(|text| StopIf::new(text).expect("valid"));
         let situation =
             Situation { now: Tick(seconds * 1_000), service, revisions, replicas, why_unplaced: &no_room };
@@ -174,6 +176,33 @@ fn rolling_keeps_within_surge_and_unavailable() {
     let blue_green = || case("strategy: blue_green", Phase::Starting);
     assert_eq!(blue_green().with(2, &[Ready]).steps(0), [start(2, 1)]);
     assert_eq!(blue_green().with(2, &[Ready, Ready]).steps(0), [Step::Promote]);
+}
+
+#[test]
+fn new_replica_replaces_nothing_until_it_has_settled() {
+    let case = |deploy, count, phase| {
+        Case { settle_ms: 3_000, ..Case::new("replicas: 2", deploy, count) }
+            .in_phase(phase)
+            .with(1, &[Ready, Ready])
+    };
+    let rolling = case("", 2, Phase::Rolling).with(2, &[Ready]);
+    assert_eq!([rolling.steps(2), rolling.steps(3)], [vec![], vec![stop(1)]]);
+    let mut switch = case("strategy: blue_green, deadline: 2s", 2, Phase::Starting).with(2, &[Ready, Ready]);
+    assert_eq!([switch.steps(2), switch.steps(3)], [vec![], vec![Step::Promote]]);
+    switch.replicas[3].since = Tick(4_000);
+    assert!(switch.reason(5).ends_with("replica 4 of revision 2 does not stay ready"));
+}
+
+#[test]
+fn rollout_without_stop_if_is_rolled_back_for_errors_unless_the_stable_revision_is_down() {
+    for (deploy, phase) in [("", Phase::Rolling), ("canary: {}", Phase::Canary)] {
+        let mut case =
+            Case::new("replicas: 1", deploy, 1).in_phase(phase).with(1, &[Ready]).with(2, &[Ready]);
+        case.counts = [calls(20, &[(20, 10)]), calls(0, &[(100, 10)])];
+        assert!(case.reason(1).contains("20 of 20 requests against 0 of 100"));
+        case.replicas[0].condition = Condition::Unhealthy(String::new());
+        assert!(!case.steps(1).iter().any(|step| matches!(step, Step::RollBack { .. })));
+    }
 }
 
 #[test]

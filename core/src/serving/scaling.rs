@@ -86,7 +86,8 @@ impl Autoscaler {
         let replicas = |load: u64, each: u64| u32::try_from(load.div_ceil(each.max(1))).unwrap_or(u32::MAX);
         if let Some(aim) = scaling.in_flight_milli {
             let (load, each) = (demand.in_flight_milli as f64 / 1e3, aim as f64 / 1e3);
-            let because = format!("{load} requests in flight, and the aim is {each} for each replica");
+            let noun = if demand.in_flight_milli == 1_000 { "request" } else { "requests" };
+            let because = format!("{load} {noun} in flight, and the aim is {each} for each replica");
             needs.push((replicas(demand.in_flight_milli, aim), because));
         }
         if let Some(limit_ms) = scaling.queue_time_ms.filter(|_| has_requests) {

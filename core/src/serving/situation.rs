@@ -24,7 +24,8 @@ pub struct ReplicaView {
     pub job: JobId,
     pub revision: u32,
     pub created: Tick,
-    pub first_ready: Option<Tick>,
+    /// When its health last changed.
+    pub since: Tick,
     pub condition: Condition,
     /// One of its workers has a notice or a drain.
     pub leaves: bool,
@@ -47,7 +48,7 @@ impl ReplicaView {
 
     /// Whether it has been ready for `ms`.
     pub(super) fn is_ready_for(&self, now: Tick, ms: u64) -> bool {
-        self.is_ready() && self.first_ready.is_some_and(|since| now.since(since) >= ms)
+        self.is_ready() && now.since(self.since) >= ms
     }
 }
 
@@ -64,6 +65,12 @@ pub struct Situation<'a> {
 }
 
 impl Situation<'_> {
+    /// Whether a replica is ready, and can take the place of another one. One of a rollout has to settle first.
+    pub(super) fn relies_on(&self, replica: &ReplicaView) -> bool {
+        let rollout = self.service.rollout.as_ref().filter(|rollout| rollout.to == replica.revision);
+        replica.is_ready_for(self.now, rollout.map_or(0, |rollout| rollout.plan.settle_ms))
+    }
+
     /// Number of the ready replicas of a revision that need no replacement.
     pub(super) fn ready(&self, revision: u32) -> u32 {
         self.replicas.iter().filter(|it| it.stays_in(revision) && it.is_ready()).count() as u32

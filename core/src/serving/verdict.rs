@@ -1,5 +1,5 @@
-//! The verdict on a canary: `stop_if` over the calls that gateways have counted. Out of scope: the syntax
-//! (`job_file::stop_if`), and when a verdict is due (`rollout.rs`).
+//! The verdict on a new revision: `stop_if` and the default rule over the calls that gateways have counted.
+//! Out of scope: the syntax (`job_file::stop_if`), and when a verdict is due (`rollout.rs`).
 //!
 //! A percentile of a few calls is mostly chance, and the leader looks at it every second. So the expression
 //! must also be true for *lenient* figures: each is moved by three standard errors in favour of the canary.
@@ -7,17 +7,25 @@
 use crate::api_types::gateway::{LATENCY_BUCKETS, RevisionCountsDoc, latency_limits_us};
 use crate::api_types::service::ServiceFiguresDoc;
 use crate::job_file::stop_if::{BASELINE, StopIf};
+use crate::model::service::MIN_REQUESTS;
 
 pub use crate::job_file::stop_if::check;
 
 /// Number of standard errors by which lenient figures differ from the measured ones.
 const MARGIN: f64 = 3.0;
+/// The default rule needs this many bad calls. A replica gets few more once its breaker is open.
+const BAD_CALLS_MIN: u64 = 5;
+/// The rise that the default rule tolerates in the share of errors, and in that of all bad calls.
+const RISE_MAX: (f64, f64) = (0.02, 0.2);
+/// The same for both shares if the stable revision has too few calls for a margin.
+const ROUGH_RISE_MAX: f64 = 0.3;
 
 /// The calls of one revision at all gateways.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Counts {
     pub requests: u64,
     pub errors: u64,
+    pub client_errors: u64,
     /// As [`RevisionCountsDoc::latency`].
     pub latency: Vec<u64>,
 }
@@ -26,6 +34,7 @@ impl Counts {
     pub(super) fn add(&mut self, more: &RevisionCountsDoc) {
         self.requests = self.requests.saturating_add(more.requests);
         self.errors = self.errors.saturating_add(more.errors.min(more.requests));
+        self.client_errors = self.client_errors.saturating_add(more.client_errors.min(more.requests));
         self.latency.resize(self.latency.len().max(more.latency.len()).min(LATENCY_BUCKETS), 0);
         for (sum, count) in self.latency.iter_mut().zip(&more.latency) {
             *sum = sum.saturating_add(*count);
@@ -33,9 +42,18 @@ impl Counts {
     }
 
     pub(super) fn doc(&self) -> ServiceFiguresDoc {
-        let [error_rate, p50_ms, p95_ms, p99_ms] =
-            ["error_rate", "p50", "p95", "p99"].map(|name| self.figure(name, 0.0).unwrap_or(0.0));
-        ServiceFiguresDoc { requests: self.requests, errors: self.errors, error_rate, p50_ms, p95_ms, p99_ms }
+        let [error_rate, client_error_rate, p50_ms, p95_ms, p99_ms] =
+            ["error_rate", "client_error_rate", "p50", "p95", "p99"]
+                .map(|name| self.figure(name, 0.0).unwrap_or(0.0));
+        ServiceFiguresDoc {
+            requests: self.requests,
+            errors: self.errors,
+            error_rate,
+            client_error_rate,
+            p50_ms,
+            p95_ms,
+            p99_ms,
+        }
     }
 
     /// A figure of `stop_if`, moved by `z` standard errors. `None` without calls.
@@ -43,16 +61,22 @@ impl Counts {
         match name {
             "requests" => Some(self.requests as f64),
             "errors" => Some(self.errors as f64),
-            "error_rate" => self.error_rate(z),
+            "error_rate" => self.share(self.errors, z),
+            "client_error_rate" => self.share(self.client_errors, z),
             "p50" => self.percentile(0.5, z),
             "p95" => self.percentile(0.95, z),
             _ => self.percentile(0.99, z),
         }
     }
 
-    /// An end of the Wilson score interval.
-    fn error_rate(&self, z: f64) -> Option<f64> {
-        let (calls, errors) = (self.requests as f64, self.errors as f64);
+    /// Number of calls with an error of either side.
+    fn bad(&self) -> u64 {
+        self.errors.saturating_add(self.client_errors).min(self.requests)
+    }
+
+    /// An end of the Wilson score interval for this many of the calls.
+    fn share(&self, count: u64, z: f64) -> Option<f64> {
+        let (calls, errors) = (self.requests as f64, count as f64);
         let margin = || z * (errors * (calls - errors) / calls + z * z / 4.0).sqrt();
         (self.requests > 0).then(|| ((errors + z * z / 2.0 + margin()) / (calls + z * z)).clamp(0.0, 1.0))
     }
@@ -110,6 +134,41 @@ pub(super) fn judge(stop_if: &StopIf, counts: &[Counts; 2], min_requests: u64, i
     Finding::Bad(values.join(", "))
 }
 
+/// The default rule: the counts that show clearly more errors than the stable revision has. It leaves a kind
+/// of errors to a `stop_if` that names it, and all of them to one without figures, such as `false`.
+pub(super) fn clearly_worse(stop_if: Option<&StopIf>, counts: &[Counts; 2]) -> Option<String> {
+    let [new, stable] = counts;
+    let is_left = |names: &[&str]| {
+        stop_if
+            .is_some_and(|it| it.names.is_empty() || it.names.iter().any(|it| names.contains(&it.as_str())))
+    };
+    // A repair may turn one kind of errors into fewer of the other kind.
+    if new.share(new.bad(), 0.0) <= stable.share(stable.bad(), 0.0) {
+        return None;
+    }
+    let rises = |count: u64, before: u64, rise: f64| {
+        let (z, rise) = if stable.requests >= MIN_REQUESTS { (MARGIN, rise) } else { (0.0, ROUGH_RISE_MAX) };
+        let limit = stable.share(before, z).unwrap_or(0.0) + rise;
+        count >= BAD_CALLS_MIN && new.share(count, -MARGIN).is_some_and(|share| share > limit)
+    };
+    let (kind, count, before) =
+        if !is_left(&["errors", "error_rate"]) && rises(new.errors, stable.errors, RISE_MAX.0) {
+            ("errors", new.errors, stable.errors)
+        } else if !is_left(&["client_error_rate"])
+        // Without a baseline, the clients may always have made these errors.
+        && stable.requests > 0
+        && rises(new.client_errors, stable.bad(), RISE_MAX.1)
+        {
+            ("client errors (4xx)", new.client_errors, stable.client_errors)
+        } else {
+            return None;
+        };
+    Some(format!(
+        "it has clearly more {kind} than the stable revision: {count} of {} requests against {before} of {}",
+        new.requests, stable.requests
+    ))
+}
+
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
@@ -120,7 +179,7 @@ pub(super) mod tests {
         for (count, ms) in times {
             latency[limits.partition_point(|limit| *limit < ms * 1_000)] += count;
         }
-        Counts { requests: latency.iter().sum(), errors, latency }
+        Counts { requests: latency.iter().sum(), errors, client_errors: 0, latency }
     }
 
     #[test]
@@ -144,6 +203,32 @@ pub(super) mod tests {
                 Finding::Unknown => "unknown",
             };
             assert_eq!(found, expected, "{what}");
+        }
+    }
+
+    #[test]
+    fn default_rule_stops_a_clear_rise_of_errors_and_no_repair() {
+        let counts =
+            |(requests, errors, client_errors)| Counts { requests, errors, client_errors, latency: vec![] };
+        for (what, text, new, stable, expected) in [
+            ("all fail", None, (20, 20, 0), (180, 0, 0), true),
+            ("until the breaker opens", None, (5, 5, 0), (40, 0, 0), true),
+            ("no baseline", None, (20, 20, 0), (0, 0, 0), true),
+            ("one of ten fails", None, (500, 50, 0), (5_000, 5, 0), true),
+            ("a few errors", None, (20, 4, 0), (5_000, 0, 0), false),
+            ("no calls", None, (0, 0, 0), (0, 0, 0), false),
+            ("as bad as before", None, (200, 104, 0), (2_000, 1_000, 0), false),
+            ("a repair with 404", None, (200, 0, 120), (2_000, 2_000, 0), false),
+            ("a repair of 422", None, (200, 30, 0), (2_000, 0, 2_000), false),
+            ("all 422", Some("error_rate > 0.01"), (20, 0, 20), (180, 0, 2), true),
+            ("404 without a baseline", None, (20, 0, 20), (0, 0, 0), false),
+            ("a rule about times", Some("p95 > 200"), (20, 20, 0), (180, 0, 0), true),
+            ("a limit of its own", Some("error_rate > 0.9"), (200, 100, 0), (180, 0, 0), false),
+            ("switched off", Some("false"), (40, 20, 20), (180, 0, 0), false),
+        ] {
+            let stop_if = text.map(|text| StopIf::new(text).expect("valid"));
+            let found = clearly_worse(stop_if.as_ref(), &[counts(new), counts(stable)]);
+            assert_eq!(found.is_some(), expected, "{what}: {found:?}");
         }
     }
 

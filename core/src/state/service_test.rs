@@ -187,7 +187,10 @@ fn replica_that_ends_by_itself_is_a_failure_of_its_revision() {
     for (outcome, cause) in [
         (Outcome::Exit(3), "replica 2 exited with code 3"),
         (Outcome::Oom, "replica 2 ran out of memory"),
-        (Outcome::Exit(0), "replica 2 exited with code 0, but a server has to keep running"),
+        (
+            Outcome::Exit(0),
+            "replica 2 exited with code 0, but a server has to stay in the foreground (no `&`, no daemon mode)",
+        ),
     ] {
         let mut test = Test::new();
         test.promote();

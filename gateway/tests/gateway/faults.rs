@@ -18,7 +18,10 @@ async fn any_request_goes_to_another_replica_if_nothing_was_sent() {
     let mut only_dead = service(&[&dead]);
     only_dead.traffic.hold_ms = 100;
     rig.set(vec![only_dead]).await;
-    assert_has(&rig.get("/digits").await, &["502", "cannot connect to replica 1 of service `digits`"]);
+    assert_has(
+        &rig.get("/digits").await,
+        &["502", "cannot connect to replica 1 of service `digits`", "muster service logs"],
+    );
 }
 
 #[tokio::test]

@@ -175,6 +175,14 @@ async fn a_request_for_one_revision_gets_no_other_and_leaves_a_canary_its_weight
 }
 
 #[tokio::test]
+async fn answers_that_blame_the_client_are_counted_apart_from_errors() {
+    let replica = Replica::answering(1, "HTTP/1.1 422 No\r\ncontent-length: 0\r\n\r\n").await;
+    let rig = Rig::with(service(&[&replica])).await;
+    assert_has(&rig.get("/digits").await, &["422"]);
+    rig.load(|load| counts(load) == [(1, 1, 0)] && load.revisions[0].client_errors == 1).await;
+}
+
+#[tokio::test]
 async fn a_shadow_gets_a_copy_and_does_not_delay_the_client() {
     let (stable, shadow) = (Replica::new(1).await, Replica::new(2).await);
     let canary = Some(GatewayCanaryDoc { weight: 100, shadow: true, endpoints: vec![shadow.doc.clone()] });

@@ -67,6 +67,30 @@ fn container_image_that_is_built_again_is_used_by_the_next_job() {
 }
 
 #[test]
+fn container_image_of_a_revision_stays_when_its_tag_moves() {
+    let Some(cluster) = contained("none") else { return };
+    // It never listens, so the second replica follows the cancel of the first one.
+    let task = json!({"container": {"image": IMAGE}, "run": "echo is $OF_IMAGE; sleep 600", "service": {}});
+    cluster.submit(&cluster.file("job.json", &json!({"name": "m", "tasks": {"t": task}}).to_string()));
+    let output = |job: &str| {
+        until("the output of a replica", SOON, || {
+            let text = cluster.cli.run(&["logs", job]).stdout;
+            if text.contains("is ") { Ok(text) } else { Err(cluster.logs()) }
+        })
+    };
+    assert_eq!(output("2"), "is yes\n");
+    let file = cluster.dir.path().join("image.tar").display().to_string();
+    let built = podman(&cluster, &["import", "--quiet", "--change", "ENV=OF_IMAGE=new", &file, IMAGE]);
+    assert!(built.status.success(), "{built:?}");
+
+    let _ = cluster.cli.run(&["cancel", "2"]).ok();
+
+    assert_eq!(output("3"), "is yes\n");
+    let _ = cluster.cli.run(&["cancel", "1"]).ok();
+    wait_no_container(&cluster);
+}
+
+#[test]
 fn container_mount_that_isolation_does_not_allow_has_a_cause() {
     let Some(cluster) = contained("user") else { return };
     let mount = cluster.dir.path().join("image").display().to_string();

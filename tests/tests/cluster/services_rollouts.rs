@@ -99,3 +99,33 @@ fn service_drain_cuts_no_slow_request_and_no_stream() {
     assert!(stream.text().starts_with("data: v1\n\n") && stream.text().ends_with("data: end\n\n"));
     wait_settled(&cluster, 3, 1);
 }
+
+#[test]
+fn service_that_fails_its_requests_is_rolled_back_without_stop_if() {
+    let (cluster, gateway) = serving_web(1, "");
+    let load = gateway.load("/web/", 4);
+
+    for task in ["deploy: {canary: {weight: 30, for: 10m}}", "deploy: {settle: 10m}"] {
+        let reason = rolled_back(&cluster, begin_deployment(&cluster, "web", "v2 --fail", "", task));
+        assert!(reason.contains("clearly more errors"), "{reason}");
+        wait_settled(&cluster, 1, 1);
+    }
+
+    load.end();
+}
+
+#[test]
+fn service_whose_server_runs_in_the_background_replaces_nothing() {
+    let (cluster, gateway) = serving_web(1, "");
+
+    let job = begin_deployment(&cluster, "web", "v2 & sleep 1", "", "deploy: {settle: 10m}");
+
+    let reason = rolled_back(&cluster, job);
+    assert!(reason.contains("stay in the foreground"), "{reason}");
+    assert_eq!(replicas(&wait_settled(&cluster, 1, 1))[0]["job"], 2, "the first replica has stayed");
+    gateway.wait_answer("/web/", "v1");
+    let listed = cluster.cli.run(&["ps"]).stdout;
+    assert!(listed.contains("web-r1") && !listed.contains("web-r2"), "{listed}");
+    assert!(cluster.cli.run(&["service", "status", "web"]).stdout.contains("foreground"));
+    assert!(cluster.cli.run(&["service", "promote", "web"]).stderr.contains("no canary to promote"));
+}

@@ -30,10 +30,15 @@ pub fn server(cluster: &Cluster, args: &str) -> String {
 
 /// Submits a deployment of `server.py` as the service `name`, and returns the job. `service` has the fields
 /// of `service` and `task` further fields of the task, both in the flow style of YAML and possibly empty.
-/// The service gets [`HEALTH`] unless it has a `health`.
+/// The service gets [`HEALTH`] unless it has a `health`, and a short `settle` unless it has one.
 pub fn begin_deployment(cluster: &Cluster, name: &str, args: &str, service: &str, task: &str) -> u64 {
     let health = if service.contains("health:") { "" } else { HEALTH };
     let join = |a: &str, b: &str| [a, b].into_iter().filter(|s| !s.is_empty()).collect::<Vec<_>>().join(", ");
+    let task = &match task {
+        _ if task.contains("settle:") => task.to_owned(),
+        _ if task.contains("deploy: {") => task.replace("deploy: {", "deploy: {settle: 100ms, "),
+        _ => join(task, "deploy: {settle: 100ms}"),
+    };
     let fields = format!("run: '{}', service: {{{}}}", server(cluster, args), join(health, service));
     let text = format!("name: {name}\ntasks:\n  serve: {{{}}}\n", join(&fields, task));
     cluster.submit(&cluster.file(&format!("{name}.yaml"), &text))

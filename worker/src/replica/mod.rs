@@ -11,6 +11,9 @@ use crate::clock::boot_ms;
 use muster_agent::HealthWatch;
 use muster_core::model::replica_stop::DRAIN_MIN_MS;
 use muster_core::model::service::{Health, Listening};
+use nix::errno::Errno;
+use nix::sys::signal::kill;
+use nix::unistd::Pid;
 use sockets::{Holder, Task};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -25,6 +28,8 @@ const LOOK_MS: (u64, u64) = (1_000, 3_000);
 /// A replica has failed if another process has held its port for this long, ms. A single look may
 /// miss a process of the replica that is starting or ending.
 const FOREIGN_MS: u64 = 1_000;
+/// Longest time between two looks for the first process, ms.
+const ALIVE_EVERY_MS: u64 = 250;
 /// Time between two counts of the connections in a drain.
 const COUNT_EVERY: Duration = Duration::from_millis(100);
 
@@ -67,6 +72,11 @@ impl Replica {
         let mut known = Known { silence: (None, self.started + LOOK_MS.0), ..Known::default() };
         loop {
             let found = self.check(&mut known).await;
+            // A process that it has left behind may still answer.
+            if self.has_ended() {
+                tell(Health::Unhealthy { detail: "its process has ended".to_owned() });
+                return;
+            }
             let now = boot_ms();
             let health = match found {
                 Err(detail) if known.foreign_since.is_some_and(|since| now >= since + FOREIGN_MS) => {
@@ -85,8 +95,16 @@ impl Replica {
                     return;
                 }
             }
-            sleep(Duration::from_millis(watch.pause_ms(now))).await;
+            let next = now + watch.pause_ms(now);
+            while boot_ms() < next && !self.has_ended() {
+                sleep(Duration::from_millis(next.saturating_sub(boot_ms()).min(ALIVE_EVERY_MS))).await;
+            }
         }
+    }
+
+    /// Whether its first process is gone.
+    fn has_ended(&self) -> bool {
+        kill(Pid::from_raw(self.pid as i32), None) == Err(Errno::ESRCH)
     }
 
     /// One check. No request is sent before it is known that the replica itself listens.
@@ -167,6 +185,17 @@ mod tests {
         assert_eq!(replica.check(&mut known).await, Err("GET /health answered 503".to_owned()));
         assert_eq!(replica.check(&mut known).await, Ok(()));
         assert!(replica.check(&mut known).await.unwrap_err().contains("no HTTP answer"));
+    }
+
+    #[tokio::test]
+    async fn replica_whose_first_process_has_ended_is_never_ready() {
+        let mut child = tokio::process::Command::new("true").spawn().unwrap();
+        let pid = child.id().unwrap();
+        child.wait().await.unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut replica = replica(listener.local_addr().unwrap().port(), pid);
+        replica.listening.health.path = None;
+        replica.watch(Box::new(|health| assert!(matches!(health, Health::Unhealthy { .. })))).await;
     }
 
     #[tokio::test]

@@ -23,6 +23,7 @@ use muster_core::model::attempt::Outcome;
 use muster_core::model::container::{CONTAINER_VARIABLE, Container, Mount, Runtime};
 use muster_core::model::image_version::progress_key;
 use muster_core::model::secret::{SECRETS_VARIABLE, SecretUse, read_uses};
+use muster_core::model::service_rows::SERVICE_JOB_VARIABLE;
 use nix::sys::resource::{Resource, getrlimit};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -52,6 +53,12 @@ pub(super) fn socket() -> PathBuf {
     Path::new(PLACE).join(SOCKET)
 }
 
+/// The job whose version of an image the attempt gets. All replicas of a revision have the same one.
+fn pinning_job(order: &StartOrder) -> u64 {
+    let found = order.launch.env.iter().rfind(|(name, _)| name == SERVICE_JOB_VARIABLE);
+    found.and_then(|(_, id)| id.parse().ok()).unwrap_or(order.at.job.0)
+}
+
 impl Preparer {
     /// Gets the image of the attempt. `None` if it has no container.
     ///
@@ -72,7 +79,7 @@ impl Preparer {
         // One report is enough for the indices of an array, and for the ranks of a gang.
         let reports = order.at.index == 0 && order.rank == 0;
         tokio::select! {
-            image = containers.images.get(container, job, login.as_ref()) => image.map(Some),
+            image = containers.images.get(container, pinning_job(order), login.as_ref()) => image.map(Some),
             never = containers.images.report_pull(&name, &key), if reports => match never {},
         }
     }

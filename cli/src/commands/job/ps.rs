@@ -1,11 +1,12 @@
 //! `muster ps`: all jobs, including finished ones, newest first.
 
 use crate::args::Global;
+use crate::client::job_name::service_of;
 use crate::client::{Client, user};
 use crate::failure::{DONE, Done, Failure};
 use crate::output::plural::grouped;
 use crate::output::{self, OutputArgs, screen, summary, table::Table, time, zone};
-use muster_core::api_types::{JobsDoc, parse_local, parse_rfc3339};
+use muster_core::api_types::{JobSummary, JobsDoc, parse_local, parse_rfc3339};
 use muster_core::model::duration::Millis;
 use muster_proto::api::ListJobsRequest;
 
@@ -76,7 +77,7 @@ impl Args {
         };
         let mut client = Client::new(global)?;
         if self.output.is_json() {
-            let list = list(&mut client, request, self.limit.unwrap_or(JOBS_MAX)).await?;
+            let list = list(&mut client, request, self.limit.unwrap_or(JOBS_MAX), false).await?;
             output::document(&list.json())?;
             list.report_rest();
             return Ok(DONE);
@@ -86,7 +87,8 @@ impl Args {
         let limit = self
             .limit
             .unwrap_or_else(|| lines.map_or(JOBS_MAX, |lines| lines.saturating_sub(LINES_AROUND).max(5)));
-        let list = list(&mut client, request, limit).await?;
+        let is_plain = request.states.is_empty() && request.labels.is_empty() && request.name.is_empty();
+        let list = list(&mut client, request, limit, is_plain).await?;
         output::data(&table(&list.jobs, time::now_ms()))?;
         list.report_rest();
         Ok(DONE)
@@ -103,6 +105,8 @@ struct List {
     is_cut: bool,
     /// Whether `jobs` lacks jobs of the pages.
     is_filtered: bool,
+    /// Whether replicas that have ended were left out.
+    lacks_replicas: bool,
 }
 
 impl List {
@@ -121,6 +125,9 @@ impl List {
         if let Some(line) = self.rest() {
             output::talk(&line);
         }
+        if self.lacks_replicas {
+            output::talk("replicas that have ended are not listed; --label service=NAME shows them");
+        }
     }
 
     fn rest(&self) -> Option<String> {
@@ -135,12 +142,23 @@ impl List {
     }
 }
 
-async fn list(client: &mut Client, mut request: ListJobsRequest, limit: usize) -> Result<List, Failure> {
+fn is_ended_replica(job: &JobSummary) -> bool {
+    job.ended.is_some() && service_of(&job.name, &job.labels).is_some()
+}
+
+/// With `is_plain`, replicas that have ended are left out.
+async fn list(
+    client: &mut Client,
+    mut request: ListJobsRequest,
+    limit: usize,
+    is_plain: bool,
+) -> Result<List, Failure> {
     let mut list = List::default();
     loop {
         let missing = limit.saturating_sub(list.jobs.jobs.len());
         // Beyond the limit, one job shows whether there are more.
-        request.limit = u32::try_from(missing).unwrap_or(PAGE).clamp(1, PAGE);
+        request.limit =
+            u32::try_from(missing).unwrap_or(PAGE).clamp(if list.lacks_replicas { PAGE } else { 1 }, PAGE);
         let (json, mut page) =
             client.document::<JobsDoc>(async |api| api.list_jobs(request.clone()).await).await?;
         let (last, received) = (page.jobs.last().map(|job| job.id), page.jobs.len());
@@ -153,10 +171,16 @@ async fn list(client: &mut Client, mut request: ListJobsRequest, limit: usize) -
         request.before = last;
         // A member of an older version ignores the name.
         page.jobs.retain(|job| request.name.is_empty() || job.name == request.name);
+        if is_plain && page.jobs.iter().any(is_ended_replica) {
+            list.lacks_replicas = true;
+            page.jobs.retain(|job| !is_ended_replica(job));
+        }
+        let surplus = page.jobs.len().saturating_sub(missing) as u64;
+        page.jobs.truncate(missing);
         list.is_filtered |= page.jobs.len() < received;
         list.pages.push(json);
         list.jobs.jobs.append(&mut page.jobs);
-        list.jobs.omitted = page.omitted;
+        list.jobs.omitted = page.omitted.map(|omitted| omitted + surplus);
         let is_last = match page.omitted {
             Some(omitted) => omitted == 0 || list.jobs.jobs.len() >= limit,
             None => received < request.limit as usize,

@@ -5,6 +5,7 @@ use super::explain;
 use crate::args::Global;
 use crate::client::Client;
 use crate::client::job_page::fetch;
+use crate::commands::service::stuck;
 use crate::failure::Failure;
 use crate::output;
 use muster_core::api_types::{ExplainDoc, JobDoc};
@@ -28,11 +29,14 @@ pub async fn beside<T>(global: &Global, job: u64, work: impl Future<Output = T>)
 
 async fn report(global: &Global, job: u64) -> Infallible {
     // The messages are a convenience, so a failure only ends them.
-    let _ = if std::io::stderr().is_terminal() {
-        until_start(global, job).await
-    } else {
-        note_once(global, job).await
+    let start = async {
+        if std::io::stderr().is_terminal() {
+            until_start(global, job).await
+        } else {
+            note_once(global, job).await
+        }
     };
+    let _ = tokio::join!(start, Box::pin(stuck::tell(global, job)));
     std::future::pending().await
 }
 

@@ -6,6 +6,7 @@ mod list;
 mod logs;
 mod rollout;
 mod show;
+pub mod stuck;
 
 use crate::args::Global;
 use crate::client::Client;
@@ -27,9 +28,12 @@ pub struct Args {
 #[derive(Debug, clap::Subcommand)]
 enum Verb {
     List(list::Args),
+    #[command(alias = "status")]
     Show(show::Args),
     Scale(change::Scale),
     Rollout(rollout::RollOut),
+    #[command(hide = true)]
+    Promote(rollout::RollOut),
     Rollback(rollout::RollBack),
     Logs(logs::Args),
     Delete(change::Delete),
@@ -39,12 +43,15 @@ enum Verb {
 impl Args {
     /// # Errors
     /// The verb fails.
-    pub async fn run(self, global: &Global) -> Done {
+    pub async fn run(mut self, global: &Global) -> Done {
+        if let Verb::Promote(args) = &mut self.verb {
+            args.promote = true;
+        }
         match self.verb {
             Verb::List(args) => args.run(global).await,
             Verb::Show(args) => args.run(global).await,
             Verb::Scale(args) => args.run(global).await,
-            Verb::Rollout(args) => args.run(global).await,
+            Verb::Rollout(args) | Verb::Promote(args) => args.run(global).await,
             Verb::Rollback(args) => args.run(global).await,
             Verb::Logs(args) => args.run(global).await,
             Verb::Delete(args) => args.run(global).await,

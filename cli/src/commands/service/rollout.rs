@@ -27,7 +27,7 @@ pub(super) struct RollOut {
     revision: Option<u32>,
     /// End the canary of the current rollout as passed.
     #[arg(long, conflicts_with = "revision")]
-    promote: bool,
+    pub(super) promote: bool,
     /// Wait until the rollout ends. The exit code is 1 if it is rolled back.
     #[arg(long)]
     wait: bool,

@@ -69,7 +69,10 @@ fn head(doc: &ServiceDoc, now: i64) -> String {
     if let Some(rollout) = &doc.rollout {
         let left = duration(rollout.left_ms);
         let end = match rollout.phase.as_str() {
-            "canary" | "shadow" => format!("{left} left"),
+            "canary" | "shadow" => match rollout.missing_requests() {
+                Some(waits) if rollout.left_ms == 0 => waits,
+                _ => format!("{left} left"),
+            },
             _ => format!("fails after {left} without progress"),
         };
         let task =
@@ -89,13 +92,15 @@ fn head(doc: &ServiceDoc, now: i64) -> String {
 }
 
 fn comparison(canary: &ServiceCanaryDoc) -> String {
-    let mut table = Table::new(&["CALLS OF", ">REQUESTS", ">ERRORS", ">ERROR RATE", ">P50", ">P95", ">P99"]);
+    let mut table =
+        Table::new(&["CALLS OF", ">REQUESTS", ">ERRORS", ">ERROR RATE", ">4XX RATE", ">P50", ">P95", ">P99"]);
     let new = format!("{} ({} %)", if canary.shadow { "shadow" } else { "canary" }, canary.weight);
     for (name, of) in [(new, &canary.figures), ("baseline".to_owned(), &canary.baseline)] {
         let time = |ms: f64| if of.requests == 0 { String::new() } else { format!("{ms:.1}ms") };
         let (requests, errors, rate) =
             (of.requests.to_string(), of.errors.to_string(), format!("{:.3}", of.error_rate));
-        table.row([name, requests, errors, rate, time(of.p50_ms), time(of.p95_ms), time(of.p99_ms)]);
+        let refused = format!("{:.3}", of.client_error_rate);
+        table.row([name, requests, errors, rate, refused, time(of.p50_ms), time(of.p95_ms), time(of.p99_ms)]);
     }
     table.render()
 }

@@ -156,7 +156,8 @@ fn condition(
             }
             _ => format!("the replicas of revision {to} start; ready: {}", rollout.ready),
         };
-        return (word, text + &cause_in(to).unwrap_or_default());
+        let waits = rollout.missing_requests().map(|text| format!(", and {text}")).unwrap_or_default();
+        return (word, text + &waits + &cause_in(to).unwrap_or_default());
     }
     let Some(stable) = doc.revision else {
         let reason = revision.and_then(reason).map(|reason| format!(": {reason}")).unwrap_or_default();
@@ -221,7 +222,7 @@ fn rollout_doc(
         canary: plan.canary.as_ref().filter(|_| head.stable.is_some()).map(|canary| ServiceCanaryDoc {
             weight: canary.weight,
             shadow: canary.is_shadow,
-            stop_if: canary.stop_if.clone(),
+            stop_if: plan.stop_if.clone(),
             min_requests: canary.min_requests,
             figures: measured.figures.clone(),
             baseline: measured.baseline.clone(),

@@ -5,6 +5,7 @@ use super::super::service::Service;
 use futures::future::join_all;
 use muster_core::api_types::{AttemptDoc, JobDoc, TaskDoc};
 use muster_core::model::container::{Runtime, is_file};
+use muster_core::model::ids::JobId;
 use muster_core::model::image_version::{pin_key, pinned_digest, progress_key};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,7 +29,9 @@ impl Service {
     }
 
     async fn add_digests(&self, doc: &mut JobDoc) {
-        let job = doc.id;
+        let id = JobId(doc.id);
+        let deployed_by = self.forward.read(|state| state.job(id)?.spec.deployed_by().map(|(id, _)| id));
+        let job = deployed_by.unwrap_or(id).0;
         let mut images: BTreeSet<String> = BTreeSet::new();
         for task in doc.tasks.iter().filter(|task| !task.attempts.is_empty()) {
             images.extend(task.image.clone().filter(|image| !is_file(image) && !image.contains("{{")));

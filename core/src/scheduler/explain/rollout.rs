@@ -20,7 +20,11 @@ pub(super) fn blockers(state: &State, job: &Job, no: TaskNo, now: Tick) -> (Vec<
     if let Some(canary) = rollout.plan.canary.as_ref().filter(|_| rollout.phase == Phase::Canary) {
         let left = Millis::from_secs(canary.for_ms.saturating_sub(now.since(rollout.since)).div_ceil(1_000));
         let kind = if canary.is_shadow { "shadow" } else { "canary" };
-        parts.push(format!("the {kind} has {left} left"));
+        parts.push(if left.get() == 0 {
+            format!("the {kind} waits for requests")
+        } else {
+            format!("the {kind} has {left} left")
+        });
     }
     parts.extend(unplaced.map(|job| format!("replica {job} waits for a worker")));
     let failed = state.revision(id, rollout.to).filter(|revision| revision.failures > 0);

@@ -62,7 +62,8 @@ impl Apply<'_> {
             let job = self.add_job(spec.clone(), format!("{user}/{}", spec.name), user.clone(), None);
             // The limit of the user counts it for the next one.
             self.state.unfinished.learn(&self.state.jobs[&job]);
-            let replica = Replica { revision, created: self.stamp, health: None, first_ready: None };
+            let (created, since) = (self.stamp, self.stamp.tick);
+            let replica = Replica { revision, created, health: None, first_ready: None, since };
             self.state.services.replicas.insert((id.clone(), job), replica);
         }
     }
@@ -108,7 +109,7 @@ impl Apply<'_> {
         let (id, now) = (&key.0, self.stamp);
         let Some(replica) = self.state.services.replicas.get_mut(&key) else { return };
         let is_first = matches!(health, Health::Ready { .. }) && replica.first_ready.is_none();
-        replica.health = Some(health);
+        (replica.health, replica.since) = (Some(health), now.tick);
         if is_first {
             replica.first_ready = Some(now);
             let took = now.tick.since(replica.created.tick);
@@ -173,9 +174,9 @@ impl Apply<'_> {
                 format!("replica {id}{colon} {text}")
             }),
             // A server that is asked to stop often exits with 0.
-            JobState::Succeeded if last.is_some_and(|ended| ended.asked.is_none()) => {
-                Some(format!("replica {id} exited with code 0, but a server has to keep running"))
-            }
+            JobState::Succeeded if last.is_some_and(|ended| ended.asked.is_none()) => Some(format!(
+                "replica {id} exited with code 0, but a server has to stay in the foreground (no `&`, no daemon mode)"
+            )),
             _ => None,
         };
         self.state.services.replicas.remove(&key);

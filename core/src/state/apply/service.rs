@@ -146,9 +146,9 @@ impl Apply<'_> {
         (revision.verdict, revision.failures) = (Verdict::RollingOut, 0);
         let mut plan = revision.spec.rollout.clone();
         let Some(service) = self.touch(id) else { return };
-        // A canary is compared with an older stable revision.
+        // A revision is only compared with an older stable revision.
         if service.stable.is_none_or(|stable| stable > to) {
-            plan.canary = None;
+            (plan.canary, plan.stop_if) = (None, None);
         }
         service.rollouts = service.rollouts.saturating_add(1);
         let number = service.rollouts;
