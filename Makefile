@@ -6,7 +6,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
 
-.PHONY: help setup build package demo test test-gpu test-real test-docs test-clients test-serving test-slurm test-ui test-ansible sim sim-plants model fuzz chaos soak check fix bench bench-pipelines bench-serving docs clean
+.PHONY: help setup build package demo test test-gpu test-real test-docs test-clients test-serving test-slurm test-ui test-ansible sim sim-plants model fuzz chaos soak check fix bench bench-pairs bench-pipelines bench-serving docs clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 17
@@ -83,6 +83,9 @@ fix: setup ## apply the formatter and clippy's suggestions
 
 bench: build ## run the benchmarks of docs/src/contributing/benchmarks.md on this machine
 	@scripts/bench.sh
+
+bench-pairs: build ## compare this binary with the released one; ARGS=--short takes a minute
+	@bench/pairs.py $(ARGS)
 
 bench-pipelines: build ## compare a pipeline in Muster, Airflow and Prefect; SYSTEMS=airflow runs only one
 	@bench/pipelines/compare.py $(SYSTEMS)

@@ -35,6 +35,7 @@ fi
 export MUSTER_RELEASED_BIN
 scripts/chaos-tools.sh
 scripts/container-tools.sh
+scripts/count-tools.sh
 scripts/slurm-tools.sh
 
 # The simulator uses fixed seeds, and additional ones that change every day.
@@ -88,6 +89,10 @@ slurm=0
 serving=0
 [ "$#" -gt 0 ] || scripts/test-serving.sh || serving=$?
 
+# System calls, syncs, bytes and instructions, against bench/ranges/counts.toml.
+counts=0
+[ "$#" -gt 0 ] || bench/counts.py || counts=$?
+
 packages=0
 [ "$#" -gt 0 ] || packaging/test.sh || packages=$?
 
@@ -125,6 +130,9 @@ fi
 if [ "$serving" -ne 0 ]; then
     echo "tests of real servers failed, see above; scripts/test-serving.sh repeats them" >&2
 fi
+if [ "$counts" -ne 0 ]; then
+    echo "the budget of one task is not as expected, see above; bench/counts.py repeats the test" >&2
+fi
 if [ "$packages" -ne 0 ]; then
     echo "tests of the packages failed, see above; packaging/test.sh repeats them" >&2
 fi
@@ -134,5 +142,5 @@ fi
 if [ "$ansible" -ne 0 ]; then
     echo "tests of the Ansible collection failed, see above; scripts/test-ansible.sh short repeats them" >&2
 fi
-[ "$pages" -eq 0 ] && [ "$real" -eq 0 ] && [ "$python" -eq 0 ] && [ "$slurm" -eq 0 ] \
+[ "$pages" -eq 0 ] && [ "$real" -eq 0 ] && [ "$python" -eq 0 ] && [ "$slurm" -eq 0 ] && [ "$counts" -eq 0 ] \
     && [ "$serving" -eq 0 ] && [ "$packages" -eq 0 ] && [ "$ui" -eq 0 ] && [ "$ansible" -eq 0 ]
