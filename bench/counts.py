@@ -101,7 +101,8 @@ def parse(text: str) -> list[Call]:
 def processes(threads: dict[int, list[Call]], pid: int) -> Iterator[list[Call]]:
     """The calls of a process with all its threads, and then those of each descendant."""
     own: list[Call] = []
-    todo, others = [pid], []
+    others: list[int] = []
+    todo = [pid]
     while todo:
         calls = threads.get(todo.pop(), [])
         own += calls
