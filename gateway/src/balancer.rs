@@ -2,7 +2,7 @@
 
 use crate::endpoint::Endpoint;
 use crate::refusal::Refusal;
-use crate::replicas::{Outcome, Replicas};
+use crate::replicas::{Outcome, Reach, Replicas};
 use hyper::StatusCode;
 use muster_core::api_types::gateway::{
     GatewayServiceDoc, RevisionCountsDoc, ServiceLoadDoc, latency_limits_us,
@@ -199,6 +199,10 @@ impl Balancer {
         self.state.lock().replicas.has_other(tried, only)
     }
 
+    pub fn reach(&self, now: Instant) -> Reach {
+        self.state.lock().replicas.reach(now)
+    }
+
     pub fn has_shadow(&self) -> bool {
         self.has_shadow.load(Ordering::Relaxed)
     }
@@ -380,6 +384,9 @@ impl Lease {
         self.has_failed = outcome != Outcome::Good;
         let mut state = self.balancer.state.lock();
         state.replicas.note(&self.endpoint, outcome, now);
+        if !self.is_noted && !self.has_failed {
+            state.replicas.note_wait(now.duration_since(self.started));
+        }
         if self.is_compared && self.started >= state.counting_since {
             let counts = state.counts(self.endpoint.doc.revision);
             counts.errors += u64::from(self.has_failed);
@@ -389,6 +396,12 @@ impl Lease {
             }
         }
         self.is_noted = true;
+    }
+
+    /// The head of the answer has not come within `timeout`.
+    pub fn note_timeout(&mut self) {
+        self.note(Outcome::Bad);
+        self.balancer.state.lock().replicas.note_silence(&self.endpoint, self.started, Instant::now());
     }
 
     /// The replica has blamed the client. That counts for a rollout, but not for the breaker.
@@ -413,6 +426,9 @@ impl Drop for Lease {
         // A client that gives up is no error. Its time counts, or a canary that hangs would look fast.
         if !self.is_noted && self.is_compared && self.started >= state.counting_since {
             count_latency(state.counts(self.endpoint.doc.revision), now.duration_since(self.started));
+        }
+        if !self.is_noted {
+            state.replicas.note_silence(&self.endpoint, self.started, now);
         }
         if !self.is_copy {
             state.change_open(-1, now);

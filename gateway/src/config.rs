@@ -10,6 +10,11 @@ use std::time::Duration;
 /// Why a call of the members has failed.
 pub type ClusterError = Box<dyn std::error::Error + Send + Sync>;
 
+/// The [`ClusterError`] of members that do not accept the token of the gateway.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Rejected(pub String);
+
 /// The members. The gateway repeats calls that fail, and gives up those that hang.
 pub trait Cluster: Send + Sync + 'static {
     /// The table, as soon as its version is above `after`. After at most 30 s it is the current one,

@@ -10,6 +10,7 @@ use hyper::{Method, StatusCode, Uri, Version};
 use muster_core::api_types::route::RouteEntry;
 use muster_core::model::access::DEFAULT_NAMESPACE;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// Where a request comes from.
 pub(crate) struct Origin {
@@ -28,13 +29,37 @@ pub(crate) async fn handle(gateway: &Gateway, origin: &Origin, request: Request)
     let (is_grpc, is_http2) = (headers::is_grpc(request.headers()), request.version() == Version::HTTP_2);
     let mut response = pass_on(gateway, origin, request).await.unwrap_or_else(|refusal| {
         *gateway.refusals.lock().entry(refusal.code).or_default() += 1;
-        refusal.into_response(is_grpc)
+        with_staleness(gateway, refusal).into_response(is_grpc)
     });
     // A busy client learns of the stop with an answer, so that no request of it meets a closed connection.
     if gateway.is_stopping() && !is_http2 && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     response
+}
+
+/// Adds that the table is stale to the errors that this can cause.
+fn with_staleness(gateway: &Gateway, mut refusal: Refusal) -> Refusal {
+    let is_of_table = refusal.status.is_server_error() || refusal.status == StatusCode::NOT_FOUND;
+    if is_of_table && !matches!(refusal.code, "stale_table" | "no_table" | "stopping") {
+        let contact = *gateway.contact.lock();
+        if let Some(staleness) = contact.staleness(Instant::now()) {
+            refusal.message = format!("{}; {staleness}", refusal.message);
+            contact.hint().clone_into(&mut refusal.hint);
+        }
+    }
+    refusal
+}
+
+/// Members that are down are no reason to fail: all gateways would, although their replicas work.
+fn readiness(gateway: &Gateway) -> Result<Response, Refusal> {
+    let (contact, now) = (*gateway.contact.lock(), Instant::now());
+    let message = match contact.staleness(now) {
+        Some(staleness) if contact.is_rejected() => staleness,
+        Some(staleness) if gateway.is_cut_off(now) => format!("{staleness}, and cannot reach its replicas"),
+        _ => return Ok(Response::new(Body::full("ok\n"))),
+    };
+    Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "stale_table", message, contact.hint()))
 }
 
 /// The answer to `/-/healthy` and `/-/ready`.
@@ -45,7 +70,8 @@ pub(crate) fn probe(gateway: &Gateway, path: &str) -> Option<Result<Response, Re
             Some(Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "stopping", message, hint)))
         }
         "/-/ready" if gateway.table().version.is_none() => Some(Err(no_table())),
-        "/-/ready" | "/-/healthy" => Some(Ok(Response::new(Body::full("ok\n")))),
+        "/-/ready" => Some(readiness(gateway)),
+        "/-/healthy" => Some(Ok(Response::new(Body::full("ok\n")))),
         _ => None,
     }
 }

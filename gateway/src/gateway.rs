@@ -2,6 +2,8 @@
 
 use crate::balancer::Balancer;
 use crate::clients::Clients;
+use crate::contact::Contact;
+use crate::replicas::Reach;
 use crate::routes::Routing;
 use crate::table::Table;
 use crate::tls::Tls;
@@ -26,6 +28,7 @@ pub(crate) struct Gateway {
     pub table_changed: Notify,
     /// When a report has last succeeded, or the gateway started.
     pub reported: Mutex<Instant>,
+    pub contact: Mutex<Contact>,
     /// Number of its own errors by code.
     pub refusals: Mutex<BTreeMap<&'static str, u64>>,
     threads: usize,
@@ -46,6 +49,7 @@ impl Gateway {
             is_stopping: AtomicBool::new(false),
             table_changed: Notify::new(),
             reported: Mutex::new(Instant::now()),
+            contact: Mutex::default(),
             refusals: Mutex::default(),
             threads,
             table: RwLock::default(),
@@ -59,6 +63,12 @@ impl Gateway {
 
     pub fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    /// Whether a service has only replicas that cannot be reached, and no replica of any service answers.
+    pub fn is_cut_off(&self, now: Instant) -> bool {
+        let reach: Vec<Reach> = self.table().services().map(|service| service.balancer.reach(now)).collect();
+        reach.contains(&Reach::Unreachable) && !reach.contains(&Reach::Answers)
     }
 
     pub fn install(&self, doc: &GatewayTableDoc) {

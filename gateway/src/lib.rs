@@ -7,7 +7,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `config`, `run`, `gateway` | settings, start and stop, and what all tasks share |
-//! | `members` | the table, its copy on disk, and reports |
+//! | `members`, `contact` | the table, its copy on disk, and reports; whether it is stale |
 //! | `listen`, `clients`, `tls` | ports, and the connections of clients with their limits |
 //! | `dispatch`, `headers` | which service or route a request means, and its headers |
 //! | `keys`, `routes` | limits for each client, tiers and usage |
@@ -21,6 +21,7 @@ mod balancer;
 mod body;
 mod clients;
 mod config;
+mod contact;
 mod dispatch;
 mod endpoint;
 mod gateway;
@@ -39,7 +40,7 @@ mod tls;
 mod tunnel;
 mod upload;
 
-pub use config::{Cluster, ClusterError, Config};
+pub use config::{Cluster, ClusterError, Config, Rejected};
 pub use futures::future::BoxFuture;
 pub use run::{StartError, run};
 pub use tls::{Tls, TlsError};

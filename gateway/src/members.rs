@@ -1,6 +1,6 @@
 //! The calls of the members: the table with its copy on disk, and reports.
 
-use crate::config::{Cluster, ClusterError};
+use crate::config::{Cluster, ClusterError, Rejected};
 use crate::gateway::Gateway;
 use futures::future::BoxFuture;
 use muster_core::api_types::gateway::{GatewayReportDoc, GatewayTableDoc};
@@ -40,11 +40,9 @@ impl Behind {
     }
 }
 
-async fn within<T>(limit: Duration, call: BoxFuture<'_, Result<T, ClusterError>>) -> Result<T, String> {
-    match tokio::time::timeout(limit, call).await {
-        Ok(result) => result.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("no answer within {limit:?}")),
-    }
+async fn within<T>(limit: Duration, call: BoxFuture<'_, Result<T, ClusterError>>) -> Result<T, ClusterError> {
+    let answer = tokio::time::timeout(limit, call).await;
+    answer.unwrap_or_else(|_| Err(format!("no answer within {limit:?}").into()))
 }
 
 #[derive(Clone)]
@@ -79,8 +77,10 @@ impl Members {
                         tracing::warn!("cannot get the table, and going on with the last one: {error}");
                     }
                     (behind, is_failing) = (Behind::default(), true);
+                    self.note_failure(&error);
                 }
                 Ok(table) => {
+                    self.gateway.contact.lock().on_table();
                     if waits && std::mem::take(&mut is_failing) {
                         tracing::info!("reached a member again");
                     }
@@ -102,24 +102,34 @@ impl Members {
         }
     }
 
+    fn note_failure(&self, error: &ClusterError) {
+        let mut contact = self.gateway.contact.lock();
+        let was_rejected = contact.is_rejected();
+        contact.on_failure(error.is::<Rejected>(), Instant::now());
+        if contact.is_rejected() && !was_rejected {
+            tracing::error!("not ready until `token_file` has a token that the members accept: {error}");
+        }
+    }
+
     fn has_leader(&self) -> bool {
         let reported = *self.gateway.reported.lock();
         reported > self.started && reported.elapsed() < 3 * REPORT_EVERY
     }
 
-    async fn report(&self, is_last: bool) -> Result<(), String> {
+    async fn report(&self, is_last: bool) -> Result<(), ClusterError> {
         let (table, now) = (self.gateway.table(), Instant::now());
         let usage = self.gateway.routing.batch(is_last);
         let sequence = usage.as_ref().map(|usage| usage.sequence);
         let report = GatewayReportDoc {
             gateway: self.id.clone(),
-            url: self.gateway.url.clone(),
+            url: if self.gateway.is_stopping() { String::new() } else { self.gateway.url.clone() },
             version: table.version.unwrap_or(0),
             services: table.services().map(|service| service.balancer.load(now)).collect(),
             usage,
         };
         within(REPORT_TIMEOUT, self.cluster.report(report)).await?;
         *self.gateway.reported.lock() = Instant::now();
+        self.gateway.contact.lock().on_leader();
         if let Some(sequence) = sequence {
             self.gateway.routing.reported(sequence);
         }

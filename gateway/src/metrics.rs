@@ -10,6 +10,7 @@ use hyper::StatusCode;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use muster_metrics::{Exposition, Format, Kind, write_process};
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 pub(crate) fn answer(gateway: &Gateway, request: &Request) -> Response {
     if request.uri().path() != "/metrics" {
@@ -35,10 +36,12 @@ pub(crate) fn answer(gateway: &Gateway, request: &Request) -> Response {
 
 fn write_gateway(all: &mut Exposition, gateway: &Gateway) {
     let (version, age) = (gateway.table().version.unwrap_or(0), gateway.reported.lock().elapsed());
+    let stale = gateway.contact.lock().age(Instant::now());
     for (name, help, value) in [
         ("muster_gateway_connections", "Open connections of clients.", gateway.clients.count() as u64),
         ("muster_gateway_connections_max", "Limit of the connections.", gateway.clients.max as u64),
         ("muster_gateway_table_version", "Log position of the table.", version),
+        ("muster_gateway_table_age_seconds", "Time since the table was last current.", stale.as_secs()),
         ("muster_gateway_report_age_seconds", "Time since the leader took a report.", age.as_secs()),
     ] {
         all.family(Kind::Gauge, name, help).count(&[], value);

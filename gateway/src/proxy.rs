@@ -285,6 +285,7 @@ async fn call(
         }
         Err(Miss::Client(_) | Miss::Failed(Failure::Stale)) => {}
         Err(Miss::Failed(Failure::Unreachable(_))) => lease.note(Outcome::Unreachable),
+        Err(Miss::Timeout) => lease.note_timeout(),
         _ => lease.note(Outcome::Bad),
     }
     result.map(|head| (head, is_fault))

@@ -9,6 +9,15 @@ use std::time::{Duration, Instant};
 const ERRORS_TO_OPEN: u32 = 5;
 /// Most copies of requests that are open for a service. Further requests are not copied.
 const COPIES_MAX: u32 = 64;
+/// A call without an answer is suspicious after this many times the usual wait, and at least after this time.
+const SILENCE: (u32, Duration) = (4, Duration::from_millis(250));
+/// How long a silent replica is avoided, unless it answers. A frozen worker is lost by then.
+const AVOID_FOR: Duration = Duration::from_secs(15);
+/// It counts as having this many more open calls. So it still gets calls when the others are busy.
+const AVOID_BY: u32 = 4;
+/// How long an answer and a failed connection say something about the way to the replicas.
+const ANSWER_COUNTS: Duration = Duration::from_secs(10);
+const UNREACHABLE_COUNTS: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Group {
@@ -28,6 +37,15 @@ struct Slot {
     errors_in_a_row: u32,
     /// While the breaker is open, it gets calls only if no other replica is left.
     open_until: Option<Instant>,
+    /// The head of its last good answer.
+    answered: Option<Instant>,
+    /// Since then: the last call that ended in a long silence, and the last one without a connection.
+    silent: Option<Instant>,
+    unreachable: Option<Instant>,
+}
+
+fn is_recent(at: Option<Instant>, within: Duration, now: Instant) -> bool {
+    at.is_some_and(|at| now.duration_since(at) < within)
 }
 
 impl Slot {
@@ -55,6 +73,15 @@ pub(crate) enum Outcome {
     Unreachable,
 }
 
+/// What recent calls say about the replicas of a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    Answers,
+    /// None of them accepts a connection.
+    Unreachable,
+    Unknown,
+}
+
 #[derive(Default)]
 pub(crate) struct Replicas {
     slots: Vec<Slot>,
@@ -64,6 +91,8 @@ pub(crate) struct Replicas {
     /// Each request adds `weight`, and a call of the canary costs 100.
     credit: u32,
     turns: u64,
+    /// Moving mean of the time until the head of a good answer.
+    usual: Duration,
 }
 
 impl Replicas {
@@ -105,6 +134,9 @@ impl Replicas {
             turn: 0,
             errors_in_a_row: 0,
             open_until: None,
+            answered: None,
+            silent: None,
+            unreachable: None,
         }));
     }
 
@@ -158,12 +190,16 @@ impl Replicas {
         only: Option<u32>,
         now: Instant,
     ) -> Option<Arc<Endpoint>> {
+        let concurrency = self.concurrency;
+        let is_full = |slot: &Slot| concurrency != 0 && slot.outstanding >= concurrency;
         // A canary has no breaker, because the verdict has to see its errors.
         let slot = self.slots.iter_mut().filter(|slot| slot.fits(group, only)).min_by_key(|slot| {
             let is_open = group == Group::Stable && slot.is_open(now);
-            (tried.contains(&slot.endpoint.doc.job), is_open, slot.outstanding, slot.turn)
+            let is_avoided = group == Group::Stable && is_recent(slot.silent, AVOID_FOR, now);
+            let load = slot.outstanding + if is_avoided { AVOID_BY } else { 0 };
+            (tried.contains(&slot.endpoint.doc.job), is_open, is_full(slot), load, slot.turn)
         })?;
-        if self.concurrency != 0 && slot.outstanding >= self.concurrency {
+        if is_full(slot) {
             return None;
         }
         if slot.open_until.is_some() {
@@ -218,6 +254,32 @@ impl Replicas {
         }
     }
 
+    /// A good answer has begun after this time.
+    pub fn note_wait(&mut self, took: Duration) {
+        self.usual = if self.usual.is_zero() { took } else { (self.usual * 15 + took) / 16 };
+    }
+
+    /// A call has timed out or was given up. Its machine may be frozen, unless it has answered others.
+    pub fn note_silence(&mut self, endpoint: &Arc<Endpoint>, started: Instant, now: Instant) {
+        if now.duration_since(started) >= (self.usual * SILENCE.0).max(SILENCE.1)
+            && let Some(slot) = self.slot(endpoint)
+            && slot.answered.is_none_or(|answered| answered <= started)
+        {
+            slot.silent = Some(now);
+        }
+    }
+
+    pub fn reach(&self, now: Instant) -> Reach {
+        let mut main = self.of(self.main_group()).peekable();
+        if main.peek().is_some() && main.all(|slot| is_recent(slot.unreachable, UNREACHABLE_COUNTS, now)) {
+            Reach::Unreachable
+        } else if self.slots.iter().any(|slot| is_recent(slot.answered, ANSWER_COUNTS, now)) {
+            Reach::Answers
+        } else {
+            Reach::Unknown
+        }
+    }
+
     pub fn note(&mut self, endpoint: &Arc<Endpoint>, outcome: Outcome, now: Instant) {
         let Some(slot) = self.slot(endpoint) else { return };
         slot.errors_in_a_row = match outcome {
@@ -225,6 +287,11 @@ impl Replicas {
             Outcome::Bad => slot.errors_in_a_row.saturating_add(1),
             Outcome::Unreachable => slot.errors_in_a_row.saturating_add(1).max(ERRORS_TO_OPEN),
         };
+        match outcome {
+            Outcome::Good => (slot.answered, slot.silent, slot.unreachable) = (Some(now), None, None),
+            Outcome::Bad => slot.unreachable = None,
+            Outcome::Unreachable => slot.unreachable = Some(now),
+        }
         slot.open_until = None;
         if slot.errors_in_a_row >= ERRORS_TO_OPEN {
             slot.open(now);
@@ -288,5 +355,35 @@ mod tests {
         assert_eq!(bad_calls(&mut two, 100, now), 5);
         assert_eq!(bad_calls(&mut two, 100, now + Duration::from_secs(1)), 1);
         assert_eq!(bad_calls(&mut replicas(&[9], &[], 0), 100, now), 100);
+    }
+
+    #[test]
+    fn a_replica_that_was_silent_for_long_is_avoided_while_the_others_have_little_to_do() {
+        let (mut two, start) = (replicas(&[9, 1], &[], 0), Instant::now());
+        let frozen = two.take(&[], None, start).unwrap();
+        two.give_back(&frozen);
+        two.note_wait(Duration::from_secs(1));
+        two.note_silence(&frozen, start, start + Duration::from_secs(3));
+        assert_eq!(bad_calls(&mut two, 2, start), 1, "the client was impatient");
+
+        let now = start + Duration::from_secs(4);
+        two.note_silence(&frozen, start, now);
+        assert_eq!(bad_calls(&mut two, 20, now), 0);
+        assert_eq!(bad_calls(&mut two, 2, now + AVOID_FOR), 1);
+        let jobs: Vec<u64> = (0..5).map(|_| two.take(&[], None, now).unwrap().doc.job).collect();
+        assert_eq!(jobs, [1, 1, 1, 1, 9]);
+    }
+
+    #[test]
+    fn a_service_is_unreachable_only_while_all_its_replicas_are() {
+        let (mut two, now) = (replicas(&[1, 2], &[], 0), Instant::now());
+        let [first, second] = [(); 2].map(|()| two.take(&[], None, now).unwrap());
+        two.note(&first, Outcome::Unreachable, now);
+        assert_eq!(two.reach(now), Reach::Unknown);
+        two.note(&second, Outcome::Unreachable, now);
+        assert_eq!(two.reach(now), Reach::Unreachable);
+        assert_eq!(two.reach(now + UNREACHABLE_COUNTS), Reach::Unknown);
+        two.note(&second, Outcome::Good, now);
+        assert_eq!(two.reach(now), Reach::Answers);
     }
 }

@@ -101,6 +101,8 @@ impl Running {
 
     async fn stop(self) {
         self.gateway.is_stopping.store(true, Ordering::Relaxed);
+        // The next report withdraws its URL.
+        self.gateway.table().held.notify_one();
         tokio::time::sleep(self.stop_delay).await;
         drop(self.listeners);
         let (clients, since) = (&self.gateway.clients, Instant::now());

@@ -63,7 +63,7 @@ pub struct EndpointDoc {
 pub struct GatewayReportDoc {
     /// Random ID of this run of the process.
     pub gateway: String,
-    /// Its address for clients, as a URL.
+    /// Its address for clients, as a URL. Empty while it stops.
     pub url: String,
     /// Version of its table.
     pub version: u64,

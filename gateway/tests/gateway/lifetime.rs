@@ -43,6 +43,7 @@ async fn a_stop_fails_the_probe_and_waits_for_open_requests() {
     rig.stop();
 
     until(async || rig.get("/-/ready").await.contains("stopping")).await;
+    until(async || rig.members.report.borrow().url.is_empty()).await;
     idle.rest().await;
     called.send(OK).await;
     assert_has(&client.rest().await, &["200 OK", "connection: close"]);

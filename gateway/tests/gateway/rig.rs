@@ -134,7 +134,7 @@ pub struct Members {
     pub table: watch::Sender<GatewayTableDoc>,
     /// `after` of each call.
     pub asked: watch::Sender<Vec<u64>>,
-    report: watch::Sender<GatewayReportDoc>,
+    pub report: watch::Sender<GatewayReportDoc>,
 }
 
 impl Cluster for Members {

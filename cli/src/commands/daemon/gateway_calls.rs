@@ -5,7 +5,7 @@ use crate::client::{Client, parse};
 use crate::context::Context;
 use crate::failure::Failure;
 use muster_core::api_types::gateway::{GatewayReportDoc, GatewayTableDoc};
-use muster_gateway::{BoxFuture, Cluster, ClusterError};
+use muster_gateway::{BoxFuture, Cluster, ClusterError, Rejected};
 use muster_proto::api::{Document, GatewayTableRequest};
 use std::path::Path;
 use std::sync::Arc;
@@ -46,8 +46,14 @@ impl Members {
         let (reply, answer) = oneshot::channel();
         let channel = &self.0[usize::from(matches!(call, Call::Report(_)))];
         channel.send((call, reply)).await.map_err(|_| "the gateway stops")?;
-        answer.await?.map_err(|failure| failure.message.into())
+        answer.await?.map_err(|failure| -> ClusterError {
+            if is_rejected(&failure) { Box::new(Rejected(failure.message)) } else { failure.message.into() }
+        })
     }
+}
+
+fn is_rejected(failure: &Failure) -> bool {
+    matches!(failure.code.as_str(), "UNAUTHENTICATED" | "FORBIDDEN")
 }
 
 impl Cluster for Members {
@@ -100,9 +106,7 @@ async fn answer(
             client.turn();
             continue;
         };
-        let is_rejected =
-            |failure: &&Failure| matches!(failure.code.as_str(), "UNAUTHENTICATED" | "FORBIDDEN");
-        if let Some(failure) = done.as_ref().err().filter(is_rejected) {
+        if let Some(failure) = done.as_ref().err().filter(|failure| is_rejected(failure)) {
             let token =
                 token_file.and_then(|file| read_token(file).ok()).filter(|token| *token != context.token);
             if let Some(token) = token {

@@ -77,7 +77,10 @@ impl Service {
         if stale::current().is_some() || self.forward.read(State::version) < SERVICES {
             return None;
         }
-        timeout(WITHIN, self.ask_for_serving(None)).await.ok().flatten()
+        let mut loads = timeout(WITHIN, self.ask_for_serving(None)).await.ok().flatten()?;
+        // A gateway that stops has no URL.
+        loads.gateways.retain(|url| !url.is_empty());
+        Some(loads)
     }
 
     /// As [`crate::leader::thread::LeaderHandle::serving`], on any member.
