@@ -83,6 +83,7 @@ impl Service {
                     indices: u64::from(job.task(no).indices.count(IndexState::Pending)),
                     indices_starting_now: estimates.forecast.starting_now(job.id, no),
                     workers: estimates.forecast.planned_workers(no).iter().filter_map(name).collect(),
+                    deploys: job.common(no).deploys(),
                 }
             };
             let tasks: Vec<PlannedTaskDoc> =

@@ -44,4 +44,7 @@ pub struct PlannedTaskDoc {
     /// Names of the workers on which its first index would start. For a later start, this is one of several
     /// possibilities.
     pub workers: Vec<String>,
+    /// Whether it deploys a service. The replicas are not part of the plan.
+    #[serde(default)]
+    pub deploys: bool,
 }

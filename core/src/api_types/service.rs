@@ -177,8 +177,11 @@ pub struct ServiceReplicaDoc {
     pub worker: Option<String>,
     /// `host:port`, while it takes requests.
     pub address: Option<String>,
-    /// What the last health check found, or why it waits.
+    /// What the last health check found, why it waits, or why it leaves.
     pub detail: Option<String>,
+    /// Its worker is drained or has a notice, and it serves until its replacement is ready.
+    #[serde(default)]
+    pub leaving: bool,
     pub created: String,
 }
 

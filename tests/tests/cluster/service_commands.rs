@@ -168,3 +168,65 @@ fn service_endpoints_are_exported_with_the_weight_of_a_canary() {
         if has("1") && has("2") { Ok(()) } else { Err(targets.to_string()) }
     });
 }
+
+#[test]
+fn gateway_is_not_ready_while_its_token_is_rejected() {
+    let cluster = Cluster::start(1, 1, WORKER);
+    deploy(&cluster, "m", "one", "", "");
+    let own = token(&cluster, "g", &["gateway"]);
+    let gateway = Gateway::start(&cluster, &["--token-file", &cluster.file("token", &own)]);
+    let reaches = |status: u16| {
+        until("the probe", LIMIT, || (gateway.get("/-/ready").status == status).then_some(()).ok_or("other"));
+    };
+    let _ = cluster.cli.run(&["token", "revoke", own.split('.').nth(2).expect("the visible part")]).ok();
+    reaches(503);
+    for path in ["/-/ready", "/new/"] {
+        let text = gateway.get(path).text();
+        assert!(text.contains("has been stale for") && text.contains("reject its token"), "{text}");
+    }
+    gateway.wait_answer("/m/", "one");
+
+    let _ = cluster.file("token", &token(&cluster, "g", &["gateway"]));
+    reaches(200);
+}
+
+#[test]
+fn service_commands_warn_of_routes_plans_and_old_failures() {
+    let cluster = Cluster::start(1, 1, WORKER);
+    let run = |args: &[&str]| cluster.cli.run(args);
+    deploy(&cluster, "m", "one", "", "");
+    let plan = run(&["plan", &cluster.dir.path().join("m.yaml").display().to_string()]);
+    assert_says(&plan, 0, "would deploy a service");
+    assert_says(&plan, 0, "not part of this plan");
+
+    // The second revision has failed replicas, and the third has none.
+    let file = cluster.file("2.yaml", "name: m\ntasks: {t: {run: 'exit 3', service: {}}}\n");
+    assert_says(&run(&["submit", "--wait", &file]), 125, "the replica that has failed");
+    let (command, rules) = (server(&cluster, "three"), "{canary: {weight: 10, for: 1s}, deadline: 5s}");
+    let text = format!("name: m\ntasks: {{t: {{run: '{command}', service: {{}}, deploy: {rules}}}}}\n");
+    let ended = run(&["submit", "--wait", &cluster.file("3.yaml", &text)]);
+    assert_says(&ended, 125, "service m:");
+    assert!(!ended.stderr.contains("the replica that has failed"), "{ended:?}");
+
+    let _ = run(&["route", "put", &cluster.file("chat.yaml", "tiers: [{service: m}]")]).ok();
+    let _ = run(&["key", "create", "shop"]).ok();
+    assert_says(&run(&["key", "revoke", "shop"]), 0, "accepts it until");
+    assert_says(&run(&["service", "delete", "m"]), 1, "used by route chat");
+    assert_says(&run(&["service", "delete", "m", "--force"]), 0, "deleted");
+}
+
+#[test]
+fn service_shows_replicas_that_share_a_worker_or_cannot_leave_it() {
+    let cluster = Cluster::start(1, 2, WORKER);
+    let run = |args: &[&str]| cluster.cli.run(args);
+    let workers = cluster.cli.json(&["worker", "list"]).expect("the workers");
+    let [first, second] = [0, 1].map(|at| workers["workers"][at]["name"].as_str().expect("a name"));
+    let _ = run(&["worker", "drain", second]).ok();
+    deploy(&cluster, "m", "one", "replicas: 2", "");
+    let _ = run(&["worker", "undrain", second]).ok();
+    assert_says(&run(&["service", "show", "m"]), 0, "all 2 replicas are on worker");
+
+    let drain = run(&["worker", "drain", second, first, "--wait", "--timeout", "7s"]);
+    assert!(drain.stderr.contains("a replacement has no room"), "{drain:?}");
+    assert_says(&run(&["service", "show", "m"]), 0, "leaving");
+}

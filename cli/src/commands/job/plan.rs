@@ -62,6 +62,7 @@ impl Args {
 fn text(doc: &PlanDoc) -> String {
     let preempts = !doc.preempts.is_empty() || doc.preempts_hidden > 0;
     let verdict = match (doc.starts_now, preempts) {
+        _ if !doc.tasks.is_empty() && doc.tasks.iter().all(|task| task.deploys) => "deploy a service",
         (true, _) => "start now",
         (false, true) => "start after a preemption",
         (false, false) => "wait",
@@ -72,7 +73,9 @@ fn text(doc: &PlanDoc) -> String {
         victims.push(format!("{} of other namespaces", super::plural(doc.preempts_hidden, "job")));
     }
     let victims = if victims.is_empty() { "nothing".to_owned() } else { victims.join(", ") };
-    let _ = writeln!(out, "preempts: {victims}");
+    let deploys = doc.tasks.iter().any(|task| task.deploys);
+    let replicas = if deploys { ", apart from what its replicas preempt" } else { "" };
+    let _ = writeln!(out, "preempts: {victims}{replicas}");
     let _ = match doc.cost_usd {
         Some(cost) => writeln!(out, "cost: {} USD if each task uses all of its time", usd(cost)),
         None => writeln!(
@@ -80,7 +83,18 @@ fn text(doc: &PlanDoc) -> String {
             "cost: unknown; a task has no `timeout`, or no worker has the resources that it requests"
         ),
     };
-    for PlannedTaskDoc { explanation, starts_now, indices, indices_starting_now, workers } in &doc.tasks {
+    for PlannedTaskDoc { explanation, starts_now, indices, indices_starting_now, workers, deploys } in
+        &doc.tasks
+    {
+        if *deploys {
+            let _ = writeln!(
+                out,
+                "\ntask {} deploys a service, whose replicas and their cost are not part of this plan\nif they \
+                 find no room, they wait or preempt tasks of a lower priority",
+                explanation.task
+            );
+            continue;
+        }
         let workers = workers.join(", ");
         if *starts_now {
             let task = &explanation.task;

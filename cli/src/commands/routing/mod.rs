@@ -10,6 +10,9 @@ use crate::output::{self, OutputArgs};
 use clap::builder::NonEmptyStringValueParser;
 use muster_proto::api::{ListRoutingRequest, RemoveRoutingRequest};
 
+const REVOKED: &str = "revoked; gateways refuse it from their next table on, and one that the members do not \
+                       answer accepts it until they do";
+
 /// The options of every verb.
 #[derive(Debug, clap::Args)]
 struct Common {
@@ -45,7 +48,7 @@ impl Common {
             false => api.routing.delete_route(request.clone()).await,
         });
         let _: serde::de::IgnoredAny = self.answer(&answer.await?.json)?;
-        let (kind, done) = if is_key { ("key", "revoked") } else { ("route", "deleted") };
+        let (kind, done) = if is_key { ("key", REVOKED) } else { ("route", "deleted") };
         output::talk(&format!("{kind} {} of namespace {} is {done}", request.name, request.namespace));
         Ok(DONE)
     }

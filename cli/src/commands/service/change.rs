@@ -1,12 +1,13 @@
 //! `muster service scale` and `muster service delete`, and what all changes share.
 
-use super::Named;
+use super::{Named, get};
 use crate::args::Global;
 use crate::client::{Client, parse, request_id, user};
 use crate::failure::{DONE, Done, Failure};
 use crate::output::{self, OutputArgs, plural::plural};
+use muster_core::api_types::route::{RouteDoc, RoutesDoc};
 use muster_core::api_types::service::ServiceChangedDoc;
-use muster_proto::api::{ChangeServiceRequest, ScaleServiceRequest};
+use muster_proto::api::{ChangeServiceRequest, ListRoutingRequest, ScaleServiceRequest};
 
 /// The options of every change.
 #[derive(Debug, clap::Args)]
@@ -90,15 +91,41 @@ impl Scale {
 pub(super) struct Delete {
     #[command(flatten)]
     named: Named,
+    /// Delete it even if a route uses it.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     common: Common,
 }
 
 impl Delete {
+    async fn refuse_if_routed(&self, client: &mut Client) -> Result<(), Failure> {
+        // The deletion reports a service that is missing, unless it is a repeated request.
+        let Ok((_, details)) = get(client, self.named.fields()).await else { return Ok(()) };
+        let (name, request) = (&self.named.name, ListRoutingRequest { namespace: details.service.namespace });
+        let (_, all) =
+            client.document::<RoutesDoc>(async |api| api.routing.list_routes(request.clone()).await).await?;
+        let uses = |route: &&RouteDoc| {
+            route.classifier.as_ref() == Some(name) || route.tiers.iter().any(|tier| tier.service == *name)
+        };
+        let routes: Vec<String> =
+            all.routes.iter().filter(uses).map(|it| format!("route {}", it.name)).collect();
+        if routes.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::new("SERVICE_IN_USE", format!("service {name} is used by {}", routes.join(", "))).hint(
+            "its requests would fail or go to another tier, which may cost more; change the route with \
+             `muster route put`, or add --force",
+        ))
+    }
+
     pub(super) async fn run(self, global: &Global) -> Done {
+        let mut client = Client::new(global)?;
+        if !self.force {
+            self.refuse_if_routed(&mut client).await?;
+        }
         let request = self.common.request(&self.named, None, String::new());
-        let answer =
-            Client::new(global)?.change(async |api| api.services.delete(request.clone()).await).await?;
+        let answer = client.change(async |api| api.services.delete(request.clone()).await).await?;
         let doc = self.common.answer(&answer.json)?.service;
         let replicas = if doc.ready > 0 { "; its replicas stop when their requests have ended" } else { "" };
         output::talk(&format!("{}: deleted{replicas}", doc.name));

@@ -106,7 +106,10 @@ pub async fn tell_deployed(client: &mut Client, job: u64) {
             output::talk(&format!("it answers at {url}{key}"));
         }
         warn(&doc);
-        if let Some(failure) = doc.last_failure.as_ref().filter(|it| Some(it.revision) >= doc.revision) {
+        if let Some(failure) = &doc.last_failure
+            && let Ok((_, details)) = get(client, (doc.name.clone(), doc.namespace.clone())).await
+            && details.revisions.iter().any(|it| it.job == job && it.revision == failure.revision)
+        {
             output::talk(&format!(
                 "hint: `{}` prints the output of the replica that has failed",
                 failure.logs

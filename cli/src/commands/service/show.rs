@@ -117,7 +117,7 @@ fn text(details: &ServiceDetailsDoc, now: i64) -> String {
             table.row([
                 replica.job.to_string(),
                 replica.revision.to_string(),
-                replica.state.clone(),
+                if replica.leaving { "leaving".to_owned() } else { replica.state.clone() },
                 replica.worker.clone().unwrap_or_default(),
                 replica.address.clone().unwrap_or_default(),
                 ago(&replica.created, now),

@@ -44,10 +44,34 @@ pub async fn tell(global: &Global, job: u64) -> Result<(), Failure> {
     }
 }
 
+/// For each service whose replicas cannot leave these workers, because a replacement has no room: a sentence
+/// that says so, and the reason of the scheduler.
+///
+/// # Errors
+/// The services cannot be read.
+pub async fn without_room(client: &mut Client, workers: &[String]) -> Result<Vec<(String, String)>, Failure> {
+    let request = ListServicesRequest::default();
+    let (_, all) =
+        client.document::<ServicesDoc>(async |api| api.services.list(request.clone()).await).await?;
+    let mut found = Vec::new();
+    for doc in all.services.into_iter().filter(|doc| doc.ready > 0) {
+        let (_, ServiceDetailsDoc { service, replicas, .. }) = get(client, (doc.name, doc.namespace)).await?;
+        let mut leaving = replicas.iter().filter(|it| it.leaving).filter_map(|it| it.worker.as_ref());
+        if let Some(worker) = leaving.find(|worker| workers.contains(worker))
+            && let Some(waiting) = replicas.iter().find(|it| it.state == "waiting")
+        {
+            let what =
+                format!("service {} stays on {worker}, because a replacement has no room", service.name);
+            found.push((what, waiting.detail.clone().unwrap_or_default()));
+        }
+    }
+    Ok(found)
+}
+
 /// What the rollout waits for, if that is more than time.
 fn cause(details: &ServiceDetailsDoc) -> Option<String> {
     let (name, rollout) = (&details.service.name, details.service.rollout.as_ref()?);
-    let mut new = details.replicas.iter().filter(|it| it.revision == rollout.to);
+    let mut new = details.replicas.iter().filter(|it| it.revision == rollout.to && !it.leaving);
     let of_replica = new.find_map(|it| {
         let detail = it.detail.as_deref().filter(|detail| !detail.is_empty())?;
         Some(format!("replica {} is {}: {detail}", it.job, it.state))

@@ -4,15 +4,19 @@
 use super::selection::{current, listed};
 use crate::client::Client;
 use crate::client::watch::retry_or;
+use crate::commands::service::stuck::without_room;
 use crate::failure::Failure;
 use crate::output::plural::plural;
 use crate::output::status::StatusLine;
+use crate::output::{self, visible::visible};
 use muster_core::api_types::WorkerDoc;
 use muster_core::model::duration::Millis;
 use std::time::{Duration, Instant};
 
 /// Time between two looks at the workers.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Time between two looks at the services. It doubles from the first to the second value.
+const SERVICES_EVERY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
 
 /// Waits until the workers are drained. `within`: the time limit.
 ///
@@ -21,6 +25,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 pub async fn wait(client: &mut Client, ids: &[String], within: Option<Millis>) -> Result<(), Failure> {
     let (line, begun) = (StatusLine, Instant::now());
     let mut silent_since = None;
+    let (mut looked, mut pause, mut said) = (begun, SERVICES_EVERY.0, Vec::<String>::new());
     loop {
         match current(client).await {
             Ok(workers) => {
@@ -28,6 +33,16 @@ pub async fn wait(client: &mut Client, ids: &[String], within: Option<Millis>) -
                 let busy = busy(ids, &workers)?;
                 if busy.is_empty() {
                     return Ok(());
+                }
+                if looked.elapsed() >= pause {
+                    let names: Vec<String> = busy.iter().map(|worker| worker.name.clone()).collect();
+                    for (what, why) in without_room(client, &names).await.unwrap_or_default() {
+                        if !said.contains(&what) {
+                            output::talk(&visible(&format!("{what}: {why}")));
+                            said.push(what);
+                        }
+                    }
+                    (looked, pause) = (Instant::now(), (pause * 2).min(SERVICES_EVERY.1));
                 }
                 if let Some(limit) = within.filter(|limit| begun.elapsed() >= Duration::from_millis(limit.0))
                 {

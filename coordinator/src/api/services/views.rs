@@ -64,8 +64,10 @@ impl Service {
                 doc.detail = why_waiting(state, JobId(doc.job), &kept);
             }
             let revisions = state.revisions(id).rev();
+            let mut service = service_doc(state, now, id, head, loads.as_ref());
+            service.warnings.extend(crowding(state, &replicas).filter(|_| head.rollout.is_none()));
             Ok(ServiceDetailsDoc {
-                service: service_doc(state, now, id, head, loads.as_ref()),
+                service,
                 revisions: revisions.map(|(number, it)| revision_doc(state, id, head, number, it)).collect(),
                 replicas,
             })
@@ -291,7 +293,9 @@ fn replica_state<'a>(state: &State, job: JobId, replica: &'a Replica) -> (&'stat
 fn replica_doc(state: &State, job: JobId, replica: &Replica) -> ServiceReplicaDoc {
     let (word, text) = replica_state(state, job, replica);
     let text = text.filter(|text| !text.is_empty()).map(str::to_owned);
-    let (address, detail) = if word == "ready" { (text, None) } else { (None, text) };
+    let leaves = why_leaving(state, job).filter(|_| word == "ready");
+    let leaving = leaves.is_some();
+    let (address, detail) = if word == "ready" { (text, leaves) } else { (None, text) };
     let worker = state.replica_attempt(job).and_then(|attempt| state.worker(attempt.first_worker()));
     ServiceReplicaDoc {
         job: job.0,
@@ -300,8 +304,31 @@ fn replica_doc(state: &State, job: JobId, replica: &Replica) -> ServiceReplicaDo
         worker: worker.map(|worker| worker.spec.name.clone()),
         address,
         detail,
+        leaving,
         created: time(replica.created),
     }
+}
+
+fn why_leaving(state: &State, job: JobId) -> Option<String> {
+    let mut workers = state.replica_attempt(job)?.seats.iter().filter_map(|seat| state.worker(seat.worker));
+    let worker = workers.find(|it| it.drain.is_some() || it.notice.is_some())?;
+    let why = if worker.notice.is_some() { "has a notice" } else { "is drained" };
+    Some(format!("worker {} {why}; the replica serves on while it waits for a replacement", worker.spec.name))
+}
+
+/// The warning if several replicas share one worker, and another worker takes work.
+fn crowding(state: &State, replicas: &[ServiceReplicaDoc]) -> Option<String> {
+    let placed = || replicas.iter().filter(|it| it.worker.is_some() && it.state != "draining");
+    let (last, count) = (placed().next_back()?, placed().count());
+    let name = last.worker.as_ref()?;
+    let is_crowded = count > 1 && !last.leaving && placed().all(|it| it.worker == last.worker);
+    (is_crowded && state.workers().any(|it| it.takes_work() && it.spec.name != *name)).then(|| {
+        format!(
+            "all {count} replicas are on worker {name}, so its loss interrupts the service; if another worker \
+             has room for one, `muster cancel {}` moves it there",
+            last.job
+        )
+    })
 }
 
 fn why_waiting(state: &State, id: JobId, kept: &[KeptReservation]) -> Option<String> {
