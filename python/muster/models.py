@@ -724,7 +724,9 @@ class DeployFile(TypedDict):
 
     canary: NotRequired[CanaryFile | None]
     deadline: NotRequired[Duration | None]
+    settle: NotRequired[Duration | None]
     shadow: NotRequired[CanaryFile | None]
+    stop_if: NotRequired[str | None]
     strategy: NotRequired[StrategyFile | None]
     surge: NotRequired[int | None]
     unavailable: NotRequired[int | None]
@@ -1861,6 +1863,7 @@ class ServiceFailureDoc(TypedDict):
 class ServiceFiguresDoc(TypedDict):
     """The calls of the replicas of one revision."""
 
+    client_error_rate: float
     error_rate: float
     errors: int
     p50_ms: float
