@@ -1,5 +1,6 @@
 //! What the caller of [`crate::run`] provides.
 
+use crate::claims::Claims;
 use crate::tls::Tls;
 use futures::future::BoxFuture;
 use muster_core::api_types::gateway::{GatewayReportDoc, GatewayTableDoc};
@@ -34,6 +35,7 @@ pub struct Config {
     /// The address that reports name. By default that of `listener`.
     pub url: Option<String>,
     pub tls: Option<Tls>,
+    pub claims: Claims,
     /// Keeps the last table for a start without members.
     pub data_dir: Option<PathBuf>,
     /// Most connections of clients. It is lowered to fit the limit of open files.
@@ -62,6 +64,7 @@ impl Config {
             metrics_listener: None,
             url: None,
             tls: None,
+            claims: Claims::default(),
             data_dir: None,
             max_connections: Self::MAX_CONNECTIONS,
             threads: 0,

@@ -140,21 +140,10 @@ fn named<'a>(gateway: &Gateway, table: &'a Table, name: &str) -> Option<Target<'
     }
 }
 
-/// By `hosts` of a service, or as `NAME.NAMESPACE.DOMAIN` or `NAME.DOMAIN`.
-fn by_host<'a>(gateway: &Gateway, table: &'a Table, request: &Request) -> Option<Target<'a>> {
-    let host = request.headers().get(HOST)?.to_str().ok()?;
-    let host = host.split_once(':').map_or(host, |(name, _)| name);
-    let is_address = host.starts_with('[') || host.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-    if is_address || host.eq_ignore_ascii_case(&gateway.own_host) {
-        return None;
-    }
-    let host = host.to_ascii_lowercase();
-    if let Some(service) = table.hosts.get(&host) {
-        return Some(Target::Service(service));
-    }
-    let mut dots = host.match_indices('.').map(|(at, _)| at);
-    let (first, second) = (dots.next()?, dots.next());
-    second.and_then(|at| named(gateway, table, &host[..at])).or_else(|| named(gateway, table, &host[..first]))
+/// `Host` in lower case, without its port and a final dot.
+fn host_of(request: &Request) -> String {
+    let host = request.headers().get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    host.split_once(':').map_or(host, |(name, _)| name).trim_end_matches('.').to_ascii_lowercase()
 }
 
 fn find<'a>(
@@ -163,7 +152,12 @@ fn find<'a>(
     origin: &Origin,
     request: &mut Request,
 ) -> Result<Target<'a>, Refusal> {
+    let host = host_of(request);
     let unknown = |message: String| {
+        let message = match table.ignored_hosts.get(&host) {
+            Some(why) => format!("{message}; {host} in `hosts` of a service is ignored, because {why}"),
+            None => message,
+        };
         let hint = "use the path `/NAME/…` or the header `muster-service: NAME`; see `muster service list`";
         Refusal::new(StatusCode::NOT_FOUND, "unknown_service", message, hint)
     };
@@ -179,8 +173,14 @@ fn find<'a>(
     if let Some(name) = header {
         return by_name(name.to_str().unwrap_or_default());
     }
-    if let Some(target) = by_host(gateway, table, request) {
-        return Ok(target);
+    if !gateway.claims.is_gateway(&gateway.own_host, &host) {
+        // A name below a domain has one meaning, also while its service is missing.
+        if let Some(name) = gateway.claims.name_in(&host) {
+            return by_name(name);
+        }
+        if let Some(service) = table.hosts.get(&host) {
+            return Ok(Target::Service(service));
+        }
     }
     let whole = request.uri().path_and_query().map_or("/", |whole| whole.as_str());
     let end = whole.bytes().skip(1).position(|byte| byte == b'/' || byte == b'?');

@@ -1,6 +1,7 @@
 //! What all tasks of a gateway share.
 
 use crate::balancer::Balancer;
+use crate::claims::Claims;
 use crate::clients::Clients;
 use crate::contact::Contact;
 use crate::replicas::Reach;
@@ -20,6 +21,7 @@ pub(crate) struct Gateway {
     pub url: String,
     /// The host of `url`. It never means a service.
     pub own_host: String,
+    pub claims: Claims,
     pub tls: Option<Tls>,
     pub clients: Arc<Clients>,
     pub routing: Routing,
@@ -38,11 +40,18 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    pub fn new(url: String, tls: Option<Tls>, max_connections: usize, threads: usize) -> Self {
+    pub fn new(
+        url: String,
+        tls: Option<Tls>,
+        claims: Claims,
+        max_connections: usize,
+        threads: usize,
+    ) -> Self {
         let own_host = url.parse::<Uri>().ok().and_then(|url| url.host().map(str::to_ascii_lowercase));
         Self {
             url,
             own_host: own_host.unwrap_or_default(),
+            claims,
             tls,
             clients: Arc::new(Clients::new(max_connections)),
             routing: Routing::default(),
@@ -73,7 +82,10 @@ impl Gateway {
 
     pub fn install(&self, doc: &GatewayTableDoc) {
         let old = self.table();
-        let new = Arc::new(old.next(doc.version, &doc.services, self.threads));
+        let new = Arc::new(old.next(doc.version, &doc.services, self.threads, &self.claims, &self.own_host));
+        for warning in new.warnings.difference(&old.warnings) {
+            tracing::warn!("{warning}");
+        }
         self.routing.update(doc);
         *self.table.write() = new.clone();
         for gone in old.services().filter(|service| new.service(&service.namespace, &service.name).is_none())

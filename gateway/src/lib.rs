@@ -10,6 +10,7 @@
 //! | `members`, `contact` | the table, its copy on disk, and reports; whether it is stale |
 //! | `listen`, `clients`, `tls` | ports, and the connections of clients with their limits |
 //! | `dispatch`, `headers` | which service or route a request means, and its headers |
+//! | `claims` | which host names and ports services may have |
 //! | `keys`, `routes` | limits for each client, tiers and usage |
 //! | `table`, `balancer`, `replicas` | services; waiting requests and counts; the choice of a replica |
 //! | `proxy`, `upload`, `answer`, `tunnel` | a request with its retries, its two bodies, and upgrades |
@@ -19,6 +20,7 @@
 mod answer;
 mod balancer;
 mod body;
+mod claims;
 mod clients;
 mod config;
 mod contact;
@@ -40,6 +42,7 @@ mod tls;
 mod tunnel;
 mod upload;
 
+pub use claims::Claims;
 pub use config::{Cluster, ClusterError, Config, Rejected};
 pub use futures::future::BoxFuture;
 pub use run::{StartError, run};

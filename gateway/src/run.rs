@@ -64,7 +64,13 @@ impl Running {
             0 => std::thread::available_parallelism().map_or(1, |cores| cores.get().min(16)),
             count => count,
         };
-        let gateway = Arc::new(Gateway::new(url, config.tls, fit_to_files(config.max_connections), count));
+        let gateway = Arc::new(Gateway::new(
+            url,
+            config.tls,
+            config.claims,
+            fit_to_files(config.max_connections),
+            count,
+        ));
 
         let mut saved = None;
         if let Some(path) = &config.data_dir {

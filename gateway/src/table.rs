@@ -1,9 +1,10 @@
 //! The services of one version of the table. Their counts and connections outlive it.
 
 use crate::balancer::Balancer;
+use crate::claims::Claims;
 use muster_core::api_types::gateway::GatewayServiceDoc;
 use muster_core::model::service::{Protocol, Traffic};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -37,6 +38,10 @@ pub(crate) struct Table {
     services: HashMap<String, HashMap<String, Arc<Service>>>,
     pub hosts: HashMap<String, Arc<Service>>,
     pub ports: HashMap<u16, Arc<Service>>,
+    /// Why a host of a service is not in `hosts`.
+    pub ignored_hosts: HashMap<String, &'static str>,
+    /// For the log: the hosts and ports that services do not get.
+    pub warnings: BTreeSet<String>,
     /// Asks for a report at once, because a request waits for a service without replicas.
     pub held: Arc<Notify>,
 }
@@ -51,7 +56,14 @@ impl Table {
     }
 
     /// The table after this one. The balancers that both have get their new endpoints.
-    pub fn next(&self, version: u64, docs: &[GatewayServiceDoc], threads: usize) -> Self {
+    pub fn next(
+        &self,
+        version: u64,
+        docs: &[GatewayServiceDoc],
+        threads: usize,
+        claims: &Claims,
+        own_host: &str,
+    ) -> Self {
         let mut next = Self { version: Some(version), held: self.held.clone(), ..Self::default() };
         for doc in docs {
             let balancer = match self.service(&doc.namespace, &doc.name) {
@@ -66,14 +78,46 @@ impl Table {
                 traffic: doc.traffic.clone(),
                 balancer,
             });
-            for host in &doc.traffic.hosts {
-                next.hosts.entry(host.to_ascii_lowercase()).or_insert_with(|| service.clone());
+            let ignored =
+                |what: String| format!("service `{}.{}` does not get {what}", doc.name, doc.namespace);
+            for host in doc.traffic.hosts.iter().map(|host| host.to_ascii_lowercase()) {
+                if let Some(why) = claims.objection(own_host, &doc.namespace, &host) {
+                    next.warnings.insert(ignored(format!("the host {host}: {why}")));
+                    next.ignored_hosts.insert(host, why);
+                } else {
+                    next.hosts.entry(host).or_insert_with(|| service.clone());
+                }
             }
-            if let Some(port) = doc.traffic.gateway_port {
-                next.ports.entry(port).or_insert_with(|| service.clone());
+            match doc.traffic.gateway_port {
+                Some(port) if claims.ports.contains(&port) => {
+                    next.ports.entry(port).or_insert_with(|| service.clone());
+                }
+                Some(port) => {
+                    let (low, high) = (claims.ports.start(), claims.ports.end());
+                    let what = format!("port {port}: the gateway's `service_ports` is {low}-{high}");
+                    next.warnings.insert(ignored(what));
+                }
+                None => {}
             }
             next.services.entry(doc.namespace.clone()).or_default().insert(doc.name.clone(), service);
         }
         next
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_outside_of_the_range_is_skipped_with_a_warning() {
+        let docs = [7_070, 9_000].map(|port| GatewayServiceDoc {
+            name: format!("s{port}"),
+            traffic: Traffic { gateway_port: Some(port), ..Traffic::default() },
+            ..GatewayServiceDoc::default()
+        });
+        let table = Table::default().next(1, &docs, 1, &Claims::default(), "");
+        assert_eq!(table.ports.keys().copied().collect::<Vec<_>>(), [9_000]);
+        assert!(table.warnings.iter().any(|it| it.contains("port 7070") && it.contains("9000-9999")));
     }
 }

@@ -22,6 +22,9 @@ pub struct GatewayFile {
 pub struct GatewaySection {
     pub listen: String,
     pub url: Option<String>,
+    pub domains: Vec<String>,
+    pub service_hosts: Vec<String>,
+    pub service_ports: String,
     pub members: Vec<String>,
     pub token_file: Option<PathBuf>,
     pub ca: Option<PathBuf>,
@@ -44,6 +47,9 @@ impl Default for GatewaySection {
         Self {
             listen: "127.0.0.1:8080".to_owned(),
             url: None,
+            domains: Vec::new(),
+            service_hosts: Vec::new(),
+            service_ports: "9000-9999".to_owned(),
             members: Vec::new(),
             token_file: None,
             ca: None,
@@ -78,6 +84,15 @@ const GATEWAY: Section = Section {
             .example("https://models.example.com")
             .default_is("from `listen`; with the host name if that is a wildcard")
             .help("Address of the gateway that `muster service` shows"),
+        list("gateway.domains", "--domains DOMAIN,…")
+            .example("gw.example.com")
+            .help("Domains below which the hosts `NAME.DOMAIN` and `NAME.NAMESPACE.DOMAIN` mean a service"),
+        list("gateway.service_hosts", "--service-hosts HOST,…")
+            .example("*.apps.example.com,api.example.com=vision")
+            .help("What services may have in `hosts`: a name or `*.NAME`, with `=NAMESPACE` for only one"),
+        text("gateway.service_ports", "--service-ports FROM-TO")
+            .default("9000-9999")
+            .help("Ports that services may have as `gateway_port`"),
         list("gateway.members", "--members ADDR,…")
             .example("10.0.0.1:7070,10.0.0.2:7070,10.0.0.3:7070")
             .default_is("those of the context")

@@ -184,6 +184,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     warnings.extend(shell_use::warnings(file));
     warnings.extend(rule_use::warnings(file, &spec));
     warnings.extend(slurm_use::warnings(file, &spec));
+    warnings.extend(super::service::warnings(file));
     Ok(Checked { spec, warnings })
 }
 

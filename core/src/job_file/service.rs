@@ -2,7 +2,7 @@
 
 use super::calendar::Calendar;
 use super::common::Faults;
-use super::error::{SpecCode, SpecError};
+use super::error::{SpecCode, SpecError, SpecWarning};
 use super::file::{DefaultsFile, JobFile, TaskFile};
 use super::service_file::{AuthFile, CanaryFile, DeployFile, ServiceFile, StrategyFile};
 use super::stop_if;
@@ -12,8 +12,8 @@ use crate::model::duration::Millis;
 use crate::model::job_spec::JobSpec;
 use crate::model::name::NAME_MAX;
 use crate::model::service::{
-    Canary, HealthCheck, Listening, MIN_REQUESTS, Protocol, REPLICAS_MAX, RolloutPlan, Scaling,
-    ScheduledMinimum, ServiceSpec, Strategy, Traffic,
+    Canary, GATEWAY_PORTS, HealthCheck, Listening, MIN_REQUESTS, Protocol, REPLICAS_MAX, RolloutPlan,
+    Scaling, ScheduledMinimum, ServiceSpec, Strategy, Traffic,
 };
 use crate::model::service_rows::{DEPLOY_VARIABLE, OWN_PRIORITY_VARIABLE, WRITTEN_NAME_VARIABLE};
 use std::collections::BTreeMap;
@@ -25,6 +25,19 @@ const DAY: u64 = 1_440 * MINUTE;
 const LIST_MAX: usize = 16;
 /// Maximum length of `health.path`, in bytes.
 const PATH_MAX: usize = 1_024;
+
+/// Warns of ports that a gateway with default settings does not open.
+pub(super) fn warnings(file: &JobFile) -> Vec<SpecWarning> {
+    let (low, high) = GATEWAY_PORTS.into_inner();
+    let found = file.tasks.0.iter().filter_map(|(name, task)| {
+        let port = task.service.as_ref()?.gateway_port.filter(|port| !(low..=high).contains(port))?;
+        let message = format!(
+            "a gateway opens port {port} only if its setting `service_ports` allows it; the default is {low}-{high}"
+        );
+        Some(SpecWarning { field: format!("tasks.{name}.service.gateway_port"), message })
+    });
+    found.take(super::limits::ERRORS).collect()
+}
 
 /// Adds errors in the fields of one task.
 struct Check<'a>(&'a mut Faults);
@@ -182,7 +195,7 @@ impl Check<'_> {
             );
         }
         if file.gateway_port == Some(0) {
-            self.wrong("service.gateway_port", "`gateway_port` is 0", "write a number from 1 to 65535");
+            self.wrong("service.gateway_port", "`gateway_port` is 0", "write a number from 9000 to 9999");
         }
         if file.max_body.is_some_and(|size| size.0 == 0) {
             self.wrong("service.max_body", "`max_body` is 0", "write a size, as in 100MiB");

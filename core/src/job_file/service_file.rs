@@ -52,10 +52,10 @@ pub struct ServiceFile {
     /// Whether a request needs a key. Default: `none`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<AuthFile>,
-    /// Values of the header `Host` that mean this service.
+    /// Values of the header `Host` that mean this service, if `service_hosts` of the gateway allows them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hosts: Option<Texts>,
-    /// A port of each gateway only for this service. TCP needs one.
+    /// A port of each gateway only for this service, within its `service_ports` (9000-9999). TCP needs one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway_port: Option<u16>,
 }

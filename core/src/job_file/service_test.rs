@@ -91,3 +91,12 @@ fn service_errors_name_the_field_and_the_next_step() {
     let text = "tasks: {a: {run: x, array: 0-1, outputs: {m: {path: m}}}, s: {run: x, inputs: {m: a.m}, service: {}}}";
     assert!(spec(text).unwrap_err().contains("cannot read the outputs of an array"));
 }
+
+#[test]
+fn service_warns_of_a_port_outside_of_the_default_range() {
+    for (port, is_warned) in [(22, true), (9_000, false), (9_999, false), (10_000, true)] {
+        let text = format!("tasks: {{s: {{run: x, service: {{gateway_port: {port}}}}}}}");
+        let (_, checked) = load(text.as_bytes(), Format::Yaml, "digits.yaml", &[] as &[&str]).expect("valid");
+        assert_eq!(checked.warnings.iter().any(|it| it.field.ends_with("gateway_port")), is_warned, "{port}");
+    }
+}

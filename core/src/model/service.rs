@@ -5,6 +5,7 @@ use super::ids::{JobId, TaskNo};
 use super::time::{Stamp, Tick};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::ops::RangeInclusive;
 
 /// Maximum number of services in a cluster.
 pub const SERVICES_MAX: usize = 1_000;
@@ -14,6 +15,8 @@ pub const REPLICAS_MAX: u32 = 1_000;
 pub const MIN_REQUESTS: u64 = 20;
 /// Number of revisions that a service keeps.
 pub const REVISIONS_KEPT: usize = 10;
+/// What `gateway_port` may be, unless the settings of a gateway say otherwise.
+pub const GATEWAY_PORTS: RangeInclusive<u16> = 9_000..=9_999;
 
 /// The name of a service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -1,5 +1,6 @@
 //! The documents of routes, keys and their ledger for users.
 
+use super::table;
 use crate::api_types::rfc3339;
 use crate::api_types::route::{ClientKeyDoc, RouteDoc, RouteTierDoc, RouteUsageDoc, RouteUsageRowDoc};
 use crate::model::month::Month;
@@ -25,7 +26,7 @@ fn settings<'a>(state: &'a State, id: &ServiceId) -> Option<&'a ServiceSpec> {
 
 /// The services of a route that need a key.
 fn closed<'a>(state: &State, id: &ServiceId, route: &'a Route) -> BTreeSet<&'a str> {
-    let is_closed = |name: &&str| settings(state, &sibling(id, name)).is_some_and(|it| it.traffic.needs_key);
+    let is_closed = |name: &&str| table::needs_key(state, &sibling(id, name));
     route.spec.services().filter(is_closed).collect()
 }
 
@@ -105,7 +106,7 @@ pub fn key_doc(state: &State, id: &ServiceId, key: &ClientKey, month: Month) -> 
         let target = sibling(id, name);
         let is_closed = match state.routing().routes().get(&target) {
             Some(route) => Some(needs_key(state, &target, route)),
-            None => settings(state, &target).map(|it| it.traffic.needs_key),
+            None => state.service(&target).map(|_| table::needs_key(state, &target)),
         };
         match is_closed {
             None => Some(format!("namespace {} has no service or route {name}", id.namespace)),

@@ -17,6 +17,12 @@ pub fn services(state: &State) -> Vec<GatewayServiceDoc> {
     state.services().filter_map(|(id, service)| entry(state, id, service)).collect()
 }
 
+/// Whether gateways ask for a key: the ruling revision needs one, or any other that can answer a request.
+#[must_use]
+pub fn needs_key(state: &State, id: &ServiceId) -> bool {
+    state.service(id).and_then(|service| entry(state, id, service)).is_some_and(|it| it.traffic.needs_key)
+}
+
 fn entry(state: &State, id: &ServiceId, service: &Service) -> Option<GatewayServiceDoc> {
     let newest = || state.revisions(id).next_back().map(|(_, revision)| revision);
     let spec = &ruling(service).and_then(|number| state.revision(id, number)).or_else(newest)?.spec;
@@ -41,11 +47,23 @@ fn entry(state: &State, id: &ServiceId, service: &Service) -> Option<GatewayServ
     others.retain(|it| state.revision(id, it.revision).is_some_and(|revision| revision.has_served));
     others.truncate((service.wanted as usize).saturating_sub(endpoints.len()));
     endpoints.extend(others);
+    let mut traffic = spec.traffic.clone();
+    // Without endpoints, requests wait for the new revision.
+    let is_reached = endpoints.is_empty() || canary.as_ref().is_some_and(|it| !it.shadow);
+    let coming = rollout.filter(|_| is_reached).map(|rollout| rollout.to);
+    let mut reached = endpoints.iter().map(|it| it.revision).chain(coming);
+    traffic.needs_key |=
+        reached.any(|number| state.revision(id, number).is_some_and(|it| it.spec.traffic.needs_key));
+    if ruling(service).is_none() {
+        // Other services may take them now.
+        traffic.hosts.clear();
+        traffic.gateway_port = None;
+    }
     Some(GatewayServiceDoc {
         namespace: id.namespace.clone(),
         name: id.name.clone(),
         protocol: spec.listening.protocol,
-        traffic: spec.traffic.clone(),
+        traffic,
         drain_ms: spec.listening.drain_ms,
         unavailable: if endpoints.is_empty() && rollout.is_none() {
             unavailable(state, id, service)

@@ -3,6 +3,7 @@
 use super::test_state::{TestState, at, whole};
 use crate::command::{Command, Report, ReportKind};
 use crate::job_file::{Format, Renderer, SpecBytes, load};
+use crate::model::access::AccessChange;
 use crate::model::artifact::Artifact;
 use crate::model::attempt::{Outcome, StopReason};
 use crate::model::blob::BlobId;
@@ -11,12 +12,13 @@ use crate::model::job_spec::JobSpec;
 use crate::model::notify::NotifyChange;
 use crate::model::queue::{QueueChange, QueueSetting};
 use crate::model::service::{
-    Health, REVISIONS_KEPT, Revision, Service, ServiceChange, ServiceId, Step, Verdict,
+    Health, Phase, REVISIONS_KEPT, Revision, Service, ServiceChange, ServiceId, Step, Verdict,
 };
 use crate::model::service_rows::ServiceFault;
 use crate::model::time::Tick;
 use crate::reply::{Rejection, Reply};
 use crate::scheduler::Reasons;
+use crate::serving::table;
 use crate::version::CURRENT;
 
 const PLAIN: &str = "tasks: {s: {run: x, service: {}}}";
@@ -302,6 +304,55 @@ fn service_cannot_take_the_port_or_host_of_another_one() {
             test.try_submit(&spec(&format!("tasks: {{s: {{run: x, service: {{name: b, {fields}}}}}}}")));
         assert!(matches!(&reply, Reply::Rejected(found) if found.to_string() == why), "{reply:?}");
     }
+}
+
+#[test]
+fn service_needs_a_key_as_soon_as_a_revision_with_keys_can_answer() {
+    for (deploy, phase, needs_key) in [
+        ("{}", Phase::Rolling, true),
+        ("{canary: {weight: 10}}", Phase::Canary, true),
+        ("{shadow: {}}", Phase::Canary, false),
+    ] {
+        let mut test = Test::new();
+        test.promote();
+        test.replica();
+        test.submit(&format!("tasks: {{s: {{run: x, service: {{auth: key}}, deploy: {deploy}}}}}"));
+        assert!(!table::needs_key(&test.0.state, &id()), "{deploy}");
+        test.step(Step::Start { revision: 2, count: 1 });
+        let job = test.0.state.last_job().0;
+        let token = test.0.place(at(job, 0, 0), &[]).expect("placed");
+        test.ready(job, token);
+        if test.service().rollout.as_ref().is_some_and(|rollout| rollout.phase != phase) {
+            test.step(Step::Enter(phase));
+        }
+        assert_eq!(table::services(&test.0.state)[0].traffic.needs_key, needs_key, "{deploy}");
+    }
+}
+
+#[test]
+fn service_without_a_ruling_revision_has_no_port_or_host() {
+    let mut test = Test::new();
+    test.submit("tasks: {s: {run: x, service: {gateway_port: 9000, hosts: a.example}}}");
+    assert_eq!(table::services(&test.0.state)[0].traffic.gateway_port, Some(9_000));
+    test.step(Step::RollBack { reason: "it fails".to_owned() });
+    let traffic = table::services(&test.0.state).remove(0).traffic;
+    assert_eq!((traffic.gateway_port, traffic.hosts.len()), (None, 0));
+}
+
+#[test]
+fn service_keeps_its_queue_in_its_namespace() {
+    let move_queue = |test: &mut Test| {
+        let change =
+            AccessChange::SetNamespace { queue: "default".to_owned(), namespace: "vision".to_owned() };
+        let request = test.0.request();
+        test.0.apply(Command::ChangeAccess { request, change: Box::new(change) }).reply
+    };
+    let mut test = Test::new();
+    test.promote();
+    assert!(matches!(move_queue(&mut test), Reply::Rejected(Rejection::Unchangeable { .. })));
+    test.change(ServiceChange::Delete);
+    move_queue(&mut test);
+    assert_eq!(test.0.state.access().namespace_of("default"), "vision");
 }
 
 #[test]

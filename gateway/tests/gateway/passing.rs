@@ -42,7 +42,10 @@ async fn a_service_is_found_by_path_header_or_host() {
     first.traffic.hosts = vec!["Models.example.com".to_owned()];
     let second =
         GatewayServiceDoc { namespace: "team".to_owned(), ..service(&[&Replica::answering(2, OK).await]) };
-    let rig = Rig::start(|_| {});
+    let rig = Rig::start(|config| {
+        config.claims.domains = vec!["gw.example.com".to_owned()];
+        config.claims.hosts = vec!["models.example.com".to_owned()];
+    });
     assert_has(&rig.get("/-/ready").await, &["503", "no_table"]);
     rig.set(vec![first, second]).await;
     for (path, header, expected) in [
@@ -50,13 +53,41 @@ async fn a_service_is_found_by_path_header_or_host() {
         ("/digits.team/x", "", "muster-replica: 2"),
         ("/x", "muster-service: digits.team\r\n", "muster-replica: 2"),
         ("/x", "host: models.example.com:80\r\n", "muster-replica: 1"),
-        ("/x", "host: digits.example.com\r\n", "muster-replica: 1"),
-        ("/x", "host: digits.team.example.com\r\n", "muster-replica: 2"),
+        ("/x", "host: digits.gw.example.com\r\n", "muster-replica: 1"),
+        ("/x", "host: digits.team.gw.example.com\r\n", "muster-replica: 2"),
         ("/digit/x", "", "there is no service or route `digit`"),
         ("/", "", "404"),
         ("/-/ready", "", "200 OK"),
     ] {
         assert_has(&rig.ask(&format!("GET {path}"), header, "").await.message().await, &[expected]);
+    }
+}
+
+#[tokio::test]
+async fn a_service_gets_only_the_hosts_that_the_gateway_allows() {
+    let mut first = service(&[&Replica::answering(1, OK).await]);
+    let hosts = ["digits.team.gw.test", "gw.test", "lb.test", "localhost", "a.apps.test", "team.test"];
+    first.traffic.hosts = hosts.map(str::to_owned).into();
+    let second =
+        GatewayServiceDoc { namespace: "team".to_owned(), ..service(&[&Replica::answering(2, OK).await]) };
+    let rig = Rig::start(|config| {
+        config.claims.domains = vec!["gw.test".to_owned()];
+        config.claims.hosts =
+            ["*.apps.test", "*.gw.test", "gw.test", "team.test=team"].map(str::to_owned).into();
+    });
+    rig.set(vec![first, second]).await;
+    for (path, host, expected) in [
+        ("/x", "a.apps.test", "muster-replica: 1"),
+        ("/x", "Digits.team.gw.test.", "muster-replica: 2"),
+        ("/digits.team", "gw.test", "muster-replica: 2"),
+        ("/digits.team", "lb.test", "muster-replica: 2"),
+        ("/digits.team", "localhost", "muster-replica: 2"),
+        ("/digits.team", "digits.other.test", "muster-replica: 2"),
+        ("/digits", "digits.gone.gw.test", "no service or route `digits.gone`"),
+        ("/x", "team.test", "`service_hosts` does not allow it"),
+    ] {
+        let mut wire = rig.ask(&format!("GET {path}"), &format!("host: {host}\r\n"), "").await;
+        assert_has(&wire.message().await, &[expected]);
     }
 }
 
@@ -101,7 +132,8 @@ async fn a_tcp_port_is_open_while_its_service_exists() {
     let address = Replica::new(0).await.listener.local_addr().unwrap();
     let mut tcp = GatewayServiceDoc { protocol: Protocol::Tcp, ..service(&[&replica.doc]) };
     tcp.traffic.gateway_port = Some(address.port());
-    let rig = Rig::with(tcp).await;
+    let rig = Rig::start(|config| config.claims.ports = address.port()..=address.port());
+    rig.set(vec![tcp]).await;
     let mut stream = None;
     until(async || {
         stream = TcpStream::connect(address).await.ok();

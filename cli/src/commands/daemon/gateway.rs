@@ -12,7 +12,7 @@ use crate::config::{example, faults, log, ready};
 use crate::context::{self, Context, TlsFiles};
 use crate::failure::{DONE, Done, Failure};
 use crate::output;
-use muster_gateway::{Config, Tls};
+use muster_gateway::{Claims, Config, Tls};
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -108,6 +108,7 @@ fn check(settings: &GatewaySection) -> Result<(), Failure> {
     let addresses = std::iter::once(&settings.listen).chain(&settings.metrics_listen);
     let mut found: Vec<Failure> = addresses.filter_map(|address| socket(address).err()).collect();
     found.extend(tls(settings).err());
+    found.extend(claims(settings).err());
     if let Some(url) =
         settings.url.as_ref().filter(|url| !url.starts_with("http://") && !url.starts_with("https://"))
     {
@@ -131,6 +132,36 @@ fn check(settings: &GatewaySection) -> Result<(), Failure> {
         ));
     }
     faults::all(found)
+}
+
+fn claims(settings: &GatewaySection) -> Result<Claims, Failure> {
+    let is_label = |label: &str| {
+        !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    };
+    let is_name = |name: &str| name.split('.').all(is_label);
+    if let Some(domain) = settings.domains.iter().find(|domain| !is_name(domain)) {
+        let message = format!("gateway.domains has `{domain}`, which is not a domain");
+        return Err(bad(message, "write a name without scheme, port and `*`, as in gw.example.com"));
+    }
+    for entry in &settings.service_hosts {
+        let (pattern, namespace) = entry.split_once('=').unwrap_or((entry.as_str(), "any"));
+        if !is_name(pattern.strip_prefix("*.").unwrap_or(pattern)) || !is_name(namespace) {
+            let message = format!("gateway.service_hosts has `{entry}`, which is not a host or a pattern");
+            return Err(bad(message, "write api.example.com, *.example.com or api.example.com=NAMESPACE"));
+        }
+    }
+    let text = settings.service_ports.as_str();
+    let (low, high) = text.split_once('-').unwrap_or((text, text));
+    let ports = match (low.parse::<u16>(), high.parse::<u16>()) {
+        (Ok(low), Ok(high)) if (1..=high).contains(&low) => low..=high,
+        _ => {
+            let message = format!("gateway.service_ports is `{text}`, which is not a range of ports");
+            return Err(bad(message, "write the first and the last port, as in 9000-9999"));
+        }
+    };
+    let lower =
+        |names: &[String]| -> Vec<String> { names.iter().map(|it| it.to_ascii_lowercase()).collect() };
+    Ok(Claims { domains: lower(&settings.domains), hosts: lower(&settings.service_hosts), ports })
 }
 
 fn tls(settings: &GatewaySection) -> Result<Option<Tls>, Failure> {
@@ -181,6 +212,7 @@ pub(super) fn open(settings: &GatewaySection) -> Result<Config, Failure> {
     let mut config = Config::new(bind(&settings.listen)?);
     config.metrics_listener = settings.metrics_listen.as_deref().map(bind).transpose()?;
     config.tls = tls(settings)?;
+    config.claims = claims(settings)?;
     let (at, scheme) = (address(&config), if config.tls.is_some() { "https" } else { "http" });
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").ok().filter(|_| at.ip().is_unspecified());
     config.url = settings.url.clone().or_else(|| Some(format!("{scheme}://{}:{}", host?.trim(), at.port())));
@@ -196,4 +228,22 @@ pub(super) fn open(settings: &GatewaySection) -> Result<Config, Failure> {
 /// The address for clients.
 pub(super) fn address(config: &Config) -> SocketAddr {
     config.listener.local_addr().unwrap_or_else(|_| SocketAddr::from(([127, 0, 0, 1], 0)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gateway_refuses_invalid_domains_hosts_and_ports() {
+        let plain = GatewaySection::default;
+        assert_eq!(claims(&plain()).ok().map(|it| it.ports), Some(Claims::default().ports));
+        for wrong in [
+            GatewaySection { domains: vec!["*.example.com".to_owned()], ..plain() },
+            GatewaySection { service_hosts: vec!["*".to_owned()], ..plain() },
+            GatewaySection { service_ports: "9-1".to_owned(), ..plain() },
+        ] {
+            assert!(claims(&wrong).is_err(), "{wrong:?}");
+        }
+    }
 }

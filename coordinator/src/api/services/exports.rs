@@ -78,12 +78,10 @@ pub(super) fn traefik(services: &[GatewayServiceDoc]) -> Value {
         let routers = &mut all["http"]["routers"];
         let rule = format!("Path(`/{name}`) || PathPrefix(`/{name}/`)");
         routers[&name] = json!({"rule": rule, "service": name, "middlewares": [name]});
-        let hosts = service.traffic.hosts.iter().filter(|host| !host.contains('`'));
-        let rules: Vec<String> = std::iter::once(format!("Header(`muster-service`, `{name}`)"))
-            .chain(hosts.map(|host| format!("Host(`{host}`)")))
-            .collect();
+        // `hosts` get no rule: with one, any submitter could take all requests for a name of the proxy.
+        let rule = format!("Header(`muster-service`, `{name}`)");
         let by_header = format!("{}.{}.header", service.name, service.namespace);
-        routers[&by_header] = json!({"rule": rules.join(" || "), "service": name});
+        routers[&by_header] = json!({"rule": rule, "service": name});
     }
     all
 }
@@ -156,6 +154,13 @@ mod tests {
             json!({"name": "digits.vision.canary", "weight": 10})
         );
         assert_eq!(service(true)["mirroring"]["service"], "digits.vision.main");
+    }
+
+    #[test]
+    fn traefik_has_no_rule_for_the_hosts_of_a_service() {
+        let mut services = with_canary(false);
+        services[0].traffic.hosts = vec!["proxy.example.com".to_owned()];
+        assert!(!traefik(&services).to_string().contains("proxy.example.com"));
     }
 
     #[test]

@@ -96,7 +96,7 @@ pub(in crate::api) fn service_doc(
         name: id.name.clone(),
         namespace: id.namespace.clone(),
         protocol: revision.map(|it| it.spec.listening.protocol).unwrap_or_default(),
-        needs_key: revision.is_some_and(|it| it.spec.traffic.needs_key),
+        needs_key: muster_core::serving::table::needs_key(state, id),
         urls: gateways.filter_map(|gateway| Some(url(gateway, id, &revision?.spec))).collect(),
         revision: head.stable,
         ready: own.max(head.wanted.min(all.len() as u32)),

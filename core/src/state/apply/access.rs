@@ -43,7 +43,7 @@ impl Apply<'_> {
             AccessChange::GrantRole { user, grant } => self.grant_role(user, grant),
             AccessChange::RevokeRole { user, grant } => self.revoke_role(user, grant),
             AccessChange::RemoveUser { user } => self.remove_user(user)?,
-            AccessChange::SetNamespace { queue, namespace } => self.set_namespace(queue, namespace),
+            AccessChange::SetNamespace { queue, namespace } => self.set_namespace(queue, namespace)?,
             AccessChange::AddLogin { id, user, hash, ttl_ms, login } => {
                 let ttl_ms = i64::try_from(*ttl_ms).unwrap_or(i64::MAX);
                 let token = UserToken {
@@ -188,15 +188,26 @@ impl Apply<'_> {
         Ok((grants.len() + tokens.len()) as u64)
     }
 
-    fn set_namespace(&mut self, queue: &str, namespace: &str) -> u64 {
+    fn set_namespace(&mut self, queue: &str, namespace: &str) -> Result<u64, Rejection> {
         if self.state.access.namespace_of(queue) == namespace {
-            return 0;
+            return Ok(0);
+        }
+        // A service stays in its namespace, whose submitters would go on to control jobs of this queue.
+        if let Some(((id, _), _)) = self.state.services.templates.iter().find(|(_, job)| job.queue == queue) {
+            return Err(Rejection::Unchangeable {
+                why: format!(
+                    "a revision of service {} in namespace {} uses queue {queue}",
+                    id.name, id.namespace
+                ),
+                hint: "delete the service with `muster service delete`, move the queue, and deploy it again"
+                    .to_owned(),
+            });
         }
         if namespace == DEFAULT_NAMESPACE {
             self.state.access.namespaces.remove(&queue.to_owned());
         } else {
             self.state.access.namespaces.insert(queue.to_owned(), namespace.to_owned());
         }
-        1
+        Ok(1)
     }
 }
