@@ -95,8 +95,13 @@ fn service_request_with_a_body_that_never_ends_is_refused() {
     let chunk = format!("10000\r\n{}\r\n", "x".repeat(0x10000));
 
     std::thread::scope(|scope| {
-        // The gateway has to close the connection long before 1 GiB.
-        scope.spawn(|| assert!((0..16_384).any(|_| (&endless).write_all(chunk.as_bytes()).is_err())));
+        // The gateway drops the rest for a few seconds, and then has to close the connection.
+        scope.spawn(|| {
+            let begun = std::time::Instant::now();
+            while (&endless).write_all(chunk.as_bytes()).is_ok() {
+                assert!(begun.elapsed() < LIMIT, "the connection stays open");
+            }
+        });
         assert_eq!(status(&endless), "413");
     });
 
