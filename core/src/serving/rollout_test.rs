@@ -254,8 +254,9 @@ fn rollback_names_its_reason() {
 fn scaling_rises_at_once_and_falls_after_complete_measurements() {
     let mut case = Case::new("replicas: {min: 0, max: 8}, scale: {in_flight: 4, down_after: 10s}", "", 0);
     let silent = Demand::default();
-    let course = [(0, open(1), 1), (1, open(99), 8), (2, open(9), 8), (11, open(0), 3), (50, silent, 3)];
-    for (seconds, demand, expected) in course.into_iter().chain([(59, open(0), 3), (60, open(0), 0)]) {
+    let rise = [(0, open(1), 1), (1, open(99), 8), (2, open(9), 8), (3, open(9), 8), (11, open(0), 8)];
+    let fall = [(12, open(0), 3), (50, silent, 3), (59, open(0), 3), (60, open(0), 0)];
+    for (seconds, demand, expected) in rise.into_iter().chain(fall) {
         assert_eq!(case.scale(seconds, demand), expected, "at {seconds} s");
     }
     let mut elected = Case::new("replicas: {min: 0, max: 8}, scale: {down_after: 10s}", "", 5);
