@@ -1395,6 +1395,7 @@ class PlanDoc(TypedDict):
 class PlannedTaskDoc(TypedDict):
     """A task of a job that is not submitted."""
 
+    deploys: bool
     explanation: TaskExplainDoc
     indices: int
     indices_starting_now: int
@@ -1910,6 +1911,7 @@ class ServiceReplicaDoc(TypedDict):
     created: str
     detail: str | None
     job: int
+    leaving: bool
     revision: int
     state: str
     worker: str | None
