@@ -45,6 +45,7 @@ pub enum DefinitionKey {
 
 /// A row of a definition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "the whole row is in a box")]
 pub enum DefinitionRow {
     Head(Definition),
     Version(DefinitionVersion),

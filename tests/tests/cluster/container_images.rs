@@ -71,7 +71,8 @@ fn container_image_of_a_revision_stays_when_its_tag_moves() {
     let Some(cluster) = contained("none") else { return };
     // It never listens, so the second replica follows the cancel of the first one.
     let task = json!({"container": {"image": IMAGE}, "run": "echo is $OF_IMAGE; sleep 600", "service": {}});
-    cluster.submit(&cluster.file("job.json", &json!({"name": "m", "tasks": {"t": task}}).to_string()));
+    let _ =
+        cluster.submit(&cluster.file("job.json", &json!({"name": "m", "tasks": {"t": task}}).to_string()));
     let output = |job: &str| {
         until("the output of a replica", SOON, || {
             let text = cluster.cli.run(&["logs", job]).stdout;
