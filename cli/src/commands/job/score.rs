@@ -111,8 +111,8 @@ impl Args {
             return Err(Failure::new(fault.code(), &fault.message).hint(&fault.hint));
         }
         let is_local = Path::new(&self.input).exists();
-        if !is_local && !(ArtifactName::is_external(&self.input) && ArtifactName::parse(&self.input).is_ok())
-        {
+        let is_artifact = ArtifactName::is_external(&self.input) && ArtifactName::parse(&self.input).is_ok();
+        if !is_local && !is_artifact {
             return Err(Failure::usage(format!("--input: {} is neither a file nor an artifact", self.input))
                 .hint("name an artifact as in datasets/scans@latest or 42.prepare.rows"));
         }
