@@ -29,6 +29,12 @@ pub(crate) enum Body {
     Boxed(Pin<Box<dyn HttpBody<Data = Bytes, Error = BodyError> + Send + Sync>>),
 }
 
+impl Default for Body {
+    fn default() -> Self {
+        Self::empty()
+    }
+}
+
 impl Body {
     pub fn empty() -> Self {
         Self::Full(Bytes::new())

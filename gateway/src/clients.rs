@@ -1,5 +1,6 @@
 //! The connections of clients and their limits. One sweep each second replaces a timer for each of them.
 
+use crate::socket::poll_send;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, ErrorKind, IoSlice};
@@ -266,7 +267,7 @@ impl AsyncWrite for ClientSocket {
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        let poll = Pin::new(&mut this.stream).poll_write_vectored(cx, bufs);
+        let poll = poll_send(&mut this.stream, cx, bufs);
         let mut activity = this.place.client.0.lock();
         if poll.is_ready() {
             activity.blocked_since = None;

@@ -25,7 +25,8 @@ enum Target<'a> {
     Route(Arc<RouteEntry>),
 }
 
-pub(crate) async fn handle(gateway: &Gateway, origin: &Origin, request: Request) -> Response {
+/// The request is borrowed, because each future on its way would otherwise have two copies of it.
+pub(crate) async fn handle(gateway: &Gateway, origin: &Origin, request: &mut Request) -> Response {
     let (is_grpc, is_http2) = (headers::is_grpc(request.headers()), request.version() == Version::HTTP_2);
     let mut response = pass_on(gateway, origin, request).await.unwrap_or_else(|refusal| {
         *gateway.refusals.lock().entry(refusal.code).or_default() += 1;
@@ -81,7 +82,7 @@ fn no_table() -> Refusal {
     Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "no_table", message, hint).retry_after(1)
 }
 
-async fn pass_on(gateway: &Gateway, origin: &Origin, mut request: Request) -> Result<Response, Refusal> {
+async fn pass_on(gateway: &Gateway, origin: &Origin, request: &mut Request) -> Result<Response, Refusal> {
     if origin.port.is_none()
         && let Some(answer) = probe(gateway, request.uri().path())
     {
@@ -95,15 +96,15 @@ async fn pass_on(gateway: &Gateway, origin: &Origin, mut request: Request) -> Re
     if table.version.is_none() {
         return Err(no_table());
     }
-    set_headers(&mut request, origin, gateway.tls.is_some());
-    let target = find(gateway, &table, origin, &mut request)?;
+    set_headers(request, origin, gateway.tls.is_some());
+    let target = find(gateway, &table, origin, request)?;
     match target {
         Target::Service(service) => gateway.routing.send_to_service(service, request).await,
         Target::Route(route) => {
             // Each tier has revisions of its own.
             request.headers_mut().remove(&headers::ONLY_REVISION);
             // Boxed, because it would make the future of every request larger.
-            Box::pin(gateway.routing.send_to_route(&table, &route, request)).await
+            Box::pin(gateway.routing.send_to_route(&table, &route, std::mem::take(request))).await
         }
     }
 }
@@ -186,7 +187,7 @@ fn find<'a>(
     let end = whole.bytes().skip(1).position(|byte| byte == b'/' || byte == b'?');
     let (prefix, rest) = whole.split_at(end.map_or(whole.len(), |at| at + 1));
     let target = by_name(prefix.strip_prefix('/').unwrap_or(prefix))?;
-    let path = if rest.starts_with('/') { rest.to_owned() } else { format!("/{rest}") };
+    let path = if rest.starts_with('/') { rest.to_owned() } else { ["/", rest].concat() };
     if let (Ok(prefix), Ok(path)) = (HeaderValue::from_str(prefix), Uri::try_from(path)) {
         request.headers_mut().insert(&headers::FORWARDED_PREFIX, prefix);
         *request.uri_mut() = path;

@@ -1,6 +1,7 @@
 //! The connections to one replica.
 
 use crate::body::{Body, Request};
+use crate::socket::poll_send;
 use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper::header::HeaderValue;
@@ -259,7 +260,7 @@ impl AsyncWrite for Socket {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         this.has_asked = true;
-        let poll = Pin::new(&mut this.stream).poll_write_vectored(cx, bufs);
+        let poll = poll_send(&mut this.stream, cx, bufs);
         this.unless_cut(cx, poll)
     }
 

@@ -14,7 +14,7 @@
 //! | `keys`, `routes` | limits for each client, tiers and usage |
 //! | `table`, `balancer`, `replicas` | services; waiting requests and counts; the choice of a replica |
 //! | `proxy`, `upload`, `answer`, `tunnel` | a request with its retries, its two bodies, and upgrades |
-//! | `endpoint` | the connections to one replica |
+//! | `endpoint`, `socket` | the connections to one replica; writes to any socket |
 //! | `body`, `refusal`, `metrics` | bodies, the gateway's own errors, and `/metrics` |
 
 mod answer;
@@ -37,6 +37,7 @@ mod refusal;
 mod replicas;
 mod routes;
 mod run;
+mod socket;
 mod table;
 mod tls;
 mod tunnel;

@@ -190,12 +190,12 @@ impl hyper::service::Service<hyper::Request<Incoming>> for Front {
     fn call(&self, request: hyper::Request<Incoming>) -> Self::Future {
         let caller = self.0.clone();
         let mut open = caller.client.begin(request.version() == Version::HTTP_2);
+        let mut request = request.map(Body::Incoming);
         Box::pin(async move {
-            let request = request.map(Body::Incoming);
             let response = if caller.port == Port::Metrics {
                 metrics::answer(&caller.gateway, &request)
             } else {
-                dispatch::handle(&caller.gateway, &caller.origin, request).await
+                dispatch::handle(&caller.gateway, &caller.origin, &mut request).await
             };
             if response.status() == StatusCode::SWITCHING_PROTOCOLS {
                 caller.client.become_tunnel();

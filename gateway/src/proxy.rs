@@ -86,10 +86,10 @@ impl Tried {
     }
 }
 
-/// Sends a request to a replica, with holding and retries. Its URI is the path for the replica. A
+/// Takes a request to a replica, with holding and retries. Its URI is the path for the replica. A
 /// `Body::Full` can always be repeated. Dropping the future or the answer cancels the call.
 /// `service.balancer.has_replicas()` tells whether the request would be held.
-pub(crate) async fn send(service: &Service, request: Request) -> Result<Response, Refusal> {
+pub(crate) async fn send(service: &Service, request: &mut Request) -> Result<Response, Refusal> {
     let started = Instant::now();
     let result = exchange(service, request).await;
     let status = result.as_ref().map_or_else(|refusal| refusal.status, |response| response.status());
@@ -99,7 +99,7 @@ pub(crate) async fn send(service: &Service, request: Request) -> Result<Response
     result
 }
 
-async fn exchange(service: &Service, request: Request) -> Result<Response, Refusal> {
+async fn exchange(service: &Service, request: &mut Request) -> Result<Response, Refusal> {
     if service.protocol == Protocol::Tcp {
         let message = format!("service `{}` does not speak HTTP", service.name);
         return Err(Refusal::new(
@@ -112,7 +112,7 @@ async fn exchange(service: &Service, request: Request) -> Result<Response, Refus
     let (is_http2, timeout) = (service.protocol == Protocol::Grpc, service.timeout());
     let manner =
         Manner { is_http2, timeout, pause: if is_http2 { timeout } else { timeout.min(BODY_PAUSE_MAX) } };
-    let (mut parts, body) = request.into_parts();
+    let (mut parts, body) = std::mem::take(request).into_parts();
     let upgrade = parts.extensions.remove::<OnUpgrade>().filter(|_| parts.headers.contains_key(UPGRADE));
     let only = only_revision(&mut parts)?;
     let upload = Upload::new(body, service.traffic.body_bytes_max, manner.pause).await?;
@@ -247,11 +247,10 @@ async fn call(
     let result = {
         let (endpoint, started) = (&lease.endpoint, lease.started);
         let mut head = std::pin::pin!(async {
-            let request = request(parts, upload.body(), manner.is_http2);
             if manner.is_http2 {
-                endpoint.call_http2(request, manner.timeout).await
+                Box::pin(endpoint.call_http2(request(parts, upload.body(), true), manner.timeout)).await
             } else {
-                endpoint.call_http1(request, manner.timeout, started).await
+                endpoint.call_http1(request(parts, upload.body(), false), manner.timeout, started).await
             }
         });
         let mut check = started + manner.pause;

@@ -111,6 +111,9 @@ impl Upload {
         if let Body::Full(bytes) = body {
             return Ok(Self::Whole(bytes));
         }
+        if body.is_end_stream() {
+            return Ok(Self::Whole(Bytes::new()));
+        }
         if length.is_some_and(|length| length <= WHOLE_BYTES_MAX) {
             return Ok(Self::Whole(body.read_all(bytes_max, pause).await?));
         }

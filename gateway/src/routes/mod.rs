@@ -90,7 +90,7 @@ impl Routing {
     pub async fn send_to_service(
         &self,
         service: &Service,
-        mut request: Request,
+        request: &mut Request,
     ) -> Result<Response, Refusal> {
         let target = (service.namespace.as_str(), service.name.as_str());
         let key = self.keys.read().take(request.headers_mut(), target, service.traffic.needs_key)?;
@@ -104,10 +104,10 @@ impl Routing {
             if call.has_usage {
                 request.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
             }
-            counted = Some((call, pass));
+            counted = Some(Box::new((call, pass)));
         }
         let response = proxy::send(service, request).await?;
-        Ok(match counted {
+        Ok(match counted.map(|counted| *counted) {
             Some((call, pass)) => call.answer(response, Some(pass)),
             None => response,
         })

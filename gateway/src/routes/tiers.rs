@@ -173,7 +173,7 @@ impl Way<'_> {
         let (service, time) =
             (self.service(&classifier.service).ok()?, Duration::from_millis(classifier.timeout_ms));
         let answer = async {
-            let response = Box::pin(proxy::send(service, request)).await.ok()?;
+            let response = Box::pin(proxy::send(service, &mut request)).await.ok()?;
             let response = Some(response).filter(|response| response.status().is_success())?;
             response.into_body().read_all(64 << 10, time).await.ok()
         };
@@ -195,7 +195,7 @@ impl Way<'_> {
         (call.hides_usage, call.request_bytes) = (adds_usage, self.body.len() as u64);
         let shorter = (hold != service.hold()).then(|| with_hold(service, hold));
         let mut response =
-            Box::pin(proxy::send(shorter.as_ref().unwrap_or(service), self.request(body))).await?;
+            Box::pin(proxy::send(shorter.as_ref().unwrap_or(service), &mut self.request(body))).await?;
         label(&mut response, "muster-tier", &tier.name);
         if let Some(rule) =
             tier.confidence.as_ref().filter(|_| (200..300).contains(&meter::status(&response)))
@@ -222,8 +222,7 @@ async fn judge(
     let is_low = |confidence: Option<f64>| confidence.is_some_and(|it| it < rule.below_micro as f64 / 1e6);
     let needs_body = rule.header.is_none() || is_low(confidence);
     if needs_body && !is_stream && response.body().size_hint().lower() <= JUDGED_BYTES_MAX {
-        let body =
-            std::mem::replace(response.body_mut(), Body::empty()).read_all(JUDGED_BYTES_MAX, idle).await;
+        let body = std::mem::take(response.body_mut()).read_all(JUDGED_BYTES_MAX, idle).await;
         let body = body.map_err(|error| {
             Refusal::new(StatusCode::BAD_GATEWAY, "", format!("its answer is unusable: {error}"), "")
         })?;
