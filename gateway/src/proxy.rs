@@ -343,7 +343,10 @@ pub(crate) async fn send_tcp(service: &Service, client: Stream) {
         let connected = lease.endpoint.connect(false, service.timeout()).await;
         if let Ok(replica) = connected {
             lease.note(Outcome::Good);
-            return tunnel::join(client, Box::new(replica), service.timeout()).await;
+            if tunnel::join(client, Box::new(replica), service.timeout()).await {
+                lease.note(Outcome::Bad);
+            }
+            return;
         }
         lease.note(Outcome::Unreachable);
         if !tried.may_go_on(service, lease).await {

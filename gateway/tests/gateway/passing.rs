@@ -143,6 +143,13 @@ async fn a_tcp_port_is_open_while_its_service_exists() {
     let mut client = Wire(stream.unwrap());
     replica.accept().await.send("the server speaks first").await;
     assert_eq!(client.rest().await, "the server speaks first");
+    drop(client);
+    // A replica that closes without an answer has failed.
+    let mut client = Wire(TcpStream::connect(address).await.unwrap());
+    drop(replica.accept().await);
+    assert_eq!(client.rest().await, "");
+    drop(client);
+    rig.load(|load| counts(load) == [(1, 2, 1)]).await;
     rig.set(Vec::new()).await;
     until(async || std::net::TcpListener::bind(address).is_ok()).await;
 }
@@ -208,7 +215,7 @@ async fn a_request_for_one_revision_gets_no_other_and_leaves_a_canary_its_weight
 
 #[tokio::test]
 async fn answers_that_blame_the_client_are_counted_apart_from_errors() {
-    let replica = Replica::answering(1, "HTTP/1.1 422 No\r\ncontent-length: 0\r\n\r\n").await;
+    let replica = Replica::answering(1, "HTTP/1.1 422 No\r\ncontent-length: 3\r\n\r\nno\n").await;
     let rig = Rig::with(service(&[&replica])).await;
     assert_has(&rig.get("/digits").await, &["422"]);
     rig.load(|load| counts(load) == [(1, 1, 0)] && load.revisions[0].client_errors == 1).await;
