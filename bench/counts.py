@@ -298,7 +298,8 @@ def untraced(top: Path, args: argparse.Namespace) -> Iterator[tuple[str, float]]
         cluster.start_worker()
         cluster.run(WARM_UP)
         pids = {"member": cluster.pid("member"), "agent": cluster.pid("worker")}
-        pids |= {"shim": pid for pid in children(pids["agent"])[:1]}
+        if shims := children(pids["agent"]):
+            pids["shim"] = shims[0]
 
         def totals() -> Figures:
             found: Figures = {f"{name}_switches": switches(pid) for name, pid in pids.items()}
