@@ -219,7 +219,7 @@ fn service_commands_warn_of_routes_plans_and_old_failures() {
 fn service_shows_replicas_that_share_a_worker_or_cannot_leave_it() {
     let cluster = Cluster::start(1, 2, WORKER);
     let run = |args: &[&str]| cluster.cli.run(args);
-    let workers = cluster.cli.json(&["worker", "list"]).expect("the workers");
+    let workers = cluster.cli.json(&["workers"]).expect("the workers");
     let [first, second] = [0, 1].map(|at| workers["workers"][at]["name"].as_str().expect("a name"));
     let _ = run(&["worker", "drain", second]).ok();
     deploy(&cluster, "m", "one", "replicas: 2", "");
