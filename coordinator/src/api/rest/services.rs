@@ -80,12 +80,15 @@ pub(super) fn routes(api: Api) -> Api {
             .body::<ServiceRollbackRequest>();
     let for_prometheus =
         export("getPrometheusTargets", "The ready replicas for `http_sd_configs` of Prometheus.")
-            .answers::<Vec<Map<String, Value>>>("A group of targets for each replica");
+            .answers::<Vec<Map<String, Value>>>("A group of targets for each replica")
+            .refuses(&[404]);
     let for_traefik =
         export("getTraefikConfiguration", "The ready replicas for the HTTP provider of Traefik.")
-            .answers::<Map<String, Value>>("Dynamic configuration");
+            .answers::<Map<String, Value>>("Dynamic configuration")
+            .refuses(&[404]);
     let for_envoy = export("getEnvoyEndpoints", "The ready replicas for the endpoint discovery of Envoy.")
-        .answers::<Map<String, Value>>("A DiscoveryResponse");
+        .answers::<Map<String, Value>>("A DiscoveryResponse")
+        .refuses(&[404]);
     api.get("/v1/services", list, list_them)
         .get("/v1/services/{name}", show, get_it)
         .private("delete", "/v1/services/{name}", delete(remove), &delete_it)
