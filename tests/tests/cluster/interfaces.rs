@@ -248,6 +248,9 @@ fn rest_documents_have_only_declared_fields() {
     let put = ask(&cluster, "POST", "/v1/definitions").body("application/json", &stored).send();
     assert!(put.status < 300, "{}", put.text());
 
+    let served = json!({ "name": pool, "tasks": { "serve": { "run": "sleep 600", "service": {} } } });
+    assert_eq!(submit(&cluster, &served).status, 201);
+
     let document = ask(&cluster, "GET", "/openapi.json").send().json();
     let mut pages = 0;
     for (method, path, operation) in calls(&document) {
@@ -262,7 +265,7 @@ fn rest_documents_have_only_declared_fields() {
         let names: Vec<&str> = parameters.filter_map(|parameter| parameter["name"].as_str()).collect();
         let query = match names.as_slice() {
             ["job"] => "?job=1",
-            _ if path.starts_with("/v1/routes") => "",
+            _ if path.starts_with("/v1/routes") || path.starts_with("/v1/services") => "",
             ["name", "namespace"] if !path.starts_with("/v1/definitions") => "?name=1.fit%5B0%5D.loss",
             names if names.contains(&"limit") => "?limit=1",
             _ => "",
