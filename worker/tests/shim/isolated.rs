@@ -104,14 +104,17 @@ impl Lab {
         self.shims.client.launch(vec![victim]);
         until("the victim", || std::fs::read_to_string(&secret).ok().filter(|text| !text.is_empty())).await;
         let needle = format!("MUSTER_FENCING_TOKEN={VICTIM}");
-        let processes = std::fs::read_dir("/proc").unwrap().flatten();
-        let ids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
         let is_victim = |pid: &i32| {
             let environ = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
             let has = |wanted: &str| environ.split(|byte| *byte == 0).any(|one| one == wanted.as_bytes());
             has(&needle) && has("SECRET=canary") && has(&self.scratch_variable(VICTIM))
         };
-        ids.into_iter().find(is_victim).expect("the process of the victim")
+        // The environment is empty during its `exec`.
+        until("the process of the victim", || {
+            let processes = std::fs::read_dir("/proc").unwrap().flatten();
+            processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok()).find(is_victim)
+        })
+        .await
     }
 
     async fn end_victim(&mut self, pid: i32) {
