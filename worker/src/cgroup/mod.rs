@@ -41,7 +41,7 @@ pub struct Group {
     pub id: u32,
     /// Lists and kills the processes. Shared with the shim's watchdog thread.
     pub members: Arc<Members>,
-    /// `cgroup.procs` files into which the child writes `0` before it executes the program.
+    /// Control files into which the child writes `0` before it executes the program.
     pub join: Vec<OwnedFd>,
     /// The group's directory for `CLONE_INTO_CGROUP` (v2 only), which creates the child in the
     /// group.

@@ -14,6 +14,9 @@ use super::{Backend, CgroupError, Group, Kind, Limits, Members, Nest};
 
 /// Maximum number of idle groups in the pool. Further ones are removed when their attempt ends.
 const POOL_MAX: usize = 256;
+/// The file with which a new process joins a group. It moves one thread, which is all that the process
+/// has. `cgroup.procs` would take a lock that stops every fork, exec and exit on the machine.
+const JOIN: &str = "tasks";
 
 /// The directory in each controller's hierarchy below which this user can create groups.
 #[derive(Clone, Debug, Default)]
@@ -95,11 +98,11 @@ impl V1 {
         make_dir(&freezer)?;
         let members =
             Members::V1 { state: open(&freezer.join("freezer.state"), true)?, dir: open_dir(&freezer)? };
-        let mut join = vec![open(&freezer.join("cgroup.procs"), true)?.into()];
+        let mut join = vec![open(&freezer.join(JOIN), true)?.into()];
         for base in self.wanted(limits).into_iter().flatten() {
             let dir = base.join(&name);
             make_dir(&dir)?;
-            join.push(open(&dir.join("cgroup.procs"), true)?.into());
+            join.push(open(&dir.join(JOIN), true)?.into());
         }
         let oom = match &self.base.memory {
             Some(base) if limits.memory_bytes > 0 => {

@@ -85,13 +85,13 @@ pub struct Place<'a> {
     pub stdout: RawFd,
     /// Write end for standard error.
     pub stderr: RawFd,
-    /// `cgroup.procs` files that the child writes to in order to join the cgroups.
+    /// Control files that the child writes to in order to join the cgroups.
     pub join: &'a [OwnedFd],
     /// Directory of the v2 cgroup in which the child is created, or which it joins.
     pub into: Option<&'a OwnedFd>,
     /// `RLIMIT_DATA` in bytes. 0 sets no limit.
     pub data_limit: u64,
-    /// Another `cgroup.procs` file, of the group whose connections are filtered.
+    /// Another such file, of the group whose connections are filtered.
     pub network: Option<&'a OwnedFd>,
     /// How the child is isolated.
     pub entry: Option<&'a Entry>,
