@@ -27,6 +27,7 @@ pub mod lock;
 pub mod log_times;
 pub mod logs;
 pub mod open_files;
+mod outputs;
 pub mod plan;
 pub mod process_tree;
 pub mod protocol;

@@ -12,6 +12,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::ptr;
 
+use super::outputs::Outputs;
 use super::protocol::{Launch, LaunchFailure};
 use crate::isolation::Entry;
 
@@ -19,6 +20,7 @@ const STACK_BYTES: usize = 64 << 10;
 /// The step of an attempt that cannot be isolated, for its error message.
 const SANDBOX: &str = "isolating the process";
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
+const CLOSE_RANGE_UNSHARE: u32 = 2;
 /// Errors of `clone3` where a child cannot be created in a cgroup. Kernels before 5.3 do not have the
 /// call, and those before 5.7 do not have the flag. Containers without privileges deny the call,
 /// because their filter cannot check its arguments.
@@ -53,6 +55,8 @@ struct Plan {
     cwd: *const c_char,
     stdout: RawFd,
     stderr: RawFd,
+    /// The child starts with the descriptor table of the shim, and needs nothing behind its outputs.
+    shares_table: bool,
     join: *const RawFd,
     join_count: usize,
     descriptors: libc::rlimit,
@@ -67,6 +71,13 @@ struct Plan {
     report: *mut Report,
 }
 
+impl Plan {
+    /// The flags of every way to create the child.
+    fn flags(&self) -> c_int {
+        libc::CLONE_VFORK | if self.shares_table { libc::CLONE_FILES } else { 0 }
+    }
+}
+
 /// Starts processes, and owns the child's stack.
 pub struct Spawner {
     stack: *mut c_void,
@@ -77,7 +88,12 @@ pub struct Spawner {
     is_clone3_denied: bool,
     /// `oom_score_adj` of the shim. It is read for each child, because an operator can change it.
     adjustment: Option<File>,
+    /// `None` if `close_range` does not work here (before Linux 5.9). Children then copy the whole table.
+    outputs: Option<Outputs>,
 }
+
+// SAFETY: the pointers are mappings that only this spawner uses.
+unsafe impl Send for Spawner {}
 
 /// The cgroup and the outputs of a child.
 pub struct Place<'a> {
@@ -123,7 +139,16 @@ impl Spawner {
         // SAFETY: getpid has no preconditions.
         let parent = unsafe { libc::getpid() };
         let adjustment = File::open("/proc/self/oom_score_adj").ok();
-        Ok(Self { stack, report, descriptors, parent, is_clone3_denied: false, adjustment })
+        let outputs = Outputs::reserve();
+        Ok(Self { stack, report, descriptors, parent, is_clone3_denied: false, adjustment, outputs })
+    }
+
+    /// Creates a spawner for another thread.
+    ///
+    /// # Errors
+    /// As for [`Spawner::new`].
+    pub fn another(&self) -> std::io::Result<Self> {
+        Self::new(self.descriptors)
     }
 
     /// Starts the program of `launch`. Returns the process ID once the program is executing.
@@ -136,17 +161,7 @@ impl Spawner {
             CString::new(text).map_err(|_| LaunchFailure::ZeroByte { what: what.to_owned() })
         };
         let argv = launch.argv.iter().map(|a| c(a, "an argument")).collect::<Result<Vec<_>, _>>()?;
-        let mut env = Vec::with_capacity(launch.env.len());
-        for (name, value) in &launch.env {
-            let mut entry = Vec::with_capacity(name.len() + value.len() + 2);
-            entry.extend_from_slice(name.as_bytes());
-            entry.push(b'=');
-            entry.extend_from_slice(value.as_bytes());
-            env.push(
-                CString::new(entry)
-                    .map_err(|_| LaunchFailure::ZeroByte { what: format!("the variable {name}") })?,
-            );
-        }
+        let env = environment(&launch.env)?;
         let cwd = c(&launch.cwd, "the working directory")?;
         let candidates = candidates(program, &launch.env)
             .into_iter()
@@ -156,8 +171,14 @@ impl Spawner {
         let pointers = |all: &[CString]| -> Vec<*const c_char> {
             all.iter().map(|s| s.as_ptr()).chain([ptr::null()]).collect()
         };
-        let (candidate_ptrs, mut argv_ptrs, env_ptrs) =
-            (pointers(&candidates), pointers(&argv), pointers(&env));
+        let (candidate_ptrs, mut argv_ptrs) = (pointers(&candidates), pointers(&argv));
+        let mut env_ptrs: Vec<*const c_char> = Vec::with_capacity(launch.env.len() + 1);
+        let mut at = 0;
+        for (name, value) in &launch.env {
+            env_ptrs.push(env[at..].as_ptr().cast());
+            at += name.len() + value.len() + 2;
+        }
+        env_ptrs.push(ptr::null());
         // For a script without `#!`: /bin/sh PROGRAM ARGS…, as shells and execvp do. The child
         // fills in the program's path.
         let mut shell_ptrs = vec![c"/bin/sh".as_ptr(), ptr::null()];
@@ -171,6 +192,7 @@ impl Spawner {
             cwd: cwd.as_ptr(),
             stdout: place.stdout,
             stderr: place.stderr,
+            shares_table: false,
             join: join.as_ptr(),
             join_count: join.len(),
             descriptors: self.descriptors,
@@ -186,22 +208,17 @@ impl Spawner {
         // between two spawns.
         unsafe { self.report.write(Report { step: 0, errno: 0 }) };
         let aimed = place.entry.map(Entry::aim).transpose().map_err(|e| system(SANDBOX, e))?;
-        let mut pid = -1;
-        if let Some(dir) = place.into.filter(|_| !self.is_clone3_denied) {
-            pid = self.born_inside(dir, &mut plan);
-            let errno = std::io::Error::last_os_error().raw_os_error().unwrap_or_default();
-            self.is_clone3_denied = pid < 0 && NO_CLONE3.contains(&errno);
+        // An entry has descriptors of its own.
+        let outputs = self.outputs.as_ref().filter(|_| place.entry.is_none());
+        if let Some([stdout, stderr]) = outputs.and_then(|outputs| outputs.set([place.stdout, place.stderr]))
+        {
+            (plan.stdout, plan.stderr, plan.shares_table) = (stdout, stderr, true);
         }
-        if place.into.is_none() || self.is_clone3_denied {
-            let procs = place.into.map(procs).transpose()?;
-            let joined: Vec<RawFd> =
-                join.iter().copied().chain(procs.iter().map(AsRawFd::as_raw_fd)).collect();
-            (plan.join, plan.join_count) = (joined.as_ptr(), joined.len());
-            pid = self.born_here(&mut plan);
+        let born = self.create(place.into, &join, &mut plan);
+        if let Some(outputs) = &self.outputs {
+            outputs.clear();
         }
-        if pid < 0 {
-            return Err(system("starting a process", std::io::Error::last_os_error()));
-        }
+        let pid = born?;
         drop(aimed);
         // SAFETY: the child has executed its program or ended, so no process writes to the report
         // now.
@@ -211,14 +228,36 @@ impl Spawner {
         }
         // SAFETY: reaps a child of this process, which is ending.
         unsafe { libc::waitpid(pid, ptr::null_mut(), libc::__WALL) };
-        let bytes = launch.argv.iter().map(|a| a.len() + 9).sum::<usize>()
-            + env.iter().map(|e| e.as_bytes().len() + 9).sum::<usize>();
+        let bytes = launch.argv.iter().map(|a| a.len() + 9).sum::<usize>() + env.len() + 8 * launch.env.len();
         Err(explain(step, errno, launch, program, &candidates, bytes as u64))
+    }
+
+    /// Creates the child, and waits until it has executed its program or ended.
+    fn create(
+        &mut self,
+        into: Option<&OwnedFd>,
+        join: &[RawFd],
+        plan: &mut Plan,
+    ) -> Result<i32, LaunchFailure> {
+        let mut pid = -1;
+        if let Some(dir) = into.filter(|_| !self.is_clone3_denied) {
+            pid = self.born_inside(dir, plan);
+            let errno = std::io::Error::last_os_error().raw_os_error().unwrap_or_default();
+            self.is_clone3_denied = pid < 0 && NO_CLONE3.contains(&errno);
+        }
+        if into.is_none() || self.is_clone3_denied {
+            let procs = into.map(procs).transpose()?;
+            let joined: Vec<RawFd> =
+                join.iter().copied().chain(procs.iter().map(AsRawFd::as_raw_fd)).collect();
+            (plan.join, plan.join_count) = (joined.as_ptr(), joined.len());
+            pid = self.born_here(plan);
+        }
+        if pid < 0 { Err(system("starting a process", std::io::Error::last_os_error())) } else { Ok(pid) }
     }
 
     /// The common path: the page table is not copied, and the child runs on its own stack.
     fn born_here(&mut self, plan: &mut Plan) -> c_int {
-        let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
+        let flags = libc::CLONE_VM | plan.flags() | libc::SIGCHLD;
         // SAFETY: this spawner owns the stack, and one child at a time uses it, because CLONE_VFORK
         // suspends the caller until the child has executed its program or ended. `plan` outlives
         // that moment. `child` only makes system calls.
@@ -229,7 +268,7 @@ impl Spawner {
     /// therefore no migration lock.
     fn born_inside(&mut self, dir: &OwnedFd, plan: &mut Plan) -> c_int {
         let mut args = CloneArgs {
-            flags: CLONE_INTO_CGROUP | libc::CLONE_VFORK as u64,
+            flags: CLONE_INTO_CGROUP | plan.flags() as u64,
             exit_signal: libc::SIGCHLD as u64,
             cgroup: dir.as_raw_fd() as u64,
             ..CloneArgs::default()
@@ -367,6 +406,13 @@ extern "C" fn child(plan: *mut c_void) -> c_int {
         if libc::getppid() != plan.parent {
             return fail(Step::Orphan);
         }
+        // Until here, the child must not open, close or replace a descriptor.
+        let unneeded = plan.stdout.max(plan.stderr) + 1;
+        if plan.shares_table
+            && libc::syscall(libc::SYS_close_range, unneeded, u32::MAX, CLOSE_RANGE_UNSHARE) < 0
+        {
+            return fail(Step::Output);
+        }
         if libc::dup2(plan.stdout, 1) < 0 || libc::dup2(plan.stderr, 2) < 0 {
             return fail(Step::Output);
         }
@@ -435,6 +481,22 @@ extern "C" fn child(plan: *mut c_void) -> c_int {
             if denied != 0 && matches!(last, libc::ENOENT | libc::ENOTDIR) { denied } else { last };
         fail(Step::Exec)
     }
+}
+
+/// The variables as `NAME=VALUE`, each with a zero byte behind it.
+fn environment(env: &[(String, String)]) -> Result<Vec<u8>, LaunchFailure> {
+    let mut all = Vec::with_capacity(env.iter().map(|(name, value)| name.len() + value.len() + 2).sum());
+    for (name, value) in env {
+        let start = all.len();
+        all.extend_from_slice(name.as_bytes());
+        all.push(b'=');
+        all.extend_from_slice(value.as_bytes());
+        if all[start..].contains(&0) {
+            return Err(LaunchFailure::ZeroByte { what: format!("the variable {name}") });
+        }
+        all.push(0);
+    }
+    Ok(all)
 }
 
 /// Converts CPU numbers into a kernel CPU set. Numbers beyond its size are ignored.
@@ -506,6 +568,13 @@ fn system(step: &str, error: std::io::Error) -> LaunchFailure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn environment_is_one_buffer_without_other_zero_bytes() {
+        let of = |value: &str| environment(&[("A".into(), String::new()), ("B".into(), value.into())]);
+        assert_eq!(of("x=y"), Ok(b"A=\0B=x=y\0".to_vec()));
+        assert_eq!(of("x\0y"), Err(LaunchFailure::ZeroByte { what: "the variable B".into() }));
+    }
 
     #[test]
     fn oom_adjustment_is_inherited_only_while_it_is_zero() {
