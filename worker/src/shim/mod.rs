@@ -8,8 +8,9 @@
 //! holds nothing and no agent has been connected for a while, or its directory was deleted.
 //! `crate::isolation` has the sandboxes that it starts attempts in.
 //!
-//! Architecture invariant: no tokio, no thread except the watchdog and the short-lived ones of
-//! `shared_memory`, and no wait for the disk between a deadline and its kill.
+//! Architecture invariant: no tokio, no thread except the watchdog, the one that helps to start a
+//! burst of attempts and the short-lived ones of `shared_memory`, and no wait for the disk between a
+//! deadline and its kill.
 //!
 //! Cost, measured next to a bare spawn-and-wait loop with two threads in the same run
 //! (`worker/tests/shim/cost.rs`, 10,000 `/bin/true`, two cores under load, Linux 6.18): the loop

@@ -45,6 +45,7 @@ pub fn all() -> Vec<Trial> {
         a_renewal_extends_all_but_the_excepted,
         the_end_of_a_lease_records_the_save_that_it_interrupts,
         a_hundred_at_once_end_once_each,
+        a_burst_keeps_outputs_and_failures_apart,
         the_environment_is_exact,
         a_denied_device_cannot_be_opened,
         an_attempt_begins_on_its_cpus,
@@ -460,6 +461,34 @@ async fn a_hundred_at_once_end_once_each(kind: Kind) {
         }
     }
     assert!(ended.iter().all(|(t, s)| *s == ExitStatus::Code((t % 50) as i32)));
+}
+
+async fn a_burst_keeps_outputs_and_failures_apart(kind: Kind) {
+    let mut shims = Shims::start(kind).await;
+    let dir = shims.dir.path().to_owned();
+    let script = "echo $MUSTER_FENCING_TOKEN >&2; ls /proc/$$/fd; true";
+    let one = |token: u64| match token % 3 {
+        0 => launch(&dir, token, &["/absent"]),
+        _ => launch(&dir, token, &["/bin/sh", "-c", script]),
+    };
+    shims.client.launch((1..=24).map(one).collect());
+    let mut ended = 0;
+    while ended < 24 {
+        match shims.event().await {
+            ShimEvent::Started { .. } => continue,
+            ShimEvent::LaunchFailed { token, reason } => {
+                assert_eq!((token % 3, reason), (0, LaunchFailure::NotFound { program: "/absent".into() }));
+            }
+            ShimEvent::Exited(exit) => {
+                let log =
+                    |name: &str| std::fs::read_to_string(dir.join(format!("{}.{name}.log", exit.token)));
+                assert_eq!(log("stdout").unwrap(), "0\n1\n2\n");
+                assert_eq!(log("stderr").unwrap(), format!("{}\n", exit.token));
+            }
+            other => panic!("{other:?}"),
+        }
+        ended += 1;
+    }
 }
 
 async fn the_environment_is_exact(kind: Kind) {

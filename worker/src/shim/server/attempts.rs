@@ -11,6 +11,7 @@ use muster_failpoint::{Point, pass};
 use rustix::fs::OFlags;
 use rustix::pipe::{PipeFlags, pipe_with};
 
+use super::starts::Start;
 use super::{KEY_STREAMS, Server, chain, say, watch};
 use crate::cgroup::Group;
 use crate::clock::{boot_ms, wall_ms};
@@ -20,7 +21,6 @@ use crate::shim::logs::Stream;
 use crate::shim::plan::Plan;
 use crate::shim::protocol::{Event, Exit, ExitStatus, Launch, LaunchFailure, Token};
 use crate::shim::shared_memory::SharedMemory;
-use crate::shim::spawn::Place;
 use crate::shim::written_files::WrittenFiles;
 
 /// Interval between two checks for OOM kills. Without `memory.oom.group` (cgroup v1), the kernel
@@ -86,25 +86,22 @@ pub(super) struct Ended {
 }
 
 impl Server {
-    pub(super) fn try_launch(&mut self, launch: &Launch, now: u64) -> Result<Event, LaunchFailure> {
+    /// Prepares everything that the first process of an attempt needs.
+    pub(super) fn prepare(&mut self, launch: Box<Launch>, now: u64) -> Result<Start, LaunchFailure> {
         if self.single && self.used {
             return Err(LaunchFailure::Occupied);
         }
         // Set even if the launch fails: a shim for a single attempt is never used for another one,
         // and exits when it holds nothing.
         self.used = true;
-        let plan = Plan::new(launch.deadline_boot_ms);
-        if plan.due() <= now || self.ending {
+        if Plan::new(launch.deadline_boot_ms).due() <= now || self.ending {
             return Err(LaunchFailure::DeadlinePassed);
         }
         let pipes = if launch.log_cap > 0 { Some((output_pipe()?, output_pipe()?)) } else { None };
         let mut group =
             self.backend.open(&launch.limits).map_err(|e| LaunchFailure::Cgroup { error: chain(&e) })?;
-        let (out, err) = pipes.as_ref().map_or((self.null.as_raw_fd(), self.null.as_raw_fd()), |(o, e)| {
-            (o.1.as_raw_fd(), e.1.as_raw_fd())
-        });
-        let isolated = self.isolate(launch);
-        let prepared = isolated.and_then(|isolated| Ok((isolated, self.contain(launch, &mut group)?)));
+        let isolated = self.isolate(&launch);
+        let prepared = isolated.and_then(|isolated| Ok((isolated, self.contain(&launch, &mut group)?)));
         let (isolated, contained) = match prepared {
             Ok(prepared) => prepared,
             Err(reason) => {
@@ -112,39 +109,58 @@ impl Server {
                 return Err(reason);
             }
         };
-        let engine = contained.as_ref().and_then(|contained| contained.into.as_ref());
-        let place = Place {
-            stdout: out,
-            stderr: err,
-            join: &group.join,
-            into: engine.or(group.into.as_ref()),
-            data_limit: group.data_limit,
-            network: isolated.network.as_ref(),
-            entry: isolated.entry.as_ref(),
-        };
-        pass(Point::ShimLaunchBefore);
-        let first = contained.as_ref().map_or(launch, |contained| &contained.launch);
-        let pid = match self.spawner.spawn(first, &place) {
+        // Before the start, because the event loop may hang in another start while this attempt runs.
+        self.watchdog.add(launch.token, launch.deadline_boot_ms, &group.members);
+        let (readers, writers) = pipes.map(|(out, err)| ((out.0, err.0), (out.1, err.1))).unzip();
+        let null = self.null.as_raw_fd();
+        Ok(Start {
+            launch,
+            group,
+            isolated,
+            contained,
+            readers,
+            writers,
+            null,
+            pid: Ok(0),
+            boot_ms: 0,
+            wall_ms: 0,
+        })
+    }
+
+    /// Holds the attempt of a start that has run. Returns its report.
+    pub(super) fn hold(&mut self, start: Start) -> Result<Event, LaunchFailure> {
+        let Start {
+            launch,
+            mut group,
+            isolated,
+            contained,
+            readers,
+            pid,
+            boot_ms: now,
+            wall_ms: started_wall_ms,
+            ..
+        } = start;
+        let pid = match pid {
             Ok(pid) => pid,
             Err(reason) => {
+                self.watchdog.remove(launch.token);
                 group.oom_killed();
                 self.backend.close(group);
                 return Err(reason);
             }
         };
-        pass(Point::ShimLaunchAfter);
+        let plan = Plan::new(launch.deadline_boot_ms);
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
             self.slots.len() - 1
         });
-        let streams = match pipes {
+        let streams = match readers {
             None => [None, None],
             Some((out, err)) => [
-                self.stream(slot, 0, out.0, &launch.stdout, launch, now),
-                self.stream(slot, 1, err.0, &launch.stderr, launch, now),
+                self.stream(slot, 0, out, &launch.stdout, &launch, now),
+                self.stream(slot, 1, err, &launch.stderr, &launch, now),
             ],
         };
-        self.watchdog.add(launch.token, launch.deadline_boot_ms, &group.members);
         self.timers.insert((plan.due(), slot));
         self.by_token.insert(launch.token, slot);
         self.by_pid.insert(pid, slot);
@@ -159,7 +175,7 @@ impl Server {
             streams,
             plan,
             started_boot_ms: now,
-            started_wall_ms: wall_ms(),
+            started_wall_ms,
             ended: None,
             asked: None,
             ending: 0,
@@ -180,7 +196,7 @@ impl Server {
             secrets: secrets::root_of(&launch.env),
             look_at: 0,
             look_pause: 1,
-            launch: None,
+            launch: Some(launch),
             has_guests: false,
         };
         let event = started(&attempt);

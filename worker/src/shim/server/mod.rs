@@ -7,6 +7,7 @@ mod guests;
 mod isolating;
 mod requests;
 mod signalling;
+mod starts;
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -25,10 +26,11 @@ use super::socket::Socket;
 use super::spawn::Spawner;
 use super::start::{Options, ShimError};
 use super::watchdog::{Watchdog, arm};
-use crate::cgroup::{Backend, Network, Probed};
+use crate::cgroup::{Backend, Kind, Network, Probed};
 use crate::clock::{boot_ms, wall_ms};
 
 use attempts::Attempt;
+use starts::{BURST_MIN, Start, Starter};
 
 const KEY_LISTENER: u64 = 0;
 const KEY_SIGNALS: u64 = 1;
@@ -40,8 +42,9 @@ const KEY_STREAMS: u64 = 16;
 /// First key of the processes that handle the signal of a stop.
 const KEY_RECEIVERS: u64 = 1 << 48;
 
-/// Maximum number of launches in one turn. At 0.3 ms each, they delay timers by less than 20 ms.
-const LAUNCHES_PER_TURN: usize = 32;
+/// Maximum number of launches in one turn. They delay timers and reports by about 10 ms. With more, the
+/// agent would get ends in bursts that leave the shim without work in between.
+const LAUNCHES_PER_TURN: usize = 16;
 const BUFFER_BYTES: usize = 64 << 10;
 /// Time between two attempts to write output that a full disk has delayed.
 const RETRY_MS: u64 = 1_000;
@@ -55,6 +58,10 @@ pub(super) struct Server {
     network: Network,
     exits: Exits,
     spawner: Spawner,
+    /// `None` if the shim has one attempt, or cannot create the thread.
+    starter: Option<Starter>,
+    /// Prepared attempts. There are none outside of `take_requests`.
+    starts: Vec<Start>,
     watchdog: Watchdog,
     epoll: OwnedFd,
     timer: OwnedFd,
@@ -78,9 +85,11 @@ pub(super) struct Server {
     timers: BTreeSet<(u64, usize)>,
     /// Streams over their rate limit, or with output that could not be written: (time, key).
     waiting: BTreeSet<(u64, u64)>,
+    /// Keys of the streams that have ended in this turn and are empty.
+    ended: Vec<u64>,
     /// When to look for OOM kills again.
     memory_check: u64,
-    /// The limit of a turn has left complete requests in the agent's buffer.
+    /// The last turn may have left complete requests in the agent's buffer.
     more: bool,
     /// The start of the time without an agent or an attempt.
     idle_since: u64,
@@ -111,6 +120,8 @@ impl Server {
             watch(&epoll, fd, key).map_err(ShimError::at("cannot watch a descriptor"))?;
         }
         let null = rustix::fs::open("/dev/null", OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty());
+        let is_resident = !options.single && probed.kind != Kind::None;
+        let starter = if is_resident { spawner.another().and_then(Starter::new).ok() } else { None };
         Ok(Self {
             single: options.single,
             idle_ms: u64::try_from(options.idle.as_millis()).unwrap_or(u64::MAX),
@@ -120,6 +131,8 @@ impl Server {
             used: options.single && exits.held().next().is_some(),
             exits,
             spawner,
+            starter,
+            starts: Vec::new(),
             watchdog,
             epoll,
             timer,
@@ -137,6 +150,7 @@ impl Server {
             by_pid: HashMap::new(),
             timers: BTreeSet::new(),
             waiting: BTreeSet::new(),
+            ended: Vec::new(),
             memory_check: u64::MAX,
             more: false,
             idle_since: boot_ms(),
@@ -147,34 +161,24 @@ impl Server {
 
     /// Serves until the shim has nothing left to do.
     pub fn serve(&mut self) -> Result<(), ShimError> {
-        let mut events = [MaybeUninit::<epoll::Event>::uninit(); 256];
         // The agent that has started this shim may end before it connects.
         self.arm(boot_ms());
         loop {
-            let zero = Timespec { tv_sec: 0, tv_nsec: 0 };
-            let wait = if self.more { Some(&zero) } else { None };
-            let ready = match epoll::wait(&self.epoll, &mut events, wait) {
-                Ok((ready, _)) => &*ready,
-                Err(rustix::io::Errno::INTR) => &[],
-                Err(e) => return Err(ShimError::at("cannot wait for events")(e.into())),
-            };
-            // 1. Handle ready descriptors.
-            let mut reap = false;
-            for event in ready {
-                match event.data.u64() {
-                    KEY_LISTENER => self.accept(),
-                    KEY_SIGNALS => reap |= self.read_signals(),
-                    KEY_TIMER => drop(rustix::io::read(&self.timer, &mut [0u8; 8])),
-                    KEY_AGENT => self.agent_ready(),
-                    KEY_NEWCOMER => self.newcomer_ready(),
-                    key if key >= KEY_RECEIVERS => self.receiver_ended(key),
-                    key => self.stream_ready(key),
-                }
+            // 1. Handle ready descriptors and requests.
+            let mut reap = self.poll(!self.more)?;
+            let launches = self.take_requests();
+            self.more = launches == LAUNCHES_PER_TURN;
+            if launches >= BURST_MIN {
+                // Tasks that have ended meanwhile are reported with the starts, not after the next burst.
+                reap |= self.poll(false)?;
+                self.more = self.agent.as_ref().is_some_and(|agent| agent.frames.pending() > 0);
             }
-            self.more = self.take_requests();
-            // 2. Reap ended processes.
+            // 2. Reap ended processes. This closes most of the ended streams.
             if reap {
                 self.reap();
+            }
+            while let Some(key) = self.ended.pop() {
+                self.stream_ready(key);
             }
             // 3. Run due timers.
             let now = boot_ms();
@@ -197,6 +201,33 @@ impl Server {
             }
             self.arm(now);
         }
+    }
+
+    /// Handles the ready descriptors. Returns true if a child may have ended.
+    fn poll(&mut self, waits: bool) -> Result<bool, ShimError> {
+        let mut events = [MaybeUninit::<epoll::Event>::uninit(); 256];
+        let zero = Timespec { tv_sec: 0, tv_nsec: 0 };
+        let wait = if waits { None } else { Some(&zero) };
+        let ready = match epoll::wait(&self.epoll, &mut events, wait) {
+            Ok((ready, _)) => &*ready,
+            Err(rustix::io::Errno::INTR) => &[],
+            Err(e) => return Err(ShimError::at("cannot wait for events")(e.into())),
+        };
+        let mut reap = false;
+        for event in ready {
+            let flags = event.flags;
+            match event.data.u64() {
+                KEY_LISTENER => self.accept(),
+                KEY_SIGNALS => reap |= self.read_signals(),
+                KEY_TIMER => drop(rustix::io::read(&self.timer, &mut [0u8; 8])),
+                KEY_AGENT => self.agent_ready(),
+                KEY_NEWCOMER => self.newcomer_ready(),
+                key if key >= KEY_RECEIVERS => self.receiver_ended(key),
+                key if flags == epoll::EventFlags::HUP => self.ended.push(key),
+                key => self.stream_ready(key),
+            }
+        }
+        Ok(reap)
     }
 
     fn say(&mut self, event: &Event) {
@@ -234,9 +265,6 @@ impl Server {
         let mut child = false;
         let mut records = [0u8; RECORD * 8];
         while let Ok(n) = rustix::io::read(&self.signals, &mut records) {
-            if n == 0 {
-                break;
-            }
             for record in records[..n].chunks_exact(RECORD) {
                 // The first field of a record is the signal number.
                 match i32::from_ne_bytes([record[0], record[1], record[2], record[3]]) {
@@ -245,6 +273,9 @@ impl Server {
                     // The other signals are for terminals, and the shim has none.
                     _ => {}
                 }
+            }
+            if n < records.len() {
+                break;
             }
         }
         child

@@ -7,6 +7,7 @@ use super::{KEY_AGENT, KEY_LISTENER, KEY_NEWCOMER, LAUNCHES_PER_TURN, Server, sa
 use crate::clock::boot_ms;
 use crate::peer::trusted;
 use crate::shim::connection::Connection;
+use crate::shim::engine::runtime_of;
 use crate::shim::plan::Plan;
 use crate::shim::protocol::{Event, Launch, NEWEST, OLDEST, Request, Running, Token, shared_version};
 use crate::shim::socket::Found;
@@ -86,25 +87,30 @@ impl Server {
         }
     }
 
-    /// Handles requests up to the limit of a turn. Returns true if there may be more.
-    pub(super) fn take_requests(&mut self) -> bool {
+    /// Handles requests up to the limit of a turn. Returns the number of launches among them.
+    pub(super) fn take_requests(&mut self) -> usize {
         let mut launches = 0;
         while launches < LAUNCHES_PER_TURN {
-            let Some(agent) = &mut self.agent else { return false };
+            let Some(agent) = &mut self.agent else { break };
             match agent.frames.take::<Request>() {
                 Ok(Some(request)) => {
-                    launches += usize::from(request.launched().is_some());
+                    if request.launched().is_some() {
+                        launches += 1;
+                    } else if !matches!(request, Request::Release { .. }) {
+                        // The request may be about an attempt that is only prepared.
+                        self.start_all();
+                    }
                     self.request(request);
                 }
-                Ok(None) => return false,
+                Ok(None) => break,
                 Err(e) => {
                     say(&format!("invalid message from the agent: {e}"));
                     self.drop_agent();
-                    return false;
                 }
             }
         }
-        true
+        self.start_all();
+        launches
     }
 
     pub(super) fn request(&mut self, request: Request) {
@@ -141,6 +147,11 @@ impl Server {
 
     pub(super) fn launch(&mut self, launch: Box<Launch>, now: u64) {
         let token = launch.token;
+        // Sandboxes and containers take long to prepare, and change the filter of connections.
+        let is_alone = launch.isolation.is_some() || runtime_of(&launch.env).is_some();
+        if is_alone || self.starts.iter().any(|start| start.launch.token == token) {
+            self.start_all();
+        }
         if let Some(held) = self.by_token.get(&token).and_then(|slot| self.slots[*slot].as_ref()) {
             let again = started(held);
             return self.say(&again);
@@ -148,14 +159,12 @@ impl Server {
         if let Some(exit) = self.exits.get(token).cloned() {
             return self.say(&Event::Exited(exit));
         }
-        match self.try_launch(&launch, now) {
-            Ok(event) => {
-                if let Some(attempt) = self.by_token.get(&token).and_then(|slot| self.slots[*slot].as_mut()) {
-                    attempt.launch = Some(launch);
-                }
-                self.say(&event);
-            }
+        match self.prepare(launch, now) {
+            Ok(start) => self.starts.push(start),
             Err(reason) => self.say(&Event::LaunchFailed { token, reason }),
+        }
+        if is_alone {
+            self.start_all();
         }
     }
 
