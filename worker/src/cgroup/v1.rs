@@ -128,6 +128,9 @@ impl V1 {
 
     /// Writes the limits that differ from the current ones.
     fn limit(&self, group: &mut Group, limits: &Limits) -> Result<(), CgroupError> {
+        if group.limits == *limits {
+            return Ok(());
+        }
         let name = format!("g{}", group.id);
         let old = group.limits.clone();
         if let (Some(base), true) = (&self.base.memory, limits.memory_bytes != old.memory_bytes) {
