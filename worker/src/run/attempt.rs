@@ -175,6 +175,8 @@ pub struct Local {
     pub remark: Option<String>,
     /// The health checks or the drain of a replica, while its processes run.
     pub watching: Option<AbortOnDropHandle<()>>,
+    /// The attempt is over, and its directories are empty.
+    pub is_untouched: bool,
 }
 
 /// The time in which a program that was asked to stop can save.
@@ -257,6 +259,7 @@ impl Local {
             timed_out: false,
             remark: None,
             watching: None,
+            is_untouched: false,
         }
     }
 }

@@ -34,6 +34,11 @@ impl Worker {
         let mut stop_by: Option<Instant> = None;
         let (mut events, mut results) = (Vec::new(), Vec::new());
         let mut inventory = self.opened.inventory.clone();
+        let mut timer = {
+            let _entered = self.thread.enter();
+            Box::pin(sleep_until(Instant::now()))
+        };
+        let mut has_fired = false;
         loop {
             pulse::beat();
             if stop_by.is_some_and(|by| self.runner.is_idle() || by <= Instant::now()) {
@@ -47,12 +52,17 @@ impl Worker {
             }
             let mut wake = upload_at.min(look_at).min(measure_at).min(stop_by.unwrap_or(upload_at));
             wake = wake.min(self.going.wake().unwrap_or(wake));
+            wake = wake.min(self.runner.messages_due().unwrap_or(wake));
             if self.session.is_some() {
                 wake = wake.min(self.heard + UNHEARD);
                 let beat = self.agent.next_wake().unwrap_or(0).saturating_sub(boot_ms());
                 wake = wake.min(Instant::now() + Duration::from_millis(beat));
             } else if opening.is_none() {
                 wake = wake.min(retry_at);
+            }
+            // Setting the timer is too expensive for each turn, and it may fire early.
+            if std::mem::take(&mut has_fired) || wake < timer.deadline() {
+                timer.as_mut().reset(wake);
             }
             let mut inputs = Vec::new();
             self.pauses.wait_until(wake);
@@ -101,7 +111,8 @@ impl Worker {
                     inputs.extend(self.runner.device_events());
                     inputs.extend(results.drain(..).filter_map(|result| self.runner.done(result, boot_ms())));
                 }
-                () = sleep_until(wake) => {
+                () = &mut timer => {
+                    has_fired = true;
                     if upload_at <= Instant::now() {
                         self.runner.upload_running();
                         self.runner.tidy();

@@ -17,6 +17,7 @@ mod gpu_cleanup;
 mod inventory;
 mod isolating;
 mod objects;
+mod own_thread;
 mod pause;
 mod prepare;
 mod session_events;
@@ -62,6 +63,7 @@ use muster_proto::convert::pack;
 use muster_proto::tls::{ends_first, is_ending};
 use muster_proto::worker::worker_message::Kind as Up;
 use muster_proto::worker::{Register, Telemetry};
+use own_thread::within;
 use pause::Pauses;
 use prepare::Preparer;
 use shutdown::Going;
@@ -69,6 +71,7 @@ use start::{containers, data_dir, isolator, listen, look_at, make_data_dir, make
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -111,12 +114,24 @@ pub enum Shutdown {
 #[inline(never)]
 pub fn run(
     config: WorkerConfig,
-    shutdown: BoxFuture<'_, Shutdown>,
-) -> BoxFuture<'_, Result<(), WorkerError>> {
-    Box::pin(run_worker(config, shutdown))
+    shutdown: BoxFuture<'static, Shutdown>,
+) -> BoxFuture<'static, Result<(), WorkerError>> {
+    Box::pin(async move {
+        let thread = own_thread::start();
+        let work = within(Handle::current(), Box::pin(run_worker(config, shutdown, thread.clone())));
+        match AbortOnDropHandle::new(thread.spawn(work)).await {
+            Ok(ended) => ended,
+            // Nothing else aborts the task.
+            Err(error) => std::panic::resume_unwind(error.into_panic()),
+        }
+    })
 }
 
-async fn run_worker(mut config: WorkerConfig, shutdown: BoxFuture<'_, Shutdown>) -> Result<(), WorkerError> {
+async fn run_worker(
+    mut config: WorkerConfig,
+    shutdown: BoxFuture<'static, Shutdown>,
+    thread: Handle,
+) -> Result<(), WorkerError> {
     let mut shutdown = std::pin::pin!(shutdown);
     // 1. Check the configuration and get the identity, before anything is started.
     config.validate()?;
@@ -159,7 +174,8 @@ async fn run_worker(mut config: WorkerConfig, shutdown: BoxFuture<'_, Shutdown>)
         args: config.shim_args.clone(),
         ..ShimConfig::new(&config.data_dir)
     };
-    let (client, held, shim_events) = ShimClient::start(shim_config).await?;
+    let (client, held, shim_events) =
+        within(thread.clone(), Box::pin(ShimClient::start(shim_config))).await?;
     // Running tasks must continue if the store is unreachable or denies access.
     let is_idle = held.running.is_empty() && held.exited.is_empty();
     if is_idle {
@@ -288,6 +304,7 @@ async fn run_worker(mut config: WorkerConfig, shutdown: BoxFuture<'_, Shutdown>)
     let mut worker = Worker {
         agent: Agent::new(Vec::new(), Token(0), 0),
         runner,
+        thread,
         config,
         identity,
         bearer,
@@ -321,6 +338,9 @@ async fn run_worker(mut config: WorkerConfig, shutdown: BoxFuture<'_, Shutdown>)
     });
     let _tasks = AbortOnDropHandle::new(tokio::spawn(socket::serve(listener, savers, on_enter)));
     worker.serve(shim_events, internal_events, notices, shutdown).await;
+    worker.runner.release();
+    // The connections send the messages of the last turn.
+    tokio::task::yield_now().await;
     match worker.removed {
         Some(reason) => Err(WorkerError::Removed { dir: worker.config.data_dir, reason }),
         None => Ok(()),
@@ -331,6 +351,8 @@ async fn run_worker(mut config: WorkerConfig, shutdown: BoxFuture<'_, Shutdown>)
 struct Worker {
     agent: Agent,
     runner: ActionRunner,
+    /// The runtime of the loop's own thread.
+    thread: Handle,
     config: WorkerConfig,
     identity: Identity,
     /// The token in `identity`, for other calls than those of the session.

@@ -299,7 +299,7 @@ impl Preparer {
     /// Records that the processes of an attempt have ended, so that others get its CPUs. Removes the
     /// files of its secrets, unless the shim has done it.
     pub fn vacated(&self, token: u64) {
-        let root = self.dirs.of(token).root;
+        let root = self.dirs.root(token);
         cpus::release(&root);
         if let Err(error) = secrets::remove(&root) {
             tracing::error!(token, %error, "cannot remove the files of secrets");

@@ -2,6 +2,7 @@
 
 use super::Worker;
 use super::event_loop::Opening;
+use super::own_thread::within;
 use crate::session::{Session, SessionError};
 use crate::{last_boot, removal};
 use muster_agent::Input;
@@ -15,12 +16,13 @@ impl Worker {
         let held = self.agent.held().into_iter().map(|token| token.0).collect();
         let register = Register { held, ..self.register.clone() };
         self.dialed = self.members.pick();
-        Box::pin(crate::session::open(
+        let opening = crate::session::open(
             self.dialed.clone(),
             self.identity.token.clone(),
             self.members.tls(),
             register,
-        ))
+        );
+        within(self.thread.clone(), Box::pin(opening))
     }
 
     pub(super) fn opened(&mut self, session: Session, inputs: &mut Vec<Input>) {

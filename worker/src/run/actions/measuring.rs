@@ -63,11 +63,11 @@ impl ActionRunner {
     }
 
     /// Starts to store the measurements of an ended attempt. `None` if it was short and has no metrics.
-    pub(super) fn store_measurements(&mut self, exit: &Exit) -> Option<JoinHandle<()>> {
+    pub(super) fn store_measurements(&mut self, exit: &Exit, is_untouched: bool) -> Option<JoinHandle<()>> {
         let recorder = self.measuring.recorders.remove(&exit.token);
         let is_long = exit.ended_boot_ms.saturating_sub(exit.started_boot_ms) >= MEASURED_FROM_MS;
         let is_measured = is_long && recorder.is_some();
-        if !is_measured && !usage::has_metrics(&self.preparer.dirs.of(exit.token).root) {
+        if !is_measured && (is_untouched || !usage::has_metrics(&self.preparer.dirs.root(exit.token))) {
             return None;
         }
         let recorder = recorder.or_else(|| self.recorder(exit.token, exit.started_boot_ms))?;

@@ -4,12 +4,14 @@ mod checkpoint;
 mod contained;
 mod contract;
 mod disk_use;
+mod forgetting;
 mod isolated;
 mod journaling;
 mod leases;
 mod measuring;
 mod other_ranks;
 mod reading;
+mod reporting;
 mod serving;
 mod shim_ends;
 mod stopping;
@@ -27,19 +29,19 @@ use crate::gpu::Devices;
 use crate::isolation::disk;
 use crate::journal::Journal;
 use crate::logs_upload::AttemptLogs;
+use crate::machine::cpus;
 use crate::replica::Ports;
 use crate::session::Outbox;
 use crate::shim::client::{Exit, Launch, LaunchFailure, ShimClient};
 use checkpoint::CanSave;
 use muster_agent::{Action, Input, StartOrder};
-use muster_core::command::{Report, ReportKind};
+use muster_core::command::Report;
 use muster_core::health::DISK_FULL;
 use muster_core::model::attempt::Outcome;
 use muster_core::model::checkpoint::Saved;
 use muster_core::model::ids::Token;
 use muster_failpoint::{Point, pass};
 use muster_proto::convert::pack;
-use muster_proto::convert::reports_message;
 use muster_proto::worker::worker_message::Kind as Up;
 use muster_proto::worker::{DeviceEvents, Heartbeat, NoticeMessage};
 use shim_ends::ShimEnds;
@@ -122,6 +124,8 @@ pub struct ActionRunner {
     /// The shims that do not answer, by their only attempt.
     hanging: BTreeSet<Option<u64>>,
     shim_ends: ShimEnds,
+    waiting: reporting::Waiting,
+    unreleased: Option<forgetting::Unreleased>,
     measuring: measuring::Measuring,
     uploads: Arc<Semaphore>,
     prepare_permits: Arc<Semaphore>,
@@ -137,7 +141,6 @@ pub struct ActionRunner {
 struct Turn {
     launches: Vec<Launch>,
     reports: Vec<Report>,
-    released: Vec<u64>,
     removed: Vec<u64>,
     inputs: Vec<Input>,
 }
@@ -167,6 +170,8 @@ impl ActionRunner {
             kept_for_readers: BTreeSet::new(),
             hanging: BTreeSet::new(),
             shim_ends: ShimEnds::default(),
+            waiting: reporting::Waiting::default(),
+            unreleased: None,
             measuring: measuring::Measuring::default(),
             uploads: Arc::new(Semaphore::new(UPLOADING_MAX)),
             prepare_permits: Arc::new(Semaphore::new(PREPARING_MAX)),
@@ -266,16 +271,8 @@ impl ActionRunner {
             }
         }
         self.flush(&mut turn);
-        if let Some(outbox) = outbox.filter(|_| !turn.reports.is_empty()) {
-            if turn.reports.iter().any(|report| matches!(report.kind, ReportKind::Ended { .. })) {
-                pass(Point::ResultJournaled);
-            }
-            outbox.send(Up::Reports(reports_message(turn.reports)));
-            pass(Point::ResultSent);
-        }
-        if !turn.released.is_empty() {
-            self.shim.release(turn.released);
-        }
+        self.report(turn.reports, outbox);
+        self.release_if_due();
         self.remove(turn.removed);
         turn.inputs
     }
@@ -324,6 +321,7 @@ impl ActionRunner {
     }
 
     fn hand_over(&mut self, launches: Vec<Launch>) {
+        self.release();
         pass(Point::LaunchBefore);
         self.shim.launch(launches);
         pass(Point::LaunchAfter);
@@ -346,41 +344,6 @@ impl ActionRunner {
             Some(Phase::Finishing { give_up }) => give_up.cancel(),
             Some(Phase::Over) => {}
         }
-    }
-
-    fn forget(&mut self, token: u64, turn: &mut Turn) {
-        turn.released.push(token);
-        if let Some(local) = self.attempts.remove(&token) {
-            local.ended.cancel();
-        }
-        self.preparer.savers.remove(Token(token));
-        if self.is_read(token) {
-            self.kept_for_readers.insert(token);
-        } else {
-            turn.removed.push(token);
-        }
-    }
-
-    /// Removes the directories of a forgotten attempt when its logs are no longer needed.
-    fn remove_if_unread(&mut self, token: u64) {
-        if !self.is_read(token) && self.kept_for_readers.remove(&token) {
-            self.remove(vec![token]);
-        }
-    }
-
-    /// Removes directories on a separate thread, because this is slow if a task left many files.
-    fn remove(&self, tokens: Vec<u64>) {
-        if tokens.is_empty() {
-            return;
-        }
-        let dirs = self.preparer.dirs.clone();
-        tokio::task::spawn_blocking(move || {
-            for token in tokens {
-                if let Err(error) = dirs.remove(token) {
-                    tracing::warn!(token, %error, "cannot remove the directories of an attempt");
-                }
-            }
-        });
     }
 
     /// Device events since the last call.
@@ -427,38 +390,50 @@ impl ActionRunner {
         if !matches!(local.phase, Phase::Launched) {
             return None;
         }
-        let (exit, unstarted) = contained::recorded(&self.preparer, exit);
+        let dirs = self.preparer.dirs.of(token);
+        // One look replaces those for the record of a container, metrics, secrets, logs and left files.
+        let is_untouched = self.preparer.dirs.is_untouched(&dirs);
+        let (exit, unstarted) =
+            if is_untouched { (exit, None) } else { contained::recorded(&self.preparer, exit) };
         let ended = unstarted.unwrap_or_else(|| outcome(&exit, &local.more, self.stopping));
         let ended = leases::outcome_after_timeout(local, ended);
-        let ended = contract::outcome(local, &self.preparer.dirs.of(token), ended);
+        let ended = contract::outcome(local, &dirs, ended);
         if local.remark.is_none() && !exit.stopped && matches!(ended, Outcome::Exit(code) if code != 0) {
-            local.remark = isolated::remark(&self.preparer.dirs.of(token), self.preparer.log_cap);
+            local.remark = isolated::remark(&dirs, self.preparer.log_cap);
         }
         if local.remark.is_none() && ended == Outcome::Exit(0) {
-            local.remark = other_ranks::remark(local.kept.rank, &self.preparer.dirs.of(token).out);
+            local.remark = other_ranks::remark(local.kept.rank, &dirs.out);
         }
-        self.finish(&exit, ended)
+        // A remark creates a log.
+        let is_untouched = is_untouched && local.remark.is_none();
+        self.finish(&exit, ended, is_untouched)
     }
 
     /// Stores what an attempt has left whose processes have ended. Its end is reported after that.
-    fn finish(&mut self, exit: &Exit, ended: Outcome) -> Option<Input> {
+    /// `is_untouched`: its directories are known to be empty.
+    fn finish(&mut self, exit: &Exit, ended: Outcome, is_untouched: bool) -> Option<Input> {
         let token = exit.token;
         self.write_remark(token);
-        let measured = self.store_measurements(exit);
+        let measured = self.store_measurements(exit, is_untouched);
         let local = self.attempts.get_mut(&token)?;
-        self.preparer.vacated(token);
-        let may_leave = self.preparer.dirs.ended(token, &local.more.name);
+        if is_untouched {
+            cpus::release(&self.preparer.dirs.root(token));
+        } else {
+            self.preparer.vacated(token);
+        }
+        let may_leave = !is_untouched && self.preparer.dirs.ended(token, &local.more.name);
         let ran_ms = exit.ended_boot_ms.saturating_sub(exit.started_boot_ms);
         let is_stored = ended == Outcome::Exit(0) || contract::is_violation(&ended);
         let outputs = if is_stored { local.kept.outputs.clone() } else { Vec::new() };
         let held = local.kept.devices.clone();
         // Starts the watch also if an earlier agent started the attempt.
         local.saver.watch();
-        let has_results = may_leave || !outputs.is_empty() || !local.logs.is_empty();
+        let has_results = may_leave || !outputs.is_empty() || !(is_untouched || local.logs.is_empty());
         if !has_results && measured.is_none() && held.is_empty() && !local.saver.is_busy() {
             local.ended.cancel();
             local.saver.end();
             local.phase = Phase::Over;
+            local.is_untouched = is_untouched;
             return Some(Input::Ended { token: Token(token), outcome: ended, artifacts: Vec::new(), ran_ms });
         }
         let give_up = CancellationToken::new();

@@ -38,7 +38,7 @@ impl ActionRunner {
         let local = self.attempts.get(&exit.token);
         let is_open = local.is_some_and(|local| matches!(local.phase, Phase::Launched));
         if is_killed && !has_reason && is_open {
-            return self.finish(&exit, Outcome::Fenced);
+            return self.finish(&exit, Outcome::Fenced, false);
         }
         self.exited(exit)
     }
@@ -73,6 +73,6 @@ impl ActionRunner {
             max_rss_bytes: 0,
             cpu_usec: 0,
         };
-        self.finish(&exit, Outcome::ShimEnded)
+        self.finish(&exit, Outcome::ShimEnded, false)
     }
 }

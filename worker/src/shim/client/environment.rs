@@ -210,7 +210,7 @@ impl Environment {
     }
 
     fn path(&mut self, name: &str, path: &Path) {
-        self.set(name, path.display());
+        self.set(name, path.to_string_lossy());
     }
 }
 

@@ -49,26 +49,31 @@ pub struct AttemptDirs {
 impl AttemptDirs {
     /// The paths of `token` below `attempts`.
     pub fn below(attempts: impl AsRef<Path>, token: Token) -> Self {
-        let root = attempts.as_ref().join(token.to_string());
-        Self { scratch: root.join("scratch"), out: root.join("out"), ckpt: root.join("ckpt"), root }
+        let root = joined(attempts.as_ref(), &token.to_string());
+        Self {
+            scratch: joined(&root, "scratch"),
+            out: joined(&root, "out"),
+            ckpt: joined(&root, "ckpt"),
+            root,
+        }
     }
 
     /// Log of standard output. `shim::client::logs` reads it.
     #[must_use]
     pub fn stdout(&self) -> PathBuf {
-        self.root.join("stdout.log")
+        joined(&self.root, "stdout.log")
     }
 
     /// Log of standard error.
     #[must_use]
     pub fn stderr(&self) -> PathBuf {
-        self.root.join("stderr.log")
+        joined(&self.root, "stderr.log")
     }
 
     /// `MUSTER_DEADLINE_FILE`. The file exists once there is a deadline.
     #[must_use]
     pub fn deadline_file(&self) -> PathBuf {
-        self.root.join("deadline")
+        joined(&self.root, "deadline")
     }
 
     /// The path of the input `name`.
@@ -90,6 +95,14 @@ impl AttemptDirs {
     }
 }
 
+/// Like [`Path::join`], which allocates twice.
+fn joined(dir: &Path, name: &str) -> PathBuf {
+    let mut path = PathBuf::with_capacity(dir.as_os_str().len() + 1 + name.len());
+    path.push(dir);
+    path.push(name);
+    path
+}
+
 /// The directories of all attempts of a worker.
 #[derive(Debug)]
 pub struct Dirs {
@@ -98,6 +111,8 @@ pub struct Dirs {
     is_full: AtomicBool,
     attempts: PathBuf,
     spares: PathBuf,
+    /// The empty sets. Some still have the name of their last attempt, so a set is only renamed under
+    /// this lock.
     spare: Mutex<Vec<PathBuf>>,
     next: AtomicU64,
     kept: Kept,
@@ -146,6 +161,30 @@ impl Dirs {
         AttemptDirs::below(&self.attempts, token)
     }
 
+    /// The directory of an attempt.
+    #[must_use]
+    pub fn root(&self, token: Token) -> PathBuf {
+        joined(&self.attempts, &token.to_string())
+    }
+
+    /// Whether the directories are as [`Dirs::prepare`] has created them.
+    #[must_use]
+    pub fn is_untouched(&self, dirs: &AttemptDirs) -> bool {
+        self.empties.is_untouched(dirs, SystemTime::now())
+    }
+
+    /// Replaces [`Dirs::remove`] for an attempt that has left its directories untouched, unless it
+    /// returns false. It does not use the file system: the next attempt renames them, or [`Dirs::tidy`].
+    #[must_use]
+    pub fn reuse(&self, token: Token) -> bool {
+        let Ok(mut spare) = self.spare.try_lock() else { return false };
+        let has_room = spare.len() < SPARE_MAX;
+        if has_room {
+            spare.push(self.root(token));
+        }
+        has_room
+    }
+
     /// Creates empty directories for an attempt. For a repeated launch, the existing directories of
     /// the token are used.
     ///
@@ -157,11 +196,11 @@ impl Dirs {
             return Err(io::Error::from_raw_os_error(libc::ENOSPC));
         }
         let dirs = self.of(token);
-        if let Some(set) = self.spare().pop()
-            && std::fs::rename(set, &dirs.root).is_ok()
-        {
+        let mut spare = self.spare();
+        if spare.pop().is_some_and(|set| std::fs::rename(set, &dirs.root).is_ok()) {
             return Ok(dirs);
         }
+        drop(spare);
         for dir in [&dirs.root, &dirs.scratch, &dirs.out, &dirs.ckpt] {
             match std::fs::create_dir(dir) {
                 Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(e),
@@ -176,7 +215,7 @@ impl Dirs {
     /// [`Dirs::stored`] excludes stored outputs. Returns whether there may be such files.
     pub fn ended(&self, token: Token, name: &str) -> bool {
         let dirs = self.of(token);
-        let may_exist = !self.empties.is_untouched(&dirs, SystemTime::now()) && left::may_exist(&dirs);
+        let may_exist = left::may_exist(&dirs);
         if may_exist && let Err(error) = left::record(&dirs, name, &[]) {
             tracing::error!(token, %error, "cannot keep the files of an attempt");
         }
@@ -224,6 +263,12 @@ impl Dirs {
     /// Removes kept files that are too old or whose space is needed, and reserves space again that
     /// was used on a full disk.
     pub fn tidy(&self) {
+        for set in self.spare().iter_mut().filter(|set| !set.starts_with(&self.spares)) {
+            let place = self.next_spare();
+            if std::fs::rename(&*set, &place).is_ok() {
+                *set = place;
+            }
+        }
         self.kept.tidy(SystemTime::now());
         if self.has_space() {
             self.reserve();
@@ -274,10 +319,12 @@ impl Dirs {
     /// Errors of the file system. Missing directories are not an error.
     pub fn remove(&self, token: Token) -> io::Result<()> {
         let dirs = self.of(token);
+        // An attempt can be forgotten twice.
+        self.spare().retain(|set| set.as_os_str() != dirs.root.as_os_str());
         // Without their link, which is in these directories, the files of secrets would stay in memory.
         secrets::remove(&dirs.root)?;
-        if self.spare().len() < SPARE_MAX && self.empties.is_untouched(&dirs, SystemTime::now()) {
-            let set = self.spares.join(self.next.fetch_add(1, Ordering::Relaxed).to_string());
+        if self.spare().len() < SPARE_MAX && self.is_untouched(&dirs) {
+            let set = self.next_spare();
             if std::fs::rename(&dirs.root, &set).is_ok() {
                 self.spare().push(set);
                 return Ok(());
@@ -298,6 +345,10 @@ impl Dirs {
     pub fn list(&self) -> Vec<Token> {
         let entries = std::fs::read_dir(&self.attempts).into_iter().flatten().flatten();
         entries.filter_map(|e| e.file_name().to_str()?.parse().ok()).collect()
+    }
+
+    fn next_spare(&self) -> PathBuf {
+        self.spares.join(self.next.fetch_add(1, Ordering::Relaxed).to_string())
     }
 
     fn spare(&self) -> std::sync::MutexGuard<'_, Vec<PathBuf>> {
@@ -388,6 +439,25 @@ mod tests {
         assert_eq!((all.list(), second.root.exists()), (vec![], false));
         let third = all.prepare(3).unwrap();
         assert_eq!(std::fs::read_dir(&third.out).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn reused_directories_lose_the_name_of_their_attempt() {
+        let top = tempfile::tempdir().unwrap();
+        let all = Dirs::open(top.path()).unwrap();
+        all.prepare(1).unwrap();
+        assert!(all.reuse(1));
+        all.prepare(2).unwrap();
+        assert_eq!(all.list(), [2]);
+        assert!(all.reuse(2));
+        all.tidy();
+        assert!(all.list().is_empty());
+        assert!(all.is_untouched(&all.prepare(3).unwrap()));
+        assert!(all.spare().is_empty());
+        assert!(all.reuse(3));
+        all.remove(3).unwrap();
+        assert!(all.list().is_empty());
+        assert_eq!(all.spare().len(), 1);
     }
 
     #[test]
