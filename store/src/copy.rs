@@ -1,8 +1,10 @@
-//! Copies a file to or from a directory in one pass. Two threads share reading, hashing and writing, so
-//! that each has about half of the work.
+//! Copies a file to or from a directory in one pass. Threads share reading, hashing and writing.
 
 use crate::digest::{Check, Digests, Hashers};
-use crate::limits::{PIECE_BYTES, SYNC_AFTER_BYTES};
+use crate::disk::is_known;
+use crate::limits::{DIRECT_PIECE_BYTES, PIECE_BYTES, SYNC_AFTER_BYTES};
+use bytes::{Buf, BytesMut};
+use rustix::fs::{OFlags, fcntl_setfl};
 use sha2::Digest as _;
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -10,8 +12,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{channel, sync_channel};
 use std::thread::ScopedJoinHandle;
 
-/// Maximum number of pieces that wait for the second thread.
-const AHEAD: usize = 8;
+/// The size of a piece, and the maximum number of pieces in memory.
+type Pieces = (usize, usize);
+const CACHED: Pieces = (PIECE_BYTES, 10);
+const DIRECT: Pieces = (DIRECT_PIECE_BYTES, 4);
+/// A direct write needs memory that is aligned to the blocks of the disk.
+const ALIGN: usize = 4 << 10;
 
 /// Reasons why a copy is incomplete.
 #[derive(Debug)]
@@ -27,39 +33,82 @@ pub(crate) enum CopyError {
 type Step<'a> = &'a mut (dyn FnMut(&[u8]) -> io::Result<()> + Send);
 
 /// Copies `from`, which must have exactly `size` bytes, into the store. Blocks until the copy is complete
-/// or `stop` is set. A third thread syncs what is written so far, so the caller's sync has little left.
+/// or `stop` is set. The disk works during the copy, so the caller's sync has little left.
 pub(crate) fn copy_in(
     from: &mut dyn Read,
-    mut to: &File,
+    to: &File,
     size: u64,
     stop: &AtomicBool,
 ) -> Result<Digests, CopyError> {
     let mut hashers = Hashers::default();
     let Hashers { sha256, blake3 } = &mut hashers;
+    let fast: Step<'_> = &mut |piece| {
+        blake3::Hasher::update(blake3, piece);
+        Ok(())
+    };
+    let slow: Step<'_> = &mut |piece| {
+        sha256.update(piece);
+        Ok(())
+    };
+    // The bytes have to reach the disk anyway. A detour through the page cache takes five times the
+    // processor time, and displaces the data of tasks.
+    if size > SYNC_AFTER_BYTES && is_known(to) && fcntl_setfl(to, OFlags::DIRECT).is_ok() {
+        let write: Step<'_> = &mut |piece| write_direct(to, piece);
+        pipe(from, size, stop, DIRECT, fast, &mut [slow, write])?;
+        end_direct(to).map_err(CopyError::Write)?;
+    } else {
+        copy_cached(from, to, size, stop, fast, slow)?;
+    }
+    Ok(hashers.finish())
+}
+
+/// Writes past the page cache. From the first write that the system rejects or shortens, such as that of an
+/// incomplete block at the end, it uses the cache.
+fn write_direct(mut to: &File, piece: &[u8]) -> io::Result<()> {
+    let written = match to.write(piece) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Interrupted) => 0,
+        written => written?,
+    };
+    if written < piece.len() {
+        end_direct(to)?;
+    }
+    to.write_all(&piece[written..])
+}
+
+fn end_direct(file: &File) -> io::Result<()> {
+    fcntl_setfl(file, OFlags::empty()).map_err(io::Error::from)
+}
+
+/// Copies through the page cache, and passes the bytes to both hashes. A third thread syncs what is written
+/// so far.
+fn copy_cached(
+    from: &mut dyn Read,
+    mut to: &File,
+    size: u64,
+    stop: &AtomicBool,
+    fast: Step<'_>,
+    slow: Step<'_>,
+) -> Result<(), CopyError> {
     std::thread::scope(|scope| {
         let (wake, woken) = sync_channel::<()>(1);
         let sync = move || woken.iter().try_for_each(|()| to.sync_data());
         let syncing = (size > SYNC_AFTER_BYTES).then(|| scope.spawn(sync));
         let mut unsynced = 0;
-        let mut write = move |piece: &[u8]| {
+        let mut write = move |piece: &[u8]| -> io::Result<()> {
             if unsynced >= SYNC_AFTER_BYTES {
                 unsynced = 0;
                 // If the disk is slower, one sync is already due.
                 let _ = wake.try_send(());
             }
             unsynced += piece.len() as u64;
-            blake3::Hasher::update(blake3, piece);
+            fast(piece)?;
             to.write_all(piece)
         };
-        let copied = pipe(from, size, stop, &mut write, &mut |piece| {
-            sha256.update(piece);
-            Ok(())
-        });
+        let copied = pipe(from, size, stop, CACHED, &mut write, &mut [slow]);
         // This ends the third thread. Its error counts, because the system reports a failed write once.
         drop(write);
         copied.and(syncing.map_or(Ok(()), joined).map_err(CopyError::Write))
-    })?;
-    Ok(hashers.finish())
+    })
 }
 
 /// Copies `from` out of the store, as [`copy_in`], and passes the bytes to `check`. Does not sync.
@@ -77,23 +126,26 @@ pub(crate) fn copy_out(
         Ok(())
     };
     // The longer step has a thread to itself.
-    if is_slow { pipe(from, size, stop, write, hash) } else { pipe(from, size, stop, hash, write) }
+    let (first, second) = if is_slow { (write, hash) } else { (hash, write) };
+    pipe(from, size, stop, CACHED, first, &mut [second])
 }
 
-/// Reads exactly `size` bytes in pieces. Each goes to `first` on this thread, then to `second` on another.
+/// Reads exactly `size` bytes in pieces. Each goes to `first` on this thread, then through the `later`
+/// steps, which have one thread each.
 fn pipe(
     from: &mut dyn Read,
     size: u64,
     stop: &AtomicBool,
+    (piece_bytes, pieces_max): Pieces,
     first: Step<'_>,
-    second: Step<'_>,
+    later: &mut [Step<'_>],
 ) -> Result<(), CopyError> {
     let mut left = size;
-    let mut next = |mut piece: Vec<u8>| {
+    let mut next = |mut piece: BytesMut| {
         if stop.load(Ordering::Relaxed) {
             return Err(CopyError::Stopped);
         }
-        piece.resize(usize::try_from(left).unwrap_or(PIECE_BYTES).min(PIECE_BYTES), 0);
+        piece.truncate(usize::try_from(left).unwrap_or(piece_bytes));
         from.read_exact(&mut piece).map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof => CopyError::Length,
             _ => CopyError::Read(error),
@@ -102,30 +154,48 @@ fn pipe(
         first(&piece).map_err(CopyError::Write)?;
         Ok(piece)
     };
-    if size <= PIECE_BYTES as u64 {
-        second(&next(Vec::new())?).map_err(CopyError::Write)?;
+    if size <= piece_bytes as u64 {
+        let piece = next(BytesMut::zeroed(size as usize))?;
+        for step in later {
+            step(&piece[..]).map_err(CopyError::Write)?;
+        }
     } else {
         std::thread::scope(|scope| {
-            let (give, take) = sync_channel::<Vec<u8>>(AHEAD);
-            let (give_back, used) = channel();
-            let other = scope.spawn(move || {
-                for piece in take {
-                    second(&piece)?;
-                    // The receiver is gone after an error.
-                    let _ = give_back.send(piece);
-                }
-                Ok(())
-            });
-            for _ in 0..size.div_ceil(PIECE_BYTES as u64) {
-                if give.send(next(used.try_recv().unwrap_or_default())?).is_err() {
+            // The pieces go round. A thread that fails breaks the ring, which ends the others.
+            let (give, mut used) = channel::<BytesMut>();
+            let mut threads = Vec::new();
+            for step in later {
+                let (pass, passed) = channel();
+                let take = std::mem::replace(&mut used, passed);
+                threads.push(scope.spawn(move || -> io::Result<()> {
+                    for piece in take {
+                        step(&piece[..])?;
+                        let _ = pass.send(piece);
+                    }
+                    Ok(())
+                }));
+            }
+            let mut fresh = (0..pieces_max).map(|_| aligned(piece_bytes));
+            for _ in 0..size.div_ceil(piece_bytes as u64) {
+                let free = used.try_recv().ok().or_else(|| fresh.next()).or_else(|| used.recv().ok());
+                let Some(piece) = free else { break };
+                if give.send(next(piece)?).is_err() {
                     break;
                 }
             }
             drop(give);
-            joined(other).map_err(CopyError::Write)
+            threads.into_iter().try_for_each(joined).map_err(CopyError::Write)
         })?;
     }
     if from.read(&mut [0]).map_err(CopyError::Read)? == 0 { Ok(()) } else { Err(CopyError::Length) }
+}
+
+fn aligned(bytes: usize) -> BytesMut {
+    let mut piece = BytesMut::zeroed(bytes + ALIGN);
+    let skipped = ALIGN - piece.as_ptr().addr() % ALIGN;
+    piece.advance(skipped);
+    piece.truncate(bytes);
+    piece
 }
 
 /// The result of a thread. Its panic continues on this one.
@@ -153,7 +223,7 @@ mod tests {
     #[test]
     fn copy_hashes_the_bytes_that_it_writes() {
         let synced = SYNC_AFTER_BYTES as usize + PIECE_BYTES + 7;
-        for size in [0, 1, PIECE_BYTES, PIECE_BYTES + 1, 2 * PIECE_BYTES, synced] {
+        for size in [0, 1, PIECE_BYTES, PIECE_BYTES + 1, 2 * PIECE_BYTES, synced, synced - 7] {
             let bytes: Vec<u8> = (0..size).map(|n| (n % 251) as u8).collect();
             let (sha256, blake3) = (Sha256(sha2::Sha256::digest(&bytes).into()), BlobId::of(&bytes));
             let to = tempfile::tempfile().unwrap();
@@ -192,5 +262,16 @@ mod tests {
             let copied = copy_out(&mut io::repeat(0), &read_only, 1 << 30, &mut Check::new(digest), &GO);
             assert!(matches!(copied, Err(CopyError::Write(_))), "{digest:?}");
         }
+        let copied = copy_in(&mut io::repeat(0), &read_only, 1 << 30, &GO);
+        assert!(matches!(copied, Err(CopyError::Write(_))));
+    }
+
+    #[test]
+    fn large_copy_through_the_cache_writes_every_byte() {
+        let bytes: Vec<u8> =
+            (0..SYNC_AFTER_BYTES as usize + PIECE_BYTES + 7).map(|n| (n % 251) as u8).collect();
+        let to = tempfile::tempfile().unwrap();
+        copy_cached(&mut &bytes[..], &to, bytes.len() as u64, &GO, &mut |_| Ok(()), &mut |_| Ok(())).unwrap();
+        assert!(content(to) == bytes);
     }
 }

@@ -20,18 +20,13 @@ impl Disk {
     /// The file system of all `folders`, if one sync is the better way for so many `files`. Folders that
     /// do not exist yet count as their parents.
     pub(crate) fn for_batch(folders: &[&Path], files: usize) -> Option<Self> {
-        if files < TOGETHER_MIN {
-            return None;
-        }
-        let text = |path| std::fs::read_to_string(path).ok();
-        if !is_suitable(&text("/proc/sys/kernel/osrelease")?, &text("/proc/meminfo")?, files)? {
+        if files < TOGETHER_MIN || !is_quiet(files) {
             return None;
         }
         let open = folders.first()?.ancestors().find_map(|folder| File::open(folder).ok())?;
         let device = |folder: &Path| Some(folder.ancestors().find_map(|above| above.metadata().ok())?.dev());
         let own = open.metadata().ok()?.dev();
-        let is_known = KINDS.contains(&rustix::fs::fstatfs(&open).ok()?.f_type);
-        (is_known && folders.iter().all(|folder| device(folder) == Some(own))).then_some(Self(open))
+        (is_known(&open) && folders.iter().all(|folder| device(folder) == Some(own))).then_some(Self(open))
     }
 
     /// Makes all files and names durable.
@@ -40,6 +35,17 @@ impl Disk {
         // Without a journal, ext4 may write its last blocks after it has flushed the cache of the device.
         self.0.sync_all()
     }
+}
+
+/// Whether the file is on ext4 or XFS.
+pub(crate) fn is_known(file: &File) -> bool {
+    rustix::fs::fstatfs(file).is_ok_and(|found| KINDS.contains(&found.f_type))
+}
+
+/// Whether one sync is the better way for so many `files` at this moment.
+pub(crate) fn is_quiet(files: usize) -> bool {
+    let text = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
+    is_suitable(&text("/proc/sys/kernel/osrelease"), &text("/proc/meminfo"), files) == Some(true)
 }
 
 /// Whether this Linux reports errors, and has little to write besides the batch.

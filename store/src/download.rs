@@ -1,22 +1,26 @@
-//! Downloads files from a cloud in ranges: several in parallel, written and hashed in order.
+//! Downloads files from a cloud in ranges, several in parallel. Each range is written at its offset while
+//! it arrives, so a slow one does not hold up the others. The hash follows in order, from the page cache.
 
 use crate::StoreError;
 use crate::digest::{Check, Digest};
-use crate::limits::{FETCH_TRIES, IN_FLIGHT_BYTES, PART_BYTES, PIECE_BYTES};
+use crate::limits::{FETCH_TRIES, IN_FLIGHT_BYTES, PART_BYTES, PIECE_BYTES, WRITE_BYTES};
 use crate::local::blocking;
 use crate::open::Client;
-use crate::room::{Room, Space};
+use crate::room::Room;
 use crate::target::Target;
 use crate::upload::tried;
 use futures::{StreamExt, stream};
 use object_store::path::Path as Key;
 use object_store::{GetOptions, ObjectStore, ObjectStoreExt};
-use std::io::Write;
+use std::fs::File;
 use std::ops::Range;
-use std::path::Path;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
+
+/// Maximum number of ranges that are ahead of the hash. [`Room`] limits those that are in transfer.
+const AHEAD: usize = 2 * (IN_FLIGHT_BYTES / PART_BYTES) as usize;
 
 /// Downloads the object to `to`. If the digest does not match, it downloads the object again,
 /// because the bytes may have been damaged in transit.
@@ -45,39 +49,36 @@ async fn fetch_once(
     (size, digest): (u64, Digest),
     room: &Arc<Room>,
 ) -> Result<(), StoreError> {
-    let (mut target, mut check) = (Target::beside(to)?, Check::new(digest));
+    let (target, mut check) = (Target::beside(to)?, Check::new(digest));
     if size == 0 {
         // An empty object has no valid range to request.
         let found = client.objects.head(path).await.map_err(|error| StoreError::of(key, &error))?.size;
         is_as_long(key, found, size)?;
     }
     let ranges = (0..size.div_ceil(PART_BYTES)).map(|n| n * PART_BYTES..((n + 1) * PART_BYTES).min(size));
-    let at_once = usize::try_from(IN_FLIGHT_BYTES / PART_BYTES).unwrap_or(1);
+    let download = Arc::new(Download {
+        objects: client.objects.clone(),
+        path: path.clone(),
+        key: key.to_owned(),
+        size,
+        file: target.file.try_clone().map_err(StoreError::local("write", to))?,
+        to: to.to_owned(),
+    });
     let mut parts = stream::iter(ranges)
-        .map(|range| {
-            let part = Part {
-                objects: client.objects.clone(),
-                path: path.clone(),
-                key: key.to_owned(),
-                size,
-                range,
-            };
-            // A separate task continues the download while earlier parts are written.
-            AbortOnDropHandle::new(tokio::spawn(part.fetch(room.clone())))
-        })
-        .buffered(at_once);
+        // A separate task continues the download while earlier parts are hashed.
+        .map(|range| AbortOnDropHandle::new(tokio::spawn(download.clone().fetch(range, room.clone()))))
+        .buffered(AHEAD);
+    let mut piece = vec![0_u8; size.min(PIECE_BYTES as u64) as usize];
     while let Some(part) = parts.next().await {
-        let (bytes, space) =
-            part.unwrap_or_else(|error| Err(StoreError::unreachable(key, error.to_string())))?;
-        let place = to.to_owned();
-        (target, check) = blocking(move |_| {
-            // The piece is still in the cache of the processor when it is written.
-            for piece in bytes.chunks(PIECE_BYTES) {
-                check.update(piece);
-                target.file.write_all(piece).map_err(StoreError::local("write", &place))?;
+        let range = part.unwrap_or_else(|error| Err(StoreError::unreachable(key, error.to_string())))?;
+        let download = download.clone();
+        (piece, check) = blocking(move |_| {
+            for at in (range.start..range.end).step_by(PIECE_BYTES) {
+                let bytes = &mut piece[..(range.end - at).min(PIECE_BYTES as u64) as usize];
+                download.file.read_exact_at(bytes, at).map_err(StoreError::local("read", &download.to))?;
+                check.update(bytes);
             }
-            space.give_back(bytes);
-            Ok((target, check))
+            Ok((piece, check))
         })
         .await?;
     }
@@ -90,40 +91,58 @@ fn is_as_long(key: &str, found: u64, size: u64) -> Result<(), StoreError> {
     if found == size { Ok(()) } else { Err(damaged()) }
 }
 
-/// One range of an object.
-struct Part {
+/// An object and the file that receives it.
+struct Download {
     objects: Arc<dyn ObjectStore>,
     path: Key,
     key: String,
     /// The size of the whole object.
     size: u64,
-    range: Range<u64>,
+    file: File,
+    /// The final name of the file, for errors.
+    to: PathBuf,
 }
 
-impl Part {
-    async fn fetch(self, room: Arc<Room>) -> Result<(Vec<u8>, Space), StoreError> {
-        let length = self.range.end - self.range.start;
-        let (space, mut buffer) = room.take(length).await?;
-        buffer.reserve_exact(usize::try_from(length).unwrap_or_default());
-        // Each try fills the same buffer.
-        let buffer = Mutex::new(buffer);
-        tried(|| async {
-            let options = GetOptions { range: Some(self.range.clone().into()), ..GetOptions::default() };
-            let got = self.objects.get_opts(&self.path, options).await.map_err(|error| self.said(&error))?;
-            is_as_long(&self.key, got.meta.size, self.size)?;
-            let (mut body, mut bytes) = (got.into_stream(), buffer.lock().await);
-            bytes.clear();
-            while let Some(piece) = body.next().await {
-                bytes.extend_from_slice(&piece.map_err(|error| self.said(&error))?);
+impl Download {
+    /// Writes one range to the file, and returns it. Each try begins at its start.
+    async fn fetch(self: Arc<Self>, range: Range<u64>, room: Arc<Room>) -> Result<Range<u64>, StoreError> {
+        let (_space, _) = room.take(range.end - range.start).await?;
+        let (start, end) = (range.start, range.end);
+        tried(|| self.clone().try_fetch(start, end)).await?;
+        Ok(range)
+    }
+
+    async fn try_fetch(self: Arc<Self>, start: u64, end: u64) -> Result<(), StoreError> {
+        let options = GetOptions { range: Some((start..end).into()), ..GetOptions::default() };
+        let got = self.objects.get_opts(&self.path, options).await.map_err(|error| self.said(&error))?;
+        is_as_long(&self.key, got.meta.size, self.size)?;
+        let mut bytes = Vec::<u8>::with_capacity(((end - start) as usize).min(2 * WRITE_BYTES));
+        let (mut body, mut reached) = (got.into_stream(), start);
+        while let Some(piece) = body.next().await {
+            let piece = piece.map_err(|error| self.said(&error))?;
+            reached += piece.len() as u64;
+            // These bytes would overwrite those of the next range, perhaps after they were hashed.
+            if reached > end {
+                break;
             }
-            if bytes.len() as u64 == length {
-                Ok(())
-            } else {
-                Err(StoreError::unreachable(&self.key, format!("{} of {length} bytes came", bytes.len())))
+            bytes.extend_from_slice(&piece);
+            if bytes.len() >= WRITE_BYTES || reached == end {
+                let (download, at) = (self.clone(), reached - bytes.len() as u64);
+                bytes = blocking(move |_| {
+                    download
+                        .file
+                        .write_all_at(&bytes, at)
+                        .map_err(StoreError::local("write", &download.to))?;
+                    Ok(bytes)
+                })
+                .await?;
+                bytes.clear();
             }
-        })
-        .await?;
-        Ok((buffer.into_inner(), space))
+        }
+        let wrong = || {
+            StoreError::unreachable(&self.key, format!("{} of {} bytes came", reached - start, end - start))
+        };
+        if reached == end { Ok(()) } else { Err(wrong()) }
     }
 
     fn said(&self, error: &object_store::Error) -> StoreError {

@@ -7,7 +7,7 @@ pub const PART_BYTES: u64 = 16 << 20;
 /// Maximum number of parts of an upload. Clouds accept 10,000 parts (Azure 50,000), so files over
 /// 140 GiB have larger parts.
 pub const PARTS_MAX: u64 = 9_000;
-/// Memory limit for the parts of all transfers of a store together: eight parts.
+/// Limit for the parts in flight of all transfers of a store together: eight parts.
 pub const IN_FLIGHT_BYTES: u64 = 8 * PART_BYTES;
 /// Timeout for a connection to a cloud.
 pub const CONNECT_WITHIN: Duration = Duration::from_secs(5);
@@ -52,7 +52,12 @@ pub const OWNER_KNOWN_FOR: Duration = Duration::from_secs(60);
 pub const DELETE_WITHIN: Duration = Duration::from_millis(20);
 /// Size of the pieces in which files are copied to and from a directory.
 pub const PIECE_BYTES: usize = 512 << 10;
-/// A file that is copied to a directory is synced after so many bytes, while the copy goes on.
+/// Size of the writes that bypass the page cache. Each waits for the disk, which needs many requests at once.
+pub const DIRECT_PIECE_BYTES: usize = 4 << 20;
+/// A download from a cloud collects so many bytes for one write, because each write wakes two threads.
+pub const WRITE_BYTES: usize = 1 << 20;
+/// A larger file that is copied to a directory bypasses the page cache. Where it cannot, it is synced after
+/// so many bytes, while the copy goes on.
 pub const SYNC_AFTER_BYTES: u64 = 32 << 20;
 
 /// Objects of a batch that are uploaded to a cloud in parallel.

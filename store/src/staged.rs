@@ -6,7 +6,7 @@
 //! files in parallel, and each folder once.
 
 use crate::copy::joined;
-use crate::disk::Disk;
+use crate::disk::{Disk, is_quiet};
 use crate::limits::{STAGED_MAX, SYNC_THREADS};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -71,18 +71,29 @@ impl Drop for Name {
 /// of them exist. No file gets its name once `stop` is set, because a later write may have the same name.
 pub(crate) fn write_all(files: &[(PathBuf, Bytes)], stop: &AtomicBool) -> io::Result<usize> {
     match Disk::for_batch(&folders(files), files.len()) {
-        Some(disk) => write_together(files, &disk, stop),
+        Some(disk) => write_together(files, &|| disk.sync(), is_quiet, stop),
         None => files.chunks(STAGED_MAX).map(|group| write_group(group, stop)).sum(),
     }
 }
 
-fn write_together(files: &[(PathBuf, Bytes)], disk: &Disk, stop: &AtomicBool) -> io::Result<usize> {
-    folders(files).into_iter().try_for_each(std::fs::create_dir_all)?;
+/// `sync` makes the whole file system durable.
+fn write_together(
+    files: &[(PathBuf, Bytes)],
+    sync: &dyn Fn() -> io::Result<()>,
+    is_quiet: fn(usize) -> bool,
+    stop: &AtomicBool,
+) -> io::Result<usize> {
+    let folders = folders(files);
+    folders.iter().try_for_each(std::fs::create_dir_all)?;
     let names = files.iter().map(|file| Ok(stage(file)?.name)).collect::<io::Result<Vec<_>>>()?;
-    disk.sync()?;
+    sync()?;
     rename_all(names, files, stop)?;
-    disk.sync()?;
-    Ok(2)
+    // Another program may have begun to write gigabytes in the meantime.
+    if is_quiet(files.len()) {
+        return sync().map(|()| 2);
+    }
+    in_parallel(&folders, |folder| sync_folder(folder))?;
+    Ok(1 + folders.len())
 }
 
 fn write_group(files: &[(PathBuf, Bytes)], stop: &AtomicBool) -> io::Result<usize> {
@@ -169,7 +180,9 @@ mod tests {
             (0..200).map(|n| (name(n), Bytes::from(n.to_string()))).collect()
         };
         let disk = Disk(File::open(top.path()).unwrap());
-        assert_eq!(write_together(&files("a"), &disk, &GO).unwrap(), 2);
+        assert_eq!(write_together(&files("a"), &|| disk.sync(), |_| true, &GO).unwrap(), 2);
+        // On a busy machine, the second sync is one of each folder.
+        assert_eq!(write_together(&files("a"), &|| disk.sync(), |_| false, &GO).unwrap(), 1 + 4);
         // The two folders that get new ones, the files, and their folders.
         assert_eq!(write_group(&files("b"), &GO).unwrap(), 2 + 200 + 4);
         for (place, bytes) in [files("a"), files("b")].concat() {
@@ -182,9 +195,44 @@ mod tests {
     fn batch_that_is_stopped_leaves_no_file() {
         let top = tempfile::tempdir().unwrap();
         let files = ["a", "b"].map(|name| (top.path().join(name), Bytes::from_static(b"x")));
-        let (disk, stop) = (Disk(File::open(top.path()).unwrap()), AtomicBool::new(true));
-        assert!(write_together(&files, &disk, &stop).is_err() && write_group(&files, &stop).is_err());
+        let stop = AtomicBool::new(true);
+        assert!(write_together(&files, &|| Ok(()), |_| true, &stop).is_err());
+        assert!(write_group(&files, &stop).is_err());
         assert_eq!(std::fs::read_dir(top.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn batch_names_no_file_before_its_bytes_are_durable() {
+        let top = tempfile::tempdir().unwrap();
+        let files = ["a", "b"].map(|name| (top.path().join(name), Bytes::from(name.repeat(3))));
+        // What each sync makes durable: the names without their random numbers, and the contents.
+        let synced = std::cell::RefCell::new(Vec::new());
+        let sync = || -> io::Result<()> {
+            let mut found = Vec::new();
+            for entry in std::fs::read_dir(top.path())?.flatten() {
+                let name = entry.file_name().to_string_lossy().replace(|c: char| c.is_ascii_digit(), "");
+                found.push(format!("{name} {}", std::fs::read_to_string(entry.path())?));
+            }
+            found.sort();
+            synced.borrow_mut().push(found.join(", "));
+            Ok(())
+        };
+        write_together(&files, &sync, |_| true, &GO).unwrap();
+        assert_eq!(synced.take(), ["a# aaa, b# bbb", "a aaa, b bbb"]);
+    }
+
+    #[test]
+    fn batch_fails_with_either_sync_and_names_no_file_without_the_first() {
+        for (failing, left) in [(0, 0), (1, 2)] {
+            let (top, calls) = (tempfile::tempdir().unwrap(), AtomicUsize::new(0));
+            let files = ["a", "b"].map(|name| (top.path().join(name), Bytes::from_static(b"x")));
+            let sync = || -> io::Result<()> {
+                let fails = calls.fetch_add(1, Ordering::Relaxed) == failing;
+                if fails { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+            };
+            assert!(write_together(&files, &sync, |_| true, &GO).is_err());
+            assert_eq!(std::fs::read_dir(top.path()).unwrap().count(), left);
+        }
     }
 
     #[test]

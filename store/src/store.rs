@@ -486,7 +486,11 @@ impl Store {
     /// The path of `key` in the store, segment by segment. Characters that a segment cannot contain
     /// are escaped.
     pub(crate) fn path(&self, key: &str) -> Key {
-        Key::from_iter(self.0.prefix.parts().chain(Key::from(key).parts()))
+        let path = Key::from(key);
+        if self.0.prefix.parts().next().is_none() {
+            return path;
+        }
+        Key::from_iter(self.0.prefix.parts().chain(path.parts()))
     }
 
     pub(crate) fn key_of(&self, path: &Key) -> String {

@@ -18,7 +18,8 @@ impl Target {
     pub(crate) fn beside(to: &Path) -> Result<Self, StoreError> {
         let name = to.file_name().unwrap_or_default().to_string_lossy();
         let path = to.with_file_name(format!(".{name}.{:016x}.part", rand::random::<u64>()));
-        let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
+        let file =
+            std::fs::OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path);
         let file = file.map_err(StoreError::local("write", &path))?;
         Ok(Self { file, path, kept: false })
     }
