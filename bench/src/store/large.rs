@@ -7,7 +7,7 @@ use futures::future::try_join_all;
 use muster_store::limits::{IN_FLIGHT_BYTES, PART_BYTES};
 use muster_store::{Digest, Digests, Store};
 use std::fs::File;
-use std::io::Write;
+use std::io::{Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -86,6 +86,7 @@ impl Bench {
             record.note(
                 "plain: cp; an upload includes fsync, cp does not; synced: cp with an fsync of each file",
             );
+            record.note("both sides read their source from the page cache");
         } else {
             record.note("plain for a bucket: eight parts of 16 MiB at once, without a digest of the file");
         }
@@ -109,6 +110,7 @@ impl Bench {
         let mut times = Times { up: 0.0, plain_up: 0.0, plain_up_synced: 0.0, back: 0.0, plain_back: 0.0 };
         let mut digests = Vec::new();
         for ours in [ours_first, !ours_first] {
+            self.sources.iter().try_for_each(|path| cache(path))?;
             settle();
             let start = Instant::now();
             if ours {
@@ -122,6 +124,13 @@ impl Bench {
             }
         }
         for ours in [ours_first, !ours_first] {
+            if let Some(root) = self.root() {
+                for entry in
+                    std::fs::read_dir(root.join(&self.prefix).join(if ours { "ours" } else { "plain" }))?
+                {
+                    cache(&entry?.path())?;
+                }
+            }
             settle();
             let start = Instant::now();
             if ours {
@@ -240,6 +249,13 @@ async fn leave(transfers: &mut JoinSet<Result<()>>, count: usize) -> Result<()> 
 async fn copy(from: impl Iterator<Item = &Path>, to: &Path) -> Result<()> {
     let copied = Command::new("cp").args(from).arg(to).status().await.context("cannot run cp")?;
     ensure!(copied.success(), "cp ended with {copied}");
+    Ok(())
+}
+
+/// Reads a file, so that both sides find their source in the page cache, however it was written.
+fn cache(path: &Path) -> std::io::Result<()> {
+    let (mut file, mut piece) = (File::open(path)?, vec![0_u8; PIECE]);
+    while file.read(&mut piece)? > 0 {}
     Ok(())
 }
 

@@ -31,7 +31,8 @@ pub struct StoreArgs {
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     small_files: u32,
     /// Repetitions; the results are medians.
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
+    // Even, so that each side is the first equally often.
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: u32,
 }
 
@@ -64,7 +65,7 @@ pub async fn run(args: StoreArgs, env: &Env<'_>, record: &mut Recorder) -> Resul
 fn median(values: impl Iterator<Item = f64>) -> f64 {
     let mut values: Vec<_> = values.collect();
     values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
+    f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2])
 }
 
 /// Flushes pending writes to disk, so that they do not slow down the next measurement.
