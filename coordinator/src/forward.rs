@@ -22,6 +22,7 @@ use muster_core::state::State;
 use muster_proto::caller::is_without_effect;
 use muster_proto::convert::{pack, unpack};
 use muster_proto::member::Commands;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -35,7 +36,9 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 
 /// Sends calls to the leader. Cloning it is cheap.
 #[derive(Clone)]
-pub struct Forward {
+pub struct Forward(Arc<Shared>);
+
+struct Shared {
     node: Node<CoreMachine>,
     proposer: Proposer,
     peers: Peers,
@@ -56,36 +59,36 @@ impl Forward {
         room: Room,
     ) -> Self {
         let majority = Majority::watch(node.clone(), peers.clone());
-        Self { node, proposer, peers, leadership, member, room, majority }
+        Self(Arc::new(Shared { node, proposer, peers, leadership, member, room, majority }))
     }
 
     /// This member of the Raft group.
     #[must_use]
     pub fn node(&self) -> &Node<CoreMachine> {
-        &self.node
+        &self.0.node
     }
 
     /// Watches the current leader.
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.leadership.clone()
+        self.0.leadership.clone()
     }
 
     /// Connections to the other members.
     #[must_use]
     pub fn peers(&self) -> &Peers {
-        &self.peers
+        &self.0.peers
     }
 
     /// This member's ID.
     #[must_use]
     pub fn member(&self) -> u64 {
-        self.member
+        self.0.member
     }
 
     /// Reads the state after the last applied entry.
     pub fn read<T>(&self, look: impl FnOnce(&State) -> T) -> T {
-        look(self.node.machine().read().state())
+        look(self.0.node.machine().read().state())
     }
 
     /// Like [`Forward::read`], and waits until the rows of everything that was read are stored.
@@ -94,40 +97,40 @@ impl Forward {
     /// This member stops.
     pub async fn read_stored<T>(&self, look: impl FnOnce(&State) -> T) -> Result<T, ReadError> {
         let (seen, applied) = {
-            let machine = self.node.machine().read();
+            let machine = self.0.node.machine().read();
             (look(machine.state()), machine.applied())
         };
-        self.node.wait_applied(applied).await?;
+        self.0.node.wait_applied(applied).await?;
         Ok(seen)
     }
 
     /// Like [`Forward::read`], with the tick that a new log entry would have now.
     pub fn read_now<T>(&self, look: impl FnOnce(&State, Tick) -> T) -> T {
-        let machine = self.node.machine().read();
+        let machine = self.0.node.machine().read();
         look(machine.state(), machine.tick_now())
     }
 
     /// When a call must give up that may usually take `patience`. Soon if no majority answers.
     pub(crate) fn deadline(&self, patience: Duration) -> Instant {
-        let is_missing = self.majority.missing().is_some();
+        let is_missing = self.0.majority.missing().is_some();
         Instant::now() + if is_missing { patience.min(WITHOUT_MAJORITY) } else { patience }
     }
 
     /// Whether it is known that no majority answers.
     #[must_use]
     pub fn lacks_majority(&self) -> bool {
-        self.majority.missing().is_some()
+        self.0.majority.missing().is_some()
     }
 
     /// The error of a call that found no leader in time.
     pub(crate) fn no_leader(&self, reason: String) -> ApiError {
-        self.majority.missing().map_or(ApiError::NoLeader(reason), ApiError::NoMajority)
+        self.0.majority.missing().map_or(ApiError::NoLeader(reason), ApiError::NoMajority)
     }
 
     /// The disk space of this member, and reports about the others'.
     #[must_use]
     pub fn room(&self) -> &Room {
-        &self.room
+        &self.0.room
     }
 
     /// Checks that there is disk space for these commands. Without it, new jobs are rejected, but
@@ -146,10 +149,10 @@ impl Forward {
         if !commands.iter().any(grows) {
             return Ok(());
         }
-        self.accepts_jobs().map_err(|full| match disk_handover::successor(&self.node, &self.room) {
+        self.accepts_jobs().map_err(|full| match disk_handover::successor(&self.0.node, &self.0.room) {
             Some(to) => ApiError::NoLeader(format!("{full}; member {to} takes over the leadership")),
             // Only the disks of the next leader matter.
-            None if self.node.peers().is_none() => ApiError::NoLeader("this member no longer leads".into()),
+            None if self.0.node.peers().is_none() => ApiError::NoLeader("this member no longer leads".into()),
             None => ApiError::DiskFull(full.to_string()),
         })
     }
@@ -159,10 +162,10 @@ impl Forward {
     /// # Errors
     /// The disks that are full.
     pub fn accepts_jobs(&self) -> Result<(), DiskFull> {
-        let status = self.node.status();
+        let status = self.0.node.status();
         let voters: Vec<u64> =
             status.borrow().members.iter().filter(|member| member.voter).map(|member| member.id).collect();
-        self.room.admit(&voters)
+        self.0.room.admit(&voters)
     }
 
     /// Proposes commands on this member only.
@@ -170,7 +173,7 @@ impl Forward {
     /// # Errors
     /// Those of [`ProposeError`], among them that this member does not lead.
     pub async fn propose_here(&self, commands: Vec<Command>) -> Result<Replies, ProposeError> {
-        self.proposer.propose(commands).await
+        self.0.proposer.propose(commands).await
     }
 
     /// Proposes commands on the current leader. If they carry out the call of a user, the audit log gets its
@@ -196,15 +199,15 @@ impl Forward {
     async fn propose_on_leader(&self, commands: Vec<Command>) -> Result<Replies, ApiError> {
         versions::check(self, &commands).await?;
         let deadline = self.deadline(PATIENCE);
-        let mut leadership = self.leadership.clone();
+        let mut leadership = self.0.leadership.clone();
         let mut last = String::from("no leader is known");
         // Whether a leader may have written the commands to its log.
         let mut may_be_logged = false;
         loop {
             let known = leadership.borrow_and_update().clone();
             match known.leader {
-                Some((id, _)) if id == self.member => match self.check_room(&commands) {
-                    Ok(()) => match timeout_at(deadline, self.proposer.propose(commands.clone())).await {
+                Some((id, _)) if id == self.0.member => match self.check_room(&commands) {
+                    Ok(()) => match timeout_at(deadline, self.0.proposer.propose(commands.clone())).await {
                         Ok(Ok(replies)) => return Ok(replies),
                         Ok(Err(error @ (ProposeError::NotLeader { .. } | ProposeError::Unknown { .. }))) => {
                             may_be_logged |= matches!(error, ProposeError::Unknown { .. });
@@ -222,7 +225,7 @@ impl Forward {
                     Err(error) => return Err(error),
                 },
                 Some((_, ref address)) => {
-                    let asked = timeout_at(deadline, self.ask(address, &commands));
+                    let asked = timeout_at(deadline, Box::pin(self.ask(address, &commands)));
                     // If the leader hangs, its successor is called as soon as it is known.
                     let answer = tokio::select! {
                         answer = asked => answer,
@@ -265,7 +268,7 @@ impl Forward {
     }
 
     async fn ask(&self, address: &str, commands: &Vec<Command>) -> Result<Replies, tonic::Status> {
-        let mut peer = self.peers.at(address).map_err(|error| ApiError::NoLeader(error.to_string()))?;
+        let mut peer = self.0.peers.at(address).map_err(|error| ApiError::NoLeader(error.to_string()))?;
         let answer = peer.propose(Commands { commands: pack(commands) }).await?.into_inner();
         unpack(&answer.replies).map_err(|error| tonic::Status::internal(error.to_string()))
     }
@@ -289,7 +292,7 @@ impl Forward {
     /// There is no leader within 5 s, or within 1 s if no majority answers.
     pub async fn catch_up(&self) -> Result<(), ApiError> {
         // The caller has been told that there is no leader, and asks again for whatever is known.
-        if self.majority.missing().is_some() && stale::accept(|| self.known_until()) {
+        if self.0.majority.missing().is_some() && stale::accept(|| self.known_until()) {
             return Ok(());
         }
         match self.catch_up_with_leader().await {
@@ -303,16 +306,16 @@ impl Forward {
     /// When this member applied its last log entry, ms since 1970. `None` if that was before its
     /// start.
     fn known_until(&self) -> Option<i64> {
-        let ago = self.node.machine().read().applied_ago()?;
+        let ago = self.0.node.machine().read().applied_ago()?;
         Some(wall_ms().saturating_sub(i64::try_from(ago.as_millis()).unwrap_or(i64::MAX)))
     }
 
     async fn catch_up_with_leader(&self) -> Result<(), ApiError> {
         let deadline = self.deadline(PATIENCE);
-        let mut leadership = self.leadership.clone();
+        let mut leadership = self.0.leadership.clone();
         loop {
             let known = leadership.borrow_and_update().clone();
-            let asked = timeout_at(deadline, self.node.linearizable_read_index());
+            let asked = timeout_at(deadline, self.0.node.linearizable_read_index());
             let answer = tokio::select! {
                 answer = asked => answer,
                 () = replaced(&mut leadership, &known) => continue,

@@ -2,10 +2,9 @@
 //! and workers, which are connections that stay open, and too many to count.
 
 use crate::metrics::Requests;
-use axum::Router;
-use axum::extract::{MatchedPath, Request, State};
+use axum::extract::{MatchedPath, Request};
 use axum::http::Method;
-use axum::middleware::{self, Next};
+use axum::middleware::Next;
 use axum::response::Response;
 use std::time::Instant;
 use tonic::Code;
@@ -18,12 +17,8 @@ pub(super) const INTERNAL: [&str; 3] = ["/muster.member.v1.", "/muster.raft.v1."
 const METHODS: [Method; 7] =
     [Method::GET, Method::HEAD, Method::POST, Method::PUT, Method::PATCH, Method::DELETE, Method::OPTIONS];
 
-/// Counts the answers of these routes, except for those of members and workers.
-pub fn counted(routes: Router, requests: Requests) -> Router {
-    routes.layer(middleware::from_fn_with_state(requests, count))
-}
-
-async fn count(State(requests): State<Requests>, request: Request, next: Next) -> Response {
+/// Counts the answer to a call, unless it is that of a member or worker.
+pub(super) async fn count(requests: Requests, request: Request, next: Next) -> Response {
     if INTERNAL.iter().any(|service| request.uri().path().starts_with(service)) {
         return next.run(request).await;
     }
@@ -84,8 +79,10 @@ fn grpc_code(response: &Response) -> Code {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use axum::Router;
     use axum::body::Body;
     use axum::http::{Request, StatusCode};
+    use axum::middleware::from_fn;
     use axum::routing::{get, post};
     use tonic::Status;
     use tonic::codegen::Service;
@@ -105,7 +102,9 @@ mod tests {
             .route("/a.Api/{*rest}", post(grpc))
             .route("/grpc.a.Health/{*rest}", post(grpc))
             .fallback(|| async { StatusCode::NOT_FOUND });
-        let mut routes = counted(routes, requests.clone());
+        let counter = requests.clone();
+        let counted = move |request: Request<Body>, next: Next| count(counter.clone(), request, next);
+        let mut routes = routes.layer(from_fn(counted));
         let paths = [
             "/v1/jobs/7",
             "/v1/jobs/8",

@@ -127,7 +127,8 @@ pub async fn require(forward: &Forward, needed: ClusterVersion) -> Result<(), Ap
     if needed <= version {
         return Ok(());
     }
-    let oldest = outdated(forward, needed).await.into_iter().next();
+    // Boxed, or every proposal would have the size of this rare case.
+    let oldest = Box::pin(outdated(forward, needed)).await.into_iter().next();
     let reason = oldest.map_or_else(|| "the upgrade is not finished".to_owned(), |one| one.to_string());
     Err(ApiError::ClusterTooOld { needed, version, reason })
 }

@@ -23,7 +23,7 @@ use crate::api::name_conflict::Names;
 use crate::api::secrets::Secrets;
 use crate::api::tunnels::TunnelCalls;
 use crate::api::worker::Workers;
-use crate::api::{Service, requests, rest, versions};
+use crate::api::{Service, rest, versions};
 use crate::audit::{self, Denials, Heads, Reads};
 use crate::autoscale::provider_loop::Driving;
 use crate::checkpoint_gc;
@@ -509,8 +509,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     } else {
         routes
     };
-    let routes = requests::counted(routes.into_axum_router(), answered);
-    let routes = Routes::from(rest::bounded(routes, limits));
+    let routes = Routes::from(rest::bounded(routes.into_axum_router(), limits, answered));
     let router = server.accept_http1(true).add_routes(routes);
     let stopped = stop.clone().cancelled_owned();
     let incoming = tls::accept(listener, serves_tls.then(|| tls.clone()), connections);

@@ -20,6 +20,9 @@ use crate::api::guard::{self, Guard};
 use crate::api::keda::Keda;
 use crate::api::{Service, rest};
 use axum::Router;
+use axum::extract::{Request, State};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
@@ -44,6 +47,10 @@ pub(super) fn routes(service: &Service, guard: Guard, stop: &CancellationToken) 
         .add_service(SlurmCalls::server(service.clone()))
         .add_service(UsageCalls::server(service.clone()))
         .add_service(Grpc::server(service.clone()));
-    let public = guard::guarded(reflection::add(public).into_axum_router(), guard);
-    timeout::respected(public)
+    reflection::add(public).into_axum_router().layer(from_fn_with_state(guard, on_request))
+}
+
+/// The deadline and the guard share a layer, because each layer clones all layers below it for every call.
+async fn on_request(State(guard): State<Guard>, request: Request, next: Next) -> Response {
+    timeout::end_in_time(request, move |request| guard::on_grpc(guard, request, next)).await
 }

@@ -3,9 +3,7 @@
 //! tonic stops a call at its deadline, but answers `CANCELLED`, and lets streams continue. Clients
 //! end their streams themselves, but a gateway between client and member may not.
 
-use axum::Router;
 use axum::extract;
-use axum::middleware::{self, Next};
 use axum::response::Response;
 use futures::{Stream, StreamExt, stream};
 use std::pin::Pin;
@@ -20,19 +18,18 @@ const EARLIER: Duration = Duration::from_millis(2);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Deadline(Instant);
 
-/// Makes the calls of these routes end at their deadlines with `DEADLINE_EXCEEDED`.
-pub fn respected(routes: Router) -> Router {
-    routes.layer(middleware::from_fn(end_in_time))
-}
-
-async fn end_in_time(mut request: extract::Request, next: Next) -> Response {
+/// Makes a call end at its deadline with `DEADLINE_EXCEEDED`.
+pub async fn end_in_time<F: Future<Output = Response>>(
+    mut request: extract::Request,
+    answer: impl FnOnce(extract::Request) -> F,
+) -> Response {
     let header = request.headers().get("grpc-timeout").and_then(|value| value.to_str().ok());
     let timeout = header.and_then(parse).map(|timeout| timeout.saturating_sub(EARLIER));
     let Some(at) = timeout.and_then(|timeout| Instant::now().checked_add(timeout)) else {
-        return next.run(request).await;
+        return answer(request).await;
     };
     request.extensions_mut().insert(Deadline(at));
-    match timeout_at(at, next.run(request)).await {
+    match timeout_at(at, answer(request)).await {
         Ok(response) => response,
         Err(_) => exceeded().into_http(),
     }
@@ -86,7 +83,6 @@ mod tests {
     use axum::body::Body;
     use axum::http;
     use tonic::Code;
-    use tonic::codegen::Service;
 
     #[test]
     fn deadline_header_has_a_number_and_a_unit() {
@@ -99,10 +95,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn deadline_ends_a_call_that_waits() {
-        let mut routes = respected(Router::new().fallback(std::future::pending::<&'static str>));
         let request = http::Request::get("/").header("grpc-timeout", "1S").body(Body::empty()).unwrap();
         let began = Instant::now();
-        let response = routes.call(request).await.unwrap();
+        let response = end_in_time(request, |_| std::future::pending::<Response>()).await;
         assert_eq!(response.headers()["grpc-status"], "4");
         assert!(began.elapsed() < Duration::from_secs(1));
     }

@@ -3,10 +3,9 @@
 use super::{Guard, address};
 use crate::error::ApiError;
 use crate::security::token_in;
-use axum::Router;
-use axum::extract::{MatchedPath, Request, State};
+use axum::extract::{MatchedPath, Request};
 use axum::http::header::AUTHORIZATION;
-use axum::middleware::{self, Next};
+use axum::middleware::Next;
 use axum::response::Response;
 use muster_proto::caller::MEMBERS;
 use muster_proto::externalscaler::external_scaler_server;
@@ -16,13 +15,9 @@ use tonic_health::pb::health_server;
 /// Services that need no header: probes, and KEDA, which sends its token in another way.
 const WITHOUT_HEADER: [&str; 2] = [health_server::SERVICE_NAME, external_scaler_server::SERVICE_NAME];
 
-/// Guards the gRPC services among these routes. REST has its own layer, because its answers are problem
+/// Guards a call if it is for a gRPC service. REST has its own layer, because its answers are problem
 /// documents.
-pub fn guarded(routes: Router, guard: Guard) -> Router {
-    routes.layer(middleware::from_fn_with_state(guard, on_request))
-}
-
-async fn on_request(State(guard): State<Guard>, request: Request, next: Next) -> Response {
+pub async fn on_grpc(guard: Guard, request: Request, next: Next) -> Response {
     // tonic adds each service as `/package.Service/{*rest}`.
     let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     let service = route.and_then(|route| route.strip_suffix("/{*rest}")).map(|path| path.trim_matches('/'));

@@ -6,7 +6,7 @@ mod grpc;
 mod open;
 mod uses;
 
-pub use grpc::guarded;
+pub use grpc::on_grpc;
 pub use uses::Uses;
 
 use crate::audit::{self, Denials, Reads};
@@ -36,7 +36,9 @@ const UNKNOWN_NAME: &str = "(unknown)";
 
 /// Decides which calls are admitted. Cloning it is cheap.
 #[derive(Clone)]
-pub struct Guard {
+pub struct Guard(Arc<Shared>);
+
+struct Shared {
     gate: Gate,
     forward: Forward,
     uses: Uses,
@@ -76,26 +78,26 @@ impl Guard {
         reads: Reads,
         limits: Limits,
     ) -> Self {
-        Self { gate, forward, uses, denials, reads, limits }
+        Self(Arc::new(Shared { gate, forward, uses, denials, reads, limits }))
     }
 
     /// The reads that this member has answered.
     #[must_use]
     pub fn reads(&self) -> &Reads {
-        &self.reads
+        &self.0.reads
     }
 
     /// The limits for the calls of clients.
     #[must_use]
     pub fn limits(&self) -> &Limits {
-        &self.limits
+        &self.0.limits
     }
 
     /// The memory for a job file that the current caller sends.
     #[must_use]
     pub fn job_file(&self) -> JobFile {
         let who = call::current().map_or_else(String::new, |call| caller(&call));
-        self.limits.job_file(stranger(&who))
+        self.0.limits.job_file(stranger(&who))
     }
 
     /// The addresses of the members, for clients that may see them.
@@ -104,7 +106,7 @@ impl Guard {
         if !rule.allows(&call.caller.grants, None) && !is_of_gateway(call) {
             return None;
         }
-        let status = self.forward.node().status();
+        let status = self.0.forward.node().status();
         let status = status.borrow();
         let voters = status.members.iter().filter(|member| member.voter);
         let addresses: Vec<&str> = voters.map(|member| member.address.as_str()).collect();
@@ -114,7 +116,7 @@ impl Guard {
     /// When this member last accepted each token of a user.
     #[must_use]
     pub fn uses(&self) -> &Uses {
-        &self.uses
+        &self.0.uses
     }
 
     /// The user or program with this token.
@@ -126,21 +128,21 @@ impl Guard {
         if let Some(parts) = user_token::parse(token) {
             return self.owner(parts);
         }
-        if self.gate.is_for_metrics(token) {
+        if self.0.gate.is_for_metrics(token) {
             let grants = vec![Grant::everywhere(Role::Metrics)];
             let user = Role::Metrics.as_str().to_owned();
             return Ok(Identity { user, grants, is_shared: false, token: None });
         }
-        let Caller(user) = self.gate.user(token)?;
+        let Caller(user) = self.0.gate.user(token)?;
         // The members derive this token for the first user only.
-        let grants = self.forward.read(|state| state.access().grants_of(FIRST_USER));
+        let grants = self.0.forward.read(|state| state.access().grants_of(FIRST_USER));
         Ok(Identity { user, grants: grants.into_iter().collect(), is_shared: true, token: None })
     }
 
     /// The user of a token that is in the replicated state.
     fn owner(&self, parts: Parts<'_>) -> Result<Identity, TokenError> {
         let now = Wall(wall_ms());
-        let grants = self.forward.read(|state| {
+        let grants = self.0.forward.read(|state| {
             let access = state.access();
             let token = access.tokens().get(parts.id);
             let is_own = |token: &UserToken| token.user == parts.user && is_same(parts.hash, token.hash);
@@ -152,7 +154,7 @@ impl Guard {
             }
             Ok(access.grants_of_token(parts.id, now))
         })?;
-        self.uses.note(parts.id, now);
+        self.0.uses.note(parts.id, now);
         Ok(Identity {
             user: parts.user.to_owned(),
             grants: grants.into_iter().collect(),
@@ -173,13 +175,14 @@ impl Guard {
             return Ok(Call::new(name, rule, Identity::unknown(), from));
         }
         let caller = self.identify(token).map_err(Denied::Token)?;
-        // Calls that every user may make are not for this token either.
-        let is_only_for_metrics = token.is_ok_and(|token| self.gate.is_for_metrics(token));
+        // Of the derived tokens, only that for metrics is not shared. Calls that every user may make are not
+        // for it either.
+        let is_only_for_metrics = caller.token.is_none() && !caller.is_shared;
         if !rule.allows(&caller.grants, None) || is_only_for_metrics && name != METRICS {
             return Err(Denied::Role(ApiError::Forbidden(self.forbidden(caller, rule.needed()))));
         }
         let call = Call::new(name, rule, caller, from);
-        if call.caller.token.is_none() && token.is_ok_and(|token| self.gate.is_of_other(token)) {
+        if call.caller.token.is_none() && token.is_ok_and(|token| self.0.gate.is_of_other(token)) {
             call.is_of_previous.store(true, Ordering::Relaxed);
         }
         Ok(call)
@@ -188,7 +191,7 @@ impl Guard {
     /// A session allows what the token that opened it allows, so it has the remedy of that token.
     fn forbidden(&self, mut caller: Identity, needed: String) -> Forbidden {
         let parent =
-            self.forward.read(|state| state.access().login(caller.token.as_deref()?)?.parent.clone());
+            self.0.forward.read(|state| state.access().login(caller.token.as_deref()?)?.parent.clone());
         if parent.is_some() {
             caller.token = parent;
         }
@@ -207,7 +210,7 @@ impl Guard {
     ) -> Result<Arc<Call>, Denied> {
         let checked = self.check(path, token, from.clone());
         if let Err(denied) = &checked {
-            self.limits.denied(stranger(&from)).map_err(Denied::Limited)?;
+            self.0.limits.denied(stranger(&from)).map_err(Denied::Limited)?;
             let name = rule_of(path).map_or(UNKNOWN_NAME, |(name, _)| name);
             let (user, code) = match denied {
                 Denied::Token(_) => ("", "UNAUTHENTICATED"),
@@ -215,14 +218,14 @@ impl Guard {
                 Denied::Role(error) => ("", error.code()),
                 Denied::Limited(_) => ("", "TOO_MANY_CALLS"),
             };
-            self.denials.note(user, token.ok().and_then(user_token::id), &from, name, code);
+            self.0.denials.note(user, token.ok().and_then(user_token::id), &from, name, code);
         }
         checked.map(Arc::new)
     }
 
     /// Adds a call to the audit log that was denied after its admission. `code` is that of the error.
     pub fn note_denied(&self, call: &Call, user: &str, code: &'static str) {
-        self.denials.note(user, call.caller.token.as_deref(), &call.from, call.name, code);
+        self.0.denials.note(user, call.caller.token.as_deref(), &call.from, call.name, code);
     }
 
     /// Answers an admitted call, and completes the audit log.
@@ -235,7 +238,7 @@ impl Guard {
         mut request: Request,
         next: Next,
     ) -> Result<Response, Limited> {
-        let admission = self.limits.enter(&caller(&call)).await?;
+        let admission = self.0.limits.enter(&caller(&call)).await?;
         let connection = only_for_this(&request);
         request.extensions_mut().insert(Caller(call.caller.user.clone()));
         let within = call.clone();
@@ -245,12 +248,12 @@ impl Guard {
             Outcome::Denied => self.note_denied(&call, &call.caller.user, "FORBIDDEN"),
             Outcome::Done if call.rule.effect == Effect::Change => {
                 if !call.is_recorded.load(Ordering::Relaxed) {
-                    audit::record(&self.forward, &call).await;
+                    audit::record(&self.0.forward, &call).await;
                 }
             }
             // The use case has named what it reads, and has not recorded the call itself.
             Outcome::Done if call.object.get().is_some() && !call.is_recorded.load(Ordering::Relaxed) => {
-                self.reads.note_call(&call);
+                self.0.reads.note_call(&call);
             }
             Outcome::Done | Outcome::Failed => {}
         }
@@ -262,7 +265,7 @@ impl Guard {
     /// # Errors
     /// Its address has to repeat the call later.
     pub async fn serve_open(&self, request: Request, next: Next) -> Result<Response, Limited> {
-        let admission = self.limits.enter(&without_token(&address(&request))).await?;
+        let admission = self.0.limits.enter(&without_token(&address(&request))).await?;
         let connection = only_for_this(&request);
         let response = admission.answer(request, |request| next.run(request)).await;
         Ok(admission.until_read(response, connection))

@@ -59,8 +59,8 @@ impl Guard {
         async move {
             let Some(call) = call else { return std::future::pending().await };
             loop {
-                let (has_previous, now) = (guard.gate.has_other(), Wall(wall_ms()));
-                if let Some(error) = guard.forward.read(|state| denial(&call, state, has_previous, now)) {
+                let (has_previous, now) = (guard.0.gate.has_other(), Wall(wall_ms()));
+                if let Some(error) = guard.0.forward.read(|state| denial(&call, state, has_previous, now)) {
                     return error;
                 }
                 tokio::time::sleep(CHECK_EVERY).await;

@@ -4,9 +4,10 @@
 use super::certificate::is_probe;
 use super::problem::Problem;
 use super::{is_grpc, metrics};
-use crate::api::requests::INTERNAL;
+use crate::api::requests::{self, INTERNAL};
 use crate::error::ApiError;
 use crate::limits::{Limited, Limits};
+use crate::metrics::Requests;
 use axum::Router;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{Request, State};
@@ -18,17 +19,23 @@ use muster_proto::tls::Connection;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// Counts the calls on each connection, and answers clients only within the limit.
-pub fn bounded(routes: Router, limits: Limits) -> Router {
-    routes.layer(middleware::from_fn_with_state(limits, count))
+/// Counts the calls on each connection, and answers clients only within the limit. Their answers are counted
+/// in `answered`.
+pub fn bounded(routes: Router, limits: Limits, answered: Requests) -> Router {
+    routes.layer(middleware::from_fn_with_state((limits, answered), count))
 }
 
-async fn count(State(limits): State<Limits>, request: Request, next: Next) -> Response {
+async fn count(
+    State((limits, answered)): State<(Limits, Requests)>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let answer = move |request: Request| requests::count(answered, request, next);
     let seat = request.extensions().get::<Connection>().and_then(|connection| connection.seat.clone());
-    let Some(seat) = seat.filter(|seat| !seat.is_machine()) else { return next.run(request).await };
+    let Some(seat) = seat.filter(|seat| !seat.is_machine()) else { return answer(request).await };
     let open = seat.call();
     if INTERNAL.iter().any(|service| request.uri().path().starts_with(service)) {
-        let response = next.run(request).await;
+        let response = answer(request).await;
         let has_failed = response.headers().get("grpc-status").is_some_and(|status| status != "0");
         // The services check the credentials before they answer with a success.
         if response.status().is_success() && !has_failed {
@@ -51,7 +58,7 @@ async fn count(State(limits): State<Limits>, request: Request, next: Next) -> Re
             Problem::from(error).into_response()
         };
     }
-    next.run(request).await.map(|body| Body::new(Held { body, _open: open }))
+    answer(request).await.map(|body| Body::new(Held { body, _open: open }))
 }
 
 /// The body of an answer, which keeps its connection in use.

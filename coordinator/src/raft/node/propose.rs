@@ -107,10 +107,7 @@ impl<M: Machine> Node<M> {
         let index = match leader {
             None => return Err(ReadError::NoLeader),
             Some((id, _)) if id == self.0.config.member => self.confirm_leadership().await?,
-            Some((_, address)) => self
-                .0
-                .caller
-                .read_index(&address)
+            Some((_, address)) => Box::pin(self.0.caller.read_index(&address))
                 .await
                 .map_err(|status| ReadError::LeaderUnreachable { reason: status.message().to_owned() })?,
         };
