@@ -1,16 +1,38 @@
 //! Clients leave a thread for members and workers: the work of all calls together never occupies every
 //! thread of the runtime. Otherwise, some large documents at the same time would delay heartbeats.
 
-use std::pin::Pin;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::ready;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
-use tokio_util::sync::PollSemaphore;
+use tokio::sync::futures::Notified;
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 
 /// The turns of all clients. Cloning it is cheap.
 #[derive(Debug, Clone)]
-pub struct Turns(Arc<Semaphore>);
+pub struct Turns(Arc<Shared>);
+
+/// Nobody waits at the semaphore. It would reserve a free turn for a call that is not running yet, and all
+/// calls that are running would have to queue behind that one, at each of their steps.
+#[derive(Debug)]
+struct Shared {
+    free: Semaphore,
+    freed: Notify,
+}
+
+/// A turn. Its end wakes the call that has waited longest.
+struct Turn<'a> {
+    permit: Option<SemaphorePermit<'a>>,
+    freed: &'a Notify,
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        drop(self.permit.take());
+        self.freed.notify_one();
+    }
+}
 
 impl Turns {
     /// All threads of this runtime except one, but at least one.
@@ -21,30 +43,31 @@ impl Turns {
 
     /// At least one turn at a time.
     fn new(threads: usize) -> Self {
-        Self(Arc::new(Semaphore::new(threads.max(1))))
+        Self(Arc::new(Shared { free: Semaphore::new(threads.max(1)), freed: Notify::new() }))
     }
 
     /// Does the work of a call. It has a turn only while it computes, not while it waits.
-    pub fn take<F: Future>(&self, work: F) -> InTurn<F> {
-        InTurn { work: Box::pin(work), turns: PollSemaphore::new(self.0.clone()) }
-    }
-}
-
-/// See [`Turns::take`].
-pub struct InTurn<F> {
-    work: Pin<Box<F>>,
-    turns: PollSemaphore,
-}
-
-impl<F: Future> Future for InTurn<F> {
-    type Output = F::Output;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        // `None` would mean that the semaphore is closed, which never happens.
-        let turn = ready!(self.turns.poll_acquire(cx));
-        let polled = self.work.as_mut().poll(cx);
-        drop(turn);
-        polled
+    pub fn take<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        let (shared, mut work) = (self.0.clone(), Box::pin(work));
+        async move {
+            let shared: &Shared = &shared;
+            let mut waiting = pin!(None::<Notified<'_>>);
+            poll_fn(|cx| {
+                loop {
+                    if let Some(freed) = waiting.as_mut().as_pin_mut() {
+                        ready!(freed.poll(cx));
+                        waiting.set(None);
+                    }
+                    if let Ok(permit) = shared.free.try_acquire() {
+                        let _turn = Turn { permit: Some(permit), freed: &shared.freed };
+                        return work.as_mut().poll(cx);
+                    }
+                    // If the turn has ended in between, `Notify` remembers that.
+                    waiting.set(Some(shared.freed.notified()));
+                }
+            })
+            .await
+        }
     }
 }
 
