@@ -34,6 +34,20 @@ const WITHOUT_MAJORITY: Duration = Duration::from_secs(1);
 /// Interval between attempts while the leader has not changed.
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 
+/// A leader that has heard from a majority within this time expects that it still leads. That is two
+/// heartbeats and their answers.
+const HEARD_WITHIN: Duration = Duration::from_millis(400);
+
+/// The result of a proposal that is bound to a term.
+pub enum InTerm {
+    Replied(Reply),
+    /// This member does not lead the term any more. If the command `may_be_logged`, another leader may
+    /// still commit it.
+    Over {
+        may_be_logged: bool,
+    },
+}
+
 /// Sends calls to the leader. Cloning it is cheap.
 #[derive(Clone)]
 pub struct Forward(Arc<Shared>);
@@ -283,6 +297,45 @@ impl Forward {
             Some(reply) => Ok(reply),
             None => Err(ApiError::Stopped("the leader returned an empty reply".to_owned())),
         }
+    }
+
+    /// The term that this member seems to lead. If it does, its state has everything that was acknowledged.
+    /// Only [`Forward::one_in`] proves it.
+    #[must_use]
+    pub fn led_term(&self) -> Option<u64> {
+        let is_heard = self.0.node.majority_silence().is_some_and(|silence| silence < HEARD_WITHIN);
+        let known = self.0.leadership.borrow();
+        (known.is_ready && is_heard).then_some(known.term)
+    }
+
+    /// Proposes a command that follows from what was read after [`Forward::led_term`]. Its commit in that
+    /// term proves that the read was current, which saves the round trip of [`Forward::catch_up`].
+    ///
+    /// # Errors
+    /// Those of [`Forward::propose`].
+    pub async fn one_in(&self, term: u64, command: Command) -> Result<InTerm, ApiError> {
+        let mut commands = vec![command];
+        let call = self.read(|state| audit::announced(state, &commands));
+        let is_audited = call.is_some();
+        if let Some(call) = call {
+            commands.insert(0, call);
+        }
+        versions::check(self, &commands).await?;
+        self.check_room(&commands)?;
+        let proposed = self.0.proposer.propose_in(Some(term), commands);
+        let mut replies = match timeout_at(self.deadline(PATIENCE), proposed).await {
+            Ok(Ok(replies)) => replies,
+            Ok(Err(ProposeError::NotLeader { .. })) => return Ok(InTerm::Over { may_be_logged: false }),
+            Ok(Err(ProposeError::Unknown { .. })) => return Ok(InTerm::Over { may_be_logged: true }),
+            Ok(Err(error @ ProposeError::Fatal { .. })) => return Err(ApiError::from(error).unconfirmed()),
+            Ok(Err(error)) => return Err(error.into()),
+            Err(_) => return Err(self.no_leader("no majority answered".to_owned()).unconfirmed()),
+        };
+        if is_audited {
+            access::call::record();
+        }
+        let reply = replies.pop().map(InTerm::Replied);
+        reply.ok_or_else(|| ApiError::Stopped("the leader returned an empty reply".to_owned()))
     }
 
     /// Waits until a read on this member sees everything that was acknowledged before the call.

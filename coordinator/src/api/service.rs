@@ -11,7 +11,7 @@ use super::unmet::{Rerun, find_to_change};
 use super::visible::check_job;
 use crate::audit::Heads;
 use crate::error::ApiError;
-use crate::forward::Forward;
+use crate::forward::{Forward, InTerm};
 use crate::history::HistoryReader;
 use crate::leader::signals::Signals;
 use crate::leader::telemetry::Telemetries;
@@ -148,10 +148,34 @@ impl Service {
     /// # Errors
     /// Those of [`ApiError`].
     pub async fn mutate(&self, verb: Verb, request: Request, target: &str) -> Result<u64, ApiError> {
+        let mut is_open = false;
+        // The log confirms a change. An error of the search, or the store, needs a confirmed read.
+        if verb != Verb::Rerun
+            && let Some(term) = self.forward.led_term()
+            && let Ok(found) = self.find_target(verb, &request, target)
+        {
+            match self.forward.one_in(term, verb.command(request.clone(), found.clone())).await? {
+                InTerm::Replied(Reply::Rejected(rejection)) => {
+                    return Err(self.forward.read(|state| explained(state, verb, &found, rejection)));
+                }
+                InTerm::Replied(reply) => return Ok(changed(&reply)),
+                InTerm::Over { may_be_logged } => is_open = may_be_logged,
+            }
+        }
+        Box::pin(self.mutate_after_read(verb, request, target)).await.map_err(|error| {
+            let is_final = matches!(error, ApiError::Rejected(_) | ApiError::NothingToChange { .. });
+            if is_open && !is_final { error.unconfirmed() } else { error }
+        })
+    }
+
+    fn find_target(&self, verb: Verb, request: &Request, target: &str) -> Result<Target, ApiError> {
+        self.forward.read(|state| find_to_change(state, verb, request, target, &mut Rerun::default()))
+    }
+
+    /// [`Service::mutate`] on any member.
+    async fn mutate_after_read(&self, verb: Verb, request: Request, target: &str) -> Result<u64, ApiError> {
         self.forward.catch_up().await?;
-        let target = self
-            .forward
-            .read(|state| find_to_change(state, verb, &request, target, &mut Rerun::default()))?;
+        let target = self.find_target(verb, &request, target)?;
         if verb == Verb::Rerun && self.lacks_workdir(target.job).await {
             return Err(ApiError::NoWorkdir);
         }

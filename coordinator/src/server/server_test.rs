@@ -1,14 +1,17 @@
 //! Tests of whole members in one process, with real sockets and disks and a simulated worker.
 
 use crate::autoscale::pool_config::PoolsConfig;
+use crate::forward::InTerm;
 use crate::{CoordinatorConfig, Running, start};
 use bytes::Bytes;
 use muster_core::api_types::{ClusterDoc, JobDoc, JobsDoc, WorkersDoc};
-use muster_core::command::{Report, ReportKind};
+use muster_core::command::{Command, Report, ReportKind, Request, Target};
 use muster_core::leader::instruction::Instruction;
 use muster_core::model::attempt::Outcome;
+use muster_core::model::ids::JobId;
 use muster_core::model::lease::RENEW_MS;
 use muster_core::model::worker::WorkerSpec;
+use muster_core::reply::Reply;
 use muster_proto::api::api_client::ApiClient;
 use muster_proto::api::{
     GetRequest, ListJobsRequest, ListRequest, LogsRequest, Mutation, SubmitPart, SubmitReply, WatchRequest,
@@ -214,6 +217,23 @@ async fn job_runs_with_logs_and_survives_a_restart_of_the_member() {
         .await
         .expect_err("unknown");
     assert_eq!(unknown.metadata().get("muster-code").expect("code"), "TASK_NOT_FOUND");
+    member.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn change_that_skips_the_read_is_only_made_in_the_term_of_its_leader() {
+    let dir = tempfile::tempdir().expect("dir");
+    let member = start(first(dir.path())).await.expect("start");
+    let job = submit(&mut client(&member), "r1", HELLO).await.expect("submit").job;
+    let term = member.forward.leadership().wait_for(|known| known.is_ready).await.expect("leads").term;
+    let hold = || Command::Hold {
+        request: Request { id: "r2".to_owned(), user: "ann".to_owned() },
+        target: Target { job: JobId(job), task: None, index: None },
+    };
+    let late = member.forward.one_in(term + 1, hold()).await;
+    assert!(matches!(late, Ok(InTerm::Over { may_be_logged: false })));
+    let done = member.forward.one_in(term, hold()).await;
+    assert!(matches!(done, Ok(InTerm::Replied(Reply::Changed { .. }))));
     member.stop().await;
 }
 
