@@ -240,6 +240,9 @@ async fn propose(node: Node<CoreMachine>, counters: Counters, stamp: Stamp, grou
         for waiting in &group {
             commands.extend_from_slice(&waiting.commands);
         }
+        if commands.iter().any(changes_credentials) {
+            node.announce_commits();
+        }
         pass(Point::ProposeBefore);
         let from = Instant::now();
         let outcome = node.propose_in(term, &Batch { stamp, commands }).await;
@@ -249,6 +252,11 @@ async fn propose(node: Node<CoreMachine>, counters: Counters, stamp: Stamp, grou
         }
         groups.extend(settle(term, group, outcome));
     }
+}
+
+/// Members check credentials without asking the leader, so they have to learn of such a change at once.
+fn changes_credentials(command: &Command) -> bool {
+    matches!(command, Command::ChangeAccess { .. } | Command::ChangeIdentity { .. })
 }
 
 /// Sends the result of a proposal to its callers. Returns groups to propose again: commands that

@@ -166,6 +166,8 @@ impl MemberApi for Members {
         self.gate.member(&call)?;
         let commands: Vec<Command> = unpack(&call.into_inner().commands).map_err(ApiError::from)?;
         self.forward.check_room(&commands)?;
+        // The follower is about to read what it has proposed.
+        self.forward.node().announce_commits();
         match self.forward.propose_here(commands).await {
             Ok(replies) => {
                 let applied = *self.forward.node().applied().borrow();
@@ -183,6 +185,7 @@ impl MemberApi for Members {
 
     async fn read_index(&self, call: Request<ReadIndexRequest>) -> Result<Response<ReadIndexReply>, Status> {
         self.gate.member(&call)?;
+        self.forward.node().announce_commits();
         let index = self.forward.node().confirm_leadership().await.map_err(ApiError::from)?;
         Ok(Response::new(ReadIndexReply { index }))
     }

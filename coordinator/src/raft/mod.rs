@@ -8,6 +8,7 @@
 //! - [`state_machine`]: rows and the last applied log ID in one write. Snapshots are copies of
 //!   `state/`.
 //! - [`elections`], [`heartbeats`]: the election timeout, and the interval of heartbeats.
+//! - `commits`: followers learn of a commit with the next entries.
 //! - [`purge`]: how much of the log is kept for members that catch up.
 //! - `layout`: how openraft's types are stored and sent.
 //! - [`network`], [`service`], `send_snapshot`, [`snapshot`]: gRPC between members.
@@ -22,6 +23,7 @@ pub const LOG_TARGET: &str = "openraft";
 pub mod adopt;
 pub mod bench;
 mod closable;
+mod commits;
 pub mod elections;
 #[cfg(test)]
 mod golden;

@@ -29,6 +29,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::closable::closable;
+use super::commits::{Joined, Urgency};
 use super::layout::{self, Encoded};
 use super::machine::Answer;
 use super::purge::CatchingUp;
@@ -62,13 +63,23 @@ pub struct Caller {
     reads: Arc<Mutex<BTreeMap<String, Client>>>,
     /// The members to which this one sends snapshots.
     pub(super) catching_up: Arc<CatchingUp>,
+    /// Whether followers learn of commits at once.
+    pub(super) urgency: Arc<Urgency>,
 }
 
 impl Caller {
     /// Creates a caller without connections.
     #[must_use]
     pub fn new(cluster: String, member: u64, bearer: Bearer, tls: Option<Tls>) -> Self {
-        Self { cluster, member, bearer, tls, reads: Arc::default(), catching_up: Arc::default() }
+        Self {
+            cluster,
+            member,
+            bearer,
+            tls,
+            reads: Arc::default(),
+            catching_up: Arc::default(),
+            urgency: Arc::default(),
+        }
     }
 
     fn client(&self, address: &str) -> Result<Client, String> {
@@ -160,6 +171,10 @@ fn failed<A: Answer>(status: &Status) -> RPCError<C<A>> {
     }
 }
 
+fn has_no_entries<A: Answer>(request: &AppendEntriesRequest<C<A>>) -> bool {
+    request.entries.is_empty()
+}
+
 fn garbled<A: Answer>(error: &(impl Error + 'static)) -> RPCError<C<A>> {
     RPCError::Network(NetworkError::new(error))
 }
@@ -243,6 +258,7 @@ impl<A: Answer> RaftNetworkV2<C<A>> for Peer {
             let (caller, target) = (self.caller.clone(), self.target);
             // When openraft gives this stream up, its next one can begin at once.
             let (input, closer) = closable(input);
+            let input = Joined::new(input, has_no_entries::<A>, caller.urgency.clone());
             // A request that cannot be encoded ends the stream. The leader then starts a new one.
             let requests = input
                 .map(move |request| {

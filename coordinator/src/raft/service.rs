@@ -214,6 +214,7 @@ impl<M: Machine> RaftApi for Service<M> {
     ) -> Result<Response<ReadIndexReply>, Status> {
         self.admit(&request)?;
         same_cluster(&self.cluster, &request.get_ref().cluster_id)?;
+        self.node.announce_commits();
         match self.node.confirm_leadership().await {
             Ok(index) => Ok(Response::new(ReadIndexReply { index })),
             Err(error @ ReadError::NotLeader { .. }) => Err(Status::failed_precondition(error.to_string())),

@@ -80,6 +80,11 @@ impl<M: Machine> Node<M> {
         answer.await.map_err(|_| RaftError::Fatal(Fatal::Stopped))?.map_err(RaftError::APIError)
     }
 
+    /// For a while, followers learn of each commit at once, and not with the next entries.
+    pub fn announce_commits(&self) {
+        self.0.caller.urgency.raise();
+    }
+
     /// Confirms with a majority that this member leads now. Returns the index up to which a read
     /// that starts now must see the log.
     ///
