@@ -234,21 +234,28 @@ async fn serve(
 /// Proposes the group as one entry, and everything that `settle` returns as further entries.
 async fn propose(node: Node<CoreMachine>, counters: Counters, stamp: Stamp, group: Vec<Waiting>) {
     let mut groups = VecDeque::from([group]);
-    while let Some(group) = groups.pop_front() {
+    while let Some(mut group) = groups.pop_front() {
         let term = group.iter().find_map(|waiting| waiting.term);
-        let mut commands = Vec::with_capacity(group.iter().map(|waiting| waiting.commands.len()).sum());
-        for waiting in &group {
-            commands.extend_from_slice(&waiting.commands);
+        let counts: Vec<usize> = group.iter().map(|waiting| waiting.commands.len()).collect();
+        let mut commands = Vec::with_capacity(counts.iter().sum());
+        for waiting in &mut group {
+            commands.append(&mut waiting.commands);
         }
         if commands.iter().any(changes_credentials) {
             node.announce_commits();
         }
         pass(Point::ProposeBefore);
         let from = Instant::now();
-        let outcome = node.propose_in(term, &Batch { stamp, commands }).await;
+        let batch = Batch { stamp, commands };
+        let outcome = node.propose_in(term, &batch).await;
         if outcome.is_ok() {
             counters.committed(from.elapsed());
             pass(Point::ProposeCommitted);
+        }
+        // The commands may have to be proposed again.
+        let mut commands = batch.commands.into_iter();
+        for (waiting, count) in group.iter_mut().zip(counts) {
+            waiting.commands.extend(commands.by_ref().take(count));
         }
         groups.extend(settle(term, group, outcome));
     }
