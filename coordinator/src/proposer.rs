@@ -25,8 +25,11 @@ use tokio::sync::{mpsc, oneshot};
 
 /// Maximum size of the commands in one entry, in bytes. It is below the 4 MiB limit of an entry.
 pub const BATCH_BYTES_MAX: usize = 3_584 << 10;
-/// Maximum number of entries in flight. More of them would only make the entries smaller.
-const IN_FLIGHT: usize = 4;
+/// Maximum number of entries in flight. More of them would only make the entries smaller, and each costs
+/// every member two syncs.
+const IN_FLIGHT: usize = 2;
+/// The same after an entry that had no room for all waiting commands.
+const IN_FLIGHT_FULL: usize = 4;
 
 /// Receives the result of a proposal.
 type Done = Box<dyn FnOnce(Result<Replies, ProposeError>) + Send>;
@@ -197,7 +200,7 @@ async fn serve(
     // Commands that did not fit into the last entry.
     let mut left: Option<Waiting> = None;
     loop {
-        let room = in_flight.len() < IN_FLIGHT;
+        let room = in_flight.len() < if left.is_some() { IN_FLIGHT_FULL } else { IN_FLIGHT };
         let first = match left.take() {
             Some(first) if room => first,
             kept => {
