@@ -2,6 +2,8 @@
 //! to the next address. The command line and the benchmarks share this code, so that measurements
 //! apply to the product.
 
+mod retry;
+
 use crate::api::access_client::AccessClient;
 use crate::api::api_client::ApiClient;
 use crate::api::artifacts_client::ArtifactsClient;
@@ -18,13 +20,15 @@ use crate::api::slurm_jobs_client::SlurmJobsClient;
 use crate::api::tasks_client::TasksClient;
 use crate::api::usage_client::UsageClient;
 use crate::channel::{Bearer, ChannelError, MESSAGE_BYTES_MAX, Tls, dial};
-use crate::hanging::{self, Check};
 use crate::tls::Fault;
-use rand::Rng;
+use retry::Failed;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
+use std::future::poll_fn;
 use std::io;
 use std::ops::{Deref, DerefMut};
+use std::pin::pin;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 use tonic::metadata::MetadataValue;
 use tonic::service::Interceptor;
@@ -93,18 +97,6 @@ pub const WORKER_REVOKED: &str = "WORKER_REVOKED";
 /// replaced ones.
 pub const MEMBERS: &str = "muster-members";
 
-/// Time limit for retries while members answer but none can serve, as during an election. It covers
-/// two elections and a reconnect.
-const RETRY_FOR: Duration = Duration::from_secs(20);
-/// Pause after a round in which no member could serve; it doubles up to the last value. Members
-/// also wait for a leader, so repeated rounds are not a busy loop.
-const RETRY_FIRST: Duration = Duration::from_millis(20);
-const RETRY_LAST: Duration = Duration::from_secs(1);
-/// How long a request is repeated that a member refuses because of its limits for clients. A script that
-/// sends too much at once becomes slower, but does not fail.
-const LIMITED_FOR: Duration = Duration::from_secs(300);
-/// Time after which the user learns that a request is still refused because of these limits.
-const TOLD_AFTER: Duration = Duration::from_secs(5);
 /// How long a member that hangs is skipped while others are left.
 const SKIP_FOR: Duration = Duration::from_secs(10);
 
@@ -236,9 +228,6 @@ impl Caller {
     }
 
     async fn connect(&self) -> Result<Api, ChannelError> {
-        if let Some(api) = &self.api {
-            return Ok(api.clone());
-        }
         let channel = dial(self.current(), self.tls.as_ref()).await?;
         let headers = Headers { bearer: Bearer::new(&self.token), accepts_stale: self.accepts_stale };
         let api = ApiClient::with_interceptor(channel.clone(), headers.clone());
@@ -309,153 +298,29 @@ impl Caller {
         &mut self,
         mut ask: impl AsyncFnMut(&mut Api) -> Result<Response<T>, Status>,
     ) -> Result<T, CallError> {
-        let begun = Instant::now();
-        let mut until = begun + RETRY_FOR;
-        let mut pause = RETRY_FIRST;
-        let mut last_answer = begun;
-        let mut tell = self.tell;
-        self.may_have_effect = false;
+        // This function is compiled for each call in the program, so everything else is in `retry`.
+        let mut tries = self.begin();
         loop {
-            let (mut unserved, mut unreachable) = (None, None);
-            // Members have to return before any call can be served, so the caller need not wait.
-            let mut is_hopeless = true;
-            let mut tried = BTreeSet::new();
-            while tried.insert(self.at) {
-                let attempt = async {
-                    let mut api = self.connect().await?;
-                    let answer = ask(&mut api).await;
-                    Ok::<_, ChannelError>((api, answer))
-                };
-                let outcome = tokio::select! {
-                    outcome = attempt => Ok(outcome),
-                    checked = hanging::found(
-                        &self.addresses,
-                        self.at,
-                        self.tls.as_ref(),
-                        last_answer.elapsed(),
-                    ) => Err(checked),
-                };
-                self.may_have_effect |= match &outcome {
-                    Ok(Ok((_, Err(status)))) => is_transient(status) && !is_without_effect(status),
-                    Ok(_) => false,
-                    // The member that hangs may have received the call.
-                    Err(_) => true,
-                };
-                let answer = match outcome {
-                    Ok(Ok((api, answer))) => {
-                        self.api = Some(api);
-                        answer
-                    }
-                    Ok(Err(error @ (ChannelError::Unreachable { .. } | ChannelError::Tls { .. }))) => {
-                        if matches!(error, ChannelError::Unreachable { .. }) {
-                            self.unreachable.insert(self.current().to_owned());
-                        }
-                        note(&mut unreachable, error);
-                        self.turn();
-                        continue;
-                    }
-                    Ok(Err(error)) => return Err(error.into()),
-                    Err(checked) if checked.contains(&Check::Answers) => {
-                        let silent =
-                            checked.iter().enumerate().filter(|(_, check)| **check != Check::Answers);
-                        self.hanging = silent.map(|(at, _)| (at, Instant::now())).collect();
-                        self.turn();
-                        continue;
-                    }
-                    Err(checked) => return Err(CallError::Unserved(Box::new(self.silence(&checked)))),
-                };
-                match answer {
-                    Ok(response) => {
-                        let named = response.metadata().get(MEMBERS).and_then(|value| value.to_str().ok());
-                        if let Some(named) = named {
-                            self.members = named.split(',').map(str::to_owned).collect();
-                        }
-                        return Ok(response.into_inner());
-                    }
-                    Err(status) if Fault::behind(&status).is_some() => {
-                        let address = self.addresses.get(self.at).cloned().unwrap_or_default();
-                        let fault = Fault::behind(&status).map(|fault| ChannelError::Tls { address, fault });
-                        fault.into_iter().for_each(|error| note(&mut unreachable, error));
-                        self.turn();
-                    }
-                    Err(status) if retry_after(&status).is_some() && begun.elapsed() < LIMITED_FOR => {
-                        if begun.elapsed() > TOLD_AFTER
-                            && let Some(tell) = tell.take()
-                        {
-                            tell(&status);
-                        }
-                        let after = retry_after(&status).unwrap_or_default().clamp(RETRY_FIRST, LIMITED_FOR);
-                        // Callers that were refused together do not come back together.
-                        let spread = rand::rng().random_range(1.0..1.5);
-                        tokio::time::sleep(after.mul_f64(spread)).await;
-                        // Each member has its own limits, so the next one may accept the request.
-                        self.turn();
-                        tried.clear();
-                        last_answer = Instant::now();
-                        // An election after this wait is not an error yet.
-                        until = last_answer + RETRY_FOR;
-                    }
-                    Err(status) if is_transient(&status) => {
-                        // A broken connection says less than the answer of another member.
-                        if is_answer(&status) {
-                            last_answer = Instant::now();
-                            is_hopeless &= lacks_majority(&status);
-                            unserved = Some(status);
-                        } else {
-                            unserved.get_or_insert(status);
-                        }
-                        self.turn();
-                    }
-                    Err(status) => return Err(CallError::Refused(Box::new(status))),
+            let mut api = self.next_member(&mut tries).await?;
+            let outcome = {
+                let mut hangs = self.watch(&tries);
+                let mut answer = pin!(ask(&mut api));
+                poll_fn(|context| match answer.as_mut().poll(context) {
+                    Poll::Ready(answer) => Poll::Ready(answer.map_err(Failed::Answer)),
+                    Poll::Pending => hangs.as_mut().poll(context).map(Err),
+                })
+                .await
+            };
+            let failed = match outcome {
+                Ok(response) => {
+                    self.answered(response.metadata());
+                    return Ok(response.into_inner());
                 }
-            }
-            match (unserved, unreachable) {
-                (Some(status), _) if (is_hopeless && lacks_majority(&status)) || Instant::now() >= until => {
-                    let status = if is_answer(&status) {
-                        status
-                    } else {
-                        self.silence(&vec![Check::Hangs; self.addresses.len()])
-                    };
-                    return Err(CallError::Unserved(Box::new(status)));
-                }
-                (None, Some(error)) => return Err(error.into()),
-                _ => {}
-            }
-            let spread = rand::rng().random_range(0.5..1.0);
-            tokio::time::sleep(pause.mul_f64(spread)).await;
-            pause = (pause * 2).min(RETRY_LAST);
+                Err(failed) => failed,
+            };
+            self.after(&mut tries, failed).await?;
         }
     }
-
-    /// The error if members accept connections but answer nothing.
-    fn silence(&self, checked: &[Check]) -> Status {
-        let of = |wanted: Check| {
-            let members = self.addresses.iter().zip(checked).filter(|(_, check)| **check == wanted);
-            members.map(|(address, _)| address.as_str()).collect::<Vec<_>>()
-        };
-        let (hanging, unreachable) = (of(Check::Hangs), of(Check::Unreachable));
-        let respond = if hanging.len() == 1 {
-            "accepts connections, but does not respond"
-        } else {
-            "accept connections, but do not respond"
-        };
-        let mut message = format!("no coordinator answers: {} {respond}", hanging.join(", "));
-        if !unreachable.is_empty() {
-            let verb = if unreachable.len() == 1 { "is" } else { "are" };
-            message += &format!("; {} {verb} unreachable", unreachable.join(", "));
-        }
-        let mut status = Status::unavailable(message);
-        // A coordinator accepts connections before it has read its data.
-        let hint = "if the coordinators have just started, repeat the command; otherwise they hang: check \
-                    their machines and disks, or restart them";
-        status.metadata_mut().insert("muster-hint", MetadataValue::from_static(hint));
-        status
-    }
-}
-
-/// Whether a member wrote this status. Otherwise, the connection broke.
-fn is_answer(status: &Status) -> bool {
-    status.metadata().get("muster-code").is_some()
 }
 
 /// Whether the member that answered has no majority.
@@ -501,16 +366,6 @@ pub fn is_transient(status: &Status) -> bool {
                     .any(|word| status.message().contains(word))
         }
         _ => false,
-    }
-}
-
-/// Keeps the error to report if no member is reachable: the first one, but a fault of TLS says more
-/// than an address at which nothing listens.
-fn note(known: &mut Option<ChannelError>, error: ChannelError) {
-    match known {
-        Some(ChannelError::Tls { .. }) => {}
-        Some(_) if !matches!(error, ChannelError::Tls { .. }) => {}
-        _ => *known = Some(error),
     }
 }
 
