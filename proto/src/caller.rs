@@ -304,7 +304,8 @@ impl Caller {
             let mut api = self.next_member(&mut tries).await?;
             let outcome = {
                 let mut hangs = self.watch(&tries);
-                let mut answer = pin!(ask(&mut api));
+                let api: &mut Api = &mut api;
+                let mut answer = pin!(ask(api));
                 poll_fn(|context| match answer.as_mut().poll(context) {
                     Poll::Ready(answer) => Poll::Ready(answer.map_err(Failed::Answer)),
                     Poll::Pending => hangs.as_mut().poll(context).map(Err),

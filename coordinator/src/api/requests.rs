@@ -104,7 +104,7 @@ mod tests {
             .fallback(|| async { StatusCode::NOT_FOUND });
         let counter = requests.clone();
         let counted = move |request: Request<Body>, next: Next| count(counter.clone(), request, next);
-        let mut routes = routes.layer(from_fn(counted));
+        let mut routes: Router = routes.layer(from_fn(counted));
         let paths = [
             "/v1/jobs/7",
             "/v1/jobs/8",
