@@ -13,7 +13,7 @@ use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 #[derive(Debug, Clone)]
 pub struct Turns(Arc<Shared>);
 
-/// Nobody waits at the semaphore. It would reserve a free turn for a call that is not running yet, and all
+/// No call waits at the semaphore. It would reserve a free turn for a call that is not running yet, and all
 /// calls that are running would have to queue behind that one, at each of their steps.
 #[derive(Debug)]
 struct Shared {
