@@ -30,6 +30,7 @@ use muster_proto::api::Document;
 use muster_proto::caller::{CallError, Caller};
 use muster_proto::channel::{ChannelError, Tls};
 use serde::de::DeserializeOwned;
+use std::pin::Pin;
 use std::sync::OnceLock;
 use tonic::{Response, Status};
 
@@ -38,7 +39,8 @@ pub use muster_proto::caller::{Api, is_transient};
 
 /// Client of the gRPC API for users.
 pub struct Client {
-    caller: Caller,
+    /// On the heap, because it has several KiB, and many futures contain a client.
+    caller: Box<Caller>,
     /// Whether the user knows that answers may be stale.
     told: bool,
     /// Name of the context with the addresses. `None` if they come from elsewhere.
@@ -66,7 +68,7 @@ impl Client {
         caller.on_limited(|status| {
             output::talk(&format!("{}; waiting until a member accepts the call", status.message()));
         });
-        Self { caller, told: false, context: None, may_be_dev }
+        Self { caller: Box::new(caller), told: false, context: None, may_be_dev }
     }
 
     /// The address of the member that gets the next call.
@@ -96,7 +98,8 @@ impl Client {
         ask: impl AsyncFnMut(&mut Api) -> Result<Response<T>, Status>,
     ) -> Result<T, Failure> {
         let first = self.caller.current().to_owned();
-        let answer = self.caller.call(ask).await;
+        let caller = &mut *self.caller;
+        let answer = boxed(move || caller.call(ask)).await;
         if answer.is_ok() && self.caller.current() != first {
             answered::remember(self.caller.current());
         }
@@ -125,7 +128,7 @@ impl Client {
     }
 
     fn alone(caller: Caller) -> Self {
-        Self { caller, told: true, context: None, may_be_dev: false }
+        Self { caller: Box::new(caller), told: true, context: None, may_be_dev: false }
     }
 
     /// As [`Client::call`], for a read. Without a leader, the answer is what one member knows, and
@@ -168,6 +171,13 @@ impl Client {
         let value = parse(&json)?;
         Ok((json, value))
     }
+}
+
+/// Creates a future on the heap. That of a call has tens of KiB, which every future around it would contain
+/// and copy on the stack.
+#[inline(never)]
+fn boxed<F>(create: impl FnOnce() -> F) -> Pin<Box<F>> {
+    Box::pin(create())
 }
 
 /// Parses a document of the coordinator.

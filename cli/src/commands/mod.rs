@@ -52,6 +52,7 @@ use crate::client::act_as;
 use crate::failure::{Done, Failure};
 use crate::output::hint::choose_context;
 use clap::FromArgMatches;
+use std::pin::{Pin, pin};
 
 /// Runs the verb.
 ///
@@ -79,77 +80,91 @@ pub fn run(cli: Cli) -> Done {
 
 fn perform(command: Command, global: &Global) -> Done {
     match command {
-        Command::Dev(args) => args.run(),
-        Command::Coordinator(args) => args.run(global),
-        Command::Worker(args) => args.run(global),
-        Command::Gateway(args) => args.run(global),
-        Command::Submit(args) => block_on(args.run(global)),
-        Command::Run(args) => block_on(args.run(global)),
-        Command::Validate(args) => args.run(),
-        Command::Plan(args) => block_on(args.run(global)),
-        Command::Ps(args) => block_on(args.run(global)),
-        Command::Top(args) => block_on(args.run(global)),
-        Command::Show(args) => block_on(args.run(global)),
-        Command::Explain(args) => block_on(args.run(global)),
-        Command::Graph(args) => block_on(args.run(global)),
-        Command::Logs(args) => block_on(args.run(global)),
-        Command::Wait(args) => block_on(args.run(global)),
-        Command::Cancel(args) => block_on(args.run(global)),
-        Command::Hold(args) => block_on(args.run(global)),
-        Command::Release(args) => block_on(args.run(global)),
-        Command::Rerun(args) => block_on(args.run(global)),
-        Command::Update(args) => block_on(args.run(global)),
-        Command::Requeue(args) => block_on(args.run(global)),
-        Command::Signal(args) => block_on(args.run(global)),
-        Command::Exec(args) => block_on(args.run(global)),
-        Command::Attach(args) => block_on(args.run(global)),
-        Command::Forward(args) => block_on(args.run(global)),
-        Command::Cp(args) => block_on(args.run(global)),
-        Command::Approve(args) => block_on(args.run(global)),
-        Command::Reject(args) => block_on(args.run(global)),
-        Command::Notify(args) => block_on(args.run(global)),
-        Command::Slo(args) => block_on(args.run(global)),
-        Command::Score(args) => block_on(args.run(global)),
-        Command::Workers(args) => block_on(args.run(global)),
-        Command::Checkpoint(args) => args.run(global),
-        Command::Artifact(args) => block_on(args.run(global)),
-        Command::Lineage(args) => block_on(args.run(global)),
-        Command::Gpus(args) => block_on(args.run(global)),
-        Command::Queue(args) => block_on(args.run(global)),
-        Command::Job(args) => block_on(args.run(global)),
-        Command::Schedule(args) => block_on(args.run(global)),
-        Command::Backfill(args) => block_on(args.run(global)),
-        Command::Service(args) => block_on(args.run(global)),
-        Command::Quota(args) => block_on(args.run(global)),
-        Command::Reservation(args) => block_on(args.run(global)),
-        Command::Pool(args) => block_on(args.run(global)),
-        Command::Autoscale(args) => block_on(args.run(global)),
-        Command::Cost(args) => block_on(args.run(global)),
-        Command::Budget(args) => block_on(args.run(global)),
-        Command::Store(args) => block_on(args.run(global)),
-        Command::Cluster(args) => args.run(global),
-        Command::Events(args) => block_on(args.run(global)),
-        Command::Doctor(args) => block_on(args.run(global)),
-        Command::Drill(args) => block_on(args.run(global)),
-        Command::SupportBundle(args) => block_on(args.run(global)),
-        Command::Dashboard(args) => block_on(args.run(global)),
-        Command::Login(args) => block_on(args.run(global)),
-        Command::Logout(args) => block_on(args.run(global)),
-        Command::Token(args) => block_on(args.run(global)),
-        Command::User(args) => block_on(args.run(global)),
-        Command::Role(args) => block_on(args.run(global)),
-        Command::Route(args) => block_on(args.run(global)),
-        Command::Key(args) => block_on(args.run(global)),
-        Command::Secret(args) => block_on(args.run(global)),
-        Command::Auth(args) => block_on(args.run(global)),
-        Command::Audit(args) => block_on(args.run(global)),
-        Command::Context(args) => args.run(global),
-        Command::Compat(args) => args.run(),
-        Command::Completions(args) => args.run(),
-        Command::Man(args) => args.run(),
-        Command::Schema(args) => args.run(),
-        Command::Bench(args) => args.run(global),
+        Command::Dev(args) => apart(|| args.run()),
+        Command::Coordinator(args) => apart(|| args.run(global)),
+        Command::Worker(args) => apart(|| args.run(global)),
+        Command::Gateway(args) => apart(|| args.run(global)),
+        Command::Submit(args) => client(|| args.run(global)),
+        Command::Run(args) => client(|| args.run(global)),
+        Command::Validate(args) => apart(|| args.run()),
+        Command::Plan(args) => client(|| args.run(global)),
+        Command::Ps(args) => client(|| args.run(global)),
+        Command::Top(args) => client(|| args.run(global)),
+        Command::Show(args) => client(|| args.run(global)),
+        Command::Explain(args) => client(|| args.run(global)),
+        Command::Graph(args) => client(|| args.run(global)),
+        Command::Logs(args) => client(|| args.run(global)),
+        Command::Wait(args) => client(|| args.run(global)),
+        Command::Cancel(args) => client(|| args.run(global)),
+        Command::Hold(args) => client(|| args.run(global)),
+        Command::Release(args) => client(|| args.run(global)),
+        Command::Rerun(args) => client(|| args.run(global)),
+        Command::Update(args) => client(|| args.run(global)),
+        Command::Requeue(args) => client(|| args.run(global)),
+        Command::Signal(args) => client(|| args.run(global)),
+        Command::Exec(args) => client(|| args.run(global)),
+        Command::Attach(args) => client(|| args.run(global)),
+        Command::Forward(args) => client(|| args.run(global)),
+        Command::Cp(args) => client(|| args.run(global)),
+        Command::Approve(args) => client(|| args.run(global)),
+        Command::Reject(args) => client(|| args.run(global)),
+        Command::Notify(args) => client(|| args.run(global)),
+        Command::Slo(args) => client(|| args.run(global)),
+        Command::Score(args) => client(|| args.run(global)),
+        Command::Workers(args) => client(|| args.run(global)),
+        Command::Checkpoint(args) => apart(|| args.run(global)),
+        Command::Artifact(args) => client(|| args.run(global)),
+        Command::Lineage(args) => client(|| args.run(global)),
+        Command::Gpus(args) => client(|| args.run(global)),
+        Command::Queue(args) => client(|| args.run(global)),
+        Command::Job(args) => client(|| args.run(global)),
+        Command::Schedule(args) => client(|| args.run(global)),
+        Command::Backfill(args) => client(|| args.run(global)),
+        Command::Service(args) => client(|| args.run(global)),
+        Command::Quota(args) => client(|| args.run(global)),
+        Command::Reservation(args) => client(|| args.run(global)),
+        Command::Pool(args) => client(|| args.run(global)),
+        Command::Autoscale(args) => client(|| args.run(global)),
+        Command::Cost(args) => client(|| args.run(global)),
+        Command::Budget(args) => client(|| args.run(global)),
+        Command::Store(args) => client(|| args.run(global)),
+        Command::Cluster(args) => apart(|| args.run(global)),
+        Command::Events(args) => client(|| args.run(global)),
+        Command::Doctor(args) => client(|| args.run(global)),
+        Command::Drill(args) => client(|| args.run(global)),
+        Command::SupportBundle(args) => client(|| args.run(global)),
+        Command::Dashboard(args) => client(|| args.run(global)),
+        Command::Login(args) => client(|| args.run(global)),
+        Command::Logout(args) => client(|| args.run(global)),
+        Command::Token(args) => client(|| args.run(global)),
+        Command::User(args) => client(|| args.run(global)),
+        Command::Role(args) => client(|| args.run(global)),
+        Command::Route(args) => client(|| args.run(global)),
+        Command::Key(args) => client(|| args.run(global)),
+        Command::Secret(args) => client(|| args.run(global)),
+        Command::Auth(args) => client(|| args.run(global)),
+        Command::Audit(args) => client(|| args.run(global)),
+        Command::Context(args) => apart(|| args.run(global)),
+        Command::Compat(args) => apart(|| args.run()),
+        Command::Completions(args) => apart(|| args.run()),
+        Command::Man(args) => apart(|| args.run()),
+        Command::Schema(args) => apart(|| args.run()),
+        Command::Bench(args) => apart(|| args.run(global)),
     }
+}
+
+/// Gives a verb its own stack frame. A function touches every page of its frame when it starts, so one
+/// frame for all verbs would cost each of them hundreds of page faults.
+#[inline(never)]
+fn apart(verb: impl FnOnce() -> Done) -> Done {
+    verb()
+}
+
+/// As [`apart`], for a verb that needs [`block_on`].
+#[inline(never)]
+fn client<F: Future<Output = Done>>(verb: impl FnOnce() -> F) -> Done {
+    let verb = pin!(verb());
+    drive(verb)
 }
 
 /// Runs a client verb on this thread alone. Starting a thread pool would delay a verb that takes
@@ -158,6 +173,12 @@ fn perform(command: Command, global: &Global) -> Done {
 /// # Errors
 /// The verb fails, or the system has no file descriptor left.
 pub fn block_on(verb: impl Future<Output = Done>) -> Done {
+    let verb = pin!(verb);
+    drive(verb)
+}
+
+/// Not generic, so that the binary has the code of the runtime once.
+fn drive(verb: Pin<&mut dyn Future<Output = Done>>) -> Done {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

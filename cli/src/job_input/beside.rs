@@ -12,6 +12,8 @@ const TASKS_MAX: usize = 100;
 const WORDS_MAX: usize = 10_000;
 /// Maximum number of bytes of a script that are searched for directives.
 const HEAD_MAX: u64 = 64 << 10;
+/// A file with a zero among this number of first bytes is no script.
+const BINARY_WITHIN: usize = 128;
 
 /// One warning for each task of a job without `workdir` that names a file in `dir`.
 pub fn warnings(spec: &JobSpec, dir: &Path) -> Vec<SpecWarning> {
@@ -50,11 +52,22 @@ pub fn script_in(command: &str, dir: &Path) -> Option<String> {
         if word.is_empty() || !path.is_file() {
             return false;
         }
-        let mut head = Vec::new();
-        let read = File::open(&path).and_then(|file| file.take(HEAD_MAX).read_to_end(&mut head));
-        read.is_ok() && String::from_utf8_lossy(&head).lines().any(|line| line.starts_with("#SBATCH"))
+        head_of_script(&path).is_some_and(|head| head.lines().any(|line| line.starts_with("#SBATCH")))
     };
     words(command).find(has_directives).map(str::to_owned)
+}
+
+/// The beginning of a file. `None` if it cannot be read, or is binary, as most programs are.
+fn head_of_script(path: &Path) -> Option<String> {
+    let mut file = File::open(path).ok()?.take(HEAD_MAX);
+    let mut head = vec![0; BINARY_WITHIN];
+    let length = file.read(&mut head).ok()?;
+    head.truncate(length);
+    if head.contains(&0) {
+        return None;
+    }
+    file.read_to_end(&mut head).ok()?;
+    Some(String::from_utf8_lossy(&head).into_owned())
 }
 
 fn words(command: &str) -> impl Iterator<Item = &str> + Clone {
@@ -85,7 +98,11 @@ mod tests {
         std::fs::create_dir_all(&dir).unwrap();
         std::fs::write(dir.join("split.sh"), "#!/bin/bash\n#SBATCH -n 8\nsrun a\n").unwrap();
         std::fs::write(dir.join("plain.sh"), "#!/bin/bash\necho '#SBATCH'\n").unwrap();
+        std::fs::write(dir.join("late.sh"), format!("#{}\n#SBATCH -n 8\n", "-".repeat(500))).unwrap();
+        std::fs::write(dir.join("program"), "ELF\0\n#SBATCH -n 8\n").unwrap();
         for (command, script) in [
+            ("bash late.sh", Some("late.sh")),
+            ("./program", None),
             ("bash split.sh 1", Some("split.sh")),
             ("cd . && ./split.sh", Some("./split.sh")),
             ("bash plain.sh", None),

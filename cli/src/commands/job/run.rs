@@ -39,6 +39,41 @@ const CALL_MAX: Duration = Duration::from_secs(120);
     after_help = "Examples:\n  muster run -- sh -c 'echo hi; exit 7'\n  muster run --gpus 2 --time 2h --workdir . -- python3 train.py\n  muster run --array 0-99%10 -- sh -c 'echo $MUSTER_INDEX'\n  muster run --stdin -- sort < names.txt\n  muster run --gpus 1 --pty -- bash"
 )]
 pub struct Args {
+    #[command(flatten)]
+    needs: Needs,
+    #[command(flatten)]
+    settings: Settings,
+    /// Directory to ship with the command [default: none].
+    #[arg(long, value_name = "DIR")]
+    workdir: Option<PathBuf>,
+    /// Files in DIR that are not shipped, with the syntax of .gitignore.
+    #[arg(long, value_name = "PATTERN", requires = "workdir")]
+    ignore: Vec<String>,
+    /// Also leave out what the .gitignore files of DIR exclude.
+    #[arg(long, requires = "workdir")]
+    gitignore: bool,
+    /// Pass stdin to the command. It is read to its end first, at most 5 GiB.
+    #[arg(long, short = 'i')]
+    stdin: bool,
+    /// Give the command this terminal, as for a shell. Its output is not kept.
+    #[arg(long, conflicts_with_all = ["stdin", "detach", "array", "workers", "attempts"])]
+    pty: bool,
+    /// Submit the job, print its ID and return; the job continues.
+    #[arg(long, short)]
+    detach: bool,
+    /// Request ID: repeated calls with the same one and the same job return the same job.
+    #[arg(long, value_name = "ID")]
+    request_id: Option<String>,
+    /// Command and its arguments, executed without a shell.
+    #[arg(required = true, last = true, value_name = "CMD")]
+    command: Vec<String>,
+}
+
+// The options are in several types, because the code that defines one needs 8 KiB of stack for each of its
+// options, and each page of the stack delays the start.
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+struct Needs {
     /// Name of the job.
     #[arg(long)]
     name: Option<String>,
@@ -66,6 +101,11 @@ pub struct Args {
     /// Number of workers on which the command runs at the same time; it starts on all or none.
     #[arg(long, value_name = "N")]
     workers: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+struct Settings {
     /// Maximum run time, e.g. 2h, or `forever` for a command without an end.
     #[arg(long, value_name = "DURATION")]
     time: Option<String>,
@@ -96,30 +136,6 @@ pub struct Args {
     /// Image of a container in which the command runs, e.g. docker.io/library/python:3.12.
     #[arg(long, value_name = "IMAGE")]
     container: Option<String>,
-    /// Directory to ship with the command [default: none].
-    #[arg(long, value_name = "DIR")]
-    workdir: Option<PathBuf>,
-    /// Files in DIR that are not shipped, with the syntax of .gitignore.
-    #[arg(long, value_name = "PATTERN", requires = "workdir")]
-    ignore: Vec<String>,
-    /// Also leave out what the .gitignore files of DIR exclude.
-    #[arg(long, requires = "workdir")]
-    gitignore: bool,
-    /// Pass stdin to the command. It is read to its end first, at most 5 GiB.
-    #[arg(long, short = 'i')]
-    stdin: bool,
-    /// Give the command this terminal, as for a shell. Its output is not kept.
-    #[arg(long, conflicts_with_all = ["stdin", "detach", "array", "workers", "attempts"])]
-    pty: bool,
-    /// Submit the job, print its ID and return; the job continues.
-    #[arg(long, short)]
-    detach: bool,
-    /// Request ID: repeated calls with the same one and the same job return the same job.
-    #[arg(long, value_name = "ID")]
-    request_id: Option<String>,
-    /// Command and its arguments, executed without a shell.
-    #[arg(required = true, last = true, value_name = "CMD")]
-    command: Vec<String>,
 }
 
 impl Args {
@@ -140,8 +156,8 @@ impl Args {
         }
         let id = request_id(self.request_id.as_deref());
         let times = keeps_times(self.request_id.as_deref());
-        let (passes_stdin, detach, array) = (self.stdin, self.detach, self.array.is_some());
-        let (command, name) = (self.command.join(" "), self.name.clone());
+        let (passes_stdin, detach, array) = (self.stdin, self.detach, self.needs.array.is_some());
+        let (command, name) = (self.command.join(" "), self.needs.name.clone());
         let has_terminal = self.pty;
         let named = beside::file_in(&command, Path::new("."));
         let file = self.job()?;
@@ -249,25 +265,25 @@ impl Args {
 
     fn job(self) -> Result<job_file::JobFile, Failure> {
         let options = job_file::RunOptions {
-            name: self.name,
-            queue: self.queue,
-            priority: self.priority,
-            cpus: self.cpus,
-            memory: self.memory,
-            disk: self.disk,
-            gpus: self.gpus,
-            array: self.array,
-            workers: self.workers,
-            time: self.time,
-            lease: self.lease,
-            env: self.env.iter().filter_map(|pair| with_value(pair)).collect(),
-            secret: self.secret,
-            label: self.labels,
-            constraint: self.constraint,
-            templates: self.templates,
-            attempts: self.attempts,
-            checkpoint: self.checkpoint,
-            container: self.container,
+            name: self.needs.name,
+            queue: self.needs.queue,
+            priority: self.needs.priority,
+            cpus: self.needs.cpus,
+            memory: self.needs.memory,
+            disk: self.needs.disk,
+            gpus: self.needs.gpus,
+            array: self.needs.array,
+            workers: self.needs.workers,
+            time: self.settings.time,
+            lease: self.settings.lease,
+            env: self.settings.env.iter().filter_map(|pair| with_value(pair)).collect(),
+            secret: self.settings.secret,
+            label: self.settings.labels,
+            constraint: self.settings.constraint,
+            templates: self.settings.templates,
+            attempts: self.settings.attempts,
+            checkpoint: self.settings.checkpoint,
+            container: self.settings.container,
             ..job_file::RunOptions::default()
         };
         let command = if self.stdin { stdin::command(self.command) } else { self.command };
