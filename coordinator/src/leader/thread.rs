@@ -1,10 +1,12 @@
 //! The leader's thread. It receives everything that affects the leader's decisions through one
 //! channel, in order. It runs [`muster_core::leader::Leader`], which makes all decisions, and
-//! executes its outputs.
+//! executes its outputs. `pace` decides when, and lends light work to the runtime.
 
 use super::heartbeats::Heartbeats;
 use super::lines::Lines;
+use super::pace::Pace;
 use super::provider_orders::Drives;
+use super::reported::Reported;
 use super::signals::{Signals, signals_doc};
 use super::telemetry::{Looked, Telemetries};
 use crate::metrics::Counters;
@@ -34,14 +36,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
-use tokio::sync::{mpsc as async_mpsc, oneshot};
+use tokio::sync::{Notify, mpsc as async_mpsc, oneshot};
 
 /// Interval between ticks of the core while sessions are open.
 const TICK: Duration = Duration::from_millis(100);
 /// Interval between ticks without sessions, for retention and other slow timers.
 const SLOW_TICK: Duration = Duration::from_secs(1);
-/// Maximum number of inputs that are processed before the next tick.
-const BURST: usize = 4096;
+/// Maximum number of workers in a small cluster.
+const SMALL_WORKERS: usize = 16;
+/// Maximum number of live attempts and classes of waiting tasks in a small cluster.
+const SMALL_WORK: usize = 512;
 
 /// A message of one session, local or relayed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -168,6 +172,8 @@ pub enum ToLeader {
 #[derive(Clone)]
 pub struct LeaderHandle {
     sender: mpsc::Sender<ToLeader>,
+    arrived: Arc<Notify>,
+    reported: Reported,
     lines: Arc<AtomicU64>,
     telemetries: Telemetries,
     heartbeats: Heartbeats,
@@ -183,7 +189,8 @@ impl LeaderHandle {
         let lines = Arc::new(AtomicU64::new(1));
         let (telemetries, signals) = (Telemetries::default(), Signals::default());
         let (heartbeats, counters) = (Heartbeats::default(), Counters::default());
-        (Self { sender, lines, telemetries, heartbeats, signals, counters }, receiver)
+        let (arrived, reported) = (Arc::new(Notify::new()), Reported::default());
+        (Self { sender, arrived, reported, lines, telemetries, heartbeats, signals, counters }, receiver)
     }
 
     /// The last measurements of the workers, while this member leads.
@@ -196,6 +203,18 @@ impl LeaderHandle {
     #[must_use]
     pub fn heartbeats(&self) -> &Heartbeats {
         &self.heartbeats
+    }
+
+    /// Reports on their way into the log, while this member leads.
+    #[must_use]
+    pub fn reported(&self) -> &Reported {
+        &self.reported
+    }
+
+    /// Notified after each message, for [`Sides`].
+    #[must_use]
+    pub fn arrived(&self) -> Arc<Notify> {
+        self.arrived.clone()
     }
 
     /// The scaling signals, while this member leads.
@@ -213,6 +232,7 @@ impl LeaderHandle {
     /// Sends a message without blocking. It is lost if the thread has ended.
     pub fn send(&self, message: ToLeader) {
         let _ = self.sender.send(message);
+        self.arrived.notify_one();
     }
 
     /// The reservations of waiting tasks in the last plan. Empty if this member does not lead.
@@ -254,6 +274,7 @@ impl Line {
     /// session.
     pub fn up(&self, mut ups: Vec<(u64, Up)>) {
         self.leader.heartbeats.record(self.line, &ups, Instant::now());
+        self.leader.reported.record(&ups);
         ups.retain_mut(|(_, up)| {
             let Up::Telemetry(worker, telemetry) = up else { return true };
             let worker = *worker;
@@ -289,6 +310,9 @@ pub trait SideEffects: Send + 'static {
 ///
 /// # Errors
 /// The operating system cannot start a thread.
+///
+/// # Panics
+/// It is called outside of a runtime.
 pub fn spawn(
     receiver: mpsc::Receiver<ToLeader>,
     effects: impl SideEffects,
@@ -297,10 +321,11 @@ pub fn spawn(
     keep_jobs_ms: u64,
     sides: Sides,
 ) -> std::io::Result<std::thread::JoinHandle<()>> {
+    let (runtime, arrived) = (tokio::runtime::Handle::current(), sides.arrived.clone());
     std::thread::Builder::new().name("leader".into()).spawn(move || {
         let _vital = Vital("the leader's thread");
         let leader = Leader::with_health(health).with_idle(idle).with_kept_jobs(keep_jobs_ms);
-        Thread::new(effects, leader, sides).run(&receiver);
+        Pace::new(Thread::new(effects, leader, sides), receiver).run(&runtime, &arrived);
     })
 }
 
@@ -313,9 +338,12 @@ pub struct Sides {
     pub counters: Counters,
     /// The source of the use of GPUs, by which services scale.
     pub telemetries: Telemetries,
+    /// See [`LeaderHandle::arrived`].
+    pub arrived: Arc<Notify>,
 }
 
-struct Thread<H> {
+/// The rules of the leader, with the receivers of their outputs.
+pub(super) struct Thread<H> {
     leader: Leader,
     effects: H,
     /// The term in which this member leads. `None` if it does not lead.
@@ -331,46 +359,34 @@ impl<H: SideEffects> Thread<H> {
         Self { leader, effects, elected: None, alive: boot_ms(), lines: Lines::default(), sides }
     }
 
-    fn run(mut self, receiver: &mpsc::Receiver<ToLeader>) {
-        loop {
-            // 1. Wait for a message, without a timeout while another member leads.
-            let first = if self.elected.is_some() {
-                match receiver.recv_timeout(if self.lines.is_idle() { SLOW_TICK } else { TICK }) {
-                    Ok(message) => Some(message),
-                    Err(mpsc::RecvTimeoutError::Timeout) => None,
-                    Err(mpsc::RecvTimeoutError::Disconnected) => return,
-                }
-            } else {
-                match receiver.recv() {
-                    Ok(message) => Some(message),
-                    Err(_) => return,
-                }
-            };
-            // 2. Process all waiting messages.
-            let mut next = first;
-            let mut taken = 0;
-            while let Some(message) = next {
-                if matches!(message, ToLeader::Stop) {
-                    return;
-                }
-                taken += self.take(message);
-                next = if taken < BURST { receiver.try_recv().ok() } else { None };
-            }
-            // 3. Let the core decide.
-            if self.elected.is_some() {
-                if let Some(workers) = self.leader.workers_to_sample(boot_ms()) {
-                    let gpu_permille = self.sides.telemetries.gpu_permille(&workers, Instant::now());
-                    self.step(Input::Sampled { wall: Wall(wall_ms()), gpu_permille });
-                }
-                self.step(Input::Tick);
-            }
+    pub(super) fn leads(&self) -> bool {
+        self.elected.is_some()
+    }
+
+    /// Whether there is so little to decide about that a tick is short.
+    pub(super) fn is_small(&self) -> bool {
+        let (workers, work) = self.leader.size();
+        workers <= SMALL_WORKERS && work <= SMALL_WORK
+    }
+
+    /// The longest time between two ticks.
+    pub(super) fn interval(&self) -> Duration {
+        if self.lines.is_idle() { SLOW_TICK } else { TICK }
+    }
+
+    /// Lets the core decide.
+    pub(super) fn tick(&mut self) {
+        if let Some(workers) = self.leader.workers_to_sample(boot_ms()) {
+            let gpu_permille = self.sides.telemetries.gpu_permille(&workers, Instant::now());
+            self.step(Input::Sampled { wall: Wall(wall_ms()), gpu_permille });
         }
+        self.step(Input::Tick);
     }
 
     /// Processes one message. Returns the number of its inputs. The clock is read for each input,
     /// not once per burst: a burst of ten thousand workers takes a while, and a lease starts when
     /// its heartbeat is received.
-    fn take(&mut self, message: ToLeader) -> usize {
+    pub(super) fn take(&mut self, message: ToLeader) -> usize {
         let input = match message {
             ToLeader::Elected { term, state } => {
                 self.elected = Some(term);

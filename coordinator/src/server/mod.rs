@@ -349,6 +349,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         drives: driving.drives.clone(),
         counters: leader.counters().clone(),
         telemetries: leader.telemetries().clone(),
+        arrived: leader.arrived(),
     };
     let thread =
         thread::spawn(inputs, effects, config.health.clone(), config.idle, config.keep_jobs.0, sides)

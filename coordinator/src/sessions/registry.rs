@@ -130,7 +130,7 @@ impl Sessions {
         drop(held);
         let request = LogRequest { id, token, stderr, offset, follow, cancel: false };
         let _ = send.send(Ok(MemberMessage { kind: Some(member_message::Kind::Log(request)) }));
-        Some(LogReader { sessions: self.clone(), id, send, receiver })
+        Some(LogReader { sessions: self.clone(), id, send, receiver, is_complete: false })
     }
 
     /// Passes a part of a log from a worker to its reader.
@@ -163,18 +163,25 @@ pub struct LogReader {
     id: u64,
     send: ToWorker,
     receiver: mpsc::Receiver<LogPart>,
+    /// Whether the worker has sent everything, so that there is nothing to cancel.
+    is_complete: bool,
 }
 
 impl LogReader {
     /// The next part. `None` if the worker disconnected or this reader was too slow.
     pub async fn next(&mut self) -> Option<LogPart> {
-        self.receiver.recv().await
+        let part = self.receiver.recv().await;
+        self.is_complete |= matches!(part, Some(LogPart::End));
+        part
     }
 }
 
 impl Drop for LogReader {
     fn drop(&mut self) {
         self.sessions.0.readers.lock().remove(&self.id);
+        if self.is_complete {
+            return;
+        }
         let request = LogRequest { id: self.id, cancel: true, ..LogRequest::default() };
         let _ = self.send.send(Ok(MemberMessage { kind: Some(member_message::Kind::Log(request)) }));
     }
@@ -201,6 +208,19 @@ mod tests {
         drop(seat);
         assert_eq!(reader.next().await, None);
         assert!(!sessions.holds(WorkerId(1)));
+    }
+
+    #[tokio::test]
+    async fn log_that_was_read_to_its_end_is_not_cancelled() {
+        let sessions = Sessions::default();
+        let (send, mut sent) = mpsc::unbounded_channel();
+        let _seat = sessions.sit(WorkerId(1), send);
+        let mut reader = sessions.read_log(WorkerId(1), 5, false, 0, true).expect("connected");
+        assert!(sent.try_recv().is_ok());
+        sessions.on_log(LogData { id: reader.id, end: true, ..LogData::default() });
+        assert_eq!(reader.next().await, Some(LogPart::End));
+        drop(reader);
+        assert!(sent.try_recv().is_err());
     }
 
     #[tokio::test]

@@ -95,6 +95,13 @@ impl Leader {
         self.term.is_some()
     }
 
+    /// What the time of a tick depends on: the number of workers, and that of live attempts and classes of
+    /// waiting tasks.
+    #[must_use]
+    pub fn size(&self) -> (usize, usize) {
+        (self.view.workers.len(), self.view.live.len() + self.view.waiting_classes())
+    }
+
     /// The reservations of waiting tasks in the last plan. Empty if this member does not lead.
     #[must_use]
     pub fn task_reservations(&self) -> Vec<KeptReservation> {

@@ -563,6 +563,11 @@ impl View {
         !self.queue.is_empty() || (self.slices.is_on && !self.live.is_empty())
     }
 
+    /// Number of classes with waiting tasks.
+    pub(crate) fn waiting_classes(&self) -> usize {
+        self.queue.len()
+    }
+
     /// Whether the worker takes new work: apply accepts it, and the worker answers.
     #[must_use]
     pub fn is_usable(worker: &WorkerView) -> bool {

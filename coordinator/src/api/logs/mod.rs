@@ -20,7 +20,7 @@ use crate::watch::{Change, Watcher};
 use attempts::{One, Scope};
 use bytes::Bytes;
 use muster_core::event::Event;
-use muster_core::model::ids::{IndexRef, JobId};
+use muster_core::model::ids::{IndexRef, JobId, Token};
 use muster_core::model::job_spec::JobSpec;
 use muster_core::model::log_times::LogTime;
 use std::collections::{BTreeMap, BTreeSet};
@@ -173,6 +173,7 @@ impl Service {
         mut watcher: Watcher,
         sink: &Sink,
     ) -> Result<(), ApiError> {
+        let mut reported = self.leader.reported().of(scope.job);
         let all = self.scan(scope).await?;
         if all.is_empty() {
             self.check_missing(query, scope).await?;
@@ -222,6 +223,12 @@ impl Service {
         while !is_finished {
             let change = tokio::select! {
                 change = watcher.next() => change,
+                Some((token, rank)) = reported.recv() => {
+                    if let Some(one) = self.first_attempt(scope, token, rank) {
+                        start(one, &mut pumps);
+                    }
+                    continue;
+                }
                 Some(done) = pumps.join_next(), if !pumps.is_empty() => {
                     done.map_err(|error| ApiError::Stopped(error.to_string()))??;
                     continue;
@@ -257,6 +264,15 @@ impl Service {
         let (job, code) = self.peek(scope.job).ok_or(ApiError::Forgotten(scope.job.0))?;
         let _ = sink.send(Ok(LogItem::End { state: job.state, exit_code: code.unwrap_or(125) })).await;
         Ok(())
+    }
+
+    /// The rank, if it is requested and belongs to the first attempt of its index. Later attempts wait for the
+    /// log, which has their order.
+    fn first_attempt(&self, scope: &Scope, token: Token, rank: u32) -> Option<One> {
+        self.forward.read(|state| {
+            let attempt = state.attempt(token).filter(|a| a.number == 1 && scope.holds(a.at, a.number))?;
+            scope.live(attempt).into_iter().map(|(one, _)| one).find(|one| one.rank == rank)
+        })
     }
 
     /// Whether the rank has not ended. The other ranks of its gang may continue without it.
