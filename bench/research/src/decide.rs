@@ -6,7 +6,9 @@ use crate::chance::Chance;
 use anyhow::{Result, ensure};
 use muster_bench::shapes::{SHAPES, resources};
 use muster_bench::{Recorder, percentile, say};
-use muster_core::autoscale::{GroupSeen, InstanceSeen, Machine, MachineState, Situation, decide, kind};
+use muster_core::autoscale::{
+    GroupSeen, InstanceSeen, Machine, MachineState, Savings, Situation, decide, kind,
+};
 use muster_core::model::fleet::{Fleet, PoolScale, PoolSpec};
 use muster_core::model::ids::{JobId, TaskNo, WorkerId};
 use muster_core::model::resources::Resources;
@@ -183,6 +185,7 @@ impl Cluster {
             joined: BTreeSet::new(),
             completed: BTreeMap::new(),
             troubles: BTreeMap::new(),
+            savings: Savings::default(),
         }
     }
 }

@@ -5,7 +5,7 @@
 pub use super::price::{PriceRange, Prices};
 
 use muster_core::model::duration::Millis;
-use muster_core::model::fleet::{Fleet, Limits, PoolLease, PoolSpec, PoolTiming};
+use muster_core::model::fleet::{Fleet, Limits, PoolLease, PoolSavings, PoolSpec, PoolTiming};
 use muster_core::model::gpu_spec::{self, GpuSpecError};
 use muster_core::model::lease::{LEASE_MAX_MS, LEASE_MS};
 use muster_core::model::name::is_name;
@@ -22,6 +22,8 @@ use std::sync::Arc;
 pub const POOLS_MAX: usize = 1_000;
 /// Maximum number of workers in a pool.
 pub const WORKERS_MAX: u32 = 100_000;
+/// Maximum `headroom` of a pool. With 3, almost no task waits for a machine.
+const HEADROOM_MAX: f64 = 10.0;
 
 /// One `[[pool]]`.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
@@ -64,6 +66,13 @@ pub struct PoolConfig {
     /// No machines are requested for work that the existing machines can start within this time.
     /// Default: 0s, which means the boot time of a new machine.
     pub patience: Option<Millis>,
+    /// Empty machines for arriving tasks: this many GPUs times the square root of the number of tasks
+    /// that start during a boot. Default: 0.
+    #[serde(default)]
+    pub headroom: f64,
+    /// Tasks that save on a signal and have run this long are moved if other machines run them for
+    /// less. Default: never.
+    pub consolidate_after: Option<Millis>,
     /// How long tasks continue without a connection to the coordinators, unless they set `lease`
     /// themselves. Default: 60s.
     pub lease: Option<Millis>,
@@ -148,6 +157,8 @@ pub enum PoolsError {
     Times { pool: String, reason: String },
     #[error("pool {pool:?}: {key} is {lease}; allowed are {min} to {max}", min = Millis(LEASE_MS))]
     Lease { pool: String, key: &'static str, lease: Millis, max: Millis },
+    #[error("pool {pool:?}: headroom is {headroom}; allowed are 0 to {HEADROOM_MAX}")]
+    Headroom { pool: String, headroom: f64 },
     #[error("pool {pool:?}: {error}")]
     Driver { pool: String, error: DriverError },
 }
@@ -173,6 +184,7 @@ impl PoolsError {
                 "for example prices = [{ from = \"22:00\", to = \"06:00\", usd_per_hour = 12 }]"
             }
             Self::Lease { .. } => "for example lease = \"5m\" and max_lease = \"1h\"",
+            Self::Headroom { .. } => "for example headroom = 1",
             // No provider was called yet, so the cause is in the configuration or on this machine.
             Self::Driver { .. } => {
                 "correct the pool's `driver`, or create the file or variable that it names; \
@@ -234,7 +246,9 @@ impl PoolsConfig {
             quotas: self.quotas.iter().map(|quota| (quota.name.clone(), quota.gpus)).collect(),
         };
         let leases = self.pools.iter().filter_map(|pool| Some((pool.name.clone(), pool.leases()?)));
-        Fleet { pools: pools.collect(), limits, leases: leases.collect(), ..Fleet::default() }
+        let savings = self.pools.iter().filter_map(|pool| Some((pool.name.clone(), pool.savings()?)));
+        let (pools, leases, savings) = (pools.collect(), leases.collect(), savings.collect());
+        Fleet { pools, limits, leases, savings, ..Fleet::default() }
     }
 
     /// The drivers by pool, for pools that have one. No provider is called yet.
@@ -281,6 +295,9 @@ impl PoolConfig {
                 faults.push(PoolsError::Lease { pool: pool(), key, lease, max });
             }
         }
+        if !(0.0..=HEADROOM_MAX).contains(&self.headroom) {
+            faults.push(PoolsError::Headroom { pool: pool(), headroom: self.headroom });
+        }
         let Some(template) = &self.template else { return };
         if template.cpus == 0 || template.memory.0 == 0 {
             let (cpus, memory) = (template.cpus, template.memory);
@@ -299,6 +316,15 @@ impl PoolConfig {
         let ms = |lease: Option<Millis>| lease.map(Millis::get);
         let leases = PoolLease { default_ms: ms(self.lease), max_ms: ms(self.max_lease) };
         (leases != PoolLease::default()).then_some(leases)
+    }
+
+    /// `None` if it has none of these settings.
+    fn savings(&self) -> Option<PoolSavings> {
+        let savings = PoolSavings {
+            headroom_milli: (self.headroom * 1e3).round() as u64,
+            consolidate_after_ms: self.consolidate_after.map(Millis::get),
+        };
+        (savings != PoolSavings::default()).then_some(savings)
     }
 
     fn spec(&self, micro_usd_per_hour: Option<u64>) -> PoolSpec {
@@ -420,6 +446,18 @@ mod tests {
         ] {
             let error = with(lines).validate().expect_err(lines).to_string();
             assert_eq!(error, format!("pool \"h100-spot\": {message}"));
+        }
+    }
+
+    #[test]
+    fn headroom_and_consolidation_are_off_unless_they_are_set() {
+        let with = |lines: &str| read(&SOUND.replace("min = 0", lines)).expect("read");
+        assert!(with("").fleet(&Prices::default()).savings.is_empty());
+        let config = with("headroom = 1\nconsolidate_after = \"5m\"");
+        let expected = PoolSavings { headroom_milli: 1_000, consolidate_after_ms: Some(300_000) };
+        assert_eq!(config.fleet(&Prices::default()).savings.get("h100-spot"), Some(&expected));
+        for line in ["headroom = -1", "headroom = 10.5", "headroom = nan"] {
+            assert!(matches!(with(line).validate(), Err(PoolsError::Headroom { .. })), "{line}");
         }
     }
 

@@ -55,8 +55,7 @@ fn of_pool(situation: &Situation<'_>, pool: &Pool<'_>, chosen: Vec<WorkerId>, gr
     let broken = pool.broken.saturating_sub(u32::try_from(broken).unwrap_or(u32::MAX));
     // Ordered instances that are no longer needed still join until the cooldown has passed, because
     // they are often needed again soon.
-    let rested = pool.scale.grown.is_none_or(|grown| now.since(grown) >= spec.timing.scale_in_cooldown_ms);
-    let is_kept = (!rested && !pool.passed_over) || pool.bought > 0 || pool.blind;
+    let is_kept = (pool.is_resting(now) && !pool.passed_over) || pool.bought > 0 || pool.blind;
     let needed = booting_needed(pool, pool.below_min(there, broken));
     let kept = if is_kept { pool.booting - unaccepted(situation, pool) } else { 0 };
     let booting = kept.max(needed);
@@ -113,6 +112,7 @@ fn of_pool(situation: &Situation<'_>, pool: &Pool<'_>, chosen: Vec<WorkerId>, gr
         asked_milli: pool.asked_milli,
         remove,
         chosen,
+        moved: pool.moved.clone(),
         stuck: pool.stuck.clone(),
         warnings,
         trouble: situation.troubles.get(pool.name).cloned(),
@@ -198,8 +198,11 @@ fn reason(
         } else {
             format!(" for about {} min", (pool.for_ms + pool.boot_ms()).div_ceil(60_000))
         };
-        let jobs =
-            if pool.jobs.len() == 1 { "1 job".to_owned() } else { format!("{} jobs", pool.jobs.len()) };
+        let jobs = match (pool.jobs.len(), pool.ahead) {
+            (0, Some(why)) => why.to_owned(),
+            (1, _) => "1 job".to_owned(),
+            (jobs, _) => format!("{jobs} jobs"),
+        };
         let usd = worth.map_or_else(String::new, |micro| format!(", {:.2} USD", micro as f64 / 1e6));
         return format!("{} x {what}{spot}{time}: {jobs}{usd}", pool.bought);
     }
@@ -209,6 +212,8 @@ fn reason(
     if removed > 0 {
         return if pool.current > pool.max {
             format!("scale-in to the max of {}", pool.max)
+        } else if pool.moved.len() == removed as usize {
+            "tasks move to cheaper machines".to_owned()
         } else {
             format!("scale-in after {} s of idle time", pool.spec.timing.scale_in_cooldown_ms / 1_000)
         };

@@ -60,6 +60,7 @@ pub(super) struct Scene {
     pub joined: BTreeSet<String>,
     pub troubles: BTreeMap<String, Trouble>,
     pub now: Option<Tick>,
+    pub savings: Savings<'static>,
 }
 
 impl Scene {
@@ -131,6 +132,7 @@ impl Scene {
             joined: self.joined.clone(),
             completed: BTreeMap::new(),
             troubles: self.troubles.clone(),
+            savings: self.savings.clone(),
         })
     }
 

@@ -14,7 +14,9 @@
 //! Out of scope: fragmentation and links, which are the scheduler's task. If the packing here is
 //! too dense, the next decision adds the missing instances.
 
+mod headroom;
 mod kept;
+mod moves;
 
 use super::pools::{Left, Pool};
 use super::situation::{Ability, Machine, MachineState, Situation, Unmet};
@@ -119,6 +121,8 @@ pub(super) fn pack<'a>(
     if lent.is_empty() {
         packer.keep(situation, pools, left);
     }
+    packer.moves(situation, pools, left);
+    packer.headroom(&situation.savings, pools, left);
     packer.packed
 }
 

@@ -15,11 +15,15 @@ mod demand;
 mod pools;
 #[cfg(test)]
 mod provider_test;
+mod savings;
+#[cfg(test)]
+mod savings_test;
 mod scale_in;
 mod situation;
 mod spare;
 
 pub use decide::decide;
+pub use savings::{Savings, Starts};
 pub use situation::{
     Decision, FailedRequest, GroupReport, GroupSeen, InstancePhase, InstanceReport, InstanceSeen, Machine,
     MachineState, Order, PoolDecision, Refusal, Situation, Trouble, Unmet,

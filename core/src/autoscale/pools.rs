@@ -76,9 +76,34 @@ pub(super) struct Pool<'a> {
     /// tasks, see `spare.rs`.
     pub spared: BTreeSet<WorkerId>,
     pub is_cheaper: bool,
+    /// Why instances are ordered that no waiting task needs.
+    pub ahead: Option<&'static str>,
+    /// Busy workers whose tasks move to cheaper machines now.
+    pub moved: Vec<WorkerId>,
 }
 
-impl Pool<'_> {
+impl<'a> Pool<'a> {
+    /// Number of instances that may be ordered although no task waits for them.
+    pub fn orderable(&self, left: &Left<'_>) -> u32 {
+        if self.is_trial || self.queued > 0 { 0 } else { self.room.min(left.room(self).0) }
+    }
+
+    /// Orders at most [`Self::orderable`] instances.
+    pub fn order_ahead(&mut self, machines: u32, why: &'static str, left: &mut Left<'a>) {
+        if machines > 0 {
+            left.take(self, machines);
+            self.room -= machines;
+            self.bought += machines;
+            self.unknown_ms = true;
+            self.ahead.get_or_insert(why);
+        }
+    }
+
+    /// Whether the last scale-out is too recent for a scale-in.
+    pub fn is_resting(&self, now: Tick) -> bool {
+        self.scale.grown.is_some_and(|grown| now.since(grown) < self.spec.timing.scale_in_cooldown_ms)
+    }
+
     /// Time from the order of an instance to its first heartbeat, ms.
     pub fn boot_ms(&self) -> u64 {
         self.scale.boot_ms.unwrap_or(BOOT_UNKNOWN_MS)
@@ -233,6 +258,8 @@ fn one<'a>(
         passed_over: false,
         spared: BTreeSet::new(),
         is_cheaper: false,
+        ahead: None,
+        moved: Vec::new(),
     };
     if spec.driven {
         let last = situation.groups.get(name);

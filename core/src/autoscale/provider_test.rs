@@ -10,7 +10,7 @@ use crate::model::resources::Resources;
 use crate::model::time::Tick;
 use crate::model::worker::WorkerSpec;
 
-fn instance(id: &str, worker: Option<u64>, since: Tick) -> InstanceSeen {
+pub(super) fn instance(id: &str, worker: Option<u64>, since: Tick) -> InstanceSeen {
     let worker = worker.map(WorkerId);
     InstanceSeen {
         id: id.into(),

@@ -43,9 +43,10 @@ pub(super) fn choose(
     // Above the maximum, the workers with the least work at risk are removed, busy or not.
     let excess = pool.current.saturating_sub(pool.max) as usize;
     let mut chosen: Vec<WorkerId> = machines.iter().take(excess).map(|m| m.id).collect();
+    chosen.extend(&pool.moved);
     // After a recent scale-out, idle workers may be the new ones. They are only removed if the gang
     // for which they were ordered gets its machines in another pool.
-    let is_resting = pool.scale.grown.is_some_and(|grown| now.since(grown) < cooldown);
+    let is_resting = pool.is_resting(now);
     if pool.bought > 0 || (is_resting && !pool.passed_over) {
         return chosen;
     }
@@ -70,13 +71,13 @@ pub(super) fn choose(
     // Broken workers do not count for the minimum, so the others have to be enough.
     let removed = machines.iter().take(excess).filter(|m| m.is_broken).count();
     let broken = (pool.broken as usize).saturating_sub(removed);
-    let mut spare = may_go.saturating_sub(excess + broken);
+    let mut spare = may_go.saturating_sub(chosen.len() + broken);
     let going = rested.filter(|m| {
         let goes = m.is_broken || spare > 0;
         spare -= usize::from(goes && !m.is_broken);
         goes
     });
-    chosen.extend(going.take(may_go.saturating_sub(excess)).map(|m| m.id));
+    chosen.extend(going.take(may_go.saturating_sub(excess + pool.moved.len())).map(|m| m.id));
     if pool.spec.timing.step_max > 0 {
         chosen.truncate(pool.spec.timing.step_max as usize);
     }

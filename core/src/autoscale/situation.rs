@@ -1,5 +1,6 @@
 //! Input and output of a scaling decision.
 
+use super::savings::Savings;
 use crate::model::fleet::{Fleet, PoolScale};
 use crate::model::ids::{JobId, TaskNo, WorkerId};
 use crate::model::placement::{DeviceUse, WHOLE};
@@ -33,6 +34,7 @@ pub struct Situation<'a> {
     pub completed: BTreeMap<String, Tick>,
     /// Pools whose provider rejects requests or does not answer.
     pub troubles: BTreeMap<String, Trouble>,
+    pub savings: Savings<'a>,
 }
 
 /// A provider rejects requests or does not answer.
@@ -278,6 +280,8 @@ pub struct PoolDecision {
     pub remove: Vec<WorkerId>,
     /// The workers chosen now, which have to be drained.
     pub chosen: Vec<WorkerId>,
+    /// Those of them whose tasks stop at once, because cheaper machines are ready for them.
+    pub moved: Vec<WorkerId>,
     /// Instances that never joined, whose workers are lost for long, or whose workers were removed.
     /// They are terminated without a drain.
     pub stuck: Vec<String>,

@@ -66,7 +66,7 @@ fn replica_stops_at(view: &View, token: Token, since: Tick, deadline: Option<Tic
 }
 
 /// Maximum time from the instruction to stop until the attempt has ended, ms.
-fn stop_takes(view: &View, token: Token) -> u64 {
+pub(super) fn stop_takes(view: &View, token: Token) -> u64 {
     if view.live.get(&token).is_some_and(|live| live.attempt.is_storing()) {
         return STOP_SLACK_MS;
     }

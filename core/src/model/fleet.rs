@@ -25,6 +25,20 @@ pub struct Fleet {
     /// like `leases`, but without a command: it follows from the workers that join.
     #[serde(skip)]
     pub offers: BTreeMap<String, Offer>,
+    /// By pool, for pools that have such settings. Only in a member's configuration and never in the
+    /// state, because only the leader's decisions depend on them.
+    #[serde(skip)]
+    pub savings: BTreeMap<String, PoolSavings>,
+}
+
+/// Optional ways in which a pool saves cost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct PoolSavings {
+    /// Free GPUs for arriving tasks, in thousandths of the square root of the number of tasks that
+    /// start during a boot.
+    pub headroom_milli: u64,
+    /// Tasks that have run this long may be moved to cheaper machines, ms. `None` for never.
+    pub consolidate_after_ms: Option<u64>,
 }
 
 /// [`PoolSpec::driver`] of a pool that is no longer configured, but still has workers.

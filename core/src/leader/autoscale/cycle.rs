@@ -10,6 +10,7 @@ use super::provider_orders::{end_attempts, forget_workers};
 use super::scaling::Scaling;
 use crate::autoscale::{Decision, GROUP_STALE_MS, GroupSeen, Machine, MachineState, Situation, decide, kind};
 use crate::command::Command;
+use crate::leader::drains::stop_takes;
 use crate::leader::io::{Output, PoolUse, Signals};
 use crate::model::fleet::{Fleet, PoolSpec, REMOVED};
 use crate::model::ids::{JobId, Token, WorkerId};
@@ -30,6 +31,8 @@ const PLAN_FIRST_MS: u64 = 3_000;
 const FLEET_AGAIN_MS: u64 = 5_000;
 /// Maximum number of workers to drain in one entry of the log.
 const CHOSEN_MAX: usize = 1_024;
+/// Time from the drain of a worker whose tasks move to the begin of their eviction, ms.
+const MOVE_BEGINS_MS: u64 = 1_000;
 
 /// What one cycle is based on, beside the memory of [`Scaling`].
 #[derive(Clone, Copy)]
@@ -152,6 +155,7 @@ impl Scaling {
                 image: worker.spec.labels.get(IMAGE_LABEL).map(String::as_str),
             });
         }
+        let savings = self.savings(view, tick);
         let runs = &self.runs;
         let (waiting, kept) = view.waiting(|job, common| runs.get(&(job, common)).copied());
         let situation = Situation {
@@ -166,6 +170,7 @@ impl Scaling {
             joined: std::mem::take(&mut self.joined),
             completed: self.completed.clone(),
             troubles: self.troubles.clone(),
+            savings,
         };
         let mut decision = decide(&situation);
         self.note_completed(view, tick, &decision);
@@ -254,8 +259,20 @@ fn record(view: &View, decision: &Decision, commands: &mut Vec<Command>) {
         }
         // An external autoscaler drains the workers itself, or requests it.
         let chosen = pool.chosen.iter().take(CHOSEN_MAX).filter(|_| spec.driven);
-        let workers: Vec<_> =
-            chosen.filter_map(|id| Some((*id, view.workers.get(id)?.worker.incarnation.clone()))).collect();
+        let mut workers = Vec::new();
+        for id in chosen {
+            let Some(of) = view.workers.get(id) else { continue };
+            let worker = (*id, of.worker.incarnation.clone());
+            if pool.moved.contains(id) {
+                // The eviction begins at once, and each task has its whole grace.
+                let longest = view.tokens_of(*id).map(|token| stop_takes(view, token)).max().unwrap_or(0);
+                let deadline_ms = longest.saturating_add(MOVE_BEGINS_MS);
+                let reason = "autoscale: tasks move to cheaper machines".to_owned();
+                commands.push(Command::ScaleIn { workers: vec![worker], deadline_ms, reason });
+            } else {
+                workers.push(worker);
+            }
+        }
         if !workers.is_empty() {
             let reason = format!("autoscale: {}", pool.reason);
             commands.push(Command::ScaleIn { workers, deadline_ms: spec.timing.drain_ms, reason });

@@ -10,6 +10,9 @@ mod machine_test;
 mod pool_events;
 mod provider_orders;
 mod providers;
+mod savings;
+#[cfg(test)]
+mod savings_test;
 mod scaling;
 mod terminations;
 mod unlisted;

@@ -1,11 +1,11 @@
 //! The leader's data about pools between two decisions. Only the configuration is kept after a term.
 
-use crate::autoscale::{FailedRequest, GroupSeen, Order, Trouble};
+use crate::autoscale::{FailedRequest, GroupSeen, Order, Starts, Trouble};
 use crate::command::ReportKind;
 use crate::leader::io::Signals;
 use crate::model::attempt::Outcome;
 use crate::model::fleet::Fleet;
-use crate::model::ids::{IndexRef, JobId, WorkerId};
+use crate::model::ids::{IndexRef, JobId, Token, WorkerId};
 use crate::model::time::Tick;
 use crate::scheduler::{Spared, View};
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,6 +78,9 @@ pub(in crate::leader) struct Scaling {
     pub(super) kinds: BTreeMap<WorkerId, u64>,
     /// How long an index of these tasks runs, ms.
     pub(super) runs: BTreeMap<(JobId, u32), u64>,
+    /// Recent starts of tasks, and the first token that is not counted in them.
+    pub(super) starts: Starts,
+    pub(super) uncounted: Option<Token>,
     /// Warnings that are already in the events of the cluster, with their pools.
     pub(super) warned: BTreeSet<(String, String)>,
     /// The last signals, to see whether anything has changed.
