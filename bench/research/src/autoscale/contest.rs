@@ -11,6 +11,7 @@ use super::target::{Layout, Target};
 use super::world::{Rule, replay};
 use crate::spot::Counts;
 use anyhow::Result;
+use muster_core::model::fleet::PoolSavings;
 use serde::Serialize;
 use std::path::Path;
 
@@ -18,9 +19,13 @@ use std::path::Path;
 /// of a pool), that of Kubernetes 600. Each value is used for all machines alike, and divided by
 /// their number of GPUs.
 const IDLE_S: [u64; 8] = [30, 60, 120, 300, 600, 1_200, 2_400, 4_800];
+/// Values of `headroom` in thousandths. They are used without a cooldown, and with this
+/// `consolidate_after`, ms.
+const HEADROOMS_MILLI: [u64; 7] = [500, 750, 1_000, 1_250, 1_500, 2_000, 3_000];
+const CONSOLIDATE_AFTER_MS: u64 = 300_000;
 /// Setting of Muster in the comparison. It was chosen on the tuning part of the traces, before any
-/// run on the other part, and not tuned further.
-pub const OUR_SETTING: &str = "idle 300 s per GPU";
+/// run on the other part: tasks wait about as long as with "idle 300 s per GPU".
+pub const OUR_SETTING: &str = "headroom 1.5";
 const TARGETS_PCT: [u64; 7] = [30, 40, 50, 60, 70, 80, 90];
 /// Numbers of machines with eight GPUs.
 const SIZES: [u64; 8] = [3, 4, 5, 6, 8, 10, 12, 16];
@@ -28,21 +33,28 @@ const SIZES: [u64; 8] = [3, 4, 5, 6, 8, 10, 12, 16];
 /// A contestant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Family {
+    /// Muster with headroom and consolidation.
     Muster,
-    /// Muster with known run times of tasks.
+    /// The same with known run times of tasks.
     Told,
+    /// Muster without headroom and consolidation, which is the default.
+    Cooldown,
     Kubernetes,
     Target,
     Fixed,
 }
 
 impl Family {
-    const ALL: [Self; 5] = [Self::Muster, Self::Told, Self::Kubernetes, Self::Target, Self::Fixed];
+    const ALL: [Self; 6] =
+        [Self::Muster, Self::Told, Self::Cooldown, Self::Kubernetes, Self::Target, Self::Fixed];
+
+    const PEERS: [Self; 3] = [Self::Kubernetes, Self::Target, Self::Fixed];
 
     fn name(self) -> &'static str {
         match self {
             Self::Muster => "muster",
             Self::Told => "muster, with known run times",
+            Self::Cooldown => "muster, cooldown only",
             Self::Kubernetes => "cluster-autoscaler",
             Self::Target => "target tracking",
             Self::Fixed => "fixed fleet",
@@ -54,9 +66,17 @@ impl Family {
         let named = |s: u64, by_size: bool| format!("idle {s} s{}", if by_size { " per GPU" } else { "" });
         let all = || [false, true].into_iter().flat_map(|by_size| IDLE_S.map(|s| (s, by_size)));
         match self {
-            Self::Muster | Self::Told => all()
+            Self::Muster | Self::Told => HEADROOMS_MILLI
+                .map(|headroom_milli| {
+                    let savings =
+                        PoolSavings { headroom_milli, consolidate_after_ms: Some(CONSOLIDATE_AFTER_MS) };
+                    let rule = Muster::new(0, false, self == Self::Told).with(savings);
+                    (format!("headroom {}", headroom_milli as f64 / 1e3), Box::new(rule) as Box<dyn Rule>)
+                })
+                .into(),
+            Self::Cooldown => all()
                 .map(|(s, by_size)| {
-                    let rule = Muster::new(s, by_size, self == Self::Told);
+                    let rule = Muster::new(s, by_size, false);
                     (named(s, by_size), Box::new(rule) as Box<dyn Rule>)
                 })
                 .collect(),
@@ -102,6 +122,8 @@ pub struct Point {
     pub setting: String,
     #[serde(flatten)]
     pub figures: Figures,
+    /// Its cost, divided by that of the best policy other than Muster at the same mean waiting time.
+    pub of_best_peer: Option<f64>,
 }
 
 /// All settings of a contestant in one market.
@@ -174,7 +196,7 @@ pub fn contest(traces: &Traces, plan: &Plan, mut told: impl FnMut(&str, bool, &P
                     setting = name;
                     runs.push(replay(if spot { with } else { without }, stream, *seed, rule.as_mut()));
                 }
-                let point = Point { setting, figures: Figures::of(&runs) };
+                let point = Point { setting, figures: Figures::of(&runs), of_best_peer: None };
                 told(family.name(), spot, &point);
                 points.push(point);
             }
@@ -185,7 +207,7 @@ pub fn contest(traces: &Traces, plan: &Plan, mut told: impl FnMut(&str, bool, &P
     curves
 }
 
-/// Adds the cost at Muster's waiting time to each curve.
+/// Adds the cost at Muster's waiting time to each curve, and compares each point with the peers.
 fn compare(curves: &mut [Curve]) {
     let ours = |curves: &[Curve], spot: bool| -> Option<Figures> {
         let curve = curves.iter().find(|c| c.spot == spot && c.name == Family::Muster.name())?;
@@ -194,17 +216,23 @@ fn compare(curves: &mut [Curve]) {
     };
     for spot in [false, true] {
         let Some(ours) = ours(curves, spot) else { continue };
+        let is_peer = |c: &&Curve| c.spot == spot && Family::PEERS.iter().any(|f| f.name() == c.name);
+        let peers: Vec<_> = curves.iter().filter(is_peer).map(served).collect();
         for curve in curves.iter_mut().filter(|c| c.spot == spot) {
-            let points: Vec<(f64, f64)> = curve
-                .points
-                .iter()
-                .filter(|p| p.figures.unserved == 0.0)
-                .map(|p| (p.figures.mean_wait_s, p.figures.usd))
-                .collect();
-            curve.usd_at_equal_wait = usd_at(&points, ours.mean_wait_s);
+            curve.usd_at_equal_wait = usd_at(&served(curve), ours.mean_wait_s);
             curve.ratio = curve.usd_at_equal_wait.map(|usd| ours.usd / usd);
+            for point in &mut curve.points {
+                let costs = peers.iter().filter_map(|peer| usd_at(peer, point.figures.mean_wait_s));
+                point.of_best_peer = costs.reduce(f64::min).map(|usd| point.figures.usd / usd);
+            }
         }
     }
+}
+
+/// Wait and USD of the settings that serve all tasks.
+fn served(curve: &Curve) -> Vec<(f64, f64)> {
+    let all = curve.points.iter().map(|point| &point.figures);
+    all.filter(|f| f.unserved == 0.0).map(|f| (f.mean_wait_s, f.usd)).collect()
 }
 
 /// Cost at this waiting time, from (wait, USD) points. Only points count for which no other point

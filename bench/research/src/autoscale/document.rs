@@ -60,7 +60,7 @@ impl Document {
             let _ = writeln!(text, "\n{}", if spot { "spot first" } else { "on demand only" });
             let _ = writeln!(
                 text,
-                "{:<52}{:>9}{:>9}{:>9}{:>11}{:>8}{:>8}{:>7}{:>12}{:>12}{:>9}{:>7}",
+                "{:<52}{:>9}{:>9}{:>9}{:>11}{:>8}{:>8}{:>7}{:>12}{:>12}{:>9}{:>7}{:>14}",
                 "contestant",
                 "USD",
                 "wait s",
@@ -72,14 +72,15 @@ impl Document {
                 "lost GPU h",
                 "reclaimed",
                 "drained",
-                "never"
+                "never",
+                "of best peer"
             );
             for curve in self.curves.iter().filter(|curve| curve.spot == spot) {
                 for point in &curve.points {
                     let f = &point.figures;
                     let _ = writeln!(
                         text,
-                        "{:<52}{:>9.0}{:>9.1}{:>9.0}{:>11.0}{:>8.0}{:>8.1}{:>7.1}{:>12.2}{:>12.1}{:>9.1}{:>7.1}",
+                        "{:<52}{:>9.0}{:>9.1}{:>9.0}{:>11.0}{:>8.0}{:>8.1}{:>7.1}{:>12.2}{:>12.1}{:>9.1}{:>7.1}{:>14}",
                         format!("{}, {}", curve.name, point.setting),
                         f.usd,
                         f.mean_wait_s,
@@ -91,7 +92,8 @@ impl Document {
                         f.lost_gpu_hours,
                         f.reclaimed,
                         f.drained,
-                        f.unserved
+                        f.unserved,
+                        point.of_best_peer.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2}"))
                     );
                 }
             }

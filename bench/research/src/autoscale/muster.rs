@@ -8,12 +8,13 @@
 use super::market::BOOT_S;
 use super::world::{Rule, Wish, World};
 use muster_core::autoscale::{
-    Decision, GroupSeen, InstanceSeen, Machine, MachineState, Situation, Trouble, decide, kind,
+    Decision, GroupSeen, InstanceSeen, Machine, MachineState, Refusal, Savings, Situation, Starts, decide,
+    kind,
 };
-use muster_core::model::fleet::{Fleet, PoolScale, PoolSpec, PoolTiming};
+use muster_core::model::fleet::{Fleet, PoolSavings, PoolScale, PoolSpec, PoolTiming};
 use muster_core::model::ids::{JobId, TaskNo, WorkerId};
 use muster_core::model::time::Tick;
-use muster_core::scheduler::{Kept, Waiting};
+use muster_core::scheduler::{Kept, Movable, Waiting};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,9 +22,6 @@ use std::collections::{BTreeMap, BTreeSet};
 const EVERY_S: u64 = 10;
 /// Time after which a provider without a machine rejects the request, s.
 const REFUSED_S: u64 = 60;
-/// Time after which a requested spot machine is given up (`boot_timeout` of its pool), s. A machine
-/// boots in three minutes, so after this time there is none.
-const SPOT_LIMIT_S: u64 = 300;
 
 /// The rule of Muster.
 #[derive(Debug)]
@@ -31,6 +29,10 @@ pub struct Muster {
     idle_s: u64,
     by_size: bool,
     knows: bool,
+    savings: PoolSavings,
+    starts: Starts,
+    /// Tasks that are counted in `starts`.
+    started: BTreeSet<usize>,
     fleet: Fleet,
     kinds: Vec<u64>,
     scales: BTreeMap<String, PoolScale>,
@@ -49,6 +51,9 @@ impl Muster {
             idle_s,
             by_size,
             knows,
+            savings: PoolSavings::default(),
+            starts: Starts::default(),
+            started: BTreeSet::new(),
             fleet: Fleet::default(),
             kinds: Vec::new(),
             scales: BTreeMap::new(),
@@ -58,13 +63,17 @@ impl Muster {
         }
     }
 
+    /// The same rule with these settings in all pools.
+    #[must_use]
+    pub fn with(self, savings: PoolSavings) -> Self {
+        Self { savings, ..self }
+    }
+
     fn configure(&mut self, world: &World<'_>) {
         for pool in &world.market.pools {
-            let usual = PoolTiming::default();
             let timing = PoolTiming {
                 scale_in_cooldown_ms: self.idle_s * 1_000 / if self.by_size { pool.gpus() } else { 1 },
-                boot_limit_ms: if pool.spot { SPOT_LIMIT_S * 1_000 } else { usual.boot_limit_ms },
-                ..usual
+                ..PoolTiming::default()
             };
             let spec = PoolSpec {
                 max: pool.max,
@@ -76,6 +85,7 @@ impl Muster {
                 ..PoolSpec::default()
             };
             self.fleet.pools.insert(pool.name.to_owned(), spec);
+            self.fleet.savings.insert(pool.name.to_owned(), self.savings);
             self.kinds.push(kind(&pool.spec));
         }
     }
@@ -91,6 +101,32 @@ impl Muster {
         self.joined.retain(|id| world.machines.contains_key(id));
         self.leaving.retain(|id| world.machines.contains_key(id));
         boots
+    }
+
+    /// Counts the new tasks, and finds the machines of which all tasks have a checkpoint.
+    fn observe<'a>(&mut self, world: &World<'a>) -> Savings<'a> {
+        if self.savings == PoolSavings::default() {
+            return Savings::default();
+        }
+        self.starts.advance(Tick(world.now_s * 1_000));
+        let mut movable = BTreeMap::new();
+        for (id, machine) in &world.machines {
+            let mut tasks = Movable::default();
+            for job in &machine.jobs {
+                if self.started.insert(*job) {
+                    self.starts.add(&world.market.pools[machine.pool].spec);
+                }
+                if let Some(since_s) = world.runs_with_checkpoint_since_s(*job) {
+                    let ask = &world.stream.asks[world.stream.jobs[*job].ask];
+                    tasks.since = tasks.since.max(Tick(since_s * 1_000));
+                    tasks.requests.push((&ask.resources, ask.constraints.as_slice()));
+                }
+            }
+            if !machine.jobs.is_empty() && tasks.requests.len() == machine.jobs.len() {
+                movable.insert(*id, tasks);
+            }
+        }
+        Savings { pools: self.fleet.savings.clone(), starts: self.starts.clone(), movable }
     }
 
     fn machine<'a>(&self, world: &'a World<'_>, id: WorkerId, m: &'a super::world::Machine) -> Machine<'a> {
@@ -114,7 +150,7 @@ impl Muster {
         }
     }
 
-    fn decision(&self, world: &World<'_>, boots: BTreeMap<String, u64>) -> Decision {
+    fn decision(&self, world: &World<'_>, boots: BTreeMap<String, u64>, savings: Savings<'_>) -> Decision {
         let now = Tick(world.now_s * 1_000);
         let joined = world.machines.iter().filter(|(_, m)| m.joined_s.is_some());
         let waiting = world.waiting.iter().map(|number| {
@@ -133,10 +169,6 @@ impl Muster {
             }
         });
         let pools = || world.market.pools.iter().enumerate();
-        let lacks =
-            |pool: usize| world.open[pool].front().is_some_and(|asked| world.now_s - asked >= REFUSED_S);
-        let troubles = pools().filter(|(n, _)| lacks(*n));
-        let trouble = Trouble { since: now, reason: "has no machine".to_owned(), hint: "" };
         decide(&Situation {
             now,
             fleet: &self.fleet,
@@ -148,7 +180,8 @@ impl Muster {
             boots,
             joined: BTreeSet::new(),
             completed: BTreeMap::new(),
-            troubles: troubles.map(|(_, p)| (p.name.to_owned(), trouble.clone())).collect(),
+            troubles: BTreeMap::new(),
+            savings,
         })
     }
 }
@@ -171,7 +204,9 @@ fn group(world: &World<'_>, pool: usize, now: Tick) -> GroupSeen {
     });
     let max = world.market.pools[pool].max;
     let (desired, instances) = (world.wanted(pool), instances.collect());
-    GroupSeen { at: now, desired, max, instances, ..GroupSeen::default() }
+    let lacks = world.open[pool].front().is_some_and(|asked| world.now_s - asked >= REFUSED_S);
+    let refused = lacks.then(|| Refusal { at: now, reason: "no capacity".to_owned() });
+    GroupSeen { at: now, desired, max, instances, refused, ..GroupSeen::default() }
 }
 
 impl Rule for Muster {
@@ -184,8 +219,10 @@ impl Rule for Muster {
             self.configure(world);
         }
         let boots = self.boots(world);
-        let decision = self.decision(world, boots);
-        let mut wish = Wish { drain_s: PoolTiming::default().drain_ms / 1_000, ..Wish::default() };
+        let savings = self.observe(world);
+        let decision = self.decision(world, boots, savings);
+        // No pool exceeds its maximum, so only tasks that move are drained, and these stop at once.
+        let mut wish = Wish::default();
         for pool in &world.market.pools {
             let Some(decided) = decision.pools.iter().find(|decided| decided.pool == pool.name) else {
                 wish.desired.push(0);

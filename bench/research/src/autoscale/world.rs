@@ -241,6 +241,15 @@ impl<'a> World<'a> {
         self.jobs[job].left_s
     }
 
+    /// Since when a task runs, if it does and has a checkpoint.
+    #[must_use]
+    pub fn runs_with_checkpoint_since_s(&self, job: usize) -> Option<u64> {
+        let progress = &self.jobs[job];
+        let running = progress.running.as_ref()?;
+        let resumed = progress.left_s < self.stream.jobs[job].runs_s;
+        (resumed || running.worked_s(self.now_s) >= SAVE_EVERY_S).then_some(running.since_s)
+    }
+
     /// Time at which all tasks on the machine have ended. `None` if none runs.
     #[must_use]
     pub fn free_at_s(&self, machine: &Machine) -> Option<u64> {
