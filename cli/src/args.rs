@@ -169,7 +169,10 @@ pub fn parse(raw: &[OsString], json: bool) -> Result<Cli, Failure> {
     let short = raw.get(1).and_then(|first| short_command(first)).map(|short| parse_with(short, raw));
     let parsed = match short {
         Some(Ok(cli)) => Ok(cli),
-        Some(Err(version)) if version.kind() == ErrorKind::DisplayVersion => Err(version),
+        Some(Err(version)) if version.kind() == ErrorKind::DisplayVersion => {
+            let _ = version.print();
+            return Err(Failure::silent(0));
+        }
         _ => parse_with(command(), raw),
     };
     let error = match parsed {
