@@ -8,6 +8,7 @@ use std::error::Error;
 use std::rc::Rc;
 
 use super::SchemaSource;
+use crate::erased::Erased;
 
 /// Maximum size of a schema file, in bytes.
 pub const FILE_BYTES: u64 = 4 << 20;
@@ -111,7 +112,8 @@ impl Files {
                 strict_booleans: true,
                 with_snippet: false,
             };
-            serde_saphyr::from_str_with_options::<Value>(text, options)
+            serde_saphyr::from_str_with_options::<Erased<Value>>(text, options)
+                .map(|value| value.0)
                 .map_err(|error| format!("{path} is not YAML: {}", error.without_snippet()))?
         } else {
             serde_json::from_str(text).map_err(|error| format!("{path} is not JSON: {error}"))?

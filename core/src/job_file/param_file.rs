@@ -12,6 +12,7 @@ use super::file::JobFile;
 use super::parse::{Format, yaml_options};
 use super::tree::{self, Kind, Node};
 use super::value::null_is_absent;
+use crate::erased::Erased;
 use crate::model::json_text::{JsonText, Parts, list, table};
 
 /// A value of a parameter or of a matrix axis, with the notation of the user.
@@ -24,8 +25,8 @@ impl ParamFile {
     pub(super) fn typed(text: &str, declared: &Self) -> Self {
         let as_text = || Self::from(Value::from(text));
         let trimmed = text.trim();
-        let parsed = serde_saphyr::from_str_with_options::<Value>(text, yaml_options(text.len()));
-        match parsed {
+        let parsed = serde_saphyr::from_str_with_options::<Erased<Value>>(text, yaml_options(text.len()));
+        match parsed.map(|value| value.0) {
             Ok(Value::String(unquoted)) if trimmed.starts_with(['"', '\'']) => {
                 Self::from(Value::from(unquoted))
             }
