@@ -100,18 +100,31 @@ impl Client {
         let first = self.caller.current().to_owned();
         let caller = &mut *self.caller;
         let answer = boxed(move || caller.call(ask)).await;
-        if answer.is_ok() && self.caller.current() != first {
+        // This function is compiled for each call in the program, so the rest is in others.
+        let answer = answer.map_err(|error| self.failure(error))?;
+        self.learn(&first);
+        Ok(answer)
+    }
+
+    /// Remembers the members after an answer to a call that went to `first` at first.
+    #[inline(never)]
+    fn learn(&self, first: &str) {
+        if self.caller.current() != first {
             answered::remember(self.caller.current());
         }
-        if let Some(name) = self.context.as_deref().filter(|_| answer.is_ok()) {
+        if let Some(name) = &self.context {
             members::follow(name, &self.caller);
         }
-        answer.map_err(|error| match error {
+    }
+
+    #[inline(never)]
+    fn failure(&self, error: CallError) -> Failure {
+        match error {
             CallError::Channel(error) if self.may_be_dev => in_context(error.into(), self.context.as_deref()),
             CallError::Channel(error) => of_all(error, self.caller.addresses(), self.context.as_deref()),
             CallError::Unserved(status) => Failure::from(*status).exit(UNREACHABLE),
             CallError::Refused(status) => (*status).into(),
-        })
+        }
     }
 
     /// A client for each member but the current one and those that hang, to ask them at the same
@@ -147,16 +160,21 @@ impl Client {
         self.caller.accept_stale(true);
         let answer = self.call(&mut ask).await;
         self.caller.accept_stale(false);
-        if answer.is_ok() && !std::mem::replace(&mut self.told, true) {
-            output::talk(&format!(
-                "warning: {}; this is the last state that a member knows",
-                failure.message
-            ));
-            if let Some(hint) = &failure.hint {
-                output::talk(&format!("hint: {hint}"));
-            }
+        if answer.is_ok() {
+            self.warn_of_stale_answer(&failure);
         }
         answer.map_err(|_| failure)
+    }
+
+    #[inline(never)]
+    fn warn_of_stale_answer(&mut self, failure: &Failure) {
+        if std::mem::replace(&mut self.told, true) {
+            return;
+        }
+        output::talk(&format!("warning: {}; this is the last state that a member knows", failure.message));
+        if let Some(hint) = &failure.hint {
+            output::talk(&format!("hint: {hint}"));
+        }
     }
 
     /// Fetches one read view, as the received text and as a parsed value.
