@@ -26,7 +26,7 @@ impl Silences {
         let silence = Silence { until: Instant::now() + length, drill };
         self.0.send_modify(|all| drop(all.insert(worker.to_owned(), silence.clone())));
         let (silences, worker) = (self.clone(), worker.to_owned());
-        tokio::spawn(async move {
+        muster_proto::tasks::spawn(async move {
             tokio::time::sleep(length).await;
             let is_this = |all: &BTreeMap<String, Silence>| all.get(&worker) == Some(&silence);
             let over = silences.0.send_if_modified(|all| is_this(all) && all.remove(&worker).is_some());
@@ -69,7 +69,7 @@ impl Death {
     /// down for `away`.
     pub fn ask(&self, delay: Duration, away: Duration) {
         let death = self.clone();
-        tokio::spawn(async move {
+        muster_proto::tasks::spawn(async move {
             tokio::time::sleep(delay).await;
             death.0.send_replace(Some(away));
         });

@@ -60,6 +60,7 @@ pub mod reply;
 pub mod rerun;
 pub mod scheduler;
 pub mod serving;
+pub mod sort;
 pub mod spot;
 pub mod state;
 pub mod version;

@@ -12,6 +12,7 @@ use crate::model::artifact_name::ArtifactName;
 use crate::model::catalog::{CollectionId, Version};
 use crate::model::ids::{JobId, TaskNo};
 use crate::model::job_spec::JobSpec;
+use crate::sort::Order;
 use crate::state::State;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -93,7 +94,7 @@ impl Sources {
         }
         let mut nodes: Vec<LineageNodeDoc> =
             depths.iter().map(|(id, depth)| graph.node(id, *depth)).collect();
-        nodes.sort_by_key(|node| node.depth);
+        nodes.order_by_key(|node| node.depth);
         LineageDoc { root: name, namespace: String::new(), nodes, edges, truncated }
     }
 

@@ -1,5 +1,6 @@
 //! muster-proto: the network protocol. Generated messages, connections and listeners ([`channel`]),
 //! their limits ([`connections`]) and certificates ([`tls`]), and calls to any member ([`caller`]).
+//! [`tasks`] starts tasks with little code, for all crates that use the protocol.
 //!
 //! Architecture invariant: message types are used only here and in the adapters
 //! (`coordinator/src/api/grpc*`, `worker`, `cli/src/client`). Opaque `bytes` fields contain
@@ -11,6 +12,7 @@ pub mod connections;
 pub mod convert;
 mod hanging;
 mod redacted;
+pub mod tasks;
 pub mod tls;
 pub mod tunnel;
 

@@ -60,7 +60,7 @@ impl Renewal {
         let (sender, rejected) = (watch::Sender::new(members), Arc::<Notify>::default());
         let keeper =
             Keeper { bearer, tls: tls.clone(), members: sender.subscribe(), rejected: rejected.clone() };
-        let task = AbortOnDropHandle::new(tokio::spawn(keeper.run()));
+        let task = AbortOnDropHandle::new(muster_proto::tasks::spawn(keeper.run()));
         Self { tls, members: sender, rejected, _task: task }
     }
 

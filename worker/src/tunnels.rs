@@ -76,7 +76,7 @@ impl Tunnels {
     /// Serves the request of a member in the background.
     pub fn requested(self: &Arc<Self>, request: TunnelRequest) {
         let (this, token) = (self.clone(), request.token);
-        tokio::spawn(async move {
+        muster_proto::tasks::spawn(async move {
             if let Err(status) = this.answer(request.id, token).await {
                 tracing::debug!(token, reason = status.message(), "a tunnel has ended");
             }
@@ -86,7 +86,7 @@ impl Tunnels {
     /// Serves the request of a task for a guest in another rank, in the background.
     pub fn asked_by_task(self: &Arc<Self>, request: Enter, mut task: UnixStream) {
         let this = self.clone();
-        tokio::spawn(async move {
+        muster_proto::tasks::spawn(async move {
             let pid = task.peer_cred().ok().and_then(|peer| peer.pid());
             let opened = this.open_for(request, pid).await;
             let answer = opened.as_ref().err().cloned().unwrap_or(Entered::Open);
@@ -171,7 +171,7 @@ impl Tunnels {
             let _turn = self.turn.lock().await;
             let dir = self.shim.dir_of(token);
             // The call blocks if a shim that hangs has a full backlog.
-            let shim = tokio::task::spawn_blocking(move || crate::shim::socket::connect(&dir)).await??;
+            let shim = muster_proto::tasks::blocking(move || crate::shim::socket::connect(&dir)).await??;
             shim.set_nonblocking(true)?;
             exchange(UnixStream::from_std(shim)?, request).await
         };

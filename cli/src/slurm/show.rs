@@ -11,6 +11,7 @@ use crate::output::{self, names, time::now_ms};
 use muster_core::api_types::WorkerDoc;
 use muster_core::job_file::slurm_tools::host_names;
 use muster_core::model::slurm::compress;
+use muster_core::sort::Order;
 
 /// The largest array, and one more, as Slurm counts.
 const ARRAY_SIZE: u64 = muster_core::job_file::limits::INDICES + 1;
@@ -34,7 +35,7 @@ pub async fn run(cluster: &mut Cluster, words: &[String], is_one_line: bool) -> 
             let list = name.or(own.as_deref()).ok_or_else(|| error("host list is empty"))?;
             let mut all = hosts(list)?;
             if entity == "hostlistsorted" {
-                all.sort_by(|a, b| names::key(a).cmp(&names::key(b)));
+                all.order_by(|a, b| names::key(a).cmp(&names::key(b)));
             }
             let all: Vec<&str> = all.iter().map(String::as_str).collect();
             let text = if entity.starts_with("hostname") { all.join("\n") } else { compress(&all) };

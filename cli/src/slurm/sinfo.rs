@@ -10,6 +10,7 @@ use crate::output::{self, names};
 use muster_core::api_types::{WorkerDoc, WorkersDoc};
 use muster_core::job_file::slurm_tools::host_names;
 use muster_core::model::slurm::compress;
+use muster_core::sort::Order;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const OPTIONS: Table = "a/all M/clusters= e/exact o/format= O/Format= hide R/list-reasons local l/long N/Node \
@@ -51,7 +52,7 @@ const OF_ALL: [&str; 5] = ["NodeList", "Nodes", "NodeAI", "NodeAIOT", "CPUsState
 pub async fn workers(cluster: &mut Cluster) -> Result<Vec<WorkerDoc>, Failure> {
     let (_, WorkersDoc { mut workers, .. }) =
         pages::fetch(cluster.client()?, List::Workers, Trust::MayBeStale).await?;
-    workers.sort_by(|a, b| names::key(&a.name).cmp(&names::key(&b.name)));
+    workers.order_by(|a, b| names::key(&a.name).cmp(&names::key(&b.name)));
     Ok(workers)
 }
 

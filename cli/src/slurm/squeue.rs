@@ -7,6 +7,7 @@ use super::record::{Record, Selection, or_null};
 use super::{error, times};
 use crate::failure::{DONE, Done, Failure};
 use crate::output::{self, time::now_ms};
+use muster_core::sort::Order;
 use std::cmp::Ordering;
 
 pub const OPTIONS: Table = "A/account= a/all r/array M/clusters= o/format= O/Format= hide j/jobs? local l/long me \
@@ -124,7 +125,7 @@ fn sort(records: &mut [Record<'_>], keys: &str, now_ms: i64) -> Result<(), Failu
             }
         };
         let turned = |order: Ordering| if key.starts_with('-') { order.reverse() } else { order };
-        records.sort_by(|a, b| turned(of(a).cmp(&of(b))));
+        records.order_by(|a, b| turned(of(a).cmp(&of(b))));
     }
     Ok(())
 }

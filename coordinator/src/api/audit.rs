@@ -6,6 +6,7 @@ use crate::error::ApiError;
 use crate::raft::Member;
 use crate::util::clock::wall_ms;
 use muster_core::api_types::{AuditDoc, AuditEntryDoc, AuditHeadDoc, AuditVerifiedDoc, rfc3339};
+use muster_core::sort::Order;
 use muster_core::state::State;
 use muster_proto::member::AuditReadsRequest;
 use std::time::Duration;
@@ -21,7 +22,7 @@ const READS_WITHIN: Duration = Duration::from_secs(10);
 /// Disk errors, or the member stops.
 pub(super) async fn listed(reads: &Reads, filter: AuditFilter) -> Result<Vec<AuditEntryDoc>, ApiError> {
     let reads = reads.clone();
-    let listed = tokio::task::spawn_blocking(move || reads.list(&filter)).await;
+    let listed = muster_proto::tasks::blocking(move || reads.list(&filter)).await;
     Ok(listed.map_err(|error| ApiError::Stopped(error.to_string()))??)
 }
 
@@ -83,7 +84,7 @@ impl Service {
         });
         let (own, others) = futures::join!(listed(reads, filter.clone()), futures::future::join_all(asked));
         let mut entries: Vec<AuditEntryDoc> = own?.into_iter().chain(others.into_iter().flatten()).collect();
-        entries.sort_by(|a, b| a.time.cmp(&b.time));
+        entries.order_by(|a, b| a.time.cmp(&b.time));
         let first = entries.len().saturating_sub(filter.limit);
         Ok(AuditDoc { entries: entries.split_off(first), ..AuditDoc::default() })
     }
@@ -122,7 +123,7 @@ impl Service {
         }
         // These are read before the log, which would otherwise lack an entry that is signed meanwhile.
         let heads = self.audit_heads.clone();
-        let kept = tokio::task::spawn_blocking(move || heads.kept()).await;
+        let kept = muster_proto::tasks::blocking(move || heads.kept()).await;
         signed.extend(kept.map_err(|error| ApiError::Stopped(error.to_string()))?);
         // A member that lags behind has fewer entries than were signed.
         let is_current = self.forward.catch_up().await.is_ok();

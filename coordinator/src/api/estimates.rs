@@ -159,7 +159,7 @@ impl Service {
             *newest = Some(made);
             estimates
         };
-        tokio::task::spawn_blocking(make).await.map_err(|error| ApiError::Stopped(error.to_string()))
+        muster_proto::tasks::blocking(make).await.map_err(|error| ApiError::Stopped(error.to_string()))
     }
 
     /// Adds estimates to the explanation of a target, and remembers them for [`Service::past_estimates`].

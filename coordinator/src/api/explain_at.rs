@@ -105,7 +105,7 @@ impl Service {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| ApiError::Stopped(error.to_string()))
+    muster_proto::tasks::blocking(work).await.map_err(|error| ApiError::Stopped(error.to_string()))
 }
 
 /// A search for the jobs that ran at one time, from the newest to the oldest.

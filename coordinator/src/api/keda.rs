@@ -256,7 +256,7 @@ impl ExternalScaler for Keda {
         // An unknown pool is an immediate error instead of a stream that ends.
         self.signal(&trigger).await?;
         let (sink, replies) = mpsc::channel(1);
-        tokio::spawn(self.clone().follow(trigger, sink));
+        muster_proto::tasks::spawn(self.clone().follow(trigger, sink));
         Ok(Response::new(self.0.guard.limited(Some(admitted), ReceiverStream::new(replies))))
     }
 
@@ -295,7 +295,7 @@ impl ExternalScaler for Keda {
         let (trigger, admitted) = self.admit(bearer_of(&call), Some(call.get_ref()))?;
         let spec = self.spec(&trigger).await?;
         let (sink, replies) = mpsc::channel(1);
-        tokio::spawn(async move {
+        muster_proto::tasks::spawn(async move {
             let _ = sink.send(Ok(spec)).await;
             sink.closed().await;
         });

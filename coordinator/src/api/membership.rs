@@ -252,7 +252,7 @@ impl Forward {
         }
         let peers = self.peers().clone();
         let address = member.address.clone();
-        tokio::spawn(async move { removal::dismiss(&peers, &member).await });
+        muster_proto::tasks::spawn(async move { removal::dismiss(&peers, &member).await });
         let warning = match rest {
             2 => "2 members vote now, and none of them may fail: add a member, or remove one more".to_owned(),
             n if n % 2 == 0 => {

@@ -37,7 +37,7 @@ impl Service {
         self.forward.catch_up().await?;
         let check =
             self.checker(job, format, params, Some(BlobId([0; 32])), (self.run_facts(&request), true));
-        let checked = tokio::task::spawn_blocking(check).await;
+        let checked = muster_proto::tasks::blocking(check).await;
         let mut spec = checked.map_err(|error| ApiError::Stopped(error.to_string()))??.spec;
         let resolved =
             self.forward.read(|state| muster_core::scheduler::resolve_batch(state, &mut spec, &request.user));
@@ -62,7 +62,7 @@ impl Service {
                 _ => Ok(Arc::new(Job::new(PLANNED, Arc::new(spec), String::new(), user, stamp))),
             }
         };
-        let job = tokio::task::spawn_blocking(admit)
+        let job = muster_proto::tasks::blocking(admit)
             .await
             .map_err(|error| ApiError::Stopped(error.to_string()))??;
         let estimates = self.estimates(Some(job.clone())).await?;

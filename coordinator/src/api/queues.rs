@@ -75,8 +75,9 @@ impl Service {
         });
         let after = after.map_err(Rejection::Queue)?;
         let look = move || (snapshot.with_reservations(kept).preempted_with(&after), after);
-        let (jobs, after) =
-            tokio::task::spawn_blocking(look).await.map_err(|error| ApiError::Stopped(error.to_string()))?;
+        let (jobs, after) = muster_proto::tasks::blocking(look)
+            .await
+            .map_err(|error| ApiError::Stopped(error.to_string()))?;
         let more = self.forward.read(|state| unnamed(state, &after, &jobs, borrowed.as_slice()));
         borrowed.extend(more);
         Ok(())

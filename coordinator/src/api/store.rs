@@ -9,6 +9,7 @@ use crate::store_retention::{Needed, is_complete, prune};
 use crate::util::clock::wall_ms;
 use muster_core::api_types::{StoreJobDoc, StoreKindDoc, StorePruneDoc, StoreUsageDoc};
 use muster_core::model::ids::JobId;
+use muster_core::sort::Order;
 use muster_store::limits::REMOVE_AFTER_MIN;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -79,7 +80,7 @@ impl Service {
         });
         let mut jobs: Vec<StoreJobDoc> =
             jobs.into_iter().map(|(job, row)| StoreJobDoc { job, ..row }).collect();
-        jobs.sort_by_key(|row| (u64::MAX - (row.checkpoints + row.logs + row.artifacts), row.job));
+        jobs.order_by_key(|row| (u64::MAX - (row.checkpoints + row.logs + row.artifacts), row.job));
         let omitted = jobs.len().saturating_sub(JOBS_MAX) as u64;
         jobs.truncate(JOBS_MAX);
         let free = free.map(|space| space.available);

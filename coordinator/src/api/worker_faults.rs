@@ -95,7 +95,7 @@ impl Reported {
         }
         let Ok(turn) = self.turn.clone().try_acquire_owned() else { return };
         let (command, forward) = (fault.command(worker, incarnation.clone(), there), forward.clone());
-        tokio::spawn(async move {
+        muster_proto::tasks::spawn(async move {
             // The next heartbeat tries again.
             if let Err(error) = forward.one(command).await {
                 tracing::debug!(%worker, %error, ?fault, "cannot record a fault of a worker");

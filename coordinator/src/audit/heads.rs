@@ -83,7 +83,7 @@ impl Heads {
     /// so that a copy of it on another machine is a witness.
     pub async fn run(self, forward: Forward) {
         let (mut pause, heads) = (FIRST, self.clone());
-        let kept = tokio::task::spawn_blocking(move || heads.kept()).await.unwrap_or_default();
+        let kept = muster_proto::tasks::blocking(move || heads.kept()).await.unwrap_or_default();
         let mut last = kept.last().map_or(0, |head| head.number);
         loop {
             tokio::time::sleep(pause).await;
@@ -100,7 +100,7 @@ impl Heads {
                 "audit log signed"
             );
             let heads = self.clone();
-            let kept = tokio::task::spawn_blocking(move || heads.keep(&head)).await;
+            let kept = muster_proto::tasks::blocking(move || heads.keep(&head)).await;
             if let Ok(Err(error)) = kept {
                 tracing::warn!(%error, "cannot keep the signature of the audit log");
             }

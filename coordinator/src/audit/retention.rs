@@ -36,7 +36,7 @@ pub async fn run(forward: Forward, keep: Duration) {
         let keep_ms = i64::try_from(keep.as_millis()).unwrap_or(i64::MAX);
         let now = Wall(crate::util::clock::wall_ms());
         let (head, history) = (forward.read(State::audit_head), HistoryReader::new(forward.node().rows()));
-        let old = tokio::task::spawn_blocking(move || last_old(&history, head, now, keep_ms)).await;
+        let old = muster_proto::tasks::blocking(move || last_old(&history, head, now, keep_ms)).await;
         let command = match old {
             Ok(Ok(Some((last, hash)))) => Command::Audit(Box::new(AuditCommand::Remove { last, hash })),
             Ok(Ok(None)) => continue,

@@ -72,7 +72,7 @@ async fn look(forward: &Forward, note: &Path) {
     let noted = noted.and_then(|text| text.trim().parse::<i64>().ok());
     let mut last: Option<Moment> = noted.map(|wall| Moment::now().noted(wall));
     let mut noted_at = i64::MIN;
-    let mut writing = tokio::spawn(async {});
+    let mut writing = muster_proto::tasks::spawn(async {});
     loop {
         tokio::time::sleep(LOOK).await;
         let is_ready = forward.leadership().borrow().is_ready;
@@ -96,7 +96,7 @@ async fn look(forward: &Forward, note: &Path) {
         if now.boot.saturating_sub(noted_at) >= NOTE_EVERY_MS && writing.is_finished() {
             noted_at = now.boot;
             let (note, text) = (note.to_owned(), known.wall.to_string());
-            writing = tokio::spawn(async move { drop(tokio::fs::write(note, text).await) });
+            writing = muster_proto::tasks::spawn(async move { drop(tokio::fs::write(note, text).await) });
         }
     }
 }

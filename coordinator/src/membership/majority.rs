@@ -31,7 +31,7 @@ impl Majority {
     pub fn watch(node: Node<CoreMachine>, peers: Peers) -> Self {
         let (sender, receiver) = watch::channel(None);
         let mut status = node.status();
-        tokio::spawn(async move {
+        muster_proto::tasks::spawn(async move {
             let stopped = async { drop(status.wait_for(|status| status.role == Role::Stopped).await) };
             tokio::select! {
                 () = stopped => {}

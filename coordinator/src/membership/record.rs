@@ -73,7 +73,7 @@ pub fn add_event_of(forward: &Forward, request: Request, event: Happened) {
         return;
     }
     let (command, forward) = (Command::RecordEvent { request, event }, forward.clone());
-    tokio::spawn(async move {
+    muster_proto::tasks::spawn(async move {
         if let Err(error) = forward.propose(vec![command]).await {
             tracing::debug!(%error, "cannot add an event of the cluster");
         }

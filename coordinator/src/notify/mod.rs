@@ -28,7 +28,7 @@ pub(crate) fn start(
         sender::Sender::new(config.clone(), lineage.clone(), gate.clone(), &format!("{scheme}://{address}"));
     let (mut status, deliver) = (forward.node().status(), lanes::run(forward.clone(), sender));
     let stopped = async move { drop(status.wait_for(|status| status.role == Role::Stopped).await) };
-    tokio::spawn(async move {
+    muster_proto::tasks::spawn(async move {
         tokio::select! {
             () = stopped => {}
             () = deliver => {}

@@ -72,7 +72,7 @@ pub(super) async fn identify(
         // The check of the object store runs in the background, because the cluster needs its
         // members more than they need the store.
         let probed = store.clone();
-        tokio::spawn(async move {
+        muster_proto::tasks::spawn(async move {
             if let Err(error) = probed.check().await {
                 tracing::error!(
                     %error, hint = error.hint(),

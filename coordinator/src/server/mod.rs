@@ -232,7 +232,7 @@ impl Running {
         self.node.shutdown().await;
         self.traces.stop().await;
         let thread = self.thread;
-        let _ = tokio::task::spawn_blocking(move || thread.join()).await;
+        let _ = muster_proto::tasks::blocking(move || thread.join()).await;
     }
 }
 
@@ -315,14 +315,14 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     let node = start_node(raft_config, machine).await?;
     let room = Room::new(&dir, member, config.ballast.bytes(), config.disk_full_at)
         .map_err(|error| StartError::Room { dir: dir.clone(), error })?;
-    tokio::spawn(room.clone().watch());
-    tokio::spawn(scrub::run(node.disks().to_vec()));
-    tokio::spawn(unreachable::run(node.clone()));
-    tokio::spawn(checkpoint_gc::run(node.clone(), store.clone()));
-    tokio::spawn(store_marker::run(node.clone(), store.clone()));
-    tokio::spawn(store_outage::run(node.status(), store.clone()));
+    muster_proto::tasks::spawn(room.clone().watch());
+    muster_proto::tasks::spawn(scrub::run(node.disks().to_vec()));
+    muster_proto::tasks::spawn(unreachable::run(node.clone()));
+    muster_proto::tasks::spawn(checkpoint_gc::run(node.clone(), store.clone()));
+    muster_proto::tasks::spawn(store_marker::run(node.clone(), store.clone()));
+    muster_proto::tasks::spawn(store_outage::run(node.status(), store.clone()));
     let keep = config.store.keep.map(|Millis(ms)| Duration::from_millis(ms));
-    tokio::spawn(store_retention::run(node.clone(), store.clone(), keep));
+    muster_proto::tasks::spawn(store_retention::run(node.clone(), store.clone(), keep));
     if config.bootstrap && member == 1 {
         match node.bootstrap([(member, advertised.clone())]).await {
             Ok(()) => tracing::info!(cluster = secrets.cluster_id, "new cluster created"),
@@ -333,7 +333,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     // 5. Start the leader's thread and its helpers.
     let clock = Arc::new(TermClock::default());
     clock.keep_alive();
-    tokio::spawn(standstill::run(node.clone(), clock.clone(), leader.clone()));
+    muster_proto::tasks::spawn(standstill::run(node.clone(), clock.clone(), leader.clone()));
     let proposer = Proposer::start(node.clone(), clock.clone(), leader.counters().clone());
     let effects = Effects {
         proposer: proposer.clone(),
@@ -359,17 +359,17 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     driving.start(&leader, &leadership);
     let standing = Standing::new(&dir, member, &secrets.cluster_id);
     let removed = standing.removed();
-    tokio::spawn(standing.clone().watch(node.clone(), peers.clone(), config.join.clone()));
+    muster_proto::tasks::spawn(standing.clone().watch(node.clone(), peers.clone(), config.join.clone()));
     // 6. Start the services.
-    tokio::spawn(disk_report::run(member, room.clone(), peers.clone(), leadership.clone()));
+    muster_proto::tasks::spawn(disk_report::run(member, room.clone(), peers.clone(), leadership.clone()));
     let forward = Forward::new(node.clone(), proposer, peers, leadership, member, room);
     // Only a CA that was created together with its cluster has this setting.
     let is_upgraded = authority.get().is_none_or(|authority| !authority.record().isolates);
-    tokio::spawn(crate::cache_retention::run(forward.clone(), keep));
-    tokio::spawn(versions::run(forward.clone(), is_upgraded));
-    tokio::spawn(leaderless::run(forward.clone(), dir.clone()));
-    tokio::spawn(outages::run(forward.clone(), clock));
-    tokio::spawn(absences::run(forward.clone()));
+    muster_proto::tasks::spawn(crate::cache_retention::run(forward.clone(), keep));
+    muster_proto::tasks::spawn(versions::run(forward.clone(), is_upgraded));
+    muster_proto::tasks::spawn(leaderless::run(forward.clone(), dir.clone()));
+    muster_proto::tasks::spawn(outages::run(forward.clone(), clock));
+    muster_proto::tasks::spawn(absences::run(forward.clone()));
     let last_end = last_end::replace(&dir);
     tracing::info!(
         member,
@@ -377,9 +377,9 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         after = last_end.as_deref(),
         "member started"
     );
-    tokio::spawn(own_events::run(forward.clone(), last_end));
-    tokio::spawn(disk_handover::run(forward.clone()));
-    tokio::spawn(store_events::run(forward.clone(), store.clone()));
+    muster_proto::tasks::spawn(own_events::run(forward.clone(), last_end));
+    muster_proto::tasks::spawn(disk_handover::run(forward.clone()));
+    muster_proto::tasks::spawn(store_events::run(forward.clone(), store.clone()));
     let gate = shared_secret.gate().clone();
     let uses = Uses::read(&dir);
     let denials = Denials::default();
@@ -407,7 +407,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         Drills::new(config.staging, silences.clone(), death.clone(), leader.clone(), forward.clone());
     let certificates = Certificates::default();
     let last_heard = LastHeard::new(forward.clone(), leader.heartbeats().clone(), certificates.clone());
-    tokio::spawn(certificates::run(
+    muster_proto::tasks::spawn(certificates::run(
         member,
         certificates.clone(),
         sessions.clone(),
@@ -416,7 +416,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         forward.leadership(),
     ));
     let certificate_ends = CertificateEnds::default();
-    tokio::spawn(certificate_ends::run(forward.clone(), certificate_ends.clone()));
+    muster_proto::tasks::spawn(certificate_ends::run(forward.clone(), certificate_ends.clone()));
     let keeper = machine_certificate::Keeper {
         secrets: shared_secret.clone(),
         files: files.clone(),
@@ -425,7 +425,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         tls: tls.clone(),
         current: authority.clone(),
     };
-    tokio::spawn(machine_certificate::run(keeper, forward.clone()));
+    muster_proto::tasks::spawn(machine_certificate::run(keeper, forward.clone()));
     let audit_heads = Heads::new(&dir, authority.clone());
     until_stopped(&forward, audit_heads.clone().run(forward.clone()));
     let answered = Requests::default();
@@ -462,7 +462,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         creates_queues: config.creates_queues,
         providers,
     };
-    tokio::spawn(crate::api::definitions::firings::run(service.clone()));
+    muster_proto::tasks::spawn(crate::api::definitions::firings::run(service.clone()));
     let workers = Workers {
         forward: forward.clone(),
         sessions: sessions.clone(),
@@ -514,7 +514,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     let router = server.accept_http1(true).add_routes(routes);
     let stopped = stop.clone().cancelled_owned();
     let incoming = tls::accept(listener, serves_tls.then(|| tls.clone()), connections);
-    let server = tokio::spawn(router.serve_with_incoming_shutdown(incoming, stopped));
+    let server = muster_proto::tasks::spawn(router.serve_with_incoming_shutdown(incoming, stopped));
     // 7. Write a new join token.
     let join_token_file = if config.bootstrap {
         let now = u64::try_from(wall_ms() / 1_000).unwrap_or_default();
@@ -559,7 +559,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
 fn until_stopped(forward: &Forward, task: impl Future<Output = ()> + Send + 'static) {
     let mut status = forward.node().status();
     let stopped = async move { drop(status.wait_for(|status| status.role == raft::Role::Stopped).await) };
-    tokio::spawn(async move {
+    muster_proto::tasks::spawn(async move {
         tokio::select! {
             () = stopped => {}
             () = task => {}

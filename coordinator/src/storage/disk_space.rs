@@ -155,7 +155,7 @@ impl Room {
         while Arc::strong_count(&self.0) > 1 {
             tokio::time::sleep(EVERY).await;
             let room = self.clone();
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || room.look()).await {
+            if let Ok(Err(error)) = muster_proto::tasks::blocking(move || room.look()).await {
                 tracing::warn!(
                     dir = %self.0.dir.display(), %error,
                     "cannot read the free disk space; new jobs may be accepted on a full disk"

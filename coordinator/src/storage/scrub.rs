@@ -25,7 +25,7 @@ pub async fn run(disks: Vec<Arc<RocksDisk>>) {
             // The links are made here, because that takes locks. The reading runs with low
             // priority.
             let verifying = disk.clone();
-            let verified = match tokio::task::spawn_blocking(move || disk.links()).await {
+            let verified = match muster_proto::tasks::blocking(move || disk.links()).await {
                 Ok(Ok(links)) => background::run("muster-scrub", move || verifying.verify(&links)).await,
                 Ok(Err(error)) => Err(error),
                 Err(_) => return,

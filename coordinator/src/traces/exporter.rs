@@ -132,7 +132,7 @@ impl Exporter {
         let dropped = Arc::new(AtomicU64::new(0));
         let tracker = Tracker::new(sender, dropped.clone());
         let sending = Sending { exporter, spans: Spans::new(cluster), dropped, reported: None };
-        (Self { task: Some(tokio::spawn(sending.run(finished, stop.clone()))), stop }, tracker)
+        (Self { task: Some(muster_proto::tasks::spawn(sending.run(finished, stop.clone()))), stop }, tracker)
     }
 
     /// Sends the last spans and ends.

@@ -106,7 +106,7 @@ impl TermClock {
     /// Gives signs of life until the clock is dropped.
     pub fn keep_alive(self: &Arc<Self>) {
         let clock: Weak<Self> = Arc::downgrade(self);
-        tokio::spawn(async move {
+        muster_proto::tasks::spawn(async move {
             while let Some(clock) = clock.upgrade() {
                 clock.0.lock().tick(boot_ms());
                 drop(clock);

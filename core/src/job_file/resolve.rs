@@ -25,6 +25,7 @@ use crate::model::ids::TaskNo;
 use crate::model::job_spec::{ArraySpec, JobSpec, Need, NeedWhen, Run, TaskCommon, TaskExtra, TaskSpec};
 use crate::model::plain_text::{is_template, typed};
 use crate::model::run_facts::RunFacts;
+use crate::sort::Order;
 
 /// Maximum number of tasks in a hint.
 const TASKS_SHOWN: usize = 10;
@@ -69,7 +70,7 @@ pub fn load_with(
             if let Some(root) = root(bytes, format, file) {
                 let rest = valid_rest::faults(&root, &errors.0);
                 errors.0.extend(located(rest, &root));
-                errors.0.sort_by_key(|error| error.line);
+                errors.0.order_by_key(|error| error.line);
                 errors.0.truncate(limits::ERRORS);
             }
             return Err(errors.in_file(file));

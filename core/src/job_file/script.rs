@@ -12,6 +12,7 @@ use super::slurm::{Converted, Sbatch};
 use super::text::read_text;
 use super::value::RunFile;
 use crate::model::batch::Batch;
+use crate::sort::Order;
 
 /// A script with its parsed directives.
 #[derive(Clone, Debug, PartialEq)]
@@ -177,7 +178,7 @@ pub fn parse_submitted(
         ignored.push(format!("all #SBATCH lines ({} found); pass --compat slurm to use them", sbatch.len()));
     }
     if !faults.is_empty() {
-        faults.sort_by_key(|fault| fault.line);
+        faults.order_by_key(|fault| fault.line);
         return Err(SpecErrors(faults).in_file(file));
     }
     let options = over(flags, over(&options, converted.options.clone()));

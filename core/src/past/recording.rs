@@ -8,6 +8,7 @@ use crate::model::job_spec::TaskCommon;
 use crate::model::queue::{ALL_QUEUES, QueueSetting};
 use crate::model::time::Wall;
 use crate::model::worker::WorkerSpec;
+use crate::sort::Order;
 use crate::state::{Job, State};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -58,7 +59,7 @@ impl Recording {
     pub fn of(state: &State) -> Self {
         let specs = state.queue_settings().specs();
         let mut names: Vec<&String> = specs.keys().collect();
-        names.sort_by_key(|name| specs.above(name).count());
+        names.order_by_key(|name| specs.above(name).count());
         let is_preemptible = QueueSetting::Preemption(Some(specs.is_preemptible(ALL_QUEUES)));
         let mut queues = vec![(ALL_QUEUES.to_owned(), vec![is_preemptible])];
         queues.extend(names.into_iter().map(|name| (name.clone(), specs[name].settings())));
@@ -73,7 +74,7 @@ impl Recording {
 
     /// Adds a job with all its attempts. Live ones count until `now`.
     pub fn add(&mut self, job: &Job, mut spans: Vec<Span>, now: Wall) {
-        spans.sort_by_key(|span| (span.at, span.number));
+        spans.order_by_key(|span| (span.at, span.number));
         let end_of = |span: &Span| span.end.as_ref().map_or(now, |end| end.at);
         // When the indices of each task came to their results.
         let mut results: BTreeMap<TaskNo, Vec<Wall>> = BTreeMap::new();
@@ -90,7 +91,7 @@ impl Recording {
             let no = of_task[0].at.task;
             let Some(task) = job.spec.task(no) else { continue };
             let mut indices: Vec<&[Span]> = of_task.chunk_by(|a, b| a.at.index == b.at.index).collect();
-            indices.sort_by_key(|of_index| of_index[0].placed);
+            indices.order_by_key(|of_index| of_index[0].placed);
             unplaced = unplaced.saturating_sub(indices.len() as u64);
             let first = indices[0][0].placed;
             let parents = task.needs.iter().filter_map(|need| result_before(need.task, first));

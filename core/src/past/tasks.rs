@@ -6,6 +6,7 @@ use crate::dag::{Parents, Verdict, verdict};
 use crate::model::ids::TaskNo;
 use crate::model::job::TaskOutcome;
 use crate::model::time::Wall;
+use crate::sort::Order;
 use std::collections::BTreeMap;
 
 /// The indices of a task at one time.
@@ -74,7 +75,7 @@ impl<'a> Tasks<'a> {
             spans.entry(span.at.task).or_default().push(span);
         }
         for of_task in spans.values_mut() {
-            of_task.sort_by_key(|span| (span.at.index, span.number));
+            of_task.order_by_key(|span| (span.at.index, span.number));
         }
         let progress = spans.iter().map(|(no, of_task)| (*no, Progress::at(time, of_task))).collect();
         Self { job, spans, progress }

@@ -9,6 +9,7 @@ use crate::api_types::{ClassesDoc, CostDoc, CostRowDoc};
 use crate::model::ids::JobId;
 use crate::model::month::Month;
 use crate::model::time::Stamp;
+use crate::sort::Order;
 use std::collections::BTreeMap;
 
 /// The grouping of the rows.
@@ -162,7 +163,7 @@ impl State {
         let mut rows: Vec<(String, Amounts)> = rows.into_iter().collect();
         if query.by == By::Job {
             // Newest job first: a longer ID is a higher number.
-            rows.sort_by_key(|(key, _)| std::cmp::Reverse((key.len(), key.clone())));
+            rows.order_by_key(|(key, _)| std::cmp::Reverse((key.len(), key.clone())));
         }
         let rows = rows.iter().map(|(key, amounts)| row(key, names.remove(key), amounts)).collect();
         let label = match &query.by {

@@ -108,7 +108,7 @@ async fn packed(
             })
         })
     };
-    match tokio::task::spawn_blocking(pack).await {
+    match muster_proto::tasks::blocking(pack).await {
         Ok(Ok(packed)) => Ok(packed),
         Ok(Err(None)) => Err(Outcome::ContractOutput(name.to_owned())),
         Ok(Err(Some(reason))) => Err(Outcome::ContractOutput(format!("{name}: {reason}"))),

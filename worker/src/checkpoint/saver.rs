@@ -433,7 +433,7 @@ impl Saver {
             return;
         }
         let saver = self.clone();
-        tokio::spawn(async move {
+        muster_proto::tasks::spawn(async move {
             let mut garbage = saver.garbage.lock().await;
             if saver.has_left.swap(false, Ordering::Relaxed) {
                 garbage.left();

@@ -85,7 +85,7 @@ pub async fn serve(listener: UnixListener, savers: Arc<Savers>, on_enter: OnEnte
                     continue;
                 };
                 let (savers, on_enter) = (savers.clone(), on_enter.clone());
-                tokio::spawn(async move {
+                muster_proto::tasks::spawn(async move {
                     let _permit = permit;
                     converse(stream, &savers, &peer, &on_enter).await;
                 });

@@ -50,6 +50,7 @@ use super::saver::{Saver, Whose};
 use ending::time_of;
 use links::{GROUP, Part, SPARE};
 use muster_core::model::checkpoint::Sha256;
+use muster_core::sort::Order;
 use names::Pattern;
 use pace::Pace;
 use seen::{Due, End, Seen};
@@ -185,7 +186,7 @@ impl Watch {
             });
             (pattern.find(&dir), resumed, root.and_then(|root| remembered::read(&root)))
         };
-        let (found, resumed, remembered) = tokio::task::spawn_blocking(look).await.unwrap_or_default();
+        let (found, resumed, remembered) = muster_proto::tasks::blocking(look).await.unwrap_or_default();
         if let Some((mut files, ends, written)) = resumed {
             self.seen.learn_ends(ends);
             // The new files of the next checkpoint do not include descriptions.
@@ -234,7 +235,7 @@ impl Watch {
             // The steps that a rank reports can only grow, and the leader refuses a step that another
             // rank has passed. If each rank reports all its steps in this order, every step that all
             // have is committed, also if their newest ones differ.
-            all.sort_by_key(|due| due.number);
+            all.order_by_key(|due| due.number);
         }
         for due in all {
             if self.is_gang && due.number.is_some_and(|number| Some(number) <= newest) {
@@ -276,7 +277,7 @@ impl Watch {
             return false;
         }
         let (resumed, files, dir) = (whose.root.join("resume"), self.seen.files(due), whose.dir.clone());
-        tokio::task::spawn_blocking(move || resumed::has_all(&resumed, &dir, &files)).await.unwrap_or(false)
+        muster_proto::tasks::blocking(move || resumed::has_all(&resumed, &dir, &files)).await.unwrap_or(false)
     }
 
     /// The path to commit, relative to the checkpoint directory, and what to record about its
@@ -308,7 +309,7 @@ impl Watch {
             let path = if is_linked { GROUP.to_owned() } else { parts[0].path.clone() };
             Ok((path, marks.into_iter().map(|(path, mark, _)| (path, mark)).collect()))
         };
-        match tokio::task::spawn_blocking(linked).await.ok()? {
+        match muster_proto::tasks::blocking(linked).await.ok()? {
             Ok(placed) => Some(placed),
             Err(error) => {
                 tracing::debug!(paths = ?next.due.paths, %error, "cannot link a watched checkpoint");
@@ -383,7 +384,7 @@ impl Saver {
             *watched = Some(watch);
         }
         let saver = self.clone();
-        tokio::spawn(async move {
+        muster_proto::tasks::spawn(async move {
             let unwatched = saver.unwatched.clone();
             let watching = async {
                 let mut pause = pace::EVERY_MIN;

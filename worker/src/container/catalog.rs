@@ -35,7 +35,7 @@ impl Catalog {
             return None;
         }
         let dir = self.dir.get_or_init(|| locate(engine)).await.clone()?;
-        tokio::task::spawn_blocking(move || read(&dir)).await.ok()?
+        muster_proto::tasks::blocking(move || read(&dir)).await.ok()?
     }
 }
 

@@ -57,7 +57,7 @@ impl Containers {
         let period = Duration::from_millis(self.retention.unused_ms.clamp(1_000, TIDY_MS));
         let containers = Arc::new(self);
         let weak = Arc::downgrade(&containers);
-        tokio::spawn(async move {
+        muster_proto::tasks::spawn(async move {
             loop {
                 tokio::time::sleep(period).await;
                 let Some(containers) = weak.upgrade() else { return };

@@ -52,7 +52,7 @@ impl Later {
     pub async fn create(&self) -> io::Result<&Tools> {
         let create = || async {
             let (worker, program) = (self.worker.clone(), self.program.clone());
-            let created = tokio::task::spawn_blocking(move || Tools::create(&worker, &program)).await;
+            let created = muster_proto::tasks::blocking(move || Tools::create(&worker, &program)).await;
             created.map_err(io::Error::other)?
         };
         self.created.get_or_try_init(create).await

@@ -47,7 +47,7 @@ async fn get(mut stream: TcpStream, address: &str, path: &str) -> Result<(), Str
     let line = String::from_utf8_lossy(&bytes).into_owned();
     let status =
         line.strip_prefix("HTTP/1.").and_then(|rest| rest.split_whitespace().nth(1)?.parse::<u16>().ok());
-    tokio::spawn(async move { drop(timeout(REST_MAX, answer.read_to_end(&mut bytes)).await) });
+    muster_proto::tasks::spawn(async move { drop(timeout(REST_MAX, answer.read_to_end(&mut bytes)).await) });
     match status {
         Some(200..=299) => Ok(()),
         Some(status) => Err(format!("answered {status}")),

@@ -224,7 +224,9 @@ impl Preparer {
     pub fn uncontain(&self, token: u64) {
         let is_contained = self.dirs.of(token).root.join(RECORD).exists();
         let Some(containers) = self.containers.clone().filter(|_| is_contained) else { return };
-        tokio::spawn(async move { leftovers::remove(&containers.images, &containers.names, token).await });
+        muster_proto::tasks::spawn(async move {
+            leftovers::remove(&containers.images, &containers.names, token).await
+        });
     }
 
     /// Removes the containers of attempts up to the token `last`, except the `running` ones.
@@ -232,7 +234,7 @@ impl Preparer {
         let Some(containers) = self.containers.clone().filter(|containers| containers.tools.exist()) else {
             return;
         };
-        tokio::spawn(async move {
+        muster_proto::tasks::spawn(async move {
             let is_over = |token: u64| token <= last && !running.contains(&token);
             leftovers::sweep(&containers.images, &containers.names, is_over).await;
         });

@@ -4,6 +4,7 @@ use super::nodes::Nodes;
 use super::{Env, STEP_VARIABLE, number};
 use muster_core::job_file::srun::{StepOptions, hosts};
 use muster_core::model::slurm::TASKS_VARIABLE;
+use muster_core::sort::Order;
 
 /// Maximum number of processes of a step on one worker, as in Slurm.
 const ON_NODE_MAX: u32 = 512;
@@ -50,12 +51,12 @@ impl Layout {
             ));
         }
         if stays && asked.is_none() {
-            others.sort_by_key(|node| *node != nodes.own);
+            others.order_by_key(|node| *node != nodes.own);
         } else if is_nested {
             // The launcher of Open MPI names no workers if it needs all those of its step.
             let of_step =
                 env.get("SLURM_NODELIST").and_then(|list| nodes.find(list).ok()).unwrap_or_default();
-            others.sort_by_key(|node| !of_step.contains(node));
+            others.order_by_key(|node| !of_step.contains(node));
         }
         // 2. The processes.
         let of_each = options.tasks_per_node.map(|each| each.saturating_mul(count));

@@ -100,7 +100,7 @@ pub async fn sample(running: Vec<Running>, devices: Vec<DeviceSample>, unix_ms: 
     for (recorder, age_ms, revision) in sampled.await.unwrap_or_default() {
         let store = store.clone();
         // A slow store must not delay the next sample.
-        tokio::spawn(async move {
+        muster_proto::tasks::spawn(async move {
             let Ok(mut stored) = recorder.stored.try_lock() else { return };
             if stored.is_due(age_ms, revision) && recorder.store(&mut stored, &store).await {
                 (stored.age_ms, stored.revision) = (Some(age_ms), revision);
@@ -126,7 +126,7 @@ impl Recorder {
     /// that one of its processes has ever used, in bytes, which also covers the time between samples.
     pub async fn finish(self: Arc<Self>, largest_process: u64, store: Store) {
         let recorder = self.clone();
-        let _ = tokio::task::spawn_blocking(move || recorder.metrics.lock().read(true)).await;
+        let _ = muster_proto::tasks::blocking(move || recorder.metrics.lock().read(true)).await;
         self.tally.lock().raise_memory_peak(largest_process);
         let mut stored = self.stored.lock().await;
         for pause in PAUSES {

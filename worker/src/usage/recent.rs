@@ -43,7 +43,7 @@ impl Recent {
     /// Answers the request with this ID.
     pub fn send(&self, id: u64, out: Sender<WorkerMessage>) {
         let doc = self.0.clone();
-        tokio::spawn(async move {
+        muster_proto::tasks::spawn(async move {
             let json = serde_json::to_vec(&doc).unwrap_or_default();
             let mut offset = 0;
             for piece in json.chunks(PIECE_BYTES) {

@@ -6,6 +6,7 @@ use crate::failure::Done;
 use crate::output::{OutputArgs, visible::visible};
 use clap::builder::NonEmptyStringValueParser;
 use muster_core::api_types::{LineageDoc, LineageNodeDoc};
+use muster_core::sort::Order;
 use muster_proto::api::ArtifactRequest;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,7 +73,7 @@ fn tree(doc: &LineageDoc, is_upstream: bool) -> Vec<String> {
     let reached: BTreeSet<&str> = next.values().flatten().copied().collect();
     let mut work: Vec<(&str, usize)> = roots.iter().rev().map(|id| (*id, 1)).collect();
     work.retain(|(id, _)| next.contains_key(id));
-    work.sort_by_key(|(id, _)| !reached.contains(id));
+    work.order_by_key(|(id, _)| !reached.contains(id));
     let (mut lines, mut seen) = (Vec::new(), BTreeSet::new());
     while let Some((id, level)) = work.pop() {
         let (Some(node), is_new) = (nodes.get(id), seen.insert(id)) else { continue };

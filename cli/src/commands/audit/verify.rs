@@ -9,6 +9,7 @@ use crate::failure::{DONE, Done, Failure, REFUSED};
 use crate::output::{self, OutputArgs};
 use futures::future::join_all;
 use muster_core::api_types::AuditVerifiedDoc;
+use muster_core::sort::Order;
 use muster_proto::api::{ListAuditRequest, VerifyAuditRequest};
 use serde::Serialize;
 use serde_json::json;
@@ -66,7 +67,7 @@ impl Args {
         let own = ask(&mut first, newest).await?;
         let mut found = others(&mut first, own.member, newest).await?;
         found.push(own.clone());
-        found.sort_by_key(|doc| doc.member);
+        found.order_by_key(|doc| doc.member);
         let compared = match &export {
             Some((export, fault)) => {
                 Some(match fault.clone().or_else(|| export.check(self.filtered).err()) {

@@ -10,6 +10,7 @@ use crate::commands::worker::list;
 use crate::failure::{DEGRADED, DONE, Done, Failure, UNREACHABLE};
 use crate::output::{self, OutputArgs, names, time};
 use muster_core::api_types::{ClusterDoc, MemberDoc, WorkerDoc, WorkersDoc};
+use muster_core::sort::Order;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -209,7 +210,7 @@ fn reasons(cluster: &ClusterDoc, workers: &[WorkerDoc]) -> Vec<String> {
     }
     reasons.extend(store_faults(&cluster.members));
     let mut lost: Vec<&str> = workers.iter().filter(|w| is_missing(w)).map(|w| w.name.as_str()).collect();
-    lost.sort_by(|a, b| names::key(a).cmp(&names::key(b)));
+    lost.order_by(|a, b| names::key(a).cmp(&names::key(b)));
     if !lost.is_empty() {
         let more = if lost.len() > NAMED { ", …" } else { "" };
         let named = lost.iter().take(NAMED).copied().collect::<Vec<_>>().join(", ");

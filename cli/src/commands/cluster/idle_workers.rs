@@ -4,6 +4,7 @@
 use crate::commands::worker::list;
 use crate::output::names;
 use muster_core::api_types::WorkerDoc;
+use muster_core::sort::Order;
 
 /// Maximum number of workers that are named for each reason.
 const NAMED: usize = 5;
@@ -39,7 +40,7 @@ fn replaced(worker: &WorkerDoc) -> Option<String> {
 /// A line for each worker and reason.
 pub fn reasons(workers: &[WorkerDoc]) -> Vec<String> {
     let mut workers: Vec<&WorkerDoc> = workers.iter().collect();
-    workers.sort_by(|a, b| names::key(&a.name).cmp(&names::key(&b.name)));
+    workers.order_by(|a, b| names::key(&a.name).cmp(&names::key(&b.name)));
     let mut all = Vec::new();
     for reason in [full, hanging, paused, replaced] {
         let mut lines: Vec<String> = workers.iter().filter_map(|worker| reason(worker)).collect();

@@ -6,6 +6,7 @@ use crate::client::Client;
 use crate::failure::{DONE, Done};
 use crate::output::{self, OutputArgs};
 use muster_core::api_types::{ClusterDoc, MemberDoc};
+use muster_core::sort::Order;
 use serde_json::{Value, json};
 
 /// Prints the addresses of the members in the order in which to restart them.
@@ -52,7 +53,7 @@ pub fn order(cluster: &ClusterDoc) -> Vec<&MemberDoc> {
         _ => 2,
     };
     let mut members: Vec<&MemberDoc> = cluster.members.iter().collect();
-    members.sort_by_key(|member| (rank(member), member.id));
+    members.order_by_key(|member| (rank(member), member.id));
     members
 }
 

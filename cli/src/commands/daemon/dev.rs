@@ -209,7 +209,7 @@ impl Args {
         let context =
             Context { addresses: vec![address.clone()], token: running.user_token.clone(), tls: None };
         let written = dev_context::write(context.clone())?;
-        tokio::spawn(follow(running.user_tokens.clone(), running.node_status()));
+        muster_proto::tasks::spawn(follow(running.user_tokens.clone(), running.node_status()));
         let mut client = Client::of(context.clone());
         undrain(&mut client).await?;
         // 3. Start the workers.

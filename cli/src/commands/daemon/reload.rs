@@ -36,7 +36,7 @@ impl<L: Fn() -> Result<Option<String>, Failure> + Send + 'static> Reload<L> {
         let in_terminal = !is_ignored(nix::sys::signal::SIGHUP) && has_terminal();
         // Before the daemon starts, so that no signal ends it.
         let Ok(hangup) = signal(SignalKind::hangup()) else { return };
-        tokio::spawn(self.run(hangup, in_terminal));
+        muster_proto::tasks::spawn(self.run(hangup, in_terminal));
     }
 
     async fn run(self, mut hangup: Signal, mut in_terminal: bool) {
@@ -122,7 +122,7 @@ impl Watched {
         // On another thread, because the files may be on a network file system that does not
         // answer.
         let (files, usage) = (self.files.clone(), self.usage);
-        let renewed = tokio::task::spawn_blocking(move || renew(&files, usage)).await.ok()?;
+        let renewed = muster_proto::tasks::blocking(move || renew(&files, usage)).await.ok()?;
         let certificates = match renewed {
             Ok((certificates, is_new)) => {
                 if is_new {

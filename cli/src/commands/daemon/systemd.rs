@@ -50,9 +50,9 @@ pub struct Start {
 impl Start {
     /// Begins the reports of a daemon: that it lives, and that it waits.
     pub fn begin() -> Self {
-        tokio::spawn(keep_alive());
+        muster_proto::tasks::spawn(keep_alive());
         notify("STATUS=starting");
-        let limit = tokio::spawn(async {
+        let limit = muster_proto::tasks::spawn(async {
             sleep(PATIENCE).await;
             notify("READY=1\nSTATUS=waiting for other machines; the log has the reason");
         });
@@ -67,7 +67,7 @@ impl Start {
 
     /// Reports the end of the start when `ready` completes.
     pub fn ends_after(self, ready: impl Future<Output = ()> + Send + 'static) {
-        tokio::spawn(async move {
+        muster_proto::tasks::spawn(async move {
             ready.await;
             self.limit.abort();
             notify("READY=1\nSTATUS=");

@@ -2,6 +2,7 @@
 //! lost. Pure functions from documents to a result.
 
 use muster_core::api_types::{AttemptDoc, CheckpointsDoc, JobDoc, parse_rfc3339};
+use muster_core::sort::Order;
 use muster_proto::convert::TargetName;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -103,7 +104,7 @@ fn millis(time: Option<&String>) -> Option<i64> {
 pub fn outcome(doc: &JobDoc, held: &Held, commits: &Commits) -> Option<Outcome> {
     let task = doc.tasks.iter().find(|task| Some(&task.name) == held.name.task.as_ref())?;
     let mut all: Vec<&AttemptDoc> = task.attempts.iter().filter(|a| a.index == held.name.index).collect();
-    all.sort_by_key(|attempt| attempt.number);
+    all.order_by_key(|attempt| attempt.number);
     let at = all.iter().position(|attempt| attempt.token == held.token)?;
     let hit = all[at];
     let later = &all[at + 1..];

@@ -8,6 +8,7 @@ use crate::output::devices::short_uuid;
 use crate::output::screen::Screen;
 use crate::output::{OutputArgs, names, table::Table, time};
 use muster_core::api_types::{DeviceDoc, DevicesDoc};
+use muster_core::sort::Order;
 
 /// Lists the GPUs of all workers.
 #[derive(Debug, clap::Args)]
@@ -33,7 +34,7 @@ fn table(devices: &[DeviceDoc], screen: Screen) -> String {
     ]);
     // Devices that no worker reports now stay last.
     let mut devices: Vec<&DeviceDoc> = devices.iter().collect();
-    devices.sort_by(|a, b| {
+    devices.order_by(|a, b| {
         let gone = a.index.is_none().cmp(&b.index.is_none());
         gone.then_with(|| names::key(&a.worker).cmp(&names::key(&b.worker)))
     });

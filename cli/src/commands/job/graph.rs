@@ -8,6 +8,7 @@ use crate::failure::{DONE, Done};
 use crate::output::{self, summary};
 use clap::ValueEnum;
 use muster_core::api_types::{JobDoc, TaskDoc};
+use muster_core::sort::Order;
 use muster_proto::api::JobPageRequest;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -83,7 +84,7 @@ fn layers(job: &JobDoc) -> Vec<(usize, &TaskDoc)> {
         }
     }
     let mut order: Vec<(usize, &TaskDoc)> = layer.into_iter().zip(&job.tasks).collect();
-    order.sort_by_key(|(layer, _)| *layer);
+    order.order_by_key(|(layer, _)| *layer);
     order
 }
 

@@ -15,6 +15,7 @@ use muster_core::model::artifact_name::{ArtifactName, publication};
 use muster_core::model::duration::Millis;
 use muster_core::model::plain_text::escape;
 use muster_core::model::service::Protocol;
+use muster_core::sort::Order;
 use muster_proto::api::{GetServiceRequest, PutArtifactRequest, SubmitPart};
 use muster_worker::score::{
     Input, KEY_VARIABLE, Origin, RESULTS_FILE, REVISION_LABEL, ROWS_INPUT, SERVICE_LABEL, SUMMARY_FILE,
@@ -267,7 +268,7 @@ impl Args {
             json!({SERVICE_LABEL: self.service, REVISION_LABEL: settings.origin.revision.to_string()});
         let text = json!({"name": name, "labels": labels, "tasks": tasks}).to_string();
         let mut file = job_file::parse(text.as_bytes(), Format::Json, "score")?;
-        file.tasks.0.sort_by_key(|(name, _)| name == "check");
+        file.tasks.0.order_by_key(|(name, _)| name == "check");
         file.queue.clone_from(&self.queue);
         Ok(file.to_json())
     }

@@ -15,6 +15,7 @@ use crate::output::visible::visible;
 use crate::output::zone::{Zone, localized};
 use crate::output::{self, OutputArgs, names, screen::Screen, summary, table::Table, time};
 use muster_core::api_types::{AttemptDoc, DevicesDoc, JobDoc, TaskDoc, TimelineDoc};
+use muster_core::sort::Order;
 use muster_proto::api::{JobPageRequest, ListRequest};
 use std::fmt::Write;
 
@@ -302,7 +303,7 @@ fn workers(task: &TaskDoc) -> String {
     let ranks = task.attempts.iter().flat_map(|attempt| &attempt.ranks).map(|rank| rank.worker.as_str());
     let mut found: Vec<&str> =
         task.attempts.iter().map(|attempt| attempt.worker.as_str()).chain(ranks).collect();
-    found.sort_by(|a, b| names::key(a).cmp(&names::key(b)));
+    found.order_by(|a, b| names::key(a).cmp(&names::key(b)));
     found.dedup();
     joined(&found)
 }

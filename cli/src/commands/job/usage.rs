@@ -8,6 +8,7 @@ use crate::output::{self, capture, money::usd, table::Table, time};
 use muster_core::api_types::{
     AttemptUsageDoc, CostRowDoc, MeanPeakDoc, TaskMetricDoc, UsageDoc, UsageSummaryDoc,
 };
+use muster_core::sort::Order;
 use muster_proto::api::{JobPageRequest, UsageRequest};
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -177,7 +178,7 @@ fn text(doc: &UsageDoc, first: &str) -> String {
         }
         all => {
             let mut metrics: Vec<&str> = doc.metrics.iter().map(String::as_str).collect();
-            metrics.sort_by_key(|name| *name != first);
+            metrics.order_by_key(|name| *name != first);
             metrics.truncate(COLUMNS_MAX);
             table(all, &metrics)
         }

@@ -3,6 +3,7 @@
 use crate::output::visible::visible;
 use crate::output::{names, summary, time, zone};
 use muster_core::api_types::{GpuDoc, JobSummary, WorkerDoc, parse_rfc3339};
+use muster_core::sort::Order;
 use std::cmp::Ordering;
 
 /// What the cluster has answered last.
@@ -96,7 +97,7 @@ impl Tab {
             Self::Jobs => cluster.jobs.iter().map(|job| job_row(job, now_ms)).collect(),
             Self::Queue => {
                 let mut jobs: Vec<_> = cluster.jobs.iter().filter(|job| waiting(job) > 0).collect();
-                jobs.sort_by_key(|job| (std::cmp::Reverse(job.priority), job.id));
+                jobs.order_by_key(|job| (std::cmp::Reverse(job.priority), job.id));
                 jobs.into_iter().map(|job| waiting_row(job, now_ms)).collect()
             }
             Self::Workers => cluster.workers.iter().map(worker_row).collect(),

@@ -3,6 +3,7 @@
 use super::rows::{Cluster, Row, Tab};
 use crate::output::time;
 use crate::output::visible::visible;
+use muster_core::sort::Order;
 
 /// Rows or lines for one page.
 const PAGE: isize = 20;
@@ -224,7 +225,7 @@ impl View {
             filter.split_whitespace().all(has)
         });
         if let Some(column) = self.sort {
-            rows.sort_by(|a, b| a.cells[column].compare(&b.cells[column]));
+            rows.order_by(|a, b| a.cells[column].compare(&b.cells[column]));
         }
         if self.is_reversed {
             rows.reverse();

@@ -2,6 +2,7 @@
 
 use crate::output::names;
 use muster_core::api_types::{WorkerDoc, parse_rfc3339};
+use muster_core::sort::Order;
 use muster_proto::tls::date;
 
 /// Maximum number of workers that a line names.
@@ -31,7 +32,7 @@ impl Warnings {
             .filter_map(|worker| Some((end(worker)?, worker.name.as_str(), worker.certificate_ends_soon)))
             .filter(|(end, _, is_soon)| *is_soon || *end < now_ms)
             .collect();
-        ending.sort_by(|a, b| (a.0, names::key(a.1)).cmp(&(b.0, names::key(b.1))));
+        ending.order_by(|a, b| (a.0, names::key(a.1)).cmp(&(b.0, names::key(b.1))));
         let (expired, expiring): (Vec<_>, Vec<_>) = ending.into_iter().partition(|(end, ..)| *end < now_ms);
         Self { expired: line(&expired, "expired", EXPIRED), expiring: line(&expiring, "expire", EXPIRING) }
     }

@@ -11,6 +11,7 @@ use crate::output::screen::Screen;
 use crate::output::{OutputArgs, names, table::Table, time};
 use muster_core::api_types::{BreakerDoc, GpuDoc, NoticeDoc, WorkerDoc, WorkersDoc, parse_rfc3339};
 use muster_core::scheduler::Silence;
+use muster_core::sort::Order;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -98,7 +99,7 @@ fn table(workers: &[WorkerDoc]) -> String {
     }
     let mut table = Table::new(&headings);
     let mut workers: Vec<&WorkerDoc> = workers.iter().collect();
-    workers.sort_by(|a, b| names::key(&a.name).cmp(&names::key(&b.name)));
+    workers.order_by(|a, b| names::key(&a.name).cmp(&names::key(&b.name)));
     for worker in workers {
         let mut cells = vec![
             worker.id.to_string(),
@@ -195,7 +196,7 @@ pub fn end_pause(worker: &str) -> String {
 fn pauses(workers: &[WorkerDoc]) -> String {
     let mut paused: Vec<(&str, &BreakerDoc)> =
         workers.iter().filter_map(|worker| Some((worker.name.as_str(), worker.breaker.as_ref()?))).collect();
-    paused.sort_by(|a, b| names::key(a.0).cmp(&names::key(b.0)));
+    paused.order_by(|a, b| names::key(a.0).cmp(&names::key(b.0)));
     let Some((first, _)) = paused.first() else { return String::new() };
     let hint = format!("hint: {}\n", end_pause(first));
     let lines = paused.iter().map(|(name, breaker)| format!("{name} is paused: {}\n", pause(breaker)));

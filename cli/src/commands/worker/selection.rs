@@ -6,6 +6,7 @@ use crate::failure::Failure;
 use crate::output::names;
 use crate::output::plural::plural;
 use muster_core::api_types::{WorkerDoc, WorkersDoc};
+use muster_core::sort::Order;
 
 /// Maximum number of workers that a message names.
 const NAMED: usize = 8;
@@ -61,7 +62,7 @@ fn with_labels(workers: &[WorkerDoc], labels: &[(&str, &str)]) -> Vec<String> {
     };
     let found = workers.iter().filter(|worker| labels.iter().all(|label| has(worker, label)));
     let mut names: Vec<String> = found.map(|worker| worker.name.clone()).collect();
-    names.sort_by(|a, b| names::key(a).cmp(&names::key(b)));
+    names.order_by(|a, b| names::key(a).cmp(&names::key(b)));
     names
 }
 

@@ -99,7 +99,7 @@ impl Service {
         (job, format): (Vec<u8>, Format),
         workdir: Option<BlobId>,
     ) -> Result<DefinitionChangedDoc, ApiError> {
-        let checked = tokio::task::spawn_blocking(move || storable(&job, format)).await;
+        let checked = muster_proto::tasks::blocking(move || storable(&job, format)).await;
         let Storable { file, json, spec, backfill } =
             checked.map_err(|error| ApiError::Stopped(error.to_string()))??;
         self.forward.catch_up().await?;

@@ -8,6 +8,7 @@ use muster_core::contract::{CONTRACTS_VARIABLE, SchemaSource, contracts_of};
 use muster_core::job_file::{SpecCode, SpecError};
 use muster_core::model::job_spec::JobSpec;
 use muster_core::model::tree::{EntryKind, Tree};
+use muster_core::sort::Order;
 use muster_core::version::CONTRACTS;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +31,7 @@ impl Service {
                 schemas.extend(new.map(|source| (files, field, source)));
             }
         }
-        schemas.sort_by_key(|(files, ..)| *files);
+        schemas.order_by_key(|(files, ..)| *files);
         let (mut read, mut tree) = (None, Tree::default());
         for (files, field, source) in schemas {
             if read.replace(files) != Some(files) {
@@ -55,7 +56,7 @@ impl Service {
                 });
                 (known, missing, loaded.err())
             };
-            let compiled = tokio::task::spawn_blocking(compile).await;
+            let compiled = muster_proto::tasks::blocking(compile).await;
             let (same, missing, fault) = compiled.map_err(|error| ApiError::Stopped(error.to_string()))?;
             known = same;
             let Some(path) = missing else { return Ok(fault) };

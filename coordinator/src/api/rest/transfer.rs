@@ -78,7 +78,7 @@ pub(crate) async fn reduce(request: Request, next: Next) -> Response {
         return Response::from_parts(parts, bytes.into());
     }
     let whole = bytes.clone();
-    match tokio::task::spawn_blocking(move || compressed(&whole)).await {
+    match muster_proto::tasks::blocking(move || compressed(&whole)).await {
         Ok(Ok(packed)) => {
             set_gzip(&mut parts.headers);
             Response::from_parts(parts, packed.into())

@@ -16,6 +16,7 @@ use muster_core::model::ids::{IndexRef, WorkerId};
 use muster_core::model::job_spec::JobSpec;
 use muster_core::model::time::{Stamp, Wall};
 use muster_core::model::usage::{SAMPLES_TOKEN, usage_key};
+use muster_core::sort::Order;
 use muster_core::state::{History, State};
 use muster_proto::convert::TargetName;
 use std::cmp::Ordering;
@@ -128,7 +129,7 @@ impl Service {
             if !read.iter().any(|(_, measured)| measured.metric(&query.sort).is_some()) {
                 return Err(no_metric(query, &metric_names(read.iter().map(|(_, measured)| measured))));
             }
-            read.sort_by(|(_, a), (_, b)| by_metric(a, b, query));
+            read.order_by(|(_, a), (_, b)| by_metric(a, b, query));
             more = read.len() > limit;
             read.truncate(limit);
             if query.curves {

@@ -12,6 +12,7 @@ use muster_core::model::ids::{JobId, TaskNo};
 use muster_core::model::resources::{GpuAmount, Resources};
 use muster_core::model::time::Stamp;
 use muster_core::model::usage::MEASURED_FROM_MS;
+use muster_core::sort::Order;
 use muster_core::state::Job;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -55,7 +56,7 @@ impl Service {
             doc.jobs_examined += 1;
         }
         let spare = |task: &UnusedTaskDoc| task.enough_memory.map_or(0, |enough| task.memory - enough);
-        doc.tasks.sort_by(|a, b| {
+        doc.tasks.order_by(|a, b| {
             b.unused_gpu_seconds.total_cmp(&a.unused_gpu_seconds).then(spare(b).cmp(&spare(a)))
         });
         Ok(doc)
@@ -87,7 +88,7 @@ impl Service {
                 resources.memory = 0;
             }
             ran.retain(|ran| ran.ms >= MEASURED_FROM_MS && !has_crashed(ran) && can_shrink(&resources));
-            ran.sort_by_key(|ran| Reverse(ran.ms));
+            ran.order_by_key(|ran| Reverse(ran.ms));
             ran.truncate(OF_TASK_MAX);
             let ranks = ranks_of(&ran);
             count += ranks.len();

@@ -9,6 +9,7 @@ use muster_core::api_types::{JobDoc, parse_rfc3339};
 use muster_core::model::blob::log_key;
 use muster_core::model::ids::TaskNo;
 use muster_core::model::left_save;
+use muster_core::sort::Order;
 use muster_core::state::Job;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -94,7 +95,7 @@ fn ended(job: &Job, doc: &JobDoc, now: i64) -> Vec<Ended> {
             }
         }
     }
-    all.sort_by_key(|ended| Reverse(ended.at));
+    all.order_by_key(|ended| Reverse(ended.at));
     all.truncate(ATTEMPTS_MAX);
     all
 }

@@ -7,6 +7,7 @@ use crate::error::ApiError;
 use muster_core::api_types::{OutputDoc, OutputsDoc};
 use muster_core::model::artifact::Artifact;
 use muster_core::model::ids::TaskNo;
+use muster_core::sort::Order;
 use muster_core::state::Job;
 use muster_proto::convert::TargetName;
 
@@ -59,7 +60,7 @@ fn outputs(job: &Job, only: Option<TaskNo>, after: Option<&Place>, limit: usize)
     for (no, run) in tasks.filter(|(no, _)| only.is_none_or(|only| only == *no)) {
         for position in run.indices.with_artifacts() {
             let mut artifacts: Vec<&Artifact> = run.indices.artifacts(position).iter().collect();
-            artifacts.sort_by(|a, b| a.output().cmp(b.output()));
+            artifacts.order_by(|a, b| a.output().cmp(b.output()));
             for artifact in artifacts {
                 let place = (no.0, position, artifact.output().to_owned());
                 if after.is_some_and(|after| place <= *after) {

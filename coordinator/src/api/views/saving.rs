@@ -6,6 +6,7 @@ use muster_core::model::duration::Millis;
 use muster_core::model::ids::{IndexRef, TaskNo};
 use muster_core::model::job_spec::{StopSpec, TaskCommon};
 use muster_core::model::time::Tick;
+use muster_core::sort::Order;
 use muster_core::state::{History, Job, State};
 
 /// An attempt that saves nothing for longer is worth a note, ms.
@@ -27,7 +28,7 @@ pub(super) fn notes<'a>(
     let watch = checkpoint.and_then(|checkpoint| checkpoint.watch.as_deref());
     let name = |at: IndexRef, number: u32| attempt_name(&job.spec, job.id, at.task, at.index, number);
     let mut ended: Vec<&History> = ended.filter(|attempt| attempt.started.is_some()).collect();
-    ended.sort_by_key(|attempt| (attempt.ended.tick, attempt.number));
+    ended.order_by_key(|attempt| (attempt.ended.tick, attempt.number));
     let mut unsaved: Option<(IndexRef, String)> = None;
     let (mut finished, mut short, mut unstored) = (None, None, None);
     for attempt in ended {

@@ -9,6 +9,7 @@ use muster_core::model::ids::{IndexRef, JobId, TaskNo};
 use muster_core::model::job::{IndexState, JobState};
 use muster_core::model::job_spec::JobSpec;
 use muster_core::model::placement::Seat;
+use muster_core::sort::Order;
 use muster_core::state::{History, Job, State};
 use std::collections::BTreeMap;
 
@@ -151,7 +152,7 @@ impl Service {
         rows.retain(|row| {
             row.ended_ms.is_none_or(|ms| filter.ended_since_ms.is_some_and(|since| ms >= since))
         });
-        rows.sort_by_key(|row| row.indices.first().copied());
+        rows.order_by_key(|row| row.indices.first().copied());
         doc.rows = rows;
         Ok(Some((doc, next)))
     }

@@ -9,6 +9,7 @@ use muster_core::model::checkpoint::Checkpoint;
 use muster_core::model::ids::{IndexRef, TaskNo, Token};
 use muster_core::model::job_change::UpdatedLimits;
 use muster_core::model::run_facts::RunFacts;
+use muster_core::sort::Order;
 use muster_core::state::{Job, State};
 
 /// Maximum number of listed checkpoints, in the order of the job's indices.
@@ -44,7 +45,7 @@ pub(super) fn timeline(state: &State, job: &Job, numbers: &[TaskNo], tasks: &[Ta
     }
     // RFC 3339 timestamps in UTC with a fixed number of digits can be sorted as text. Events with
     // the same time keep their order.
-    all.sort_by(|a, b| a.time.cmp(&b.time));
+    all.order_by(|a, b| a.time.cmp(&b.time));
     let extra = all.len().saturating_sub(ATTEMPTS_MAX);
     all.drain(..extra);
     all

@@ -1,6 +1,7 @@
 //! The positions of the nodes and edges of a graph, from left to right. The library orders each column so
 //! that few edges cross. An edge over several columns gets a point in each, so it passes between the nodes.
 
+use muster_core::sort::Order as _;
 use parking_lot::Mutex;
 use rust_sugiyama::configure::Config;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,7 +70,7 @@ fn compute(nodes: usize, edges: &Edges) -> Option<Layout> {
     let mut parts =
         std::panic::catch_unwind(|| rust_sugiyama::from_vertices_and_edges(&points, &steps, &config)).ok()?;
     // 3. Put unconnected parts below each other, in the order of the job file.
-    parts.sort_by_key(|(part, ..)| part.iter().map(|(point, _)| *point).min());
+    parts.order_by_key(|(part, ..)| part.iter().map(|(point, _)| *point).min());
     let (mut centres, mut top) = (vec![0.0; columns.len()], 0.0);
     for (part, ..) in parts {
         let first = part.iter().map(|(point, (at, _))| at - size(*point) / 2.0).fold(f64::INFINITY, f64::min);

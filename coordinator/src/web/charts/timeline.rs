@@ -5,6 +5,7 @@ use crate::web::parts::{task_address, time, tone};
 use crate::web::words::{self, ms};
 use maud::{Markup, html};
 use muster_core::api_types::{AttemptDoc, JobDoc, TaskDoc};
+use muster_core::sort::Order;
 
 /// Maximum number of rows, and of attempts in a row.
 const ROWS_MAX: usize = 30;
@@ -89,12 +90,12 @@ pub fn draw(job: &JobDoc, now: i64) -> Option<Markup> {
     }
     let is_cut = rows.len() > ROWS_MAX || job.tasks_omitted > 0;
     // Failures and retries say most, then what runs, then the first rows of each task.
-    rows.sort_by_key(|(position, _, attempts)| {
+    rows.order_by_key(|(position, _, attempts)| {
         let is_usual = attempts.iter().all(|attempt| attempt.ended.is_none() || attempt.state == "succeeded");
         (*position > 0, is_usual, attempts.iter().all(|attempt| attempt.ended.is_some()), *position)
     });
     rows.truncate(ROWS_MAX);
-    rows.sort_by_key(|&(_, _, attempts)| (attempts[0].placed.as_deref(), attempts[0].index));
+    rows.order_by_key(|&(_, _, attempts)| (attempts[0].placed.as_deref(), attempts[0].index));
     let colours = [
         ("wait", "waiting"),
         ("teal", "starting"),

@@ -9,6 +9,7 @@ use crate::web::visit::Visit;
 use crate::web::words::{hours, usd};
 use maud::{Markup, html};
 use muster_core::api_types::{BudgetDoc, ClassesDoc, CostDoc, CostRowDoc, rfc3339};
+use muster_core::sort::Order;
 use serde_json::json;
 
 const GET: &str = "GET /v1/cost";
@@ -123,7 +124,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let total = visit.read(GET, service.cost("pool", None, Some(month), Some(month))).await?.total;
     let within = (by != "job").then_some(month);
     let mut doc = visit.read(GET, service.cost(by, label, within, within)).await?;
-    doc.rows.sort_by(|one, other| {
+    doc.rows.order_by(|one, other| {
         other
             .usd
             .total

@@ -10,6 +10,7 @@ use crate::web::words::{AttemptId, count, number};
 use maud::{Markup, html};
 use muster_core::api_types::{GpuDoc, JobSummary, WorkerDoc};
 use muster_core::model::ids::JobId;
+use muster_core::sort::Order;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -194,7 +195,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         groups.entry(group).or_default().push(worker);
     }
     for members in groups.values_mut() {
-        members.sort_by_key(|worker| (worker.gpus.is_empty(), worker.name.len(), worker.name.clone()));
+        members.order_by_key(|worker| (worker.gpus.is_empty(), worker.name.len(), worker.name.clone()));
     }
     let tally = Tally::of(&workers);
     let controls = html! {

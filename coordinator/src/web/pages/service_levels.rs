@@ -6,6 +6,7 @@ use crate::web::parts::{card, state, table, time};
 use crate::web::visit::Visit;
 use maud::{Markup, html};
 use muster_core::api_types::SloDoc;
+use muster_core::sort::Order;
 
 const LISTED: usize = 100;
 
@@ -16,7 +17,7 @@ const LISTED: usize = 100;
 pub async fn read(visit: &Visit) -> Result<Vec<SloDoc>, Problem> {
     let found = visit.read_if_allowed("GET /v1/slos", visit.service.list_slos()).await?;
     let mut all = found.map(|doc| doc.objectives).unwrap_or_default();
-    all.sort_by_key(|slo| slo.state != "breached");
+    all.order_by_key(|slo| slo.state != "breached");
     Ok(all)
 }
 

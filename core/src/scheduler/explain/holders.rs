@@ -12,6 +12,7 @@ use crate::model::time::Tick;
 use crate::model::worker::Worker;
 use crate::queues::{Claim, Holder, InUse};
 use crate::scheduler::feasible::fit;
+use crate::sort::Order;
 use crate::state::{Job, State};
 use std::collections::BTreeSet;
 
@@ -146,7 +147,7 @@ fn possible_preemption(
                 && (as_if_on || specs.is_preemptible(&other.spec.queue))
                 && claim.may_take(&tree, holder)
         });
-        victims.sort_by_key(|&(attempt, other)| due(attempt, other));
+        victims.order_by_key(|&(attempt, other)| due(attempt, other));
         if let Some(count) = ends_needed(state, worker, common, &victims) {
             let (last, other) = victims[count - 1];
             found.push((due(last, other), victims[..count].iter().map(|(_, other)| other.id).collect()));
@@ -176,7 +177,7 @@ pub(super) fn endless(
         let stays =
             |attempt: &Attempt, job: &Job| attempt.stop.is_none() && job.common(attempt.at.task).has_no_end();
         let mut all = attempts_on(state, worker);
-        all.sort_by_key(|&(attempt, job)| stays(attempt, job));
+        all.order_by_key(|&(attempt, job)| stays(attempt, job));
         let Some(count) = ends_needed(state, worker, common, &all) else { continue };
         let staying = all[..count].iter().filter(|&&(attempt, job)| stays(attempt, job));
         let jobs: Vec<JobId> = staying.map(|(_, job)| job.id).collect();
@@ -186,7 +187,7 @@ pub(super) fn endless(
             blocked.push(jobs);
         }
     }
-    blocked.sort_by_key(Vec::len);
+    blocked.order_by_key(Vec::len);
     let chosen = blocked.get(..(needed(common) as usize).saturating_sub(able))?;
     let jobs: BTreeSet<JobId> = chosen.iter().flatten().copied().collect();
     (!jobs.is_empty())

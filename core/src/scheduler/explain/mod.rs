@@ -35,6 +35,7 @@ use crate::model::job::IndexState;
 use crate::model::job_spec::TaskCommon;
 use crate::model::time::Tick;
 use crate::model::worker::Worker;
+use crate::sort::Order;
 use crate::state::{Job, Phase, State, command_key};
 use avoided_worker::{has_failed, is_avoided};
 use blocker::{Obstacle, obstacle, taken_port};
@@ -334,7 +335,7 @@ fn of_cluster(
             .into_iter()
             .map(|(obstacle, ids)| (rank(&obstacle), of_workers(state, &obstacle, &ids)))
             .collect();
-        of_each.sort_by_key(|(rank, blocker)| (*rank, Reverse(blocker.count)));
+        of_each.order_by_key(|(rank, blocker)| (*rank, Reverse(blocker.count)));
         blockers.extend(of_each.into_iter().map(|(_, blocker)| blocker));
     }
     let shorter = if fitting == 0 { reserved.change(job, no, &with_room) } else { None };

@@ -16,6 +16,7 @@ use crate::scheduler::kept_reservations::KeptReservation;
 use crate::scheduler::plan::{Policy, plan};
 use crate::scheduler::reservations::{Asker, TaskReservation};
 use crate::scheduler::view::View;
+use crate::sort::Order;
 use crate::state::{Job, Phase, State};
 use crate::version::RESERVATIONS;
 use std::cell::OnceCell;
@@ -116,7 +117,7 @@ impl<'a> Reserved<'a> {
         }
         let is_own = |at: IndexRef| at.job == job.id && at.task == no;
         let own = self.of_tasks().iter().find(|held| is_own(held.at()));
-        ends.sort_by_key(|(_, worker)| !own.is_some_and(|held| held.keeps(worker.id)));
+        ends.order_by_key(|(_, worker)| !own.is_some_and(|held| held.keeps(worker.id)));
         let mut snapshot =
             Snapshot::of(self.state, &RunTimes::default(), self.now).with_reservations(self.kept.to_vec());
         if self.state.job(job.id).is_none() {

@@ -42,7 +42,7 @@ impl Saver {
     /// made. A commit that has begun continues after that.
     pub async fn await_save(self: &Arc<Self>, end: Instant) {
         let saver = self.clone();
-        let committing = tokio::spawn(async move {
+        let committing = muster_proto::tasks::spawn(async move {
             let unwatched = saver.unwatched.clone();
             tokio::select! {
                 () = saver.commit_last(end) => {}
@@ -119,7 +119,7 @@ impl Saver {
             };
             (watch.next_look(step, end), search)
         };
-        let unfinished = tokio::task::spawn_blocking(move || search.find()).await.unwrap_or_default();
+        let unfinished = muster_proto::tasks::blocking(move || search.find()).await.unwrap_or_default();
         let soon = unfinished.is_some().then(|| Instant::now() + EVERY_MIN);
         *self.unfinished.lock() = unfinished;
         next.or(soon)

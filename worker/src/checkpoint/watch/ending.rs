@@ -43,7 +43,7 @@ impl Watch {
                 files.into_iter().filter(|(path, usual)| is_whole(&dir.join(path), *usual, was_killed));
             whole.map(|(path, _)| path).collect()
         };
-        self.end.whole = tokio::task::spawn_blocking(look).await.unwrap_or_default();
+        self.end.whole = muster_proto::tasks::blocking(look).await.unwrap_or_default();
     }
 }
 

@@ -69,7 +69,7 @@ impl Watch {
         }
         self.search_at = Some(now + SEARCH_EVERY);
         let dir = whose.dir.clone();
-        let saved = tokio::task::spawn_blocking(move || saved_in(&dir)).await.unwrap_or_default();
+        let saved = muster_proto::tasks::blocking(move || saved_in(&dir)).await.unwrap_or_default();
         let saved = saved.filter(|path| !path.split('/').any(is_log));
         // The first save can take long, under a temporary name or after smaller files.
         let before = std::mem::replace(&mut self.unmatched, saved.clone());
@@ -85,7 +85,7 @@ impl Watch {
         tracing::warn!(token = %whose.token, hint, "the saves of a task cannot be committed");
         let variable = format!("MUSTER_CHECKPOINT_DIR={}", whose.dir.display());
         let write = move || running_stderr::write(&variable, &format!("[muster] {hint}"));
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(write).await {
+        if let Ok(Err(error)) = muster_proto::tasks::blocking(write).await {
             tracing::debug!(token = %whose.token, %error, "cannot write to the stderr of a running task");
         }
     }

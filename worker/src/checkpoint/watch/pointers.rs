@@ -94,7 +94,7 @@ impl Watch {
     /// The checkpoint with the files that its texts name. `None` if one of them is missing.
     pub(super) async fn with_named(&mut self, whose: &Whose, due: Due, when: When) -> Option<Due> {
         let pointers = self.pointers(whose, &due);
-        let missing = tokio::task::spawn_blocking(move || pointers.missing()).await.ok()?;
+        let missing = muster_proto::tasks::blocking(move || pointers.missing()).await.ok()?;
         if missing.is_empty() {
             return Some(due);
         }

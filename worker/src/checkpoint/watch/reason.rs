@@ -6,6 +6,7 @@ use crate::checkpoint::listing::Stamp;
 use crate::checkpoint::saver::{Saver, Whose};
 use muster_core::model::duration::Millis;
 use muster_core::model::left_save::PLACE_FOLLOWS;
+use muster_core::sort::Order;
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -197,7 +198,7 @@ impl Saver {
         }
         let (dir, root, names) = (self.whose.dir.clone(), self.whose.root.clone(), watch.pattern.clone());
         let looks = move || (saved_in(&dir), misplaced(&root, &names));
-        let (saved, misplaced) = tokio::task::spawn_blocking(looks).await.unwrap_or_default();
+        let (saved, misplaced) = muster_proto::tasks::blocking(looks).await.unwrap_or_default();
         let why = match (saved, misplaced) {
             (Some(path), _) if names::is_temporary_inside(&path) => {
                 return Some(format!(
@@ -230,7 +231,7 @@ impl Saver {
             Ok(known.any(|known| known.is(&mut file, &stamp).unwrap_or(false)))
         };
         let compare = move || !files.is_empty() && files.iter().all(|file| is_same(file).unwrap_or(false));
-        tokio::task::spawn_blocking(compare).await.unwrap_or(false)
+        muster_proto::tasks::blocking(compare).await.unwrap_or(false)
     }
 
     /// The file of a save that the stop interrupted before the program gave it its final name.
@@ -262,7 +263,7 @@ impl Saver {
 /// A file in the checkpoint directory, if possible one with its final name. Blocks.
 pub(super) fn saved_in(dir: &Path) -> Option<String> {
     let mut all: Vec<String> = resumed::names(dir).into_iter().map(|(path, _)| path).collect();
-    all.sort_by_key(|path| names::is_temporary_inside(path));
+    all.order_by_key(|path| names::is_temporary_inside(path));
     all.into_iter().next()
 }
 

@@ -22,6 +22,7 @@ use crate::checkpoint::listing::{Entry, Kind, Stamp};
 use entries::{has_new, has_new_data, is_replaced, kinds, stamp};
 use muster_core::model::checkpoint::Sha256;
 use muster_core::model::tree::times::Modified;
+use muster_core::sort::Order;
 use open::Open;
 pub use proof::{Doubt, End};
 use restored::Restored;
@@ -475,7 +476,7 @@ impl Seen {
             self.all.iter().partition(|(_, look)| look.is_step && !look.is_file);
         let mut all = trees(&steps);
         all.extend(self.checkpoints(&others));
-        all.sort_by_key(|due| Reverse(due.saved));
+        all.order_by_key(|due| Reverse(due.saved));
         all
     }
 }

@@ -157,7 +157,7 @@ impl Watch {
             }
             Some(copied)
         };
-        let copied = tokio::task::spawn_blocking(copy).await;
+        let copied = muster_proto::tasks::blocking(copy).await;
         let Some(copied) = copied.unwrap_or_default() else { return };
         // If the task ends during the copy, the last one stays.
         links::remove(&whose.dir, SPARE);

@@ -26,7 +26,7 @@ impl Watch {
                 let (root, dir) = (whose.root.clone(), whose.dir.clone());
                 // In this order, because the shim writes its record before the signal closes a file.
                 let look = move || [open_below(&dir), open_at_signal(&root, &dir)].concat();
-                let open = tokio::task::spawn_blocking(look).await.unwrap_or_default();
+                let open = muster_proto::tasks::blocking(look).await.unwrap_or_default();
                 self.pace.searched(now.elapsed());
                 (open, at)
             }

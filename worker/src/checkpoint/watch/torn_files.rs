@@ -56,7 +56,7 @@ impl Watch {
             }
             (torn, ends)
         };
-        let (torn, ends) = tokio::task::spawn_blocking(look).await.unwrap_or_default();
+        let (torn, ends) = muster_proto::tasks::blocking(look).await.unwrap_or_default();
         self.ends = ends;
         torn
     }

@@ -13,6 +13,7 @@ use crate::checkpoint::saver::Saver;
 use crate::checkpoint::sent::Sent;
 use crate::running_stderr;
 use muster_core::model::tree::times::Modified;
+use muster_core::sort::Order;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -117,7 +118,7 @@ impl Saver {
             return None;
         }
         let dir = self.whose.dir.clone();
-        let files = tokio::task::spawn_blocking(move || saved_in(&dir).len()).await.unwrap_or_default();
+        let files = muster_proto::tasks::blocking(move || saved_in(&dir).len()).await.unwrap_or_default();
         (files > 0).then(|| {
             format!(
                 "{} never committed, so no attempt can continue from them; submit the job with \
@@ -156,7 +157,7 @@ fn has_next(before: &Files, files: &Files) -> bool {
     }
     // 2. After a pause, it has created a file whose name differs from an earlier one only in its number.
     let mut all: Vec<(&String, &Saved)> = files.iter().collect();
-    all.sort_by_key(|(_, saved)| saved.created);
+    all.order_by_key(|(_, saved)| saved.created);
     let (mut shapes, mut ended) = (BTreeSet::new(), Modified::default());
     all.into_iter().any(|(path, saved)| {
         let is_next = !continues(ended, saved.created);

@@ -9,6 +9,7 @@ use super::library::Library;
 use super::sampler::{self, Reading};
 use super::{NvmlError, Options, topology};
 use crate::gpu::{Device, Driver};
+use muster_core::sort::Order;
 use nvml_wrapper::error::NvmlError as Failure;
 use parking_lot::{Condvar, Mutex};
 use std::sync::Arc;
@@ -128,7 +129,7 @@ fn accept<'n>(
     mut answers: Vec<(u32, Answer<'n>)>,
     board: &Board,
 ) -> Result<Vec<Gpu<'n>>, NvmlError> {
-    answers.sort_by_key(|(number, _)| *number);
+    answers.order_by_key(|(number, _)| *number);
     let mut gpus = Vec::new();
     for (number, answer) in answers {
         match answer {

@@ -111,7 +111,7 @@ pub(super) fn send_when_known(
         return send(grace_ms);
     };
     let since = boot_ms();
-    tokio::spawn(async move {
+    muster_proto::tasks::spawn(async move {
         let _ = tokio::time::timeout(LOOK_MAX, can_save.wait_for(Option::is_some)).await;
         let left = grace_ms.saturating_sub(boot_ms().saturating_sub(since));
         // 0 has another meaning: there is no grace period at all.
@@ -140,7 +140,7 @@ pub(super) fn last_of(local: &Local, exit: &Exit) -> impl Future<Output = ()> + 
             (LastSave::Complete, _) => true,
             (LastSave::CompleteIfAsked, Some(grace)) if is_handled(can_save).await => {
                 let dir = whose.dir.clone();
-                tokio::task::spawn_blocking(move || has_new(&dir, grace.since)).await.unwrap_or(false)
+                muster_proto::tasks::blocking(move || has_new(&dir, grace.since)).await.unwrap_or(false)
             }
             _ => false,
         };
@@ -159,7 +159,7 @@ pub(super) fn last_of(local: &Local, exit: &Exit) -> impl Future<Output = ()> + 
             saver.lacks().into_iter().chain(why).map(|line| format!("[muster] {line}")).collect();
         if !lines.is_empty() {
             let append = move || logs::append(&log.path, log.cap, &lines.join("\n"));
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(append).await {
+            if let Ok(Err(error)) = muster_proto::tasks::blocking(append).await {
                 tracing::warn!(token = %saver.whose.token, %error, "cannot write to the log of a task");
             }
         }

@@ -60,7 +60,8 @@ impl ActionRunner {
             let input = Input::Health { token: Token(token), health };
             let _ = internal.send(Internal::Watched { token, input });
         };
-        local.watching = Some(AbortOnDropHandle::new(tokio::spawn(replica.watch(Box::new(tell)))));
+        local.watching =
+            Some(AbortOnDropHandle::new(muster_proto::tasks::spawn(replica.watch(Box::new(tell)))));
     }
 
     /// Replaces the health checks of a replica by the wait for its connections.
@@ -68,7 +69,7 @@ impl ActionRunner {
         let Some(local) = self.attempts.get_mut(&token) else { return };
         let Some((_, port)) = local.more.replica else { return };
         let internal = self.internal.clone();
-        local.watching = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+        local.watching = Some(AbortOnDropHandle::new(muster_proto::tasks::spawn(async move {
             replica::drained(port).await;
             let _ = internal.send(Internal::Watched { token, input: Input::Drained { token: Token(token) } });
         })));

@@ -13,6 +13,7 @@ use super::{Due, Look, Seen, needed};
 use crate::checkpoint::listing::Kind;
 use crate::checkpoint::writing::Writing;
 use muster_core::model::tree::times::Modified;
+use muster_core::sort::Order;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -65,7 +66,7 @@ impl Seen {
             let is_whole = |one: &Due| !all.contains(one) && self.doubt(one, end).is_none();
             let whole: Vec<Due> = self.uncommitted().into_iter().filter(is_whole).collect();
             all.extend(whole);
-            all.sort_by_key(|one| Reverse(one.saved));
+            all.order_by_key(|one| Reverse(one.saved));
         }
         all
     }
