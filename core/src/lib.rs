@@ -33,7 +33,6 @@
 //! - `past`: past states, rebuilt from attempts and events
 //! - `rerun`: which tasks a rerun with changes affects
 //! - `api_types`: API documents
-//! - `erased`, `sort`: deserialising and sorting with little code, outside hot paths
 //! - `version`: cluster versions for rolling upgrades
 
 pub mod accounting;
@@ -43,7 +42,6 @@ pub mod change_tracking;
 pub mod command;
 pub mod contract;
 pub mod dag;
-pub mod erased;
 pub mod event;
 #[cfg(test)]
 mod fuzz;

@@ -6,7 +6,6 @@ use super::faults;
 use super::flags::{Flags, Settings};
 use super::setting::{Kind, Setting};
 use crate::failure::Failure;
-use muster_core::erased::Erased;
 use std::path::Path;
 use toml::{Table, Value};
 
@@ -99,8 +98,8 @@ pub fn merge_valid<T: Settings>(
         table.remove("tls");
         faults.push(fault);
     }
-    match Value::Table(table.clone()).try_into::<Erased<T>>() {
-        Ok(Erased(settings)) => Ok((Merged { settings, table, warnings }, faults)),
+    match Value::Table(table.clone()).try_into::<T>() {
+        Ok(settings) => Ok((Merged { settings, table, warnings }, faults)),
         Err(error) => {
             let near = nearest_key(error.message()).map(|near| format!("did you mean `{near}`? "));
             let hint =
@@ -130,7 +129,7 @@ fn read<T: Settings>(path: &Path) -> Result<(Table, Vec<Failure>), Failure> {
     // Flags and variables can complete this section, so its missing keys are found after the merge.
     let mut tls = None;
     loop {
-        let Err(error) = toml::from_str::<Erased<T>>(&text) else { break };
+        let Err(error) = toml::from_str::<T>(&text) else { break };
         let fault = located::<T>(path, &text, &error);
         let table = error.span().map(|span| header_of(&text, span.start));
         // A table may lack a required key only because its line was removed.

@@ -8,7 +8,6 @@ use std::error::Error;
 use std::rc::Rc;
 
 use super::SchemaSource;
-use crate::erased::Erased;
 
 /// Maximum size of a schema file, in bytes.
 pub const FILE_BYTES: u64 = 4 << 20;
@@ -112,8 +111,7 @@ impl Files {
                 strict_booleans: true,
                 with_snippet: false,
             };
-            serde_saphyr::from_str_with_options::<Erased<Value>>(text, options)
-                .map(|value| value.0)
+            serde_saphyr::from_str_with_options::<Value>(text, options)
                 .map_err(|error| format!("{path} is not YAML: {}", error.without_snippet()))?
         } else {
             serde_json::from_str(text).map_err(|error| format!("{path} is not JSON: {error}"))?

@@ -1,7 +1,6 @@
 //! The XID policy: reads `xid.toml`, and decides on the verdict for an event.
 
 use super::recovery::{RECOVERY_CHANGED, is_read_by};
-use crate::erased::Erased;
 use crate::model::device_event::{DeviceEvent, DeviceEventKind, Fault, Judged, Returns, Verdict, cut};
 use crate::model::worker::WorkerSpec;
 use serde::Deserialize;
@@ -162,7 +161,7 @@ impl XidPolicy {
 
     fn merge(&mut self, text: &str) -> Result<(), PolicyError> {
         let line = |at: usize| text[..at.min(text.len())].matches('\n').count() + 1;
-        let Erased(file): Erased<File> = toml::from_str(text).map_err(|error| PolicyError::Bad {
+        let file: File = toml::from_str(text).map_err(|error| PolicyError::Bad {
             line: line(error.span().map_or(0, |span| span.start)),
             reason: error.message().to_owned(),
         })?;

@@ -8,7 +8,6 @@ use serde_json::Value;
 use super::error::{SpecCode, SpecError, SpecErrors};
 use super::file::{JobFile, TaskFile};
 use super::parse::{Format, parse};
-use crate::erased::Erased;
 
 /// Reads an imported file by its path as written. An error is the reason.
 pub type ReadImport<'a> = &'a dyn Fn(&str) -> Result<Vec<u8>, String>;
@@ -76,7 +75,7 @@ fn merged(template: &TaskFile, own: &TaskFile) -> serde_json::Result<TaskFile> {
     let value = |task: &TaskFile| serde_json::to_value(TaskFile { array: None, ..task.clone() });
     let mut fields = value(template)?;
     merge(&mut fields, value(own)?);
-    let Erased(task): Erased<TaskFile> = serde_json::from_str(&fields.to_string())?;
+    let task: TaskFile = serde_json::from_str(&fields.to_string())?;
     Ok(TaskFile { array: own.array.clone().or_else(|| template.array.clone()), ..task })
 }
 

@@ -12,7 +12,6 @@ use super::file::JobFile;
 use super::parse::{Format, yaml_options};
 use super::tree::{self, Kind, Node};
 use super::value::null_is_absent;
-use crate::erased::Erased;
 use crate::model::json_text::{JsonText, Parts, list, table};
 
 /// A value of a parameter or of a matrix axis, with the notation of the user.
@@ -25,8 +24,8 @@ impl ParamFile {
     pub(super) fn typed(text: &str, declared: &Self) -> Self {
         let as_text = || Self::from(Value::from(text));
         let trimmed = text.trim();
-        let parsed = serde_saphyr::from_str_with_options::<Erased<Value>>(text, yaml_options(text.len()));
-        match parsed.map(|value| value.0) {
+        let parsed = serde_saphyr::from_str_with_options::<Value>(text, yaml_options(text.len()));
+        match parsed {
             Ok(Value::String(unquoted)) if trimmed.starts_with(['"', '\'']) => {
                 Self::from(Value::from(unquoted))
             }

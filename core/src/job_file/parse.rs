@@ -7,7 +7,6 @@ use super::error::{SpecCode, SpecError, SpecErrors};
 use super::file::JobFile;
 use super::text::{correct_line_ends, read_text};
 use super::{diagnose, limits, param_file, syntax, tables, tree};
-use crate::erased::Erased;
 
 /// Format of a job file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,14 +62,11 @@ pub fn parse(bytes: &[u8], format: Format, file: &str) -> Result<JobFile, SpecEr
     let text = read_text(bytes, file)?;
     let text = &*text;
     let parsed = match format {
-        Format::Yaml => {
-            serde_saphyr::from_str_with_options::<Erased<JobFile>>(text, yaml_options(text.len()))
-                .map(|job| job.0)
-                .map_err(|e| {
-                    let error = e.without_snippet();
-                    (error.to_string(), error.location().map(|l| (l.line(), l.column())))
-                })
-        }
+        Format::Yaml => serde_saphyr::from_str_with_options::<JobFile>(text, yaml_options(text.len()))
+            .map_err(|e| {
+                let error = e.without_snippet();
+                (error.to_string(), error.location().map(|l| (l.line(), l.column())))
+            }),
         Format::Json if !text.trim_start().starts_with('{') => {
             Err(("expected a table in braces".to_owned(), None))
         }
@@ -79,12 +75,9 @@ pub fn parse(bytes: &[u8], format: Format, file: &str) -> Result<JobFile, SpecEr
                 (syntax::without_json_place(&e.to_string()), Some((e.line() as u64, e.column() as u64)))
             })
         }),
-        Format::Toml => toml::Deserializer::parse(text)
-            .and_then(tables::read::<Erased<JobFile>, _>)
-            .map(|job| job.0)
-            .map_err(|e| {
-                (e.message().to_owned(), e.span().map(|s| (u64::from(tree::Lines::of(text).at(s.start)), 0)))
-            }),
+        Format::Toml => toml::Deserializer::parse(text).and_then(tables::read::<JobFile, _>).map_err(|e| {
+            (e.message().to_owned(), e.span().map(|s| (u64::from(tree::Lines::of(text).at(s.start)), 0)))
+        }),
     };
     match parsed {
         Ok(mut job) => {
@@ -142,9 +135,7 @@ fn json_with_numbers_as_text(text: &str) -> Option<JobFile> {
     if !diagnose::faults(&root).is_empty() {
         return None;
     }
-    serde_saphyr::from_str_with_options::<Erased<JobFile>>(text, yaml_options(text.len()))
-        .ok()
-        .map(|job| job.0)
+    serde_saphyr::from_str_with_options(text, yaml_options(text.len())).ok()
 }
 
 /// Options of the YAML parser for a text of `len` bytes. The limits grow with the file, so that

@@ -5,7 +5,6 @@ use super::error::{SpecCode, SpecError, SpecErrors};
 use super::parse::{Format, name_of_file, yaml_options};
 use super::text::read_text;
 use super::{syntax, tree};
-use crate::erased::Erased;
 use crate::model::duration::Millis;
 use crate::model::name::NAME_MAX;
 use crate::model::route::{Classifier, Confidence, PICO, Price, RouteSpec, TIERS_MAX, Tier};
@@ -127,9 +126,9 @@ pub fn load_route(bytes: &[u8], file: &str) -> Result<(String, RouteSpec), SpecE
         return Err(SpecErrors::from(error).in_file(place));
     }
     let text = read_text(bytes, place)?;
-    let parsed = serde_saphyr::from_str_with_options::<Erased<RouteFile>>(&text, yaml_options(text.len()));
+    let parsed = serde_saphyr::from_str_with_options::<RouteFile>(&text, yaml_options(text.len()));
     let root = tree::read(&text, Format::Yaml);
-    let route = parsed.map(|route| route.0).map_err(|error| {
+    let route = parsed.map_err(|error| {
         let error = error.without_snippet();
         let (at, message) = (error.location().map(|at| (at.line(), at.column())), error.to_string());
         let message = message.rsplit_once(" at line ").map_or(message.as_str(), |(message, _)| message);

@@ -8,7 +8,6 @@ use super::error::{SpecCode, SpecError};
 use super::file::JobFile;
 use super::resolve::check;
 use super::tree::{Kind, Node};
-use crate::erased::Erased;
 
 /// Errors of `root` besides those in its structure, which are `known`. Errors that may only be
 /// consequences of a known one are left out.
@@ -30,9 +29,7 @@ pub(super) fn faults(root: &Node, known: &[SpecError]) -> Vec<SpecError> {
             }
         }
     }
-    let Ok(Erased(job)) = serde_json::from_value::<Erased<JobFile>>(Value::Object(job)) else {
-        return Vec::new();
-    };
+    let Ok(job) = serde_json::from_value::<JobFile>(Value::Object(job)) else { return Vec::new() };
     if super::imports::unresolved(&job).is_some() {
         return Vec::new();
     }
