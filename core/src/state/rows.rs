@@ -304,7 +304,7 @@ impl Changes {
 
     /// Adds the changes of a later command.
     pub fn merge(&mut self, mut later: Self) {
-        // `append` iterates over both sets: with four thousand reports in one entry, that would be
+        // `append` iterates over both sets or maps: with four thousand reports in one entry, that would be
         // eight million keys.
         if self.keys.len() < later.keys.len() {
             std::mem::swap(&mut self.keys, &mut later.keys);
@@ -313,8 +313,8 @@ impl Changes {
         self.history.append(&mut later.history);
         self.cluster_events.append(&mut later.cluster_events);
         self.job_events.append(&mut later.job_events);
-        self.audit.append(&mut later.audit);
-        self.archives.append(&mut later.archives);
+        self.audit.extend(later.audit);
+        self.archives.extend(later.archives);
         for (job, tasks) in later.reread {
             tasks.iter().for_each(|no| self.reread(job, TaskNo(no)));
         }
