@@ -31,6 +31,7 @@ impl ActionRunner {
     pub(super) fn forget(&mut self, token: u64, turn: &mut Turn) {
         let first = || Unreleased { tokens: Vec::new(), due: Instant::now() + RELEASE_WAITS };
         self.unreleased.get_or_insert_with(first).tokens.push(token);
+        self.waiting.unstarted.remove(&token);
         let mut is_untouched = false;
         if let Some(local) = self.attempts.remove(&token) {
             local.ended.cancel();

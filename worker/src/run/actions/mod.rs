@@ -322,6 +322,7 @@ impl ActionRunner {
 
     fn hand_over(&mut self, launches: Vec<Launch>) {
         self.release();
+        self.waiting.unstarted.extend(launches.iter().map(|launch| launch.token));
         pass(Point::LaunchBefore);
         self.shim.launch(launches);
         pass(Point::LaunchAfter);
@@ -360,6 +361,7 @@ impl ActionRunner {
 
     /// Records that the shim has started the attempt.
     pub fn started(&mut self, token: u64, at: u64) {
+        self.waiting.unstarted.remove(&token);
         if let Some(local) = self.attempts.get_mut(&token) {
             local.started.get_or_insert(at);
             local.saver.watch();
@@ -369,6 +371,7 @@ impl ActionRunner {
 
     /// Handles an attempt that the shim could not start.
     pub fn launch_failed(&mut self, token: u64, reason: &LaunchFailure) -> Option<Input> {
+        self.waiting.unstarted.remove(&token);
         let dirs = self.preparer.dirs.of(token);
         let reason = isolated::reason(reason, &dirs).unwrap_or_else(|| unstarted::reason(reason, &dirs));
         self.ended(token, Outcome::Launch(reason))

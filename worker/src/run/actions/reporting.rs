@@ -1,5 +1,8 @@
 //! Sends reports. That an attempt runs is not urgent, so this report waits briefly for another one. The
 //! start and the end of a short attempt then need only one message and one entry in the log.
+//!
+//! While the shim has many attempts to start, ends wait too: the attempts that would replace them could only
+//! join that queue. A burst then needs few entries.
 
 use super::ActionRunner;
 use crate::session::Outbox;
@@ -7,28 +10,47 @@ use muster_core::command::{Report, ReportKind};
 use muster_failpoint::{Point, pass};
 use muster_proto::convert::reports_message;
 use muster_proto::worker::worker_message::Kind as Up;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// How long the report of a start waits.
 const START_WAITS: Duration = Duration::from_millis(2);
+/// With more attempts to start than this, the shim is busy until the answer to a report arrives.
+const BUSY_FROM: usize = 16;
+/// How long starts and ends wait while the shim is busy.
+const BURST_WAITS: Duration = Duration::from_millis(25);
 
-/// The reports of starts that are not sent yet.
+/// The reports that are not sent yet.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     reports: Vec<Report>,
+    /// When the first of them was added.
+    since: Option<Instant>,
     due: Option<Instant>,
+    /// The attempts that a shim has yet to start.
+    pub unstarted: BTreeSet<u64>,
 }
 
 impl Waiting {
     /// Adds reports, and returns those that have to be sent now, in their order.
     fn add(&mut self, mut reports: Vec<Report>, now: Instant) -> Vec<Report> {
-        let is_urgent = reports.iter().any(|report| report.kind != ReportKind::Running);
         self.reports.append(&mut reports);
-        if self.reports.is_empty() || (!is_urgent && now < *self.due.get_or_insert(now + START_WAITS)) {
-            return Vec::new();
-        }
-        std::mem::take(self).reports
+        let is_busy = self.unstarted.len() > BUSY_FROM;
+        let patience = |report: &Report| match report.kind {
+            ReportKind::Running | ReportKind::Ended { .. } if is_busy => BURST_WAITS,
+            ReportKind::Running => START_WAITS,
+            _ => Duration::ZERO,
+        };
+        let Some(waits) = self.reports.iter().map(patience).min() else { return Vec::new() };
+        let due = *self.since.get_or_insert(now) + waits;
+        self.due = Some(due);
+        if now < due { Vec::new() } else { self.take() }
+    }
+
+    fn take(&mut self) -> Vec<Report> {
+        (self.since, self.due) = (None, None);
+        std::mem::take(&mut self.reports)
     }
 }
 
@@ -41,7 +63,7 @@ impl ActionRunner {
     pub(super) fn report(&mut self, reports: Vec<Report>, outbox: Option<&Outbox>) {
         let Some(outbox) = outbox else {
             // The next session begins with all reports.
-            self.waiting = Waiting::default();
+            self.waiting.take();
             return;
         };
         let reports = self.waiting.add(reports, Instant::now());
@@ -59,6 +81,7 @@ impl ActionRunner {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use muster_core::model::attempt::Outcome;
     use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token};
 
     fn report(token: u64, kind: ReportKind) -> Report {
@@ -83,5 +106,20 @@ mod tests {
         assert_eq!(waiting.due, Some(now + START_WAITS));
         assert_eq!(waiting.add(Vec::new(), now + START_WAITS).len(), 2);
         assert_eq!(waiting.due, None);
+    }
+
+    #[test]
+    fn ends_wait_only_while_the_shim_is_busy_and_not_for_long() {
+        let (mut waiting, now) = (Waiting::default(), Instant::now());
+        let ended = ReportKind::Ended { outcome: Outcome::Exit(0), artifacts: Vec::new(), ran_ms: 1 };
+        let end = || vec![report(1, ended.clone())];
+        waiting.unstarted.extend(0..=BUSY_FROM as u64);
+        assert!(waiting.add(end(), now).is_empty());
+        assert_eq!(waiting.add(Vec::new(), now + BURST_WAITS), end());
+        assert!(waiting.add(end(), now).is_empty());
+        assert_eq!(waiting.add(vec![report(2, ReportKind::Storing)], now).len(), 2);
+        assert!(waiting.add(end(), now).is_empty());
+        waiting.unstarted.pop_first();
+        assert_eq!(waiting.add(Vec::new(), now), end());
     }
 }
