@@ -6,6 +6,7 @@ use axum::extract::{MatchedPath, Request};
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
+use std::borrow::Cow;
 use std::time::Instant;
 use tonic::Code;
 
@@ -25,18 +26,19 @@ pub(super) async fn count(requests: Requests, request: Request, next: Next) -> R
     let call = Call::of(&request);
     let begun = Instant::now();
     let response = next.run(request).await;
+    let status = response.status();
     let (name, code) = match call {
-        Call::Rest(name) => (Some(name), response.status().as_u16().to_string()),
+        Call::Rest(name) => (Some(name), Cow::Borrowed(status.as_str())),
         Call::Grpc(name) => {
             let code = grpc_code(&response);
             // Before these answers, no service has recognised the name.
             let is_certain = !matches!(code, Code::Unimplemented | Code::Unauthenticated);
             let name = Some(name).filter(|name| is_certain || requests.is_known(name));
-            (name, format!("{code:?}"))
+            (name, if code == Code::Ok { Cow::Borrowed("Ok") } else { Cow::Owned(format!("{code:?}")) })
         }
-        Call::Unknown => (None, response.status().as_u16().to_string()),
+        Call::Unknown => (None, Cow::Borrowed(status.as_str())),
     };
-    requests.record(name.as_deref().unwrap_or(OTHER), code, begun.elapsed());
+    requests.record(name.as_deref().unwrap_or(OTHER), &code, begun.elapsed());
     response
 }
 

@@ -29,14 +29,18 @@ pub struct Answered {
 
 impl Requests {
     /// Counts an answer. `call` must be one of the calls that exist, because each has its own series.
-    pub fn record(&self, call: &str, code: String, took: Duration) {
+    pub fn record(&self, call: &str, code: &str, took: Duration) {
         let mut calls = self.0.lock();
         if !calls.contains_key(call) {
             let seen = Seen { codes: BTreeMap::new(), seconds: Histogram::new(BOUNDS) };
             calls.insert(call.to_owned(), seen);
         }
         if let Some(seen) = calls.get_mut(call) {
-            *seen.codes.entry(code).or_default() += 1;
+            if let Some(count) = seen.codes.get_mut(code) {
+                *count += 1;
+            } else {
+                seen.codes.insert(code.to_owned(), 1);
+            }
             seen.seconds.observe(took);
         }
     }
@@ -64,7 +68,7 @@ mod tests {
     fn requests_are_counted_by_call_and_code() {
         let requests = Requests::default();
         for (call, code, ms) in [("Submit", "Ok", 4), ("Submit", "Ok", 40), ("Submit", "Unavailable", 4)] {
-            requests.record(call, code.to_owned(), Duration::from_millis(ms));
+            requests.record(call, code, Duration::from_millis(ms));
         }
         assert!(requests.is_known("Submit") && !requests.is_known("Cancel"));
         let answered = requests.answered();

@@ -82,7 +82,10 @@ struct Bytes(Vec<u8>);
 
 impl Bytes {
     fn of(kind: u8) -> Self {
-        Self(vec![kind])
+        // Enough for every key that consists of numbers.
+        let mut bytes = Vec::with_capacity(24);
+        bytes.push(kind);
+        Self(bytes)
     }
     fn long(mut self, n: u64) -> Self {
         self.0.extend(n.to_be_bytes());
@@ -101,7 +104,7 @@ impl Bytes {
         self.text(&id.namespace).text("\0").text(&id.name).text("\0")
     }
     fn text(mut self, text: &str) -> Self {
-        self.0.extend(text.as_bytes());
+        self.0.extend_from_slice(text.as_bytes());
         self
     }
 }

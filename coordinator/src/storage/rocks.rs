@@ -247,6 +247,19 @@ impl RocksDisk {
     }
 }
 
+/// An upper bound for the size of a write batch with these changes.
+fn batch_bytes(changes: &[Change]) -> usize {
+    /// The most that RocksDB adds to a batch, and to each change.
+    const HEAD: usize = 12;
+    let size = |change: &Change| match change {
+        Change::Put(_, first, second) | Change::DeleteRange(_, first, second) => {
+            HEAD + first.len() + second.len()
+        }
+        Change::Delete(_, key) => HEAD + key.len(),
+    };
+    HEAD + changes.iter().map(size).sum::<usize>()
+}
+
 impl Disk for RocksDisk {
     type Snapshot = Checkpoint;
     const BLOCKS: bool = true;
@@ -255,14 +268,17 @@ impl Disk for RocksDisk {
         self.check()?;
         self.point(Point::LogWriteBefore, Point::StateWriteBefore)?;
         self.with(|db| {
-            let mut batch = WriteBatch::default();
+            let (data, meta) = (family(db, Table::Data), family(db, Table::Meta));
+            let of = |table: Table| match table {
+                Table::Data => data,
+                Table::Meta => meta,
+            };
+            let mut batch = WriteBatch::with_capacity_bytes(batch_bytes(&changes));
             for change in changes {
                 match change {
-                    Change::Put(table, key, value) => batch.put_cf(family(db, table), key, value),
-                    Change::Delete(table, key) => batch.delete_cf(family(db, table), key),
-                    Change::DeleteRange(table, from, to) => {
-                        batch.delete_range_cf(family(db, table), from, to)
-                    }
+                    Change::Put(table, key, value) => batch.put_cf(of(table), key, value),
+                    Change::Delete(table, key) => batch.delete_cf(of(table), key),
+                    Change::DeleteRange(table, from, to) => batch.delete_range_cf(of(table), from, to),
                 }
             }
             self.latch(db.write(batch))?;

@@ -3,9 +3,17 @@
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::cell::Cell;
 
 /// The version that this binary reads and writes.
 const VERSION: u8 = 2;
+/// Maximum size of a row that is copied out of the buffer. A larger row takes the buffer with it.
+const COPIED_MAX: usize = 1024;
+
+thread_local! {
+    /// Rows are encoded here, because a copy is cheaper than a vector that grows several times.
+    static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// The bytes of a value.
 ///
@@ -13,7 +21,23 @@ const VERSION: u8 = 2;
 /// Never for the types of the core: their serialization cannot fail.
 #[must_use]
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_extend(value, vec![VERSION]).expect("rows always serialise")
+    finish(postcard::to_extend(value, begin()).expect("rows always serialise"))
+}
+
+fn begin() -> Vec<u8> {
+    let mut buffer = BUFFER.take();
+    buffer.clear();
+    buffer.push(VERSION);
+    buffer
+}
+
+fn finish(buffer: Vec<u8>) -> Vec<u8> {
+    if buffer.len() > COPIED_MAX {
+        return buffer;
+    }
+    let row = buffer.clone();
+    BUFFER.set(buffer);
+    row
 }
 
 /// The value in `bytes`.
@@ -33,6 +57,14 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn row_contains_nothing_of_earlier_rows() {
+        for length in [100, 3, 2 * COPIED_MAX, 5, 0] {
+            let text = "x".repeat(length);
+            assert_eq!(Ok(encode(&text)), postcard::to_extend(&text, vec![VERSION]));
+        }
+    }
 
     #[test]
     fn row_of_another_version_is_refused() {

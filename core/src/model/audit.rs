@@ -35,7 +35,7 @@ impl AuditEntry {
         let mut hasher = blake3::Hasher::new();
         hasher.update(previous).update(&number.to_be_bytes());
         // Plain data always serializes.
-        hasher.update(&postcard::to_extend(self, Vec::new()).unwrap_or_default());
+        hasher.update(&postcard::to_extend(self, Vec::with_capacity(256)).unwrap_or_default());
         *hasher.finalize().as_bytes()
     }
 }

@@ -75,6 +75,11 @@ impl Seen {
         }
     }
 
+    /// Whether [`Seen::update`] looks at this row.
+    fn compares(key: &Key) -> bool {
+        matches!(key, Key::Worker(_) | Key::Device(_) | Key::Breaker(_) | Key::Fleet | Key::Version)
+    }
+
     /// Compares the changed rows with the known facts, and updates these.
     fn update(&mut self, state: &State, changes: &Changes) -> Vec<Happened> {
         let mut found = Vec::new();
@@ -356,9 +361,12 @@ impl State {
         recorded: impl Iterator<Item = Happened>,
         changes: &mut Changes,
     ) {
-        let mut seen = std::mem::take(&mut self.seen);
-        let mut found = seen.update(self, changes);
-        self.seen = seen;
+        let mut found = Vec::new();
+        if changes.keys.iter().any(Seen::compares) {
+            let mut seen = std::mem::take(&mut self.seen);
+            found = seen.update(self, changes);
+            self.seen = seen;
+        }
         found.extend(confirmed_loss(self, command, changes));
         found.extend(recorded);
         if matches!(command, Command::Restored) {

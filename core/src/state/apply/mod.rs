@@ -380,10 +380,10 @@ impl State {
 
 /// The digest by which a repeated command is recognized.
 fn digest(command: &Command) -> [u8; 32] {
-    *blake3::hash(&postcard::to_extend(command, Vec::new()).unwrap_or_default()).as_bytes()
+    *blake3::hash(&postcard::to_extend(command, Vec::with_capacity(256)).unwrap_or_default()).as_bytes()
 }
 
 /// Key of a request. It includes the user, so that requests of different users never collide.
 fn request_key(request: &Request) -> String {
-    format!("{}/{}", request.user, request.id)
+    [request.user.as_str(), "/", request.id.as_str()].concat()
 }
