@@ -8,8 +8,9 @@ use muster_core::model::ids::JobId;
 use muster_core::model::row_key::Key;
 use muster_core::state::Changes;
 use parking_lot::Mutex;
-use std::collections::{BTreeSet, HashMap};
-use tokio::sync::broadcast;
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::sync::{Arc, Weak};
+use tokio::sync::Notify;
 
 /// A notification for a watcher.
 #[derive(Debug, Clone)]
@@ -28,34 +29,62 @@ const BACKLOG: usize = 1024;
 /// The watchers of one member.
 #[derive(Debug, Default)]
 pub struct Hub {
-    jobs: Mutex<HashMap<JobId, broadcast::Sender<Change>>>,
+    jobs: Mutex<HashMap<JobId, Vec<Weak<Inbox>>>>,
     /// For the gateways that wait for a change of their table.
     pub tables: Tables,
 }
 
+/// The notifications that wait for one watcher. A broadcast channel would allocate its whole backlog
+/// for every job, although most jobs have a few changes.
+#[derive(Debug, Default)]
+struct Inbox {
+    waiting: Mutex<Waiting>,
+    arrived: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    changes: VecDeque<Change>,
+    /// Whether older changes were dropped.
+    has_lost: bool,
+}
+
+/// Passes a change to watchers, and removes those that have left. Returns whether any remains.
+fn send(inboxes: &mut Vec<Weak<Inbox>>, change: &Change) -> bool {
+    inboxes.retain(|inbox| {
+        let Some(inbox) = inbox.upgrade() else { return false };
+        let mut waiting = inbox.waiting.lock();
+        if waiting.changes.len() == BACKLOG {
+            waiting.changes.pop_front();
+            waiting.has_lost = true;
+        }
+        waiting.changes.push_back(change.clone());
+        drop(waiting);
+        inbox.arrived.notify_one();
+        true
+    });
+    !inboxes.is_empty()
+}
+
 /// A watcher of one job.
 #[derive(Debug)]
-pub struct Watcher(broadcast::Receiver<Change>);
+pub struct Watcher(Arc<Inbox>);
 
 impl Watcher {
-    /// Waits for the next change.
+    /// Waits for the next change. No change is lost if the future is dropped.
     pub async fn next(&mut self) -> Change {
-        match self.0.recv().await {
-            Ok(change) => change,
-            Err(broadcast::error::RecvError::Lagged(_)) => Change::Resync,
-            // The hub exists as long as the member. No further change will arrive, and the caller
-            // ends with the member.
-            Err(broadcast::error::RecvError::Closed) => std::future::pending().await,
+        loop {
+            if let Some(change) = self.try_next() {
+                return change;
+            }
+            self.0.arrived.notified().await;
         }
     }
 
     /// The next change, if there is one already.
     pub fn try_next(&mut self) -> Option<Change> {
-        match self.0.try_recv() {
-            Ok(change) => Some(change),
-            Err(broadcast::error::TryRecvError::Lagged(_)) => Some(Change::Resync),
-            Err(_) => None,
-        }
+        let mut waiting = self.0.waiting.lock();
+        if std::mem::take(&mut waiting.has_lost) { Some(Change::Resync) } else { waiting.changes.pop_front() }
     }
 }
 
@@ -82,11 +111,14 @@ impl Hub {
     #[must_use]
     pub fn watch(&self, job: JobId) -> Watcher {
         let mut jobs = self.jobs.lock();
-        let sender = jobs.entry(job).or_insert_with(|| broadcast::Sender::new(BACKLOG));
-        let watcher = Watcher(sender.subscribe());
-        // A job that has ended does not change any more, so nothing else removes its buffer.
-        jobs.retain(|_, sender| sender.receiver_count() > 0);
-        watcher
+        let inbox = Arc::new(Inbox::default());
+        jobs.entry(job).or_default().push(Arc::downgrade(&inbox));
+        // A job that has ended does not change any more, so nothing else removes its entry.
+        jobs.retain(|_, inboxes| {
+            inboxes.retain(|inbox| inbox.strong_count() > 0);
+            !inboxes.is_empty()
+        });
+        Watcher(inbox)
     }
 
     /// Notifies the watchers about applied changes.
@@ -95,38 +127,30 @@ impl Hub {
         if jobs.is_empty() {
             return;
         }
-        let mut idle = BTreeSet::new();
-        let mut touched = BTreeSet::new();
+        let mut notify = |job: JobId, change: Change| {
+            if jobs.get_mut(&job).is_some_and(|inboxes| !send(inboxes, &change)) {
+                jobs.remove(&job);
+            }
+        };
         for event in events {
-            if let Some(job) = job_of(&event)
-                && let Some(sender) = jobs.get(&job)
-                && sender.send(Change::Event(event)).is_err()
-            {
-                idle.insert(job);
+            if let Some(job) = job_of(&event) {
+                notify(job, Change::Event(event));
             }
         }
+        let mut touched = BTreeSet::new();
         for key in &changes.keys {
             if let Key::Job(job) | Key::Task(job, _) | Key::Block(job, _, _) = key {
                 touched.insert(*job);
             }
         }
         for job in touched {
-            if let Some(sender) = jobs.get(&job)
-                && sender.send(Change::Touched).is_err()
-            {
-                idle.insert(job);
-            }
-        }
-        for job in idle {
-            if jobs.get(&job).is_some_and(|sender| sender.receiver_count() == 0) {
-                jobs.remove(&job);
-            }
+            notify(job, Change::Touched);
         }
     }
 
     /// Notifies all watchers that the whole state was replaced.
     pub fn resync(&self) {
-        self.jobs.lock().retain(|_, sender| sender.send(Change::Resync).is_ok());
+        self.jobs.lock().retain(|_, inboxes| send(inboxes, &Change::Resync));
     }
 }
 
@@ -149,6 +173,19 @@ mod tests {
         assert_eq!(hub.jobs.lock().keys().copied().collect::<Vec<_>>(), [JobId(2)]);
         hub.resync();
         assert!(matches!(two.next().await, Change::Resync));
+    }
+
+    #[test]
+    fn slow_watcher_learns_of_its_loss_and_keeps_the_newest_changes() {
+        let (hub, job) = (Hub::default(), JobId(1));
+        let mut watcher = hub.watch(job);
+        let mut events = vec![Event::JobSubmitted { job }; BACKLOG];
+        events.push(Event::JobFinished { job });
+        hub.publish(events, &Changes::default());
+        assert!(matches!(watcher.try_next(), Some(Change::Resync)));
+        let kept: Vec<Change> = std::iter::from_fn(|| watcher.try_next()).collect();
+        assert_eq!(kept.len(), BACKLOG);
+        assert!(matches!(kept.last(), Some(Change::Event(Event::JobFinished { .. }))));
     }
 
     #[test]
