@@ -6,6 +6,8 @@
 
 use std::path::Path;
 
+use openraft::EntryPayload;
+
 use super::layout;
 use super::types::Entry;
 use crate::storage::StorageError;
@@ -38,7 +40,8 @@ pub fn index_of(key: &[u8]) -> Option<u64> {
 /// # Errors
 /// Those of postcard.
 pub fn encode(entry: &Entry, before: &Hash) -> Result<(Vec<u8>, Hash), postcard::Error> {
-    let mut record = Vec::with_capacity(HEAD_BYTES + HASH_BYTES + 128);
+    let batch = if let EntryPayload::Normal(blob) = &entry.payload { blob.0.len() } else { 0 };
+    let mut record = Vec::with_capacity(HEAD_BYTES + HASH_BYTES + 128 + batch);
     record.push(VERSION);
     record.extend_from_slice(before);
     let mut record = layout::append_to(record, entry)?;

@@ -110,6 +110,6 @@ impl State {
         let head = self.audit.head.edit();
         head.last += 1;
         head.hash = entry.hash(head.last, &head.hash);
-        changes.audit.insert(head.last, Some(AuditRow { entry, hash: head.hash }));
+        changes.audit.push((head.last, Some(AuditRow { entry, hash: head.hash })));
     }
 }

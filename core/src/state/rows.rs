@@ -284,8 +284,8 @@ pub struct Changes {
     pub cluster_events: Vec<ClusterEvent>,
     /// New events of jobs.
     pub job_events: Vec<JobEvent>,
-    /// New entries of the audit log by number, and removed ones.
-    pub audit: BTreeMap<u64, Option<AuditRow>>,
+    /// New entries of the audit log with their numbers, and removed ones, in the order of the changes.
+    pub audit: Vec<(u64, Option<AuditRow>)>,
     /// Jobs that were archived, with their rows, and archived jobs that were removed.
     pub archives: BTreeMap<JobId, Option<Archive>>,
     /// Tasks whose pending indices the leader's view has to read again.
