@@ -161,7 +161,7 @@ impl Journal {
         if records.is_empty() {
             return Ok(());
         }
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(128 * records.len());
         for record in records {
             put(&mut bytes, record);
         }

@@ -17,6 +17,7 @@ pub mod config;
 pub mod container;
 pub mod contract;
 pub mod data_dir;
+pub mod environ;
 mod file_id;
 #[cfg(test)]
 mod golden;

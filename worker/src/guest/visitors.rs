@@ -7,6 +7,8 @@
 use std::collections::HashMap;
 use std::ffi::CStr;
 
+use crate::environ::Environ;
+
 /// The hidden verb of `muster` that is a guest. Its socket is its standard output.
 pub const VERB: &str = "guest";
 /// A guest gets the variables of the task with this prefix. Otherwise `LD_PRELOAD` and the like would apply to it.
@@ -16,8 +18,8 @@ const STEP: &CStr = c"muster-step";
 
 /// The environment of a guest in a task with these variables.
 #[must_use]
-pub fn environment(task: &[(String, String)]) -> Vec<(String, String)> {
-    task.iter().map(|(name, value)| (format!("{PREFIX}{name}"), value.clone())).collect()
+pub fn environment(task: &Environ) -> Environ {
+    task.iter().map(|(name, value)| (format!("{PREFIX}{name}"), value)).collect()
 }
 
 fn set_name(name: &CStr) {

@@ -153,7 +153,7 @@ impl Preparer {
         // 2. Write the program for the first process of the container.
         let file = private.as_ref().unwrap_or(root).join(PROGRAM);
         let host = host_of(&self.host, account, root);
-        let mut env = environment::build(task, &host);
+        let mut env = environment::build(task, &host).to_vec();
         let has_path = task.user.iter().any(|(name, _)| name == "PATH");
         env.retain(|(name, _)| has_path || name != "PATH");
         let keeps_group = runtime == Runtime::Apptainer;
@@ -205,10 +205,11 @@ impl Preparer {
         };
         let mut env = engine::environment();
         // For the shim, which removes the secrets and finds out what the task is writing.
-        env.extend(launch.env.into_iter().filter(|(name, _)| name.starts_with("MUSTER_")));
+        env.extend(launch.env.to_vec().into_iter().filter(|(name, _)| name.starts_with("MUSTER_")));
         env.retain(|(name, _)| name != secrets::DIR_VARIABLE);
         env.extend(private.map(|dir| (secrets::DIR_VARIABLE.to_owned(), dir.display().to_string())));
         env.push((ENGINE_VARIABLE.to_owned(), runtime.as_str().to_owned()));
+        let env = env.into_iter().collect();
         let limits = if keeps_group { launch.limits } else { limits(launch.limits) };
         let isolation = launch.isolation.map(|mut isolation| {
             // The container has its own view of the machine.

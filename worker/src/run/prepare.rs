@@ -184,8 +184,8 @@ impl Preparer {
             None => Run::Exec(&what.argv),
         };
         let argv = argv(run, &dirs).map_err(|e| refused("its script", e))?;
-        let cwd = files.workdir.as_ref().unwrap_or(&dirs.scratch).display().to_string();
-        let (stdout, stderr) = (dirs.stdout().display().to_string(), dirs.stderr().display().to_string());
+        let cwd = text_of(files.workdir.as_ref().unwrap_or(&dirs.scratch).clone());
+        let (stdout, stderr) = (text_of(dirs.stdout()), text_of(dirs.stderr()));
         let cpu_millis = u32::try_from(what.cpu_milli).unwrap_or(u32::MAX);
         let gang = what.gang.as_ref().map(|gang| gang_env(order.rank, gang, &dirs)).transpose()?;
         let inventory = self.inventory.borrow().clone();
@@ -337,6 +337,11 @@ impl Preparer {
         let majors = if is_unknown { Majors::read() } else { self.majors };
         nodes::denied(devices, numbers, majors, Path::new("/dev"))
     }
+}
+
+/// Like [`Path::display`], without a copy.
+fn text_of(path: PathBuf) -> String {
+    path.into_os_string().into_string().unwrap_or_else(|path| path.to_string_lossy().into_owned())
 }
 
 /// Converts device UUIDs into the numbers of these devices.

@@ -77,7 +77,7 @@ fn order(launch: LaunchOrder, devices: &[&str]) -> StartOrder {
 }
 
 fn env<'a>(launch: &'a Launch, name: &str) -> &'a str {
-    launch.env.iter().find(|(n, _)| n == name).map_or("", |(_, value)| value)
+    launch.env.get(name).unwrap_or_default()
 }
 
 #[test]

@@ -7,6 +7,7 @@ use muster_core::model::ids::Token;
 
 impl Worker {
     pub(super) fn shim_said(&mut self, events: &mut Vec<ShimEvent>, inputs: &mut Vec<Input>) {
+        inputs.reserve(events.len());
         for event in events.drain(..) {
             match event {
                 ShimEvent::Started { token, pid, boot_ms, .. } => {

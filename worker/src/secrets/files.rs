@@ -3,6 +3,7 @@
 //! A link in the directory of the attempt leads to them, so that the shim can remove them when no agent runs,
 //! and the next agent can if both have crashed.
 
+use crate::environ::Environ;
 use crate::isolation::{Account, give};
 use muster_core::model::secret::SecretValue;
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
@@ -69,10 +70,9 @@ fn placed(
 
 /// The directory of the attempt with this environment. `None` if it has no secret files.
 #[must_use]
-pub fn root_of(env: &[(String, String)]) -> Option<PathBuf> {
-    let path = |wanted: &str| env.iter().find(|(name, _)| name == wanted).map(|(_, value)| Path::new(value));
-    path(DIR_VARIABLE)?;
-    Some(path("MUSTER_SCRATCH_DIR")?.parent()?.to_owned())
+pub fn root_of(env: &Environ) -> Option<PathBuf> {
+    env.get(DIR_VARIABLE)?;
+    Some(Path::new(env.get("MUSTER_SCRATCH_DIR")?).parent()?.to_owned())
 }
 
 /// Removes the secret files of the attempt with the directory `root`, if it has any.

@@ -1,6 +1,7 @@
 //! What the shim knows about containers: the program that starts the one of an attempt, called the engine,
 //! and the names that it has in common with `crate::container`.
 
+use crate::environ::Environ;
 use muster_core::model::container::Runtime;
 
 /// The variable that tells the shim which engine an attempt starts. It never gets into a container.
@@ -15,7 +16,6 @@ pub const RECORD: &str = "container-record";
 
 /// The engine that an attempt with this environment starts. `None` if it has no container.
 #[must_use]
-pub fn runtime_of(env: &[(String, String)]) -> Option<Runtime> {
-    let (_, name) = env.iter().find(|(name, _)| name == ENGINE_VARIABLE)?;
-    Runtime::parse(name)
+pub fn runtime_of(env: &Environ) -> Option<Runtime> {
+    Runtime::parse(env.get(ENGINE_VARIABLE)?)
 }

@@ -44,7 +44,7 @@ fn launch() -> Launch {
     Launch {
         token: 306,
         argv: vec!["python".to_owned(), "train.py".to_owned()],
-        env: vec![("LR".to_owned(), "0.1".to_owned())],
+        env: [("LR", "0.1")].into_iter().collect(),
         cwd: "/work".to_owned(),
         stdout: "/log/1.stdout".to_owned(),
         stderr: "/log/1.stderr".to_owned(),

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::cgroup::{Limits, Probed};
+use crate::environ::Environ;
 use crate::isolation::Isolation;
 
 /// The fencing token of an attempt, which identifies the attempt in all messages.
@@ -116,7 +117,7 @@ pub struct Launch {
     /// Program and arguments. A program without `/` is searched in the `PATH` of `env`.
     pub argv: Vec<String>,
     /// The complete environment.
-    pub env: Vec<(String, String)>,
+    pub env: Environ,
     /// The initial working directory.
     pub cwd: String,
     /// Log of standard output: an absolute path. The file is created at the first byte.

@@ -14,6 +14,7 @@ use std::ptr;
 
 use super::outputs::Outputs;
 use super::protocol::{Launch, LaunchFailure};
+use crate::environ::Environ;
 use crate::isolation::Entry;
 
 const STACK_BYTES: usize = 64 << 10;
@@ -161,7 +162,10 @@ impl Spawner {
             CString::new(text).map_err(|_| LaunchFailure::ZeroByte { what: what.to_owned() })
         };
         let argv = launch.argv.iter().map(|a| c(a, "an argument")).collect::<Result<Vec<_>, _>>()?;
-        let env = environment(&launch.env)?;
+        let env_ptrs = launch
+            .env
+            .pointers()
+            .map_err(|name| LaunchFailure::ZeroByte { what: format!("the variable {name}") })?;
         let cwd = c(&launch.cwd, "the working directory")?;
         let candidates = candidates(program, &launch.env)
             .into_iter()
@@ -172,13 +176,6 @@ impl Spawner {
             all.iter().map(|s| s.as_ptr()).chain([ptr::null()]).collect()
         };
         let (candidate_ptrs, mut argv_ptrs) = (pointers(&candidates), pointers(&argv));
-        let mut env_ptrs: Vec<*const c_char> = Vec::with_capacity(launch.env.len() + 1);
-        let mut at = 0;
-        for (name, value) in &launch.env {
-            env_ptrs.push(env[at..].as_ptr().cast());
-            at += name.len() + value.len() + 2;
-        }
-        env_ptrs.push(ptr::null());
         // For a script without `#!`: /bin/sh PROGRAM ARGS…, as shells and execvp do. The child
         // fills in the program's path.
         let mut shell_ptrs = vec![c"/bin/sh".as_ptr(), ptr::null()];
@@ -228,7 +225,8 @@ impl Spawner {
         }
         // SAFETY: reaps a child of this process, which is ending.
         unsafe { libc::waitpid(pid, ptr::null_mut(), libc::__WALL) };
-        let bytes = launch.argv.iter().map(|a| a.len() + 9).sum::<usize>() + env.len() + 8 * launch.env.len();
+        let env: usize = launch.env.iter().map(|(name, value)| name.len() + value.len() + 10).sum();
+        let bytes = launch.argv.iter().map(|a| a.len() + 9).sum::<usize>() + env;
         Err(explain(step, errno, launch, program, &candidates, bytes as u64))
     }
 
@@ -483,22 +481,6 @@ extern "C" fn child(plan: *mut c_void) -> c_int {
     }
 }
 
-/// The variables as `NAME=VALUE`, each with a zero byte behind it.
-fn environment(env: &[(String, String)]) -> Result<Vec<u8>, LaunchFailure> {
-    let mut all = Vec::with_capacity(env.iter().map(|(name, value)| name.len() + value.len() + 2).sum());
-    for (name, value) in env {
-        let start = all.len();
-        all.extend_from_slice(name.as_bytes());
-        all.push(b'=');
-        all.extend_from_slice(value.as_bytes());
-        if all[start..].contains(&0) {
-            return Err(LaunchFailure::ZeroByte { what: format!("the variable {name}") });
-        }
-        all.push(0);
-    }
-    Ok(all)
-}
-
 /// Converts CPU numbers into a kernel CPU set. Numbers beyond its size are ignored.
 fn cpu_set(cpus: &[u32]) -> libc::cpu_set_t {
     // SAFETY: an all-zero set is the empty set, and CPU_SET gets only numbers within its bounds.
@@ -513,11 +495,11 @@ fn cpu_set(cpus: &[u32]) -> libc::cpu_set_t {
 
 /// The files to try: the program itself if its name contains a `/`, else one file for each
 /// directory of the task's own `PATH`.
-fn candidates(program: &str, env: &[(String, String)]) -> Vec<String> {
+fn candidates(program: &str, env: &Environ) -> Vec<String> {
     if program.contains('/') {
         return vec![program.to_owned()];
     }
-    let path = env.iter().rev().find(|(name, _)| name == "PATH").map_or("/usr/bin:/bin", |(_, value)| value);
+    let path = env.get("PATH").unwrap_or("/usr/bin:/bin");
     path.split(':')
         .map(|dir| if dir.is_empty() { format!("./{program}") } else { format!("{dir}/{program}") })
         .collect()
@@ -568,13 +550,6 @@ fn system(step: &str, error: std::io::Error) -> LaunchFailure {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn environment_is_one_buffer_without_other_zero_bytes() {
-        let of = |value: &str| environment(&[("A".into(), String::new()), ("B".into(), value.into())]);
-        assert_eq!(of("x=y"), Ok(b"A=\0B=x=y\0".to_vec()));
-        assert_eq!(of("x\0y"), Err(LaunchFailure::ZeroByte { what: "the variable B".into() }));
-    }
 
     #[test]
     fn oom_adjustment_is_inherited_only_while_it_is_zero() {

@@ -12,6 +12,7 @@ use muster_core::model::tree::times::Modified;
 
 use super::process_tree::count_running;
 use crate::checkpoint::writing::Writing;
+use crate::environ::Environ;
 
 /// What the processes of one attempt were writing at its signals.
 #[derive(Debug, Clone, Default)]
@@ -37,9 +38,8 @@ struct Held {
 
 impl WrittenFiles {
     /// The files of an attempt with this environment.
-    pub fn new(env: &[(String, String)]) -> Self {
-        let dir = env.iter().find(|(name, _)| name == "MUSTER_CHECKPOINT_DIR");
-        Self { dir: dir.map(|(_, dir)| dir.into()), ..Self::default() }
+    pub fn new(env: &Environ) -> Self {
+        Self { dir: env.get("MUSTER_CHECKPOINT_DIR").map(PathBuf::from), ..Self::default() }
     }
 
     /// Records what the processes are writing. Call it directly before a signal that may end them.
@@ -171,7 +171,7 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         let dir = top.path().join("ckpt");
         std::fs::create_dir_all(dir.join("step-5")).unwrap();
-        let env = [("MUSTER_CHECKPOINT_DIR".to_owned(), dir.display().to_string())];
+        let env = Environ::from_iter([("MUSTER_CHECKPOINT_DIR", dir.display().to_string())]);
         let mut files = WrittenFiles::new(&env);
         let own = [i32::try_from(std::process::id()).unwrap()];
         let mut open = |pids: &[i32]| {

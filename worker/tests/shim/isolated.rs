@@ -83,7 +83,7 @@ impl Lab {
         };
         let isolation = isolator.isolate(&task, &account).unwrap();
         let mut one = launch(&self.dir, token, &["/bin/sh", "-c", script]);
-        one.env.extend(given.dir.map(|dir| (DIR_VARIABLE.to_owned(), dir.display().to_string())));
+        one.env.extend(given.dir.map(|dir| (DIR_VARIABLE, dir.display().to_string())));
         Launch { cwd: dirs.scratch.display().to_string(), isolation: Some(Box::new(isolation)), ..one }
     }
 
@@ -97,7 +97,7 @@ impl Lab {
     /// Starts an attempt with a secret in a file and in its environment. Returns its process ID.
     async fn start_victim(&mut self, level: Level) -> i32 {
         let mut victim = self.attempt(VICTIM, level, "echo canary >secret; exec sleep 1000");
-        victim.env.push(("SECRET".into(), "canary".into()));
+        victim.env.push("SECRET", "canary");
         let secret = self.dirs(VICTIM).scratch.join("secret");
         // The victim of another level may have left it.
         let _ = std::fs::remove_file(&secret);
@@ -306,10 +306,7 @@ pub async fn an_isolated_task_has_a_user_its_files_and_no_rights(kind: Kind) {
 pub async fn an_isolated_task_reads_only_its_own_secrets(kind: Kind) {
     let Some(mut lab) = Lab::new(kind).await else { return };
     let values = |value: &str| vec![("KEY".to_owned(), SecretValue::new(value.as_bytes().to_vec()))];
-    let dir_of = |one: &Launch| {
-        let dir = one.env.iter().find(|(name, _)| name == DIR_VARIABLE);
-        PathBuf::from(&dir.expect("a directory for secrets").1)
-    };
+    let dir_of = |one: &Launch| PathBuf::from(one.env.get(DIR_VARIABLE).expect("a directory for secrets"));
     for (token, level) in (2..).zip(lab.levels.clone()) {
         let other = lab.attempt_with(100 + token, level, "true", values("canary"));
         let script = format!("cat {}/KEY 2>/dev/null; cat $MUSTER_SECRETS_DIR/KEY", dir_of(&other).display());

@@ -22,7 +22,7 @@ pub async fn an_isolated_program_has_what_frameworks_expect(kind: Kind) {
         let scratch = lab.dirs(token).scratch;
         std::fs::write(scratch.join("program.py"), PROGRAM).unwrap();
         let env = [("HOME", scratch.display().to_string()), ("USER", "ann".to_owned())];
-        one.env.extend(env.map(|(name, value)| (name.to_owned(), value)));
+        one.env.extend(env);
         let errors = one.stderr.clone();
         let (exit, output) = lab.run(one).await;
         let errors = std::fs::read_to_string(errors).unwrap_or_default();

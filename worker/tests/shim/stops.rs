@@ -53,7 +53,7 @@ pub async fn the_end_of_a_lease_records_the_save_that_it_interrupts(kind: Kind) 
     std::fs::create_dir_all(&saves).unwrap();
     let script = format!("cd {saves} && echo whole >step-1 && exec sleep 1000 >step-2");
     let mut one = launch(shims.dir.path(), 1, &["/bin/sh", "-c", &script]);
-    one.env.push(("MUSTER_CHECKPOINT_DIR".to_owned(), saves));
+    one.env.push("MUSTER_CHECKPOINT_DIR", &saves);
     one.deadline_boot_ms = boot_ms() + 2_500;
     assert!(shims.run(one).await.fenced);
     let writing = Writing::read(&shims.dir.path().join("attempts/1")).unwrap();
@@ -234,7 +234,7 @@ while True: time.sleep(0.05)
         let _ = std::fs::remove_file(shims.path("pid"));
         let mut one = launch(shims.dir.path(), token, &["/bin/sh", "-c", script]);
         if zero_is_done {
-            one.env.push(("MUSTER_EXIT_ZERO".to_owned(), "done".to_owned()));
+            one.env.push("MUSTER_EXIT_ZERO", "done");
         }
         shims.client.launch(vec![one]);
         pid_in(&shims.path("pid")).await;

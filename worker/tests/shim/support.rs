@@ -30,7 +30,7 @@ pub fn launch(dir: &Path, token: Token, argv: &[&str]) -> Launch {
     Launch {
         token,
         argv: argv.iter().map(|a| (*a).to_owned()).collect(),
-        env: env.map(|(n, v)| (n.to_owned(), v)).to_vec(),
+        env: env.into_iter().collect(),
         cwd: dir.to_str().unwrap().to_owned(),
         stdout: log("stdout.log"),
         stderr: log("stderr.log"),

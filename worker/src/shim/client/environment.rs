@@ -5,9 +5,11 @@
 //! of the worker ([`HostEnv`]). A user can set every variable except those that identify the task, and
 //! choose among the granted GPUs with `CUDA_VISIBLE_DEVICES`.
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use super::launch::AttemptDirs;
+use crate::environ::Environ;
 use crate::secrets::DIR_VARIABLE;
 use crate::shim::protocol::Token;
 use crate::srun::{OWN_STARTUP, SlurmEnv};
@@ -179,13 +181,10 @@ fn complete_login(passed: &mut Vec<(String, String)>, account: Option<Account>) 
 
 /// The environment of one attempt, sorted by name, without duplicate names.
 #[must_use]
-pub fn build(task: &TaskEnv, host: &HostEnv) -> Vec<(String, String)> {
-    let mut env = Environment::default();
-    for (name, value) in &host.passed {
-        env.set(name, value);
-    }
-    for (name, value) in &task.user {
-        env.set(name, value);
+pub fn build(task: &TaskEnv, host: &HostEnv) -> Environ {
+    let mut env = Environment(Environ::for_task());
+    for (name, value) in host.passed.iter().chain(&task.user) {
+        env.0.push(name, value);
     }
     identity(task, &mut env);
     resources(task, &mut env);
@@ -198,19 +197,30 @@ pub fn build(task: &TaskEnv, host: &HostEnv) -> Vec<(String, String)> {
     if let Some(slurm) = &task.slurm {
         slurm_env(slurm, &mut env);
     }
-    env.0.into_iter().collect()
+    env.0.sort_and_dedup();
+    env.0
 }
 
-#[derive(Default)]
-struct Environment(std::collections::BTreeMap<String, String>);
+/// The variables so far. A later one replaces an earlier one with the same name.
+struct Environment(Environ);
 
 impl Environment {
-    fn set(&mut self, name: &str, value: impl ToString) {
-        self.0.insert(name.to_owned(), value.to_string());
+    fn set(&mut self, name: &str, value: impl Display) {
+        self.0.push_formatted(name, &value);
+    }
+
+    fn set_if_missing(&mut self, name: &str, value: &str) {
+        if self.0.get(name).is_none() {
+            self.0.push(name, value);
+        }
     }
 
     fn path(&mut self, name: &str, path: &Path) {
-        self.set(name, path.to_string_lossy());
+        // This check is much faster than a lossy conversion.
+        match path.to_str() {
+            Some(text) => self.0.push(name, text),
+            None => self.0.push(name, &path.to_string_lossy()),
+        }
     }
 }
 
@@ -239,7 +249,7 @@ fn resources(task: &TaskEnv, env: &mut Environment) {
     // for each GPU, and each process starts this many threads.
     // Slurm does not set it, so a batch job has only the value of its submitter.
     let is_batch = task.slurm.as_ref().is_some_and(|slurm| slurm.is_batch);
-    if !is_batch && asks_for_cpus(task.cpu_millis, &task.user) && !env.0.contains_key("OMP_NUM_THREADS") {
+    if !is_batch && asks_for_cpus(task.cpu_millis, &task.user) && env.0.get("OMP_NUM_THREADS").is_none() {
         env.set("OMP_NUM_THREADS", (cpus / task.gpus.len().max(1) as u64).max(1));
     }
 }
@@ -256,7 +266,7 @@ fn places(task: &TaskEnv, env: &mut Environment) {
     let workdir = task.workdir.as_deref().unwrap_or(&dirs.scratch);
     env.path("MUSTER_WORKDIR", workdir);
     // A job for Slurm has this variable from the leader, which does not know the path.
-    if env.0.get(SLURM_DIR).is_some_and(|dir| dir == ".") {
+    if env.0.get(SLURM_DIR) == Some(".") {
         env.path(SLURM_DIR, workdir);
     }
     env.path("MUSTER_SCRATCH_DIR", &dirs.scratch);
@@ -276,7 +286,7 @@ fn places(task: &TaskEnv, env: &mut Environment) {
     };
     env.set("MUSTER_RESUME_FROM", from);
     env.set("MUSTER_RESUME_STEP", step);
-    env.set("MUSTER_SOCKET", task.socket.as_ref().map_or(String::new(), |s| s.display().to_string()));
+    env.path("MUSTER_SOCKET", task.socket.as_deref().unwrap_or(Path::new("")));
 }
 
 /// The variable of an input: `MUSTER_INPUT_` and the name in capitals, with `_` for characters that
@@ -320,7 +330,7 @@ fn gang_env(task: &TaskEnv, gang: &GangEnv, env: &mut Environment) {
     // if those of a launcher are missing.
     if task.slurm.as_ref().is_some_and(|slurm| slurm.is_batch) {
         for (name, value) in master {
-            env.0.entry(name.to_owned()).or_insert(value);
+            env.set_if_missing(name, &value);
         }
         return;
     }
@@ -344,26 +354,26 @@ fn gang_env(task: &TaskEnv, gang: &GangEnv, env: &mut Environment) {
 
 /// Scripts for Slurm find `srun`, and the variables with which their processes connect to each other.
 fn slurm_env(slurm: &SlurmEnv, env: &mut Environment) {
-    let path = env.0.remove("PATH").unwrap_or_default();
+    let path = env.0.get("PATH").unwrap_or_default().to_owned();
     env.set("PATH", format!("{}:{path}", slurm.dir.display()));
     if !slurm.keeps_path {
-        if let Some(own) = env.0.remove("BASH_ENV") {
+        if let Some(own) = env.0.get("BASH_ENV").map(str::to_owned) {
             env.set(OWN_STARTUP, own);
         }
         env.0.extend(slurm.for_login());
     }
     // A gang has those of its first worker.
     for (name, value) in [("MASTER_ADDR", "127.0.0.1".to_owned()), ("MASTER_PORT", slurm.port.to_string())] {
-        env.0.entry(name.to_owned()).or_insert(value);
+        env.set_if_missing(name, &value);
     }
 }
 
 /// Puts the worker's own `muster` first, so that a task calls the version that matches its worker.
 fn path(host: &HostEnv, env: &mut Environment) {
-    let rest = env.0.remove("PATH").filter(|p| !p.is_empty()).unwrap_or_else(|| DEFAULT_PATH.to_owned());
+    let rest = env.0.get("PATH").filter(|p| !p.is_empty()).unwrap_or(DEFAULT_PATH);
     let path = match &host.muster_dir {
-        Some(dir) if rest.split(':').next() != dir.to_str() => format!("{}:{rest}", dir.display()),
-        _ => rest,
+        Some(dir) if rest.split(':').next() != dir.to_str() => [&*dir.to_string_lossy(), rest].join(":"),
+        _ => rest.to_owned(),
     };
     env.set("PATH", path);
 }
@@ -394,8 +404,8 @@ mod tests {
         }
     }
 
-    fn get(env: &[(String, String)], name: &str) -> Option<String> {
-        env.iter().find(|(n, _)| n == name).map(|(_, v)| v.clone())
+    fn get(env: &Environ, name: &str) -> Option<String> {
+        env.get(name).map(str::to_owned)
     }
 
     #[test]

@@ -183,10 +183,7 @@ impl Server {
             receivers: Vec::new(),
             left: 0,
             out_of_memory: false,
-            zero_is_done: launch
-                .env
-                .iter()
-                .any(|(name, value)| name == EXIT_ZERO_VARIABLE && value == EXIT_ZERO_DONE),
+            zero_is_done: launch.env.get(EXIT_ZERO_VARIABLE) == Some(EXIT_ZERO_DONE),
             is_cut: false,
             is_contained: contained.is_some(),
             is_stopped_idle: false,

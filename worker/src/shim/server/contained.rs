@@ -42,7 +42,7 @@ impl Server {
     ) -> Result<Option<Contained>, LaunchFailure> {
         let Some(runtime) = runtime_of(&launch.env) else { return Ok(None) };
         // The variables of the task are for the shim. The container gets its own.
-        let env = launch.env.iter().filter(|(name, _)| !name.starts_with("MUSTER_")).cloned().collect();
+        let env = launch.env.iter().filter(|(name, _)| !name.starts_with("MUSTER_")).collect();
         let (mut argv, mut into) = (launch.argv.clone(), None);
         // Apptainer starts no service, so its container stays in the group.
         if runtime != Runtime::Apptainer {
