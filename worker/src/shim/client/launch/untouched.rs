@@ -4,11 +4,10 @@
 //! ctime, which no task can set, so one look at the ctime replaces reading the directory again.
 
 use super::AttemptDirs;
-use rustix::fs::{FsWord, Mode, OFlags, RawDir};
+use rustix::fs::{AtFlags, FsWord, Mode, OFlags, RawDir, Stat};
 use std::collections::BTreeSet;
-use std::fs::{File, Metadata};
+use std::fs::File;
 use std::mem::MaybeUninit;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -24,7 +23,7 @@ const SETTLED_COARSE: Duration = Duration::from_secs(2);
 const KNOWN_MAX: usize = 8192;
 
 /// Device, inode and ctime of a directory.
-type Stamp = (u64, u64, i64, i64);
+type Stamp = (u64, u64, i64, i128);
 
 /// The directories that are known to be empty. The default knows none, and always reads them.
 #[derive(Debug, Default)]
@@ -40,18 +39,19 @@ impl Empties {
     /// Whether the set consists of exactly the three directories, and all are empty. `now` must not
     /// be later than the call.
     pub fn is_untouched(&self, dirs: &AttemptDirs, now: SystemTime) -> bool {
-        let Some(mode) = mode_with_three_entries(&dirs.root) else { return false };
+        let Some((root, mode)) = open_with_three_entries(&dirs.root) else { return false };
         [&dirs.scratch, &dirs.out, &dirs.ckpt].into_iter().all(|dir| {
+            let Some(name) = dir.file_name() else { return false };
             // A task may have changed the modes of its directories, and the next task must not
             // inherit them.
-            std::fs::symlink_metadata(dir)
-                .is_ok_and(|found| found.mode() == mode && self.is_empty(dir, &found, now))
+            rustix::fs::statat(&root, name, AtFlags::SYMLINK_NOFOLLOW)
+                .is_ok_and(|found| found.st_mode == mode && self.is_empty(dir, &found, now))
         })
     }
 
-    fn is_empty(&self, dir: &Path, found: &Metadata, now: SystemTime) -> bool {
+    fn is_empty(&self, dir: &Path, found: &Stat, now: SystemTime) -> bool {
         let known = || self.0.as_ref().map(|known| known.lock().unwrap_or_else(PoisonError::into_inner));
-        let stamp = (found.dev(), found.ino(), found.ctime(), found.ctime_nsec());
+        let stamp = (found.st_dev, found.st_ino, found.st_ctime, i128::from(found.st_ctime_nsec));
         if known().is_some_and(|known| known.contains(&stamp)) {
             return true;
         }
@@ -70,17 +70,17 @@ impl Empties {
 }
 
 /// Whether each change after `now` gets another ctime.
-fn is_settled(found: &Metadata, now: SystemTime) -> bool {
-    let (Ok(seconds), Ok(nanos)) = (u64::try_from(found.ctime()), u32::try_from(found.ctime_nsec())) else {
+fn is_settled(found: &Stat, now: SystemTime) -> bool {
+    let (Ok(seconds), Ok(nanos)) = (u64::try_from(found.st_ctime), u32::try_from(found.st_ctime_nsec)) else {
         return false;
     };
     let settled = Duration::new(seconds, nanos) + if nanos == 0 { SETTLED_COARSE } else { SETTLED };
     now.duration_since(SystemTime::UNIX_EPOCH).is_ok_and(|now| now >= settled)
 }
 
-/// The mode of the directory `root`, if it has exactly three entries. It is always read, because
+/// The directory `root` and its mode, if it has exactly three entries. It is always read, because
 /// renaming it for the next attempt changes its ctime.
-fn mode_with_three_entries(root: &Path) -> Option<u32> {
+fn open_with_three_entries(root: &Path) -> Option<(File, u32)> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let dir = File::from(rustix::fs::open(root, flags, Mode::empty()).ok()?);
     let mut buffer = [MaybeUninit::<u8>::uninit(); 1024];
@@ -92,7 +92,8 @@ fn mode_with_three_entries(root: &Path) -> Option<u32> {
             return None;
         }
     }
-    dir.metadata().ok().filter(|_| count == 3).map(|found| found.mode())
+    let mode = rustix::fs::fstat(&dir).ok()?.st_mode;
+    (count == 3).then_some((dir, mode))
 }
 
 #[cfg(test)]
