@@ -33,7 +33,8 @@ pub fn command(own_verb: &str, task: &[(String, String)], socket: impl Into<Owne
     let words = line.split(|byte| *byte == 0).skip(1).take_while(|word| *word != own_verb.as_bytes());
     let socket: OwnedFd = socket.into();
     let mut command = Command::new("/proc/self/exe");
-    command.args(words.map(OsStr::from_bytes)).arg(VERB).env_clear().envs(environment(task));
+    let env = environment(&task.iter().cloned().collect());
+    command.args(words.map(OsStr::from_bytes)).arg(VERB).env_clear().envs(env.iter());
     command.stdin(Stdio::null()).stdout(socket).stderr(Stdio::null());
     Ok(command)
 }
