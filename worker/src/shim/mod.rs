@@ -12,11 +12,7 @@
 //! burst of attempts and the short-lived ones of `shared_memory`, and no wait for the disk between a
 //! deadline and its kill.
 //!
-//! Cost, measured next to a bare spawn-and-wait loop with two threads in the same run
-//! (`worker/tests/shim/cost.rs`, 10,000 `/bin/true`, two cores under load, Linux 6.18): the loop
-//! uses 1.04 ms of CPU time for each task. A resident shim, client included, uses 1.17 ms on cgroup
-//! v1 with only the freezer, 1.23 ms with cpu, memory and pids too, and 1.15 to 1.21 ms on v2. The
-//! shim's own share is 0.15 to 0.19 ms.
+//! `worker/tests/shim/cost.rs` measures the cost of a shim next to a bare spawn-and-wait loop.
 
 pub mod client;
 mod connection;
