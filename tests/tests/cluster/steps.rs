@@ -83,7 +83,8 @@ fn srun_steps_in_the_background_share_the_workers() {
 #[test]
 fn srun_step_survives_restarts_of_the_agents_and_the_member_and_gets_the_signal_of_a_stop() {
     let mut cluster = cluster();
-    let script = r#"srun sh -c 'trap "echo saved; exit" TERM; echo began
+    // The signal can arrive twice: from the worker, and from `srun`.
+    let script = r#"srun sh -c 'save() { trap "" TERM; echo saved; exit; }; trap save TERM; echo began
           until [ -e go ]; do sleep 0.01; done; echo continued; sleep 600 & wait'"#;
     let job = submit(&cluster, "-N 2", script);
     let wait_for = |cluster: &Cluster, text: &str| {
