@@ -159,6 +159,8 @@ pub enum PoolsError {
     Lease { pool: String, key: &'static str, lease: Millis, max: Millis },
     #[error("pool {pool:?}: headroom is {headroom}; allowed are 0 to {HEADROOM_MAX}")]
     Headroom { pool: String, headroom: f64 },
+    #[error("pool {pool:?}: {key} has no effect without {needs}")]
+    NoEffect { pool: String, key: &'static str, needs: &'static str },
     #[error("pool {pool:?}: {error}")]
     Driver { pool: String, error: DriverError },
 }
@@ -185,6 +187,7 @@ impl PoolsError {
             }
             Self::Lease { .. } => "for example lease = \"5m\" and max_lease = \"1h\"",
             Self::Headroom { .. } => "for example headroom = 1",
+            Self::NoEffect { .. } => "add what is missing, or remove the setting",
             // No provider was called yet, so the cause is in the configuration or on this machine.
             Self::Driver { .. } => {
                 "correct the pool's `driver`, or create the file or variable that it names; \
@@ -297,6 +300,20 @@ impl PoolConfig {
         }
         if !(0.0..=HEADROOM_MAX).contains(&self.headroom) {
             faults.push(PoolsError::Headroom { pool: pool(), headroom: self.headroom });
+        }
+        let (has_headroom, has_driver) = (self.headroom > 0.0, self.driver != DriverConfig::None);
+        let lacks_gpus =
+            |template: &Template| gpu_spec::parse(&template.gpus).is_ok_and(|gpus| gpus.is_empty());
+        for (is_useless, key, needs) in [
+            (has_headroom && !has_driver, "headroom", "a driver"),
+            (
+                has_headroom && self.template.as_ref().is_some_and(lacks_gpus),
+                "headroom",
+                "GPUs in the template",
+            ),
+            (self.consolidate_after.is_some() && !has_driver, "consolidate_after", "a driver"),
+        ] {
+            faults.extend(is_useless.then(|| PoolsError::NoEffect { pool: pool(), key, needs }));
         }
         let Some(template) = &self.template else { return };
         if template.cpus == 0 || template.memory.0 == 0 {
@@ -458,6 +475,22 @@ mod tests {
         assert_eq!(config.fleet(&Prices::default()).savings.get("h100-spot"), Some(&expected));
         for line in ["headroom = -1", "headroom = 10.5", "headroom = nan"] {
             assert!(matches!(with(line).validate(), Err(PoolsError::Headroom { .. })), "{line}");
+        }
+    }
+
+    #[test]
+    fn headroom_and_consolidation_without_an_effect_are_rejected() {
+        for (line, removed) in [
+            ("headroom = 1", "driver ="),
+            ("consolidate_after = \"5m\"", "driver ="),
+            ("headroom = 1", ", gpus = \"8xH100-80GB\""),
+        ] {
+            let rest = if removed == "driver =" { "#" } else { "" };
+            let config = read(&SOUND.replace("min = 0", line).replace(removed, rest)).expect("read");
+            assert!(
+                matches!(config.validate(), Err(PoolsError::NoEffect { .. })),
+                "{line} without {removed}"
+            );
         }
     }
 
