@@ -26,8 +26,8 @@ Figures = dict[str, float]
 OPTIONS = {
     "dispatch": ("--runs 1", "--runs 1 --tasks 2000"),
     "latency": ("", "--count 50"),
-    "raft": ("", "--seconds 1"),
-    "store": ("--runs 1", "--runs 1 --size 128MiB"),
+    "raft": ("--seconds 3", "--seconds 1"),
+    "store": ("--runs 2", "--runs 1 --size 128MiB"),
     "start": ("", ""),
 }
 # Options that the released binary does not have.
