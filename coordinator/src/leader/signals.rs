@@ -122,5 +122,7 @@ fn pool_doc(
         provider_error: trouble.map(|trouble| trouble.reason.clone()),
         provider_fails_since: trouble.map(fails_since),
         provider_hint: trouble.map(|trouble| trouble.hint.to_owned()),
+        headroom: (pool.headroom > 0).then_some(pool.headroom),
+        not_consolidated: pool.not_consolidated.clone(),
     }
 }

@@ -83,6 +83,13 @@ pub struct PoolSignalDoc {
     /// The next step after such a failure.
     #[serde(default)]
     pub provider_hint: Option<String>,
+    /// How many of the desired machines are headroom. Missing if none are.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub headroom: Option<u32>,
+    /// Which busy workers `consolidate_after` does not replace now: one text for each reason, such as
+    /// `gpu-1, gpu-2: a task is a gang`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub not_consolidated: Vec<String>,
 }
 
 /// Utilization of a pool between 0 and 1. `null` if there are no measurements or no workers.

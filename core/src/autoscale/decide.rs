@@ -7,6 +7,9 @@ use crate::model::fleet::REMOVED;
 use crate::model::ids::WorkerId;
 use std::collections::BTreeMap;
 
+/// Maximum number of workers that are named with one reason.
+const NAMED_MAX: usize = 3;
+
 /// The decision for all pools, in the order of their names.
 #[must_use]
 pub fn decide(situation: &Situation<'_>) -> Decision {
@@ -41,6 +44,8 @@ fn steps(pool: &mut Pool<'_>) {
     let step = pool.spec.timing.step_max;
     let most = step.max(pool.gang_bought);
     if step > 0 && pool.bought > most {
+        // Headroom is ordered last.
+        pool.headroom_bought = pool.headroom_bought.saturating_sub(pool.bought - most);
         pool.bought = most;
         pool.hold = Some(format!("at most {step} machines are added at a time"));
     }
@@ -103,6 +108,7 @@ fn of_pool(situation: &Situation<'_>, pool: &Pool<'_>, chosen: Vec<WorkerId>, gr
         for_ms: (pool.bought > 0 && !pool.unknown_ms).then_some(pool.for_ms),
         worth_micro_usd: worth,
         reason: reason(pool, (confirmed, unconfirmed), removed, worth, grows)
+            + &ahead(pool)
             + &queue(pool, group)
             + &gpus_out(pool),
         hold: pool.hold.clone().or_else(|| pool.full.clone()),
@@ -113,6 +119,8 @@ fn of_pool(situation: &Situation<'_>, pool: &Pool<'_>, chosen: Vec<WorkerId>, gr
         remove,
         chosen,
         moved: pool.moved.clone(),
+        headroom: pool.headroom_kept + pool.headroom_bought,
+        not_consolidated: pool.staying.iter().map(|(why, names)| staying(names, why)).collect(),
         stuck: pool.stuck.clone(),
         warnings,
         trouble: situation.troubles.get(pool.name).cloned(),
@@ -154,6 +162,24 @@ fn unaccepted(situation: &Situation<'_>, pool: &Pool<'_>) -> u32 {
     let is_old = pool.scale.grown.is_some_and(|grown| situation.now.since(grown) > GROUP_STALE_MS);
     let group = situation.groups.get(pool.name).filter(|group| group.desired < pool.scale.desired);
     if is_old && !pool.blind && group.is_some() { pool.unconfirmed } else { 0 }
+}
+
+/// How many instances the pool has or orders although no waiting task needs them.
+fn ahead(pool: &Pool<'_>) -> String {
+    // The reason of a scale-out for nothing else already names the headroom.
+    let is_named = pool.jobs.is_empty() && pool.headroom_kept == 0 && pool.headroom_bought == pool.bought;
+    let headroom = if is_named { 0 } else { pool.headroom_kept + pool.headroom_bought };
+    let part = |what: &str, count: u32| {
+        if count == 0 { String::new() } else { format!("; machines for {what}: {count}") }
+    };
+    part("headroom", headroom) + &part("tasks that move here", pool.for_moves)
+}
+
+/// For example `a, b, c and 2 more: a task is a gang`.
+fn staying(names: &[&str], why: &str) -> String {
+    let (named, others) = names.split_at(names.len().min(NAMED_MAX));
+    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    format!("{}{more}: {why}", named.join(", "))
 }
 
 /// How many instances wait in the provider's queue, and for what.

@@ -80,6 +80,13 @@ pub(super) struct Pool<'a> {
     pub ahead: Option<&'static str>,
     /// Busy workers whose tasks move to cheaper machines now.
     pub moved: Vec<WorkerId>,
+    /// Names of the busy workers that are not consolidated, by the reason.
+    pub staying: BTreeMap<&'static str, Vec<&'a str>>,
+    /// Idle and booting instances that are kept for tasks that will move.
+    pub for_moves: u32,
+    /// Instances that are kept as headroom, and those of `bought` that are ordered for it.
+    pub headroom_kept: u32,
+    pub headroom_bought: u32,
 }
 
 impl<'a> Pool<'a> {
@@ -96,6 +103,13 @@ impl<'a> Pool<'a> {
             self.bought += machines;
             self.unknown_ms = true;
             self.ahead.get_or_insert(why);
+        }
+    }
+
+    /// Records why a busy machine is not consolidated. One that is leaving needs no explanation.
+    pub fn stays(&mut self, machine: &Machine<'a>, why: &'static str) {
+        if machine.state != MachineState::Leaving && !machine.leaves {
+            self.staying.entry(why).or_default().push(machine.spec.name.as_str());
         }
     }
 
@@ -260,6 +274,10 @@ fn one<'a>(
         is_cheaper: false,
         ahead: None,
         moved: Vec::new(),
+        staying: BTreeMap::new(),
+        for_moves: 0,
+        headroom_kept: 0,
+        headroom_bought: 0,
     };
     if spec.driven {
         let last = situation.groups.get(name);

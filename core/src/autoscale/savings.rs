@@ -19,8 +19,8 @@ pub struct Savings<'a> {
     /// By pool, for pools that have settings.
     pub pools: BTreeMap<String, PoolSavings>,
     pub starts: Starts,
-    /// The workers of which all tasks can be moved.
-    pub movable: BTreeMap<WorkerId, Movable<'a>>,
+    /// For busy workers: their tasks, or why these cannot be moved.
+    pub movable: BTreeMap<WorkerId, Result<Movable<'a>, &'static str>>,
 }
 
 /// How many tasks with GPUs have started recently, by GPU model.

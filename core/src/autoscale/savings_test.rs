@@ -32,7 +32,8 @@ fn busy(tasks: usize) -> Scene {
     let savings = PoolSavings { consolidate_after_ms: Some(5 * MIN), ..PoolSavings::default() };
     let mut scene = join(scene(savings), "large", None);
     let requests = vec![(&*Box::leak(Box::new(gpus(1))), &[][..]); tasks];
-    scene.savings.movable.insert(WorkerId(1), Movable { since: Tick(NOW.0 - 5 * MIN), requests });
+    scene.savings.movable.insert(WorkerId(1), Ok(Movable { since: Tick(NOW.0 - 5 * MIN), requests }));
+    scene.workers[0].0.name = "a".to_owned();
     scene
 }
 
@@ -42,31 +43,53 @@ fn machine_is_drained_when_cheaper_ones_for_all_its_tasks_have_joined() {
     let decision = scene.decide();
     assert_eq!(decision.pools[1].reason, "2 x 1xH100: to replace machines that cost more");
     assert_eq!(scene.wanted(), pairs(&[("large", 1), ("small", 2)]));
+    assert_eq!(decision.pools[0].not_consolidated, ["a: the cheaper machines are not ready yet"]);
     let scene = join(scene, "small", Some(Tick(0)));
     assert_eq!(scene.wanted(), pairs(&[("large", 1), ("small", 2)]), "the idle machine stays");
+    assert!(scene.decide().pools[1].reason.ends_with("; machines for tasks that move here: 1"));
     let scene = join(scene, "small", Some(Tick(0)));
     let large = &scene.decide().pools[0];
     assert_eq!((&large.chosen[..], &large.moved[..]), (&[WorkerId(1)][..], &[WorkerId(1)][..]));
+    assert!(large.not_consolidated.is_empty());
     assert_eq!(scene.wanted(), pairs(&[("large", 0), ("small", 2)]));
 }
 
 #[test]
 fn tasks_stay_if_a_setting_or_a_limit_forbids_the_move() {
-    let changes: [fn(&mut Scene); 7] = [
-        |scene| scene.savings.pools.clear(),
-        |scene| scene.now = Some(Tick(NOW.0 - 1)),
-        |scene| spec(scene, "large").min = 1,
-        |scene| spec(scene, "small").max = 1,
-        |scene| spec(scene, "small").micro_usd_per_hour = None,
-        |scene| spec(scene, "small").micro_usd_per_hour = Some(11_000_000),
-        |scene| scene.fleet.limits.micro_usd_per_hour = Some(27_000_000),
+    type Change = fn(&mut Scene);
+    let changes: [(Change, &str); 10] = [
+        (|scene| scene.savings.pools.clear(), ""),
+        (|scene| scene.now = Some(Tick(NOW.0 - 1)), "`consolidate_after`"),
+        (|scene| spec(scene, "large").min = 1, "`min`"),
+        (|scene| spec(scene, "large").micro_usd_per_hour = None, "no price"),
+        (|scene| spec(scene, "small").max = 1, "cannot add"),
+        (|scene| spec(scene, "small").micro_usd_per_hour = None, "cost at least 10 % less"),
+        (|scene| spec(scene, "small").micro_usd_per_hour = Some(11_000_000), "would not save"),
+        (|scene| spec(scene, "small").template.as_mut().expect("given").devices.clear(), "do not fit"),
+        (|scene| scene.fleet.limits.micro_usd_per_hour = Some(27_000_000), "cannot add"),
+        (|scene| scene.savings.movable = [(WorkerId(1), Err("a gang"))].into(), "a: a gang"),
     ];
-    for (n, change) in changes.into_iter().enumerate() {
+    for (n, (change, why)) in changes.into_iter().enumerate() {
         let mut scene = busy(2);
         change(&mut scene);
         assert_eq!(scene.wanted(), pairs(&[("large", 1), ("small", 0)]), "change {n}");
+        let said = scene.decide().pools[0].not_consolidated.concat();
+        assert!(said.contains(why) && said.is_empty() == why.is_empty(), "change {n}: {said}");
     }
     assert_eq!(busy(8).wanted(), pairs(&[("large", 1), ("small", 0)]), "a full machine");
+}
+
+#[test]
+fn workers_that_stay_for_the_same_reason_share_a_line() {
+    let mut scene = busy(8);
+    for (id, name) in (2..).zip(["b", "c", "d", "e", "f"]) {
+        scene = join(scene, "large", None);
+        scene.workers.last_mut().expect("it has joined").0.name = name.to_owned();
+        scene.savings.movable.insert(WorkerId(id), Err("a task is a gang"));
+    }
+    let expected =
+        ["b, c, d and 2 more: a task is a gang", "a: cheaper machines for all tasks would not save 10 %"];
+    assert_eq!(scene.decide().pools[0].not_consolidated, expected);
 }
 
 #[test]
@@ -77,6 +100,8 @@ fn tasks_do_not_move_within_the_cooldown_after_a_scale_out() {
         .scales
         .insert("large".into(), PoolScale { desired: 1, generation: 1, grown, ..PoolScale::default() });
     assert_eq!(scene.wanted(), pairs(&[("large", 1), ("small", 1)]));
+    let expected = ["a: the last scale-out was within `scale_in_cooldown`"];
+    assert_eq!(scene.decide().pools[0].not_consolidated, expected);
 }
 
 #[test]
@@ -92,6 +117,20 @@ fn headroom_follows_the_recent_starts_in_the_smallest_machines() {
         scene = join(scene, pool, Some(Tick(0)));
     }
     assert_eq!(scene.wanted(), pairs(&[("large", 0), ("small", 4)]));
+    let small = &scene.decide().pools[1];
+    assert_eq!(small.reason, "scale-in after 300 s of idle time; machines for headroom: 4");
+    assert_eq!(small.headroom, 4);
     scene.savings.starts.advance(NOW.plus(180 * MIN));
     assert_eq!(scene.wanted(), pairs(&[("large", 0), ("small", 0)]));
+}
+
+#[test]
+fn headroom_is_named_beside_the_jobs_as_far_as_it_is_ordered() {
+    let savings = PoolSavings { headroom_milli: 1_000, ..PoolSavings::default() };
+    let mut scene = scene(savings).waits(gpus(1), 1, None);
+    let like = spec(&mut scene, "small").template.clone().expect("a template");
+    (0..40).for_each(|_| scene.savings.starts.add(&like));
+    assert_eq!(scene.decide().pools[1].reason, "3 x 1xH100: 1 job; machines for headroom: 2");
+    spec(&mut scene, "small").timing.step_max = 2;
+    assert_eq!(scene.decide().pools[1].reason, "2 x 1xH100: 1 job; machines for headroom: 1");
 }

@@ -282,6 +282,10 @@ pub struct PoolDecision {
     pub chosen: Vec<WorkerId>,
     /// Those of them whose tasks stop at once, because cheaper machines are ready for them.
     pub moved: Vec<WorkerId>,
+    /// Number of the desired machines that are headroom.
+    pub headroom: u32,
+    /// Which busy workers `consolidate_after` does not replace now: one text for each reason.
+    pub not_consolidated: Vec<String>,
     /// Instances that never joined, whose workers are lost for long, or whose workers were removed.
     /// They are terminated without a drain.
     pub stuck: Vec<String>,

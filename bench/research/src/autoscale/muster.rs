@@ -123,7 +123,7 @@ impl Muster {
                 }
             }
             if !machine.jobs.is_empty() && tasks.requests.len() == machine.jobs.len() {
-                movable.insert(*id, tasks);
+                movable.insert(*id, Ok(tasks));
             }
         }
         Savings { pools: self.fleet.savings.clone(), starts: self.starts.clone(), movable }

@@ -156,6 +156,11 @@ fn print_notes(doc: &SignalsDoc) {
         );
     }
     warnings(doc.pools.iter());
+    for pool in &doc.pools {
+        for text in &pool.not_consolidated {
+            output::talk(&format!("pool {}: not consolidated: {text}", pool.pool));
+        }
+    }
     for unmet in &doc.unmet {
         output::talk(&format!("no pool can serve {} x {}: {}", unmet.count, unmet.task, unmet.reason));
     }

@@ -96,6 +96,9 @@ fn scaling_target(out: &mut String, signal: &PoolSignalDoc, driver: &str) {
     if let Some(hold) = &signal.hold {
         let _ = writeln!(out, "no change now: {}", localized(hold));
     }
+    for text in &signal.not_consolidated {
+        let _ = writeln!(out, "not consolidated: {text}");
+    }
     for warning in provider_failure(signal).iter().chain(&signal.warnings) {
         let _ = writeln!(out, "warning: {warning}");
     }
@@ -132,6 +135,7 @@ mod tests {
             reason: "2 x 8xH100-80GB spot".into(),
             hold: Some("cool-down".into()),
             warnings: vec!["the group balances its zones".into()],
+            not_consolidated: vec!["gpu-1: a task is a gang".into()],
             jobs: vec![7, 9],
             remove: vec![3],
             driver: "aws-asg".into(),
@@ -171,6 +175,7 @@ quarantined GPUs: 1; `muster gpus` lists them
 desired capacity 4, current 2, booting 1; scaled by aws-asg
 reason: 2 x 8xH100-80GB spot
 no change now: cool-down
+not consolidated: gpu-1: a task is a gang
 warning: the group balances its zones
 for jobs 7, 9
 workers to remove: 3

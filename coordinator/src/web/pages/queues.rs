@@ -75,6 +75,9 @@ fn pool(pool: &PoolDoc) -> Markup {
                     @for text in signal.hold.iter().chain(&signal.provider_error).chain(&signal.warnings) {
                         span.sub { (text) }
                     }
+                    @for text in &signal.not_consolidated {
+                        span.sub { "not consolidated: " (text) }
+                    }
                 } @else {
                     span.muted { "This pool does not scale." }
                 }

@@ -28,13 +28,16 @@ impl<'a> Packer<'a> {
             for n in members.iter().copied() {
                 let units = pools[n].units();
                 for source in [Source::Idle, Source::Booting, Source::New] {
-                    there += units * self.hold(n, source, (most - there) / units, pools);
+                    let machines = self.hold(n, source, (most - there) / units, pools);
+                    pools[n].headroom_kept += machines;
+                    there += units * machines;
                 }
             }
             for n in members {
                 let units = pools[n].units();
                 let machines = (least.saturating_sub(there) / units).min(pools[n].orderable(left));
                 pools[n].order_ahead(machines, "headroom", left);
+                pools[n].headroom_bought = machines;
                 there += units * machines;
             }
         }

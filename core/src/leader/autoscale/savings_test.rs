@@ -91,6 +91,8 @@ fn task_moves_to_a_cheaper_machine_once_it_has_a_checkpoint() {
     join(&mut rig, 1);
     seconds(&mut rig, 90);
     assert_eq!((attempt(&rig).first_worker(), attempt(&rig).stop), (WorkerId(2), None));
+    let large = &rig.signals.as_ref().expect("signals").decision.pools[0];
+    assert_eq!(large.not_consolidated, ["large: a task has not committed a checkpoint yet"]);
     report(&mut rig, ReportKind::Saved(stored(1, 1)));
     seconds(&mut rig, 6);
     assert_eq!(attempt(&rig).stop, Some(StopReason::Drain));
