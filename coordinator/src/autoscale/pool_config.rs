@@ -159,8 +159,8 @@ pub enum PoolsError {
     Lease { pool: String, key: &'static str, lease: Millis, max: Millis },
     #[error("pool {pool:?}: headroom is {headroom}; allowed are 0 to {HEADROOM_MAX}")]
     Headroom { pool: String, headroom: f64 },
-    #[error("pool {pool:?}: {key} has no effect without {needs}")]
-    NoEffect { pool: String, key: &'static str, needs: &'static str },
+    #[error("pool {pool:?}: {setting} has no effect without {needs}")]
+    NoEffect { pool: String, setting: String, needs: &'static str, hint: &'static str },
     #[error("pool {pool:?}: {error}")]
     Driver { pool: String, error: DriverError },
 }
@@ -187,7 +187,7 @@ impl PoolsError {
             }
             Self::Lease { .. } => "for example lease = \"5m\" and max_lease = \"1h\"",
             Self::Headroom { .. } => "for example headroom = 1",
-            Self::NoEffect { .. } => "add what is missing, or remove the setting",
+            Self::NoEffect { hint, .. } => hint,
             // No provider was called yet, so the cause is in the configuration or on this machine.
             Self::Driver { .. } => {
                 "correct the pool's `driver`, or create the file or variable that it names; \
@@ -301,20 +301,7 @@ impl PoolConfig {
         if !(0.0..=HEADROOM_MAX).contains(&self.headroom) {
             faults.push(PoolsError::Headroom { pool: pool(), headroom: self.headroom });
         }
-        let (has_headroom, has_driver) = (self.headroom > 0.0, self.driver != DriverConfig::None);
-        let lacks_gpus =
-            |template: &Template| gpu_spec::parse(&template.gpus).is_ok_and(|gpus| gpus.is_empty());
-        for (is_useless, key, needs) in [
-            (has_headroom && !has_driver, "headroom", "a driver"),
-            (
-                has_headroom && self.template.as_ref().is_some_and(lacks_gpus),
-                "headroom",
-                "GPUs in the template",
-            ),
-            (self.consolidate_after.is_some() && !has_driver, "consolidate_after", "a driver"),
-        ] {
-            faults.extend(is_useless.then(|| PoolsError::NoEffect { pool: pool(), key, needs }));
-        }
+        self.check_savings(faults);
         let Some(template) = &self.template else { return };
         if template.cpus == 0 || template.memory.0 == 0 {
             let (cpus, memory) = (template.cpus, template.memory);
@@ -325,6 +312,36 @@ impl PoolConfig {
         }
         if let Some(text) = template.cuda.as_ref().filter(|text| version(text).is_none()) {
             faults.push(PoolsError::Cuda { pool: pool(), text: text.clone() });
+        }
+    }
+
+    /// Adds the settings that save cost, but can have no effect in this pool, to `faults`.
+    fn check_savings(&self, faults: &mut Vec<PoolsError>) {
+        let headroom = (self.headroom > 0.0).then(|| format!("headroom = {}", self.headroom));
+        let consolidation = self.consolidate_after.map(|after| format!("consolidate_after = \"{after}\""));
+        let lacks_driver = self.driver == DriverConfig::None;
+        let has_no_gpus =
+            |template: &Template| gpu_spec::parse(&template.gpus).is_ok_and(|gpus| gpus.is_empty());
+        let lacks_gpus = self.template.as_ref().is_some_and(has_no_gpus);
+        // No machine is cheaper than a free one. A price file is only read later.
+        let is_free = self.price_file.is_none()
+            && self.usd_per_hour.is_none_or(|usd| usd == 0.0)
+            && self.prices.iter().all(|range| range.usd_per_hour == 0.0);
+        let set_driver = "set the pool's `driver`, or remove the setting";
+        for (setting, lacks, needs, hint) in [
+            (&headroom, lacks_driver, "a driver", set_driver),
+            (&headroom, lacks_gpus, "GPUs in the template", "set `template.gpus`, or remove the setting"),
+            (&consolidation, lacks_driver, "a driver", set_driver),
+            (
+                &consolidation,
+                is_free,
+                "a price above 0",
+                "set `usd_per_hour` in this pool and in the cheaper ones, or remove the setting",
+            ),
+        ] {
+            if lacks && let Some(setting) = setting.clone() {
+                faults.push(PoolsError::NoEffect { pool: self.name.clone(), setting, needs, hint });
+            }
         }
     }
 
@@ -491,6 +508,25 @@ mod tests {
                 matches!(config.validate(), Err(PoolsError::NoEffect { .. })),
                 "{line} without {removed}"
             );
+        }
+    }
+
+    #[test]
+    fn consolidation_needs_a_price() {
+        let with = |price: &str| {
+            let lines = format!("consolidate_after = \"5m\"\n{price}");
+            read(&SOUND.replace("usd_per_hour = 19.8", &lines)).expect("read").validate()
+        };
+        for price in ["", "usd_per_hour = 0.0"] {
+            let error = with(price).expect_err(price);
+            let expected =
+                r#"pool "h100-spot": consolidate_after = "5m" has no effect without a price above 0"#;
+            assert_eq!(error.to_string(), expected);
+            assert!(error.hint().contains("usd_per_hour"));
+        }
+        let by_time = r#"prices = [{ from = "22:00", to = "06:00", usd_per_hour = 12 }]"#;
+        for price in ["usd_per_hour = 1.5", r#"price_file = "prices.json""#, by_time] {
+            assert_eq!(with(price), Ok(()), "{price}");
         }
     }
 
