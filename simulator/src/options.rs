@@ -20,6 +20,11 @@ const CLOUDED_PERMILLE: u64 = 300;
 /// Minimum length of the phase with faults in a run with pools, ms.
 const CLOUDED_MS: u64 = 120_000;
 
+/// Of 1,000 runs with pools: those with headroom and consolidation.
+const SAVINGS_PERMILLE: u64 = 250;
+/// Minimum length of their phase with faults, ms: a task must run for a minute before it can move.
+const SAVINGS_MS: u64 = 180_000;
+
 /// The options of one run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
@@ -50,6 +55,8 @@ pub struct Options {
     pub wall_jumps: bool,
     /// The run has pools and a provider of machines.
     pub cloud: bool,
+    /// The pools have headroom and consolidation, and some tasks run long enough to move.
+    pub savings: bool,
     /// Quiet time at the end, ms.
     pub quiet_ms: u64,
     /// Leases of up to a day. Other runs have leases of up to two minutes, and machines can lose
@@ -75,6 +82,13 @@ impl Options {
     /// The default options of this seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
+        let plain = Self::without_savings(seed);
+        let savings = plain.cloud && Rng::new(seed, "savings").chance(SAVINGS_PERMILLE);
+        let safety_ms = if savings { plain.safety_ms.max(SAVINGS_MS) } else { plain.safety_ms };
+        Self { savings, safety_ms, ..plain }
+    }
+
+    fn without_savings(seed: u64) -> Self {
         let mut rng = Rng::new(seed, "options");
         let calm = rng.chance(60);
         Self {
@@ -93,6 +107,7 @@ impl Options {
             long_permille: 40,
             wall_jumps: true,
             cloud: false,
+            savings: false,
             quiet_ms: if seed.is_multiple_of(10) { IDLE_MS } else { QUIET_MS },
             long_leases: Rng::new(seed, "leases").chance(300),
             full_disks: Rng::new(seed, "full disks").chance(300),
@@ -117,14 +132,17 @@ impl Options {
     /// matter in most runs.
     #[must_use]
     pub fn hostile(seed: u64) -> Self {
-        let plain = Self::new(seed);
+        Self::more_hostile(Self::new(seed))
+    }
+
+    fn more_hostile(plain: Self) -> Self {
         Self {
             safety_ms: plain.safety_ms.max(75_000),
             workers: plain.workers.max(3),
             jobs: plain.jobs.max(8),
             // Either many faults overlap, or single faults have enough time to take effect: an
             // election restarts every lease.
-            fault_every_ms: [1_500, 4_000, 9_000][seed as usize % 3],
+            fault_every_ms: [1_500, 4_000, 9_000][plain.seed as usize % 3],
             loss_permille: plain.loss_permille.max(2),
             duplicate_permille: plain.duplicate_permille.max(50),
             late_permille: 300,
@@ -148,7 +166,7 @@ impl Options {
             full_disks: false,
             cached,
             publishing,
-            ..Self::hostile(seed)
+            ..Self::more_hostile(Self::without_savings(seed))
         };
         if cloud { plain.clouded(true) } else { Self { cloud, ..plain } }
     }

@@ -2,6 +2,7 @@
 //! first and the manifest last, and then tells the agent. Uploads in progress die with the agent;
 //! the task then requests the same step again.
 
+use crate::cloud::savings;
 use crate::event::Event;
 use crate::invariants;
 use crate::options::Options;
@@ -76,7 +77,11 @@ pub struct Saver {
 impl Saver {
     /// The saver of a rank that starts now. `None` if the rank saves nothing.
     pub(crate) fn of(options: &Options, order: &StartOrder) -> Option<Self> {
-        let habit = Habit::of(options, order.at.job, order.at.task)?;
+        let habit = if savings::is_long(order) {
+            Habit { single: false, forgetful: false, every_ms: savings::SAVE_EVERY_MS, upload_ms: 400 }
+        } else {
+            Habit::of(options, order.at.job, order.at.task)?
+        };
         let ranks = order.launch.gang.as_ref().map_or(1, |gang| gang.hosts.len());
         if ranks > 1 && habit.single && order.rank != 0 {
             return None;

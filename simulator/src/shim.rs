@@ -2,6 +2,7 @@
 //! runs, is stopped or is dead: SIGTERM one second before the deadline, SIGKILL half a second
 //! before it, by the machine's own clock.
 
+use crate::cloud::savings;
 use crate::event::{Event, Notice};
 use crate::options::Options;
 use crate::rng::{Rng, mix};
@@ -143,7 +144,8 @@ impl World {
         self.oracle.running.entry(order.at).or_default().insert((w, token));
         self.machines[w].processes.insert(token, process);
         let boot = self.machines[w].boot;
-        self.at(fate.run_ms, Event::ProcessEnds { worker: w, boot, token, killed: false });
+        let run_ms = fate.run_ms.max(savings::run_min_ms(&self.options, order, self.now));
+        self.at(run_ms, Event::ProcessEnds { worker: w, boot, token, killed: false });
         let fence = self.machines[w].when(deadline - TERM_BEFORE_MS);
         self.at_time(fence, Event::Fence { worker: w, boot, token });
         self.notice(w, token, Notice::Started, 1);

@@ -69,3 +69,16 @@ fn services_reach_every_decision() {
         assert!(seen.contains(name), "{name} never happens; seen: {seen:?}");
     }
 }
+
+#[test]
+fn pools_reach_headroom_and_consolidation() {
+    let mut missing = BTreeSet::from(["Headroom", "Consolidated"]);
+    for options in (0..).map(Options::new).filter(|options| options.savings).take(40) {
+        let seen = run_with(options).seen;
+        missing.retain(|name| !seen.contains(*name));
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("{missing:?} never happens");
+}

@@ -42,6 +42,12 @@ fn services_under_faults_hold_every_property() {
     hold_every_property(&all.take(20).collect::<Vec<_>>());
 }
 
+#[test]
+fn headroom_and_consolidation_under_faults_hold_every_property() {
+    let all = (0..).map(Options::hostile).filter(|options| options.savings);
+    hold_every_property(&all.take(20).collect::<Vec<_>>());
+}
+
 /// Each of these seeds once violated a property: a device granted in quarantine, an idle instance
 /// that stayed, a row that was not written, a task of an earlier boot that kept its lease.
 #[test]

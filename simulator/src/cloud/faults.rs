@@ -1,7 +1,7 @@
 //! Faults of the provider and changes by operators, chosen by the seed until the heal; the pool
 //! configurations; and the jobs that need machines of a pool.
 
-use super::Cloud;
+use super::{Cloud, savings};
 use crate::event::Event;
 use crate::options::MEMBERS;
 use crate::rng::Rng;
@@ -60,6 +60,8 @@ impl Cloud {
             };
             pools.insert(name.clone(), spec);
         }
+        let number = self.fleets.len();
+        let savings = self.savings.map(|settings| savings::configure(&mut pools, settings, number, last));
         if rng.chance(300) {
             // Machines of a pool without a driver: the pool is counted, but no orders are sent.
             pools.insert("default".to_owned(), PoolSpec { max: 8, ..PoolSpec::default() });
@@ -68,7 +70,7 @@ impl Cloud {
         let machines = rng.range(u64::from(RANKS_MAX), 6);
         let limit = dearest.filter(|_| rng.chance(200)).map(|price| price * machines);
         let limits = Limits { micro_usd_per_hour: limit, ..Limits::default() };
-        self.fleets.push(Fleet { pools, limits, ..Fleet::default() });
+        self.fleets.push(Fleet { pools, limits, savings: savings.unwrap_or_default(), ..Fleet::default() });
     }
 }
 
@@ -79,7 +81,7 @@ impl World {
             return;
         }
         let pools: Vec<String> = self.cloud.groups.keys().cloned().collect();
-        if self.cloud.rng.chance(5) {
+        if self.cloud.rng.chance(5) || savings::prices_change(&self.options, self.now) {
             self.cloud.write_fleet(false);
             self.spread_fleet(5_000);
         }
@@ -175,12 +177,15 @@ impl World {
     pub(crate) fn plan_pool_jobs(&mut self) {
         let mut rng = Rng::new(self.options.seed, "pools");
         let span = self.options.safety_ms;
-        for number in 0..rng.range(2, 5) {
-            let job = pool_job(&mut rng, number);
+        let count = rng.range(2, 5);
+        let long = if self.options.savings { rng.range(1, 2) } else { 0 };
+        for number in 0..count + long {
+            let (job, is_long) = (pool_job(&mut rng, number), number >= count);
+            let job = if is_long { savings::long_job(job) } else { job };
             let spec = SpecBytes::encode(&job);
             let request = self.clients.request();
             self.oracle.reference.written(&request.id, &job);
-            let delay = rng.below(span * 3 / 4);
+            let delay = rng.below(if is_long { 10_000 } else { span * 3 / 4 });
             self.plan_op(delay, Command::Submit { request, spec, parts: 0, forecast_micro_usd: None }, false);
         }
         for _ in 0..rng.below(5) {

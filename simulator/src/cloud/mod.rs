@@ -3,7 +3,7 @@
 //! the simulator; when the machine ends, the worker ends.
 //!
 //! `looks.rs` has the reports to leaders, `orders.rs` the orders of leaders, `faults.rs` the faults
-//! and the configurations.
+//! and the configurations, `savings.rs` headroom and consolidation.
 //!
 //! Out of scope: the two calls of a driver that reads a group before it shrinks it. They are one
 //! call here, so a machine comes up before or after both.
@@ -11,6 +11,7 @@
 mod faults;
 mod looks;
 mod orders;
+pub(crate) mod savings;
 
 pub use looks::Told;
 
@@ -19,7 +20,7 @@ use crate::rng::Rng;
 use crate::workers::Machine;
 use crate::world::World;
 use muster_core::autoscale::{GroupReport, InstancePhase, InstanceReport};
-use muster_core::model::fleet::Fleet;
+use muster_core::model::fleet::{Fleet, PoolSavings};
 use muster_core::model::worker::{Device, INSTANCE_LABEL, WorkerSpec};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -39,6 +40,8 @@ pub struct Cloud {
     /// By member: the position of its configuration in `fleets`.
     pub configured: [usize; MEMBERS],
     made: u32,
+    /// The settings of all pools, in a run with headroom and consolidation.
+    savings: Option<PoolSavings>,
 }
 
 /// One group of machines.
@@ -109,11 +112,12 @@ impl Cloud {
         let mut groups = BTreeMap::new();
         if options.cloud {
             groups.insert("metal".to_owned(), Group::new(&mut rng, "metal", 16_000, 2));
-            if rng.chance(400) {
+            if rng.chance(400) || options.savings {
                 groups.insert("spot".to_owned(), Group::new(&mut rng, "spot", 32_000, 0));
             }
         }
-        let mut cloud = Self { rng, groups, fleets: Vec::new(), configured: [0; MEMBERS], made: 0 };
+        let savings = savings::settings(options);
+        let mut cloud = Self { rng, groups, fleets: Vec::new(), configured: [0; MEMBERS], made: 0, savings };
         if options.cloud {
             cloud.write_fleet(false);
         }

@@ -48,10 +48,13 @@ pub(crate) fn on_applied(world: &mut World, command: &Command, applied: &Applied
     let now = world.now;
     let leaving = &mut world.oracle.leaving;
     match (command, &applied.reply) {
-        (Command::ScaleIn { workers, .. }, Reply::Changed { .. }) => {
+        (Command::ScaleIn { workers, reason, .. }, Reply::Changed { .. }) => {
             let changed = |id: &WorkerId| applied.events.contains(&Event::WorkerChanged { worker: *id });
             let chosen: Vec<WorkerId> = workers.iter().map(|(id, _)| *id).filter(changed).collect();
             leaving.workers.extend(&chosen);
+            if !chosen.is_empty() && reason.contains("cheaper machines") {
+                world.oracle.seen.insert("Consolidated".to_owned());
+            }
             chosen.into_iter().for_each(|worker| world.maybe_undrain(worker));
         }
         (Command::Undrain { .. }, Reply::Rejected(_)) => {}

@@ -58,6 +58,9 @@ impl World {
                 }
                 // Information for people and for other autoscalers.
                 Output::Signals(signals) => {
+                    if signals.decision.pools.iter().any(|pool| pool.headroom > 0) {
+                        self.oracle.seen.insert("Headroom".to_owned());
+                    }
                     let detail = || format!("{:?}", signals.decision);
                     self.trace.note(self.now, "signals", m as u64, signals.version, detail);
                 }
