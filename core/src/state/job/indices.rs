@@ -11,6 +11,9 @@ use std::collections::BTreeMap;
 /// Number of indices in a block.
 pub const BLOCK: u32 = 4096;
 
+/// Number of indices whose states are compared at once.
+const GROUP: u32 = 32;
+
 /// The number of the block that contains index `i`.
 #[must_use]
 pub fn block_of(i: u32) -> u32 {
@@ -60,6 +63,13 @@ impl Mixed {
         IndexState::from_u8(self.nibbles[i as usize / 2] >> (4 * (i % 2)) & 15)
     }
 
+    /// Whether `i` is the first index of a group whose indices all have the same state.
+    fn begins_equal_group(&self, i: u32) -> bool {
+        const BYTES: usize = GROUP as usize / 2;
+        let at = i as usize / 2;
+        i.is_multiple_of(GROUP) && self.nibbles[at..at + BYTES] == [(self.nibbles[at] & 15) * 0x11; BYTES]
+    }
+
     fn set(&mut self, i: u32, state: IndexState) -> IndexState {
         let old = self.get(i);
         self.counts[old as usize] -= 1;
@@ -76,6 +86,21 @@ impl Block {
         match self {
             Self::Uniform(state) => *state,
             Self::Mixed(mixed) => mixed.get(i),
+        }
+    }
+
+    /// Visits the first `size` indices as runs `(first, count, state)`, in order. Consecutive runs may
+    /// have the same state.
+    fn visit(&self, size: u32, mut each: impl FnMut(u32, u32, IndexState)) {
+        let mut first = 0;
+        while first < size {
+            let count = match self {
+                Self::Uniform(_) => size,
+                Self::Mixed(mixed) if mixed.begins_equal_group(first) => GROUP.min(size - first),
+                Self::Mixed(_) => 1,
+            };
+            each(first, count, self.get(first));
+            first += count;
         }
     }
 
@@ -293,15 +318,12 @@ impl Indices {
         let mut next = 0;
         for (number, block) in array.touched() {
             let first = number * BLOCK;
-            let last = first + array.size_of(number) - 1;
+            let size = array.size_of(number);
             if first > next {
                 push(next, first - 1, IndexState::Pending);
             }
-            match block {
-                Block::Uniform(state) => push(first, last, *state),
-                Block::Mixed(_) => (first..=last).for_each(|i| push(i, i, block.get(i % BLOCK))),
-            }
-            next = last + 1;
+            block.visit(size, |i, count, state| push(first + i, first + i + count - 1, state));
+            next = first + size;
         }
         if next < array.count {
             push(next, array.count - 1, IndexState::Pending);
@@ -350,20 +372,16 @@ impl Indices {
         let block = array.block(number)?;
         let size = array.size_of(number);
         let mut runs: Vec<(u16, u8)> = Vec::new();
-        for i in 0..size {
-            let state = match block.get(i) {
+        block.visit(size, |_, count, state| {
+            let state = match state {
                 IndexState::Live => IndexState::Pending,
                 state => state,
             } as u8;
             match runs.last_mut() {
-                Some(run) if run.1 == state => run.0 += 1,
-                _ => runs.push((1, state)),
+                Some(run) if run.1 == state => run.0 += count as u16,
+                _ => runs.push((count as u16, state)),
             }
-            if let (Block::Uniform(_), Some(run)) = (block, runs.last_mut()) {
-                run.0 = size as u16;
-                break;
-            }
-        }
+        });
         let first = number * BLOCK;
         let memories = array
             .memories
@@ -421,6 +439,20 @@ mod tests {
         assert_eq!(all.count(IndexState::Succeeded), 900_000);
         let Indices::Array(array) = &all else { unreachable!() };
         assert_eq!(array.touched().filter(|(_, b)| matches!(b, Block::Mixed(_))).count(), 1);
+    }
+
+    #[test]
+    fn array_runs_are_exact_at_each_position_in_a_group() {
+        let (pending, failed) = (IndexState::Pending, IndexState::Failed);
+        for i in 1..99 {
+            let mut all = Indices::new(Some(100));
+            all.set(i, failed);
+            assert_eq!(all.runs(), [(0, i - 1, pending), (i, i, failed), (i + 1, 99, pending)]);
+            let stored = [(i as u16, pending as u8), (1, failed as u8), (99 - i as u16, pending as u8)];
+            assert_eq!(all.block_row(0).unwrap().runs, stored);
+            all.set(i, IndexState::Live);
+            assert_eq!(all.block_row(0).unwrap().runs, [(100, pending as u8)]);
+        }
     }
 
     #[test]
