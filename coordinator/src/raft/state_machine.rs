@@ -273,6 +273,8 @@ impl<M: Machine, R: AsyncRuntime, D: Disk> RaftStateMachine<Types<M::Replies, R>
                             self.store(std::mem::take(&mut changes), membership_changed)?;
                         }
                         let applied = self.machine.write().apply(id.index, &batch, &self.rows);
+                        // `store` adds up to three changes.
+                        changes.reserve(applied.rows.len() + 3);
                         changes.extend(applied.rows.into_iter().map(|(key, value)| match value {
                             Some(value) => Change::Put(Table::Data, key, value),
                             None => Change::Delete(Table::Data, key),

@@ -15,6 +15,9 @@ use super::lock::Holder;
 use super::wal::{self, Cut};
 
 const META: &str = "meta";
+/// The first byte of a key is the kind of its row. Most kinds are written in ascending order, so the
+/// search in the write buffer begins at the last key of the same kind. This changes no file format.
+const HINT_FOR_EACH_KIND: &str = "memtable_insert_with_hint_prefix_extractor=fixed:1";
 
 /// Which of a member's two databases. Their options differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,8 +131,7 @@ fn open_strictly(dir: &Path, kind: Kind) -> Result<DB, rocksdb::Error> {
     options.set_writable_file_max_buffer_size(64 << 20);
     // SAFETY: the options live until the end of this function, and the call sets a number in them.
     unsafe { librocksdb_sys::rocksdb_options_set_max_bgerror_resume_count(options.as_raw_ptr(), 0) };
-    let family = |name: &str, buffer: usize| {
-        let mut options = Options::default();
+    let family = |name: &str, mut options: Options, buffer: usize| {
         options.set_write_buffer_size(buffer);
         // Two buffers: one fills while the other is flushed. More would increase a member's memory
         // use.
@@ -144,8 +146,10 @@ fn open_strictly(dir: &Path, kind: Kind) -> Result<DB, rocksdb::Error> {
         });
         ColumnFamilyDescriptor::new(name, options)
     };
-    let buffer = match kind {
-        Kind::Log | Kind::State => 8 << 20,
+    let data = match kind {
+        Kind::Log => Options::default(),
+        Kind::State => Options::default().get_options_from_string(HINT_FOR_EACH_KIND)?,
     };
-    DB::open_cf_descriptors(&options, dir, [family("default", buffer), family(META, 1 << 20)])
+    let families = [family("default", data, 8 << 20), family(META, Options::default(), 1 << 20)];
+    DB::open_cf_descriptors(&options, dir, families)
 }

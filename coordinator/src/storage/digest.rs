@@ -7,12 +7,12 @@
 //! of the rows does not matter, and a change costs two hashes instead of a pass over all rows.
 
 use std::collections::HashMap;
-use std::hash::{BuildHasherDefault, Hasher};
+use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
 
 /// Key for the hashes of row keys, random for each process. Users choose parts of row keys; with a
 /// known key, a user could create two row keys with the same hash and so prevent members from
 /// starting.
-static NAMES: std::sync::LazyLock<[u8; 32]> = std::sync::LazyLock::new(rand::random);
+static NAMES: std::sync::LazyLock<RandomState> = std::sync::LazyLock::new(RandomState::new);
 
 /// A hasher for keys that are hashes already.
 #[derive(Debug, Default, Clone, Copy)]
@@ -45,7 +45,7 @@ pub struct Digest {
 impl Digest {
     /// Updates the digest for a new value of a row. `None` if the row was deleted.
     pub fn set(&mut self, key: &[u8], value: Option<&[u8]>) {
-        let name = low(&blake3::keyed_hash(&NAMES, key));
+        let name = NAMES.hash_one(key);
         let old = match value {
             Some(value) => {
                 let mut hasher = blake3::Hasher::new();
@@ -64,9 +64,7 @@ impl Digest {
     /// The digest and the number of rows, in the stored format.
     #[must_use]
     pub fn bytes(&self) -> Vec<u8> {
-        let mut bytes = self.sum.to_be_bytes().to_vec();
-        bytes.extend((self.rows.len() as u64).to_be_bytes());
-        bytes
+        [&self.sum.to_be_bytes()[..], &(self.rows.len() as u64).to_be_bytes()[..]].concat()
     }
 }
 
@@ -77,12 +75,6 @@ fn halves(number: u128) -> [u64; 2] {
 
 fn whole([high, low]: [u64; 2]) -> u128 {
     u128::from(high) << 64 | u128::from(low)
-}
-
-fn low(hash: &blake3::Hash) -> u64 {
-    let mut bytes = [0; 8];
-    bytes.copy_from_slice(&hash.as_bytes()[..8]);
-    u64::from_be_bytes(bytes)
 }
 
 fn wide(hash: &blake3::Hash) -> u128 {

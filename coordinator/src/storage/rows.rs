@@ -1,6 +1,7 @@
 //! Encodes the values of the state's rows: a version byte, then postcard. A row of another version
 //! stops the member, because its layout cannot be guessed.
 
+use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::cell::Cell;
@@ -15,13 +16,39 @@ thread_local! {
     static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
+/// Appends to a vector. `postcard::to_extend` passes each byte through an iterator, which is slow in a
+/// crate that is optimised for size.
+struct Appender(Vec<u8>);
+
+impl Flavor for Appender {
+    type Output = Vec<u8>;
+
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        // Most numbers have one byte.
+        match bytes {
+            [byte] => self.0.push(*byte),
+            _ => self.0.extend_from_slice(bytes),
+        }
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<Vec<u8>> {
+        Ok(self.0)
+    }
+}
+
 /// The bytes of a value.
 ///
 /// # Panics
 /// Never for the types of the core: their serialization cannot fail.
 #[must_use]
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    finish(postcard::to_extend(value, begin()).expect("rows always serialise"))
+    finish(postcard::serialize_with_flavor(value, Appender(begin())).expect("rows always serialise"))
 }
 
 fn begin() -> Vec<u8> {
