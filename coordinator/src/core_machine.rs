@@ -192,17 +192,18 @@ impl Machine for CoreMachine {
             replies.push(applied.reply);
             self.warn(&applied.events);
             self.events.extend(applied.events);
-            changes.merge(applied.changes);
+            changes.append(applied.changes);
         }
+        changes.sort_keys();
         self.unrenewed.learn(&self.state, &changes, boot_ms());
         if gateway_table::is_changed(&self.state, &changes, index) {
             self.table_version = index.max(1);
         }
-        let mut touched: Vec<(Vec<u8>, Option<Vec<u8>>)> = changes
-            .keys
-            .iter()
-            .map(|key| (keys::encode(key), self.state.row(key).map(|row| rows::encode(&row))))
-            .collect();
+        let count = changes.keys.len() + changes.history.len() + changes.audit.len();
+        let mut touched: Vec<(Vec<u8>, Option<Vec<u8>>)> = Vec::with_capacity(count);
+        for key in &changes.keys {
+            touched.push((keys::encode(key), self.state.row(key).as_ref().map(rows::encode)));
+        }
         touched.extend(
             changes
                 .history
@@ -232,11 +233,12 @@ impl Machine for CoreMachine {
         // From here on, only the keys and the leader's hints are needed.
         changes.history.clear();
         changes.cluster_events.clear();
-        self.changes.merge(changes);
+        self.changes.append(changes);
         Applied { replies, rows: touched }
     }
 
     fn stored(&mut self, _index: u64) {
+        self.changes.sort_keys();
         if self.leading && self.changes != Changes::default() {
             let delta = self.state.delta(&self.changes);
             self.leader.send(ToLeader::Delta(Box::new(delta)));

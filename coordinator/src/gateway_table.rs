@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn gateway_table_does_not_change_with_other_jobs() {
-        let changes = |keys: Vec<Key>| Changes { keys: keys.into_iter().collect(), ..Changes::default() };
+        let changes = |keys: Vec<Key>| Changes { keys, ..Changes::default() };
         let others = vec![Key::Job(JobId(1)), Key::Live(Token(1)), Key::Worker(WorkerId(1))];
         assert!(!is_changed(&State::new(), &changes(others), 7));
         let id = ServiceId { namespace: "default".to_owned(), name: "digits".to_owned() };

@@ -23,7 +23,7 @@ impl Unrenewed {
 
     /// Learns what an entry has changed.
     pub fn learn(&mut self, state: &State, changes: &Changes, now: u64) {
-        for key in changes.keys.range(Key::Worker(WorkerId(0))..=Key::Worker(WorkerId(u64::MAX))) {
+        for key in &changes.keys {
             let Key::Worker(id) = key else { continue };
             match state.worker(*id).and_then(Worker::unrenewed_since) {
                 Some(since) if self.0.get(id).is_none_or(|(known, _)| *known != since) => {

@@ -8,7 +8,7 @@ use muster_core::model::ids::JobId;
 use muster_core::model::row_key::Key;
 use muster_core::state::Changes;
 use parking_lot::Mutex;
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use tokio::sync::Notify;
 
@@ -29,7 +29,7 @@ const BACKLOG: usize = 1024;
 /// The watchers of one member.
 #[derive(Debug, Default)]
 pub struct Hub {
-    jobs: Mutex<HashMap<JobId, Vec<Weak<Inbox>>>>,
+    jobs: Mutex<BTreeMap<JobId, Vec<Weak<Inbox>>>>,
     /// For the gateways that wait for a change of their table.
     pub tables: Tables,
 }
@@ -49,16 +49,18 @@ struct Waiting {
     has_lost: bool,
 }
 
-/// Passes a change to watchers, and removes those that have left. Returns whether any remains.
-fn send(inboxes: &mut Vec<Weak<Inbox>>, change: &Change) -> bool {
+/// Passes changes to watchers, and removes those that have left. Returns whether any remains.
+fn send(inboxes: &mut Vec<Weak<Inbox>>, changes: &[Change]) -> bool {
     inboxes.retain(|inbox| {
         let Some(inbox) = inbox.upgrade() else { return false };
         let mut waiting = inbox.waiting.lock();
-        if waiting.changes.len() == BACKLOG {
-            waiting.changes.pop_front();
-            waiting.has_lost = true;
+        for change in changes {
+            if waiting.changes.len() == BACKLOG {
+                waiting.changes.pop_front();
+                waiting.has_lost = true;
+            }
+            waiting.changes.push_back(change.clone());
         }
-        waiting.changes.push_back(change.clone());
         drop(waiting);
         inbox.arrived.notify_one();
         true
@@ -121,49 +123,54 @@ impl Hub {
         Watcher(inbox)
     }
 
-    /// Notifies the watchers about applied changes.
+    /// Notifies the watchers about applied changes. Each is woken once, after its last change.
     pub fn publish(&self, events: Vec<Event>, changes: &Changes) {
         let mut jobs = self.jobs.lock();
         if jobs.is_empty() {
             return;
         }
-        let mut notify = |job: JobId, change: Change| {
-            if jobs.get_mut(&job).is_some_and(|inboxes| !send(inboxes, &change)) {
+        let mut by_job: BTreeMap<JobId, Vec<Change>> = BTreeMap::new();
+        for event in events {
+            if let Some(job) = job_of(&event).filter(|job| jobs.contains_key(job)) {
+                by_job.entry(job).or_default().push(Change::Event(event));
+            }
+        }
+        for key in &changes.keys {
+            if let Key::Job(job) | Key::Task(job, _) | Key::Block(job, _, _) = key
+                && jobs.contains_key(job)
+            {
+                let of_job = by_job.entry(*job).or_default();
+                if !matches!(of_job.last(), Some(Change::Touched)) {
+                    of_job.push(Change::Touched);
+                }
+            }
+        }
+        for (job, of_job) in by_job {
+            if jobs.get_mut(&job).is_some_and(|inboxes| !send(inboxes, &of_job)) {
                 jobs.remove(&job);
             }
-        };
-        for event in events {
-            if let Some(job) = job_of(&event) {
-                notify(job, Change::Event(event));
-            }
-        }
-        let mut touched = BTreeSet::new();
-        for key in &changes.keys {
-            if let Key::Job(job) | Key::Task(job, _) | Key::Block(job, _, _) = key {
-                touched.insert(*job);
-            }
-        }
-        for job in touched {
-            notify(job, Change::Touched);
         }
     }
 
     /// Notifies all watchers that the whole state was replaced.
     pub fn resync(&self) {
-        self.jobs.lock().retain(|_, inboxes| send(inboxes, &Change::Resync));
+        self.jobs.lock().retain(|_, inboxes| send(inboxes, &[Change::Resync]));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use muster_core::model::ids::TaskNo;
 
     #[tokio::test]
     async fn watchers_are_notified_about_their_own_job_only() {
         let hub = Hub::default();
         let (mut one, mut two) = (hub.watch(JobId(1)), hub.watch(JobId(2)));
-        let changes =
-            Changes { keys: BTreeSet::from([Key::Job(JobId(1)), Key::Job(JobId(3))]), ..Changes::default() };
+        let changes = Changes {
+            keys: vec![Key::Job(JobId(1)), Key::Job(JobId(3)), Key::Block(JobId(1), TaskNo(0), 0)],
+            ..Changes::default()
+        };
         hub.publish(vec![Event::JobFinished { job: JobId(1) }], &changes);
         assert!(matches!(one.next().await, Change::Event(Event::JobFinished { job: JobId(1) })));
         assert!(matches!(one.next().await, Change::Touched));

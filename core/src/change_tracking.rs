@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::{self, Entry};
 use std::ops::Deref;
 
+/// Number of changed keys for which a table keeps memory between commands.
+const CAPACITY_KEPT: usize = 256;
+
 /// A map that records which of its entries were accessed for writing.
 #[derive(Debug, Clone)]
 pub struct Table<K, V> {
@@ -40,10 +43,27 @@ impl<K: Ord + Clone, V> Table<K, V> {
         Some(value)
     }
 
-    /// Keys of entries that may have changed since the last call, in the order of the changes.
-    pub fn take_changed(&mut self) -> impl Iterator<Item = K> + use<K, V> {
-        std::mem::take(&mut self.changed).into_iter()
+    /// Adds a `name` for each entry that may have changed since the last call, in the order of the
+    /// changes. Each command calls this for all tables, and most of them have no change.
+    #[inline]
+    pub fn collect_changed<N>(&mut self, names: &mut Vec<N>, name: fn(K) -> N) {
+        if !self.changed.is_empty() {
+            move_keys(&mut self.changed, names, name);
+        }
     }
+
+    #[cfg(test)]
+    pub(crate) fn take_changed(&mut self) -> std::vec::IntoIter<K> {
+        let mut keys = Vec::new();
+        self.collect_changed(&mut keys, |key| key);
+        keys.into_iter()
+    }
+}
+
+#[inline(never)]
+fn move_keys<K, N>(changed: &mut Vec<K>, names: &mut Vec<N>, name: fn(K) -> N) {
+    names.extend(changed.drain(..).map(name));
+    changed.shrink_to(CAPACITY_KEPT);
 }
 
 /// Records a change. Consecutive changes of the same entry count as one.
@@ -99,10 +119,19 @@ impl<T> Single<T> {
         &mut self.value
     }
 
-    /// Whether the value may have changed since the last call.
-    pub fn take_changed(&mut self) -> bool {
-        std::mem::take(&mut self.changed)
+    /// Adds a `name` if the value may have changed since the last call.
+    #[inline]
+    pub fn collect_changed<N>(&mut self, names: &mut Vec<N>, name: fn() -> N) {
+        if self.changed {
+            self.changed = false;
+            add_name(names, name);
+        }
     }
+}
+
+#[inline(never)]
+fn add_name<N>(names: &mut Vec<N>, name: fn() -> N) {
+    names.push(name());
 }
 
 impl<T> Deref for Single<T> {
@@ -151,9 +180,11 @@ mod tests {
 
     #[test]
     fn single_records_that_it_was_opened_for_writing() {
-        let mut value = Single::<u8>::default();
-        assert!(!value.take_changed());
+        let (mut value, mut names) = (Single::<u8>::default(), Vec::new());
+        value.collect_changed(&mut names, || "before");
         *value.edit() = 1;
-        assert!(value.take_changed() && !value.take_changed());
+        value.collect_changed(&mut names, || "changed");
+        value.collect_changed(&mut names, || "after");
+        assert_eq!(names, ["changed"]);
     }
 }

@@ -152,11 +152,11 @@ impl Access {
         users.chain(tokens).chain(logins).chain(self.namespaces.keys().cloned().map(Key::Namespace))
     }
 
-    pub(super) fn take_changed(&mut self) -> impl Iterator<Item = Key> + use<> {
-        let users = self.users.take_changed().map(Key::User);
-        let tokens = self.tokens.take_changed().map(Key::UserToken);
-        let logins = self.logins.take_changed().map(Key::Login);
-        users.chain(tokens).chain(logins).chain(self.namespaces.take_changed().map(Key::Namespace))
+    pub(super) fn collect_changed(&mut self, keys: &mut Vec<Key>) {
+        self.users.collect_changed(keys, Key::User);
+        self.tokens.collect_changed(keys, Key::UserToken);
+        self.logins.collect_changed(keys, Key::Login);
+        self.namespaces.collect_changed(keys, Key::Namespace);
     }
 }
 

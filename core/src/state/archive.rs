@@ -128,10 +128,11 @@ impl State {
     /// Updates the ranks of the jobs in `changes`, and archives finished jobs while there are too
     /// many in memory.
     pub(super) fn archive_surplus(&mut self, changes: &mut Changes) {
-        let jobs = changes.keys.range(Key::Job(JobId(0))..=Key::Job(JobId(u64::MAX)));
-        let jobs: Vec<JobId> =
-            jobs.filter_map(|key| if let Key::Job(id) = key { Some(*id) } else { None }).collect();
-        jobs.into_iter().for_each(|id| self.rank_finished(id));
+        for key in &changes.keys {
+            if let Key::Job(id) = key {
+                self.rank_finished(*id);
+            }
+        }
         let surplus = self.finished.len().saturating_sub(IN_MEMORY_MAX).min(ARCHIVED_AT_ONCE);
         if surplus == 0 || self.version() < FINISHED_JOBS_ARCHIVED {
             return;
@@ -140,7 +141,7 @@ impl State {
             let Some(id) = self.next_to_archive() else { break };
             self.archive(id, changes);
         }
-        changes.keys.extend(self.take_changed());
+        self.collect_changed(&mut changes.keys);
     }
 
     /// The finished job that leaves memory next: the oldest one. Failed jobs stay longer, because they

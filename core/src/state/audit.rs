@@ -70,7 +70,7 @@ impl State {
                 (head.removed, head.removed_hash) = (*last, *hash);
             }
         }
-        changes.keys.extend(self.audit.head.take_changed().then_some(Key::Audit));
+        self.collect_audit_head(changes);
     }
 
     /// Counts the reply to a command of the open call, and adds the entry after the last one.
@@ -103,7 +103,12 @@ impl State {
         let Open { call, done, rejected, .. } = open;
         let error = rejected.filter(|_| done == 0).unwrap_or_default().to_owned();
         self.add_audit_entry(AuditEntry { at, call, error, count: done }, changes);
-        changes.keys.extend(self.audit.head.take_changed().then_some(Key::Audit));
+        self.collect_audit_head(changes);
+    }
+
+    fn collect_audit_head(&mut self, changes: &mut Changes) {
+        self.audit.head.collect_changed(&mut changes.keys, || Key::Audit);
+        changes.sort_keys();
     }
 
     fn add_audit_entry(&mut self, entry: AuditEntry, changes: &mut Changes) {

@@ -79,10 +79,10 @@ impl Cache {
         results.chain(self.last.rows.keys().copied().map(CacheKey::Last)).map(Key::Cache)
     }
 
-    /// Rows that may have changed since the last call.
-    pub fn take_changed(&mut self) -> impl Iterator<Item = Key> + use<> {
-        let results = self.results.rows.take_changed().map(CacheKey::Result);
-        results.chain(self.last.rows.take_changed().map(CacheKey::Last)).map(Key::Cache)
+    /// Adds the rows that may have changed since the last call.
+    pub fn collect_changed(&mut self, keys: &mut Vec<Key>) {
+        self.results.rows.collect_changed(keys, |key| Key::Cache(CacheKey::Result(key)));
+        self.last.rows.collect_changed(keys, |name| Key::Cache(CacheKey::Last(name)));
     }
 }
 

@@ -115,12 +115,11 @@ impl Catalog {
         collections.chain(versions).chain(aliases).map(Key::Catalog)
     }
 
-    /// Rows that may have changed since the last call.
-    pub(super) fn take_changed(&mut self) -> impl Iterator<Item = Key> + use<> {
-        let collections = self.collections.take_changed().map(CatalogKey::Collection);
-        let versions = self.versions.take_changed().map(|(id, number)| CatalogKey::Version(id, number));
-        let aliases = self.aliases.take_changed().map(|(id, alias)| CatalogKey::Alias(id, alias));
-        collections.chain(versions).chain(aliases).map(Key::Catalog)
+    /// Adds the rows that may have changed since the last call.
+    pub(super) fn collect_changed(&mut self, keys: &mut Vec<Key>) {
+        self.collections.collect_changed(keys, |id| Key::Catalog(CatalogKey::Collection(id)));
+        self.versions.collect_changed(keys, |(id, number)| Key::Catalog(CatalogKey::Version(id, number)));
+        self.aliases.collect_changed(keys, |(id, alias)| Key::Catalog(CatalogKey::Alias(id, alias)));
     }
 
     pub(super) fn row(&self, key: &CatalogKey) -> Option<CatalogRow> {

@@ -83,33 +83,24 @@ impl Seen {
     /// Compares the changed rows with the known facts, and updates these.
     fn update(&mut self, state: &State, changes: &Changes) -> Vec<Happened> {
         let mut found = Vec::new();
-        let workers = Key::Worker(WorkerId(0))..=Key::Worker(WorkerId(u64::MAX));
-        for key in changes.keys.range(workers) {
-            let Key::Worker(id) = key else { continue };
-            self.worker(state, *id, changes, &mut found);
-        }
-        // The keys of breakers follow those of devices.
-        let devices = Key::Device(String::new())..Key::Breaker(BreakerKey::Worker(WorkerId(0)));
-        for key in changes.keys.range(devices) {
-            let Key::Device(uuid) = key else { continue };
-            self.device(state, uuid, &mut found);
-        }
-        let breakers =
-            Key::Breaker(BreakerKey::Worker(WorkerId(0)))..=Key::Breaker(BreakerKey::Command(u64::MAX));
-        for key in changes.keys.range(breakers) {
-            let Key::Breaker(key) = key else { continue };
-            self.breaker(state, *key, changes, &mut found);
-        }
-        if changes.keys.contains(&Key::Fleet) {
-            let fleet = without_prices(state.fleet());
-            if fleet != self.fleet {
-                let detail = pool_changes(&self.fleet, &fleet);
-                found.push(Happened::new(Kind::PoolsChanged, "", detail));
-                self.fleet = fleet;
+        for key in &changes.keys {
+            match key {
+                Key::Worker(id) => self.worker(state, *id, changes, &mut found),
+                Key::Device(uuid) => self.device(state, uuid, &mut found),
+                Key::Breaker(key) => self.breaker(state, *key, changes, &mut found),
+                Key::Fleet => {
+                    let fleet = without_prices(state.fleet());
+                    if fleet != self.fleet {
+                        let detail = pool_changes(&self.fleet, &fleet);
+                        found.push(Happened::new(Kind::PoolsChanged, "", detail));
+                        self.fleet = fleet;
+                    }
+                }
+                Key::Version => {
+                    found.push(Happened::new(Kind::VersionRaised, state.version().to_string(), ""))
+                }
+                _ => {}
             }
-        }
-        if changes.keys.contains(&Key::Version) {
-            found.push(Happened::new(Kind::VersionRaised, state.version().to_string(), ""));
         }
         found
     }
@@ -384,7 +375,7 @@ impl State {
             let (number, user) = (row.last, user_of(command).to_owned());
             changes.cluster_events.push(ClusterEvent { number, at: stamp, user, what });
         }
-        changes.keys.extend(self.take_changed());
+        self.collect_changed(&mut changes.keys);
     }
 
     /// The number of the newest event of the cluster. 0 if there is none.

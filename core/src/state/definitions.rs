@@ -286,20 +286,16 @@ impl Definitions {
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
-        keys(self.heads.keys().cloned(), self.versions.keys().cloned(), self.firings.keys().cloned())
+        let heads = self.heads.keys().cloned().map(DefinitionKey::Head);
+        let versions = self.versions.keys().cloned().map(|(id, n)| DefinitionKey::Version(id, n));
+        let firings = self.firings.keys().cloned().map(|(id, n)| DefinitionKey::Firing(id, n));
+        heads.chain(versions).chain(firings).map(|key| Key::Definition(Box::new(key)))
     }
 
-    pub(super) fn take_changed(&mut self) -> impl Iterator<Item = Key> + use<> {
-        keys(self.heads.take_changed(), self.versions.take_changed(), self.firings.take_changed())
+    pub(super) fn collect_changed(&mut self, keys: &mut Vec<Key>) {
+        self.heads.collect_changed(keys, |id| Key::Definition(Box::new(DefinitionKey::Head(id))));
+        self.versions
+            .collect_changed(keys, |(id, n)| Key::Definition(Box::new(DefinitionKey::Version(id, n))));
+        self.firings.collect_changed(keys, |(id, n)| Key::Definition(Box::new(DefinitionKey::Firing(id, n))));
     }
-}
-
-fn keys(
-    heads: impl Iterator<Item = DefinitionId>,
-    versions: impl Iterator<Item = (DefinitionId, u32)>,
-    firings: impl Iterator<Item = (DefinitionId, u64)>,
-) -> impl Iterator<Item = Key> {
-    let versions = versions.map(|(id, n)| DefinitionKey::Version(id, n));
-    let firings = firings.map(|(id, n)| DefinitionKey::Firing(id, n));
-    heads.map(DefinitionKey::Head).chain(versions).chain(firings).map(|key| Key::Definition(Box::new(key)))
 }

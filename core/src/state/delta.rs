@@ -133,6 +133,8 @@ impl State {
             signals: changes.signals.clone(),
             ..Delta::default()
         };
+        // The elements are large, so the vector must not grow in steps.
+        delta.live.reserve_exact(changes.keys.iter().filter(|key| matches!(key, Key::Live(_))).count());
         let mut services = BTreeSet::new();
         for key in &changes.keys {
             match key {

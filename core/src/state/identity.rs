@@ -3,6 +3,7 @@
 use super::store::State;
 use crate::change_tracking::{Single, Table};
 use crate::model::identity::{Authority, IdentityKey, IdentityRow, JoinToken, SharedSecret};
+use crate::model::row_key::Key;
 use crate::model::time::{Stamp, Wall};
 use std::collections::BTreeMap;
 
@@ -33,15 +34,13 @@ impl Identities {
         authority.chain(revoked).chain(tokens).chain(secret).chain(proofs)
     }
 
-    /// Rows that may have changed since the last call.
-    pub fn take_changed(&mut self) -> Vec<IdentityKey> {
-        let mut keys = Vec::new();
-        keys.extend(self.authority.take_changed().then_some(IdentityKey::Authority));
-        keys.extend(self.revoked.take_changed().map(IdentityKey::RevokedWorker));
-        keys.extend(self.tokens.take_changed().map(IdentityKey::JoinToken));
-        keys.extend(self.secret.take_changed().then_some(IdentityKey::Secret));
-        keys.extend(self.proofs.take_changed().map(IdentityKey::UsedProof));
-        keys
+    /// Adds the rows that may have changed since the last call.
+    pub fn collect_changed(&mut self, keys: &mut Vec<Key>) {
+        self.authority.collect_changed(keys, || Key::Identity(IdentityKey::Authority));
+        self.revoked.collect_changed(keys, |name| Key::Identity(IdentityKey::RevokedWorker(name)));
+        self.tokens.collect_changed(keys, |id| Key::Identity(IdentityKey::JoinToken(id)));
+        self.secret.collect_changed(keys, || Key::Identity(IdentityKey::Secret));
+        self.proofs.collect_changed(keys, |id| Key::Identity(IdentityKey::UsedProof(id)));
     }
 
     /// The value of a row. `None` if it does not exist.

@@ -65,6 +65,7 @@ mod queue_test;
 mod queues;
 #[cfg(test)]
 mod quota_test;
+mod request_key;
 #[cfg(test)]
 mod rerun_test;
 mod restore;

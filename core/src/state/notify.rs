@@ -9,6 +9,7 @@ use crate::model::notify::{
     Delivery, FAILED_MAX, NotifyHead, NotifyKey, NotifyRow, OUTBOX_MAX, Receiver, Subscribed, Subscriber,
 };
 use crate::model::open_lineage::LineageRun;
+use crate::model::row_key::Key;
 use crate::model::slo::{Level, Pending, SloId};
 use crate::model::time::Tick;
 use std::collections::{BTreeMap, BTreeSet};
@@ -144,18 +145,16 @@ impl Notifications {
         keys
     }
 
-    pub(super) fn take_changed(&mut self) -> Vec<NotifyKey> {
-        let mut keys = Vec::new();
-        keys.extend(self.head.take_changed().then_some(NotifyKey::Head));
-        keys.extend(self.subscriptions.take_changed().map(|(of, name)| NotifyKey::Subscription(of, name)));
-        keys.extend(self.waiting.take_changed().map(NotifyKey::Waiting));
-        keys.extend(self.failed.take_changed().map(NotifyKey::Failed));
-        keys.extend(self.due.take_changed().map(NotifyKey::Due));
-        keys.extend(self.gates.take_changed().map(|(job, task)| NotifyKey::Gate(job, task)));
-        keys.extend(self.runs.take_changed().map(|(job, task)| NotifyKey::Run(job, task)));
-        keys.extend(self.levels.take_changed().map(NotifyKey::Level));
-        keys.extend(self.pending.take_changed().map(NotifyKey::Pending));
-        keys
+    pub(super) fn collect_changed(&mut self, keys: &mut Vec<Key>) {
+        self.head.collect_changed(keys, || Key::Notify(NotifyKey::Head));
+        self.subscriptions.collect_changed(keys, |(of, name)| Key::Notify(NotifyKey::Subscription(of, name)));
+        self.waiting.collect_changed(keys, |number| Key::Notify(NotifyKey::Waiting(number)));
+        self.failed.collect_changed(keys, |number| Key::Notify(NotifyKey::Failed(number)));
+        self.due.collect_changed(keys, |job| Key::Notify(NotifyKey::Due(job)));
+        self.gates.collect_changed(keys, |(job, task)| Key::Notify(NotifyKey::Gate(job, task)));
+        self.runs.collect_changed(keys, |(job, task)| Key::Notify(NotifyKey::Run(job, task)));
+        self.levels.collect_changed(keys, |key| Key::Notify(NotifyKey::Level(key)));
+        self.pending.collect_changed(keys, |key| Key::Notify(NotifyKey::Pending(key)));
     }
 
     pub(super) fn row(&self, key: &NotifyKey) -> Option<NotifyRow> {

@@ -57,9 +57,11 @@ impl Queues {
         self.specs.keys().cloned().map(Key::Queue).chain(past)
     }
 
-    pub(super) fn take_changed(&mut self) -> impl Iterator<Item = Key> + use<> {
-        let past = self.past.take_changed().map(Key::PastUse);
-        std::mem::take(&mut self.changed).into_iter().map(Key::Queue).chain(past)
+    pub(super) fn collect_changed(&mut self, keys: &mut Vec<Key>) {
+        if !self.changed.is_empty() {
+            keys.extend(std::mem::take(&mut self.changed).into_iter().map(Key::Queue));
+        }
+        self.past.collect_changed(keys, Key::PastUse);
     }
 
     /// An attempt has begun to use resources, or has ended (`begins` is false).

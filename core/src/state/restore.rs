@@ -3,6 +3,7 @@
 use super::cluster_events::Seen;
 use super::job::indices::Indices;
 use super::job::{Job, JobFacts, Phase, TaskFacts, TaskRun, first_phase};
+use super::request_key::RequestKey;
 use super::rows::{EventsRow, JobRow, Row, TaskRow};
 use super::store::State;
 use crate::accounting::Totals;
@@ -63,7 +64,9 @@ impl State {
             }
             Key::Worker(id) => self.workers.get(id).map(Row::of_worker),
             Key::Live(token) => self.live.get(token).map(Row::of_attempt),
-            Key::Request(id) => self.requests.get(id).cloned().map(Row::Request),
+            Key::Request(id) => {
+                self.requests.get(&RequestKey::new(id.clone())).map(|row| Row::Request((**row).clone()))
+            }
             Key::Part(id, n) => self.parts.get(&(id.clone(), *n)).cloned().map(Row::Part),
             Key::Members => Some(Row::Members((*self.members).clone())),
             Key::Device(uuid) => self.devices.get(uuid).map(|d| Row::Device(Box::new(d.clone()))),
@@ -153,7 +156,7 @@ impl State {
         }
         state.ledger.set_version(state.version());
         // The restored rows are already stored.
-        state.take_changed();
+        state.collect_changed(&mut Vec::new());
         state.seen = Seen::of(&state);
         Ok(state)
     }
@@ -188,7 +191,7 @@ impl State {
                 self.restore_attempt(&key, Attempt { lease_ms, ..*attempt })?;
             }
             (Key::Request(id), Row::Request(row)) => {
-                self.requests.insert(id, row);
+                self.requests.insert(RequestKey::new(id), Box::new(row));
             }
             (Key::Part(id, n), Row::Part(row)) => {
                 self.parts.insert((id, n), row);

@@ -60,14 +60,13 @@ impl Routing {
         keys.into_iter().map(row_key)
     }
 
-    /// Rows that may have changed since the last call.
-    pub(super) fn take_changed(&mut self) -> impl Iterator<Item = Key> + use<> {
-        let mut keys = Vec::from_iter(self.generation.take_changed().then_some(RoutingKey::Generation));
-        keys.extend(self.routes.take_changed().map(RoutingKey::Route));
-        keys.extend(self.client_keys.take_changed().map(RoutingKey::Key));
-        keys.extend(self.usage.take_changed().map(|(month, of)| RoutingKey::Usage(month, of)));
-        keys.extend(self.reporters.take_changed().map(RoutingKey::Reporter));
-        keys.into_iter().map(row_key)
+    /// Adds the rows that may have changed since the last call.
+    pub(super) fn collect_changed(&mut self, keys: &mut Vec<Key>) {
+        self.generation.collect_changed(keys, || row_key(RoutingKey::Generation));
+        self.routes.collect_changed(keys, |id| row_key(RoutingKey::Route(id)));
+        self.client_keys.collect_changed(keys, |id| row_key(RoutingKey::Key(id)));
+        self.usage.collect_changed(keys, |(month, of)| row_key(RoutingKey::Usage(month, of)));
+        self.reporters.collect_changed(keys, |id| row_key(RoutingKey::Reporter(id)));
     }
 
     pub(super) fn row(&self, key: &RoutingKey) -> Option<RoutingRow> {

@@ -43,7 +43,7 @@ use crate::queues::PastUse;
 use crate::reply::Reply;
 use crate::version::ClusterVersion;
 use serde::{Deserialize, Deserializer, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The value of a row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -278,7 +278,8 @@ pub struct SignalOrder {
 /// Rows and indices that a command changed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Changes {
-    pub keys: BTreeSet<Key>,
+    /// Sorted and without duplicates, except after [`Changes::append`].
+    pub keys: Vec<Key>,
     pub history: Vec<History>,
     /// New events of the cluster.
     pub cluster_events: Vec<ClusterEvent>,
@@ -303,22 +304,55 @@ impl Changes {
     }
 
     /// Adds the changes of a later command.
-    pub fn merge(&mut self, mut later: Self) {
-        // `append` iterates over both sets or maps: with four thousand reports in one entry, that would be
-        // eight million keys.
-        if self.keys.len() < later.keys.len() {
+    pub fn merge(&mut self, later: Self) {
+        self.append(later);
+        self.sort_keys();
+    }
+
+    /// Like [`Changes::merge`], for many commands: the caller sorts the keys once, after the last one.
+    pub fn append(&mut self, mut later: Self) {
+        if self.keys.is_empty() {
             std::mem::swap(&mut self.keys, &mut later.keys);
         }
-        self.keys.extend(later.keys);
+        self.keys.append(&mut later.keys);
         self.history.append(&mut later.history);
         self.cluster_events.append(&mut later.cluster_events);
         self.job_events.append(&mut later.job_events);
-        self.audit.extend(later.audit);
+        self.audit.append(&mut later.audit);
         self.archives.extend(later.archives);
         for (job, tasks) in later.reread {
             tasks.iter().for_each(|no| self.reread(job, TaskNo(no)));
         }
         self.returned.append(&mut later.returned);
         self.signals.append(&mut later.signals);
+    }
+
+    /// Sorts the keys and removes duplicates.
+    pub fn sort_keys(&mut self) {
+        sort_keys(&mut self.keys);
+    }
+}
+
+/// Sorts keys and removes duplicates. They consist of sorted runs, which the stable sort only merges.
+pub(super) fn sort_keys(keys: &mut Vec<Key>) {
+    if !keys.is_sorted_by(|a, b| a < b) {
+        keys.sort();
+        keys.dedup();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merged_changes_have_each_key_once_and_in_order() {
+        let of = |keys: &[Key]| Changes { keys: keys.to_vec(), ..Changes::default() };
+        let (first, second) = (Key::Job(JobId(1)), Key::Job(JobId(2)));
+        let mut changes = Changes::default();
+        changes.append(of(&[Key::Meta, second.clone(), Key::Audit]));
+        changes.merge(of(&[Key::Meta, first.clone()]));
+        changes.merge(of(&[Key::Audit]));
+        assert_eq!(changes.keys, [Key::Meta, first, second, Key::Audit]);
     }
 }

@@ -21,10 +21,10 @@ impl Secrets {
         key.into_iter().chain(self.all.keys().cloned().map(Key::Secret))
     }
 
-    /// Rows that may have changed since the last call.
-    pub fn take_changed(&mut self) -> impl Iterator<Item = Key> + use<> {
-        let key = self.key.take_changed().then_some(Key::SecretsKey);
-        key.into_iter().chain(self.all.take_changed().map(Key::Secret))
+    /// Adds the rows that may have changed since the last call.
+    pub fn collect_changed(&mut self, keys: &mut Vec<Key>) {
+        self.key.collect_changed(keys, || Key::SecretsKey);
+        self.all.collect_changed(keys, Key::Secret);
     }
 }
 

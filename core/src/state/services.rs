@@ -155,11 +155,10 @@ impl Services {
         keys.into_iter().map(|key| Key::Service(Box::new(key))).collect()
     }
 
-    pub(super) fn take_changed(&mut self) -> Vec<Key> {
-        let mut keys: Vec<ServiceKey> = self.heads.take_changed().map(ServiceKey::Head).collect();
-        keys.extend(self.revisions.take_changed().map(|(id, n)| ServiceKey::Revision(id, n)));
-        keys.extend(self.templates.take_changed().map(|(id, n)| ServiceKey::Template(id, n)));
-        keys.extend(self.replicas.take_changed().map(|(id, job)| ServiceKey::Replica(id, job)));
-        keys.into_iter().map(|key| Key::Service(Box::new(key))).collect()
+    pub(super) fn collect_changed(&mut self, keys: &mut Vec<Key>) {
+        self.heads.collect_changed(keys, |id| Key::Service(Box::new(ServiceKey::Head(id))));
+        self.revisions.collect_changed(keys, |(id, n)| Key::Service(Box::new(ServiceKey::Revision(id, n))));
+        self.templates.collect_changed(keys, |(id, n)| Key::Service(Box::new(ServiceKey::Template(id, n))));
+        self.replicas.collect_changed(keys, |(id, job)| Key::Service(Box::new(ServiceKey::Replica(id, job))));
     }
 }

@@ -11,8 +11,9 @@ use super::identity::Identities;
 use super::job::{Job, Jobs};
 use super::notify::Notifications;
 use super::queues::Queues;
+use super::request_key::RequestKey;
 use super::routing::Routing;
-use super::rows::{Admission, EventsRow, MembersRow, Meta, PartRow, RequestRow, Row};
+use super::rows::{Admission, EventsRow, MembersRow, Meta, PartRow, RequestRow, Row, sort_keys};
 use super::secret::Secrets;
 use super::services::Services;
 use super::unfinished::Unfinished;
@@ -42,7 +43,7 @@ pub struct State {
     pub(super) jobs: Jobs,
     pub(super) workers: Table<WorkerId, Worker>,
     pub(super) live: Table<Token, Attempt>,
-    pub(super) requests: Table<String, RequestRow>,
+    pub(super) requests: Table<RequestKey, Box<RequestRow>>,
     pub(super) parts: Table<(String, u32), PartRow>,
     pub(super) members: Single<MembersRow>,
     pub(super) devices: Table<String, DeviceRecord>,
@@ -365,7 +366,7 @@ impl State {
         keys.extend(self.jobs.values().flat_map(Job::keys));
         keys.extend(self.workers.keys().map(|id| Key::Worker(*id)));
         keys.extend(self.live.keys().map(|t| Key::Live(*t)));
-        keys.extend(self.requests.keys().map(|r| Key::Request(r.clone())));
+        keys.extend(self.requests.keys().map(|r| Key::Request(r.text.clone())));
         keys.extend(self.parts.keys().map(|(r, n)| Key::Part(r.clone(), *n)));
         keys.extend((*self.members != MembersRow::default()).then_some(Key::Members));
         keys.extend(self.devices.keys().map(|uuid| Key::Device(uuid.clone())));
@@ -399,48 +400,45 @@ impl State {
         keys
     }
 
-    /// Rows that may have changed since the last call.
-    pub(super) fn take_changed(&mut self) -> BTreeSet<Key> {
-        // The keys are mostly sorted: building a set from sorted runs is much cheaper than
-        // inserting each key.
-        let mut keys = Vec::new();
-        keys.extend(self.meta.take_changed().then_some(Key::Meta));
-        keys.extend(self.jobs.take_changed());
-        keys.extend(self.workers.take_changed().map(Key::Worker));
-        keys.extend(self.live.take_changed().map(Key::Live));
-        keys.extend(self.requests.take_changed().map(Key::Request));
-        keys.extend(self.parts.take_changed().map(|(request, number)| Key::Part(request, number)));
-        keys.extend(self.members.take_changed().then_some(Key::Members));
-        keys.extend(self.devices.take_changed().map(Key::Device));
-        keys.extend(self.breakers.take_changed().map(Key::Breaker));
-        keys.extend(self.checkpoints.take_changed().map(Key::Checkpoints));
-        keys.extend(self.pools.take_changed().map(Key::Pool));
-        keys.extend(self.fleet.take_changed().then_some(Key::Fleet));
-        keys.extend(self.scales.take_changed().map(Key::Scale));
-        let ledger = &mut self.ledger;
-        keys.extend(ledger.totals.take_changed().then_some(Key::Ledger));
-        keys.extend(ledger.accounts.take_changed().map(Key::Account));
-        keys.extend(ledger.meters.take_changed().map(Key::Meter));
-        keys.extend(ledger.tabs.take_changed().map(Key::Tab));
-        keys.extend(ledger.jobs.take_changed().map(Key::Spent));
-        keys.extend(ledger.budgets.take_changed().map(Key::Budget));
-        keys.extend(self.version.take_changed().then_some(Key::Version));
-        keys.extend(self.removed_workers.take_changed().map(Key::RemovedWorker));
-        keys.extend(self.events.take_changed().then_some(Key::Events));
-        keys.extend(self.archived.take_changed().map(Key::Archived));
-        keys.extend(self.identities.take_changed().into_iter().map(Key::Identity));
-        keys.extend(self.access.take_changed());
-        keys.extend(self.notify.take_changed().into_iter().map(Key::Notify));
-        keys.extend(self.audit.head.take_changed().then_some(Key::Audit));
-        keys.extend(self.cache.take_changed());
-        keys.extend(self.secrets.take_changed());
-        keys.extend(self.routing.take_changed());
-        keys.extend(self.catalog.take_changed());
-        keys.extend(self.definitions.take_changed());
-        keys.extend(self.services.take_changed());
-        keys.extend(self.queues.take_changed());
-        keys.extend(self.reservations.take_changed().map(Key::Reservation));
-        keys.into_iter().collect()
+    /// Adds the rows that may have changed since the last call. Afterwards, `keys` is sorted and has no
+    /// duplicates.
+    pub(super) fn collect_changed(&mut self, keys: &mut Vec<Key>) {
+        self.meta.collect_changed(keys, || Key::Meta);
+        self.jobs.collect_changed(keys);
+        self.workers.collect_changed(keys, Key::Worker);
+        self.live.collect_changed(keys, Key::Live);
+        self.requests.collect_changed(keys, |key| Key::Request(key.text));
+        self.parts.collect_changed(keys, |(request, number)| Key::Part(request, number));
+        self.members.collect_changed(keys, || Key::Members);
+        self.devices.collect_changed(keys, Key::Device);
+        self.breakers.collect_changed(keys, Key::Breaker);
+        self.checkpoints.collect_changed(keys, Key::Checkpoints);
+        self.pools.collect_changed(keys, Key::Pool);
+        self.fleet.collect_changed(keys, || Key::Fleet);
+        self.scales.collect_changed(keys, Key::Scale);
+        self.ledger.totals.collect_changed(keys, || Key::Ledger);
+        self.ledger.accounts.collect_changed(keys, Key::Account);
+        self.ledger.meters.collect_changed(keys, Key::Meter);
+        self.ledger.tabs.collect_changed(keys, Key::Tab);
+        self.ledger.jobs.collect_changed(keys, Key::Spent);
+        self.ledger.budgets.collect_changed(keys, Key::Budget);
+        self.version.collect_changed(keys, || Key::Version);
+        self.removed_workers.collect_changed(keys, Key::RemovedWorker);
+        self.events.collect_changed(keys, || Key::Events);
+        self.archived.collect_changed(keys, Key::Archived);
+        self.identities.collect_changed(keys);
+        self.access.collect_changed(keys);
+        self.notify.collect_changed(keys);
+        self.audit.head.collect_changed(keys, || Key::Audit);
+        self.cache.collect_changed(keys);
+        self.secrets.collect_changed(keys);
+        self.routing.collect_changed(keys);
+        self.catalog.collect_changed(keys);
+        self.definitions.collect_changed(keys);
+        self.services.collect_changed(keys);
+        self.queues.collect_changed(keys);
+        self.reservations.collect_changed(keys, Key::Reservation);
+        sort_keys(keys);
     }
 
     pub(super) fn link(&mut self, attempt: Attempt) {

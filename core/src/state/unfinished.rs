@@ -13,10 +13,12 @@ impl Unfinished {
     /// Learns of a new or changed job. A job ends before it leaves memory.
     pub fn learn(&mut self, job: &Job) {
         let (user, queue) = (&job.user, &job.spec.queue);
-        if job.ended.is_none() {
-            self.0.entry(user.clone()).or_default().entry(queue.clone()).or_default().insert(job.id);
-        } else {
+        if job.ended.is_some() {
             self.forget(job);
+        } else if let Some(jobs) = self.0.get_mut(user).and_then(|queues| queues.get_mut(queue)) {
+            jobs.insert(job.id);
+        } else {
+            self.0.entry(user.clone()).or_default().entry(queue.clone()).or_default().insert(job.id);
         }
     }
 

@@ -169,7 +169,7 @@ impl Member {
     /// A task of these changed jobs whose phase differs from its written one, although no entry
     /// reported that. Unlike [`Self::unsaid`], this is fast enough for each entry: a task can be in a
     /// phase for only a few of them.
-    fn unsaid_phase(&self, changed: &BTreeSet<Key>) -> Option<Key> {
+    fn unsaid_phase(&self, changed: &[Key]) -> Option<Key> {
         let job_of = |key: &Key| match key {
             Key::Job(job) | Key::Task(job, _) | Key::Block(job, ..) => Some(*job),
             _ => None,

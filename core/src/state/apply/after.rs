@@ -12,7 +12,8 @@ impl Apply<'_> {
     /// others.
     pub(super) fn decide_waiters(&mut self) {
         while !self.state.waiters.is_empty() {
-            let keys = self.state.take_changed();
+            let mut keys = Vec::new();
+            self.state.collect_changed(&mut keys);
             self.state.waiters.changed(keys.iter());
             self.changes.keys.extend(keys);
             let due = self.state.waiters.take_due(self.stamp.tick);

@@ -56,6 +56,7 @@ mod worker_loss;
 mod worker_shim;
 
 use super::cluster_events::spent_budget;
+use super::request_key::RequestKey;
 use super::rows::{Admission, Changes, RequestRow};
 use super::store::State;
 use crate::command::{Command, Request};
@@ -139,8 +140,7 @@ impl State {
         }
         apply.announce_events();
         let Apply { events, mut changes, recorded, is_repeated, .. } = apply;
-        let again = std::mem::replace(&mut changes.keys, self.take_changed());
-        changes.keys.extend(again);
+        self.collect_changed(&mut changes.keys);
         self.archive_surplus(&mut changes);
         if !self.waiters.is_empty() {
             // Less is known about a job that has left memory.
@@ -324,7 +324,7 @@ impl Apply<'_> {
     /// first cluster version, a member has written it as a submission and a hold.
     fn asked_on_hold(&self, request: &Request, spec: &SpecBytes, parts: u32) -> Command {
         let plain = asked(request, spec, parts);
-        let known = self.state.requests.get(&request_key(request));
+        let known = self.state.requests.get(&RequestKey::of(request));
         if known.is_some_and(|row| row.digest == digest(&plain))
             && self.state.answer_to(&request.of_hold()).is_some()
         {
@@ -336,7 +336,7 @@ impl Apply<'_> {
 
     /// Sends a row to the leader's view again, although it did not change.
     fn show_again(&mut self, key: Key) {
-        self.changes.keys.insert(key);
+        self.changes.keys.push(key);
     }
 
     /// Applies a request once. The same request ID returns the same reply, and another payload with
@@ -348,7 +348,7 @@ impl Apply<'_> {
         command: &Command,
         act: impl FnOnce(&mut Self) -> Answer,
     ) -> Answer {
-        let key = request_key(request);
+        let key = RequestKey::of(request);
         let digest = digest(command);
         if let Some(row) = self.state.requests.get(&key) {
             return if row.digest == digest {
@@ -364,7 +364,7 @@ impl Apply<'_> {
             _ => None,
         };
         let row = RequestRow { digest, reply: reply.clone(), tick: self.stamp.tick, job };
-        self.state.requests.insert(key, row);
+        self.state.requests.insert(key, Box::new(row));
         Ok(reply)
     }
 }
@@ -374,16 +374,11 @@ impl State {
     /// first attempt.
     #[must_use]
     pub fn answer_to(&self, request: &Request) -> Option<&Reply> {
-        self.requests.get(&request_key(request)).map(|row| &row.reply)
+        self.requests.get(&RequestKey::of(request)).map(|row| &row.reply)
     }
 }
 
 /// The digest by which a repeated command is recognized.
 fn digest(command: &Command) -> [u8; 32] {
     *blake3::hash(&postcard::to_extend(command, Vec::with_capacity(256)).unwrap_or_default()).as_bytes()
-}
-
-/// Key of a request. It includes the user, so that requests of different users never collide.
-fn request_key(request: &Request) -> String {
-    [request.user.as_str(), "/", request.id.as_str()].concat()
 }

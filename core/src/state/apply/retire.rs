@@ -35,7 +35,7 @@ impl Apply<'_> {
         let now = self.stamp.tick;
         let (jobs, archived) = (&self.state.jobs, &self.state.archived);
         let is_gone = |id: JobId| !jobs.contains_key(&id) && !archived.contains_key(&id);
-        let requests: Vec<String> = self
+        let requests: Vec<_> = self
             .state
             .requests
             .iter()

@@ -1,6 +1,6 @@
 //! Submission of jobs.
 
-use super::{Answer, Apply, request_key};
+use super::{Answer, Apply};
 use crate::command::{Request, Target};
 use crate::event::Event;
 use crate::job_file::SpecBytes;
@@ -8,13 +8,14 @@ use crate::model::ids::{JobId, TaskNo};
 use crate::model::job_spec::JobSpec;
 use crate::reply::{Rejection, Reply};
 use crate::state::job::{Job, Phase};
+use crate::state::request_key::RequestKey;
 use crate::state::rows::PartRow;
 use std::sync::Arc;
 
 impl Apply<'_> {
     pub(super) fn submit_part(&mut self, request: &Request, part: u32, bytes: &[u8]) -> Answer {
-        let key = (request_key(request), part);
-        if self.state.requests.contains_key(&key.0) {
+        let key = (RequestKey::of(request).text, part);
+        if self.state.requests.contains_key(&RequestKey::of(request)) {
             return Ok(Reply::Done);
         }
         self.state.parts.insert(key, PartRow { bytes: bytes.to_vec(), tick: self.stamp.tick });
@@ -29,7 +30,8 @@ impl Apply<'_> {
         parts: u32,
         forecast: Option<u64>,
     ) -> Answer {
-        let joined = if parts > 0 { Some(self.join_parts(&request_key(request), parts)?) } else { None };
+        let joined =
+            if parts > 0 { Some(self.join_parts(&RequestKey::of(request).text, parts)?) } else { None };
         let spec = joined.as_ref().unwrap_or(spec).decode().map_err(|e| Rejection::BadSpec(e.to_string()))?;
         if !spec.is_sound() {
             return Err(Rejection::BadSpec("it refers to tasks that do not exist".to_owned()));
@@ -38,9 +40,9 @@ impl Apply<'_> {
         self.check_queue(&spec, &request.user)?;
         self.check_artifacts(&spec)?;
         self.admit(&spec, forecast)?;
-        self.drop_parts(&request_key(request));
+        self.drop_parts(&RequestKey::of(request).text);
         let (tasks, indices) = (spec.tasks.len() as u32, spec.index_total());
-        let job = self.add_job(Arc::new(spec), request_key(request), request.user.clone(), forecast);
+        let job = self.add_job(Arc::new(spec), RequestKey::of(request).text, request.user.clone(), forecast);
         Ok(Reply::Submitted { job, tasks, indices })
     }
 

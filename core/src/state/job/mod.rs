@@ -496,14 +496,16 @@ impl Jobs {
         &self.queues
     }
 
-    /// Rows that may have changed since the last call.
-    pub(in crate::state) fn take_changed(&mut self) -> Vec<Key> {
-        let mut changed = std::mem::take(&mut self.removed);
-        for id in std::mem::take(&mut self.opened) {
-            changed
-                .extend(self.rows.get_mut(&id).into_iter().flat_map(|job| std::mem::take(&mut job.changed)));
+    /// Adds the rows that may have changed since the last call.
+    pub(in crate::state) fn collect_changed(&mut self, keys: &mut Vec<Key>) {
+        if !self.removed.is_empty() {
+            keys.extend(std::mem::take(&mut self.removed));
         }
-        changed
+        for id in std::mem::take(&mut self.opened) {
+            if let Some(job) = self.rows.get_mut(&id) {
+                keys.extend(std::mem::take(&mut job.changed));
+            }
+        }
     }
 }
 
