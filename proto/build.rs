@@ -46,7 +46,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("calls.rs"), format!("&[\n{calls}]\n"))?;
-    tonic_prost_build::configure().bytes(".").skip_debug(REDACTED).compile_fds(descriptors)?;
+    tonic_prost_build::configure()
+        .codec_path("crate::codec::SmallBuffers")
+        .bytes(".")
+        .skip_debug(REDACTED)
+        .compile_fds(descriptors)?;
     let mut public = protox::Compiler::new([&dir])?;
     // With the comments, which clients show as documentation.
     public

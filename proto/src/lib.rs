@@ -8,6 +8,7 @@
 
 pub mod caller;
 pub mod channel;
+mod codec;
 pub mod connections;
 pub mod convert;
 mod hanging;
