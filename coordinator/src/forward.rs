@@ -314,12 +314,9 @@ impl Forward {
     /// # Errors
     /// Those of [`Forward::propose`].
     pub async fn one_in(&self, term: u64, command: Command) -> Result<InTerm, ApiError> {
-        let mut commands = vec![command];
-        let call = self.read(|state| audit::announced(state, &commands));
+        let call = self.read(|state| audit::announced(state, std::slice::from_ref(&command)));
         let is_audited = call.is_some();
-        if let Some(call) = call {
-            commands.insert(0, call);
-        }
+        let commands: Vec<Command> = call.into_iter().chain([command]).collect();
         versions::check(self, &commands).await?;
         self.check_room(&commands)?;
         let proposed = self.0.proposer.propose_in(Some(term), commands);

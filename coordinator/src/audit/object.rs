@@ -18,6 +18,9 @@ const OBJECTS_MAX: usize = 5;
 /// The objects of these commands, as in `42.train, 43, …`. Empty if they have none yet, as a submission.
 #[must_use]
 pub fn of(state: &State, commands: &[Command]) -> String {
+    if let [command] = commands {
+        return object(state, command).unwrap_or_default();
+    }
     let mut objects: Vec<String> =
         commands.iter().take(OBJECTS_MAX).filter_map(|command| object(state, command)).collect();
     if commands.len() > OBJECTS_MAX {

@@ -31,18 +31,19 @@ impl Requests {
     /// Counts an answer. `call` must be one of the calls that exist, because each has its own series.
     pub fn record(&self, call: &str, code: &str, took: Duration) {
         let mut calls = self.0.lock();
-        if !calls.contains_key(call) {
-            let seen = Seen { codes: BTreeMap::new(), seconds: Histogram::new(BOUNDS) };
-            calls.insert(call.to_owned(), seen);
-        }
-        if let Some(seen) = calls.get_mut(call) {
-            if let Some(count) = seen.codes.get_mut(code) {
-                *count += 1;
-            } else {
-                seen.codes.insert(code.to_owned(), 1);
+        let seen = match calls.get_mut(call) {
+            Some(seen) => seen,
+            None => {
+                let seen = Seen { codes: BTreeMap::new(), seconds: Histogram::new(BOUNDS) };
+                calls.entry(call.to_owned()).or_insert(seen)
             }
-            seen.seconds.observe(took);
+        };
+        if let Some(count) = seen.codes.get_mut(code) {
+            *count += 1;
+        } else {
+            seen.codes.insert(code.to_owned(), 1);
         }
+        seen.seconds.observe(took);
     }
 
     /// Whether an answer to this call was counted before.

@@ -6,7 +6,11 @@ use std::fmt;
 
 /// The 32 random bytes that all members share. Never printed.
 #[derive(Clone, PartialEq, Eq)]
-pub struct ClusterSecret([u8; 32]);
+pub struct ClusterSecret {
+    bytes: [u8; 32],
+    /// The key of the MAC. It is derived once, because every call needs it.
+    token_key: [u8; 32],
+}
 
 impl fmt::Debug for ClusterSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -44,22 +48,26 @@ pub enum TokenError {
 }
 
 impl ClusterSecret {
+    fn new(bytes: [u8; 32]) -> Self {
+        Self { bytes, token_key: blake3::derive_key("muster 2026-11 tokens v1", &bytes) }
+    }
+
     /// Generates a secret with the operating system's random generator.
     #[must_use]
     pub fn generate() -> Self {
-        Self(rand::random())
+        Self::new(rand::random())
     }
 
     /// Parses 64 hexadecimal digits.
     #[must_use]
     pub fn from_hex(text: &str) -> Option<Self> {
-        Some(Self(*blake3::Hash::from_hex(text.trim()).ok()?.as_bytes()))
+        Some(Self::new(*blake3::Hash::from_hex(text.trim()).ok()?.as_bytes()))
     }
 
     /// The secret as 64 hexadecimal digits.
     #[must_use]
     pub fn to_hex(&self) -> String {
-        blake3::Hash::from_bytes(self.0).to_hex().to_string()
+        blake3::Hash::from_bytes(self.bytes).to_hex().to_string()
     }
 
     /// Identifies the secret without revealing it.
@@ -69,8 +77,7 @@ impl ClusterSecret {
     }
 
     pub(super) fn mac(&self, kind: &str, subject: &str) -> blake3::Hash {
-        let key = blake3::derive_key("muster 2026-11 tokens v1", &self.0);
-        let mut hasher = blake3::Hasher::new_keyed(&key);
+        let mut hasher = blake3::Hasher::new_keyed(&self.token_key);
         hasher.update(kind.as_bytes()).update(&[0]).update(subject.as_bytes());
         hasher.finalize()
     }
@@ -150,7 +157,7 @@ impl ClusterSecret {
 
     /// A key for `purpose` that follows from the secret.
     pub(super) fn derive(&self, purpose: &str) -> [u8; 32] {
-        blake3::derive_key(purpose, &self.0)
+        blake3::derive_key(purpose, &self.bytes)
     }
 
     /// Verifies a user token and returns the user.

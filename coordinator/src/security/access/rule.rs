@@ -2,7 +2,7 @@
 
 use super::table::RULES;
 use muster_core::model::access::{Grant, Role};
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::LazyLock;
 
 /// Package of the services for users. Their calls are named without it.
@@ -106,7 +106,7 @@ impl Rule {
 pub static UNKNOWN: Rule = Rule { verbs: &[], needs: Needs::Login, effect: Effect::Read, calls: &[] };
 
 /// The rules by call, and the names of the calls.
-static BY_CALL: LazyLock<BTreeMap<&'static str, &'static Rule>> = LazyLock::new(|| {
+static BY_CALL: LazyLock<HashMap<&'static str, &'static Rule>> = LazyLock::new(|| {
     RULES.iter().flat_map(|rule| rule.calls.iter().map(move |call| (*call, rule))).collect()
 });
 
