@@ -32,8 +32,7 @@ use super::submit::Submission;
 use super::views::{JobFilter, TaskPage, fit_jobs};
 use crate::error::ApiError;
 use crate::limits::JobFile;
-use crate::security::Caller;
-use crate::security::access::call;
+use crate::security::access::call::{self, Call};
 use crate::util::clock::wall_ms;
 use futures::{Stream, StreamExt};
 use muster_core::job_file::{Format, limits};
@@ -52,6 +51,7 @@ use muster_proto::api::{
 };
 use muster_proto::channel::MESSAGE_BYTES_MAX;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::codec::CompressionEncoding;
@@ -81,7 +81,7 @@ impl Grpc {
 }
 
 fn user_of<T>(request: &Request<T>) -> String {
-    request.extensions().get::<Caller>().map_or_else(String::new, |caller| caller.0.clone())
+    request.extensions().get::<Arc<Call>>().map_or_else(String::new, |call| call.caller.user.clone())
 }
 
 /// The name of the user who is logged in at the command line if people share the token, else the token's

@@ -28,6 +28,7 @@ mod failed_resume;
 mod gpu_use;
 pub mod grpc;
 pub mod guard;
+pub mod handler;
 pub mod heartbeats;
 mod identities;
 pub(crate) mod job_change;

@@ -4,7 +4,7 @@
 use crate::metrics::Requests;
 use axum::extract::{MatchedPath, Request};
 use axum::http::Method;
-use axum::middleware::Next;
+use axum::http::uri::PathAndQuery;
 use axum::response::Response;
 use std::borrow::Cow;
 use std::time::Instant;
@@ -13,62 +13,74 @@ use tonic::Code;
 /// All calls that do not exist. Their names come from clients, so they get no series of their own.
 const OTHER: &str = "(other)";
 /// The services of members and workers.
-pub(super) const INTERNAL: [&str; 3] = ["/muster.member.v1.", "/muster.raft.v1.", "/muster.worker.v1."];
+const INTERNAL: [&str; 3] = ["/muster.member.v1.", "/muster.raft.v1.", "/muster.worker.v1."];
 /// Methods with a series of their own, because a client can send any word.
 const METHODS: [Method; 7] =
     [Method::GET, Method::HEAD, Method::POST, Method::PUT, Method::PATCH, Method::DELETE, Method::OPTIONS];
 
-/// Counts the answer to a call, unless it is that of a member or worker.
-pub(super) async fn count(requests: Requests, request: Request, next: Next) -> Response {
-    if INTERNAL.iter().any(|service| request.uri().path().starts_with(service)) {
-        return next.run(request).await;
-    }
-    let call = Call::of(&request);
-    let begun = Instant::now();
-    let response = next.run(request).await;
-    let status = response.status();
-    let (name, code) = match call {
-        Call::Rest(name) => (Some(name), Cow::Borrowed(status.as_str())),
-        Call::Grpc(name) => {
-            let code = grpc_code(&response);
-            // Before these answers, no service has recognised the name.
-            let is_certain = !matches!(code, Code::Unimplemented | Code::Unauthenticated);
-            let name = Some(name).filter(|name| is_certain || requests.is_known(name));
-            (name, if code == Code::Ok { Cow::Borrowed("Ok") } else { Cow::Owned(format!("{code:?}")) })
-        }
-        Call::Unknown => (None, Cow::Borrowed(status.as_str())),
-    };
-    requests.record(name.as_deref().unwrap_or(OTHER), &code, begun.elapsed());
-    response
+/// Whether this is the path of a call of a member or worker.
+pub(super) fn is_internal(path: &str) -> bool {
+    INTERNAL.iter().any(|service| path.starts_with(service))
 }
 
-/// The name of a call.
-#[derive(Debug, PartialEq, Eq)]
+/// A call whose answer will be counted.
+pub struct Counted {
+    call: Call,
+    begun: Instant,
+}
+
+impl Counted {
+    /// A call begins. `None` for that of a member or worker. `is_grpc`: whether its path names a service.
+    #[must_use]
+    pub fn begin(request: &Request, is_grpc: bool) -> Option<Self> {
+        if is_internal(request.uri().path()) {
+            return None;
+        }
+        Some(Self { call: Call::of(request, is_grpc).unwrap_or(Call::Unknown), begun: Instant::now() })
+    }
+
+    /// Counts the answer.
+    pub fn end(self, requests: &Requests, response: &Response) {
+        let status = response.status();
+        let (name, code) = match &self.call {
+            Call::Rest(name) => (name.as_str(), Cow::Borrowed(status.as_str())),
+            Call::Grpc(path) => {
+                let (name, code) = (grpc_name(path.path()), grpc_code(response));
+                // Before these answers, no service has recognised the name.
+                let is_certain = !matches!(code, Code::Unimplemented | Code::Unauthenticated);
+                let name = if is_certain || requests.is_known(name) { name } else { OTHER };
+                (name, if code == Code::Ok { Cow::Borrowed("Ok") } else { Cow::Owned(format!("{code:?}")) })
+            }
+            Call::Unknown => (OTHER, Cow::Borrowed(status.as_str())),
+        };
+        requests.record(name, &code, self.begun.elapsed());
+    }
+}
+
+/// What a call is named after.
 enum Call {
     /// Method and path, as in `GET /v1/jobs/{id}`.
     Rest(String),
-    /// The method of the service, as in `Submit`. It may not exist. gRPC defines services with methods of
-    /// the same names, so theirs have the service too, as in `grpc.health.v1.Health/Watch`.
-    Grpc(String),
+    /// The path of a method, which may not exist.
+    Grpc(PathAndQuery),
     Unknown,
 }
 
 impl Call {
-    fn of(request: &Request) -> Self {
-        let Some(path) = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str) else {
-            return Self::Unknown;
-        };
-        // tonic adds each service as `/package.Service/{*rest}`.
-        if path.ends_with("/{*rest}") {
-            let name = request.uri().path().trim_start_matches('/');
-            let method = name.rsplit('/').next().unwrap_or_default();
-            return Self::Grpc(if name.starts_with("grpc.") { name } else { method }.to_owned());
+    fn of(request: &Request, is_grpc: bool) -> Option<Self> {
+        if is_grpc {
+            return request.uri().path_and_query().cloned().map(Self::Grpc);
         }
-        if !METHODS.contains(request.method()) {
-            return Self::Unknown;
-        }
-        Self::Rest(format!("{} {path}", request.method()))
+        let path = request.extensions().get::<MatchedPath>()?.as_str();
+        METHODS.contains(request.method()).then(|| Self::Rest(format!("{} {path}", request.method())))
     }
+}
+
+/// The method of the service, as in `Submit`. gRPC defines services with methods of the same names, so theirs
+/// have the service too, as in `grpc.health.v1.Health/Watch`.
+fn grpc_name(path: &str) -> &str {
+    let name = path.trim_start_matches('/');
+    if name.starts_with("grpc.") { name } else { name.rsplit('/').next().unwrap_or_default() }
 }
 
 /// The status of a gRPC call. A stream that fails later has it after its last message, so it counts as
@@ -84,10 +96,19 @@ mod tests {
     use axum::Router;
     use axum::body::Body;
     use axum::http::{Request, StatusCode};
-    use axum::middleware::from_fn;
+    use axum::middleware::{Next, from_fn};
     use axum::routing::{get, post};
     use tonic::Status;
     use tonic::codegen::Service;
+
+    async fn count(requests: Requests, request: Request<Body>, next: Next) -> Response {
+        let counted = Counted::begin(&request, request.method() == Method::POST);
+        let response = next.run(request).await;
+        if let Some(counted) = counted {
+            counted.end(&requests, &response);
+        }
+        response
+    }
 
     #[tokio::test]
     async fn requests_are_named_by_their_route() {
@@ -115,6 +136,7 @@ mod tests {
             "/a.Api/Cancel",
             "/a.Api/Random",
             "/grpc.a.Health/Submit",
+            "/muster.raft.v1.Raft/Vote",
         ];
         for path in paths {
             let request = if path.starts_with("/v1") { Request::get(path) } else { Request::post(path) };

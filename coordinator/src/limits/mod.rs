@@ -23,6 +23,7 @@ use muster_proto::connections::Connections;
 use muster_proto::tls::Connection;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -206,15 +207,16 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// Answers the call while other clients and machines get their turns. The request must arrive in time.
-    pub async fn answer<F: Future<Output = Response>>(
-        &self,
-        request: Request,
-        answer: impl FnOnce(Request) -> F,
-    ) -> Response {
+    /// The request, which must now arrive in time.
+    #[must_use]
+    pub fn prompt(&self, request: Request) -> Request {
         let may_pause = request.uri().path() == INTERACTIVE;
-        let request = if may_pause { request } else { request.map(|body| slow_request::prompt(body, self)) };
-        self.limits.0.turns.take(answer(request)).await
+        if may_pause { request } else { request.map(|body| slow_request::prompt(body, self)) }
+    }
+
+    /// Answers the call while other clients and machines get their turns.
+    pub async fn in_turns<F: Future>(&self, answer: Pin<&mut F>) -> F::Output {
+        self.limits.0.turns.take(answer).await
     }
 
     /// Keeps the call open until the client has read the answer, but not if it stops reading.

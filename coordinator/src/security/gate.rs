@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tonic::{Request, Status};
 
-/// The user who makes a call. Stored in the request's extensions.
+/// The user who makes a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller(pub String);
 

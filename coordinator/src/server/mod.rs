@@ -8,6 +8,7 @@ mod identity;
 mod last_end;
 mod port;
 mod public;
+mod routes;
 #[cfg(test)]
 mod server_test;
 #[cfg(test)]
@@ -17,6 +18,7 @@ use crate::api::drill::Drills;
 use crate::api::estimates::Forecasts;
 use crate::api::grpc::slurm::OwnJobCalls;
 use crate::api::guard::{Guard, Uses};
+use crate::api::handler::GrpcServices;
 use crate::api::heartbeats::LastHeard;
 use crate::api::member::Members;
 use crate::api::name_conflict::Names;
@@ -76,11 +78,11 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
 
 pub use error::StartError;
 use identity::{Identity, identify};
 use port::bind;
+use routes::{Checks, Routes};
 
 /// How long to wait until the previous process has released the port or a database.
 const TAKE_OVER: Duration = Duration::from_secs(10);
@@ -396,8 +398,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     } else {
         Reads::default()
     };
-    let guard =
-        Guard::new(gate.clone(), forward.clone(), uses.clone(), denials, reads.clone(), limits.clone());
+    let guard = Guard::new(gate.clone(), forward.clone(), uses.clone(), denials, reads.clone(), limits);
     let tokens = forward.clone();
     let exists = move |id: &str| tokens.read(|state| state.access().tokens().contains_key(id));
     until_stopped(&forward, uses.keep(dir.clone(), exists));
@@ -496,25 +497,21 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         shared_secret: shared_secret.clone(),
     };
     let stop = CancellationToken::new();
-    let public = public::routes(&service, guard, &stop);
-    let routes = Routes::from(public)
-        .add_service(TunnelCalls::server(workers.clone()))
-        .add_service(OwnJobCalls::server(service, workers.clone()))
-        .add_service(workers.server())
-        .add_service(members.server())
-        .add_service(node.service());
-    let routes = if serves_tls {
-        let machines = rest::Machines::new(forward.clone(), authority.clone());
-        let routes = rest::verify_machines(routes.into_axum_router(), machines);
-        Routes::from(if tls.has_ca() { rest::require_certificate(routes) } else { routes })
-    } else {
-        routes
-    };
-    let routes = Routes::from(rest::bounded(routes.into_axum_router(), limits, answered));
-    let router = server.accept_http1(true).add_routes(routes);
+    let (router, for_users) = (public::router(&service, &stop), public::services(&service));
+    let mut for_machines = GrpcServices::default();
+    for_machines
+        .serve(TunnelCalls::server(workers.clone()))
+        .serve(OwnJobCalls::server(service, workers.clone()))
+        .serve(workers.server())
+        .serve(members.server())
+        .serve(node.service());
+    let machines = serves_tls.then(|| rest::Machines::new(forward.clone(), authority.clone()));
+    let checks = Checks { guard, answered, requires_certificate: serves_tls && tls.has_ca(), machines };
+    let routes = Routes::new(checks, for_users, for_machines, router);
     let stopped = stop.clone().cancelled_owned();
     let incoming = tls::accept(listener, serves_tls.then(|| tls.clone()), connections);
-    let server = muster_proto::tasks::spawn(router.serve_with_incoming_shutdown(incoming, stopped));
+    let serving = server.accept_http1(true).serve_with_incoming_shutdown(routes, incoming, stopped);
+    let server = muster_proto::tasks::spawn(serving);
     // 7. Write a new join token.
     let join_token_file = if config.bootstrap {
         let now = u64::try_from(wall_ms() / 1_000).unwrap_or_default();

@@ -15,42 +15,39 @@ use crate::api::grpc::secrets::SecretCalls;
 use crate::api::grpc::services::ServiceCalls;
 use crate::api::grpc::slurm::SlurmCalls;
 use crate::api::grpc::usage::UsageCalls;
-use crate::api::grpc::{Grpc, reflection, timeout};
-use crate::api::guard::{self, Guard};
+use crate::api::grpc::{Grpc, reflection};
+use crate::api::handler::GrpcServices;
 use crate::api::keda::Keda;
 use crate::api::{Service, rest};
 use axum::Router;
-use axum::extract::{Request, State};
-use axum::middleware::{Next, from_fn_with_state};
-use axum::response::Response;
 use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
 
-/// One routing table for all of them, behind the guard. Streams of the dashboard end with `stop`.
-pub(super) fn routes(service: &Service, guard: Guard, stop: &CancellationToken) -> Router {
-    let dashboard = crate::web::router(service.clone(), stop.clone());
-    let public = Routes::from(rest::router(service.clone()).merge(dashboard))
-        .add_service(Probes::server(service.clone()))
-        .add_service(Keda::server(service.clone()))
-        .add_service(AccessCalls::server(service.clone()))
-        .add_service(SecretCalls::server(service.clone()))
-        .add_service(TaskCalls::server(service.clone()))
-        .add_service(NotifyCalls::server(service.clone()))
-        .add_service(DefinitionCalls::server(service.clone()))
-        .add_service(ServiceCalls::server(service.clone()))
-        .add_service(ServiceCalls::for_gateways(service.clone()))
-        .add_service(QueueCalls::server(service.clone()))
-        .add_service(RoutingCalls::server(service.clone()))
-        .add_service(RerunCalls::server(service.clone()))
-        .add_service(ArtifactCalls::server(service.clone()))
-        .add_service(ReservationCalls::server(service.clone()))
-        .add_service(SlurmCalls::server(service.clone()))
-        .add_service(UsageCalls::server(service.clone()))
-        .add_service(Grpc::server(service.clone()));
-    reflection::add(public).into_axum_router().layer(from_fn_with_state(guard, on_request))
+/// REST and the dashboard. Streams of the dashboard end with `stop`.
+pub(super) fn router(service: &Service, stop: &CancellationToken) -> Router {
+    rest::router(service.clone()).merge(crate::web::router(service.clone(), stop.clone()))
 }
 
-/// The deadline and the guard share a layer, because each layer clones all layers below it for every call.
-async fn on_request(State(guard): State<Guard>, request: Request, next: Next) -> Response {
-    timeout::end_in_time(request, move |request| guard::on_grpc(guard, request, next)).await
+/// The gRPC services, which are behind the guard.
+pub(super) fn services(service: &Service) -> GrpcServices {
+    let mut services = GrpcServices::default();
+    services
+        .serve(Grpc::server(service.clone()))
+        .serve(Probes::server(service.clone()))
+        .serve(Keda::server(service.clone()))
+        .serve(AccessCalls::server(service.clone()))
+        .serve(SecretCalls::server(service.clone()))
+        .serve(TaskCalls::server(service.clone()))
+        .serve(NotifyCalls::server(service.clone()))
+        .serve(DefinitionCalls::server(service.clone()))
+        .serve(ServiceCalls::server(service.clone()))
+        .serve(ServiceCalls::for_gateways(service.clone()))
+        .serve(QueueCalls::server(service.clone()))
+        .serve(RoutingCalls::server(service.clone()))
+        .serve(RerunCalls::server(service.clone()))
+        .serve(ArtifactCalls::server(service.clone()))
+        .serve(ReservationCalls::server(service.clone()))
+        .serve(SlurmCalls::server(service.clone()))
+        .serve(UsageCalls::server(service.clone()));
+    reflection::add(&mut services);
+    services
 }

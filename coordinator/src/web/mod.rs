@@ -20,6 +20,7 @@ mod words;
 
 use crate::api::estimates::Patience;
 use crate::api::guard::{Denied, address};
+use crate::api::handler::Handler;
 use crate::api::rest::{self, Problem};
 use crate::api::{Service, stale};
 use crate::error::ApiError;
@@ -108,7 +109,7 @@ async fn admit(State(service): State<Service>, mut request: Request, next: Next)
     };
     let visit = Visit::new(service.clone(), call.clone(), token, &request);
     request.extensions_mut().insert(visit);
-    match guard.serve(call, request, next).await {
+    match guard.serve(call, request, Handler::Route(next)).await {
         Ok(mut response) => {
             // The guard records only a change that ends with a status of success.
             if response.headers().contains_key(LOCATION) {

@@ -1,23 +1,19 @@
 //! Reflection: clients such as `grpcurl` read the public services from the member instead of from
 //! files.
 
+use crate::api::handler::GrpcServices;
 use tonic::codec::CompressionEncoding;
-use tonic::service::Routes;
 use tonic_reflection::server::{Builder, Error};
 
 /// Adds both versions of the reflection service, because many clients know only the older one. They
 /// need a user token, as the services that they describe.
-pub fn add(routes: Routes) -> Routes {
-    match added(routes.clone()) {
-        Ok(routes) => routes,
-        Err(error) => {
-            tracing::error!(%error, "gRPC reflection is off; clients need the proto files");
-            routes
-        }
+pub fn add(services: &mut GrpcServices) {
+    if let Err(error) = try_add(services) {
+        tracing::error!(%error, "gRPC reflection is off; clients need the proto files");
     }
 }
 
-fn added(routes: Routes) -> Result<Routes, Error> {
+fn try_add(services: &mut GrpcServices) -> Result<(), Error> {
     let v1 = described()
         .build_v1()?
         .accept_compressed(CompressionEncoding::Gzip)
@@ -26,7 +22,8 @@ fn added(routes: Routes) -> Result<Routes, Error> {
         .build_v1alpha()?
         .accept_compressed(CompressionEncoding::Gzip)
         .send_compressed(CompressionEncoding::Gzip);
-    Ok(routes.add_service(v1).add_service(v1alpha))
+    services.serve(v1).serve(v1alpha);
+    Ok(())
 }
 
 fn described() -> Builder<'static> {

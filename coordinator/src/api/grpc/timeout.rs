@@ -18,21 +18,19 @@ const EARLIER: Duration = Duration::from_millis(2);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Deadline(Instant);
 
+/// Reads the deadline of a call that begins, and stores it in the request. `None` if its client waits without
+/// a limit.
+pub fn begin(request: &mut extract::Request) -> Option<Deadline> {
+    let timeout = parse(request.headers().get("grpc-timeout")?.to_str().ok()?)?;
+    let deadline = Deadline(Instant::now().checked_add(timeout.saturating_sub(EARLIER))?);
+    request.extensions_mut().insert(deadline);
+    Some(deadline)
+}
+
 /// Makes a call end at its deadline with `DEADLINE_EXCEEDED`.
-pub async fn end_in_time<F: Future<Output = Response>>(
-    mut request: extract::Request,
-    answer: impl FnOnce(extract::Request) -> F,
-) -> Response {
-    let header = request.headers().get("grpc-timeout").and_then(|value| value.to_str().ok());
-    let timeout = header.and_then(parse).map(|timeout| timeout.saturating_sub(EARLIER));
-    let Some(at) = timeout.and_then(|timeout| Instant::now().checked_add(timeout)) else {
-        return answer(request).await;
-    };
-    request.extensions_mut().insert(Deadline(at));
-    match timeout_at(at, answer(request)).await {
-        Ok(response) => response,
-        Err(_) => exceeded().into_http(),
-    }
+pub async fn end_in_time(deadline: Option<Deadline>, answer: impl Future<Output = Response>) -> Response {
+    let Some(Deadline(at)) = deadline else { return answer.await };
+    timeout_at(at, answer).await.unwrap_or_else(|_| exceeded().into_http())
 }
 
 fn exceeded() -> Status {
@@ -95,9 +93,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn deadline_ends_a_call_that_waits() {
-        let request = http::Request::get("/").header("grpc-timeout", "1S").body(Body::empty()).unwrap();
+        let mut request = http::Request::get("/").header("grpc-timeout", "1S").body(Body::empty()).unwrap();
         let began = Instant::now();
-        let response = end_in_time(request, |_| std::future::pending::<Response>()).await;
+        let response = end_in_time(begin(&mut request), std::future::pending::<Response>()).await;
         assert_eq!(response.headers()["grpc-status"], "4");
         assert!(began.elapsed() < Duration::from_secs(1));
     }

@@ -9,24 +9,28 @@ mod uses;
 pub use grpc::on_grpc;
 pub use uses::Uses;
 
+use super::handler::Handler;
 use crate::audit::{self, Denials, Reads};
 use crate::error::ApiError;
 use crate::forward::Forward;
 use crate::limits::{JobFile, Limited, Limits};
 use crate::security::access::call::{self, Call, Identity};
 use crate::security::access::user_token::{self, Parts, is_same};
-use crate::security::access::{Effect, Forbidden, Needs, UNKNOWN, rule_of};
+use crate::security::access::{Effect, Forbidden, Needs, Rule, UNKNOWN, rule_of};
 use crate::security::{Caller, Gate, TokenError};
 use crate::util::clock::wall_ms;
 use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, Version};
-use axum::middleware::Next;
 use axum::response::Response;
 use muster_core::model::access::{FIRST_USER, Grant, Role, UserToken};
 use muster_core::model::time::Wall;
 use muster_proto::tls::Connection;
+use parking_lot::Mutex;
+use std::fmt::Write as _;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use tokio::sync::watch;
 use tonic::{Code, Status};
 
 /// The only call for the token with the role `metrics` that is derived from the cluster secret.
@@ -45,6 +49,11 @@ struct Shared {
     denials: Denials,
     reads: Reads,
     limits: Limits,
+    /// The rule of the call that lists the members.
+    lists_members: Option<&'static Rule>,
+    status: watch::Receiver<crate::raft::Status>,
+    /// The last result of [`Guard::members`].
+    members: Mutex<Option<HeaderValue>>,
 }
 
 /// Why a call is not admitted.
@@ -78,7 +87,9 @@ impl Guard {
         reads: Reads,
         limits: Limits,
     ) -> Self {
-        Self(Arc::new(Shared { gate, forward, uses, denials, reads, limits }))
+        let lists_members = rule_of("Api/ClusterStatus").map(|(_, rule)| rule);
+        let (status, members) = (forward.node().status(), Mutex::default());
+        Self(Arc::new(Shared { gate, forward, uses, denials, reads, limits, lists_members, status, members }))
     }
 
     /// The reads that this member has answered.
@@ -102,15 +113,12 @@ impl Guard {
 
     /// The addresses of the members, for clients that may see them.
     fn members(&self, call: &Call) -> Option<HeaderValue> {
-        let (_, rule) = rule_of("Api/ClusterStatus")?;
-        if !rule.allows(&call.caller.grants, None) && !is_of_gateway(call) {
+        if !self.0.lists_members?.allows(&call.caller.grants, None) && !is_of_gateway(call) {
             return None;
         }
-        let status = self.0.forward.node().status();
-        let status = status.borrow();
+        let status = self.0.status.borrow();
         let voters = status.members.iter().filter(|member| member.voter);
-        let addresses: Vec<&str> = voters.map(|member| member.address.as_str()).collect();
-        HeaderValue::from_str(&addresses.join(",")).ok().filter(|value| !value.is_empty())
+        listed(&mut self.0.members.lock(), voters.map(|member| member.address.as_str()))
     }
 
     /// When this member last accepted each token of a user.
@@ -208,7 +216,7 @@ impl Guard {
         token: Result<&str, TokenError>,
         from: String,
     ) -> Result<Arc<Call>, Denied> {
-        let checked = self.check(path, token, from.clone());
+        let checked = self.check(path, token, String::new());
         if let Err(denied) = &checked {
             self.0.limits.denied(stranger(&from)).map_err(Denied::Limited)?;
             let name = rule_of(path).map_or(UNKNOWN_NAME, |(name, _)| name);
@@ -220,7 +228,7 @@ impl Guard {
             };
             self.0.denials.note(user, token.ok().and_then(user_token::id), &from, name, code);
         }
-        checked.map(Arc::new)
+        checked.map(|call| Arc::new(Call { from, ..call }))
     }
 
     /// Adds a call to the audit log that was denied after its admission. `code` is that of the error.
@@ -236,19 +244,22 @@ impl Guard {
         &self,
         call: Arc<Call>,
         mut request: Request,
-        next: Next,
+        handler: Handler<'_>,
     ) -> Result<Response, Limited> {
         let admission = self.0.limits.enter(&caller(&call)).await?;
         let connection = only_for_this(&request);
-        request.extensions_mut().insert(Caller(call.caller.user.clone()));
-        let within = call.clone();
-        let response = admission.answer(request, |request| call::within(within, next.run(request))).await;
+        request.extensions_mut().insert(call.clone());
+        let response = {
+            let answer = pin!(call::within(call.clone(), handler.run(admission.prompt(request))));
+            admission.in_turns(answer).await
+        };
         match outcome(&response) {
             // The use case denied it, because of the namespace of the object.
             Outcome::Denied => self.note_denied(&call, &call.caller.user, "FORBIDDEN"),
             Outcome::Done if call.rule.effect == Effect::Change => {
                 if !call.is_recorded.load(Ordering::Relaxed) {
-                    audit::record(&self.0.forward, &call).await;
+                    // Boxed, or every call would have the size of this rare case.
+                    Box::pin(audit::record(&self.0.forward, &call)).await;
                 }
             }
             // The use case has named what it reads, and has not recorded the call itself.
@@ -264,10 +275,13 @@ impl Guard {
     ///
     /// # Errors
     /// Its address has to repeat the call later.
-    pub async fn serve_open(&self, request: Request, next: Next) -> Result<Response, Limited> {
+    pub async fn serve_open(&self, request: Request, handler: Handler<'_>) -> Result<Response, Limited> {
         let admission = self.0.limits.enter(&without_token(&address(&request))).await?;
         let connection = only_for_this(&request);
-        let response = admission.answer(request, |request| next.run(request)).await;
+        let response = {
+            let answer = pin!(handler.run(admission.prompt(request)));
+            admission.in_turns(answer).await
+        };
         Ok(admission.until_read(response, connection))
     }
 }
@@ -276,13 +290,29 @@ impl Guard {
 /// no user yet.
 #[must_use]
 pub fn caller(call: &Call) -> String {
-    match call.caller.user.as_str() {
-        "" => without_token(&call.from),
+    // Room for most names, which `format!` would reach in several steps.
+    let mut name = String::with_capacity(64);
+    let _ = match call.caller.user.as_str() {
+        "" => return without_token(&call.from),
         // Neither other calls with the same token nor other gateways delay a gateway.
-        user if is_of_gateway(call) => format!("the gateway of user {user:?} at {}", call.from),
-        user if call.caller.is_shared => format!("user {user:?} at {}", call.from),
-        user => format!("user {user:?}"),
+        user if is_of_gateway(call) => write!(name, "the gateway of user {user:?} at {}", call.from),
+        user if call.caller.is_shared => write!(name, "user {user:?} at {}", call.from),
+        user => write!(name, "user {user:?}"),
+    };
+    name
+}
+
+/// The addresses as the value of a header. `last` keeps it until they change.
+fn listed<'a>(
+    last: &mut Option<HeaderValue>,
+    addresses: impl Iterator<Item = &'a str> + Clone,
+) -> Option<HeaderValue> {
+    let known = last.as_ref().and_then(|last| last.to_str().ok());
+    if !known.is_some_and(|known| known.split(',').eq(addresses.clone())) {
+        let addresses: Vec<&str> = addresses.collect();
+        *last = HeaderValue::from_str(&addresses.join(",")).ok().filter(|value| !value.is_empty());
     }
+    last.clone()
 }
 
 fn is_of_gateway(call: &Call) -> bool {
@@ -352,6 +382,15 @@ mod tests {
             caller(&Call::new(name, rule, user, "10.0.0.8".to_owned()))
         };
         assert_ne!(counted("Gateways/Table"), counted("Api/ListJobs"));
+    }
+
+    #[test]
+    fn members_header_follows_the_membership() {
+        let mut last = None;
+        for text in ["a:1", "a:1", "a:1,b:2", "a:1,c:3", "a:1"] {
+            assert_eq!(listed(&mut last, text.split(',')), Some(HeaderValue::from_static(text)));
+        }
+        assert_eq!(listed(&mut last, std::iter::empty()), None);
     }
 
     #[test]

@@ -4,67 +4,82 @@
 use super::certificate::is_probe;
 use super::problem::Problem;
 use super::{is_grpc, metrics};
-use crate::api::requests::{self, INTERNAL};
+use crate::api::requests::is_internal;
 use crate::error::ApiError;
 use crate::limits::{Limited, Limits};
-use crate::metrics::Requests;
-use axum::Router;
 use axum::body::{Body, Bytes, HttpBody};
-use axum::extract::{Request, State};
-use axum::middleware::{self, Next};
+use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use hyper::body::{Frame, SizeHint};
-use muster_proto::connections::OpenCall;
+use muster_proto::connections::{OpenCall, Seat};
 use muster_proto::tls::Connection;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
-/// Counts the calls on each connection, and answers clients only within the limit. Their answers are counted
-/// in `answered`.
-pub fn bounded(routes: Router, limits: Limits, answered: Requests) -> Router {
-    routes.layer(middleware::from_fn_with_state((limits, answered), count))
+/// A call that counts on its connection, unless that is known to be of a member or worker.
+pub struct Seated {
+    open: Option<OpenCall>,
+    /// The seat of the connection, if the call can prove that it is of a member or worker.
+    to_prove: Option<Arc<Seat>>,
 }
 
-async fn count(
-    State((limits, answered)): State<(Limits, Requests)>,
-    request: Request,
-    next: Next,
-) -> Response {
-    let answer = move |request: Request| requests::count(answered, request, next);
-    let seat = request.extensions().get::<Connection>().and_then(|connection| connection.seat.clone());
-    let Some(seat) = seat.filter(|seat| !seat.is_machine()) else { return answer(request).await };
-    let open = seat.call();
-    if INTERNAL.iter().any(|service| request.uri().path().starts_with(service)) {
-        let response = answer(request).await;
+impl Seated {
+    /// A call begins.
+    #[must_use]
+    pub fn of(request: &Request) -> Self {
+        let seat = request.extensions().get::<Connection>().and_then(|connection| connection.seat.as_ref());
+        let seat = seat.filter(|seat| !seat.is_machine());
+        let to_prove = seat.filter(|_| is_internal(request.uri().path())).cloned();
+        Self { open: seat.map(Seat::call), to_prove }
+    }
+
+    /// The call has an answer. That of a client stays open until the end of the body.
+    #[must_use]
+    pub fn hold(self, response: Response) -> Response<Held> {
+        let Self { open, to_prove } = self;
+        let Some(seat) = to_prove else { return response.map(|body| Held { body, _open: open }) };
         let has_failed = response.headers().get("grpc-status").is_some_and(|status| status != "0");
         // The services check the credentials before they answer with a success.
         if response.status().is_success() && !has_failed {
             seat.prove_machine();
         }
-        return response;
+        response.map(Held::from)
     }
-    let path = request.uri().path();
-    // Otherwise, a supervisor would restart the member, and operators could not see the reason.
-    let is_watching = is_probe(path) || path == metrics::PATH;
-    if seat.is_surplus() && !is_watching {
-        if let Some(connection) = request.extensions().get::<Connection>() {
-            limits.connections().refuse(connection.remote.map(|from| from.ip()));
-            connection.end_soon();
-        }
-        let error = ApiError::from(Limited::Connections);
-        return if is_grpc(request.headers()) {
-            tonic::Status::from(error).into_http()
-        } else {
-            Problem::from(error).into_response()
-        };
-    }
-    answer(request).await.map(|body| Body::new(Held { body, _open: open }))
 }
 
-/// The body of an answer, which keeps its connection in use.
-struct Held {
+/// The answer to a client whose connection is beyond the limit. `None` if the call may continue.
+#[must_use]
+pub fn refuse_surplus(limits: &Limits, request: &Request) -> Option<Response> {
+    let connection = request.extensions().get::<Connection>()?;
+    let path = request.uri().path();
+    if !connection.seat.as_ref()?.is_surplus() || is_internal(path) {
+        return None;
+    }
+    // Otherwise, a supervisor would restart the member, and operators could not see the reason.
+    if is_probe(path) || path == metrics::PATH {
+        return None;
+    }
+    limits.connections().refuse(connection.remote.map(|from| from.ip()));
+    connection.end_soon();
+    let error = ApiError::from(Limited::Connections);
+    Some(if is_grpc(request.headers()) {
+        tonic::Status::from(error).into_http()
+    } else {
+        Problem::from(error).into_response()
+    })
+}
+
+/// The body of an answer, which may keep its connection in use.
+pub struct Held {
     body: Body,
-    _open: OpenCall,
+    _open: Option<OpenCall>,
+}
+
+impl From<Body> for Held {
+    fn from(body: Body) -> Self {
+        Self { body, _open: None }
+    }
 }
 
 impl HttpBody for Held {

@@ -6,8 +6,7 @@ use super::problem::Problem;
 use super::query;
 use crate::error::ApiError;
 use crate::limits::CutOff;
-use crate::security::Caller;
-use crate::security::access::call;
+use crate::security::access::call::{self, Call};
 use axum::body::Bytes;
 use axum::extract::{FromRequest, FromRequestParts, Path, Request};
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap};
@@ -16,6 +15,7 @@ use axum::http::{HeaderValue, StatusCode};
 use muster_core::api_types::parse_rfc3339;
 use muster_core::job_file::read_text;
 use serde::de::DeserializeOwned;
+use std::sync::Arc;
 
 /// The header with the ID of a mutation.
 pub const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
@@ -97,7 +97,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Mutation {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        let of_token = parts.extensions.get::<Caller>().map_or_else(String::new, |caller| caller.0.clone());
+        let admitted = parts.extensions.get::<Arc<Call>>();
+        let of_token = admitted.map_or_else(String::new, |admitted| admitted.caller.user.clone());
         let user = call::user(printable(&parts.headers, USER)?.unwrap_or_default(), of_token);
         let id = printable(&parts.headers, IDEMPOTENCY_KEY)?.unwrap_or_default();
         Ok(Self(super::super::service::request(id, user)?))

@@ -10,17 +10,14 @@ use super::problem::Problem;
 use crate::forward::Forward;
 use crate::security::access::{Needs, rule_of};
 use crate::security::authority::CurrentAuthority;
-use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::StatusCode;
-use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use muster_core::model::ids::MemberId;
 use muster_proto::tls::{Connection, MachineIdentity, MachineRole};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The call that renews a certificate. It is the only one that accepts an expired certificate.
@@ -65,16 +62,10 @@ const REPORTED_MAX: usize = 1024;
 type Reported = HashMap<(Option<IpAddr>, Refused), Instant>;
 
 /// What the check needs.
-#[derive(Clone)]
 pub struct Machines {
     forward: Forward,
     authority: CurrentAuthority,
-    reported: Arc<Mutex<Reported>>,
-}
-
-/// Rejects calls of machines without the right certificate, and adds its identity to the request.
-pub fn verify_machines(routes: Router, machines: Machines) -> Router {
-    routes.layer(middleware::from_fn_with_state(machines, check))
+    reported: Mutex<Reported>,
 }
 
 /// The certificate that a call needs. `None` for calls of users, and for those that a join token or an
@@ -90,7 +81,28 @@ fn needed_by(path: &str) -> Option<MachineRole> {
 impl Machines {
     #[must_use]
     pub fn new(forward: Forward, authority: CurrentAuthority) -> Self {
-        Self { forward, authority, reported: Arc::default() }
+        Self { forward, authority, reported: Mutex::default() }
+    }
+
+    /// The answer to the call of a machine without the right certificate. `None` if the call may continue:
+    /// the request then has the identity of the machine.
+    pub fn refuse(&self, request: &mut Request) -> Option<Response> {
+        let connection =
+            request.extensions().get::<Connection>().filter(|connection| !connection.is_clear)?;
+        let Err(refused) = self.admit(connection, request.uri().path()) else {
+            if let Some(machine) = connection.machine.clone() {
+                request.extensions_mut().insert(machine);
+            }
+            return None;
+        };
+        self.report(connection, request.uri().path(), refused);
+        connection.end_soon();
+        let hint = refused.hint();
+        if is_grpc(request.headers()) {
+            return Some(tonic::Status::unauthenticated(format!("{refused}: {hint}")).into_http());
+        }
+        let problem = Problem::new(StatusCode::UNAUTHORIZED, "UNAUTHENTICATED", refused.to_string());
+        Some(problem.hint(hint).into_response())
     }
 
     /// Logs a rejected call, unless a similar one was logged recently.
@@ -150,25 +162,6 @@ impl Machines {
 /// has any membership.
 fn is_left_out(id: u64, members: &[u64]) -> bool {
     !members.is_empty() && !members.contains(&id)
-}
-
-async fn check(State(machines): State<Machines>, mut request: Request, next: Next) -> Response {
-    let connection = request.extensions().get::<Connection>().filter(|connection| !connection.is_clear);
-    let Some(connection) = connection.cloned() else { return next.run(request).await };
-    if let Err(refused) = machines.admit(&connection, request.uri().path()) {
-        machines.report(&connection, request.uri().path(), refused);
-        connection.end_soon();
-        let hint = refused.hint();
-        if is_grpc(request.headers()) {
-            return tonic::Status::unauthenticated(format!("{refused}: {hint}")).into_http();
-        }
-        let problem = Problem::new(StatusCode::UNAUTHORIZED, "UNAUTHENTICATED", refused.to_string());
-        return problem.hint(hint).into_response();
-    }
-    if let Some(machine) = connection.machine {
-        request.extensions_mut().insert(machine);
-    }
-    next.run(request).await
 }
 
 #[cfg(test)]

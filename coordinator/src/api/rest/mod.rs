@@ -64,6 +64,7 @@ mod workdirs;
 mod workers;
 
 use super::guard::{Denied, Guard, address, caller};
+use super::handler::Handler;
 use super::service::Service;
 use super::stale;
 use crate::error::ApiError;
@@ -75,9 +76,9 @@ use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap};
 use axum::http::{HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-pub use certificate::require_certificate;
-pub use connections::bounded;
-pub use machines::{Machines, verify_machines};
+pub use certificate::refuse_without_certificate;
+pub use connections::{Held, Seated, refuse_surplus};
+pub use machines::Machines;
 use openapi::Api;
 use operation::Operation;
 pub(crate) use problem::Problem;
@@ -141,7 +142,7 @@ fn api() -> Api {
 #[derive(Clone)]
 struct Document(Arc<Value>);
 
-/// The REST routes. The gRPC routes are added to them.
+/// The REST routes, and the answer for unknown paths.
 pub fn router(service: Service) -> Router {
     let (private, public, document) = api().finish();
     let guard = service.guard.clone();
@@ -204,7 +205,7 @@ async fn admit(State(guard): State<Guard>, request: Request, next: Next) -> Resp
     match admitted {
         Ok(call) => match checked.transpose() {
             Ok(_) => {
-                let answered = guard.serve(call, request, next).await;
+                let answered = guard.serve(call, request, Handler::Route(next)).await;
                 answered.unwrap_or_else(|limited| Problem::from(ApiError::from(limited)).into_response())
             }
             Err(problem) => {
@@ -226,7 +227,7 @@ pub(crate) async fn limit(State(guard): State<Guard>, request: Request, next: Ne
     if request.uri().path() == health::PATHS[0] {
         return next.run(request).await;
     }
-    let answered = guard.serve_open(request, next).await;
+    let answered = guard.serve_open(request, Handler::Route(next)).await;
     answered.unwrap_or_else(|limited| Problem::from(ApiError::from(limited)).into_response())
 }
 

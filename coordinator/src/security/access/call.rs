@@ -43,7 +43,7 @@ impl Identity {
     }
 }
 
-/// A call that was admitted.
+/// A call that was admitted. The guard stores it in the request's extensions, in an `Arc`.
 #[derive(Debug)]
 pub struct Call {
     /// The name in the table of rules.
@@ -86,8 +86,8 @@ tokio::task_local! {
 }
 
 /// Runs the work of a call.
-pub async fn within<F: Future>(call: Arc<Call>, work: F) -> F::Output {
-    CURRENT.scope(call, work).await
+pub fn within<F: Future>(call: Arc<Call>, work: F) -> impl Future<Output = F::Output> {
+    CURRENT.scope(call, work)
 }
 
 /// The current call. `None` outside of one.
