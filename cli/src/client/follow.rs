@@ -85,10 +85,11 @@ impl Printer {
 
     /// The text to print for the bytes of the chunk that were not printed before. `None` if there is none.
     fn fresh(&mut self, chunk: &LogChunk, on_terminal: bool) -> Option<Vec<u8>> {
-        if chunk.bytes.is_empty() {
-            return None;
-        }
         let source: Source = (chunk.task.clone(), chunk.index, chunk.attempt, chunk.stderr, chunk.rank);
+        if chunk.bytes.is_empty() {
+            // The end of this source. Other chunks without bytes have no task.
+            return self.starts.end(&source);
+        }
         let end = chunk.offset + chunk.bytes.len() as u64;
         // An earlier attempt counts as printed.
         let start = if self.is_earlier(chunk) { u64::MAX } else { chunk.offset };
@@ -207,5 +208,14 @@ mod tests {
         let found =
             [("a", 2), ("a", 1), ("a", 3), ("b", 1)].map(|(task, n)| printer.is_earlier(&chunk(task, n)));
         assert_eq!(found, [false, true, false, false]);
+    }
+
+    #[test]
+    fn log_line_without_a_line_break_is_printed_at_the_end_of_its_stream() {
+        let text = LogChunk { task: "a".into(), bytes: "last".into(), ..LogChunk::default() };
+        let end = LogChunk { task: "a".into(), offset: 4, ..LogChunk::default() };
+        let mut printer = Printer::new(false, true);
+        let shown = [&text, &LogChunk::default(), &end, &end].map(|chunk| printer.fresh(chunk, false));
+        assert_eq!(shown, [None, None, Some(b"a | last\n".to_vec()), None]);
     }
 }

@@ -34,6 +34,16 @@ struct Line {
     cursor: Cursor,
 }
 
+impl Line {
+    fn ended(mut self) -> Vec<u8> {
+        if self.cursor == Cursor::Returned {
+            self.text.pop();
+        }
+        self.text.push(b'\n');
+        self.text
+    }
+}
+
 /// Where the next character of a line appears.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Cursor {
@@ -125,14 +135,13 @@ impl LineStarts {
         let (kept, printed): (BTreeMap<_, _>, BTreeMap<_, _>) =
             all.into_iter().partition(|(_, line)| !line.text.is_empty());
         self.unfinished = printed;
-        let ended = |(source, mut line): (Source, Line)| {
-            if line.cursor == Cursor::Returned {
-                line.text.pop();
-            }
-            line.text.push(b'\n');
-            (source.3, line.text)
-        };
-        kept.into_iter().map(ended).collect()
+        kept.into_iter().map(|(source, line)| (source.3, line.ended())).collect()
+    }
+
+    /// The last line of a source that has ended, with a line break. `None` if it was printed.
+    pub fn end(&mut self, source: &Source) -> Option<Vec<u8>> {
+        self.unfinished.get(source).filter(|line| !line.text.is_empty())?;
+        self.unfinished.remove(source).map(Line::ended)
     }
 
     /// The name of the source before a line. Empty without a prefix.

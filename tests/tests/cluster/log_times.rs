@@ -56,3 +56,12 @@ pub(crate) fn log_of_a_progress_bar_has_the_time_of_its_last_state_in_a_pipe() {
     assert_eq!(lines, ["epoch 2", "end"], "{printed:?}");
     assert_eq!(cluster.cli.run(&["logs", &job.to_string()]).ok(), "\repoch 1\repoch 2\nend");
 }
+
+#[test]
+fn log_line_without_a_line_break_comes_before_the_output_of_later_tasks() {
+    let cluster = Cluster::start(1, 1, &["--cpus", "2", "--notice-sources", ""]);
+    let file = "name: open\ntasks: {a: {run: 'printf one'}, b: {needs: [a], run: 'echo two'}}\n";
+    let job = cluster.submit(&cluster.file("open.yaml", file));
+    assert_eq!(cluster.finished(job, Duration::from_secs(60))["state"], "succeeded");
+    assert_eq!(cluster.cli.run(&["logs", &job.to_string(), "--prefix"]).ok(), "a | one\nb | two\n");
+}

@@ -59,8 +59,8 @@ pub struct LogQuery {
     /// The job's specification, because the job may leave memory while its output is sent. `None` if
     /// the job is forgotten. [`Service::logs`] sets it.
     pub spec: Option<Arc<JobSpec>>,
-    /// Whether the reader is told that the store does not answer. REST clients would take the message for
-    /// output.
+    /// Whether the reader is told that the store does not answer, and that a stream ends within a line. REST
+    /// clients would take these items for output.
     pub tells_waits: bool,
     /// The reader, if `tells_waits` is set. [`Service::logs`] sets it.
     pub waits: Waits,

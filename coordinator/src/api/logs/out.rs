@@ -29,6 +29,8 @@ pub(super) struct Out<'a> {
     /// Whether the times are read from the store.
     pub has_times: bool,
     pub waits: Waits,
+    /// Whether the last line that was sent is unfinished. `None` if the reader is not told where it ends.
+    pub is_in_line: Option<bool>,
 }
 
 impl Out<'_> {
@@ -57,24 +59,23 @@ impl Out<'_> {
         }
     }
 
-    async fn send(&self, mut offset: u64, mut bytes: Bytes, times: &[LogTime]) -> Result<(), ApiError> {
+    async fn send(&mut self, mut offset: u64, mut bytes: Bytes, times: &[LogTime]) -> Result<(), ApiError> {
+        if let (Some(is_in_line), Some(last)) = (&mut self.is_in_line, bytes.last()) {
+            *is_in_line = *last != b'\n';
+        }
         while !bytes.is_empty() {
             let part = bytes.split_to(bytes.len().min(CHUNK_BYTES));
             let length = part.len() as u64;
-            let piece = Piece {
-                task: self.task.clone(),
-                index: self.index,
-                attempt: self.attempt,
-                rank: self.rank,
-                stderr: self.stderr,
-                offset,
-                bytes: part,
-                times: within(times, offset, offset + length),
-            };
-            self.sink.send(Ok(LogItem::Piece(piece))).await.map_err(|_| disconnected())?;
+            let piece = self.piece(offset, part, within(times, offset, offset + length));
+            self.sink.send(Ok(piece)).await.map_err(|_| disconnected())?;
             offset += length;
         }
         Ok(())
+    }
+
+    fn piece(&self, offset: u64, bytes: Bytes, times: Vec<LogTime>) -> LogItem {
+        let Self { index, attempt, rank, stderr, .. } = *self;
+        LogItem::Piece(Piece { task: self.task.clone(), index, attempt, rank, stderr, offset, bytes, times })
     }
 
     /// Waits until the reader has taken half of what is queued for it. A slow reader then gets many
@@ -92,8 +93,14 @@ impl Out<'_> {
         self.send(at, Bytes::from(kept).slice(from..), &times).await
     }
 
+    /// Ends the stream. An empty piece tells the reader that its unfinished line does not continue.
     pub async fn finish(mut self) -> Result<(), ApiError> {
-        self.finish_tail().await
+        self.finish_tail().await?;
+        if self.is_in_line == Some(true) {
+            let end = self.piece(self.offset, Bytes::new(), Vec::new());
+            self.sink.send(Ok(end)).await.map_err(|_| disconnected())?;
+        }
+        Ok(())
     }
 
     pub async fn note(&self, text: String) {
@@ -151,6 +158,7 @@ mod tests {
             times: Vec::new(),
             has_times: true,
             waits: Waits::default(),
+            is_in_line: None,
         };
         out.take(0, Bytes::from_static(b"a\nb\n"), &[time(0, 1), time(2, 2)]).await.expect("taken");
         out.take(4, Bytes::from_static(b"c\n"), &[time(4, 3)]).await.expect("taken");
@@ -174,6 +182,7 @@ mod tests {
             times: Vec::new(),
             has_times: true,
             waits: Waits::default(),
+            is_in_line: None,
         };
         out.take(0, Bytes::from_static(b"hello"), &[]).await.expect("taken");
         out.take(3, Bytes::from_static(b"lo world"), &[]).await.expect("taken");
@@ -185,5 +194,35 @@ mod tests {
             text.extend_from_slice(&bytes);
         }
         assert_eq!(text, b"hello world");
+    }
+
+    #[tokio::test]
+    async fn log_that_ends_within_a_line_ends_with_an_empty_piece() {
+        for (text, is_in_line, expected) in
+            [("a\nb", Some(false), vec![3, 0]), ("a\n", Some(false), vec![2]), ("a\nb", None, vec![3])]
+        {
+            let (sink, mut items) = mpsc::channel(8);
+            let mut out = Out {
+                sink: &sink,
+                task: "t".into(),
+                index: None,
+                attempt: 1,
+                rank: None,
+                stderr: false,
+                offset: 0,
+                tail: None,
+                times: Vec::new(),
+                has_times: false,
+                waits: Waits::default(),
+                is_in_line,
+            };
+            out.take(0, Bytes::from_static(text.as_bytes()), &[]).await.expect("taken");
+            out.finish().await.expect("sent");
+            let mut lengths = Vec::new();
+            while let Ok(Ok(LogItem::Piece(piece))) = items.try_recv() {
+                lengths.push(piece.bytes.len());
+            }
+            assert_eq!(lengths, expected, "{text:?}");
+        }
     }
 }

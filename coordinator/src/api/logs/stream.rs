@@ -50,6 +50,7 @@ impl Service {
             times: Vec::new(),
             has_times: query.timestamps || (query.stdout && query.stderr),
             waits: query.waits.clone(),
+            is_in_line: query.tells_waits.then_some(false),
         };
         let mut pause = Duration::from_millis(50);
         let mut was_connected = false;
@@ -116,14 +117,14 @@ impl Service {
             let before = out.offset;
             if let Some(source) = self.open_source(one, stderr, out.offset, true).await {
                 match pump(source, &mut out).await? {
-                    Pumped::All => return Ok(()),
+                    Pumped::All => return out.finish().await,
                     Pumped::Part if out.offset > before => continue,
                     Pumped::Part | Pumped::Failed => {}
                 }
             }
             if !self.lives(one) {
                 self.send_stored(one, &mut out).await?;
-                return Ok(());
+                return out.finish().await;
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
@@ -337,6 +338,7 @@ mod tests {
             times: Vec::new(),
             has_times: true,
             waits: LogQuery::default().waits,
+            is_in_line: None,
         };
         let reading = async {
             assert!(request(&mut messages).await.cancel, "the worker is told before anything is read");
