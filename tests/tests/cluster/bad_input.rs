@@ -46,6 +46,8 @@ fn job_file_errors_are_refused_without_side_effects() {
     assert!(missing.stderr.contains("program \"no-such-program\" not found"), "{}", missing.stderr);
     let doc = cluster.cli.json(&["show", "1"]).unwrap();
     assert!(doc["tasks"][0]["attempts"][0]["cause"].as_str().unwrap().contains("no-such-program"), "{doc:#}");
+    let hidden = cluster.cli.run(&["run", "-e", "PATH=/no/such", "--", "ls"]).stderr;
+    assert!(hidden.contains("`ls` is not in the PATH of --env") && !hidden.contains("install"), "{hidden}");
 }
 
 #[test]

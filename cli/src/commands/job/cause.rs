@@ -11,6 +11,7 @@ use muster_core::model::attempt::EXIT_SAVED;
 use muster_core::model::service_rows::NOT_DEPLOYED;
 use muster_proto::api::{JobPageRequest, LogsRequest};
 use muster_proto::convert::TargetName;
+use std::path::Path;
 
 /// Number of printed lines of stderr.
 const LINES: usize = 10;
@@ -52,11 +53,17 @@ pub enum Printed {
 /// that may not come from its program.
 pub async fn print_cause(client: &mut Client, job: u64, ended: &Ended, printed: Printed) {
     let name = TargetName { job, task: None, index: None, attempt: None };
-    print_cause_of(client, &name, ended, printed).await;
+    print_cause_of(client, &name, ended, printed, false).await;
 }
 
-/// As [`print_cause`], for a job, a task or an index.
-pub async fn print_cause_of(client: &mut Client, name: &TargetName, ended: &Ended, printed: Printed) {
+/// As [`print_cause`], for a job, a task or an index. `sets_path`: the job is known to replace `PATH`.
+pub async fn print_cause_of(
+    client: &mut Client,
+    name: &TargetName,
+    ended: &Ended,
+    printed: Printed,
+    sets_path: bool,
+) {
     // This exit code has a meaning for Muster.
     let is_special = i32::from(ended.code) == EXIT_SAVED;
     let is_command = printed == Printed::Command && !is_special;
@@ -88,6 +95,11 @@ pub async fn print_cause_of(client: &mut Client, name: &TargetName, ended: &Ende
         written = Written::default();
     }
     let mut lines = lines(job, task, attempt, &written);
+    if let Some(hint) = own_path_hint(cause).filter(|_| sets_path) {
+        // It replaces the general hint.
+        lines.pop();
+        lines.push(hint);
+    }
     if page.job.has_workdir {
         lines.extend(shipped_program_hint(cause));
     }
@@ -265,13 +277,11 @@ fn remedy(cause: &str, worker: &str) -> Option<String> {
     }
     if program("\" not found)").is_some() {
         let worker = if worker.is_empty() { "the worker" } else { worker };
-        return Some(format!("check the spelling, or install the program on {worker}"));
+        let path = if searched_program(cause).is_some() { " and the task's PATH" } else { "" };
+        return Some(format!("check the spelling{path}, or install the program on {worker}"));
     }
     if let Some(program) = program("\" is not executable)") {
-        let interpreter = interpreter::of(program);
-        return Some(format!(
-            "run `chmod +x {program}`, or name its interpreter, as in `{interpreter} {program}`"
-        ));
+        return Some(not_executable(program));
     }
     if let Some(program) = program("\" is not executable in the container)") {
         let interpreter = interpreter::of(program);
@@ -291,12 +301,44 @@ fn remedy(cause: &str, worker: &str) -> Option<String> {
     }
 }
 
+/// The next step for a program that is not executable. A worker reports a directory in the same words, so
+/// the same path on this machine decides.
+fn not_executable(program: &str) -> String {
+    if !program.contains('/') {
+        return format!(
+            "check that `{program}` in the task's PATH is an executable file and no directory, and that the \
+             task can read each directory of PATH"
+        );
+    }
+    let (path, interpreter) = (Path::new(program), interpreter::of(program));
+    if path.is_dir() {
+        return format!("`{program}` is a directory; name a program in it");
+    }
+    let doubt = if path.exists() { "" } else { "; if it is a directory, name a program in it" };
+    format!("run `chmod +x {program}`, or name its interpreter, as in `{interpreter} {program}`{doubt}")
+}
+
+/// The hint for a job that replaces `PATH`, and whose program is not in it.
+fn own_path_hint(cause: &str) -> Option<String> {
+    let program = searched_program(cause)?;
+    Some(format!(
+        "hint: `{program}` is not in the PATH of --env, which replaces that of the worker; add its \
+         directory, or give its whole path"
+    ))
+}
+
 /// The hint for a job with a `workdir` whose program was searched only in `PATH`. The files of the job are
 /// not known here.
 fn shipped_program_hint(cause: &str) -> Option<String> {
+    let program = searched_program(cause)?;
+    Some(format!("hint: if `{program}` is a file in the working directory, write `./{program}`"))
+}
+
+/// The program that was searched in `PATH` and not found.
+fn searched_program(cause: &str) -> Option<&str> {
     let program = cause.strip_prefix("launch(program \"")?.strip_suffix("\" not found)")?;
     let is_name = !program.contains('/') && !is_shell_command(cause) && !SHELL_COMMANDS.contains(&program);
-    is_name.then(|| format!("hint: if `{program}` is a file in the working directory, write `./{program}`"))
+    is_name.then_some(program)
 }
 
 /// Whether the cause is a program that was not found because its name is a command for a shell.
@@ -339,13 +381,19 @@ mod tests {
             (
                 "launch(program \"x\" not found)",
                 "program \"x\" not found on w1",
-                "check the spelling, or install the program on w1",
+                "check the spelling and the task's PATH, or install the program on w1",
             ),
             ("launch(program \"./run.sh\" not found)", "program \"./run.sh\" not found on w1", empty),
             (
                 "launch(program \"./run.sh\" is not executable)",
                 "could not start on w1: program \"./run.sh\" is not executable",
-                "run `chmod +x ./run.sh`, or name its interpreter, as in `sh ./run.sh`",
+                "run `chmod +x ./run.sh`, or name its interpreter, as in `sh ./run.sh`; if it is a \
+                 directory, name a program in it",
+            ),
+            (
+                "launch(program \"/usr\" is not executable)",
+                "could not start on w1: program \"/usr\" is not executable",
+                "`/usr` is a directory; name a program in it",
             ),
             (
                 "launch(program \"/no-such.py\" is not executable in the container)",
@@ -355,7 +403,8 @@ mod tests {
             (
                 "launch(program \"./no-such.py\" is not executable)",
                 "could not start on w1: program \"./no-such.py\" is not executable",
-                "run `chmod +x ./no-such.py`, or name its interpreter, as in `python3 ./no-such.py`",
+                "run `chmod +x ./no-such.py`, or name its interpreter, as in `python3 ./no-such.py`; if \
+                 it is a directory, name a program in it",
             ),
             (
                 "launch(program \"echo a; exit 3\" not found)",

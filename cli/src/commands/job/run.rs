@@ -6,7 +6,7 @@
 use super::cause::print_missing_file;
 use super::option_names::{of_options, option_of};
 use super::overrides::with_value;
-use super::{Printed, print_cause, waiting};
+use super::{Printed, print_cause_of, waiting};
 use crate::args::Global;
 use crate::client::change::keeps_times;
 use crate::client::interrupt::{Interrupt, Interrupts};
@@ -19,6 +19,7 @@ use crate::output;
 use muster_core::api_types::CheckpointsDoc;
 use muster_core::job_file;
 use muster_proto::api::{GetRequest, LogsRequest, Mutation, SubmitReply};
+use muster_proto::convert::TargetName;
 use nix::sys::signal::Signal;
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -159,6 +160,7 @@ impl Args {
         let (passes_stdin, detach, array) = (self.stdin, self.detach, self.needs.array.is_some());
         let (command, name) = (self.command.join(" "), self.needs.name.clone());
         let has_terminal = self.pty;
+        let sets_path = self.settings.env.iter().any(|pair| pair.split('=').next() == Some("PATH"));
         let named = beside::file_in(&command, Path::new("."));
         let file = self.job()?;
         for warning in &job_file::check(&file, None).map_err(of_options)?.warnings {
@@ -255,7 +257,8 @@ impl Args {
             output::talk(&format!("job {job} {} (exit code {})", ended.state, ended.code));
             // The cause of an array names the failed indices, and a missing file too.
             let printed = if array { Printed::Output } else { Printed::Command };
-            print_cause(&mut client, job, &ended, printed).await;
+            let whole = TargetName { job, task: None, index: None, attempt: None };
+            print_cause_of(&mut client, &whole, &ended, printed, sets_path).await;
             if !array && dir.is_none() && ended.state == "failed" {
                 print_missing_file(&mut client, job, &command).await;
             }

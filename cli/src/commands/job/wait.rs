@@ -79,7 +79,7 @@ impl Args {
             } else {
                 output::talk(&format!("{id} {}", ended.state));
             }
-            print_cause_of(&mut client, name, &ended, Printed::Nothing).await;
+            print_cause_of(&mut client, name, &ended, Printed::Nothing, false).await;
             if code == DONE {
                 code = ended.code;
             }
