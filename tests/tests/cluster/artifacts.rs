@@ -31,6 +31,11 @@ tasks:
     assert_eq!(doc["state"], "succeeded", "{doc:#}{}", cluster.logs());
     let out = cluster.cli.run(&["logs", &id.to_string(), "--task", "join"]).ok();
     assert_eq!(out, "tool 0\ntool 1\ntool 2\ntool 3\n");
+    for name in ["last.join.all", "artifacts.join.all"] {
+        assert_eq!(cluster.cli.run(&["artifact", "get", name, "-"]).ok(), out, "{name}");
+    }
+    let misspelt = cluster.cli.run(&["artifact", "show", "artifact.join.all"]).stderr;
+    assert!(misspelt.contains("did you mean `artifacts`?"), "{misspelt}");
 
     let bad = cluster.file("bad.yaml", "name: bad\ntasks: {t: {run: 'true', outputs: {x: {path: x.txt}}}}\n");
     let doc = cluster.finished(cluster.submit(&bad), Duration::from_secs(60));

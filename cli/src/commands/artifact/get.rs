@@ -50,7 +50,8 @@ impl Args {
     /// # Errors
     /// The artifact does not exist, the path is taken or cannot be written, or no coordinator is reachable.
     pub async fn run(self, global: &Global) -> Done {
-        let request = ArtifactRequest { name: self.name.clone(), namespace: self.namespace.clone() };
+        let name = super::numbered(global, &self.name).await?;
+        let request = ArtifactRequest { name, namespace: self.namespace.clone() };
         let (doc, tree, mut blobs) = open(Client::new(global)?, request).await?;
         if doc.rejected {
             output::talk(&format!("warning: {} is rejected: its task broke a contract", doc.id));

@@ -31,7 +31,8 @@ impl Args {
     /// # Errors
     /// The collection or the job does not exist, or no coordinator is reachable.
     pub async fn run(self, global: &Global) -> Done {
-        if let Some((of, _)) = self.of.as_deref().and_then(|name| name.split_once(['@', '.'])) {
+        let name = super::numbered(global, self.of.as_deref().unwrap_or_default()).await?;
+        if let Some((of, _)) = name.split_once(['@', '.']) {
             let hint =
                 format!("write `muster artifact list {of}`; `muster artifact show` shows one artifact");
             return Err(Failure::usage("a list needs a whole collection or a whole job").hint(hint));

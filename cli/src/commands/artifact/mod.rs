@@ -8,7 +8,8 @@ pub mod put;
 mod show;
 
 use crate::args::Global;
-use crate::failure::Done;
+use crate::client::{Client, job_name};
+use crate::failure::{Done, Failure};
 
 /// Lists, downloads and uploads results, and names their versions.
 ///
@@ -46,4 +47,13 @@ impl Args {
             Verb::Keep(args) => args.run(global).await,
         }
     }
+}
+
+/// Replaces the name of a job, as in `last.train.model`, by its number. The name of a collection has no dot.
+async fn numbered(global: &Global, name: &str) -> Result<String, Failure> {
+    let has_name = name.split_once('.').is_some_and(|(job, _)| job.parse::<u64>().is_err());
+    if !has_name || name.contains(['/', '@']) {
+        return Ok(name.to_owned());
+    }
+    job_name::resolve(&mut Client::new(global)?, name).await
 }

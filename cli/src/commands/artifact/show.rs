@@ -27,7 +27,8 @@ impl Args {
     /// # Errors
     /// The artifact does not exist, or no coordinator is reachable.
     pub async fn run(self, global: &Global) -> Done {
-        let request = ArtifactRequest { name: self.name, namespace: self.namespace };
+        let name = super::numbered(global, &self.name).await?;
+        let request = ArtifactRequest { name, namespace: self.namespace };
         view::print(global, self.output, async |api| api.artifacts.show(request.clone()).await, text).await
     }
 }
