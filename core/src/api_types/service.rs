@@ -52,6 +52,21 @@ pub struct ServiceDoc {
     pub last_failure: Option<ServiceFailureDoc>,
 }
 
+impl ServiceDoc {
+    /// The warning for a deployment of this service. `None` if its range is that of the job file.
+    #[must_use]
+    pub fn range_warning(&self) -> Option<String> {
+        let Self { name, min, max, .. } = self;
+        self.scaled_by_hand.then(|| {
+            format!(
+                "the deployment of {name} ends the range of `muster service scale`, {min} to {max} replicas, when \
+                 its revision is promoted; to keep it, write `replicas: {{min: {min}, max: {max}}}` in the job \
+                 file, or scale again afterwards"
+            )
+        })
+    }
+}
+
 /// The load of a service at all gateways.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceDemandDoc {

@@ -230,3 +230,18 @@ fn service_shows_replicas_that_share_a_worker_or_cannot_leave_it() {
     assert!(drain.stderr.contains("a replacement has no room"), "{drain:?}");
     assert_says(&run(&["service", "show", "m"]), 0, "leaving");
 }
+
+#[test]
+fn service_deployment_warns_that_it_ends_the_range_of_scale() {
+    let cluster = Cluster::start(1, 1, WORKER);
+    deploy(&cluster, "m", "one", "", "");
+    let _ = cluster.cli.run(&["service", "scale", "m", "--min", "1", "--max", "3"]).ok();
+    let warning = "ends the range of `muster service scale`, 1 to 3 replicas";
+    let shown = || cluster.cli.run(&["service", "show", "m"]);
+    assert!(!shown().stderr.contains(warning));
+
+    let task = format!("run: '{}', service: {{{HEALTH}}}", server(&cluster, "two"));
+    let text = format!("name: m\ntasks: {{t: {{{task}, deploy: {{canary: {{weight: 10, for: 1h}}}}}}}}\n");
+    assert_says(&cluster.cli.run(&["submit", &cluster.file("2.yaml", &text)]), 0, warning);
+    assert_says(&shown(), 0, warning);
+}

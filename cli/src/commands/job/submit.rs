@@ -108,6 +108,12 @@ impl Args {
         for (file, source) in self.files.iter().zip(loaded) {
             let id = request_id(self.request_id.as_deref());
             let hold = self.hold || matches!(&source, Source::File(job) if job.hold);
+            let services: Vec<String> = match &source {
+                Source::File(job) => {
+                    job.spec.commons.iter().filter_map(|it| Some(it.service()?.name)).collect()
+                }
+                Source::Definition(_) => Vec::new(),
+            };
             let submitted = match source {
                 Source::File(job) if job.is_automatic => {
                     put::put(&mut client, &Storable::from(&*job), self.request_id.as_deref(), self.output)
@@ -154,6 +160,8 @@ impl Args {
             };
             let tasks = plural(reply.tasks.into(), "task");
             output::talk(&format!("submitted job {} ({tasks}){release}", reply.job));
+            // The job exists, so a failure of the request changes nothing.
+            let _ = service::warn_of_ranges(&mut client, reply.job, &services).await;
             jobs.push(reply.job);
         }
         if !self.wait && !self.follow {

@@ -1,6 +1,6 @@
 //! `muster service scale` and `muster service delete`, and what all changes share.
 
-use super::{Named, get};
+use super::{Named, get, warn};
 use crate::args::Global;
 use crate::client::{Client, parse, request_id, user};
 use crate::failure::{DONE, Done, Failure};
@@ -81,6 +81,7 @@ impl Scale {
         let until =
             if doc.scaled_by_hand { "until the next deployment or --auto" } else { "as in its job file" };
         output::talk(&format!("{}: {range}, {until}; {} ready now", doc.name, doc.ready));
+        warn(&doc);
         Ok(DONE)
     }
 }

@@ -11,11 +11,12 @@ pub mod stuck;
 use crate::args::Global;
 use crate::client::Client;
 use crate::client::job_name::service_of;
+use crate::client::job_page::fetch;
 use crate::failure::{Done, Failure};
 use crate::output::{self, visible::visible};
-use muster_core::api_types::JobDoc;
 use muster_core::api_types::service::{ServiceDetailsDoc, ServiceDoc, ServicesDoc};
-use muster_proto::api::{GetServiceRequest, ListServicesRequest};
+use muster_core::api_types::{JobDoc, QueuesDoc};
+use muster_proto::api::{GetServiceRequest, JobPageRequest, ListRequest, ListServicesRequest};
 
 /// Shows, scales and rolls back services. A task with `service` in a job file deploys one.
 #[derive(Debug, clap::Args)]
@@ -89,6 +90,32 @@ async fn get(
 
 fn warn(doc: &ServiceDoc) {
     doc.warnings.iter().for_each(|warning| output::talk(&format!("warning: {}", visible(warning))));
+}
+
+/// Warns of the ranges of `muster service scale` that a new job ends. `names`: the services that it deploys.
+///
+/// # Errors
+/// The services, the job or the queues cannot be read.
+pub async fn warn_of_ranges(client: &mut Client, job: u64, names: &[String]) -> Result<(), Failure> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    let request = ListServicesRequest::default();
+    let (_, ServicesDoc { mut services, .. }) =
+        client.document::<ServicesDoc>(async |api| api.services.list(request.clone()).await).await?;
+    services.retain(|doc| doc.scaled_by_hand && names.contains(&doc.name));
+    if services.is_empty() {
+        return Ok(());
+    }
+    // Other namespaces can have services with the same names.
+    let asked = JobPageRequest { id: job.to_string(), limit: 1, ..JobPageRequest::default() };
+    let queue = fetch(client, &asked).await?.job.queue;
+    let (_, all) = client.document::<QueuesDoc>(async |api| api.list_queues(ListRequest {}).await).await?;
+    services.retain(|doc| all.queues.iter().any(|it| it.name == queue && it.namespace == doc.namespace));
+    for warning in services.iter().filter_map(ServiceDoc::range_warning) {
+        output::talk(&format!("warning: {}", visible(&warning)));
+    }
+    Ok(())
 }
 
 /// Tells how to reach the services that a job has deployed. The job has ended, whether this can be read or

@@ -113,6 +113,11 @@ pub(in crate::api) fn service_doc(
     };
     let (word, summary) = condition(state, id, &doc, revision);
     (doc.state, doc.summary) = (word.to_owned(), summary);
+    // Only the rollout of a task is a deployment.
+    if head.rollout.as_ref().is_some_and(|rollout| rollout.waiting.is_some()) {
+        let warning = doc.range_warning();
+        doc.warnings.extend(warning);
+    }
     if loads.is_some_and(|loads| loads.gateways.is_empty()) {
         doc.warnings
             .push("no gateway runs, so services have no address; start one: muster gateway".to_owned());
