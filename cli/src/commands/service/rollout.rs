@@ -1,13 +1,14 @@
 //! `muster service rollout` and `muster service rollback`.
 
 use super::change::Common;
+use super::stuck::Waits;
 use super::{Named, get, warn};
 use crate::args::Global;
 use crate::client::Client;
 use crate::failure::{DONE, Done, Failure};
 use crate::output::{self, status::StatusLine, visible::visible};
 use muster_core::api_types::service::{ServiceChangedDoc, ServiceDoc};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Time between two looks at a rollout.
 const LOOK: Duration = Duration::from_millis(300);
@@ -90,12 +91,16 @@ async fn conclude(client: &mut Client, changed: ServiceChangedDoc, waits: bool) 
     let doc = changed.service;
     tell(&doc);
     warn(&doc);
+    let mut causes = Waits::after(&doc);
     let Some(rollout) = doc.rollout.filter(|_| waits) else { return Ok(DONE) };
     let line = StatusLine;
     let details = loop {
         let details = get(client, (doc.name.clone(), doc.namespace.clone())).await?.1;
         if details.service.rollout.as_ref().is_none_or(|now| now.number != rollout.number) {
             break details;
+        }
+        if let Some(cause) = causes.news(&details, Instant::now()) {
+            output::talk(&visible(&cause));
         }
         line.show(&visible(&details.service.summary));
         tokio::time::sleep(LOOK).await;

@@ -1,13 +1,14 @@
-//! Says why a deployment does not go on, while a command waits for its job.
+//! Says why a deployment does not go on, while a command waits for its job or its rollout.
 
 use super::get;
 use crate::args::Global;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::{self, visible::visible};
-use muster_core::api_types::service::{ServiceDetailsDoc, ServicesDoc};
+use muster_core::api_types::service::{ServiceDetailsDoc, ServiceDoc, ServicesDoc};
+use muster_core::model::duration::Millis;
 use muster_proto::api::ListServicesRequest;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Time between two looks. It grows to the second value while the job has no rollout, as most jobs never do.
 const LOOK: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
@@ -42,6 +43,48 @@ pub async fn tell(global: &Global, job: u64) -> Result<(), Failure> {
         seen = found;
         tokio::time::sleep(pause).await;
     }
+}
+
+/// What a command has said about the waits of one rollout. Causes that differ only in numbers are the same.
+pub(super) struct Waits {
+    /// The cause of the last look, and since when it holds.
+    current: Option<(String, Instant)>,
+    said: Vec<String>,
+}
+
+impl Waits {
+    /// The waits after the summary of `service` was printed, which names missing requests.
+    pub(super) fn after(service: &ServiceDoc) -> Self {
+        let details = ServiceDetailsDoc { service: service.clone(), ..ServiceDetailsDoc::default() };
+        Self { current: None, said: cause(&details).as_deref().map(kind).into_iter().collect() }
+    }
+
+    /// What the rollout has been waiting for since a while, unless that was said before.
+    pub(super) fn news(&mut self, details: &ServiceDetailsDoc, now: Instant) -> Option<String> {
+        let before = self.current.take();
+        let line = cause(details).or_else(|| time_left(&details.service))?;
+        let kind = kind(&line);
+        let since = before.filter(|(known, _)| *known == kind).map_or(now, |(_, since)| since);
+        self.current = Some((kind.clone(), since));
+        if now.duration_since(since) < LOOK.0 || self.said.contains(&kind) {
+            return None;
+        }
+        self.said.push(kind);
+        Some(line)
+    }
+}
+
+/// A cause without its numbers.
+fn kind(line: &str) -> String {
+    let words = line.split(' ').filter(|word| !word.starts_with(|c: char| c.is_ascii_digit()));
+    words.collect()
+}
+
+/// How long a canary or a shadow still runs.
+fn time_left(service: &ServiceDoc) -> Option<String> {
+    let rollout = service.rollout.as_ref().filter(|it| matches!(it.phase.as_str(), "canary" | "shadow"))?;
+    let left = Millis(rollout.left_ms.div_ceil(1_000) * 1_000);
+    (left.0 > 0).then(|| format!("service {}: the {} runs for another {left}", service.name, rollout.phase))
 }
 
 /// For each service whose replicas cannot leave these workers, because a replacement has no room: a sentence
@@ -100,5 +143,30 @@ mod tests {
             cause(&details).as_deref(),
             Some("service m: replica 7 is starting: GET /up answered 404")
         );
+    }
+
+    #[test]
+    fn rollout_says_each_lasting_wait_once() {
+        let with_requests = |requests| {
+            let mut canary = ServiceCanaryDoc { min_requests: 20, ..Default::default() };
+            canary.figures.requests = requests;
+            let (phase, canary) = ("canary".into(), Some(canary));
+            let rollout = Some(ServiceRolloutDoc { phase, canary, left_ms: 59_500, ..Default::default() });
+            let service = ServiceDoc { name: "m".into(), rollout, ..Default::default() };
+            ServiceDetailsDoc { service, ..Default::default() }
+        };
+        let start = Instant::now();
+        let said = |mut waits: Waits| -> Vec<String> {
+            let looks = [0, 1, 2, 20, 21, 22].into_iter().zip(0..);
+            looks
+                .filter_map(|(requests, at)| waits.news(&with_requests(requests), start + LOOK.0 * at))
+                .collect()
+        };
+        let expected = [
+            "service m: the canary waits for requests: 1 of 20",
+            "service m: the canary runs for another 1m",
+        ];
+        assert_eq!(said(Waits::after(&ServiceDoc::default())), expected);
+        assert_eq!(said(Waits::after(&with_requests(0).service)), &expected[1..]);
     }
 }
