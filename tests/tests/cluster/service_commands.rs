@@ -180,6 +180,7 @@ fn gateway_is_not_ready_while_its_token_is_rejected() {
     };
     let _ = cluster.cli.run(&["token", "revoke", own.split('.').nth(2).expect("the visible part")]).ok();
     reaches(503);
+    assert!(gateway.get("/-/ready").text().contains("stale_table"));
     for path in ["/-/ready", "/new/"] {
         let text = gateway.get(path).text();
         assert!(text.contains("has been stale for") && text.contains("reject its token"), "{text}");
