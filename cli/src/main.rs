@@ -5,7 +5,7 @@
 //! and flags · `data_dir` who uses a data directory · `job_input` job files and scripts · `output`
 //! tables and documents · `slurm` the commands of Slurm · `watch` the option `--watch` ·
 //! `failure` errors, hints and exit codes · `usage_errors` mistakes on the
-//! command line.
+//! command line · `allocator` the memory of daemons.
 //!
 //! Architecture invariant: this crate makes no decisions about scheduling or state. Local checks
 //! use the server's code.
@@ -13,6 +13,7 @@
 // Doc comments of verbs are their `--help`, so brackets in them are text, not links.
 #![allow(rustdoc::broken_intra_doc_links, rustdoc::invalid_html_tags)]
 
+mod allocator;
 mod args;
 mod client;
 mod commands;

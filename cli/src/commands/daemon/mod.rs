@@ -48,7 +48,7 @@ pub struct ConfigArgs {
 /// # Errors
 /// The daemon fails, or the system cannot start threads.
 pub fn block_on(daemon: impl Future<Output = Done>) -> Done {
-    return_memory();
+    crate::allocator::for_daemon();
     let _ = rustls::crypto::ring::default_provider().install_default();
     // Databases and connections need more open files than the usual limit of 1,024.
     // Tasks get the old limit.
@@ -61,24 +61,6 @@ pub fn block_on(daemon: impl Future<Output = Done>) -> Done {
     runtime.shutdown_timeout(Duration::from_secs(1));
     done
 }
-
-/// Makes glibc return the memory of a large submission to the system. By default, glibc raises the
-/// size above which a block gets its own mapping, and keeps an arena for each thread: `muster bench
-/// submit --running` held 72 MiB instead of 55.
-/// Source: mallopt(3).
-#[cfg(target_env = "gnu")]
-fn return_memory() {
-    for (parameter, value) in
-        [(libc::M_MMAP_THRESHOLD, 128 << 10), (libc::M_TRIM_THRESHOLD, 1 << 20), (libc::M_ARENA_MAX, 2)]
-    {
-        // SAFETY: called before the daemon's first thread; mallopt takes plain numbers and cannot
-        // fail harmfully.
-        let _ = unsafe { libc::mallopt(parameter, value) };
-    }
-}
-
-#[cfg(not(target_env = "gnu"))]
-fn return_memory() {}
 
 /// Prints warnings about the settings.
 pub fn warn(warnings: &[String]) {
