@@ -30,7 +30,7 @@ pub(super) struct Checks {
 
 impl Checks {
     async fn answer(&self, mut request: Request, handler: Handler<'_>) -> Response<Held> {
-        let seated = Seated::of(&request);
+        let seated = Seated::of(&request, &handler);
         if let Some(refusal) = rest::refuse_surplus(self.guard.limits(), &request) {
             return refusal.map(Held::from);
         }

@@ -4,6 +4,7 @@
 use super::certificate::is_probe;
 use super::problem::Problem;
 use super::{is_grpc, metrics};
+use crate::api::handler::Handler;
 use crate::api::requests::is_internal;
 use crate::error::ApiError;
 use crate::limits::{Limited, Limits};
@@ -25,12 +26,13 @@ pub struct Seated {
 }
 
 impl Seated {
-    /// A call begins.
+    /// A call begins. Only the answer of a service for machines can prove one: others, such as that to a CORS
+    /// preflight, succeed without credentials on any path.
     #[must_use]
-    pub fn of(request: &Request) -> Self {
+    pub fn of(request: &Request, handler: &Handler<'_>) -> Self {
         let seat = request.extensions().get::<Connection>().and_then(|connection| connection.seat.as_ref());
         let seat = seat.filter(|seat| !seat.is_machine());
-        let to_prove = seat.filter(|_| is_internal(request.uri().path())).cloned();
+        let to_prove = seat.filter(|_| matches!(handler, Handler::ForMachines(_))).cloned();
         Self { open: seat.map(Seat::call), to_prove }
     }
 
