@@ -13,6 +13,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
+use std::sync::Arc;
 
 use rustix::event::{Timespec, epoll};
 use rustix::fs::{Mode, OFlags};
@@ -30,7 +31,7 @@ use crate::cgroup::{Backend, Kind, Network, Probed};
 use crate::clock::{boot_ms, wall_ms};
 
 use attempts::Attempt;
-use starts::{BURST_MIN, Start, Starter};
+use starts::{BURST_MIN, Start, Starters};
 
 const KEY_LISTENER: u64 = 0;
 const KEY_SIGNALS: u64 = 1;
@@ -58,8 +59,8 @@ pub(super) struct Server {
     network: Network,
     exits: Exits,
     spawner: Spawner,
-    /// `None` if the shim has one attempt, or cannot create the thread.
-    starter: Option<Starter>,
+    /// `None` if the shim has one attempt.
+    starters: Option<Arc<Starters>>,
     /// Prepared attempts. There are none outside of `take_requests`.
     starts: Vec<Start>,
     watchdog: Watchdog,
@@ -121,7 +122,7 @@ impl Server {
         }
         let null = rustix::fs::open("/dev/null", OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty());
         let is_resident = !options.single && probed.kind != Kind::None;
-        let starter = if is_resident { spawner.another().and_then(Starter::new).ok() } else { None };
+        let starters = is_resident.then(|| Starters::new(&spawner));
         Ok(Self {
             single: options.single,
             idle_ms: u64::try_from(options.idle.as_millis()).unwrap_or(u64::MAX),
@@ -131,7 +132,7 @@ impl Server {
             used: options.single && exits.held().next().is_some(),
             exits,
             spawner,
-            starter,
+            starters,
             starts: Vec::new(),
             watchdog,
             epoll,

@@ -1,12 +1,17 @@
 //! Creates the first processes of attempts. A thread is suspended until its child executes the program,
-//! which includes the time that the child waits for a CPU. One thread alone leaves CPUs idle, so a
-//! second one takes half of a burst. The event loop waits for it, and never sees a start in progress.
+//! which includes the time that the child waits for a CPU. One thread alone leaves CPUs idle, so
+//! several share a burst. The event loop waits for them, and never sees a start in progress.
+//!
+//! One thread could start many children without `CLONE_VFORK`. But the kernel then treats child and shim as
+//! one: it would kill both for the child's memory limit, and reset the OOM score of both.
 
-use std::io;
+use std::collections::VecDeque;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 
 use muster_failpoint::{Point, pass};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::Server;
 use super::contained::Contained;
@@ -17,8 +22,10 @@ use crate::shim::plan::Plan;
 use crate::shim::protocol::{Event, Launch, LaunchFailure};
 use crate::shim::spawn::{Place, Spawner};
 
-/// The smallest number of starts that is worth waking the second thread.
+/// The smallest number of starts that is worth waking the other threads.
 pub(super) const BURST_MIN: usize = 4;
+/// Number of threads besides the event loop.
+const STARTERS: usize = 3;
 
 /// An attempt that has everything except its process.
 pub(super) struct Start {
@@ -68,49 +75,87 @@ impl Start {
     }
 }
 
-/// The second thread. It lives as long as the server, because the kernel kills its children when it ends.
-pub(super) struct Starter {
-    orders: Sender<Vec<Start>>,
-    results: Receiver<Vec<Start>>,
+/// The starts of a burst, each with its position.
+#[derive(Default)]
+struct Burst {
+    waiting: VecDeque<(usize, Start)>,
+    /// Number of starts that are waiting or running.
+    open: usize,
+    done: Vec<(usize, Start)>,
 }
 
-impl Starter {
-    /// Starts the thread. Call it after signals are blocked, so that the thread receives none.
-    pub fn new(mut spawner: Spawner) -> io::Result<Self> {
-        let (orders, ordered) = channel::<Vec<Start>>();
-        let (done, results) = channel::<Vec<Start>>();
-        let serve = move || {
-            while let Ok(mut starts) = ordered.recv() {
-                for start in &mut starts {
-                    start.run(&mut spawner);
-                }
-                let _ = done.send(starts);
+/// The further threads. They live as long as the process, because the kernel kills the children of a thread
+/// when it ends.
+#[derive(Default)]
+pub(super) struct Starters {
+    burst: Mutex<Burst>,
+    begun: Condvar,
+    finished: Condvar,
+}
+
+impl Starters {
+    /// Starts as many of the threads as the system allows. Call it after signals are blocked, so that they
+    /// receive none.
+    pub fn new(spawner: &Spawner) -> Arc<Self> {
+        let starters = Arc::new(Self::default());
+        for mut spawner in (0..STARTERS).map_while(|_| spawner.another().ok()) {
+            let shared = starters.clone();
+            let serve = move || {
+                // A panic must end the shim, as it does in the event loop.
+                let _ = catch_unwind(AssertUnwindSafe(|| shared.serve(&mut spawner)));
+                std::process::abort()
+            };
+            let _ = std::thread::Builder::new().name("starter".into()).stack_size(256 << 10).spawn(serve);
+        }
+        starters
+    }
+
+    fn serve(&self, spawner: &mut Spawner) {
+        let mut burst = self.burst.lock();
+        loop {
+            self.work(&mut burst, spawner);
+            self.begun.wait(&mut burst);
+        }
+    }
+
+    /// Runs starts until none is waiting.
+    fn work(&self, burst: &mut MutexGuard<'_, Burst>, spawner: &mut Spawner) {
+        while let Some((position, mut start)) = burst.waiting.pop_front() {
+            MutexGuard::unlocked(burst, || start.run(spawner));
+            burst.done.push((position, start));
+            burst.open -= 1;
+            if burst.open == 0 {
+                self.finished.notify_one();
             }
-        };
-        std::thread::Builder::new().name("starter".into()).stack_size(256 << 10).spawn(serve)?;
-        Ok(Self { orders, results })
+        }
+    }
+
+    /// Runs `starts` together with the other threads, and returns them in their order.
+    fn run(&self, starts: Vec<Start>, spawner: &mut Spawner) -> Vec<Start> {
+        let mut burst = self.burst.lock();
+        burst.open = starts.len();
+        burst.waiting.extend(starts.into_iter().enumerate());
+        self.begun.notify_all();
+        self.work(&mut burst, spawner);
+        self.finished.wait_while(&mut burst, |burst| burst.open > 0);
+        burst.done.sort_unstable_by_key(|(position, _)| *position);
+        burst.done.drain(..).map(|(_, start)| start).collect()
     }
 }
 
 impl Server {
     /// Runs the prepared starts, and reports them in their order.
     pub(super) fn start_all(&mut self) {
-        let mut starts = std::mem::take(&mut self.starts);
-        let starter = self.starter.as_ref().filter(|_| starts.len() >= BURST_MIN);
-        let is_shared = starter.is_some();
-        if let Some(starter) = starter {
-            let _ = starter.orders.send(starts.split_off(starts.len() / 2));
+        let starts = std::mem::take(&mut self.starts);
+        if let Some(starters) = self.starters.as_ref().filter(|_| starts.len() >= BURST_MIN) {
+            for start in starters.run(starts, &mut self.spawner) {
+                self.report_start(start);
+            }
+            return;
         }
         for mut start in starts {
             start.run(&mut self.spawner);
             self.report_start(start);
-        }
-        if let Some(starter) = self.starter.as_ref().filter(|_| is_shared) {
-            // The thread ends only by a panic, which must end the shim as it does in the event loop.
-            let Ok(starts) = starter.results.recv() else { std::process::abort() };
-            for start in starts {
-                self.report_start(start);
-            }
         }
     }
 
