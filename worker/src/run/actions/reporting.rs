@@ -17,7 +17,7 @@ use tokio::time::Instant;
 /// How long the report of a start waits.
 const START_WAITS: Duration = Duration::from_millis(2);
 /// With more attempts to start than this, the shim is busy until the answer to a report arrives.
-const BUSY_FROM: usize = 16;
+const BUSY_FROM: usize = 24;
 /// How long starts and ends wait while the shim is busy.
 const BURST_WAITS: Duration = Duration::from_millis(25);
 
