@@ -16,8 +16,8 @@ use std::thread::ScopedJoinHandle;
 type Pieces = (usize, usize);
 const CACHED: Pieces = (PIECE_BYTES, 10);
 const DIRECT: Pieces = (DIRECT_PIECE_BYTES, 4);
-/// A direct write needs memory that is aligned to the blocks of the disk.
-const ALIGN: usize = 4 << 10;
+/// The size of a huge page.
+const HUGE_BYTES: usize = 2 << 20;
 
 /// Reasons why a copy is incomplete.
 #[derive(Debug)]
@@ -175,7 +175,7 @@ fn pipe(
                     Ok(())
                 }));
             }
-            let mut fresh = (0..pieces_max).map(|_| aligned(piece_bytes));
+            let mut fresh = (0..pieces_max).map(|_| new_piece(piece_bytes));
             for _ in 0..size.div_ceil(piece_bytes as u64) {
                 let free = used.try_recv().ok().or_else(|| fresh.next()).or_else(|| used.recv().ok());
                 let Some(piece) = free else { break };
@@ -190,11 +190,18 @@ fn pipe(
     if from.read(&mut [0]).map_err(CopyError::Read)? == 0 { Ok(()) } else { Err(CopyError::Length) }
 }
 
-fn aligned(bytes: usize) -> BytesMut {
-    let mut piece = BytesMut::zeroed(bytes + ALIGN);
-    let skipped = ALIGN - piece.as_ptr().addr() % ALIGN;
-    piece.advance(skipped);
+/// Memory for a piece. That for direct writes has to be aligned to the blocks of the disk. In huge pages it is
+/// also contiguous, so the disk gets a few large segments instead of a thousand small ones.
+fn new_piece(bytes: usize) -> BytesMut {
+    if bytes < HUGE_BYTES {
+        return BytesMut::zeroed(bytes);
+    }
+    let mut piece = BytesMut::zeroed(bytes + HUGE_BYTES);
+    piece.advance(HUGE_BYTES - piece.as_ptr().addr() % HUGE_BYTES);
     piece.truncate(bytes);
+    // SAFETY: the range belongs to `piece`, and the advice does not change its bytes. Without huge pages the call
+    // fails, and the writes are only slower.
+    unsafe { libc::madvise(piece.as_mut_ptr().cast(), bytes, libc::MADV_HUGEPAGE) };
     piece
 }
 
