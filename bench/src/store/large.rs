@@ -86,7 +86,7 @@ impl Bench {
             record.note(
                 "plain: cp; an upload includes fsync, cp does not; synced: cp with an fsync of each file",
             );
-            record.note("both sides read their source from the page cache");
+            record.note("both sides read from the page cache, and get memory that was just in use");
         } else {
             record.note("plain for a bucket: eight parts of 16 MiB at once, without a digest of the file");
         }
@@ -111,7 +111,7 @@ impl Bench {
         let mut digests = Vec::new();
         for ours in [ours_first, !ours_first] {
             self.sources.iter().try_for_each(|path| cache(path))?;
-            settle();
+            self.settle()?;
             let start = Instant::now();
             if ours {
                 digests = self.upload().await?;
@@ -131,7 +131,7 @@ impl Bench {
                     cache(&entry?.path())?;
                 }
             }
-            settle();
+            self.settle()?;
             let start = Instant::now();
             if ours {
                 self.restore(&digests).await?;
@@ -142,6 +142,17 @@ impl Bench {
             }
         }
         Ok(times)
+    }
+
+    /// Flushes pending writes, and uses and frees as much page cache as a side needs. A virtual machine returns
+    /// free memory to its host, and the side that gets it back first would be three times slower.
+    fn settle(&self) -> Result<()> {
+        settle();
+        let (mut file, piece) = (tempfile::tempfile_in(&self.dir)?, vec![0_u8; PIECE]);
+        for _ in 0..(self.bytes * self.sources.len() as u64).div_ceil(PIECE as u64) {
+            file.write_all(&piece)?;
+        }
+        Ok(())
     }
 
     async fn upload(&self) -> Result<Vec<Digests>> {
