@@ -13,25 +13,38 @@ use std::time::Duration;
 use futures::stream::Fuse;
 use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::sync::Notify;
+use tokio::sync::futures::OwnedNotified;
+use tokio::time::{Instant, Timeout, timeout};
 
-/// How long the news of a commit waits for entries. Timers add up to 1 ms.
-const HOLD: Duration = Duration::from_millis(1);
+/// How long the news of a commit waits for entries: as long as a busy worker collects the ends of tasks.
+const HOLD: Duration = Duration::from_millis(25);
 /// How long commits are announced at once after a follower needed one.
 const URGENT_FOR: Duration = Duration::from_secs(1);
 
+type Hold = Pin<Box<Timeout<OwnedNotified>>>;
+
 /// Until when commits are announced at once.
 #[derive(Debug, Default)]
-pub struct Urgency(Mutex<Option<Instant>>);
+pub struct Urgency {
+    until: Mutex<Option<Instant>>,
+    raised: Arc<Notify>,
+}
 
 impl Urgency {
-    /// A follower needs the next commits without delay.
+    /// A follower needs the last commit and the next ones without delay.
     pub fn raise(&self) {
-        *self.0.lock() = Some(Instant::now() + URGENT_FOR);
+        *self.until.lock() = Some(Instant::now() + URGENT_FOR);
+        self.raised.notify_waiters();
+    }
+
+    /// Ends after [`HOLD`], or at the next [`Urgency::raise`].
+    fn hold(&self) -> Hold {
+        Box::pin(timeout(HOLD, self.raised.clone().notified_owned()))
     }
 
     fn is_raised(&self) -> bool {
-        self.0.lock().is_some_and(|until| Instant::now() < until)
+        self.until.lock().is_some_and(|until| Instant::now() < until)
     }
 }
 
@@ -42,7 +55,7 @@ pub struct Joined<S, T> {
     urgency: Arc<Urgency>,
     /// The first append never waits: it may be a heartbeat or a probe.
     has_begun: bool,
-    held: Option<(T, Pin<Box<Sleep>>)>,
+    held: Option<(T, Hold)>,
 }
 
 impl<S: Unpin, T> Unpin for Joined<S, T> {}
@@ -63,15 +76,20 @@ impl<S: Stream<Item = T> + Unpin, T> Stream for Joined<S, T> {
                 Poll::Ready(Some(append)) => {
                     let timer = this.held.take().map(|(_, timer)| timer);
                     let has_begun = std::mem::replace(&mut this.has_begun, true);
-                    if !has_begun || !(this.is_empty)(&append) || this.urgency.is_raised() {
+                    if !has_begun || !(this.is_empty)(&append) {
                         return Poll::Ready(Some(append));
                     }
-                    this.held = Some((append, timer.unwrap_or_else(|| Box::pin(sleep(HOLD)))));
+                    // In this order, no call of `raise` is missed.
+                    let timer = timer.unwrap_or_else(|| this.urgency.hold());
+                    if this.urgency.is_raised() {
+                        return Poll::Ready(Some(append));
+                    }
+                    this.held = Some((append, timer));
                 }
                 Poll::Ready(None) => break,
                 Poll::Pending => {
                     let Some((_, timer)) = &mut this.held else { return Poll::Pending };
-                    ready!(timer.as_mut().poll(context));
+                    let _ = ready!(timer.as_mut().poll(context));
                     break;
                 }
             }
@@ -106,6 +124,17 @@ mod tests {
         urgency.raise();
         let expected = [("entries", false), ("commit 1", false)];
         assert_eq!(sent(&["entries", "commit 1"], urgency, 2).await, expected);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_commit_is_sent_when_a_follower_needs_it() {
+        let (urgency, began) = (Arc::new(Urgency::default()), Instant::now());
+        let appends = stream::iter([1_u8, 0]).chain(stream::pending());
+        let mut joined = Joined::new(appends, |entries| *entries == 0, urgency.clone());
+        assert_eq!(joined.next().await, Some(1));
+        assert!(futures::poll!(joined.next()).is_pending());
+        urgency.raise();
+        assert_eq!((joined.next().await, began.elapsed()), (Some(0), Duration::ZERO));
     }
 
     #[tokio::test]
