@@ -131,6 +131,23 @@ fn silent_connections_leave_room_for_a_worker_and_are_closed() {
 }
 
 #[test]
+fn preflight_on_a_path_for_workers_stays_a_connection_of_a_client() {
+    let cluster = Cluster::start_configured(1, "[coordinator]\ncors_origins = [\"https://ui.example\"]\n");
+    let mut connection = TcpStream::connect(cluster.member_address(0)).expect("connect");
+    connection.set_read_timeout(Some(SOON)).expect("a socket");
+    let preflight = "OPTIONS /muster.worker.v1.None/Call HTTP/1.1\r\nhost: muster\r\n\
+        origin: https://ui.example\r\naccess-control-request-method: POST\r\n\r\n";
+    connection.write_all(preflight.as_bytes()).expect("sent");
+    let mut status = [0; 12];
+    connection.read_exact(&mut status).expect("an answer");
+    assert_eq!(&status, b"HTTP/1.1 204");
+    until("this connection and that for the metrics", SOON, || {
+        let metrics = call(&cluster, "/metrics").send().text();
+        metrics.contains("\nmuster_client_connections 2\n").then_some(()).ok_or(metrics)
+    });
+}
+
+#[test]
 fn idle_connections_and_unread_answers_end() {
     // More than all buffers between the worker and a client that does not read.
     let run = "yes | head -c 20000000; exec sleep 600";
