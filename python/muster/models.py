@@ -1429,10 +1429,12 @@ class PoolSignalDoc(TypedDict):
     desired: int
     driver: str
     for_seconds: float | None
+    headroom: NotRequired[int | None]
     hold: str | None
     jobs: list[int]
     max: int
     min: int
+    not_consolidated: NotRequired[list[str]]
     pool: str
     provider_error: str | None
     provider_fails_since: str | None
