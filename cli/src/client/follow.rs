@@ -4,6 +4,7 @@
 use super::line_starts::{LineStarts, Source};
 use super::line_times::LineTimes;
 use super::watch::{Ended, retry_or};
+use super::whole_lines::WholeLines;
 use super::{Client, is_transient};
 use crate::failure::Failure;
 use crate::output::open_line;
@@ -18,6 +19,8 @@ pub struct Printer {
     pub all_to_stdout: bool,
     /// The beginnings of lines, if they are printed.
     starts: LineStarts,
+    /// For followed output whose lines have no beginning.
+    whole: Option<WholeLines>,
     /// The first printed attempt of each task and index. Earlier ones are skipped. `None` to print
     /// all attempts.
     first: Option<HashMap<(String, Option<u32>), u32>>,
@@ -28,7 +31,7 @@ impl Printer {
     #[must_use]
     pub fn new(all_to_stdout: bool, prefix: bool) -> Self {
         let starts = LineStarts::new(prefix);
-        Self { all_to_stdout, starts, first: None, seen: HashMap::new() }
+        Self { all_to_stdout, starts, whole: None, first: None, seen: HashMap::new() }
     }
 
     /// Adds the number of the attempt to the name of the task before each line.
@@ -77,7 +80,8 @@ impl Printer {
 
     /// Prints the unfinished lines that a file or pipe has not received yet.
     async fn finish(&mut self) -> Result<(), Failure> {
-        for (stderr, line) in self.starts.rest() {
+        let unmarked = self.whole.as_mut().map(WholeLines::rest).unwrap_or_default();
+        for (stderr, line) in self.starts.rest().into_iter().chain(unmarked) {
             write(stderr && !self.all_to_stdout, line).await?;
         }
         Ok(())
@@ -88,7 +92,7 @@ impl Printer {
         let source: Source = (chunk.task.clone(), chunk.index, chunk.attempt, chunk.stderr, chunk.rank);
         if chunk.bytes.is_empty() {
             // The end of this source. Other chunks without bytes have no task.
-            return self.starts.end(&source);
+            return self.starts.end(&source).or_else(|| self.whole.as_mut()?.end(&source));
         }
         let end = chunk.offset + chunk.bytes.len() as u64;
         // An earlier attempt counts as printed.
@@ -100,10 +104,13 @@ impl Printer {
         let skip = usize::try_from(seen.saturating_sub(chunk.offset)).unwrap_or(0);
         *seen = end;
         let fresh = &chunk.bytes[skip..];
-        if !self.starts.are_printed() {
-            return Some(fresh.to_vec());
-        }
-        let shown = self.starts.add(&source, on_terminal, end - fresh.len() as u64, fresh);
+        let shown = if self.starts.are_printed() {
+            self.starts.add(&source, on_terminal, end - fresh.len() as u64, fresh)
+        } else if let Some(whole) = self.whole.as_mut().filter(|_| !on_terminal) {
+            whole.add(&source, fresh)
+        } else {
+            fresh.to_vec()
+        };
         (!shown.is_empty()).then_some(shown)
     }
 
@@ -154,6 +161,9 @@ async fn print_all(
     printer: &mut Printer,
 ) -> Result<Option<Ended>, Failure> {
     let mut broken_since: Option<Instant> = None;
+    if request.follow {
+        printer.whole = Some(WholeLines::new(request.index.is_some() || request.rank.is_some()));
+    }
     if request.last_attempt {
         printer.first = Some(HashMap::new());
     }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 pub type Source = (String, Option<u32>, u32, bool, Option<u32>);
 
 /// Size from which an unfinished line is printed to a file or pipe, in bytes. It is kept in memory until then.
-const KEPT_MAX: usize = 1 << 20;
+pub(super) const KEPT_MAX: usize = 1 << 20;
 
 /// The beginnings of lines, and the lines that are unfinished.
 #[derive(Default)]

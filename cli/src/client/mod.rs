@@ -20,6 +20,7 @@ pub mod store_wait;
 pub mod submit;
 pub mod view;
 pub mod watch;
+mod whole_lines;
 
 use crate::args::Global;
 use crate::context::{self, Context};
