@@ -19,6 +19,7 @@ pub mod overrides;
 pub mod plan;
 pub mod ps;
 pub mod release;
+mod remedy;
 pub mod requeue;
 pub mod rerun;
 mod rerun_from;
