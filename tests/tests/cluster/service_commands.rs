@@ -58,7 +58,8 @@ fn service_verbs_show_scale_roll_back_and_delete() {
     assert_says(&run(&["show", "m"]), 0, "asked for it: wrong labels");
     assert_says(&run(&["rollout", "m", "--revision", "9"]), 1, "has no revision 9");
     assert_says(&run(&["rollout", "m", "--promote"]), 1, "has no canary");
-    assert_says(&run(&["rollout", "m", "--wait"]), 0, "revision 2");
+    assert_says(&run(&["rollout", "m", "--wait"]), 1, "revision 2 of m was rolled back");
+    assert_says(&run(&["rollout", "m", "--revision", "2", "--wait"]), 0, "revision 2");
     gateway.wait_answer("/m/", "two");
 
     // 3. The number of replicas.

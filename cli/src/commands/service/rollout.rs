@@ -7,7 +7,7 @@ use crate::args::Global;
 use crate::client::Client;
 use crate::failure::{DONE, Done, Failure};
 use crate::output::{self, status::StatusLine, visible::visible};
-use muster_core::api_types::service::{ServiceChangedDoc, ServiceDoc};
+use muster_core::api_types::service::{ServiceChangedDoc, ServiceDetailsDoc, ServiceDoc, ServiceRevisionDoc};
 use std::time::{Duration, Instant};
 
 /// Time between two looks at a rollout.
@@ -23,7 +23,7 @@ const LOOK: Duration = Duration::from_millis(300);
 pub(super) struct RollOut {
     #[command(flatten)]
     named: Named,
-    /// The revision [default: the newest one].
+    /// The revision [default: the newest one, unless it was rolled back].
     #[arg(long, value_name = "N")]
     revision: Option<u32>,
     /// End the canary of the current rollout as passed.
@@ -40,6 +40,20 @@ impl RollOut {
     pub(super) async fn run(self, global: &Global) -> Done {
         let request = self.common.request(&self.named, self.revision, String::new());
         let mut client = Client::new(global)?;
+        if self.revision.is_none() && !self.promote {
+            // Scripts wait with this command. However late it comes, it must not undo a rollback.
+            let ServiceDetailsDoc { service, revisions, .. } = get(&mut client, self.named.fields()).await?.1;
+            if service.rollout.is_some() {
+                let json = serde_json::to_string(&ServiceChangedDoc { service, changed: false });
+                return conclude(&mut client, self.common.answer(&json.unwrap_or_default())?, self.wait)
+                    .await;
+            }
+            if let Some(newest) = revisions.first().filter(|newest| newest.verdict == "rolled_back") {
+                let (name, number) = (&service.name, newest.revision);
+                let hint = format!("`muster service rollout {name} --revision {number}` deploys it again");
+                return Err(rolled_back(name, number, &revisions).hint(hint));
+            }
+        }
         let answer = client.change(async |api| {
             if self.promote {
                 api.services.promote(request.clone()).await
@@ -110,9 +124,12 @@ async fn conclude(client: &mut Client, changed: ServiceChangedDoc, waits: bool) 
         tell(&details.service);
         return Ok(DONE);
     }
-    let revision = details.revisions.into_iter().find(|it| it.revision == rollout.to);
-    let reason = revision.and_then(|it| it.reason).unwrap_or_else(|| "its rollout was ended".to_owned());
-    let message = format!("revision {} of {} was rolled back: {}", rollout.to, doc.name, visible(&reason));
-    Err(Failure::new("ROLLED_BACK", message)
-        .hint(format!("`muster service show {}` has the details", doc.name)))
+    let hint = format!("`muster service show {}` has the details", doc.name);
+    Err(rolled_back(&doc.name, rollout.to, &details.revisions).hint(hint))
+}
+
+fn rolled_back(name: &str, number: u32, revisions: &[ServiceRevisionDoc]) -> Failure {
+    let revision = revisions.iter().find(|it| it.revision == number);
+    let reason = revision.and_then(|it| it.reason.as_deref()).unwrap_or("its rollout was ended");
+    Failure::new("ROLLED_BACK", format!("revision {number} of {name} was rolled back: {}", visible(reason)))
 }
