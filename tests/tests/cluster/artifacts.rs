@@ -34,7 +34,6 @@ tasks:
     for name in ["last.join.all", "artifacts.join.all"] {
         assert_eq!(cluster.cli.run(&["artifact", "get", name, "-"]).ok(), out, "{name}");
     }
-    assert!(cluster.cli.run(&["artifact", "list", "artifacts"]).ok().contains(&format!("{id}.join.all")));
     let misspelt = cluster.cli.run(&["artifact", "show", "artifact.join.all"]).stderr;
     assert!(misspelt.contains("did you mean `artifacts`?"), "{misspelt}");
 

@@ -1,7 +1,7 @@
 //! `muster artifact list`: the collections, the versions of one, or the outputs of a job.
 
 use crate::args::Global;
-use crate::client::{Client, job_name};
+use crate::client::Client;
 use crate::failure::{DONE, Done, Failure};
 use crate::output::{self, OutputArgs, table::Table, time};
 use clap::builder::NonEmptyStringValueParser;
@@ -37,7 +37,7 @@ impl Args {
                 format!("write `muster artifact list {of}`; `muster artifact show` shows one artifact");
             return Err(Failure::usage("a list needs a whole collection or a whole job").hint(hint));
         }
-        let mut job: Option<u64> = self.of.as_deref().and_then(|text| text.parse().ok());
+        let job: Option<u64> = self.of.as_deref().and_then(|text| text.parse().ok());
         let collection = self.of.clone().filter(|_| job.is_none());
         let mut request =
             ListArtifactsRequest { namespace: self.namespace, collection, job, after: None, limit: 0 };
@@ -45,16 +45,7 @@ impl Args {
         let mut all = ArtifactsDoc::default();
         loop {
             let page = client.document::<ArtifactsDoc>(async |api| api.artifacts.list(request.clone()).await);
-            let page = match page.await {
-                Ok((_, page)) => page,
-                // A collection has precedence over a job with the same name.
-                Err(failure) if failure.code == "NOT_FOUND" && job.is_none() => {
-                    job = job_name::resolve(&mut client, &name).await.ok().and_then(|id| id.parse().ok());
-                    (request.collection, request.job) = (None, Some(job.ok_or(failure)?));
-                    continue;
-                }
-                Err(failure) => return Err(failure),
-            };
+            let (_, page) = page.await?;
             all.artifacts.extend(page.artifacts);
             request.after = page.next;
             if request.after.is_none() {
