@@ -11,6 +11,7 @@ fn main() -> io::Result<()> {
     // With a fixed address the loader has no pointers to relocate, which would take longer than most commands. The
     // stack, the heap and the libraries still get random addresses.
     println!("cargo::rustc-link-arg-bins=-no-pie");
+    defer_constructors()?;
     // Another linker, such as Zig for the packages, has other options and its own C++ library.
     if variable("TARGET") != variable("HOST") || !variable("RUSTC_LINKER").is_empty() {
         return Ok(());
@@ -19,6 +20,14 @@ fn main() -> io::Result<()> {
         println!("cargo::rustc-link-arg-bins=-Wl,--icf=all");
     }
     link_cxx_library_statically()
+}
+
+/// The linker reads a copy of the script, because other checkouts reuse the result of this program.
+fn defer_constructors() -> io::Result<()> {
+    let script = Path::new(&variable("OUT_DIR")).join("constructors.ld");
+    std::fs::write(&script, include_str!("constructors.ld"))?;
+    println!("cargo::rustc-link-arg-bins=-Wl,-T,{}", script.display());
+    Ok(())
 }
 
 /// GNU ld cannot merge equal functions. Rust uses lld only for one target, and only if it has its own copy.

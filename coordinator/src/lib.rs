@@ -19,6 +19,7 @@
 //! - [`backup`]: backups and new clusters from them
 //! - [`drills`]: injected faults
 //! - [`restart`]: requests to restart the process
+//! - [`constructors`]: starts RocksDB and mimalloc in the processes that use them
 
 pub mod api;
 mod audit;
@@ -27,6 +28,7 @@ pub mod backup;
 mod cache_retention;
 mod checkpoint_gc;
 pub mod config;
+pub mod constructors;
 pub mod core_machine;
 mod disk_handover;
 pub mod drills;

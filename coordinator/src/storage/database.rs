@@ -83,6 +83,7 @@ pub fn verify(db: &DB) -> io::Result<()> {
 /// # Errors
 /// The copy is damaged.
 pub fn open_copy(path: &Path) -> io::Result<DB> {
+    crate::constructors::run();
     let mut options = Options::default();
     // Same setting as when the copy was written: RocksDB 11.8 crashes if a read-only open has to
     // stop tracking logs.
@@ -113,6 +114,7 @@ pub fn open(dir: &Path, kind: Kind, holes: Holes) -> Result<(DB, Option<Cut>), S
 /// Opens a database without tolerating incomplete data. The logs were checked before, and RocksDB
 /// must not drop records silently.
 fn open_strictly(dir: &Path, kind: Kind) -> Result<DB, rocksdb::Error> {
+    crate::constructors::run();
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
