@@ -58,10 +58,14 @@ impl ServiceDoc {
     pub fn range_warning(&self) -> Option<String> {
         let Self { name, min, max, .. } = self;
         self.scaled_by_hand.then(|| {
+            // A job file cannot stop a service.
+            let keep = match max {
+                0 => String::new(),
+                _ => format!("write `replicas: {{min: {min}, max: {max}}}` in the job file, or "),
+            };
             format!(
                 "the deployment of {name} ends the range of `muster service scale`, {min} to {max} replicas, when \
-                 its revision is promoted; to keep it, write `replicas: {{min: {min}, max: {max}}}` in the job \
-                 file, or scale again afterwards"
+                 its revision is promoted; to keep it, {keep}scale again afterwards"
             )
         })
     }
@@ -207,4 +211,19 @@ pub struct ServiceChangedDoc {
     pub service: ServiceDoc,
     /// False if it already was as asked.
     pub changed: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warning_advises_only_a_range_that_a_job_file_accepts() {
+        let warning =
+            |max| ServiceDoc { scaled_by_hand: true, max, ..ServiceDoc::default() }.range_warning().unwrap();
+        let in_file =
+            "to keep it, write `replicas: {min: 0, max: 2}` in the job file, or scale again afterwards";
+        assert!(warning(2).ends_with(in_file), "{}", warning(2));
+        assert!(warning(0).ends_with("to keep it, scale again afterwards"), "{}", warning(0));
+    }
 }
