@@ -23,7 +23,8 @@ package: setup ## build .deb and .rpm for all distributions into target/packages
 demo: setup ## run a DAG on three members and two workers, and kill the leader meanwhile
 	@scripts/demo.sh
 
-test: build ## run all tests: unit, simulator, Raft, real processes
+test: setup ## run all tests: unit, simulator, Raft, real processes
+	@scripts/build.sh tests
 	@scripts/test.sh
 
 test-gpu: build ## run the GPU tests with this machine's driver; skipped without a GPU

@@ -4,29 +4,33 @@
 # scripts/env.sh documents the cache with all other build results.
 #
 #   scripts/build.sh        optimised, into target/release/
+#   scripts/build.sh tests  the same, and the test programs, which use the cores that would be idle
 #   scripts/build.sh debug  only muster, without optimisation, into target/debug/: takes half the time
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
+profile=release output=release
+binaries=(muster muster-bench muster-cloud-metadata)
+targets=("${binaries[@]/#/--bin=}")
 case "${1:-release}" in
-release)
-    profile=release
-    binaries=(muster muster-bench muster-cloud-metadata)
-    minutes="10 to 20"
+release) minutes="15 to 25" ;;
+tests)
+    targets=(--bins --tests)
+    minutes="20 to 35"
     ;;
 debug)
-    profile=dev
+    profile=dev output=debug
     binaries=(muster)
+    targets=(--bin=muster)
     minutes="5 to 10"
     ;;
 *)
     echo "error: unknown build \"$1\"" >&2
-    echo "hint: scripts/build.sh [release|debug]" >&2
+    echo "hint: scripts/build.sh [release|tests|debug]" >&2
     exit 2
     ;;
 esac
-output="${1:-release}"
 
 # The first build takes long, so the user is told what to expect.
 if [ ! -d "$CARGO_TARGET_DIR/$output" ]; then
@@ -44,7 +48,7 @@ mkdir -p "$MUSTER_CACHE" "target/$output"
 exec 9>"$MUSTER_CACHE/build.lock"
 flock 9
 # shellcheck disable=SC2086  # the flags must be split into words
-cargo build ${MUSTER_CARGO_FLAGS:-} --profile "$profile" --workspace "${binaries[@]/#/--bin=}" 9>&-
+cargo build ${MUSTER_CARGO_FLAGS:-} --profile "$profile" --workspace "${targets[@]}" 9>&-
 python3 scripts/source_times.py "$CARGO_TARGET_DIR"
 
 # The copy is renamed when it is complete: a running daemon keeps its old file, and no reader gets

@@ -50,13 +50,6 @@ scope=(--workspace)
 [ "$#" -eq 0 ] || scope=()
 # shellcheck disable=SC2206  # the flags must be split into words
 cargo_flags=(${MUSTER_CARGO_FLAGS:-} --release)
-# Optimisation of these crates takes minutes and saves little, because their tests mostly wait for
-# clocks and processes. The core and the simulator stay optimised, and so does the coordinator in
-# part, which simulates its log. Tested processes always use the release binary.
-for crate in muster muster-worker muster-drivers muster-store muster-bench muster-bench-research muster-tests; do
-    cargo_flags+=("--config=profile.release.package.$crate."{opt-level=0,codegen-units=16})
-done
-cargo_flags+=(--config=profile.release.package.muster-coordinator.{opt-level=1,codegen-units=16})
 
 # Runs the rustdoc examples only of crates that have some, because each crate costs the time to link
 # a program.
