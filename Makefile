@@ -6,7 +6,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
 
-.PHONY: help setup build package demo test test-gpu test-real test-docs test-clients test-serving test-slurm test-ui test-ansible sim sim-plants model fuzz chaos soak check fix bench bench-pairs bench-pipelines bench-serving docs clean
+.PHONY: help setup build package profile demo test test-gpu test-real test-docs test-clients test-serving test-slurm test-ui test-ansible sim sim-plants model fuzz chaos soak check fix bench bench-pairs bench-pipelines bench-serving docs clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 17
@@ -18,7 +18,10 @@ build: setup ## build muster, muster-bench and muster-cloud-metadata into target
 	@scripts/build.sh
 
 package: setup ## build .deb and .rpm for all distributions into target/packages; see packaging/build.sh
-	@packaging/build.sh
+	@packaging/build.sh $(if $(PROFILE),--profile "$(PROFILE)")
+
+profile: setup ## record target/muster.profdata; `make package PROFILE=target/muster.profdata` then builds a faster program
+	@packaging/profile.sh
 
 demo: setup ## run a DAG on three members and two workers, and kill the leader meanwhile
 	@scripts/demo.sh

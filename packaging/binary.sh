@@ -2,7 +2,10 @@
 # Compiles muster for packages, so that one program runs on all supported distributions: it needs glibc
 # 2.34 (RHEL 9, Debian 12, Ubuntu 22.04), and no C++ library of the machine. Prints the path.
 #
-#   packaging/binary.sh amd64|arm64
+#   packaging/binary.sh amd64|arm64 [--profile FILE | --record DIR]
+#
+#   --profile   optimise the whole program at once, with this result of packaging/profile.sh
+#   --record    for packaging/profile.sh: a program that counts its branches into files in DIR
 #
 # Zig has the headers of each glibc version and a static C++ library. cargo-zigbuild makes cargo use
 # it. Both come from PyPI. All results are in the cache, apart from those of `make build`: the first
@@ -12,10 +15,34 @@ cd "$(dirname "$0")/.."
 . scripts/env.sh
 
 GLIBC=2.34
+usage() {
+    echo "usage: packaging/binary.sh amd64|arm64 [--profile FILE | --record DIR]" >&2
+    exit 2
+}
 case "${1:-}" in
     amd64) target=x86_64-unknown-linux-gnu ;;
     arm64) target=aarch64-unknown-linux-gnu ;;
-    *) echo "usage: packaging/binary.sh amd64|arm64" >&2; exit 2 ;;
+    *) usage ;;
+esac
+# Cargo does not see the options that rustc.sh adds, so `variant` tells it when they change.
+case "$#:${2:-}" in
+    1:) variant='' ;;
+    3:--record)
+        MUSTER_PROFILE_RECORD=$(realpath -m "$3")
+        export MUSTER_PROFILE_RECORD
+        variant=record_$(cat packaging/rustc.sh - <<<"$MUSTER_PROFILE_RECORD" | cksum | cut -d' ' -f1)
+        ;;
+    3:--profile)
+        if [ ! -f "$3" ]; then
+            echo "error: the profile $3 does not exist" >&2
+            echo "hint: make profile" >&2
+            exit 1
+        fi
+        MUSTER_PROFILE_USE=$(realpath "$3")
+        export MUSTER_PROFILE_USE
+        variant=profile_$(cat packaging/rustc.sh "$3" | cksum | cut -d' ' -f1)
+        ;;
+    *) usage ;;
 esac
 
 if ! command -v rustc >/dev/null; then
@@ -63,6 +90,10 @@ if [ -n "${MUSTER_ROCKSDB:-}" ]; then
     export MUSTER_ROCKSDB="$MUSTER_ROCKSDB-zig$zig-$target.$GLIBC"
     python3 scripts/rocksdb.py "$target.$GLIBC" >&2 9>&-
     [ ! -e "$MUSTER_ROCKSDB/librocksdb.a" ] || export ROCKSDB_LIB_DIR="$MUSTER_ROCKSDB" ROCKSDB_STATIC=1
+fi
+if [ -n "$variant" ]; then
+    export RUSTC_WRAPPER="$PWD/packaging/rustc.sh" CARGO_PROFILE_RELEASE_LTO=fat
+    export RUSTFLAGS="${RUSTFLAGS:+$RUSTFLAGS }--cfg=$variant"
 fi
 python3 scripts/source_times.py "$CARGO_TARGET_DIR" >&2
 # shellcheck disable=SC2086  # the flags must be split into words

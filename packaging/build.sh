@@ -2,14 +2,16 @@
 # Builds the packages into target/packages: .deb and .rpm, each with a package of debug symbols, a software
 # bill of materials and checksums. Called by `make package`.
 #
-#   packaging/build.sh [--arch amd64|arm64] [--program FILE] [--texts FILE] [--out DIR] [--fast]
+#   packaging/build.sh [--arch amd64|arm64] [--profile FILE | --program FILE] [--texts FILE] [--out DIR]
+#                      [--fast]
 #
+#   --profile   optimise the program with this result of packaging/profile.sh
 #   --program   package this program instead of compiling one; its libraries become dependencies
 #   --texts     a program of the same version that runs here, for man pages and completions. Needed for
 #               another architecture [default: PROGRAM]
 #   --fast      hardly compress, for tests
 #
-# The same commit gives the same packages, byte by byte.
+# The same commit and profile give the same packages, byte by byte.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # The bill of materials needs cargo, which may have just been installed.
@@ -25,14 +27,15 @@ usage() {
 }
 
 case "$(uname -m)" in aarch64) arch=arm64 ;; *) arch=amd64 ;; esac
-program='' texts='' out=target/packages deb=(-Zxz -z2) rpm=w9.zstdio
+profile='' program='' texts='' out=target/packages deb=(-Zxz -z2) rpm=w9.zstdio
 while [ $# -gt 0 ]; do
     case "$1" in
         --fast) deb=(-Zgzip -z1) rpm=w1.gzdio; shift; continue ;;
-        --arch | --program | --texts | --out) [ $# -ge 2 ] || usage; declare "${1#--}=$2"; shift 2 ;;
+        --arch | --profile | --program | --texts | --out) [ $# -ge 2 ] || usage; declare "${1#--}=$2"; shift 2 ;;
         *) usage ;;
     esac
 done
+[ -z "$profile" ] || [ -z "$program" ] || die "--profile has no effect on a finished program" "leave one out"
 case "$arch" in
     amd64) machine=x86_64 ;;
     arm64) machine=aarch64 ;;
@@ -51,7 +54,7 @@ objcopy=$(command -v "$machine-linux-gnu-objcopy" || command -v objcopy) \
 
 # 1. The program, and its version: a commit after a release has a higher one than the release, and a commit
 #    before it a lower one.
-[ -n "$program" ] || program=$(packaging/binary.sh "$arch")
+[ -n "$program" ] || program=$(packaging/binary.sh "$arch" ${profile:+--profile "$profile"})
 texts=${texts:-$program}
 version=$(sed -n '/^\[workspace.package\]/,/^$/s/^version = "\(.*\)"/\1/p' Cargo.toml)
 if commit=$(git rev-parse --short=8 HEAD 2>/dev/null); then

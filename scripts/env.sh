@@ -18,6 +18,7 @@
 #     node-typescript/  the packages of the guide to a client in TypeScript
 #     prometheus/    promtool, which checks metrics
 #     venv-package-*/, zig/, cargo-zigbuild/, target-package/  the program of `make package`
+#     profile/, llvm-*-conda/  counters and tools of `make profile`
 #     deny-conda/    cargo-deny, which checks dependencies
 #     venv-torch/    torch and transformers for the examples that need them, if installed
 #
