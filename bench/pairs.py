@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Compares this checkout's binary with the released one: dispatch, latency, the log, the store, start and size.
 
-The two binaries run each benchmark in turns, and the one that starts alternates, so other load on the machine
-affects both. The table has the medians of all rounds. Its goals are the aims in bench/ranges/.
+The binaries run each benchmark in turns, and the one that starts alternates, so other load on the machine
+affects all. The table has the medians of all rounds. Its goals are the aims in bench/ranges/.
 """
 
 import argparse
@@ -109,9 +109,9 @@ def measure(binary: str, bench: str, options: list[str]) -> Figures:
     return figures
 
 
-def table(rows: list[Row], released: dict[Row, float], ours: dict[Row, float]) -> str:
+def table(rows: list[Row], released: dict[Row, float], ours: dict[Row, float], name: str = "ours") -> str:
     """The table in Markdown. A figure that is missing is not met."""
-    lines = [f"| measure | `{RELEASE}` | ours | goal | met | worse |", "|---|---|---|---|---|---|"]
+    lines = [f"| measure | `{RELEASE}` | {name} | goal | met | worse |", "|---|---|---|---|---|---|"]
     missed = set()
     for row in rows:
         (is_rising, limit), old, new = row.goal(), released.get(row), ours.get(row)
@@ -135,6 +135,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, help="runs of each binary (default: 5, with --short 1)")
     parser.add_argument("--short", action="store_true", help="small sizes; the goals are for the full ones")
     parser.add_argument("--ours", default=os.environ.get("MUSTER_BIN", str(HERE.parent / "target/release/muster")))
+    parser.add_argument("--package", metavar="BINARY", help="a third binary, such as that of a package")
     parser.add_argument("--released", help=f"default: the binary of scripts/released.sh {RELEASE}")
     parser.add_argument("--dir", default=tempfile.gettempdir(), help="directory on a disk for clusters and files")
     parser.add_argument("--pause", type=float, default=0, help="seconds before each run, for a throttled disk")
@@ -146,6 +147,8 @@ def main() -> None:
     rounds = args.rounds or (1 if args.short else 5)
     script = [str(HERE.parent / "scripts/released.sh"), RELEASE]
     binaries = {"released": args.released or subprocess.check_output(script, text=True).strip(), "ours": args.ours}
+    if args.package:
+        binaries["package"] = args.package
 
     found: dict[str, dict[str, list[float]]] = {side: defaultdict(list) for side in binaries}
     for bench in benches:
@@ -153,7 +156,7 @@ def main() -> None:
             for side in sorted(binaries, reverse=number % 2 == 0):
                 print(f"{bench}, round {number + 1} of {rounds}: {side}", file=sys.stderr)
                 options = ["--dir", args.dir, *OPTIONS[bench][args.short].split()]
-                if side == "ours" and bench in NEW_OPTIONS:
+                if side != "released" and bench in NEW_OPTIONS:
                     options += NEW_OPTIONS[bench][args.short].split()
                 time.sleep(args.pause)
                 for name, value in measure(binaries[side], bench, options).items():
@@ -165,11 +168,13 @@ def main() -> None:
         args.json.write_text(json.dumps(found, indent=2) + "\n")
 
     rows = [row for row in ROWS if row.bench in benches]
-    released, ours = (
-        {row: statistics.median(values) for row in rows if (values := found[side].get(f"{row.bench}.{row.figure}"))}
-        for side in binaries
-    )
-    print(table(rows, released, ours))
+    medians = {
+        side: {row: statistics.median(values) for row in rows if (values := figures.get(f"{row.bench}.{row.figure}"))}
+        for side, figures in found.items()
+    }
+    released = medians.pop("released")
+    for side, ours in medians.items():
+        print(table(rows, released, ours, side), end="\n\n")
     print(f"Medians of {rounds} rounds{', with small sizes' if args.short else ''}.")
 
 
