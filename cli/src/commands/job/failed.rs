@@ -5,6 +5,8 @@ use muster_proto::convert::TargetName;
 
 /// Maximum number of names in a message.
 const NAMES_MAX: usize = 3;
+/// Maximum number of attempts of a task, and of events of a job, in a document.
+pub const LISTED_MAX: usize = 1_000;
 
 /// Leaves only the last attempt of each index that failed.
 pub fn keep_failed(task: &mut TaskDoc) {
@@ -47,12 +49,27 @@ pub fn failed_line(job: &JobDoc) -> Option<String> {
     }
     let total: u64 = job.tasks.iter().map(|task| task.counts.failed).sum();
     let names: Vec<String> = job.tasks.iter().flat_map(|task| names(job.id, task)).collect();
-    let all = if total > NAMES_MAX as u64 {
+    let all = if too_many(job).is_some() {
+        format!("; `muster show {} --failed` lists more", job.id)
+    } else if total > NAMES_MAX as u64 {
         format!("; `muster show {} --failed` lists all", job.id)
     } else {
         String::new()
     };
     (!names.is_empty()).then(|| format!("failed: {}{all}", listed(&names, total)))
+}
+
+/// The first array with more failed indices than a document lists.
+fn too_many(job: &JobDoc) -> Option<&TaskDoc> {
+    job.tasks.iter().find(|task| task.counts.failed > LISTED_MAX as u64)
+}
+
+/// The line after a list that lacks `more` failed tasks or indices.
+pub fn unlisted_line(job: &JobDoc, more: u64) -> String {
+    let route = too_many(job).map(|task| {
+        format!("; `GET /v1/jobs/{}/tasks/{}/indices?state=failed` lists all", job.id, task.name)
+    });
+    format!("… and {more} more{}", route.unwrap_or_default())
 }
 
 /// Names the failed tasks and indices other than `known`, which is one of them. `None` if there are none.
@@ -117,6 +134,15 @@ mod tests {
         let many: Vec<u32> = (3..18).collect();
         let expected = "failed: 4.fit[3], 4.fit[4], 4.fit[5] and 12 more; `muster show 4 --failed` lists all";
         assert_eq!(failed_line(&job(&many)).as_deref(), Some(expected));
+    }
+
+    #[test]
+    fn failed_indices_above_the_limit_of_a_document_are_not_promised() {
+        assert_eq!(unlisted_line(&job(&[3]), 1), "… and 1 more");
+        let job = job(&(0..1_200).collect::<Vec<u32>>());
+        assert!(failed_line(&job).is_some_and(|line| line.ends_with("--failed` lists more")));
+        let expected = "… and 200 more; `GET /v1/jobs/4/tasks/fit/indices?state=failed` lists all";
+        assert_eq!(unlisted_line(&job, 200), expected);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! `muster show ID`: one job, task, index or attempt, with its timeline.
 
-use super::failed::{failed_line, keep_failed};
+use super::failed::{LISTED_MAX, failed_line, keep_failed, unlisted_line};
 use super::show_parts::{command, heading};
 use super::{get_task, plural, usage};
 use crate::args::Global;
@@ -189,7 +189,7 @@ fn failed_text(job: &JobDoc) -> String {
     let mut out = table.render();
     let listed: usize = job.tasks.iter().map(|task| task.attempts.len()).sum();
     if job.counts.failed > listed as u64 {
-        let _ = writeln!(out, "… and {} more", job.counts.failed - listed as u64);
+        let _ = writeln!(out, "{}", unlisted_line(job, job.counts.failed - listed as u64));
     }
     out
 }
@@ -276,7 +276,8 @@ fn job_text(job: &JobDoc, now_ms: i64) -> String {
             .collect();
         if omitted > 0 {
             let gap = events.iter().zip(&job.timeline).take_while(|(shown, event)| **shown == *event).count();
-            lines.insert(gap, format!("… {omitted} more events (`--output json` shows all)"));
+            let least = if job.timeline.len() < LISTED_MAX { "" } else { "at least " };
+            lines.insert(gap, format!("… {least}{omitted} more events (`--output json` shows up to 1,000)"));
         }
         let _ = writeln!(out, "{}", lines.join("\n"));
     }

@@ -130,7 +130,8 @@ pub async fn tell_deployed(client: &mut Client, job: u64) {
         output::talk(&format!("service {}: {}", doc.name, visible(summary)));
         if let (Some(url), Some(_)) = (doc.urls.first(), doc.revision) {
             let key = if doc.needs_key { "; requests need a key: `muster key create NAME`" } else { "" };
-            output::talk(&format!("it answers at {url}{key}"));
+            let place = if doc.state == "stopped" { "its address is" } else { "it answers at" };
+            output::talk(&format!("{place} {url}{key}"));
         }
         warn(&doc);
         if let Some(failure) = &doc.last_failure
