@@ -25,6 +25,7 @@ use muster_core::model::time::{Stamp, Wall};
 use muster_core::model::worker::Worker;
 use muster_core::state::State;
 use muster_core::version::LEASE_LENGTHS;
+use muster_store::Marker;
 use parking_lot::RwLock;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -348,19 +349,38 @@ async fn takes_over(
 ) -> Result<Taken, BackupError> {
     // An invalid URL is reported by the start of the member, which can have another one.
     let Ok(store) = Store::open_for(url, cluster, dir) else { return Ok(Taken::default()) };
-    let is_moved = Store::open_for(&head.store_url, cluster, dir).is_ok_and(|old| old.url() != store.url());
-    let confirmed = (wanted.take_over_store || is_moved).then(|| store.url().to_owned());
-    if is_moved {
-        return Ok(Taken { confirmed, used_ago: None });
-    }
+    let has_other_url =
+        Store::open_for(&head.store_url, cluster, dir).is_ok_and(|old| old.url() != store.url());
+    let confirmed = (wanted.take_over_store || has_other_url).then(|| store.url().to_owned());
     // The start checks it again. The store may not be reachable from here.
-    match tokio::time::timeout(STORE_WITHIN, store.check_unused(&head.cluster_id)).await {
-        Ok(Err(StoreError::InUse { ago, .. })) if confirmed.is_some() => {
-            Ok(Taken { confirmed, used_ago: Some(ago) })
+    let unused = tokio::time::timeout(STORE_WITHIN, store.check_unused(&head.cluster_id)).await;
+    let Ok(Err(error @ StoreError::InUse { ago, .. })) = unused else {
+        return Ok(Taken { confirmed, used_ago: None });
+    };
+    // A fresh copy looks used too.
+    if has_other_url {
+        let copied = tokio::time::timeout(STORE_WITHIN, is_copy(url, head, cluster, dir)).await;
+        if matches!(copied, Ok(Ok(true))) {
+            return Ok(Taken { confirmed, used_ago: None });
         }
-        Ok(Err(error @ StoreError::InUse { .. })) => Err(error.into()),
-        _ => Ok(Taken { confirmed, used_ago: None }),
     }
+    if wanted.take_over_store { Ok(Taken { confirmed, used_ago: Some(ago) }) } else { Err(error.into()) }
+}
+
+/// Whether the store at `url` is certainly not that of the backup: a new object does not appear there. URLs
+/// do not tell, because of links, mounts and names of hosts. `unique` names the object.
+async fn is_copy(url: &str, head: &Head, unique: &str, dir: &Path) -> Result<bool, StoreError> {
+    // Both have the marker of the old cluster. Without a data directory, the new member remembers nothing.
+    let open = |url: &str| Store::open_for(url, &head.cluster_id, &dir.join("absent"));
+    let (store, original) = (open(url)?, open(&head.store_url)?);
+    if original.marker().await? == Marker::Missing {
+        return Ok(false);
+    }
+    let key = format!(".muster-probe/{unique}");
+    store.put_at(&key, bytes::Bytes::new()).await?;
+    let found = original.look_at(&key).await;
+    store.delete([key]).await?;
+    Ok(found?.is_none())
 }
 
 async fn create_store(url: &str, cluster: &str, dir: &Path) -> Result<(), StoreError> {

@@ -2,6 +2,7 @@
 
 use muster_tests::{Cli, Cluster, free_port, job_ids, until};
 use serde_json::Value;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Child;
 use std::time::Duration;
@@ -255,6 +256,58 @@ fn restore_beside_the_running_cluster_leaves_its_context_selected() {
     let made = old.cli.json(&[&restore[..], &["--store-url", &store]].concat()).unwrap();
     assert_eq!(made["context"], made["cluster_id"], "`default` belongs to the running cluster");
     assert_eq!(old.status().unwrap()["cluster_id"], before["cluster_id"]);
+}
+
+#[test]
+fn restore_tells_a_copy_of_the_store_from_another_name_for_it() {
+    let old = Cluster::start(1, 0, &[]);
+    let path = |name: &str| old.dir.path().join(name).display().to_string();
+    let (backup, data) = (path("b.backup"), path("n1"));
+    let _ = old.cli.run(&["cluster", "backup", &backup]).ok();
+    let used = old.dir.path().join("store/.muster-store-used");
+    until("the note of use", WITHIN, || used.exists().then_some(()).ok_or_else(|| old.logs()));
+    std::os::unix::fs::symlink(path("store"), path("link")).unwrap();
+    std::fs::create_dir(path("copy")).unwrap();
+    for name in [".muster-store", ".muster-store-used"] {
+        std::fs::copy(path(&format!("store/{name}")), path(&format!("copy/{name}"))).unwrap();
+    }
+    let cli = Cli { config_dir: old.dir.path().join("config2") };
+    let restore = |store: &str| {
+        let url = format!("file://{}", path(store));
+        cli.run(&["cluster", "restore", &backup, "--data-dir", &data, "--store-url", &url])
+    };
+    for name in ["store/", "link"] {
+        let refused = restore(name);
+        assert!(
+            refused.code == Some(1) && refused.stderr.contains("--take-over-store"),
+            "{name}: {refused:?}"
+        );
+    }
+    let _ = restore("copy").ok();
+}
+
+#[test]
+fn backup_of_a_damaged_state_fails_and_keeps_the_old_backups() {
+    let cluster = Cluster::start(1, 0, &[]);
+    let dir = cluster.dir.path().join("backups");
+    std::fs::create_dir(&dir).unwrap();
+    let files =
+        |dir: &Path| -> Vec<_> { std::fs::read_dir(dir).unwrap().map(|it| it.unwrap().path()).collect() };
+    let backup = || cluster.cli.run(&["cluster", "backup", "--dir", dir.to_str().unwrap(), "--keep", "1"]);
+    // The member reads the first and last rows itself, so the damage must be in others.
+    let text =
+        (0..3_000).fold("tasks:\n".to_owned(), |text, n| text + &format!("  t{n}: {{run: echo {n}}}\n"));
+    let _ = cluster.submit(&cluster.file("large.yaml", &text));
+    // This also writes the state into tables.
+    let _ = backup().ok();
+    let good = files(&dir);
+    let state = files(&cluster.dir.path().join("c1/state"));
+    let tables = state.iter().filter(|file| file.extension().is_some_and(|end| end == "sst"));
+    let (bytes, largest) = tables.map(|file| (file.metadata().unwrap().len(), file)).max().unwrap();
+    std::fs::File::options().write(true).open(largest).unwrap().write_all_at(b"damage", bytes / 2).unwrap();
+    let failed = backup();
+    assert!(failed.code == Some(1) && failed.stderr.contains("from member 1 cannot be read"), "{failed:?}");
+    assert_eq!(files(&dir), good);
 }
 
 fn nothing_begun(dir: &Path) -> bool {

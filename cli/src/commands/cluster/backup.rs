@@ -7,15 +7,15 @@ use crate::client::{Client, is_transient, user};
 use crate::failure::{DONE, Done, Failure};
 use crate::output::plural::plural;
 use crate::output::progress::bar;
-use crate::output::time::size;
+use crate::output::time::{now_ms, size};
 use crate::output::{self, OutputArgs};
 use indicatif::ProgressBar;
-use muster_coordinator::backup::{BackupError, Verified, verify};
+use muster_coordinator::backup::{BackupError, Verified, check_rows, verify};
 use muster_proto::api::{BackupRequest, ConfirmBackupRequest};
 use serde_json::json;
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// Maximum number of restarts after a member stopped answering. Each one fetches the backup from
@@ -187,7 +187,42 @@ fn check(partial: &Path) -> Result<Verified, Failure> {
     let shown = bar("checking", bytes);
     let verified = verify(partial, |at| shown.set_position(at)).map_err(refused);
     shown.finish_and_clear();
-    verified
+    let verified = verified?;
+    if is_newer(&verified.head.version, env!("CARGO_PKG_VERSION")) {
+        output::talk(&format!(
+            "warning: the rows of the backup are not checked, because the member has the newer version {}",
+            verified.head.version
+        ));
+    } else {
+        read_rows(partial, verified.head.member)?;
+    }
+    Ok(verified)
+}
+
+fn is_newer(version: &str, own: &str) -> bool {
+    let numbers = |text: &str| text.split('.').map_while(|part| part.parse().ok()).collect::<Vec<u64>>();
+    numbers(version) > numbers(own)
+}
+
+/// Reads each row, as a restore would. The checksums of the file also match if the member's disk was damaged.
+/// The copy is not beside the backup, whose file system may not support a database.
+fn read_rows(partial: &Path, member: u64) -> Result<(), Failure> {
+    let temporary = std::env::temp_dir();
+    let dir = temporary.join(format!("muster-backup-{}-{}", std::process::id(), now_ms()));
+    DirBuilder::new().mode(0o700).create(&dir).map_err(|error| {
+        Failure::io("create", &dir, &error)
+            .hint("set TMPDIR to a directory with space for a copy of the backup")
+    })?;
+    let checked = check_rows(partial, &dir.join("copy"), None, |_| {});
+    let _ = fs::remove_dir_all(&dir);
+    checked.map(drop).map_err(|error| {
+        let cause = crate::commands::daemon::chain(&error);
+        let message = format!("no backup was written: the state from member {member} cannot be read: {cause}");
+        Failure::new("BAD_BACKUP", message).hint(format!(
+            "if {} has space for a copy, check the disk of that member, and select another one with --address",
+            temporary.display()
+        ))
+    })
 }
 
 /// Tells the cluster when its last backup was written. Members of version 0.1.0 do not record it.
@@ -236,6 +271,12 @@ pub fn refused(error: BackupError) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn backup_versions_are_compared_by_number() {
+        assert!(is_newer("0.10.0", "0.2.0") && is_newer("0.2.1", "0.2.0"));
+        assert!(!is_newer("0.2.0", "0.2.0") && !is_newer("0.1.0", "0.2.0"));
+    }
 
     #[test]
     fn backup_whose_name_is_taken_leaves_no_partial_file() {

@@ -17,10 +17,10 @@ use std::path::{Path, PathBuf};
 
 /// Creates a new cluster with one member from a backup.
 ///
-/// Every byte of the backup is checked first. The new cluster has its own ID and secret: all users
-/// and workers need new tokens, and nothing of the old cluster can connect to it. Its fencing
-/// tokens are greater than any that the old cluster can have issued. Tasks that ran at the time of
-/// the backup start again when their leases are over. Other members join as usual.
+/// Every byte of the backup is checked first. The new cluster has its own ID and secret: the first
+/// user and all workers need new tokens, while other users keep theirs. Its fencing tokens are
+/// greater than any that the old cluster can have issued. Tasks that ran at the time of the backup
+/// start again when their leases are over. Other members join as usual.
 ///
 /// The context of the new cluster is selected only if the cluster of the current context does not
 /// answer. --context sets its name.
