@@ -107,7 +107,8 @@ fi
 run+=("${cargo_flags[@]}" "${scope[@]}")
 "${run[@]}" --no-run "$@"
 python3 scripts/source_times.py "$CARGO_TARGET_DIR"
-"${run[@]}" --no-fail-fast "$@"
+# Tests with processes mostly wait, so there are more of them than cores.
+NEXTEST_TEST_THREADS="${NEXTEST_TEST_THREADS:-$(($(nproc) + 1))}" "${run[@]}" --no-fail-fast "$@"
 if [ "$pages" -ne 0 ]; then
     echo "examples of the documentation failed, see above" >&2
 fi
