@@ -170,7 +170,10 @@ async fn restores(
         let (dir, address) = (cluster.path(&format!("restored-{round}")), free_address()?);
         let from = Instant::now();
         let (file, data) = (file.display().to_string(), dir.display().to_string());
-        cluster.run(&["cluster", "restore", &file, "--data-dir", &data, "--listen", &address]).await?;
+        // The running cluster needs its own store.
+        let store = format!("file://{}", cluster.path(&format!("store-{round}")).display());
+        let restore = ["cluster", "restore", &file, "--data-dir", &data, "--listen", &address];
+        cluster.run(&[&restore[..], &["--store-url", &store]].concat()).await?;
         let mut command = cluster.command();
         command.args(["coordinator", "--data-dir", &data, "--listen", &address]);
         let log = cluster.path(&format!("restored-{round}.log"));
