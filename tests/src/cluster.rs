@@ -2,12 +2,13 @@
 //! test.
 
 use crate::in_containers::prepared_cluster;
+use crate::ports::free_port;
 use crate::process::{Cli, binary};
 use crate::wait::until;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
-use std::net::TcpListener;
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::Duration;
@@ -40,15 +41,6 @@ struct Worker {
     args: Vec<String>,
     env: Vec<(String, String)>,
     process: Option<Child>,
-}
-
-/// A currently free port on the loopback interface.
-///
-/// # Panics
-/// No port is free.
-#[must_use]
-pub fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("a free port").port()
 }
 
 impl Cluster {
@@ -224,7 +216,7 @@ impl Cluster {
         process.wait().expect("reap");
     }
 
-    /// Restarts a killed member with its data directory.
+    /// Restarts a killed member with its data directory, and waits until it listens or has ended.
     pub fn restart_member(&mut self, at: usize) {
         self.restart_member_with(at, &[]);
     }
@@ -232,7 +224,12 @@ impl Cluster {
     /// Restarts a member that does not run, with additional environment variables.
     pub fn restart_member_with(&mut self, at: usize, env: &[(&str, &str)]) {
         let log = self.dir.path().join(format!("c{}.log", at + 1));
-        let process = self.cli.daemon_of(&self.program, &self.members[at].args, &log, env);
+        let mut process = self.cli.daemon_of(&self.program, &self.members[at].args, &log, env);
+        // A command fails at once if no member listens.
+        until(&format!("the port of member {}", at + 1), UP, || match process.try_wait() {
+            Ok(Some(_)) => Ok(()),
+            _ => TcpStream::connect(&self.members[at].address).map(drop).map_err(|_| self.member_log(at)),
+        });
         self.members[at].process = Some(process);
     }
 

@@ -1,6 +1,7 @@
 //! Operations on members: stop, join, replace; and submissions that continue meanwhile.
 
-use crate::cluster::{Cluster, Member, UP, free_port, voters};
+use crate::cluster::{Cluster, Member, UP, voters};
+use crate::ports::free_port;
 use crate::process::Cli;
 use crate::wait::until;
 use nix::sys::signal::{Signal, kill};

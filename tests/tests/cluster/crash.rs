@@ -55,7 +55,7 @@ fn crash_during_the_first_start_of_a_member_is_recovered() {
         for skip in 0..3 {
             let dir = tempfile::Builder::new().prefix("mu").tempdir().expect("dir");
             let cli = muster_tests::Cli { config_dir: dir.path().join("config") };
-            let listen = format!("127.0.0.1:{}", muster_tests::cluster::free_port());
+            let listen = format!("127.0.0.1:{}", muster_tests::free_port());
             let (data, log) = (dir.path().join("c").display().to_string(), dir.path().join("log"));
             let args = ["coordinator", "--data-dir", &data, "--listen", &listen, "--bootstrap"];
             let failpoint = format!("{}@{skip}", armed(point));

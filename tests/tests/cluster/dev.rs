@@ -1,8 +1,8 @@
 //! `muster dev` is stopped or killed while a job runs, and restarted. Two clusters on one machine.
 
 use crate::scaled;
-use muster_tests::cluster::{free_port, kill_all_under};
-use muster_tests::{Cli, until};
+use muster_tests::cluster::kill_all_under;
+use muster_tests::{Cli, free_port, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::collections::BTreeMap;

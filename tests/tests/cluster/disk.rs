@@ -2,8 +2,7 @@
 //! files. Tests that need root or a loop device print this and skip if they have none.
 
 use crate::scaled;
-use muster_tests::cluster::free_port;
-use muster_tests::{Cli, Cluster, Http, until};
+use muster_tests::{Cli, Cluster, Http, free_port, until};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};

@@ -1,8 +1,8 @@
 //! Drills: each fault is caused, visible, reverted and graded. Grades that depend on seconds are
 //! not checked, because this machine may be busy with other tests; all others are.
 
-use muster_tests::cluster::{free_port, kill_all_under};
-use muster_tests::{Cli, Cluster, until};
+use muster_tests::cluster::kill_all_under;
+use muster_tests::{Cli, Cluster, free_port, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};

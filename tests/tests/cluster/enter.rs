@@ -3,8 +3,8 @@
 use crate::containers::{IMAGE, contained};
 use crate::isolation::isolated;
 use crate::workers::{SOON, WORKER};
-use muster_tests::cluster::{free_port, pids_with};
-use muster_tests::{Cluster, until};
+use muster_tests::cluster::pids_with;
+use muster_tests::{Cluster, free_port, until};
 use nix::pty::{Winsize, openpty};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

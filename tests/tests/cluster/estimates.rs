@@ -1,8 +1,8 @@
 //! Start estimates in `muster explain` and `muster plan`, on `muster dev` with two workers of 8 GPUs.
 
 use muster_core::api_types::parse_rfc3339;
-use muster_tests::cluster::{free_port, kill_all_under};
-use muster_tests::{Cli, until};
+use muster_tests::cluster::kill_all_under;
+use muster_tests::{Cli, free_port, until};
 use serde_json::{Value, json};
 use std::process::Child;
 use std::time::Duration;

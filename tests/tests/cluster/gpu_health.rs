@@ -1,8 +1,8 @@
 //! GPU health: a GPU fails under a task. Only this GPU is quarantined, the task continues on
 //! another one, and the quarantine survives a restart.
 
-use muster_tests::cluster::{free_port, kill_all_under};
-use muster_tests::{Cli, until};
+use muster_tests::cluster::kill_all_under;
+use muster_tests::{Cli, free_port, until};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::process::Child;

@@ -2,8 +2,8 @@
 //! SIGTERM.
 
 use muster_cloud_metadata::Emulator;
-use muster_tests::cluster::{Cluster, free_port, kill_all_under};
-use muster_tests::{Cli, until};
+use muster_tests::cluster::{Cluster, kill_all_under};
+use muster_tests::{Cli, free_port, until};
 use nix::sys::signal::{Signal, kill};
 use serde_json::json;
 use std::time::Duration;

@@ -3,8 +3,8 @@
 
 use crate::scaled;
 use muster_cloud_metadata::Emulator;
-use muster_tests::cluster::{free_port, kill_all_under};
-use muster_tests::{Cli, Cluster, ScriptedTask, in_checkout, until};
+use muster_tests::cluster::kill_all_under;
+use muster_tests::{Cli, Cluster, ScriptedTask, free_port, in_checkout, until};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! What the daemons report to systemd. The test is the receiver.
 
-use muster_tests::cluster::free_port;
+use muster_tests::free_port;
 use muster_tests::process::Cli;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
