@@ -45,6 +45,8 @@ pub const STORE_OUTAGES_FAIL_NO_TASK: ClusterVersion = ClusterVersion(2);
 pub const OLDER_CHECKPOINTS_ARE_TRIED: ClusterVersion = ClusterVersion(2);
 /// From this version on, a rerun also runs the tasks again that depend on a repeated index.
 pub const RERUNS_INCLUDE_DEPENDENTS: ClusterVersion = ClusterVersion(2);
+/// From this version on, a job still fails after a rerun of only some failed indices of an array.
+pub const RERUNS_KEEP_FAILURES: ClusterVersion = ClusterVersion(2);
 /// From this version on, a rerun includes cancelled attempts whose processes still stop.
 pub const RERUNS_INCLUDE_STOPPING: ClusterVersion = ClusterVersion(2);
 /// From this version on, a task fails if its `when:` condition cannot be evaluated.

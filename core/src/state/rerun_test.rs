@@ -50,6 +50,24 @@ fn rerun_repeats_tasks_that_succeeded_with_old_inputs() {
 }
 
 #[test]
+fn rerun_of_one_index_leaves_the_job_failed_while_another_one_is() {
+    // Members of the first version have to agree on the wrong state.
+    for (version, between) in [(CURRENT, ("failed", Some(4))), (FIRST, ("succeeded", Some(0)))] {
+        let mut test = TestState::with_worker(0);
+        test.apply(Command::SetVersion { version });
+        let job = test.submit(&TestJob::new().task(&[]).array(2, None));
+        test.run(at(job, 0, 0), Outcome::Exit(3));
+        test.run(at(job, 0, 1), Outcome::Exit(4));
+        for (index, expected) in [(0, between), (1, ("succeeded", Some(0)))] {
+            rerun(&mut test, Target { index: Some(index), ..task(job, 0) });
+            test.run(at(job, 0, index), Outcome::Exit(0));
+            let code = test.state.job(JobId(job)).and_then(|job| job.exit_code());
+            assert_eq!((test.job_state(job), code), expected, "{version:?}, index {index}");
+        }
+    }
+}
+
+#[test]
 fn rerun_of_a_part_repeats_what_depends_on_it() {
     let (mut test, job) = sweep(CURRENT);
     test.run(at(job, 1, 0), Outcome::Exit(1));

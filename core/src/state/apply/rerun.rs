@@ -10,7 +10,7 @@ use crate::model::job::{IndexState, TaskOutcome};
 use crate::model::time::Tick;
 use crate::reply::{Rejection, Reply};
 use crate::state::job::{Job, Phase, TaskRun};
-use crate::version::{RERUNS_INCLUDE_DEPENDENTS, RERUNS_INCLUDE_STOPPING};
+use crate::version::{RERUNS_INCLUDE_DEPENDENTS, RERUNS_INCLUDE_STOPPING, RERUNS_KEEP_FAILURES};
 
 impl Apply<'_> {
     /// Runs failed, skipped and cancelled indices again. Each resumes from its newest kept
@@ -62,7 +62,10 @@ impl Apply<'_> {
             indices += self.rerun_dependents(target.job, &repeated, &stopping);
         }
         self.retry_kept(target);
+        let keeps_failures = self.state.version() >= RERUNS_KEEP_FAILURES;
         let job = self.job_mut(target.job);
+        let failure = if keeps_failures { remaining_failure(job) } else { failure_of_ended_task(job) };
+        job.facts_mut().first_failure = failure;
         reopen(job);
         let all: Vec<TaskNo> = (0..job.tasks().len() as u32).map(TaskNo).collect();
         for no in &all {
@@ -215,12 +218,25 @@ fn reopen(job: &mut Job) {
         }
     }
     job.open = outcomes.iter().filter(|o| o.is_none()).count() as u32;
-    let first_failure =
-        job.tasks().iter().filter(|t| t.outcome() == Some(TaskOutcome::Failed)).find_map(|t| {
-            t.indices.ranges(IndexState::Failed).first().and_then(|r| t.indices.memory(r.0)?.cause.clone())
-        });
     let facts = job.facts_mut();
     facts.cancelled = false;
     facts.ended = None;
-    facts.first_failure = first_failure;
+}
+
+/// The cause for which the job fails even if all repeated indices succeed.
+fn remaining_failure(job: &Job) -> Option<Cause> {
+    let mut failed = job.tasks().iter().filter(|task| task.indices.count(IndexState::Failed) > 0).peekable();
+    failed.peek()?;
+    // An index that failed without an attempt may remember no cause.
+    failed.find_map(first_cause).or_else(|| job.first_failure.clone())
+}
+
+/// As [`remaining_failure`] in version 0.1.0, which overlooks the tasks that have indices to run.
+fn failure_of_ended_task(job: &Job) -> Option<Cause> {
+    let has_failed = |task: &&TaskRun| task.indices.is_over() && task.outcome() == Some(TaskOutcome::Failed);
+    job.tasks().iter().filter(has_failed).find_map(first_cause)
+}
+
+fn first_cause(task: &TaskRun) -> Option<Cause> {
+    task.indices.memory(task.indices.ranges(IndexState::Failed).first()?.0)?.cause.clone()
 }
