@@ -246,7 +246,7 @@ impl Cycle {
         }
         // 3. The best worker.
         let avoided: &'a [WorkerId] =
-            if facts.candidates.is_none() { self.avoided(view, &ask, at) } else { &[] };
+            if facts.candidates.is_none() { self.avoided(view, &ask, at, &facts.barred) } else { &[] };
         if opened.full_without.contains(avoided) {
             opened.pass();
             return Then::NextIndex;

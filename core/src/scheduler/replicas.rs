@@ -253,6 +253,20 @@ mod tests {
     }
 
     #[test]
+    fn replica_that_has_failed_does_not_wait_for_workers_on_which_its_port_is_taken() {
+        let planned_after = |placed: u64| {
+            let mut test = cluster(placed as usize + 1);
+            for number in 1..=placed {
+                test.place_on(number, at(number, 0, 0), &[]).expect("placed");
+            }
+            let mut view = view(&test, 3, Some(8000));
+            view.avoid(at(placed + 1, 0, 0), WorkerId(3), Tick(0));
+            planned(view)
+        };
+        assert_eq!((planned_after(1), planned_after(2)), (vec![(2, 2)], vec![(3, 3)]));
+    }
+
+    #[test]
     fn replica_with_a_fixed_port_waits_without_delaying_equal_requests() {
         let mut test = cluster(6);
         test.place_on(1, at(1, 0, 0), &[]).expect("placed");
