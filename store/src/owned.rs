@@ -133,6 +133,23 @@ impl Store {
         }
     }
 
+    /// Whether this store is certainly not `other`: a new object does not appear there. URLs do not tell,
+    /// because of links, mounts and names of hosts.
+    ///
+    /// # Errors
+    /// An error of one of the stores.
+    pub async fn is_apart_from(&self, other: &Self) -> Result<bool, StoreError> {
+        // It may not be mounted.
+        if other.marker().await? == Marker::Missing {
+            return Ok(false);
+        }
+        let key = format!("{PROBES}/{:016x}", rand::random::<u64>());
+        self.put_at(&key, Bytes::new()).await?;
+        let found = other.look_at(&key).await;
+        self.delete([key]).await?;
+        Ok(found?.is_none())
+    }
+
     /// Time since a cluster has noted that it uses the store. `None` if none has.
     async fn unused_for(&self) -> Result<Option<Duration>, StoreError> {
         let store = self.unguarded()?;

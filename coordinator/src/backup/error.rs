@@ -34,6 +34,8 @@ pub enum BackupError {
     MountPoint(PathBuf),
     #[error("{0} exists and was not left by an interrupted restore")]
     InTheWay(PathBuf),
+    #[error("{0} exists: another check of this backup runs, or one was interrupted")]
+    BeingChecked(PathBuf),
     #[error(transparent)]
     Storage(#[from] StorageError),
     #[error(transparent)]
@@ -68,12 +70,25 @@ impl BackupError {
             Self::NotEmpty(_) => "a restore creates a new cluster; use a directory that does not exist yet",
             Self::MountPoint(_) => "use a directory inside it that does not exist yet",
             Self::InTheWay(_) => "move it away, or choose another --data-dir",
+            Self::BeingChecked(_) => "wait for that check; if none runs, remove the directory",
             Self::Storage(error) | Self::Start(StartError::Storage(error)) => error.hint(),
             Self::Store(error) => error.hint(),
             Self::Secret(_) => "check that this user can write the directory, and that the disk has space",
             Self::Start(_) | Self::Membership(_) | Self::Propose(_) => {
                 "nothing was restored; correct the cause, then repeat the restore"
             }
+        }
+    }
+
+    /// Whether the disk of this machine failed, for example because it is full, and not the backup.
+    #[must_use]
+    pub fn is_local(&self) -> bool {
+        match self {
+            Self::Io { error, .. } => error.kind() != io::ErrorKind::InvalidData,
+            Self::Storage(error @ (StorageError::Io { .. } | StorageError::Open { .. })) => {
+                !error.is_damage()
+            }
+            _ => false,
         }
     }
 

@@ -37,16 +37,22 @@ pub(super) fn unpack(
     dir: PathBuf,
     progress: impl FnMut(u64),
 ) -> Result<(Verified, Checkpoint), BackupError> {
+    // A full disk says nothing about the backup.
+    let not_written = BackupError::io(&dir);
+    let failed = |error| match error {
+        ReceiveError::Io(error) => not_written(error),
+        error => BackupError::Unpack { path: path.to_owned(), reason: error.to_string() },
+    };
     let mut receiver = Some(Receiver::new(Checkpoint::adopt(dir)));
     let mut files = None;
     let verified = read(path, progress, |part| {
         match (part, receiver.take()) {
             (Part::File(file), Some(mut open)) => {
-                open.take(file)?;
+                open.take(file).map_err(failed)?;
                 receiver = Some(open);
             }
-            (Part::End(end), Some(open)) => files = Some(open.finish(end)?),
-            (_, None) => return Err(ReceiveError::Unfinished),
+            (Part::End(end), Some(open)) => files = Some(open.finish(end).map_err(failed)?),
+            (_, None) => return Err(failed(ReceiveError::Unfinished)),
         }
         Ok(())
     })?;
@@ -90,7 +96,7 @@ impl Input {
 fn read(
     path: &Path,
     mut progress: impl FnMut(u64),
-    mut each: impl FnMut(Part) -> Result<(), ReceiveError>,
+    mut each: impl FnMut(Part) -> Result<(), BackupError>,
 ) -> Result<Verified, BackupError> {
     let file = File::open(path).map_err(BackupError::io(path))?;
     let mut input = Input { path: path.to_owned(), file: BufReader::with_capacity(1 << 20, file), at: 0 };
@@ -133,9 +139,6 @@ fn read(
             return Err(input.damaged(begins, "the checksum does not match"));
         }
         progress(input.at);
-        let unpacks = |result: Result<(), ReceiveError>| {
-            result.map_err(|error| BackupError::Unpack { path: path.to_owned(), reason: error.to_string() })
-        };
         match (record[0], &head) {
             (HEAD, None) => {
                 head = Some(
@@ -146,7 +149,7 @@ fn read(
             (FILE, Some(_)) => {
                 let file = SnapshotFile::decode(&body[..])
                     .map_err(|_| input.damaged(begins, "a part of a file is not readable"))?;
-                unpacks(each(Part::File(file)))?;
+                each(Part::File(file))?;
             }
             (END, Some(head)) => {
                 let end = SnapshotEnd::decode(&body[..])
@@ -157,7 +160,7 @@ fn read(
                         "the last record and the metadata disagree about the number of files",
                     ));
                 }
-                unpacks(each(Part::End(end)))?;
+                each(Part::End(end))?;
                 if input.file.read(&mut [0]).map_err(BackupError::io(path))? != 0 {
                     return Err(BackupError::Trailing { path: path.to_owned(), at: input.at });
                 }

@@ -69,6 +69,8 @@ pub struct Restored {
     pub member: u64,
     pub user_token: String,
     pub store_url: String,
+    /// Whether the store of the old cluster, or a copy, was found there. `None` if that cannot be told.
+    pub has_old_store: Option<bool>,
     pub join_token_file: PathBuf,
     /// Time after the end of the old cluster in which tasks that it started after the backup can still
     /// run, s. The new cluster does not know these attempts. 0 if there can be none.
@@ -135,10 +137,12 @@ pub fn check_rows(
     let mut name = beside.file_name().unwrap_or_default().to_owned();
     name.push(".verifying");
     let dir = beside.with_file_name(name);
-    if dir.exists() {
-        return Err(BackupError::InTheWay(dir));
+    match private_dir(&dir) {
+        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
+            return Err(BackupError::BeingChecked(dir));
+        }
+        made => made.and_then(|()| fs::create_dir(dir.join("files"))).map_err(BackupError::io(&dir))?,
     }
-    fs::create_dir_all(dir.join("files")).map_err(BackupError::io(&dir))?;
     let checked = unpack(file, dir.join("files"), progress).and_then(|(verified, files)| {
         complete(&files, file)?;
         let disk = RocksDisk::open(files.path(), Kind::State)?;
@@ -223,6 +227,7 @@ async fn fill(
     })??;
     let store_url = wanted.store_url.clone().unwrap_or_else(|| backup.head.store_url.clone());
     let taken = takes_over(wanted, &backup.head, &store_url, &secrets.cluster_id, staging).await?;
+    let has_old_store = has_old_marker(&store_url, &backup.head, staging).await;
     // 2. Start a member with this state. No other member can reach it yet.
     let token = secrets.cluster.member_token();
     let config = raft::Config::new(staging, &secrets.cluster_id, MEMBER, token.as_str());
@@ -277,6 +282,7 @@ async fn fill(
         user_token: secrets.user_token(),
         cluster_id: secrets.cluster_id,
         store_url,
+        has_old_store,
         join_token_file: dir.join("join-token"),
         old_tasks_run_for_s,
         store_used_s_ago: taken.used_ago.map(|ago| ago.as_secs()),
@@ -359,7 +365,7 @@ async fn takes_over(
     };
     // A fresh copy looks used too.
     if has_other_url {
-        let copied = tokio::time::timeout(STORE_WITHIN, is_copy(url, head, cluster, dir)).await;
+        let copied = tokio::time::timeout(STORE_WITHIN, is_copy(url, head, dir)).await;
         if matches!(copied, Ok(Ok(true))) {
             return Ok(Taken { confirmed, used_ago: None });
         }
@@ -367,20 +373,25 @@ async fn takes_over(
     if wanted.take_over_store { Ok(Taken { confirmed, used_ago: Some(ago) }) } else { Err(error.into()) }
 }
 
-/// Whether the store at `url` is certainly not that of the backup: a new object does not appear there. URLs
-/// do not tell, because of links, mounts and names of hosts. `unique` names the object.
-async fn is_copy(url: &str, head: &Head, unique: &str, dir: &Path) -> Result<bool, StoreError> {
-    // Both have the marker of the old cluster. Without a data directory, the new member remembers nothing.
-    let open = |url: &str| Store::open_for(url, &head.cluster_id, &dir.join("absent"));
-    let (store, original) = (open(url)?, open(&head.store_url)?);
-    if original.marker().await? == Marker::Missing {
-        return Ok(false);
+/// Whether the store at `url` is certainly not that of the backup.
+async fn is_copy(url: &str, head: &Head, dir: &Path) -> Result<bool, StoreError> {
+    let original = as_old_cluster(&head.store_url, head, dir)?;
+    as_old_cluster(url, head, dir)?.is_apart_from(&original).await
+}
+
+/// Whether the store at `url` has the marker of the backup's cluster. `None` for version 0.1.0, which has none.
+async fn has_old_marker(url: &str, head: &Head, dir: &Path) -> Option<bool> {
+    if head.version == "0.1.0" {
+        return None;
     }
-    let key = format!(".muster-probe/{unique}");
-    store.put_at(&key, bytes::Bytes::new()).await?;
-    let found = original.look_at(&key).await;
-    store.delete([key]).await?;
-    Ok(found?.is_none())
+    let read = async { as_old_cluster(url, head, dir)?.marker().await };
+    let marker = tokio::time::timeout(STORE_WITHIN, read).await;
+    Some(matches!(marker, Ok(Ok(Marker::Of(id))) if id == head.cluster_id))
+}
+
+/// Opens a store without a data directory, so that the new member remembers nothing of it.
+fn as_old_cluster(url: &str, head: &Head, dir: &Path) -> Result<Store, StoreError> {
+    Store::open_for(url, &head.cluster_id, &dir.join("absent"))
 }
 
 async fn create_store(url: &str, cluster: &str, dir: &Path) -> Result<(), StoreError> {

@@ -1,7 +1,7 @@
 //! Clocks, threads and archives.
 
 pub mod abort_on_panic;
-pub(crate) mod background;
+pub mod background;
 pub mod clock;
 pub(crate) mod tar;
 pub(crate) mod tar_head;

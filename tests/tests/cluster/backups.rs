@@ -283,7 +283,33 @@ fn restore_tells_a_copy_of_the_store_from_another_name_for_it() {
             "{name}: {refused:?}"
         );
     }
-    let _ = restore("copy").ok();
+    let restored = restore("copy");
+    assert!(restored.code == Some(0) && restored.stderr.contains("uses the data in"), "{restored:?}");
+}
+
+#[test]
+fn restore_warns_if_the_store_is_missing() {
+    let mut old = Cluster::start(1, 0, &[]);
+    let dir = old.dir.path().to_owned();
+    let path = |name: &str| dir.join(name).display().to_string();
+    let _ = old.cli.run(&["cluster", "backup", &path("b.backup")]).ok();
+    old.kill_member(0);
+    std::fs::remove_dir_all(path("store")).unwrap();
+    let restored = old.cli.run(&["cluster", "restore", &path("b.backup"), "--data-dir", &path("n1")]);
+    assert!(restored.code == Some(0) && restored.stderr.contains("was not found at file://"), "{restored:?}");
+}
+
+#[test]
+fn backup_does_not_blame_the_member_for_a_full_temporary_directory() {
+    let cluster = Cluster::start(1, 0, &[]);
+    let (small, file) = (cluster.dir.path().join("small"), cluster.dir.path().join("b.backup"));
+    let Some(_mount) = crate::disk::Mount::tmpfs(&small, 1) else { return };
+    assert!(std::fs::write(small.join("filler"), vec![1; 2 << 20]).is_err());
+    let env = [("TMPDIR", small.to_str().unwrap())];
+    let failed = cluster.cli.run_in(cluster.dir.path(), &env, &["cluster", "backup", "b.backup"]);
+    let is_named =
+        failed.stderr.contains("could not be checked") && failed.stderr.contains("hint: set TMPDIR");
+    assert!(failed.code == Some(1) && is_named && !file.exists(), "{failed:?}");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! `muster cluster backup FILE`: writes all replicated state to one file while the cluster runs.
 //! With a directory instead of a file, it also removes old backups.
 
+use super::partial::Partial;
 use super::rotation::{self, PARTIAL};
 use crate::args::Global;
 use crate::client::{Client, is_transient, user};
@@ -11,11 +12,11 @@ use crate::output::time::{now_ms, size};
 use crate::output::{self, OutputArgs};
 use indicatif::ProgressBar;
 use muster_coordinator::backup::{BackupError, Verified, check_rows, verify};
+use muster_coordinator::util::background;
 use muster_proto::api::{BackupRequest, ConfirmBackupRequest};
 use serde_json::json;
-use std::fs::{self, DirBuilder, File};
-use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 /// Maximum number of restarts after a member stopped answering. Each one fetches the backup from
@@ -50,25 +51,28 @@ impl Args {
     /// # Errors
     /// The file exists or cannot be written, or no coordinator is reachable.
     pub async fn run(self, global: &Global) -> Done {
-        let partial = self.partial()?;
+        let path = self.partial()?;
         let mut client = Client::new(global)?;
-        let written = fetch(&mut client, &partial).await.and_then(|()| check(&partial));
-        let verified = match written {
-            Ok(verified) => verified,
-            Err(failure) => {
-                let _ = fs::remove_file(&partial);
-                return Err(failure);
-            }
-        };
+        let mut partial = Partial::create(&path)?;
+        fetch(&mut client, &mut partial).await?;
+        // A member may run on this machine.
+        let checked = background::run("muster-check", {
+            let path = path.clone();
+            move || Ok(check(&path))
+        })
+        .await;
+        let verified = checked.map_err(|error| Failure::io("check", &path, &error))??;
         let file = match (&self.file, &self.dir) {
             (Some(file), _) => file.clone(),
             (None, dir) => dir.clone().unwrap_or_default().join(rotation::name(&verified)),
         };
-        place(&partial, &file)?;
+        partial.place(&file)?;
         confirm(&mut client, &verified).await;
         // Old backups are only removed when there is a new one.
         let removed = match (&self.dir, self.keep) {
-            (Some(dir), Some(keep)) => rotation::prune(dir, &verified.head.cluster_id, usize::from(keep))?,
+            (Some(dir), Some(keep)) => {
+                rotation::prune(dir, &verified.head.cluster_id, usize::from(keep), &file)?
+            }
             _ => Vec::new(),
         };
         if self.output.is_json() {
@@ -104,7 +108,11 @@ impl Args {
                 Err(Failure::new("EXISTS", format!("{} already exists", file.display()))
                     .hint("choose another name; existing files are not overwritten"))
             }
-            (Some(file), _) => Ok(partial(file)),
+            (Some(file), _) => {
+                let mut name = file.file_name().unwrap_or_default().to_owned();
+                name.push(PARTIAL);
+                Ok(file.with_file_name(name))
+            }
             // Never created here: its file system may not be mounted.
             (None, Some(dir)) if !dir.is_dir() => {
                 Err(Failure::new("NO_DIRECTORY", format!("there is no directory {}", dir.display()))
@@ -135,28 +143,16 @@ pub fn describe(verified: &Verified) -> serde_json::Value {
     })
 }
 
-fn partial(file: &Path) -> PathBuf {
-    let mut name = file.file_name().unwrap_or_default().to_owned();
-    name.push(PARTIAL);
-    file.with_file_name(name)
-}
-
-async fn fetch(client: &mut Client, partial: &Path) -> Result<(), Failure> {
+async fn fetch(client: &mut Client, partial: &mut Partial) -> Result<(), Failure> {
     let mut tries = 0;
     loop {
         let mut stream = client.call(async |api| api.backup(BackupRequest {}).await).await?;
-        let _ = fs::remove_file(partial);
-        let mut file = File::options()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(partial)
-            .map_err(|error| Failure::io("create", partial, &error))?;
+        partial.clear()?;
         let mut shown: Option<ProgressBar> = None;
         let broken = loop {
             match stream.message().await {
                 Ok(Some(chunk)) => {
-                    file.write_all(&chunk.data).map_err(|error| Failure::io("write", partial, &error))?;
+                    partial.write(&chunk.data)?;
                     shown.get_or_insert_with(|| bar("backup", chunk.total)).inc(chunk.data.len() as u64);
                 }
                 Ok(None) => break None,
@@ -167,7 +163,7 @@ async fn fetch(client: &mut Client, partial: &Path) -> Result<(), Failure> {
             shown.finish_and_clear();
         }
         match broken {
-            None => return file.sync_all().map_err(|error| Failure::io("sync", partial, &error)),
+            None => return partial.sync(),
             Some(status) if is_transient(&status) && tries < TRIES => {
                 tries += 1;
                 output::talk(&format!(
@@ -207,21 +203,24 @@ fn is_newer(version: &str, own: &str) -> bool {
 /// Reads each row, as a restore would. The checksums of the file also match if the member's disk was damaged.
 /// The copy is not beside the backup, whose file system may not support a database.
 fn read_rows(partial: &Path, member: u64) -> Result<(), Failure> {
-    let temporary = std::env::temp_dir();
-    let dir = temporary.join(format!("muster-backup-{}-{}", std::process::id(), now_ms()));
-    DirBuilder::new().mode(0o700).create(&dir).map_err(|error| {
-        Failure::io("create", &dir, &error)
-            .hint("set TMPDIR to a directory with space for a copy of the backup")
-    })?;
+    let dir = std::env::temp_dir().join(format!("muster-backup-{}-{}", std::process::id(), now_ms()));
+    let needs_space = "set TMPDIR to a directory with space for a copy of the backup";
+    DirBuilder::new()
+        .mode(0o700)
+        .create(&dir)
+        .map_err(|error| Failure::io("create", &dir, &error).hint(needs_space))?;
     let checked = check_rows(partial, &dir.join("copy"), None, |_| {});
     let _ = fs::remove_dir_all(&dir);
     checked.map(drop).map_err(|error| {
         let cause = crate::commands::daemon::chain(&error);
-        let message = format!("no backup was written: the state from member {member} cannot be read: {cause}");
-        Failure::new("BAD_BACKUP", message).hint(format!(
-            "if {} has space for a copy, check the disk of that member, and select another one with --address",
-            temporary.display()
-        ))
+        if error.is_local() {
+            let message = format!("no backup was written, because it could not be checked: {cause}");
+            return Failure::new("IO", message).hint(needs_space);
+        }
+        let message =
+            format!("no backup was written: the state from member {member} cannot be read: {cause}");
+        Failure::new("BAD_BACKUP", message)
+            .hint("check the disk of that member, and select another one with --address")
     })
 }
 
@@ -244,24 +243,6 @@ async fn confirm(client: &mut Client, verified: &Verified) {
     }
 }
 
-fn place(partial: &Path, file: &Path) -> Result<(), Failure> {
-    // Another backup with the same name may exist by now. Unlike a rename, a link does not
-    // overwrite it.
-    let linked = fs::hard_link(partial, file);
-    let removed = fs::remove_file(partial);
-    linked.map_err(|error| {
-        let failure = Failure::io("create", file, &error);
-        if error.kind() == std::io::ErrorKind::AlreadyExists {
-            failure.hint("another backup has just got this name; repeat the command in a second")
-        } else {
-            failure
-        }
-    })?;
-    removed.map_err(|error| Failure::io("remove", partial, &error))?;
-    let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(|error| Failure::io("sync", dir, &error))
-}
-
 /// The failure for a backup that cannot be used.
 pub fn refused(error: BackupError) -> Failure {
     let hint = error.hint();
@@ -276,17 +257,5 @@ mod tests {
     fn backup_versions_are_compared_by_number() {
         assert!(is_newer("0.10.0", "0.2.0") && is_newer("0.2.1", "0.2.0"));
         assert!(!is_newer("0.2.0", "0.2.0") && !is_newer("0.1.0", "0.2.0"));
-    }
-
-    #[test]
-    fn backup_whose_name_is_taken_leaves_no_partial_file() {
-        let file = std::env::temp_dir().join(format!("muster-taken-{}.backup", std::process::id()));
-        let written = partial(&file);
-        fs::write(&file, "first").unwrap();
-        fs::write(&written, "second").unwrap();
-        assert!(place(&written, &file).unwrap_err().hint.is_some());
-        assert!(!written.exists());
-        assert_eq!(fs::read_to_string(&file).unwrap(), "first");
-        fs::remove_file(&file).unwrap();
     }
 }

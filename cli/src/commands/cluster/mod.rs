@@ -6,6 +6,7 @@ pub mod check;
 mod complete;
 mod idle_workers;
 pub mod init;
+mod partial;
 pub mod remove;
 pub mod restart;
 pub mod restart_order;

@@ -160,6 +160,7 @@ impl Args {
                 "member": restored.member,
                 "data_dir": data_dir,
                 "store_url": restored.store_url,
+                "store_found": restored.has_old_store,
                 "context": context.name,
                 "join_token_file": restored.join_token_file,
                 "old_tasks_run_for_seconds": restored.old_tasks_run_for_s,
@@ -186,14 +187,7 @@ impl Args {
         }
         output::talk(&context.line());
         output::talk(&format!("join token, valid for 1 hour: {}", restored.join_token_file.display()));
-        let url = &restored.store_url;
-        output::talk(&if self.store_url.is_some() {
-            format!(
-                "the backup does not contain the store; copy the store to {url} before you start the member"
-            )
-        } else {
-            format!("the backup does not contain the store; the new cluster uses the data in {url}")
-        });
+        output::talk(&store_text(restored, self.store_url.is_some()));
         if let Some(secrets) = restored.lost_secrets {
             lost(secrets, data_dir).iter().for_each(|line| output::talk(line));
         }
@@ -227,6 +221,28 @@ impl Args {
             command += &format!(" {option}");
         }
         command
+    }
+}
+
+/// Where the data of the jobs has to be. `is_named`: the operator has given the URL.
+fn store_text(restored: &Restored, is_named: bool) -> String {
+    let url = &restored.store_url;
+    match (restored.has_old_store, is_named) {
+        (Some(true), _) | (None, false) => {
+            format!("the backup does not contain the store; the new cluster uses the data in {url}")
+        }
+        (None, true) => format!(
+            "the backup does not contain the store; copy the store to {url} before you start the member"
+        ),
+        (Some(false), true) => format!(
+            "warning: {url} is not the store of the old cluster or a copy, and the backup does not contain it\nhint: \
+             copy the contents of the old store into it before you start the member, as in `cp -a OLD/. NEW`"
+        ),
+        (Some(false), false) => format!(
+            "warning: the store of cluster {} was not found at {url}, and the backup does not contain it\nhint: \
+             mount or copy it before you start the member, or repeat the restore with --store-url",
+            restored.backup.head.cluster_id
+        ),
     }
 }
 

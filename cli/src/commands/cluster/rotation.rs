@@ -32,15 +32,20 @@ fn prefix(cluster: &str) -> String {
 }
 
 /// Removes all but the newest `keep` backups of this cluster, and what interrupted backups have
-/// left. Returns the removed backups.
+/// left. Returns the removed backups. `own` stays in any case: others can be newer, or have the time of a
+/// wrong clock.
 ///
 /// # Errors
 /// The directory cannot be read, or a file cannot be removed.
-pub fn prune(dir: &Path, cluster: &str, keep: usize) -> Result<Vec<PathBuf>, Failure> {
+pub fn prune(dir: &Path, cluster: &str, keep: usize, own: &Path) -> Result<Vec<PathBuf>, Failure> {
     let entries = fs::read_dir(dir).map_err(|error| Failure::io("read", dir, &error))?;
     let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     let (backups, others): (Vec<String>, Vec<String>) = names.partition(|name| name.ends_with(BACKUP));
-    let old: Vec<PathBuf> = outdated(backups, cluster, keep).into_iter().map(|name| dir.join(name)).collect();
+    let old: Vec<PathBuf> = outdated(backups, cluster, keep)
+        .into_iter()
+        .map(|name| dir.join(name))
+        .filter(|path| path != own)
+        .collect();
     let is_partial = |name: &&String| name.starts_with("muster-") && name.ends_with(PARTIAL);
     let partial = others.iter().filter(is_partial).map(|name| dir.join(name));
     let abandoned = partial.filter(|path| is_abandoned(path));
@@ -89,9 +94,13 @@ mod tests {
         for name in days.iter().map(String::as_str).chain(kept) {
             fs::write(dir.join(name), "").unwrap();
         }
-        let removed = prune(&dir, CLUSTER, 2).unwrap();
+        let removed = prune(&dir, CLUSTER, 2, Path::new("")).unwrap();
         assert_eq!(removed, [dir.join(&days[0]), dir.join(&days[1])]);
-        assert_eq!(prune(&dir, CLUSTER, 2).unwrap(), Vec::<PathBuf>::new());
+        assert_eq!(prune(&dir, CLUSTER, 2, Path::new("")).unwrap(), Vec::<PathBuf>::new());
+        let own = dir.join(format!("{}19990101T000000Z{BACKUP}", prefix(CLUSTER)));
+        fs::write(&own, "").unwrap();
+        assert!(prune(&dir, CLUSTER, 2, &own).unwrap().is_empty() && own.exists());
+        assert_eq!(prune(&dir, CLUSTER, 2, Path::new("")).unwrap(), [own]);
         assert!(kept.iter().all(|name| dir.join(name).exists()) && dir.join(&days[2]).exists());
         fs::remove_dir_all(&dir).unwrap();
     }
