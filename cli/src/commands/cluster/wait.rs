@@ -8,8 +8,9 @@ use crate::commands::worker::{list, selection};
 use crate::failure::{DONE, Done, Failure};
 use crate::output::plural::plural;
 use crate::output::{self, OutputArgs};
-use muster_core::api_types::ClusterDoc;
+use muster_core::api_types::{ClusterDoc, WorkerDoc};
 use muster_core::model::duration::Millis;
+use muster_core::version::FIRST;
 use serde_json::json;
 
 /// Waits until the cluster has the given state.
@@ -57,8 +58,8 @@ impl Args {
             all.extend(self.members.and_then(|wanted| too_few("members vote", votes(cluster), wanted)));
             if let Some(wanted) = self.workers.filter(|_| all.is_empty()) {
                 let workers = selection::current(client).await?;
-                let count = workers.iter().filter(|worker| list::state(worker) == "ready").count();
-                all.extend(too_few("workers are ready", count, wanted));
+                let count = workers.iter().filter(|worker| is_ready(worker, cluster)).count();
+                all.extend(too_few("workers are ready and send heartbeats", count, wanted));
                 ready = Some(count);
             }
             Ok(all)
@@ -79,6 +80,13 @@ fn votes(cluster: &ClusterDoc) -> usize {
     cluster.members.iter().filter(|member| matches!(member.role.as_str(), "leader" | "follower")).count()
 }
 
+/// A worker keeps its state for some seconds after its end, also through a restart of the members. So the leader
+/// must have heard it. Members of the first version do not tell that.
+fn is_ready(worker: &WorkerDoc, cluster: &ClusterDoc) -> bool {
+    let is_heard = worker.heartbeat_seconds.is_some() || cluster.cluster_version <= FIRST.0;
+    is_heard && list::shown_state(worker) == "ready"
+}
+
 /// For example `2 of 3 members vote`. `None` if there are enough.
 fn too_few(what: &str, count: usize, wanted: usize) -> Option<String> {
     (count < wanted).then(|| format!("{count} of {wanted} {what}"))
@@ -92,5 +100,15 @@ mod tests {
     fn cluster_wait_names_the_missing_members() {
         assert_eq!(too_few("members vote", 2, 3).as_deref(), Some("2 of 3 members vote"));
         assert_eq!(too_few("members vote", 3, 3), None);
+    }
+
+    #[test]
+    fn cluster_wait_counts_only_workers_that_the_leader_hears() {
+        let counts = |heartbeat_seconds, cluster_version| {
+            let worker = WorkerDoc { state: "ready".into(), heartbeat_seconds, ..WorkerDoc::default() };
+            is_ready(&worker, &ClusterDoc { cluster_version, ..ClusterDoc::default() })
+        };
+        assert!(counts(Some(0.5), 2) && counts(None, 1));
+        assert!(!counts(None, 2) && !counts(Some(9.0), 2));
     }
 }
