@@ -50,9 +50,8 @@ pub(super) fn awaiting_operator(state: &State, worker: WorkerId) -> Option<Vec<S
 }
 
 /// The circuit breaker of a worker. `None` if it is closed.
-pub(super) fn breaker_doc(state: &State, worker: WorkerId) -> Option<BreakerDoc> {
+pub(super) fn breaker_doc(state: &State, now: Tick, worker: WorkerId) -> Option<BreakerDoc> {
     let breaker: &Breaker = state.breakers().get(&BreakerKey::Worker(worker))?;
-    let now: Tick = state.tick();
     let (word, probe_in) = match breaker.gate(now) {
         Gate::Closed => return None,
         Gate::Open(until) => ("open", until.since(now).div_ceil(1000)),
@@ -111,13 +110,13 @@ fn note_doc(state: &State, note: &DeviceNote) -> DeviceNoteDoc {
 }
 
 /// All devices, by worker and number. Devices that no worker has any more are last.
-fn device_docs(state: &State, measured: &BTreeMap<WorkerId, Telemetry>) -> Vec<DeviceDoc> {
+fn device_docs(state: &State, now: Tick, measured: &BTreeMap<WorkerId, Telemetry>) -> Vec<DeviceDoc> {
     let mut docs = Vec::new();
     let mut left: BTreeMap<&str, &DeviceRecord> =
         state.devices().iter().map(|(uuid, record)| (uuid.as_str(), record)).collect();
     for worker in state.workers() {
         let mut held = holders(state, worker.id);
-        let breaker = breaker_doc(state, worker.id);
+        let breaker = breaker_doc(state, now, worker.id);
         for (number, device) in (0_u16..).zip(&worker.spec.devices) {
             let mut doc = of_worker(worker, number, device);
             doc.holders = held.remove(&number).unwrap_or_default();
@@ -155,7 +154,7 @@ impl Service {
     pub async fn list_devices(&self) -> Result<DevicesDoc, ApiError> {
         self.forward.catch_up().await?;
         let measured = self.telemetry().await;
-        Ok(DevicesDoc { devices: self.forward.read(|state| device_docs(state, &measured)) })
+        Ok(DevicesDoc { devices: self.forward.read_now(|state, now| device_docs(state, now, &measured)) })
     }
 
     /// `muster gpus show`.
@@ -165,8 +164,8 @@ impl Service {
     pub async fn get_device(&self, text: &str) -> Result<DeviceDoc, ApiError> {
         let uuid = self.device(text).await?;
         let measured = self.telemetry().await;
-        self.forward.read(|state| {
-            let found = device_docs(state, &measured).into_iter().find(|doc| doc.uuid == uuid);
+        self.forward.read_now(|state, now| {
+            let found = device_docs(state, now, &measured).into_iter().find(|doc| doc.uuid == uuid);
             let mut doc = found.ok_or_else(|| ApiError::NoDevice(text.to_owned()))?;
             if let Some(record) = state.devices().get(&uuid) {
                 doc.history = record.notes.iter().map(|note| note_doc(state, note)).collect();

@@ -18,6 +18,7 @@ use muster_core::model::attempt::{Attempt, AttemptState};
 use muster_core::model::ids::{JobId, TaskNo};
 use muster_core::model::job::TaskOutcome;
 use muster_core::model::placement::Seat;
+use muster_core::model::time::Tick;
 use muster_core::scheduler::{Blocker, Explanation, KeptReservation, explain_to};
 use muster_core::state::{Job, State};
 use std::collections::BTreeMap;
@@ -84,7 +85,7 @@ impl Service {
             let job = self.get_job_page(id, &page).await?.0;
             known.notes = job.tasks.into_iter().map(|task| (task.name, task.notes)).collect();
         }
-        let (mut doc, has_failed) = self.forward.read(|state| {
+        let (mut doc, has_failed) = self.forward.read_now(|state, now| {
             let job = found.job(state)?;
             let all = 0..u32::try_from(job.tasks().len()).unwrap_or(u32::MAX);
             let matters = |no: TaskNo| {
@@ -95,7 +96,7 @@ impl Service {
             let has_name = target.task.is_some();
             let explained = asked.map(|no| match why_skipped(job, no).filter(|_| has_name) {
                 Some(reason) => skipped(job, no, reason),
-                None => task(state, job, no, target.index, &known),
+                None => task(state, now, job, no, target.index, &known),
             });
             let tasks = first_waiting(explained, patience);
             // A task that can run next is more informative than tasks that depend on it.
@@ -242,11 +243,16 @@ fn waits(task: &TaskExplainDoc) -> bool {
     !task.blockers.is_empty() || task.position.is_some() || !task.notes.is_empty()
 }
 
-fn task(state: &State, job: &Job, no: TaskNo, index: Option<u32>, known: &Known) -> TaskExplainDoc {
+fn task(
+    state: &State,
+    now: Tick,
+    job: &Job,
+    no: TaskNo,
+    index: Option<u32>,
+    known: &Known,
+) -> TaskExplainDoc {
     let Explanation { blockers, position, fitting, workers, smallest_change, mut notes } =
-        explain_to(state, job, no, index, state.tick(), &known.kept, &|other| {
-            sees_queue(state, &other.spec.queue)
-        });
+        explain_to(state, job, no, index, now, &known.kept, &|other| sees_queue(state, &other.spec.queue));
     let is_asked = |attempt: &&Attempt| index.is_none_or(|index| attempt.at.index == index);
     let live = || state.live_of_task(job.id, no).filter(is_asked);
     let times = (state.tick(), &known.leases);
@@ -278,9 +284,15 @@ fn task(state: &State, job: &Job, no: TaskNo, index: Option<u32>, known: &Known)
 }
 
 /// The explanation of a task of a job that is not submitted.
-pub(super) fn task_of_plan(state: &State, job: &Job, no: TaskNo, kept: &[KeptReservation]) -> TaskExplainDoc {
+pub(super) fn task_of_plan(
+    state: &State,
+    now: Tick,
+    job: &Job,
+    no: TaskNo,
+    kept: &[KeptReservation],
+) -> TaskExplainDoc {
     let known = Known { has_majority: stale::current().is_none(), kept: kept.to_vec(), ..Known::default() };
-    task(state, job, no, None, &known)
+    task(state, now, job, no, None, &known)
 }
 
 /// Without a majority, no change of a ready task would start it.

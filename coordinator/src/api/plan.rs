@@ -68,10 +68,10 @@ impl Service {
         let estimates = self.estimates(Some(job.clone())).await?;
         let kept = self.kept_reservations().await;
         let past_estimates = self.past_estimates();
-        Ok(self.forward.read(|state| {
+        Ok(self.forward.read_now(|state, now| {
             let name = |id: &WorkerId| state.worker(*id).map(|worker| worker.spec.name.clone());
             let planned = |no: TaskNo| {
-                let mut explanation = task_of_plan(state, &job, no, &kept);
+                let mut explanation = task_of_plan(state, now, &job, no, &kept);
                 if job.task(no).phase == Phase::Gated {
                     // The command for the answer needs the ID of a real job.
                     explanation.smallest_change = None;

@@ -6,6 +6,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// Maximum number of attempts and of failed indices of a task, and of events of a job, in a document.
+pub const LISTED_MAX: usize = 1_000;
+
 /// Output of `muster ps`: newest job first.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct JobsDoc {
@@ -278,4 +281,30 @@ pub struct TimelineDoc {
     pub event: String,
     /// Description of the event.
     pub text: String,
+}
+
+impl TimelineDoc {
+    /// At most `limit` of these events. Starts and successes of attempts are left out first, so that the
+    /// failures of a large array stay, then the oldest events.
+    #[must_use]
+    pub fn most_important(events: &[Self], limit: usize) -> Vec<&Self> {
+        let mut excess = events.len().saturating_sub(limit);
+        let mut kept = Vec::new();
+        for event in events {
+            if excess > 0 && event.is_routine() {
+                excess -= 1;
+            } else {
+                kept.push(event);
+            }
+        }
+        kept.split_off(excess)
+    }
+
+    fn is_routine(&self) -> bool {
+        match self.event.as_str() {
+            "attempt_started" => true,
+            "attempt_ended" => self.text.split([' ', ':']).nth(1) == Some("succeeded"),
+            _ => false,
+        }
+    }
 }

@@ -68,7 +68,9 @@ pub use end::{EndFacts, LIMIT_IS_NOW};
 pub use event::{EventDoc, EventsDoc};
 pub use explain::{BlockerDoc, ChainDoc, EndDoc, ExplainDoc, PastEstimatesDoc, RunningDoc, TaskExplainDoc};
 pub use index::{IndexAttemptsDoc, IndicesDoc};
-pub use job::{AttemptDoc, IndexDoc, JobDoc, JobSummary, JobsDoc, NeedDoc, RankDoc, TaskDoc, TimelineDoc};
+pub use job::{
+    AttemptDoc, IndexDoc, JobDoc, JobSummary, JobsDoc, LISTED_MAX, NeedDoc, RankDoc, TaskDoc, TimelineDoc,
+};
 pub use join_token::JoinTokenDoc;
 pub use notify::{
     AnswerDoc, ApprovalDoc, ApprovalsDoc, DeliveriesDoc, DeliveryDoc, JobEventDoc, SubscriptionDoc,

@@ -1,6 +1,6 @@
 //! What users read about their jobs: causes, reasons, parameters and output.
 
-use muster_tests::Cluster;
+use muster_tests::{Cluster, until};
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
@@ -60,4 +60,55 @@ fn views_warn_about_requests_that_the_cluster_cannot_satisfy() {
     let reason = "the task needs 4 workers at the same time; the cluster has 1";
     assert_eq!(jobs["jobs"][0]["reason"], reason);
     assert_eq!(cluster.cli.json(&["ps", "--name", "other"]).unwrap()["jobs"], serde_json::json!([]));
+}
+
+#[test]
+fn views_count_down_a_pause_while_the_log_is_idle() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let text = "tasks: {t: {run: exit 3, retry: {attempts: 2, backoff: {initial: 4m}}}}\n";
+    let job = cluster.submit(&cluster.file("pause.yaml", text)).to_string();
+    let seconds = || {
+        let text = cluster.cli.run(&["explain", &job]).ok();
+        let (_, rest) = text.split_once("after a failure starts in ").ok_or(text.clone())?;
+        rest.split(' ').next().unwrap().parse::<u64>().map_err(|_| text.clone())
+    };
+    let first = until("the pause", SOON, seconds);
+    // The next entry of the log would make the number jump.
+    let next = until("a shorter pause", SOON, || {
+        seconds().and_then(|now| if now < first { Ok(now) } else { Err(now.to_string()) })
+    });
+    assert!(first - next < 30, "{first} s, then {next} s");
+
+    // The table of `ps` calls this job `waiting`, and so can its filter.
+    let running = cluster.submit(&cluster.file("long.yaml", "tasks: {t: {run: sleep 600}}\n"));
+    let ids = |state: &str| -> Vec<u64> {
+        let listed = cluster.cli.json(&["ps", "--state", state]).unwrap();
+        listed["jobs"].as_array().unwrap().iter().map(|job| job["id"].as_u64().unwrap()).collect()
+    };
+    until("the start", SOON, || (ids("running") == [running, 1]).then_some(()).ok_or_else(|| cluster.logs()));
+    assert_eq!((ids("waiting"), ids("waiting,running")), (vec![1], vec![running, 1]));
+}
+
+#[test]
+fn views_explain_the_end_of_a_job_that_never_started() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let first = cluster.submit(&cluster.file("a.yaml", "tasks: {t: {run: exit 3}}\n"));
+    let text = format!("after: [{{job: {first}}}]\ntasks: {{t: {{run: 'true'}}}}\n");
+    let second = cluster.submit(&cluster.file("b.yaml", &text));
+    assert_eq!(cluster.finished(second, SOON)["state"], "cancelled");
+    let explained = cluster.cli.run(&["explain", "2"]).ok();
+    assert!(explained.contains("2.t: ") && explained.contains("job 1 did not succeed"), "{explained}");
+}
+
+#[test]
+fn views_of_a_long_array_keep_an_early_failure_and_count_only_the_asked_index() {
+    let cluster = Cluster::start(1, 1, &["--cpus", "8"]);
+    let text = "tasks: {t: {array: 0-1099, run: 'test $MUSTER_INDEX != 2'}}\n";
+    let job = cluster.submit(&cluster.file("array.yaml", text));
+    assert_eq!(cluster.finished(job, SOON)["state"], "failed");
+    let shown = cluster.cli.run(&["show", "1"]).ok();
+    assert!(shown.contains("  t[2]#1 failed: exited with code 1"), "{shown}");
+    assert!(cluster.cli.run(&["show", "1.t"]).ok().contains("… and 100 attempts more"));
+    let shown = cluster.cli.run(&["show", "1.t[5]"]).ok();
+    assert!(shown.contains("t[5]#1") && !shown.contains(" more"), "{shown}");
 }

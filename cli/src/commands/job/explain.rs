@@ -12,7 +12,7 @@ use crate::client::mutate::target;
 use crate::failure::{DONE, Done};
 use crate::output::zone::{localized, stamp};
 use crate::output::{self, OutputArgs, visible::visible};
-use muster_core::api_types::{BlockerDoc, EndDoc, ExplainDoc, RunningDoc, TaskExplainDoc};
+use muster_core::api_types::{BlockerDoc, EndDoc, ExplainDoc, JobDoc, RunningDoc, TaskDoc, TaskExplainDoc};
 use muster_proto::api::{ExplainAtRequest, GetRequest, JobPageRequest};
 use std::fmt::Write;
 
@@ -20,6 +20,8 @@ use std::fmt::Write;
 const RUNNING_LINES: usize = 5;
 /// Maximum number of ranges of indices with one cause; `--output json` has all.
 const RANGES_MAX: usize = 10;
+/// Maximum number of tasks whose end without an attempt is explained.
+const REASONS_MAX: u32 = 5;
 
 /// Explains why a job, a task or an index waits or failed.
 ///
@@ -60,6 +62,9 @@ impl Args {
             if let Some(line) = other_failures(&mut client, &doc).await {
                 output::data(&line)?;
             }
+            for line in ends_without_attempt(&mut client, &doc).await {
+                output::data(&line)?;
+            }
         }
         Ok(DONE)
     }
@@ -77,6 +82,28 @@ async fn other_failures(client: &mut Client, doc: &ExplainDoc) -> Option<String>
     // Members of an older version do not list the indices.
     let explained: usize = doc.ends.iter().map(|end| end.indices.len().max(1)).sum();
     failed_line(&job).filter(|_| job.counts.failed > explained as u64)
+}
+
+/// Why tasks ended that had no attempt, such as a deployment that was rolled back. Empty if the request fails.
+async fn ends_without_attempt(client: &mut Client, doc: &ExplainDoc) -> Vec<String> {
+    let state = doc.part_state.as_ref().unwrap_or(&doc.state);
+    if !doc.ends.is_empty() || !matches!(state.as_str(), "failed" | "cancelled") {
+        return Vec::new();
+    }
+    let request = JobPageRequest {
+        id: doc.id.clone(),
+        states: vec![state.clone()],
+        limit: REASONS_MAX,
+        ..JobPageRequest::default()
+    };
+    fetch(client, &request).await.map(|page| reasons(&page.job)).unwrap_or_default()
+}
+
+fn reasons(job: &JobDoc) -> Vec<String> {
+    let line = |task: &TaskDoc| {
+        Some(format!("{}.{}: {}", job.id, task.name, visible(&localized(task.reason.as_ref()?))))
+    };
+    job.tasks.iter().filter_map(line).collect()
 }
 
 fn text(doc: &ExplainDoc) -> String {

@@ -1,12 +1,10 @@
 //! Which tasks and indices of a job failed, for messages and lists.
 
-use muster_core::api_types::{AttemptDoc, JobDoc, TaskDoc};
+use muster_core::api_types::{AttemptDoc, JobDoc, LISTED_MAX, TaskDoc};
 use muster_proto::convert::TargetName;
 
 /// Maximum number of names in a message.
 const NAMES_MAX: usize = 3;
-/// Maximum number of attempts of a task, and of events of a job, in a document.
-pub const LISTED_MAX: usize = 1_000;
 
 /// Leaves only the last attempt of each index that failed.
 pub fn keep_failed(task: &mut TaskDoc) {

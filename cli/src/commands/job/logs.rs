@@ -107,7 +107,8 @@ impl Args {
         };
         if !self.follow && !printer.has_printed() {
             let task = request.task.as_ref().map_or_else(String::new, |task| format!(".{task}"));
-            let asked = JobPageRequest { id: format!("{job}{task}"), ..JobPageRequest::default() };
+            let index = request.index.map_or_else(String::new, |index| format!("[{index}]"));
+            let asked = JobPageRequest { id: format!("{job}{task}{index}"), ..JobPageRequest::default() };
             // The lack of output has no other effect, so a failure of the request changes nothing.
             let page = fetch(&mut client, &asked).await.ok();
             if let Some((state, hint)) = page.and_then(|page| not_started(&page.job, &request)) {
@@ -125,12 +126,16 @@ fn not_started(job: &JobDoc, request: &LogsRequest) -> Option<(String, String)> 
     let is_asked = |task: &&TaskDoc| request.task.as_ref().is_none_or(|name| task.name == *name);
     let tasks: Vec<&TaskDoc> = job.tasks.iter().filter(is_asked).collect();
     let is_meant = |attempt: &AttemptDoc| request.index.is_none_or(|index| attempt.index == Some(index));
-    let has_started =
-        tasks.iter().any(|task| task.attempts_omitted > 0 || task.attempts.iter().any(is_meant));
+    // The attempts of a selected index are always listed.
+    let may_be_omitted = |task: &TaskDoc| task.attempts_omitted > 0 && task.selected.is_none();
+    let has_started = tasks.iter().any(|task| may_be_omitted(task) || task.attempts.iter().any(is_meant));
     if has_started || (request.task.is_none() && job.started.is_some()) {
         return None;
     }
     let (id, state, blocker) = match (tasks.as_slice(), &request.task) {
+        ([task], Some(_)) if task.selected.is_some() && task.reused > 0 => {
+            (name(job.id, task, request.index), "succeeded", None)
+        }
         ([task], Some(_)) => {
             (name(job.id, task, request.index), task.state.as_str(), task.blocker.as_deref())
         }
@@ -156,7 +161,9 @@ fn not_started(job: &JobDoc, request: &LogsRequest) -> Option<(String, String)> 
         }
         "succeeded" => {
             let (task, from) = tasks.iter().find_map(|task| Some((task, task.reused_from.first()?)))?;
-            let hint = format!("`muster logs {from}.{}` prints the output of the earlier task", task.name);
+            let earlier = name(*from, task, request.index);
+            let earlier = if earlier.contains('[') { format!("'{earlier}'") } else { earlier };
+            let hint = format!("`muster logs {earlier}` prints the output of the earlier task");
             (format!("{what} has reused earlier results, so it has no output"), hint)
         }
         "skipped" | "cancelled" => (
@@ -207,6 +214,27 @@ mod tests {
         assert_eq!(not_started(&job, &whole), Some(held));
         job.tasks[0].attempts.push(AttemptDoc::default());
         assert_eq!(not_started(&job, &whole), None, "it has started");
+    }
+
+    #[test]
+    fn logs_of_a_reused_index_name_the_earlier_one() {
+        let task = TaskDoc {
+            name: "fit".into(),
+            state: "failed".into(),
+            selected: Some(muster_core::api_types::IndexDoc::default()),
+            reused: 1,
+            reused_from: vec![2],
+            attempts_omitted: 9,
+            ..TaskDoc::default()
+        };
+        let job = JobDoc { id: 3, tasks: vec![task], ..JobDoc::default() };
+        let request =
+            LogsRequest { job: 3, task: Some("fit".into()), index: Some(5), ..LogsRequest::default() };
+        let (state, hint) = not_started(&job, &request).unwrap();
+        assert!(
+            state.starts_with("3.fit[5] has reused") && hint.contains("logs '2.fit[5]'"),
+            "{state} {hint}"
+        );
     }
 
     #[test]

@@ -27,7 +27,6 @@ mod reuse;
 pub mod run;
 pub mod score;
 pub mod show;
-mod show_parts;
 pub mod signal;
 pub mod submit;
 pub mod update;

@@ -25,8 +25,8 @@ const LINES_AROUND: usize = 4;
 )]
 pub struct Args {
     /// Only jobs in these states, separated by commas: pending, running, succeeded, failed,
-    /// cancelled, held.
-    #[arg(long, value_delimiter = ',', value_parser = ["pending", "running", "succeeded", "failed", "cancelled", "held"])]
+    /// cancelled, held. `waiting` selects those running jobs of which no task runs now.
+    #[arg(long, value_delimiter = ',', value_parser = ["pending", "running", "succeeded", "failed", "cancelled", "held", "waiting"])]
     state: Vec<String>,
     /// Only jobs in this queue.
     #[arg(long)]
@@ -146,8 +146,30 @@ fn is_ended_replica(job: &JobSummary) -> bool {
     job.ended.is_some() && service_of(&job.name, &job.labels).is_some()
 }
 
-/// With `is_plain`, replicas that have ended are left out.
+/// Members know no state `waiting`, so its jobs are selected here from all running ones.
 async fn list(
+    client: &mut Client,
+    mut request: ListJobsRequest,
+    limit: usize,
+    is_plain: bool,
+) -> Result<List, Failure> {
+    let has = |wanted: &str| request.states.iter().any(|state| state == wanted);
+    let is_selecting = has("waiting") && !has("running");
+    for state in request.states.iter_mut().filter(|state| *state == "waiting") {
+        "running".clone_into(state);
+    }
+    if !is_selecting {
+        return fetch(client, request, limit, is_plain).await;
+    }
+    let mut list = fetch(client, request, usize::MAX, is_plain).await?;
+    list.jobs.jobs.retain(|job| summary::job_state(&job.state, &job.tasks) != "running");
+    list.jobs.omitted = Some(list.jobs.jobs.len().saturating_sub(limit) as u64);
+    list.jobs.jobs.truncate(limit);
+    Ok(List { is_filtered: true, ..list })
+}
+
+/// With `is_plain`, replicas that have ended are left out.
+async fn fetch(
     client: &mut Client,
     mut request: ListJobsRequest,
     limit: usize,

@@ -18,7 +18,8 @@ use std::time::Duration;
 
 /// Waits until jobs, tasks or indices end.
 ///
-/// The exit code is that of the first one, in the given order, that did not succeed.
+/// The exit code is that of the first one, in the given order, that did not succeed. A skipped task
+/// has the code 0, also if a task before it failed; wait for the job to include those.
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  muster wait 42\n  muster wait last\n  muster wait 42.prepare 43 --timeout 10m"

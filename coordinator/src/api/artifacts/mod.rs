@@ -108,10 +108,16 @@ impl Service {
             let stored = job.task(no).indices.artifacts(position);
             let Some(artifact) = stored.iter().find(|artifact| Artifact::output(artifact) == output) else {
                 let fault = if task.outputs().iter().any(|declared| &*declared.name == output) {
-                    let message = format!("task {id}.{name} has not stored its output {output:?}");
+                    let (what, shown) = match task.array().and_then(|array| array.index(position)) {
+                        Some(index) => {
+                            (format!("index {id}.{name}[{index}]"), format!("'{id}.{name}[{index}]'"))
+                        }
+                        None => (format!("task {id}.{name}"), id.to_string()),
+                    };
+                    let message = format!("{what} has not stored its output {output:?}");
                     ArtifactFault::unknown(
                         message,
-                        format!("`muster show {id}` tells whether it has succeeded"),
+                        format!("`muster show {shown}` tells whether it has succeeded"),
                     )
                 } else {
                     let message = format!("task {id}.{name} has no output {output:?}");

@@ -61,7 +61,7 @@ impl Service {
             let mut replicas: Vec<_> =
                 state.replicas(id).map(|(job, it)| replica_doc(state, job, it)).collect();
             for doc in replicas.iter_mut().filter(|doc| doc.state == "waiting").take(EXPLAINED_MAX) {
-                doc.detail = why_waiting(state, JobId(doc.job), &kept);
+                doc.detail = why_waiting(state, now, JobId(doc.job), &kept);
             }
             let revisions = state.revisions(id).rev();
             let mut service = service_doc(state, now, id, head, loads.as_ref());
@@ -336,8 +336,8 @@ fn crowding(state: &State, replicas: &[ServiceReplicaDoc]) -> Option<String> {
     })
 }
 
-fn why_waiting(state: &State, id: JobId, kept: &[KeptReservation]) -> Option<String> {
-    let found = explain_to(state, state.job(id)?, TaskNo(0), None, state.tick(), kept, &|other| {
+fn why_waiting(state: &State, now: Tick, id: JobId, kept: &[KeptReservation]) -> Option<String> {
+    let found = explain_to(state, state.job(id)?, TaskNo(0), None, now, kept, &|other| {
         sees_queue(state, &other.spec.queue)
     });
     let reason = found.blockers.into_iter().next()?.reason;

@@ -1,7 +1,7 @@
 //! Documents of attempts, and the choice of those that a long array lists.
 
 use super::convert::{attempt_state, devices, time, user_index};
-use muster_core::api_types::{AttemptDoc, EndFacts, RankDoc, TaskDoc};
+use muster_core::api_types::{AttemptDoc, EndFacts, LISTED_MAX, RankDoc, TaskDoc};
 use muster_core::model::attempt::{Attempt, RankState};
 use muster_core::model::ids::{IndexRef, WorkerId};
 use muster_core::model::job_change::JobNote;
@@ -9,9 +9,6 @@ use muster_core::model::job_spec::JobSpec;
 use muster_core::model::placement::Seat;
 use muster_core::state::{History, State};
 use std::collections::{BTreeSet, VecDeque};
-
-/// Maximum number of listed attempts of a task, and of entries in a timeline.
-pub(super) const ATTEMPTS_MAX: usize = 1_000;
 
 /// The ended attempts of one task that are listed. A long array has more than fit, and the most
 /// important ones are kept.
@@ -38,7 +35,7 @@ impl Listed {
     /// Adds the next attempt in the order of the history.
     pub fn add(&mut self, ended: History, wanted: Option<IndexRef>) {
         self.kept[Self::importance(&ended, wanted)].push_back(ended);
-        if self.kept.iter().map(VecDeque::len).sum::<usize>() <= ATTEMPTS_MAX {
+        if self.kept.iter().map(VecDeque::len).sum::<usize>() <= LISTED_MAX {
             return;
         }
         // The newest attempts are kept. Of the indices that failed, the document names the first
@@ -249,7 +246,7 @@ mod tests {
             listed.add(ended(index, Cause::Exit(i32::from(index == 3))), wanted);
         }
         let indices: Vec<u32> = listed.iter().map(|ended| ended.at.index).collect();
-        assert_eq!((indices.len(), listed.omitted), (ATTEMPTS_MAX, 2_000));
+        assert_eq!((indices.len(), listed.omitted), (LISTED_MAX, 2_000));
         assert_eq!(indices[..3], [7, 3, 2_002]);
     }
 
@@ -260,7 +257,7 @@ mod tests {
         (0..2_000).for_each(|index| listed.add(ended(index, Cause::Exit(1)), wanted));
         let indices: Vec<u32> = listed.iter().map(|ended| ended.at.index).collect();
         // The others are the first ones, as in the list of failed indices.
-        assert_eq!((indices.len(), listed.omitted), (ATTEMPTS_MAX, 1_000));
+        assert_eq!((indices.len(), listed.omitted), (LISTED_MAX, 1_000));
         assert_eq!((indices[0], indices[1], indices[999]), (1_500, 0, 998));
     }
 

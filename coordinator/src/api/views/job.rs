@@ -3,7 +3,7 @@
 use super::super::archived::Found;
 use super::super::service::Service;
 use super::super::unmet::why_skipped;
-use super::attempts::{ATTEMPTS_MAX, Listed, ended_doc, live_doc, omit_extra};
+use super::attempts::{Listed, ended_doc, live_doc, omit_extra};
 use super::convert::{counts, split_live};
 use super::fit::{LIST_BYTES_MAX, fit_task};
 use super::index::{command, selected};
@@ -14,7 +14,7 @@ use super::timeline::timeline;
 use super::transfer::{image, transfers};
 use crate::api::kept_reservations::is_ready;
 use crate::error::ApiError;
-use muster_core::api_types::{JobDoc, NeedDoc, TaskDoc};
+use muster_core::api_types::{JobDoc, LISTED_MAX, NeedDoc, TaskDoc};
 use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_core::model::job::IndexState;
 use muster_core::model::job_change::requests_text;
@@ -24,8 +24,6 @@ use muster_core::state::{Job, Phase, State};
 use muster_proto::convert::TargetName;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of listed indices that failed.
-const FAILED_MAX: usize = 1_000;
 /// How often a job is read at most if its attempts end meanwhile.
 const READS_MAX: u32 = 5;
 
@@ -229,7 +227,7 @@ fn failed_indices(job: &Job, no: TaskNo) -> Vec<u32> {
         return Vec::new();
     }
     let runs = job.task(no).indices.ranges(IndexState::Failed).into_iter();
-    runs.flat_map(|(first, last)| first..=last).filter_map(|i| array.index(i)).take(FAILED_MAX).collect()
+    runs.flat_map(|(first, last)| first..=last).filter_map(|i| array.index(i)).take(LISTED_MAX).collect()
 }
 
 /// The name, state, counts and needs of a task.
@@ -292,6 +290,6 @@ fn task_doc<'a>(
     doc.attempts_omitted = listed.omitted + unread(job, no, doc.attempts.len() as u64 + listed.omitted);
     doc.attempts.extend(state.live_of_task(job.id, no).map(|attempt| live_doc(state, spec, attempt)));
     doc.attempts.sort_by_key(|attempt| (attempt.index, attempt.number));
-    omit_extra(&mut doc, ATTEMPTS_MAX);
+    omit_extra(&mut doc, LISTED_MAX);
     doc
 }

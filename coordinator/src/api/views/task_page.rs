@@ -1,9 +1,8 @@
 //! The choice of tasks for a document of a job, and of the attempts that have to be read for them.
 //! The cost depends on the number of chosen tasks, not on the size of the job.
 
-use super::attempts::ATTEMPTS_MAX;
 use crate::error::ApiError;
-use muster_core::api_types::TASK_STATES;
+use muster_core::api_types::{LISTED_MAX, TASK_STATES};
 use muster_core::model::ids::{IndexRef, TaskNo};
 use muster_core::model::job::{Counts, IndexState};
 use muster_core::state::Job;
@@ -114,8 +113,7 @@ fn sample(job: &Job, no: TaskNo, wanted: Option<IndexRef>) -> Vec<u32> {
     let failed = runs.iter().filter(|run| run.2 == IndexState::Failed).flat_map(|run| run.0..=run.1);
     let ended = runs.iter().rev().filter(|run| run.2.is_terminal()).flat_map(|run| (run.0..=run.1).rev());
     let wanted = wanted.filter(|at| at.task == no).map(|at| at.index);
-    let mut indices: Vec<u32> =
-        failed.take(ATTEMPTS_MAX).chain(ended.take(LAST_READ)).chain(wanted).collect();
+    let mut indices: Vec<u32> = failed.take(LISTED_MAX).chain(ended.take(LAST_READ)).chain(wanted).collect();
     indices.sort_unstable();
     indices.dedup();
     indices

@@ -1,8 +1,7 @@
 //! The timeline of a job: descriptions of its events, ordered by time.
 
-use super::attempts::ATTEMPTS_MAX;
 use super::convert::{time, user_index};
-use muster_core::api_types::{AttemptDoc, TaskDoc, TimelineDoc, parse_rfc3339};
+use muster_core::api_types::{AttemptDoc, LISTED_MAX, TaskDoc, TimelineDoc, parse_rfc3339};
 use muster_core::model::attempt::{Cause, StopReason};
 use muster_core::model::budget::{Scope, usd};
 use muster_core::model::checkpoint::Checkpoint;
@@ -46,7 +45,11 @@ pub(super) fn timeline(state: &State, job: &Job, numbers: &[TaskNo], tasks: &[Ta
     // RFC 3339 timestamps in UTC with a fixed number of digits can be sorted as text. Events with
     // the same time keep their order.
     all.order_by(|a, b| a.time.cmp(&b.time));
-    let extra = all.len().saturating_sub(ATTEMPTS_MAX);
+    let extra = all.len().saturating_sub(LISTED_MAX);
+    if extra > 0 && job.counts().failed + job.retried + job.lost > 0 {
+        return TimelineDoc::most_important(&all, LISTED_MAX).into_iter().cloned().collect();
+    }
+    // Without failures, the newest events are listed, as in version 0.1.0.
     all.drain(..extra);
     all
 }

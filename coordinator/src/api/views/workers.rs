@@ -16,7 +16,7 @@ use muster_core::model::worker::{ARCH_LABEL, Worker, WorkerState};
 use muster_core::state::State;
 use std::collections::BTreeMap;
 
-fn worker_doc(state: &State, worker: &Worker) -> WorkerDoc {
+fn worker_doc(state: &State, now: Tick, worker: &Worker) -> WorkerDoc {
     let spec = &worker.spec;
     let used = state.used(worker.id);
     let mut holders = BTreeMap::new();
@@ -115,7 +115,7 @@ fn worker_doc(state: &State, worker: &Worker) -> WorkerDoc {
         notice: worker.notice.as_ref().map(notice_doc),
         notice_sources: spec.notices.iter().map(|source| source.as_str().to_owned()).collect(),
         notice_seconds: spec.notice_ms.map(|ms| ms as f64 / 1_000.0),
-        breaker: breaker_doc(state, worker.id),
+        breaker: breaker_doc(state, now, worker.id),
         drill: None,
         heartbeat_seconds: None,
         joined: time(worker.joined),
@@ -163,8 +163,9 @@ impl Service {
     /// There is no leader.
     pub async fn list_workers(&self) -> Result<WorkersDoc, ApiError> {
         self.forward.catch_up().await?;
-        let mut workers: Vec<WorkerDoc> =
-            self.forward.read(|state| state.workers().map(|worker| worker_doc(state, worker)).collect());
+        let mut workers: Vec<WorkerDoc> = self
+            .forward
+            .read_now(|state, now| state.workers().map(|worker| worker_doc(state, now, worker)).collect());
         self.measured(&mut workers).await;
         Ok(WorkersDoc { workers })
     }
@@ -177,7 +178,7 @@ impl Service {
         let id = self.worker(text).await?;
         let mut worker = self
             .forward
-            .read(|state| state.worker(id).map(|worker| worker_doc(state, worker)))
+            .read_now(|state, now| state.worker(id).map(|worker| worker_doc(state, now, worker)))
             .ok_or_else(|| ApiError::NoWorker(text.to_owned()))?;
         self.measured(std::slice::from_mut(&mut worker)).await;
         Ok(worker)
@@ -209,7 +210,7 @@ mod tests {
         for (index, command) in (1..).zip(&commands) {
             let stamp = Stamp { wall: Wall(20_000), tick: Tick(20_000) };
             state.apply(Entry { index, stamp, command });
-            let doc = state.worker(WorkerId(1)).map(|worker| worker_doc(&state, worker));
+            let doc = state.worker(WorkerId(1)).map(|worker| worker_doc(&state, state.tick(), worker));
             shown.extend(doc.map(|doc| (doc.state, doc.lost_since, doc.off_since)));
         }
         let expected = [
@@ -230,7 +231,7 @@ mod tests {
         for (index, command) in (1..).zip([&Command::SetVersion { version: CURRENT }, &register]) {
             state.apply(Entry { index, stamp: Stamp { wall: Wall(1), tick: Tick(1) }, command });
         }
-        let doc = worker_doc(&state, state.worker(WorkerId(1)).unwrap());
+        let doc = worker_doc(&state, state.tick(), state.worker(WorkerId(1)).unwrap());
         assert_eq!(doc.containers, ["podman", "apptainer"]);
         assert_eq!(doc.labels.into_keys().collect::<Vec<_>>(), ["zone"]);
     }

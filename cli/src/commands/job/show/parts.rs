@@ -1,14 +1,10 @@
-//! The first lines of `muster show` for a task, index or attempt: its state and its command.
+//! Parts of the texts of `muster show`: the state, the command and the image of a task, and its attempts.
 
-use super::failed::name;
-use super::show::cause;
+use crate::commands::job::failed::name;
 use crate::output::{screen::Screen, visible::visible, zone::localized};
-use muster_core::api_types::{AttemptDoc, TaskDoc};
+use muster_core::api_types::{AttemptDoc, LISTED_MAX, TaskDoc};
 use muster_proto::convert::TargetName;
 use std::fmt::Write;
-
-/// Maximum number of failed indices in the document of a task.
-const FAILED_LISTED: usize = 1_000;
 
 /// The requested object with its state, and the reason for it.
 pub fn heading(task: &TaskDoc, asked: &TargetName, screen: Screen) -> String {
@@ -42,7 +38,7 @@ fn index_heading(
         None => format!("{what} never started{}", reason(task)),
         Some(last) => {
             let is_listed =
-                task.failed.is_empty() || task.failed.len() >= FAILED_LISTED || task.failed.contains(&index);
+                task.failed.is_empty() || task.failed.len() >= LISTED_MAX || task.failed.contains(&index);
             let has_failed = last.state == "failed" && counts.failed > 0 && is_listed;
             let runs_again = matches!(last.state.as_str(), "failed" | "evicted" | "lost") && !has_failed;
             if runs_again && may_start {
@@ -81,6 +77,27 @@ pub fn command(run: &str) -> String {
         let _ = writeln!(out, "run {}", shown(run));
     }
     out
+}
+
+/// The cause as a sentence. Members of an older version send only its code.
+pub fn cause(attempt: &AttemptDoc) -> String {
+    attempt.cause_text.clone().or_else(|| attempt.cause.clone()).unwrap_or_default()
+}
+
+/// The image of a task with its digest. `None` without a container.
+pub fn image_text(task: &TaskDoc) -> Option<String> {
+    let image = task.image.as_deref()?;
+    let digest = task.image_digest.as_deref().filter(|digest| !image.ends_with(*digest));
+    let text = digest.map_or_else(|| image.to_owned(), |digest| format!("{image} ({digest})"));
+    Some(visible(&text))
+}
+
+/// The name of an attempt in its job, such as `train[7]#2`.
+pub fn attempt_name(task: &TaskDoc, attempt: &AttemptDoc) -> String {
+    match attempt.index {
+        Some(index) => format!("{}[{index}]#{}", task.name, attempt.number),
+        None => format!("{}#{}", task.name, attempt.number),
+    }
 }
 
 #[cfg(test)]
