@@ -73,9 +73,9 @@ fn views_count_down_a_pause_while_the_log_is_idle() {
         rest.split(' ').next().unwrap().parse::<u64>().map_err(|_| text.clone())
     };
     let first = until("the pause", SOON, seconds);
-    // The next entry of the log would make the number jump.
+    // Entries of the log follow the failure for a moment. The next one would make the number jump.
     let next = until("a shorter pause", SOON, || {
-        seconds().and_then(|now| if now < first { Ok(now) } else { Err(now.to_string()) })
+        seconds().and_then(|now| if now + 5 < first { Ok(now) } else { Err(now.to_string()) })
     });
     assert!(first - next < 30, "{first} s, then {next} s");
 
