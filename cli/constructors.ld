@@ -5,5 +5,6 @@ SECTIONS {
         KEEP(*(deferred_constructors))
         KEEP(*liblibmimalloc_sys-*.rlib:*(SORT_BY_INIT_PRIORITY(.init_array.*) .init_array))
         KEEP(*liblibrocksdb_sys-*.rlib:*(SORT_BY_INIT_PRIORITY(.init_array.*) .init_array))
+        KEEP(*librocksdb.a:*(SORT_BY_INIT_PRIORITY(.init_array.*) .init_array))
     }
 } INSERT AFTER .data;

@@ -1,33 +1,53 @@
-"""Builds RocksDB once as a static library, which the crate `librocksdb-sys` then links.
+"""Prints a directory in the cache that has RocksDB as a static library, and fills it if it is missing.
 
-The crate compiles 343 C++ files one by one, and most of that time goes into the same headers. Here
-its own build script compiles the same files in groups: it gets a list of files that include the
-originals. Definitions, flags and features are therefore those of the crate, whatever its version.
+    rocksdb.py SOURCES          for coordinator/storage/build.rs; SOURCES is the crate `librocksdb-sys`
+    rocksdb.py --zig TARGET     for packaging/binary.sh, as in `x86_64-unknown-linux-gnu.2.34`
 
-`scripts/env.sh` chooses the directory (`MUSTER_ROCKSDB`) by crate version, compiler and flags, and
-sets `ROCKSDB_LIB_DIR` once the library is there. Without it, Cargo lets the crate compile RocksDB.
-
-`packaging/binary.sh` passes a target of cargo-zigbuild, as in `x86_64-unknown-linux-gnu.2.34`, and a
-directory of its own.
+The library is conda-forge's build of the crate's version, if micromamba, mamba or conda is installed and
+can get it. Otherwise, for packages, and with MUSTER_ROCKSDB=source, it is compiled. The crate compiles 343
+files one by one, and most of that time goes into the same headers. Here its own build script gets a list
+of files that include the originals in groups, so definitions and flags are those of the crate.
 """
 
+from __future__ import annotations
+
 import fcntl
+import hashlib
 import json
 import os
+import platform
 import shutil
 import subprocess
 import sys
 import tempfile
-import time
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 ROOT = Path(__file__).resolve().parent.parent
+CACHE = Path(os.environ.get("MUSTER_CACHE") or Path.home() / ".cache/muster").resolve() / "rocksdb"
 LIBRARY = "librocksdb.a"
+# Those of `rocksdb` in Cargo.toml.
+FEATURES = ["bindgen-runtime", "lz4", "static"]
 # Files for each group. Larger groups save little more and need more memory: up to 2 GB each.
 GROUP_SIZE = 20
 # Calls of the operating system depend on macros that system headers define: these stay apart.
 SINGLE = ("env/", "port/")
+FAILURES = (subprocess.SubprocessError, OSError, StopIteration)
+# The prebuilt library calls an overload of a later Snappy. Muster's databases use only LZ4.
+SNAPPY = """#include "snappy/snappy.cc"
+#include "snappy/snappy-sinksource.cc"
+namespace snappy {
+size_t Compress(Source *from, Sink *to) { return Compress(from, to, CompressionOptions{}); }
+}
+"""
+PROBE = """#include "rocksdb/c.h"
+int main(int count, char **arguments) {
+    char *error = 0;
+    rocksdb_options_t *options = rocksdb_options_create();
+    rocksdb_options_set_create_if_missing(options, 1);
+    rocksdb_close(rocksdb_open(options, arguments[1], &error));
+}
+"""
 
 
 def log(text: str) -> None:
@@ -39,16 +59,6 @@ def grouped(sources: list[str]) -> list[list[str]]:
     apart = [[source] for source in sources if source.startswith(SINGLE)]
     rest = [source for source in sources if not source.startswith(SINGLE)]
     return [rest[i : i + GROUP_SIZE] for i in range(0, len(rest), GROUP_SIZE)] + apart
-
-
-def crate() -> tuple[Path, list[str]]:
-    """Directory of the crate's sources, and the features that this workspace enables."""
-    command = ["cargo", "metadata", "--format-version=1", "--locked"]
-    output = subprocess.run(command, cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
-    metadata: dict[str, Any] = json.loads(output)
-    package = next(p for p in metadata["packages"] if p["name"] == "librocksdb-sys")
-    node = next(n for n in metadata["resolve"]["nodes"] if n["id"] == package["id"])
-    return Path(package["manifest_path"]).parent, list(node["features"])
 
 
 def write_groups(copy: Path) -> None:
@@ -66,66 +76,126 @@ def write_groups(copy: Path) -> None:
     listed.write_text("\n".join(written) + "\n")
 
 
-def release_profile() -> str:
-    """The workspace's release profile: it decides about optimisation and debug information."""
-    section = (ROOT / "Cargo.toml").read_text().split("[profile.release]", 1)[1]
-    return "[profile.release]" + section.split("\n[", 1)[0] + "\n"
+def run(command: list[str | Path], work: Path, timeout: float | None = None) -> None:
+    """Runs a command without the settings of the build that has called this program."""
+    outer = ("ROCKSDB_LIB_DIR", "RUSTC_WORKSPACE_WRAPPER", "CARGO_FEATURE_", "CARGO_BUILD_BUILD_DIR")
+    environment = {name: value for name, value in os.environ.items() if not name.startswith(outer)}
+    environment |= {"ROCKSDB_COMPILE": "1", "CARGO_TARGET_DIR": str(work / "target")}
+    # The open files include Cargo's limit of parallel jobs.
+    subprocess.run(
+        command, cwd=work, env=environment, stdout=sys.stderr, close_fds=False, timeout=timeout, check=True
+    )
 
 
-def build(work: Path, zig_target: str | None) -> Path:
-    """Runs the crate's build script on the groups and returns the library."""
-    sources, features = crate()
+def download(conda: str, version: str, sources: Path, work: Path) -> list[Path]:
+    """The prebuilt library and those that it needs, after a program has opened a database with them."""
+    log(f"installing RocksDB {version} from conda-forge")
+    system = "linux-64" if platform.machine() == "x86_64" else f"linux-{platform.machine()}"
+    packages = [f"rocksdb={version}=*default", f"libstdcxx-devel_{system}=16", "zlib=1", "zstd-static=1.5"]
+    prefix = work / "conda"
+    channel = ["--override-channels", "--channel", "conda-forge"]
+    run([conda, "create", "--yes", "--quiet", "--prefix", prefix, *channel, *packages], work, timeout=600)
+    # conda-forge has no static Snappy, and the crate has its sources.
+    (work / "snappy.cc").write_text(SNAPPY)
+    run(["c++", "-c", "-O1", "-fPIC", "-DNDEBUG", f"-I{sources}", "snappy.cc"], work)
+    run(["ar", "rcs", "libsnappy.a", "snappy.o"], work)
+    lib = prefix / "lib"
+    libraries = [lib / LIBRARY, work / "libsnappy.a", lib / "libz.a", lib / "libzstd.a"]
+    libraries.append(next(lib.rglob("libstdc++.a")))
+    (work / "probe.c").write_text(PROBE)
+    others = [f"{lib}/liblz4.so", f"-Wl,-rpath,{lib}", "-lm", "-ldl", "-pthread"]
+    run(["cc", "-o", "probe", f"-I{sources}/rocksdb/include", "probe.c", *libraries, *others], work)
+    run([work / "probe", work / "database"], work)
+    return libraries
+
+
+def build(sources: Path, zig_target: str | None, work: Path) -> list[Path]:
+    """Runs the crate's build script and returns the library."""
+    log("compiling RocksDB once for all builds: about 8 minutes on two cores")
     copy = work / "librocksdb-sys"
     shutil.copytree(sources, copy)
     write_groups(copy)
-    package = work / "library"
-    (package / "src").mkdir(parents=True)
-    (package / "src/lib.rs").touch()
-    (package / "Cargo.toml").write_text(
+    (work / "src").mkdir()
+    (work / "src/lib.rs").touch()
+    (work / "Cargo.toml").write_text(
         '[package]\nname = "rocksdb-library"\nversion = "0.0.0"\nedition = "2024"\n'
-        "[workspace]\n"
-        '[dependencies.librocksdb-sys]\npath = "../librocksdb-sys"\ndefault-features = false\n'
-        f"features = {json.dumps(features)}\n" + release_profile()
+        '[workspace]\nexclude = ["librocksdb-sys"]\n'
+        '[dependencies.librocksdb-sys]\npath = "librocksdb-sys"\ndefault-features = false\n'
+        f"features = {json.dumps(FEATURES)}\n"
     )
-    # The same versions of all other crates, so that Cargo compiles them once for both.
-    shutil.copy(ROOT / "Cargo.lock", package)
+    # The same versions of all other crates, which Cargo has downloaded.
+    shutil.copy(ROOT / "Cargo.lock", work)
     verb = ["zigbuild", "--target", zig_target] if zig_target else ["build"]
-    subprocess.run(
-        ["cargo", *verb, "--release", "--offline", "--quiet", "--manifest-path", package / "Cargo.toml"],
-        cwd=package,
-        check=True,
-    )
-    target = Path(os.environ.get("CARGO_TARGET_DIR", package / "target"))
-    if zig_target:
-        target /= zig_target.partition(".")[0]
-    found = target.glob(f"release/build/librocksdb-sys-*/out/{LIBRARY}")
-    return max(found, key=lambda path: path.stat().st_mtime)
+    command: list[str | Path] = ["cargo", *verb, "--release", "--offline", "--quiet"]
+    try:
+        run(command, work)
+    except subprocess.CalledProcessError:
+        log("this compiler cannot compile the files in groups; compiling them one by one")
+        shutil.copy(sources / "rocksdb_lib_sources.txt", copy)
+        shutil.rmtree(work / "target", ignore_errors=True)
+        run(command, work)
+    return [next((work / "target").rglob(LIBRARY))]
 
 
-def main() -> int:
-    directory = Path(os.environ["MUSTER_ROCKSDB"])
-    directory.parent.mkdir(parents=True, exist_ok=True)
-    with open(directory.parent / "lock", "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if (directory / LIBRARY).exists():
-            return 0
-        log(f"compiling RocksDB once for all builds, into {directory}: about 6 minutes on two cores")
-        start = time.monotonic()
-        with tempfile.TemporaryDirectory(dir=directory.parent, prefix="build-") as work:
-            try:
-                library = build(Path(work), sys.argv[1] if len(sys.argv) > 1 else None)
-            except (subprocess.CalledProcessError, OSError, StopIteration, ValueError) as error:
-                log(f"not built in groups ({error}); the crate will compile RocksDB itself, file by file")
-                return 0
-            ready = Path(work) / "ready"
-            ready.mkdir()
+def filled(directory: Path, make: Callable[[Path], list[Path]]) -> Path:
+    """Creates the directory, whole or not at all, with the libraries that `make` returns."""
+    with tempfile.TemporaryDirectory(dir=CACHE, prefix="build-") as work:
+        libraries = make(Path(work))
+        ready = Path(work) / "ready"
+        ready.mkdir()
+        for library in libraries:
             shutil.copy(library, ready)
-            shutil.rmtree(directory, ignore_errors=True)
-            ready.rename(directory)
-            shutil.rmtree(library.parent.parent, ignore_errors=True)
-        log(f"built in {time.monotonic() - start:.0f} s")
-    return 0
+        # The linker finds this script for `-lrocksdb`. LZ4 is that of the crate `lz4-sys`.
+        names = " ".join(library.name for library in libraries)
+        (ready / "librocksdb.so").write_text(f"GROUP({names} -l:liblz4.a)\n")
+        # Cargo would repeat the build script for a file that is newer than its start.
+        os.utime(ready / LIBRARY, (1, 1))
+        shutil.rmtree(directory, ignore_errors=True)
+        return ready.rename(directory)
+
+
+def provide(sources: Path, zig_target: str | None) -> Path:
+    """The name of a directory depends on all that changes its library, because Cargo sees only the name."""
+    manifest = (sources / "Cargo.toml").read_text()
+    # As in `0.19.0+11.8.1`.
+    version = manifest.split('\nversion = "')[1].split('"')[0].partition("+")[2]
+
+    def directory(kind: str, *inputs: str) -> Path:
+        text = repr([platform.machine(), manifest, Path(__file__).read_text(), inputs])
+        return CACHE / f"{version}-{kind}-{hashlib.sha256(text.encode()).hexdigest()[:12]}"
+
+    compiler = subprocess.check_output(["c++", "--version"], text=True)
+    settings = ("CXX", "CXXFLAGS", "CARGO_ZIGBUILD_PYTHON_PATH")
+    compiled = directory(zig_target or "source", compiler, *(os.environ.get(name, "") for name in settings))
+    prebuilt = directory("prebuilt")
+    may_download = not zig_target and os.environ.get("MUSTER_ROCKSDB") != "source"
+    for cached in [prebuilt, compiled] if may_download else [compiled]:
+        if (cached / LIBRARY).exists():
+            return cached
+    conda = shutil.which("micromamba") or shutil.which("mamba") or shutil.which("conda")
+    if may_download and conda:
+        try:
+            return filled(prebuilt, lambda work: download(conda, version, sources, work))
+        except FAILURES as error:
+            log(f"no prebuilt library for this machine: {error}")
+    return filled(compiled, lambda work: build(sources, zig_target, work))
+
+
+def crate_sources() -> Path:
+    output = subprocess.check_output(["cargo", "metadata", "--format-version=1", "--locked"], cwd=ROOT)
+    package = next(p for p in json.loads(output)["packages"] if p["name"] == "librocksdb-sys")
+    return Path(package["manifest_path"]).parent
+
+
+def main(arguments: list[str]) -> None:
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with (CACHE / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if arguments[0] == "--zig":
+            print(provide(crate_sources(), arguments[1]))
+        else:
+            print(provide(Path(arguments[0]), None))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main(sys.argv[1:])
