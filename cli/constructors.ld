@@ -1,5 +1,5 @@
 /* The static constructors of these libraries would delay the start of every command, so they are moved out of
-   the list that the loader runs. coordinator/src/constructors.rs runs them when they are needed. */
+   the list that the loader runs. coordinator/storage/src/constructors.rs runs them when they are needed. */
 SECTIONS {
     deferred_constructors : {
         KEEP(*(deferred_constructors))

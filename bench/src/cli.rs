@@ -1,15 +1,16 @@
 //! The verbs of `muster bench` that are part of `muster`, and the function that runs them.
 
 use crate::client::Target;
+use crate::env::Env;
+use crate::faults::{evict, failover, readopt, recover, rolling};
 use crate::measurement::{Finished, Measurement};
 use crate::options::Options;
-use crate::{
-    apply, attach, container, dag, dashboard, dispatch, estimate, evict, failover, gangs, herd, latency,
-    plan, queue, raft, readopt, recover, rolling, store, submit,
+use crate::speed::{
+    apply, attach, container, dag, dashboard, dispatch, estimate, gangs, latency, plan, queue, raft, submit,
 };
+use crate::{herd, store};
 use anyhow::{Result, bail};
 use clap::Subcommand;
-use std::path::PathBuf;
 
 /// The benchmarks that are part of `muster`.
 #[derive(Debug, Subcommand)]
@@ -99,15 +100,6 @@ pub fn run(verb: Verb, options: &Options, target: Option<Target>) -> Result<Fini
         Verb::Container(args) => runtime.block_on(container::run(args, &env, record)),
     }?;
     measurement.finish(options)
-}
-
-/// Environment of a verb.
-pub struct Env<'a> {
-    pub options: &'a Options,
-    /// An existing cluster to measure.
-    pub target: Option<Target>,
-    /// Directory of temporary clusters.
-    pub dir: PathBuf,
 }
 
 impl Verb {

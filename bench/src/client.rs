@@ -2,7 +2,7 @@
 //! because a benchmark must notice failures.
 
 use anyhow::{Context, Result, bail};
-use muster_core::api_types::{ClusterDoc, JobSummary, JobsDoc, WorkersDoc};
+use muster_documents::{ClusterDoc, JobSummary, JobsDoc, WorkersDoc};
 use muster_proto::api::api_client::ApiClient;
 use muster_proto::api::{ListJobsRequest, ListRequest, SubmitPart, SubmitReply, WatchRequest};
 use muster_proto::channel::{Bearer, MESSAGE_BYTES_MAX, Tls, dial};

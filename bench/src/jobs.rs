@@ -77,7 +77,7 @@ pub fn fan(width: u32) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::job_file::{Format, load};
+    use muster_job_file::{Format, load};
 
     fn counts(text: &str, format: Format) -> (usize, u64) {
         let (_, checked) =

@@ -19,43 +19,28 @@
 //!
 //! Out of scope: measurements across machines.
 
-mod apply;
-mod attach;
 mod bare;
 mod cli;
 mod client;
 mod cluster;
-mod container;
-mod dag;
-mod dashboard;
-mod dispatch;
 mod drive;
-mod estimate;
+mod env;
 mod etcd;
-mod evict;
-mod failover;
-mod gangs;
+mod faults;
 mod herd;
 mod jobs;
-mod latency;
 mod machine;
 mod measurement;
 mod options;
 mod pace;
-mod plan;
 mod procfs;
-mod queue;
-mod raft;
 mod ranges;
-mod readopt;
-mod recover;
 mod report;
 pub mod research;
-mod rolling;
 pub mod shapes;
 mod simulated;
+mod speed;
 mod store;
-mod submit;
 mod tls;
 
 pub use cli::{Verb, run};

@@ -1,6 +1,6 @@
 //! Shapes of tasks: the resources that tasks of the openb trace request, with their frequency.
 
-use muster_core::model::resources::{GpuAmount, GpuRequest, Resources};
+use muster_model::workers::resources::{GpuAmount, GpuRequest, Resources};
 
 /// The 30 most frequent shapes in the default list of the trace, plus one shape each for its tasks
 /// with 8 and with 4 GPUs. Together they are 86 % of the list. The fields are frequency,

@@ -4,13 +4,13 @@
 
 use crate::client::Target;
 use anyhow::{Context, Result, bail};
-use muster_core::command::{Report, ReportKind};
-use muster_core::leader::instruction::Instruction;
-use muster_core::model::attempt::Outcome;
-use muster_core::model::checkpoint::{Part, Saved, Sha256, Verdict};
-use muster_core::model::ids::{IndexRef, Token};
-use muster_core::model::lease::RENEW_MS;
-use muster_core::model::worker::{Incarnation, WorkerSpec};
+use muster_model::command::{Report, ReportKind};
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::checkpoint::{Part, Saved, Sha256, Verdict};
+use muster_model::workers::instruction::Instruction;
+use muster_model::workers::lease::RENEW_MS;
+use muster_model::workers::worker::{Incarnation, WorkerSpec};
 use muster_proto::channel::{Bearer, MESSAGE_BYTES_MAX, dial};
 use muster_proto::convert::{pack, reports_message, unpack};
 use muster_proto::worker::member_message::Kind as Down;

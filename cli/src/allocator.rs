@@ -24,7 +24,7 @@ struct Allocator;
 /// Prepares both allocators for a daemon. Call it before the first thread starts.
 pub fn for_daemon() {
     return_memory();
-    muster_coordinator::constructors::run();
+    muster_storage::constructors::run();
     // A preloaded allocator or heap profiler has to see all blocks.
     if std::env::var_os("LD_PRELOAD").is_some_and(|libraries| !libraries.is_empty()) {
         return;
@@ -116,7 +116,7 @@ mod tests {
     fn blocks_keep_their_bytes_when_they_change_the_allocator() {
         let owner = |bytes: &mut Vec<u8>| is_from_mimalloc(bytes.as_mut_ptr(), bytes.capacity());
         let mut bytes = b"from before the daemon".to_vec();
-        muster_coordinator::constructors::run();
+        muster_storage::constructors::run();
         IS_DAEMON.store(true, Ordering::Relaxed);
         assert!(!owner(&mut bytes));
         for (capacity, is_mimalloc) in [(100, true), (SMALL_MAX, true), (SMALL_MAX + 1, false), (50, true)] {

@@ -1,16 +1,20 @@
 //! The command line: verbs, and the options that all of them share. No behaviour.
 
-use crate::commands::enter;
-use crate::commands::{
-    artifact, audit, auth, autoscale, bench, budget, checkpoint, cluster, context, cost, daemon, dashboard,
-    definition, doctor, drill, events, gpus, job, login, logout, meta, notify, pool, queue, quota,
-    reservation, role, routing, secret, service, slo, store, support_bundle, token, top, user, worker,
-};
-use crate::failure::Failure;
+use crate::commands::access::{audit, auth, context, login, logout, role, secret, token, user};
+use crate::commands::artifacts::{self, store};
+use crate::commands::automation::{definition, notify, slo};
+use crate::commands::cost::{self, budget};
+use crate::commands::jobs::{self, checkpoint, enter};
+use crate::commands::queues::{self, quota, reservation};
+use crate::commands::services::{self, routing};
+use crate::commands::workers::{self, autoscale, gpus, pool};
+use crate::commands::{bench, cluster, daemon, dashboard, doctor, drill, events, meta, support_bundle, top};
 use crate::usage_errors::{self, context_text};
 use clap::error::{ContextKind, ErrorKind};
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use muster_core::job_file::nearest;
+use muster_client::failure::Failure;
+use muster_client::global::Global;
+use muster_model::values::nearest::nearest;
 use std::ffi::{OsStr, OsString};
 
 /// Runs jobs, arrays and DAGs on your machines, with GPUs, retries and stored results.
@@ -31,62 +35,50 @@ pub struct Cli {
     pub watched: Option<ArgMatches>,
 }
 
-/// Options that select the cluster.
-#[derive(Debug, Clone, Default, Args)]
-pub struct Global {
-    /// Context to use instead of the current one [env: MUSTER_CONTEXT].
-    #[arg(long, global = true, value_name = "NAME", help_heading = "Connection")]
-    pub context: Option<String>,
-    /// Members to call instead of those of the context: host:port, separated by commas [env:
-    /// MUSTER_ADDRESS]. The token is that of the context, or MUSTER_TOKEN.
-    #[arg(long, global = true, value_name = "ADDR,…", value_delimiter = ',', help_heading = "Connection")]
-    pub address: Vec<String>,
-}
-
 /// All verbs.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Dev(daemon::dev::Args),
     Coordinator(Box<daemon::coordinator::Args>),
-    Worker(Box<worker::Args>),
+    Worker(Box<workers::Args>),
     Gateway(Box<daemon::gateway::Args>),
-    Submit(job::submit::Args),
-    Run(Box<job::run::Args>),
-    Validate(job::validate::Args),
-    Plan(job::plan::Args),
-    Ps(job::ps::Args),
+    Submit(jobs::submit::Args),
+    Run(Box<jobs::run::Args>),
+    Validate(jobs::validate::Args),
+    Plan(jobs::plan::Args),
+    Ps(jobs::ps::Args),
     Top(top::Args),
-    Show(job::show::Args),
-    Explain(job::explain::Args),
-    Graph(job::graph::Args),
-    Logs(job::logs::Args),
-    Wait(job::wait::Args),
-    Cancel(job::cancel::Args),
-    Hold(job::hold::Args),
-    Release(job::release::Args),
-    Rerun(job::rerun::Args),
-    Update(job::update::Args),
-    Requeue(job::requeue::Args),
-    Signal(job::signal::Args),
+    Show(jobs::show::Args),
+    Explain(jobs::explain::Args),
+    Graph(jobs::graph::Args),
+    Logs(jobs::logs::Args),
+    Wait(jobs::wait::Args),
+    Cancel(jobs::cancel::Args),
+    Hold(jobs::hold::Args),
+    Release(jobs::release::Args),
+    Rerun(jobs::rerun::Args),
+    Update(jobs::update::Args),
+    Requeue(jobs::requeue::Args),
+    Signal(jobs::signal::Args),
     Exec(enter::exec::Args),
     Attach(enter::attach::Args),
     Forward(enter::forward::Args),
     Cp(enter::cp::Args),
-    Approve(job::approve::Approve),
-    Reject(job::approve::Reject),
+    Approve(jobs::approve::Approve),
+    Reject(jobs::approve::Reject),
     Job(definition::JobArgs),
     Schedule(definition::ScheduleArgs),
     Backfill(Box<definition::backfill::Args>),
-    Service(service::Args),
-    Score(Box<job::score::Args>),
+    Service(services::Args),
+    Score(Box<jobs::score::Args>),
     Route(Box<routing::route::Args>),
     Key(Box<routing::key::Args>),
-    Workers(worker::list::Args),
+    Workers(workers::list::Args),
     Checkpoint(checkpoint::Args),
-    Artifact(artifact::Args),
-    Lineage(artifact::lineage::Args),
+    Artifact(artifacts::Args),
+    Lineage(artifacts::lineage::Args),
     Gpus(gpus::Args),
-    Queue(queue::Args),
+    Queue(queues::Args),
     Quota(quota::Args),
     Reservation(reservation::Args),
     Pool(pool::Args),
@@ -129,16 +121,16 @@ type Define = fn(clap::Command) -> clap::Command;
 
 /// The verbs that scripts and tasks call many times.
 const FREQUENT: [(&str, Define); 10] = [
-    ("run", job::run::Args::augment_args),
-    ("submit", job::submit::Args::augment_args),
-    ("ps", job::ps::Args::augment_args),
-    ("show", job::show::Args::augment_args),
-    ("logs", job::logs::Args::augment_args),
-    ("wait", job::wait::Args::augment_args),
-    ("cancel", job::cancel::Args::augment_args),
+    ("run", jobs::run::Args::augment_args),
+    ("submit", jobs::submit::Args::augment_args),
+    ("ps", jobs::ps::Args::augment_args),
+    ("show", jobs::show::Args::augment_args),
+    ("logs", jobs::logs::Args::augment_args),
+    ("wait", jobs::wait::Args::augment_args),
+    ("cancel", jobs::cancel::Args::augment_args),
     ("exec", enter::exec::Args::augment_args),
     ("checkpoint", checkpoint::Args::augment_args),
-    ("artifact", artifact::Args::augment_args),
+    ("artifact", artifacts::Args::augment_args),
 ];
 
 /// The part of the definition that a correct call of a frequent verb needs, or `--version`. To build the

@@ -1,11 +1,8 @@
 //! muster: the single binary, with the daemons, the verbs for users and operators, and the shim.
 //!
-//! Code map: `args` the command line · `commands` one file for each verb · `client` calls with
-//! failover · `context` the selected cluster · `config` settings of daemons from file, environment
-//! and flags · `data_dir` who uses a data directory · `job_input` job files and scripts · `output`
-//! tables and documents · `slurm` the commands of Slurm · `watch` the option `--watch` ·
-//! `failure` errors, hints and exit codes · `usage_errors` mistakes on the
-//! command line · `allocator` the memory of daemons.
+//! Code map: `args` the command line · `commands` one file for each verb, by subject · `config` settings of
+//! daemons from file, environment and flags · `data_dir` who uses a data directory · `watch` the option
+//! `--watch` · `usage_errors` mistakes on the command line · `allocator` the memory of daemons.
 //!
 //! Architecture invariant: this crate makes no decisions about scheduling or state. Local checks
 //! use the server's code.
@@ -15,22 +12,20 @@
 
 mod allocator;
 mod args;
-mod client;
 mod commands;
+mod compat;
 mod config;
-mod context;
+mod daemon_failure;
 mod data_dir;
-mod failure;
-mod job_input;
-mod output;
-mod slurm;
 mod usage_errors;
 mod watch;
 
+use muster_client::{failure, output};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let raw: Vec<std::ffi::OsString> = std::env::args_os().collect();
+    output::screen::adapt_to_terminal();
     // Before the first thread starts, because a test may end this process anywhere.
     match muster_failpoint::arm_from_environment() {
         Ok(None) => {}
@@ -40,31 +35,31 @@ fn main() -> ExitCode {
             return ExitCode::from(failure::USAGE);
         }
     }
-    if let Some(code) = slurm::run(&raw) {
+    if let Some(code) = muster_slurm::run(&raw) {
         end(code);
     }
     // The shim forks, so it must run before any runtime, thread or parser starts.
     if raw.get(1).is_some_and(|verb| verb == "shim") {
-        return commands::shim::run(raw.into_iter().skip(2));
+        return commands::hidden::shim::run(raw.into_iter().skip(2));
     }
     if raw.get(1).is_some_and(|verb| verb == muster_worker::container::VERB) {
-        return commands::container_init::run(raw.into_iter().skip(2));
+        return commands::hidden::container_init::run(raw.into_iter().skip(2));
     }
     if raw.get(1).is_some_and(|verb| verb == muster_worker::batch::VERB) {
-        return commands::batch_run::run(raw.into_iter().skip(2));
+        return commands::hidden::batch_run::run(raw.into_iter().skip(2));
     }
     if raw.get(1).is_some_and(|verb| verb == muster_worker::contract::VERB) {
-        return commands::contract_run::run(raw.into_iter().skip(2));
+        return commands::hidden::contract_run::run(raw.into_iter().skip(2));
     }
     if raw.get(1).is_some_and(|verb| verb == muster_worker::score::VERB) {
         let args: Vec<String> = raw[2..].iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
         return ExitCode::from(muster_worker::score::run(&args));
     }
-    if let Some(code) = commands::enter::hidden(&raw) {
+    if let Some(code) = commands::jobs::enter::hidden(&raw) {
         return code;
     }
-    if raw.get(1).is_some_and(|verb| verb == muster_worker::srun::VERB) {
-        return commands::slurm_step::run(raw.into_iter().skip(2));
+    if raw.get(1).is_some_and(|verb| verb == muster_srun::VERB) {
+        return commands::hidden::slurm_step::run(raw.into_iter().skip(2));
     }
     if raw.get(1).is_some_and(|verb| verb == commands::daemon::death::VERB) {
         let mut raw = raw.into_iter();

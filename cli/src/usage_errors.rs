@@ -5,10 +5,10 @@ mod script_arguments;
 mod verb;
 
 use crate::args::Cli;
-use crate::failure::Failure;
 use clap::Parser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use muster_core::job_file::nearest;
+use muster_client::failure::Failure;
+use muster_model::values::nearest::nearest;
 use muster_proto::convert::TargetName;
 use std::error::Error;
 use std::ffi::OsString;

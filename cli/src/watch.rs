@@ -1,9 +1,9 @@
 //! `--watch` for every verb that only reads and prints a table: the verb runs again and again, and each
 //! output replaces the last one.
 
-use crate::failure::{Done, Failure};
-use crate::output::{self, capture, screen};
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use muster_client::failure::{Done, Failure};
+use muster_client::output::{self, capture, screen};
 use std::time::Duration;
 
 const OPTION: &str = "watch_table";

@@ -1,22 +1,22 @@
 //! The configuration of one member: a TOML file, overridden by environment variables and flags
 //! (merged by the command line). It is validated before any port opens.
 
-use crate::autoscale::pool_config::{PoolsConfig, PoolsError};
-use crate::limits::LimitsConfig;
-use crate::notify::{LineageConfig, NotifyConfig};
-use crate::secret_source::{SecretsConfig, SecretsConfigError};
-use crate::security::authority::Files;
-use crate::security::oidc::{self, OidcError, ProviderConfig};
-use crate::storage::disk_space;
-use crate::traces::TracesConfig;
-use muster_core::health::XidPolicy;
-use muster_core::leader::KEEP_JOBS_MS;
-use muster_core::model::duration::Millis;
-use muster_core::model::idle::IdlePolicy;
-use muster_core::model::size::Size;
+use muster_leader::KEEP_JOBS_MS;
+use muster_model::values::duration::Millis;
+use muster_model::values::size::Size;
+use muster_model::workers::health::XidPolicy;
+use muster_model::workers::idle::IdlePolicy;
+use muster_node::autoscale::pool_config::{PoolsConfig, PoolsError};
+use muster_node::limits::{LimitsConfig, LimitsError};
+use muster_node::notify::{LineageConfig, NotifyConfig};
+use muster_node::secret_source::{SecretsConfig, SecretsConfigError};
 use muster_proto::channel::Tls;
+use muster_security::authority::Files;
+use muster_security::oidc::{self, OidcError, ProviderConfig};
+use muster_storage::disk_space;
 pub use muster_store::StoreConfig;
 use muster_store::limits::REMOVE_AFTER_MIN;
+use muster_telemetry::traces::TracesConfig;
 use serde::Deserialize;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -207,10 +207,8 @@ pub enum ConfigError {
     BadTraces(String),
     #[error("certificate_life is {0}; it must be between 10 s and 90 days")]
     BadCertificateLife(Millis),
-    #[error("limits.{key} is {value}; it must be at least {min}")]
-    LowLimit { key: &'static str, value: u32, min: u32 },
-    #[error("limits.idle is {0}; it must be at least 10 s")]
-    ShortIdle(Millis),
+    #[error(transparent)]
+    Limits(#[from] LimitsError),
     #[error(transparent)]
     Secrets(#[from] SecretsConfigError),
 }
@@ -248,9 +246,7 @@ impl ConfigError {
             Self::BadTraces(_) => "write the address of an OTLP collector, as in http://collector:4318",
             Self::ShortKeep(_) => "write an age such as 90d, or remove the setting to keep everything",
             Self::BadCertificateLife(_) => "write another time, for example 24h",
-            Self::LowLimit { .. } | Self::ShortIdle(_) => {
-                "write a higher value, or remove the setting to use its default"
-            }
+            Self::Limits(_) => "write a higher value, or remove the setting to use its default",
             Self::Secrets(_) => {
                 "for example command = [\"/usr/local/bin/read-secret\"] and timeout = \"10s\""
             }
@@ -334,7 +330,7 @@ impl CoordinatorConfig {
         if !self.traces.is_valid() {
             faults.extend(self.traces.endpoint.clone().map(ConfigError::BadTraces));
         }
-        faults.extend(self.limits.faults());
+        faults.extend(self.limits.faults().map(ConfigError::Limits));
         faults.extend(
             self.notify.faults().into_iter().chain(self.lineage.faults()).map(ConfigError::BadNotify),
         );
@@ -411,7 +407,7 @@ mod tests {
                     limits: LimitsConfig { calls: 0, ..LimitsConfig::default() },
                     ..good.clone()
                 },
-                ConfigError::LowLimit { key: "calls", value: 0, min: 1 },
+                LimitsError::LowLimit { key: "calls", value: 0, min: 1 }.into(),
             ),
             (
                 CoordinatorConfig { certificate_life: Millis(1), ..good.clone() },

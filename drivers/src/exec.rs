@@ -10,7 +10,7 @@ use crate::protected::Protected;
 use crate::wire::{self, ANSWER_MAX, Action, Order};
 use crate::{Driver, DriverError, Group, HOOKS_READ_EVERY};
 use futures::future::BoxFuture;
-use muster_core::model::duration::Millis;
+use muster_model::values::duration::Millis;
 use serde::Deserialize;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

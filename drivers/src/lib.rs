@@ -3,7 +3,7 @@
 //!
 //! A driver makes no decisions: the core determines the desired capacity of a pool and the instance
 //! to terminate, and every call can safely be repeated. Out of scope: which calls are due
-//! (`muster_core::autoscale`) and who may make them (the leader, `muster_coordinator`).
+//! (`muster_scheduler::autoscale`) and who may make them (the leader, `muster_coordinator`).
 
 mod aws_asg;
 mod azure_vmss;

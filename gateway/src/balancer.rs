@@ -4,7 +4,7 @@ use crate::endpoint::Endpoint;
 use crate::refusal::Refusal;
 use crate::replicas::{Outcome, Reach, Replicas};
 use hyper::StatusCode;
-use muster_core::api_types::gateway::{
+use muster_documents::services::gateway::{
     GatewayServiceDoc, RevisionCountsDoc, ServiceLoadDoc, latency_limits_us,
 };
 use muster_metrics::Histogram;

@@ -1,7 +1,7 @@
 //! Which host names and ports services may have. The operator of a gateway decides this, because any
 //! submitter can write any of them in a job file.
 
-use muster_core::model::service::GATEWAY_PORTS;
+use muster_model::services::service::GATEWAY_PORTS;
 use std::ops::RangeInclusive;
 
 /// What a gateway allows. Names are in lower case.

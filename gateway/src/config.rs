@@ -3,7 +3,7 @@
 use crate::claims::Claims;
 use crate::tls::Tls;
 use futures::future::BoxFuture;
-use muster_core::api_types::gateway::{GatewayReportDoc, GatewayTableDoc};
+use muster_documents::services::gateway::{GatewayReportDoc, GatewayTableDoc};
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::Duration;

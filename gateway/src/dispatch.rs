@@ -7,8 +7,8 @@ use crate::refusal::Refusal;
 use crate::table::{Service, Table};
 use hyper::header::{CONNECTION, HOST, HeaderValue};
 use hyper::{Method, StatusCode, Uri, Version};
-use muster_core::api_types::route::RouteEntry;
-use muster_core::model::access::DEFAULT_NAMESPACE;
+use muster_documents::services::route::RouteEntry;
+use muster_model::access::grants::DEFAULT_NAMESPACE;
 use std::sync::Arc;
 use std::time::Instant;
 

@@ -6,7 +6,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper::header::HeaderValue;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use muster_core::api_types::gateway::EndpointDoc;
+use muster_documents::services::gateway::EndpointDoc;
 use parking_lot::Mutex;
 use std::cell::Cell;
 use std::error::Error;

@@ -9,7 +9,7 @@ use crate::routes::Routing;
 use crate::table::Table;
 use crate::tls::Tls;
 use hyper::Uri;
-use muster_core::api_types::gateway::GatewayTableDoc;
+use muster_documents::services::gateway::GatewayTableDoc;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::sync::Arc;

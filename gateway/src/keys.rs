@@ -4,8 +4,8 @@
 use crate::refusal::Refusal;
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use hyper::{HeaderMap, StatusCode};
-use muster_core::api_types::route::ClientKeyEntry;
-use muster_core::model::route::{KEY_PREFIX, key_hash};
+use muster_documents::services::route::ClientKeyEntry;
+use muster_model::services::route::{KEY_PREFIX, key_hash};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -130,7 +130,7 @@ impl Key {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::model::route::{KeyLimits, Rate};
+    use muster_model::services::route::{KeyLimits, Rate};
 
     fn entries(limits: KeyLimits) -> [ClientKeyEntry; 1] {
         let (namespace, name) = ("default".to_owned(), "app".to_owned());

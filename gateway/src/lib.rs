@@ -36,7 +36,7 @@ mod proxy;
 mod refusal;
 mod replicas;
 mod routes;
-mod run;
+pub mod run;
 mod socket;
 mod table;
 mod tls;

@@ -3,7 +3,7 @@
 use crate::config::{Cluster, ClusterError, Rejected};
 use crate::gateway::Gateway;
 use futures::future::BoxFuture;
-use muster_core::api_types::gateway::{GatewayReportDoc, GatewayTableDoc};
+use muster_documents::services::gateway::{GatewayReportDoc, GatewayTableDoc};
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};

@@ -18,7 +18,7 @@ use hyper::http::uri::{Authority, PathAndQuery, Scheme};
 use hyper::upgrade::OnUpgrade;
 use hyper::{Method, StatusCode, Uri, Version};
 use hyper_util::rt::TokioIo;
-use muster_core::model::service::Protocol;
+use muster_model::services::service::Protocol;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! The replicas of a service, and which of them gets the next call.
 
 use crate::endpoint::Endpoint;
-use muster_core::api_types::gateway::{EndpointDoc, GatewayServiceDoc};
+use muster_documents::services::gateway::{EndpointDoc, GatewayServiceDoc};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -302,7 +302,7 @@ impl Replicas {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::api_types::gateway::GatewayCanaryDoc;
+    use muster_documents::services::gateway::GatewayCanaryDoc;
 
     fn replicas(stable: &[u64], canary: &[u64], weight: u32) -> Replicas {
         let docs = |jobs: &[u64]| -> Vec<EndpointDoc> {

@@ -2,8 +2,8 @@
 
 use crate::balancer::Balancer;
 use crate::claims::Claims;
-use muster_core::api_types::gateway::GatewayServiceDoc;
-use muster_core::model::service::{Protocol, Traffic};
+use muster_documents::services::gateway::GatewayServiceDoc;
+use muster_model::services::service::{Protocol, Traffic};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //! Code map: `text` both text formats · `histogram` durations by bucket · `process` CPU, memory and
 //! open files of this process.
 //!
-//! Out of scope: the metrics themselves. `coordinator/src/api/scrape` has those of members,
+//! Out of scope: the metrics themselves. `muster_api::cluster::scrape` has those of members,
 //! `worker/src/metrics` those of workers, and `store/src/calls.rs` those of the object store.
 
 mod histogram;

@@ -3,7 +3,7 @@
 //! [`tasks`] starts tasks with little code, for all crates that use the protocol.
 //!
 //! Architecture invariant: message types are used only here and in the adapters
-//! (`coordinator/src/api/grpc*`, `worker`, `cli/src/client`). Opaque `bytes` fields contain
+//! (`coordinator/http`, `worker`, `cli/client`). Opaque `bytes` fields contain
 //! postcard of a core type and are decoded only through [`convert`].
 
 pub mod caller;

@@ -5,11 +5,11 @@
 
 use crate::event::Event;
 use crate::options::MEMBERS;
-use crate::replicas::Origin;
+use crate::replicas::member::Origin;
 use crate::rng::Rng;
 use crate::world::World;
-use muster_core::command::Command;
-use muster_core::model::worker::Incarnation;
+use muster_model::command::Command;
+use muster_model::workers::worker::Incarnation;
 use std::collections::BTreeMap;
 
 /// Time between two checks of the disks, ms.

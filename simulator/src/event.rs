@@ -2,15 +2,15 @@
 
 use crate::cloud::Told;
 use crate::faults::Fault;
+use crate::machines::habits::Upload;
 use crate::register::JobAnswer;
-use crate::saver::Upload;
-use muster_core::autoscale::Order;
-use muster_core::command::{Command, Report};
-use muster_core::leader::instruction::Instruction;
-use muster_core::model::device_event::DeviceEvent;
-use muster_core::model::ids::Token;
-use muster_core::model::notice::Notice as Preemption;
-use muster_core::reply::{Replies, Reply};
+use muster_model::command::{Command, Report};
+use muster_model::ids::Token;
+use muster_model::reply::{Replies, Reply};
+use muster_model::workers::device_event::DeviceEvent;
+use muster_model::workers::instruction::Instruction;
+use muster_model::workers::notice::Notice as Preemption;
+use muster_scheduler::autoscale::Order;
 
 /// A message of a worker over its session.
 #[derive(Debug, Clone)]

@@ -5,9 +5,9 @@ use crate::event::Event;
 use crate::options::{MEMBERS, Options};
 use crate::rng::Rng;
 use crate::world::World;
-use muster_core::command::Command;
-use muster_core::model::device_event::DeviceEventKind;
-use muster_core::model::lease::LEADER_LEASE_MS;
+use muster_model::command::Command;
+use muster_model::workers::device_event::DeviceEventKind;
+use muster_model::workers::lease::LEADER_LEASE_MS;
 
 /// A fault that the simulator can cause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -8,12 +8,8 @@
 //! Architecture invariants: no runtime, clock, thread or file. All randomness comes from the seed,
 //! so a seed reproduces a run exactly.
 
-mod accounts;
-mod cache;
-mod catalog;
-mod clients;
 mod cloud;
-mod definitions;
+mod connections;
 mod disks;
 mod event;
 mod faults;
@@ -21,27 +17,21 @@ mod invariants;
 pub mod linearize;
 #[cfg(test)]
 mod linearize_test;
+mod machines;
 mod mutations;
 mod network;
+mod observe;
 mod options;
 mod oracle;
 mod outage;
-mod preemptions;
-mod queues;
-mod reads;
 mod reference;
 pub mod register;
 mod replicas;
-mod reservations;
 mod rng;
-mod saver;
-mod secrets;
-mod services;
-mod shim;
+mod run;
 mod store;
 mod trace;
-mod workers;
-mod workload;
+mod users;
 mod world;
 
 use std::collections::BTreeSet;

@@ -3,7 +3,7 @@
 use crate::linearize::{Answered, Model, Operation, Verdict, check, check_key};
 use crate::register::{JobAnswer, JobCall, JobRegister, out_of_order};
 use crate::rng::Rng;
-use muster_core::model::job::JobState;
+use muster_model::jobs::job::JobState;
 use std::fmt::Debug;
 
 type Call<Op, Output> = Operation<Op, Output>;

@@ -3,113 +3,22 @@
 //! their member while it has no connection to the leader. Old sessions may still deliver messages
 //! after a new one is open, so messages arrive repeatedly and out of order across sessions.
 
+use crate::connections::{Registration, Session};
 use crate::event::{Event, Up};
 use crate::invariants;
-use crate::options::{MEMBERS, Options};
-use crate::replicas::Origin;
-use crate::rng::Rng;
+use crate::options::MEMBERS;
+use crate::replicas::member::Origin;
 use crate::world::World;
-use muster_core::command::Command;
-use muster_core::leader::instruction::Instruction;
-use muster_core::leader::{Input, SessionId};
-use muster_core::model::ids::{Token, WorkerId};
-use muster_core::model::worker::{Incarnation, WorkerSpec};
-use std::collections::{BTreeMap, BTreeSet};
+use muster_leader::{Input, SessionId};
+use muster_model::ids::WorkerId;
+use muster_model::workers::instruction::Instruction;
 
 /// Time without a renewal after which a worker opens another session, ms: three heartbeats.
 const SILENCE_MS: u64 = 6_000;
 
-/// What a worker sends when it registers.
-#[derive(Debug, Clone)]
-pub struct Registration {
-    pub spec: WorkerSpec,
-    pub incarnation: Incarnation,
-    pub held: Vec<Token>,
-    /// Incarnations that ended with earlier boots.
-    pub ended: Vec<Incarnation>,
-}
-
-impl Registration {
-    fn command(&self) -> Command {
-        let Self { spec, incarnation, held, ended } = self.clone();
-        let spec = Box::new(spec);
-        if ended.is_empty() {
-            return Command::Register { spec, incarnation, held };
-        }
-        Command::RegisterAfterReboot { spec, incarnation, held, ended }
-    }
-}
-
-/// One stream of a worker through one member to the leader.
-#[derive(Debug, Clone)]
-pub struct Session {
-    pub worker: usize,
-    pub agent: u32,
-    pub via: usize,
-    pub leader: Option<usize>,
-    register: Registration,
-    /// A message was lost or one end is dead: nothing more is sent.
-    broken: bool,
-    /// Messages in transit are lost too.
-    cut: bool,
-    closed_at_worker: bool,
-    closed_at_leader: bool,
-    last_up: u64,
-    last_down: u64,
-    pub renewed: u64,
-    /// The last report was lost between two connections. The next one is not.
-    missed: bool,
-    /// The last notice was lost in the same way.
-    missed_notice: bool,
-}
-
 /// Reports in 1,000 that reach a member while it has no connection to the leader, in runs with
 /// message loss.
 const REPORTS_MISSED_PERMILLE: u64 = 150;
-
-/// Network partitions and sessions.
-pub struct Network {
-    pub rng: Rng,
-    pub sessions: BTreeMap<u64, Session>,
-    opened: u64,
-    pub cuts: BTreeSet<(usize, usize)>,
-    pub worker_cuts: BTreeSet<(usize, usize)>,
-    delay_ms: u64,
-    slow_permille: u64,
-    pub loss_permille: u64,
-    pub duplicate_permille: u64,
-    pub late_permille: u64,
-}
-
-impl Network {
-    pub(crate) fn new(options: &Options) -> Self {
-        Self {
-            rng: Rng::new(options.seed, "network"),
-            sessions: BTreeMap::new(),
-            opened: 0,
-            cuts: BTreeSet::new(),
-            worker_cuts: BTreeSet::new(),
-            delay_ms: options.delay_ms,
-            slow_permille: options.slow_permille,
-            loss_permille: options.loss_permille,
-            duplicate_permille: options.duplicate_permille,
-            late_permille: options.late_permille,
-        }
-    }
-
-    pub(crate) fn is_cut(&self, a: usize, b: usize) -> bool {
-        a != b && self.cuts.contains(&(a.min(b), a.max(b)))
-    }
-
-    pub(crate) fn is_worker_cut(&self, worker: usize, member: usize) -> bool {
-        self.worker_cuts.contains(&(worker, member))
-    }
-
-    pub(crate) fn delay(&mut self) -> u64 {
-        let delay = self.rng.range(1, self.delay_ms);
-        if self.rng.chance(self.slow_permille) { delay * self.rng.range(2, 50) } else { delay }
-    }
-}
 
 impl World {
     /// An agent without a session tries to connect through one member.

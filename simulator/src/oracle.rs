@@ -4,15 +4,11 @@
 
 use crate::invariants;
 use crate::reference::{Reference, Repeated};
-use crate::world::World;
-use muster_core::command::{Batch, Command, Target};
-use muster_core::event::Event;
-use muster_core::model::attempt::{Cause, Outcome};
-use muster_core::model::ids::{IndexRef, JobId, Token, WorkerId};
-use muster_core::model::job::{IndexState, JobState};
-use muster_core::model::placement::Seat;
-use muster_core::reply::Reply;
-use muster_core::state::{Applied, State};
+use muster_model::command::{Batch, Command};
+use muster_model::ids::{IndexRef, JobId, Token, WorkerId};
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::job::JobState;
+use muster_model::jobs::placement::Seat;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -53,21 +49,21 @@ pub struct Oracle {
     pub outcomes: BTreeMap<Token, BTreeMap<usize, Outcome>>,
     /// Attempts that were granted and have not ended.
     pub live: BTreeMap<Token, (IndexRef, Vec<Seat>)>,
-    pub quotas: invariants::i6_quotas::Quotas,
+    pub quotas: invariants::records::Quotas,
     /// Reservations of operators.
-    pub reserved: invariants::i6_reservations::Reserved,
-    pub health: invariants::i4_devices::Health,
-    pub saves: invariants::i7_resume::Saves,
-    pub going: invariants::i11_preemptions::Going,
-    pub boots: invariants::i11_reboots::Boots,
-    pub capacity: invariants::i21_ledger::Capacity,
-    pub leaving: invariants::i13_scale_in::Leaving,
-    pub tried: invariants::i22_blame::Tried,
-    pub audited: invariants::i23_audit::Audited,
-    pub published: invariants::i24_artifacts::Published,
-    pub results: invariants::i25_cache::Results,
-    pub firings: invariants::i26_firings::Firings,
-    pub served: invariants::i27_services::Served,
+    pub reserved: invariants::records::Reserved,
+    pub health: invariants::records::Health,
+    pub saves: invariants::records::Saves,
+    pub going: invariants::records::Going,
+    pub boots: invariants::records::Boots,
+    pub capacity: invariants::records::Capacity,
+    pub leaving: invariants::records::Leaving,
+    pub tried: invariants::records::Tried,
+    pub audited: invariants::records::Audited,
+    pub published: invariants::records::Published,
+    pub results: invariants::records::Results,
+    pub firings: invariants::records::Firings,
+    pub served: invariants::records::Served,
     pub ended: BTreeSet<Token>,
     pub succeeded: BTreeMap<IndexRef, Token>,
     /// Indices that have ended and stay ended until a rerun.
@@ -82,7 +78,7 @@ pub struct Oracle {
 
 impl Oracle {
     /// Records the first word of the debug output: the name of the variant.
-    fn saw(&mut self, what: &impl std::fmt::Debug) {
+    pub(crate) fn saw(&mut self, what: &impl std::fmt::Debug) {
         let mut name = Word::default();
         let _ = std::fmt::Write::write_fmt(&mut name, format_args!("{what:?}"));
         if !self.seen.contains(&name.0) {
@@ -91,7 +87,7 @@ impl Oracle {
     }
 
     /// A rerun was applied: the earlier ends of these indices no longer count.
-    fn forget(&mut self, repeated: &Repeated) {
+    pub(crate) fn forget(&mut self, repeated: &Repeated) {
         for at in &repeated.ended {
             self.finals.remove(at);
             self.cancelled.remove(at);
@@ -107,7 +103,7 @@ impl Oracle {
         for at in &repeated.kept {
             self.cancelled.remove(at);
         }
-        invariants::i7_resume::on_repeated(&mut self.saves, repeated);
+        invariants::records::on_repeated(&mut self.saves, repeated);
     }
 }
 
@@ -131,163 +127,4 @@ pub(crate) fn forget_process(oracle: &mut Oracle, at: IndexRef, w: usize, token:
             oracle.running.remove(&at);
         }
     }
-}
-
-impl World {
-    /// Updates the records when the first member applies a command, and checks the properties.
-    pub(crate) fn learn(&mut self, m: usize, index: u64, command: &Command, applied: &Applied) {
-        let detail = || format!("{command:?} -> {:?} {:?}", applied.reply, applied.events);
-        if !matches!(applied.reply, Reply::Rejected(_) | Reply::Changed { indices: 0 }) {
-            self.oracle.saw(command);
-        }
-        self.trace.note(self.now, "apply", index, applied.events.len() as u64, detail);
-        for event in &applied.events {
-            match event {
-                Event::JobSubmitted { job } => {
-                    self.stats.jobs += 1;
-                    // No client has written the job of a replica.
-                    match self.members[m].state.job(*job).filter(|job| job.spec.replica().is_some()) {
-                        Some(replica) => self.oracle.reference.fired(*job, (*replica.spec).clone()),
-                        None => invariants::i1_submissions::on_submitted(self, m, *job),
-                    }
-                }
-                Event::AttemptPlaced { at, token, .. } => {
-                    self.stats.attempts += 1;
-                    let Some(attempt) = self.members[m].state.attempt(*token) else { continue };
-                    let seats = attempt.seats.clone();
-                    invariants::i1_submissions::on_placed(self, at.job);
-                    invariants::i2_results::on_placed(self, *at, *token, index);
-                    invariants::i4_devices::on_granted(self, m, *token, &seats);
-                    invariants::i7_resume::on_placed(self, m, *at, *token);
-                    invariants::i11_preemptions::on_granted(self, *token, &seats);
-                    invariants::i13_scale_in::on_granted(self, *token, &seats);
-                    invariants::i9_gangs::on_granted(self, *at, *token, &seats);
-                    invariants::i22_blame::on_granted(self, m, *at, &seats);
-                    invariants::i25_cache::on_placed(self, m, *at, *token);
-                    invariants::i5_parents::on_placed(self, *at);
-                    invariants::i6_reservations::on_placed(self, m, *at, *token);
-                    invariants::i10_final::on_placed(self, *at);
-                    self.oracle.reference.placed(*at);
-                    let workers = seats.iter().map(|s| s.worker).collect();
-                    self.oracle.granted.insert(*token, (*at, workers));
-                    self.oracle.last_token = *token;
-                    self.oracle.live.insert(*token, (*at, seats));
-                    invariants::i6_quotas::check(self);
-                }
-                Event::AttemptStoring { at, token, .. } => {
-                    self.oracle.saw(event);
-                    if self.oracle.running.get(at).is_some_and(|all| all.iter().any(|(_, t)| t == token)) {
-                        self.violate(format!(
-                            "I3: token {token} frees its resources while a process of it lives"
-                        ));
-                    }
-                    invariants::i11_preemptions::on_storing(self, *token);
-                    self.oracle.reference.storing(*at);
-                    if let Some((_, seats)) = self.oracle.live.get_mut(token) {
-                        seats.iter_mut().for_each(|seat| seat.devices.clear());
-                    }
-                }
-                Event::CheckpointCommitted { at, token, step, .. } => {
-                    self.oracle.saw(event);
-                    invariants::i8_whole::on_committed(self, m, *at, *token, *step);
-                    invariants::i7_resume::on_committed(self, m, *at, *token, *step);
-                }
-                Event::AttemptEnded { at, token, cause, retried, .. } => {
-                    self.oracle.saw(cause);
-                    let is_lost = matches!(cause, Cause::Lost | Cause::ConfirmedLost(_) | Cause::NoLeader);
-                    self.stats.lost += u64::from(is_lost);
-                    invariants::i9_gangs::on_ended(self, *at, *token, cause);
-                    invariants::i19_gone::on_ended(self, *at, *token, cause);
-                    invariants::i3_one_process::on_ended(self, *at, *token, cause);
-                    invariants::i2_results::on_ended(self, *at, *token, cause);
-                    invariants::i10_final::on_ended(self, *at, *token, cause);
-                    invariants::i25_cache::on_ended(self, m, *at, *token, cause);
-                    invariants::i20_clock::on_ended(self, *at, *token, cause);
-                    invariants::i11_liveness::on_ended(self, *at, cause);
-                    invariants::i7_resume::on_ended(self, m, *at, *token);
-                    invariants::i7_resume::on_exit(self, *at, *token, cause);
-                    invariants::i11_preemptions::on_ended(self, *at, *token, cause);
-                    self.oracle.reference.ended(*at, cause, *retried);
-                    self.oracle.live.remove(token);
-                    self.oracle.ended.insert(*token);
-                    let held = self.members[m]
-                        .state
-                        .job(at.job)
-                        .and_then(|j| j.task(at.task).indices.state(at.index));
-                    if !retried && held != Some(IndexState::Held) {
-                        self.oracle.finals.insert(*at);
-                    }
-                }
-                _ => {}
-            }
-        }
-        invariants::i25_cache::on_applied(self, m, command);
-        invariants::i24_artifacts::on_applied(self, m, command, applied);
-        invariants::i26_firings::on_applied(self, m, command, applied);
-        invariants::i27_services::on_applied(self, m, command, applied);
-        invariants::i21_ledger::on_applied(self, m, command);
-        invariants::i22_blame::on_applied(self, m, command);
-        invariants::i23_audit::on_applied(self, command, applied);
-        if let Command::Rerun { request, .. } = command
-            && !self.was_asked(request, command)
-        {
-            return;
-        }
-        if let (Command::Reports { worker, .. }, Reply::Reported { settled, .. }) = (command, &applied.reply)
-        {
-            self.oracle.answered.extend(settled.iter().map(|token| (*worker, *token)));
-        }
-        if let (
-            Command::Register { spec, incarnation, .. }
-            | Command::RegisterAfterReboot { spec, incarnation, .. },
-            Reply::Registered { worker },
-        ) = (command, &applied.reply)
-        {
-            self.oracle.workers.insert(spec.name.clone(), *worker);
-            let ended = match command {
-                Command::RegisterAfterReboot { ended, .. } => ended.as_slice(),
-                _ => &[],
-            };
-            invariants::i11_reboots::on_registered(self, m, *worker, incarnation, ended);
-        }
-        // Neither the release of a part nor a rerun ends the hold of the job.
-        if let (Command::Release { target, .. }, Reply::Changed { .. }) = (command, &applied.reply)
-            && target.task.is_none()
-            && let Some(request) = self.oracle.requests.get(&target.job)
-        {
-            self.oracle.on_hold.remove(request);
-        }
-        invariants::i4_devices::on_applied(self, command, &applied.reply);
-        invariants::i6_quotas::on_applied(self, m, command, &applied.reply);
-        invariants::i6_reservations::on_applied(self, m, command, &applied.reply);
-        invariants::i11_preemptions::on_applied(self, command, applied);
-        invariants::i13_scale_in::on_applied(self, command, applied);
-        let repeated = self.oracle.reference.applied(command, &applied.reply);
-        self.oracle.forget(&repeated);
-        if let (Command::Cancel { target, .. }, Reply::Changed { .. }) = (command, &applied.reply)
-            && (!applied.events.is_empty() || !applied.changes.reread.is_empty())
-        {
-            let concerned = indices_of(&self.members[m].state, target, |s| {
-                matches!(s, IndexState::Live | IndexState::Cancelled)
-            });
-            self.oracle.cancelled.extend(concerned);
-        }
-    }
-}
-
-/// Indices of the target in states that `pick` accepts.
-fn indices_of(state: &State, target: &Target, pick: impl Fn(IndexState) -> bool) -> Vec<IndexRef> {
-    let Some(job) = state.job(target.job) else { return Vec::new() };
-    let mut found = Vec::new();
-    for no in (0..job.tasks().len() as u32)
-        .map(muster_core::model::ids::TaskNo)
-        .filter(|no| target.task.is_none_or(|t| t == *no))
-    {
-        let indices = &job.task(no).indices;
-        let all = (0..indices.len()).filter(|i| target.index.is_none_or(|t| t == *i));
-        found.extend(
-            all.filter(|i| indices.state(*i).is_some_and(&pick)).map(|i| IndexRef::new(job.id, no, i)),
-        );
-    }
-    found
 }

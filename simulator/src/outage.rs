@@ -4,8 +4,8 @@
 use crate::event::Notice;
 use crate::mutations::Plant;
 use crate::world::World;
-use muster_core::model::attempt::Outcome;
-use muster_core::model::ids::Token;
+use muster_model::ids::Token;
+use muster_model::jobs::attempt::Outcome;
 
 /// Time after which an attempt that still stores its results is reported, ms.
 const REPORT_AFTER_MS: u64 = 1_000;

@@ -3,13 +3,13 @@
 //! and simple on purpose: it evaluates everything again after each step, from the ends of the
 //! indices alone.
 
-use muster_core::command::{Command, Target, UNDECIDED};
-use muster_core::model::attempt::Cause;
-use muster_core::model::ids::{IndexRef, JobId, TaskNo};
-use muster_core::model::job::IndexState;
-use muster_core::model::job_change::JobChange;
-use muster_core::model::job_spec::{JobSpec, Need, NeedWhen, TriggerRule};
-use muster_core::reply::Reply;
+use muster_model::command::{Command, Target, UNDECIDED};
+use muster_model::ids::{IndexRef, JobId, TaskNo};
+use muster_model::jobs::attempt::Cause;
+use muster_model::jobs::job::IndexState;
+use muster_model::jobs::job_change::JobChange;
+use muster_model::jobs::job_spec::{JobSpec, Need, NeedWhen, TriggerRule};
+use muster_model::reply::Reply;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of an index.
@@ -168,7 +168,7 @@ fn verdict_of(rule: TriggerRule, needs: &[Need], end: impl Fn(TaskNo) -> Option<
 
 impl Job {
     fn new(spec: JobSpec) -> Self {
-        let task = |t: &muster_core::model::job_spec::TaskSpec| Task {
+        let task = |t: &muster_model::jobs::job_spec::TaskSpec| Task {
             places: vec![Place::Waiting; t.array().map_or(1, |a| a.count as usize)],
             gate: Gate::Shut,
             was_open: false,

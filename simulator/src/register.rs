@@ -16,7 +16,7 @@
 //! more without an answer ([`refused_may_come_again`]).
 
 use crate::linearize::{Model, Operation};
-use muster_core::model::job::JobState;
+use muster_model::jobs::job::JobState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -2,8 +2,8 @@
 //! A checkpoint has two files: number 0 changes with each step; number 1 rarely changes, and later
 //! manifests refer to it again. Sometimes a file or manifest decays.
 
-use muster_core::model::checkpoint::{Checkpoint, Sha256};
-use muster_core::model::ids::{IndexRef, Token};
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::checkpoint::{Checkpoint, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Identifies a manifest of an index: token, step and rank.

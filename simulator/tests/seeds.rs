@@ -1,8 +1,17 @@
-//! The test gate: 200 seeds hold every property, and a seed reproduces a run exactly.
+//! Seeds hold every property, and a seed reproduces a run exactly.
 
 #![allow(clippy::print_stdout)]
 
 use muster_sim::{Options, run, run_with};
+
+/// The number of seeds for this level of tests.
+fn scaled(full: usize) -> usize {
+    match std::env::var("MUSTER_SCALE").as_deref() {
+        Ok("full") => full,
+        Ok(_) => full / 4,
+        Err(_) => full / 10,
+    }
+}
 
 /// Runs these options on all cores. Fails with the violations and the commands that repeat them.
 fn hold_every_property(all: &[Options]) {
@@ -20,32 +29,32 @@ fn hold_every_property(all: &[Options]) {
 }
 
 #[test]
-fn seeds_0_to_199_hold_every_property() {
-    hold_every_property(&(0..200).map(Options::new).collect::<Vec<_>>());
+fn first_seeds_hold_every_property() {
+    hold_every_property(&(0..).take(scaled(200)).map(Options::new).collect::<Vec<_>>());
 }
 
 #[test]
 fn full_disks_with_leases_of_every_length_hold_every_property() {
     let all = (0..).map(Options::hostile).filter(|options| options.full_disks && options.long_leases);
-    hold_every_property(&all.take(30).collect::<Vec<_>>());
+    hold_every_property(&all.take(scaled(30)).collect::<Vec<_>>());
 }
 
 #[test]
 fn schedules_and_triggers_under_faults_hold_every_property() {
     let all = (0..).map(Options::hostile).filter(|options| options.automated);
-    hold_every_property(&all.take(20).collect::<Vec<_>>());
+    hold_every_property(&all.take(scaled(20)).collect::<Vec<_>>());
 }
 
 #[test]
 fn services_under_faults_hold_every_property() {
     let all = (0..).map(Options::hostile).filter(|options| options.serving);
-    hold_every_property(&all.take(20).collect::<Vec<_>>());
+    hold_every_property(&all.take(scaled(20)).collect::<Vec<_>>());
 }
 
 #[test]
 fn headroom_and_consolidation_under_faults_hold_every_property() {
     let all = (0..).map(Options::hostile).filter(|options| options.savings);
-    hold_every_property(&all.take(20).collect::<Vec<_>>());
+    hold_every_property(&all.take(scaled(20)).collect::<Vec<_>>());
 }
 
 /// Each of these seeds once violated a property: a device granted in quarantine, an idle instance
@@ -56,16 +65,16 @@ fn seeds_of_past_failures_hold_every_property() {
     hold_every_property(&[705_384, 706_045, 708_353].map(Options::hostile));
 }
 
-/// Runs other seeds every day, so that the gate continues to search. `scripts/test.sh` prints the
+/// Runs other seeds every day, so that the gate continues to search. `scripts/test-rust.sh` prints the
 /// first seed; the variable repeats a day.
 #[test]
 fn seeds_of_today_hold_every_property() {
     let days = || std::time::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs() / 86_400);
     let first =
         std::env::var("MUSTER_SEEDS_FROM").map_or_else(|_| days() * 1_000, |n| n.parse().expect("a number"));
-    println!("seeds of today: {first}..{}", first + 200);
-    hold_every_property(&(first..first + 200).map(Options::new).collect::<Vec<_>>());
-    hold_every_property(&(first..first + 100).map(Options::hostile).collect::<Vec<_>>());
+    println!("seeds of today: from {first}");
+    hold_every_property(&(first..).take(scaled(200)).map(Options::new).collect::<Vec<_>>());
+    hold_every_property(&(first..).take(scaled(100)).map(Options::hostile).collect::<Vec<_>>());
 }
 
 #[test]
@@ -81,7 +90,7 @@ fn seed_reproduces_the_same_trace() {
 /// I20: wall clocks that jump and are wrong by years change nothing.
 #[test]
 fn wall_clocks_change_no_decision() {
-    for seed in 0..20 {
+    for seed in (0..).take(scaled(20)) {
         let right = run_with(Options { wall_jumps: false, ..Options::hostile(seed) });
         let wrong = run_with(Options { wall_jumps: true, ..Options::hostile(seed) });
         assert_eq!(right, wrong, "seed {seed}");

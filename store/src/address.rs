@@ -6,7 +6,7 @@
 
 use crate::StoreError;
 use crate::error::URL_FORMS;
-use muster_core::model::duration::Millis;
+use muster_model::values::duration::Millis;
 use serde::Deserialize;
 use std::fmt;
 use std::path::PathBuf;

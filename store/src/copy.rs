@@ -214,8 +214,8 @@ pub(crate) fn joined(thread: ScopedJoinHandle<'_, io::Result<()>>) -> io::Result
 mod tests {
     use super::*;
     use crate::Digest;
-    use muster_core::model::blob::BlobId;
-    use muster_core::model::checkpoint::Sha256;
+    use muster_model::artifacts::blob::BlobId;
+    use muster_model::jobs::checkpoint::Sha256;
     use std::io::Seek;
 
     static GO: AtomicBool = AtomicBool::new(false);

@@ -2,8 +2,8 @@
 //! as fast as SHA-256, even with the instructions that processors have for the latter.
 
 use crate::StoreError;
-use muster_core::model::blob::BlobId;
-use muster_core::model::checkpoint::Sha256;
+use muster_model::artifacts::blob::BlobId;
+use muster_model::jobs::checkpoint::Sha256;
 use sha2::Digest as _;
 
 /// The digests of the bytes that were uploaded.

@@ -6,7 +6,7 @@ use crate::limits::{CALL_WITHIN, LOOKS_AT_ONCE, LOOKS_TOGETHER, RENEW_AFTER};
 use crate::open::Backend;
 use crate::{Store, StoreError};
 use futures::{StreamExt, TryStreamExt};
-use muster_core::model::blob::BlobId;
+use muster_model::artifacts::blob::BlobId;
 
 impl Store {
     /// Whether a writer can use the existing blob. False if it must send the blob: it is missing, or it is

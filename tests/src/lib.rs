@@ -15,15 +15,14 @@ pub mod members;
 pub mod ports;
 pub mod process;
 pub mod scripted_task;
-pub mod skip;
 pub mod wait;
 
 pub use cluster::{Cluster, voters};
 pub use http::{Answer, Http, Unread};
 pub use in_containers::in_containers;
 pub use members::{Submissions, job_ids};
+pub use muster_skip::skip;
 pub use ports::free_port;
 pub use process::{Cli, Ran, in_checkout};
 pub use scripted_task::ScriptedTask;
-pub use skip::skip;
 pub use wait::until;

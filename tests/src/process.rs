@@ -5,28 +5,39 @@ use serde_json::Value;
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
 
 /// A file of the tested checkout, by its path in the repository.
-///
-/// The test runner provides the directory of the package. The one at compile time can be that of
-/// another checkout, because checkouts share build results.
 #[must_use]
 pub fn in_checkout(path: &str) -> PathBuf {
-    let package = std::env::var_os("CARGO_MANIFEST_DIR")
-        .map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
-    package.parent().unwrap_or(&package).join(path)
+    Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(path)
 }
 
-/// The path of the binary: `MUSTER_BIN`, or `target/release/muster` of this checkout.
+/// The path of the binary: `MUSTER_BIN`, or a new build of this checkout.
 ///
 /// # Panics
-/// The binary is not built.
+/// The binary does not exist, or cannot be built.
 #[must_use]
 pub fn binary() -> PathBuf {
-    let given = std::env::var_os("MUSTER_BIN").map(PathBuf::from);
-    let path = given.unwrap_or_else(|| in_checkout("target/release/muster"));
-    assert!(path.exists(), "{} does not exist: run `make build`, or set MUSTER_BIN", path.display());
+    static BUILT: LazyLock<PathBuf> = LazyLock::new(build);
+    let path = std::env::var_os("MUSTER_BIN").map_or_else(|| BUILT.clone(), PathBuf::from);
+    assert!(path.exists(), "{} does not exist: correct or remove MUSTER_BIN", path.display());
     path
+}
+
+/// Cargo builds a program only for the tests of its own package.
+fn build() -> PathBuf {
+    let mut script = Command::new(in_checkout("scripts/build.sh"));
+    script.arg(if cfg!(debug_assertions) { "debug" } else { "release" });
+    // Build scripts that watch the variables of a package would run again.
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|start| name.to_string_lossy().starts_with(start)) {
+            script.env_remove(name);
+        }
+    }
+    let built = script.output().expect("scripts/build.sh starts");
+    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
+    String::from_utf8_lossy(&built.stdout).trim_end().into()
 }
 
 /// The command line of one user, with one configuration directory.

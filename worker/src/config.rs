@@ -2,11 +2,11 @@
 //! environment variables over it.
 
 use crate::certificate::all_tls;
-use crate::isolation::{IsolationConfig, IsolationError, Level};
-use crate::notice::{NoticeConfig, NoticeError};
-use muster_core::model::duration::Millis;
-use muster_core::model::name::is_name;
-use muster_core::model::size::Size;
+use muster_isolation::{IsolationConfig, IsolationError, Level};
+use muster_model::values::duration::Millis;
+use muster_model::values::name::is_name;
+use muster_model::values::size::Size;
+use muster_notices::{NoticeConfig, NoticeError};
 use muster_proto::channel::Tls;
 pub use muster_store::StoreConfig;
 use serde::Deserialize;
@@ -46,7 +46,7 @@ pub struct WorkerConfig {
     pub disk: Option<Size>,
     /// Whether the provider can reclaim the machine.
     pub spot: bool,
-    /// How far tasks are isolated. Default: see [`crate::isolation::default`].
+    /// How far tasks are isolated. Default: see [`muster_isolation::default`].
     pub isolation: Option<Level>,
     #[serde(skip)]
     pub isolation_settings: IsolationConfig,
@@ -150,7 +150,7 @@ pub enum ConfigError {
     #[error("memory is {0}; the minimum is 1MiB")]
     Memory(Size),
     #[error("{0}")]
-    Gpus(#[from] muster_core::model::gpu_spec::GpuSpecError),
+    Gpus(#[from] muster_model::workers::gpu_spec::GpuSpecError),
     #[error(transparent)]
     Store(#[from] muster_store::StoreError),
     #[error(transparent)]
@@ -242,7 +242,7 @@ impl WorkerConfig {
         faults.extend(self.store.address().err().map(ConfigError::from));
         faults.extend(self.notice.validate().err().map(ConfigError::from));
         faults.extend(self.isolation_settings.faults().into_iter().map(ConfigError::from));
-        let simulated = crate::gpu::simulated::Simulated::parse(self.gpus.as_deref().unwrap_or(""), "");
+        let simulated = muster_devices::simulated::Simulated::parse(self.gpus.as_deref().unwrap_or(""), "");
         faults.extend(simulated.err().map(ConfigError::from));
         faults
     }

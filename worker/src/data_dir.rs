@@ -4,7 +4,7 @@
 //! Every user can therefore pass through the directories that lead to an attempt, but not list
 //! them. Everything else in a data directory is private.
 
-use crate::ballast;
+use muster_host::ballast;
 use std::fs::{DirBuilder, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};

@@ -21,9 +21,9 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::ballast;
-use crate::file_id::is_replaced;
 use muster_failpoint::{Point, hit, tear};
+use muster_host::ballast;
+use muster_host::file_id::is_replaced;
 use records::{FORMAT, Head, next, put, records};
 use thiserror::Error;
 

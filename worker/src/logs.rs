@@ -1,7 +1,7 @@
 //! Log readers of running attempts. Each request has its own task, which reads the shim's files.
 
 use crate::shim::client::logs::{Chunk, read};
-use muster_core::model::log_times::encode;
+use muster_model::jobs::log_times::encode;
 use muster_proto::worker::worker_message::Kind as Up;
 use muster_proto::worker::{LogData, LogRequest, WorkerMessage};
 use std::path::PathBuf;

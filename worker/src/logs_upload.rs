@@ -1,14 +1,14 @@
 //! Copies an attempt's output to the store, where it outlives the worker. It is copied every few
 //! seconds while the attempt runs, and again after its end.
 
-use crate::blobs::{BlobError, Store};
 use crate::logs::LogFile;
 use crate::shim::client::AttemptDirs;
 use crate::shim::client::logs::tail;
 use crate::stored_log::StoredLog;
-use muster_core::model::blob::log_key;
-use muster_core::model::ids::{IndexRef, JobId};
+use muster_blobs::{BlobError, Store};
 use muster_failpoint::{Point, pass};
+use muster_model::artifacts::blob::log_key;
+use muster_model::ids::{IndexRef, JobId};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -177,8 +177,8 @@ async fn upload(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::model::ids::TaskNo;
-    use muster_core::model::log_times::{LogTime, encode, log_times_key};
+    use muster_model::ids::TaskNo;
+    use muster_model::jobs::log_times::{LogTime, encode, log_times_key};
 
     #[tokio::test]
     async fn log_upload_stores_output_and_skips_empty_logs() {

@@ -3,11 +3,11 @@
 pub mod cpus;
 
 use crate::config::WorkerConfig;
-use crate::gpu::{Device, Inventory, Link, LinkClass};
-use muster_core::model::duration::Millis;
-use muster_core::model::worker::{self, WorkerSpec};
+use muster_devices::{Device, Inventory, Link, LinkClass};
+use muster_host::capacity::{free_disk, memory};
+use muster_model::values::duration::Millis;
+use muster_model::workers::worker::{self, WorkerSpec};
 use std::net::UdpSocket;
-use std::path::Path;
 
 /// The machine's host name. `worker` if it has none.
 #[must_use]
@@ -23,7 +23,7 @@ pub fn describe(config: &WorkerConfig, name: &str, inventory: &Inventory, isolat
     let cpu_milli = config.cpus.map_or(cores * 1000, |cpus| (cpus * 1000.0).round() as u64);
     // Whether tasks get CPUs of their own depends on how many the workers of this process offer.
     cpus::offer(&config.data_dir, cpu_milli);
-    let notices = crate::notice::sources(&config.notice);
+    let notices = muster_notices::sources(&config.notice);
     let mut spec = WorkerSpec {
         name: name.to_owned(),
         pool: config.pool.clone(),
@@ -96,17 +96,4 @@ fn describe_link(link: &Link) -> Option<worker::Link> {
     };
     let lanes = u16::try_from(link.lanes).unwrap_or(u16::MAX);
     Some(worker::Link { peer: u16::try_from(link.peer).ok()?, class, lanes })
-}
-
-/// The memory in bytes, or the limit of the worker's own cgroup. 0 if unknown.
-pub(crate) fn memory() -> u64 {
-    let Ok(mut system) = sysinfo::System::new() else { return 0 };
-    system.refresh_memory();
-    let limit = system.cgroup_limits().map(|l| l.total_memory).filter(|bytes| *bytes > 0);
-    limit.map_or(system.total_memory(), |limit| limit.min(system.total_memory()))
-}
-
-/// The free disk space for attempts, in bytes.
-pub(crate) fn free_disk(dir: &Path) -> u64 {
-    rustix::fs::statvfs(dir).map_or(0, |fs| fs.f_bavail.saturating_mul(fs.f_frsize))
 }

@@ -3,7 +3,7 @@
 //!
 //! There is one pulse for a process, because a process that is supervised runs one agent.
 
-use crate::clock::boot_ms;
+use muster_host::clock::boot_ms;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;

@@ -4,17 +4,16 @@
 use crate::certificate::Renewal;
 use crate::config::WorkerConfig;
 use crate::join::Identity;
-use muster_core::model::lease::{
+use muster_model::workers::lease::{
     FAILOVER_P99_MS, RECONNECT_P99_MS, RENEW_MS, TERM_BEFORE_MS, WORKER_LEASE_MS,
 };
 use muster_proto::caller::{WORKER_REVOKED, retry_after};
 use muster_proto::channel::{Bearer, ChannelError, MESSAGE_BYTES_MAX, Tls, dial};
 use muster_proto::tls::Fault;
+use muster_proto::worker::member_message::Kind as Down;
 use muster_proto::worker::worker_api_client::WorkerApiClient;
 use muster_proto::worker::worker_message::Kind as Up;
-use muster_proto::worker::{
-    MemberMessage, Refused, Register, Registered, WorkerMessage, member_message::Kind as Down,
-};
+use muster_proto::worker::{MemberMessage, Refused, Register, Registered, WorkerMessage};
 use rand::Rng;
 use rand::seq::SliceRandom;
 use std::collections::BTreeSet;

@@ -1,9 +1,9 @@
 //! A log as it is in the object store: one object with the output, and one with its times.
 
-use crate::blobs::{BlobError, Store};
 use crate::logs::LogFile;
 use crate::shim::client::logs::read;
-use muster_core::model::log_times::{LogTime, encode, log_times_key};
+use muster_blobs::{BlobError, Store};
+use muster_model::jobs::log_times::{LogTime, encode, log_times_key};
 use std::io;
 
 /// A log to store.

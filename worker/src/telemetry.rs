@@ -1,9 +1,9 @@
 //! The worker's measurements: CPU, memory, disk, load and devices. They are for display and are not
 //! part of the log.
 
-use crate::clock::wall_ms;
-use crate::gpu::Devices;
-use muster_core::model::telemetry::{MachineSample, Telemetry};
+use muster_devices::Devices;
+use muster_host::clock::wall_ms;
+use muster_model::workers::telemetry::{MachineSample, Telemetry};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ fn thousandths(value: f64) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gpu::simulated::Simulated;
+    use muster_devices::simulated::Simulated;
 
     #[test]
     fn telemetry_has_the_machine_and_every_device() {

@@ -1,12 +1,12 @@
 //! The agent's part of a tunnel: asks the shim for a guest, and passes its bytes to a member, over a new
-//! connection. The agent reads none of them. `crate::guest` has the whole path.
+//! connection. The agent reads none of them. `muster_isolation::guest` has the whole path.
 
-use crate::guest::protocol::{Enter, Entered};
-use crate::guest::socket;
 use crate::shim::client::{Dirs, ShimClient};
 use crate::shim::protocol::{Admission, FRAME_MAX, Request, write_frame};
 use bytes::Bytes;
 use futures::TryStreamExt;
+use muster_isolation::guest::protocol::{Enter, Entered};
+use muster_isolation::guest::socket;
 use muster_proto::caller::{is_transient, retry_after};
 use muster_proto::channel::{Bearer, Tls, dial};
 use muster_proto::tunnel::{NOT_READY, outgoing, pump};

@@ -1,8 +1,8 @@
 //! Tests that hold on any machine with GPUs. They use the fake library by default, and the real one
 //! with `make test-gpu`, which sets `MUSTER_TEST_NVML` to the library's name or path.
 
-use muster_worker::gpu::nvml::{Nvml, Options};
-use muster_worker::gpu::{Devices, Health, LinkClass, Residue, nodes};
+use muster_devices::nvml::{Nvml, Options};
+use muster_devices::{Devices, Health, LinkClass, Residue, nodes};
 use std::path::Path;
 use std::time::{Duration, Instant};
 

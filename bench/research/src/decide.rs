@@ -6,16 +6,16 @@ use crate::chance::Chance;
 use anyhow::{Result, ensure};
 use muster_bench::shapes::{SHAPES, resources};
 use muster_bench::{Recorder, percentile, say};
-use muster_core::autoscale::{
+use muster_model::ids::{JobId, TaskNo, WorkerId};
+use muster_model::time::Tick;
+use muster_model::workers::fleet::{Fleet, PoolScale, PoolSpec};
+use muster_model::workers::resources::Resources;
+use muster_model::workers::used_resources::Used;
+use muster_model::workers::worker::{Device, WorkerSpec};
+use muster_scheduler::autoscale::{
     GroupSeen, InstanceSeen, Machine, MachineState, Savings, Situation, decide, kind,
 };
-use muster_core::model::fleet::{Fleet, PoolScale, PoolSpec};
-use muster_core::model::ids::{JobId, TaskNo, WorkerId};
-use muster_core::model::resources::Resources;
-use muster_core::model::time::Tick;
-use muster_core::model::used_resources::Used;
-use muster_core::model::worker::{Device, WorkerSpec};
-use muster_core::scheduler::{Kept, Waiting};
+use muster_scheduler::{Kept, Waiting};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;

@@ -1,4 +1,4 @@
-//! muster-bench: research on scheduling and autoscaling with the code of `muster-core`. `muster
+//! muster-bench: research on scheduling and autoscaling with the code in `core/`. `muster
 //! bench VERB` runs it.
 //!
 //! Code map: `args` verbs and options · `failure` errors and exit codes · `replay_args` the verb

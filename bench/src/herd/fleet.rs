@@ -5,7 +5,7 @@ use super::worker::{Config, Connections, Mode, run};
 use crate::client::Target;
 use anyhow::{Context, Result, bail};
 use futures::{StreamExt, TryStreamExt};
-use muster_core::model::worker::WorkerSpec;
+use muster_model::workers::worker::WorkerSpec;
 use muster_proto::channel::{Bearer, dial_lazy};
 use muster_proto::worker::JoinRequest;
 use muster_proto::worker::worker_api_client::WorkerApiClient;

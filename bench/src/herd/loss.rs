@@ -9,7 +9,7 @@ use super::worker::Mode;
 use crate::client::{self, Api};
 use crate::report::say;
 use anyhow::{Context, Result, ensure};
-use muster_core::model::ids::JobId;
+use muster_model::ids::JobId;
 use muster_proto::api::Mutation;
 use serde_json::json;
 use std::collections::BTreeSet;

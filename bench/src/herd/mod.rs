@@ -17,12 +17,11 @@ mod tally;
 mod tasks;
 mod worker;
 
-use crate::cli::Env;
 use crate::client::{self, Api};
 use crate::cluster::Cluster;
-use crate::jobs;
-use crate::procfs;
+use crate::env::Env;
 use crate::report::{Recorder, median, percentile, say};
+use crate::{jobs, procfs};
 use anyhow::{Context, Result, ensure};
 use fleet::{BIG_SLOTS, Fleet, until};
 use load::Load;

@@ -1,7 +1,7 @@
 //! Measurements of the workers, mostly in atomic counters: locks would be too slow for thousands of
 //! heartbeats per second.
 
-use muster_core::model::ids::{IndexRef, JobId};
+use muster_model::ids::{IndexRef, JobId};
 use parking_lot::Mutex;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;

@@ -3,10 +3,10 @@
 //! shim.
 
 use muster_agent::{Input, StartOrder};
-use muster_core::leader::terms::Terms;
-use muster_core::model::attempt::Outcome;
-use muster_core::model::ids::{IndexRef, Token};
-use muster_core::model::lease::KILL_BEFORE_MS;
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::attempt::Outcome;
+use muster_model::workers::lease::KILL_BEFORE_MS;
+use muster_model::workers::terms::Terms;
 use std::collections::BTreeMap;
 
 /// Command of a task that occupies its slot.
@@ -80,9 +80,9 @@ fn ended(token: Token, outcome: Outcome) -> Input {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::leader::instruction::LaunchOrder;
-    use muster_core::model::ids::{JobId, TaskNo};
-    use muster_core::model::lease::WORKER_LEASE_MS;
+    use muster_model::ids::{JobId, TaskNo};
+    use muster_model::workers::instruction::LaunchOrder;
+    use muster_model::workers::lease::WORKER_LEASE_MS;
 
     fn order(token: u64, argv: &[&str]) -> StartOrder {
         StartOrder {

@@ -6,10 +6,10 @@ mod large;
 mod s3s;
 mod small;
 
-use crate::cli::Env;
+use crate::env::Env;
 use crate::report::Recorder;
 use anyhow::{Context, Result};
-use muster_core::model::size::Size;
+use muster_model::values::size::Size;
 use muster_store::Store;
 
 #[derive(Debug, clap::Args)]

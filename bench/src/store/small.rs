@@ -3,7 +3,7 @@
 use super::{median, settle};
 use crate::report::{Recorder, say};
 use anyhow::{Context, Result, ensure};
-use muster_worker::blobs::{Store, pack, upload};
+use muster_blobs::{Store, pack, upload};
 use std::path::Path;
 use std::process::Command;
 use std::time::Instant;

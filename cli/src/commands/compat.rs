@@ -1,8 +1,8 @@
-//! `muster compat slurm install DIR`: links with the names of Slurm's programs. `crate::slurm` has the programs.
+//! `muster compat slurm install DIR`: links with the names of Slurm's programs. `muster_slurm` has the programs.
 
-use crate::failure::{DONE, Done, Failure};
-use crate::output::{self, OutputArgs};
-use muster_core::job_file::slurm_tools::PROGRAMS;
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::output::{self, OutputArgs};
+use muster_model::jobs::slurm::PROGRAMS;
 use std::path::{Path, PathBuf};
 
 /// Installs the commands of other schedulers.

@@ -1,12 +1,12 @@
 //! `muster dashboard`: a one-time link that signs a browser in.
 
-use super::login::browser;
-use crate::args::Global;
-use crate::client::{Client, job_name, parse};
-use crate::context;
-use crate::failure::{DONE, Done, Failure};
-use crate::output::{self, OutputArgs};
-use muster_core::api_types::DashboardLinkDoc;
+use super::access::login::browser;
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::global::Global;
+use muster_client::jobs::job_name;
+use muster_client::output::{self, OutputArgs};
+use muster_client::{Client, context, parse};
+use muster_documents::DashboardLinkDoc;
 use muster_proto::api::ListRequest;
 
 /// Prints a link to the dashboard, and opens it if this machine has a browser.

@@ -1,15 +1,15 @@
 //! `muster events`: what happened to the cluster, and which user asked for it.
 
-use super::job::ps::Since;
-use crate::args::Global;
-use crate::client::Client;
-use crate::client::watch::retry_or;
-use crate::failure::{DONE, Done, Failure};
-use crate::output::visible::visible;
-use crate::output::zone::Zone;
-use crate::output::{self, OutputArgs, time};
-use muster_core::api_types::{EventDoc, EventsDoc};
-use muster_core::model::cluster_event::{ClusterEventKind, EVENTS_MAX, no_majority};
+use super::jobs::ps::Since;
+use muster_client::Client;
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::global::Global;
+use muster_client::jobs::watch::retry_or;
+use muster_client::output::visible::visible;
+use muster_client::output::zone::Zone;
+use muster_client::output::{self, OutputArgs, time};
+use muster_documents::{EventDoc, EventsDoc};
+use muster_model::cluster_event::{ClusterEventKind, EVENTS_MAX, no_majority};
 use muster_proto::api::ListEventsRequest;
 use std::time::Instant;
 

@@ -1,58 +1,35 @@
 //! The verbs, one file each. Verbs that call a coordinator run on one thread, with one connection.
 
-pub mod artifact;
-pub mod audit;
-pub mod auth;
-pub mod autoscale;
-pub mod batch_run;
+pub(crate) mod access;
+pub mod artifacts;
+pub(crate) mod automation;
 pub mod bench;
-pub mod budget;
-pub mod checkpoint;
 pub mod cluster;
 pub mod compat;
-pub mod container_init;
-pub mod context;
-pub mod contract_run;
 pub mod cost;
 pub mod daemon;
 pub mod dashboard;
-pub mod definition;
 pub mod doctor;
 pub mod drill;
-pub mod enter;
 pub mod events;
-pub mod gpus;
-pub mod job;
-mod join_token;
-pub mod login;
-pub mod logout;
+pub(crate) mod hidden;
+pub mod jobs;
 pub mod meta;
-pub mod notify;
-pub mod pool;
-pub mod queue;
-pub mod quota;
-pub mod rejected_token;
-pub mod reservation;
-pub mod role;
-pub mod routing;
-pub mod secret;
-pub mod service;
-pub mod shim;
-pub mod slo;
-pub mod slurm_step;
-pub mod store;
+pub mod queues;
+pub mod services;
 pub mod support_bundle;
-pub mod token;
 pub mod top;
-pub mod user;
-pub mod worker;
+pub mod workers;
 
-use crate::args::{Cli, Command, Global};
-use crate::client::act_as;
-use crate::failure::{Done, Failure};
-use crate::output::hint::choose_context;
+use crate::args::{Cli, Command};
+use access::rejected_token;
 use clap::FromArgMatches;
-use std::pin::{Pin, pin};
+use muster_client::act_as;
+use muster_client::failure::{Done, Failure};
+use muster_client::global::Global;
+use muster_client::output::hint::choose_context;
+use muster_client::runtime::drive;
+use std::pin::pin;
 
 /// Runs the verb.
 ///
@@ -65,7 +42,7 @@ pub fn run(cli: Cli) -> Done {
     }
     // The daemons call members at other addresses than those of the context.
     let is_daemon = matches!(command, Command::Dev(_) | Command::Coordinator(_) | Command::Gateway(_));
-    if let Some(context) = crate::context::resolve(&global).ok().filter(|_| !is_daemon) {
+    if let Some(context) = muster_client::context::resolve(&global).ok().filter(|_| !is_daemon) {
         act_as(&context.token);
     }
     let done = match watched {
@@ -160,28 +137,9 @@ fn apart(verb: impl FnOnce() -> Done) -> Done {
     verb()
 }
 
-/// As [`apart`], for a verb that needs [`block_on`].
+/// As [`apart`], for a verb that needs `block_on`.
 #[inline(never)]
 fn client<F: Future<Output = Done>>(verb: impl FnOnce() -> F) -> Done {
     let verb = pin!(verb());
     drive(verb)
-}
-
-/// Runs a client verb on this thread alone. Starting a thread pool would delay a verb that takes
-/// only milliseconds.
-///
-/// # Errors
-/// The verb fails, or the system has no file descriptor left.
-pub fn block_on(verb: impl Future<Output = Done>) -> Done {
-    let verb = pin!(verb);
-    drive(verb)
-}
-
-/// Not generic, so that the binary has the code of the runtime once.
-fn drive(verb: Pin<&mut dyn Future<Output = Done>>) -> Done {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::new("IO", format!("cannot start the runtime: {error}")))?
-        .block_on(verb)
 }

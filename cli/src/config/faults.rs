@@ -2,7 +2,8 @@
 //! daemon of an older version started with an invalid log level.
 
 use super::log::LogConfig;
-use crate::failure::Failure;
+use muster_client::context::certificates;
+use muster_client::failure::Failure;
 use muster_proto::channel::Tls;
 use muster_proto::tls::{Certificates, Usage};
 use toml::Table;
@@ -100,18 +101,6 @@ pub fn of_shared_sections(tls: Option<&Tls>, usage: Usage, log: &LogConfig) -> V
         faults.push(Failure::new("BAD_CONFIG", message).hint(hint));
     }
     faults
-}
-
-/// Reads and checks the certificates of a daemon.
-///
-/// # Errors
-/// Other machines would reject them, or the files are unusable.
-pub fn certificates(tls: &Tls, usage: Usage) -> Result<Certificates, Failure> {
-    let read = Certificates::read(tls).and_then(|certificates| {
-        certificates.check(usage)?;
-        Ok(certificates)
-    });
-    read.map_err(|error| Failure::new("BAD_CONFIG", error.to_string()).hint(error.hint()))
 }
 
 /// As [`certificates`], for a daemon that starts now.

@@ -4,7 +4,7 @@ use super::flags::Settings;
 use super::log::LogConfig;
 use super::setting::{NO_FLAG, Section, list, number, text};
 use super::shared::LOG;
-use muster_core::model::duration::Millis;
+use muster_model::values::duration::Millis;
 use serde::Deserialize;
 use std::path::PathBuf;
 

@@ -5,7 +5,7 @@
 use super::faults;
 use super::flags::{Flags, Settings};
 use super::setting::{Kind, Setting};
-use crate::failure::Failure;
+use muster_client::failure::Failure;
 use std::path::Path;
 use toml::{Table, Value};
 
@@ -300,7 +300,7 @@ fn nearest_key(message: &str) -> Option<&str> {
     let mut names = names.split('`').skip(1).step_by(2);
     let unknown = names.next()?;
     let known: Vec<&str> = names.collect();
-    let nearest = muster_core::job_file::nearest(unknown, known.iter().copied());
+    let nearest = muster_model::values::nearest::nearest(unknown, known.iter().copied());
     nearest.or_else(|| known.into_iter().find(|name| unknown.len() > 2 && name.contains(unknown)))
 }
 
@@ -351,7 +351,7 @@ pub fn value(kind: Kind, texts: &[String]) -> Result<Value, String> {
 
 fn unknown<T: Settings>(name: &str) -> String {
     let known: Vec<String> = T::all().map(Setting::variable).collect();
-    match muster_core::job_file::nearest(name, known.iter().map(String::as_str)) {
+    match muster_model::values::nearest::nearest(name, known.iter().map(String::as_str)) {
         Some(near) => {
             format!("the environment variable {name} is not a setting of this daemon; did you mean {near}?")
         }

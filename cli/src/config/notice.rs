@@ -2,7 +2,7 @@
 
 use super::flags::Settings;
 use super::setting::{Section, Setting, list, switch, text};
-use muster_worker::notice::NoticeConfig;
+use muster_notices::NoticeConfig;
 use serde::Deserialize;
 
 /// The only worker settings that `muster dev` reads.

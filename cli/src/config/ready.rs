@@ -4,14 +4,15 @@
 //! machine, and before their join token is created. The exit code therefore only tells whether the
 //! settings are valid.
 
+use crate::daemon_failure::{member_failure, worker_failure};
 use crate::data_dir::{MEMBER_LOCK, holder, may_write};
-use crate::failure::Failure;
-use crate::output;
-use muster_coordinator::membership::removal::was_removed;
-use muster_coordinator::security::expiry_of_join_token;
-use muster_coordinator::storage::MemberFile;
+use muster_client::failure::Failure;
+use muster_client::output;
 use muster_coordinator::{CoordinatorConfig, StartError};
+use muster_node::membership::removal::was_removed;
 use muster_proto::tls::date;
+use muster_security::expiry_of_join_token;
+use muster_storage::MemberFile;
 use muster_worker::join::{Identity, JoinError, NEW_TOKEN};
 use muster_worker::{WorkerConfig, WorkerError, removal};
 use std::io::ErrorKind;
@@ -41,12 +42,12 @@ pub fn of_member(config: &CoordinatorConfig, fetches_token: bool) -> Vec<Failure
     if was_removed(dir)
         && let Ok(Some(MemberFile { member, cluster, .. })) = MemberFile::read(dir)
     {
-        return vec![StartError::Removed { dir: dir.clone(), member, cluster }.into()];
+        return vec![member_failure(StartError::Removed { dir: dir.clone(), member, cluster })];
     }
     let knows_cluster = config.bootstrap || fetches_token || may_exist(&dir.join("member.toml"));
     let cluster = match &config.join_token_file {
         _ if knows_cluster => None,
-        _ if config.join.is_empty() => Some(StartError::Fresh(dir.clone()).into()),
+        _ if config.join.is_empty() => Some(member_failure(StartError::Fresh(dir.clone()))),
         Some(file) => token_fault(file, "`muster cluster add ADDRESS` creates the file"),
         None => None,
     };
@@ -72,7 +73,7 @@ pub fn of_worker(config: &WorkerConfig) -> Vec<Failure> {
     // Without access to the directory, the reason is unknown.
     let is_removed = dir.join("removed").try_exists().unwrap_or(false);
     if let Some(reason) = removal::recorded(dir).filter(|_| is_removed) {
-        return vec![WorkerError::Removed { dir: dir.clone(), reason }.into()];
+        return vec![worker_failure(WorkerError::Removed { dir: dir.clone(), reason })];
     }
     let cluster = match (may_exist(&dir.join("worker.toml")), &config.join_token_file) {
         (true, _) => other_name(config).map(failure),
@@ -122,7 +123,7 @@ fn read_only(dir: &Path) -> Option<Failure> {
 fn port(config: &CoordinatorConfig) -> Option<Failure> {
     let error = TcpListener::bind(config.listen).err()?;
     let runs = error.kind() == ErrorKind::AddrInUse && holder(&config.data_dir.join(MEMBER_LOCK)).is_some();
-    (!runs).then(|| StartError::Listen { address: config.listen, error }.into())
+    (!runs).then(|| member_failure(StartError::Listen { address: config.listen, error }))
 }
 
 /// Whether the file exists, or belongs to a user whose directories this one cannot read.
@@ -133,7 +134,7 @@ fn may_exist(path: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_coordinator::security::ClusterSecret;
+    use muster_security::ClusterSecret;
     use std::path::PathBuf;
 
     fn messages(obstacles: Vec<Failure>) -> Vec<String> {

@@ -7,13 +7,13 @@ use super::log::LogConfig;
 use super::notice::NOTICE;
 use super::setting::{NO_FLAG, Section, list, number, pairs, switch, text};
 use super::shared::{LOG, STORE, TLS};
-use crate::failure::Failure;
+use muster_client::failure::Failure;
+use muster_isolation::IsolationConfig;
+use muster_notices::NoticeConfig;
 use muster_proto::channel::Tls;
 use muster_proto::tls::Usage;
 use muster_worker::WorkerConfig;
 use muster_worker::config::{ConfigError, DevicesConfig, StoreConfig};
-use muster_worker::isolation::IsolationConfig;
-use muster_worker::notice::NoticeConfig;
 use serde::Deserialize;
 use std::path::PathBuf;
 

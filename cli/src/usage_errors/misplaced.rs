@@ -1,6 +1,6 @@
 //! Arguments and options that a command lacks although similar commands have them, with what to write instead.
 
-use crate::failure::Failure;
+use muster_client::failure::Failure;
 
 /// The states of jobs, which one expects as options.
 const STATES: [&str; 6] = ["pending", "running", "succeeded", "failed", "cancelled", "held"];

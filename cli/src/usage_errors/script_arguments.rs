@@ -2,8 +2,8 @@
 //! among them are not those of `muster submit`.
 
 use super::verb::Verb;
-use crate::output;
 use clap::Command;
+use muster_client::output;
 use std::borrow::Cow;
 use std::ffi::OsString;
 

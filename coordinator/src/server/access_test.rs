@@ -2,15 +2,15 @@
 //! rules. The calls come from the descriptors of gRPC and the OpenAPI document, so a new call is tested
 //! without further changes. Their messages are empty.
 
-use crate::security::Secrets;
-use crate::security::access::table_test::calls;
-use crate::security::access::{Needs, Rule, rule_of};
+use crate::server::rules_test::calls;
 use crate::{CoordinatorConfig, Running, start};
 use futures::StreamExt;
-use muster_core::model::access::{Grant, Role};
+use muster_model::access::grants::{Grant, Role};
 use muster_proto::api::access_client::AccessClient;
 use muster_proto::api::{CanIRequest, CreateUserTokenRequest, ListRequest, RevokeTokenRequest, RoleRequest};
 use muster_proto::channel::{Bearer, dial_lazy};
+use muster_security::Secrets;
+use muster_security::access::{Needs, Rule, rule_of};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

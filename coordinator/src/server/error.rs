@@ -1,11 +1,11 @@
 //! Errors that prevent the start of a member, each with the next step.
 
 use crate::config::ConfigError;
-use crate::raft::{self, MembershipError};
-use crate::security::SecretError;
-use crate::storage::StorageError;
-use crate::store::StoreError;
+use muster_node::store::StoreError;
 use muster_proto::channel::ChannelError;
+use muster_raft::MembershipError;
+use muster_security::SecretError;
+use muster_storage::StorageError;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -36,7 +36,7 @@ pub enum StartError {
     #[error("member {member} was removed from cluster {cluster}; its directory {dir} cannot be used again")]
     Removed { dir: PathBuf, member: u64, cluster: String },
     #[error(transparent)]
-    Raft(raft::StartError),
+    Raft(muster_raft::StartError),
     #[error(transparent)]
     Membership(#[from] MembershipError),
     #[error("cannot read the free disk space of {dir}: {error}")]
@@ -56,7 +56,7 @@ impl StartError {
         match self {
             Self::Config(error) => error.hint(),
             Self::Channel(error) => error.hint(),
-            Self::Storage(error) | Self::Raft(raft::StartError::Storage(error)) => error.hint(),
+            Self::Storage(error) | Self::Raft(muster_raft::StartError::Storage(error)) => error.hint(),
             Self::Listen { error, .. } if error.kind() == std::io::ErrorKind::AddrNotAvailable => {
                 "this machine does not have the address; set --listen to one that it has, or to 0.0.0.0:PORT \
                 with --advertise"
@@ -99,10 +99,10 @@ impl StartError {
     }
 }
 
-impl From<raft::StartError> for StartError {
-    fn from(error: raft::StartError) -> Self {
+impl From<muster_raft::StartError> for StartError {
+    fn from(error: muster_raft::StartError) -> Self {
         match error {
-            raft::StartError::Storage(error) => Self::Storage(error),
+            muster_raft::StartError::Storage(error) => Self::Storage(error),
             error => Self::Raft(error),
         }
     }

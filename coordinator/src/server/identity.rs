@@ -3,19 +3,19 @@
 
 use super::error::StartError;
 use crate::config::CoordinatorConfig;
-use crate::membership::removal::was_removed;
-use crate::security::authority::{Authority, Files};
-use crate::security::{
-    ClusterSecret, JoinClaims, OtherSecret, SecretError, Secrets, read_token, replaced_by_join_token,
-    write_private,
-};
-use crate::storage::{MemberFile, StorageError};
-use crate::store::{Store, StoreError};
-use muster_core::model::identity::Authority as Record;
+use muster_model::access::identity::Authority as Record;
+use muster_node::membership::removal::was_removed;
+use muster_node::store::{Store, StoreError};
 use muster_proto::channel::{Bearer, ChannelError, Tls, dial};
 use muster_proto::member::JoinMemberRequest;
 use muster_proto::member::member_api_client::MemberApiClient;
 use muster_proto::tls::Fault;
+use muster_security::authority::{Authority, Files};
+use muster_security::{
+    ClusterSecret, JoinClaims, OtherSecret, SecretError, Secrets, read_token, replaced_by_join_token,
+    write_private,
+};
+use muster_storage::{MemberFile, StorageError};
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;

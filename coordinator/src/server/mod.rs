@@ -10,65 +10,70 @@ mod port;
 mod public;
 mod routes;
 #[cfg(test)]
+pub mod rules_test;
+#[cfg(test)]
 mod server_test;
 #[cfg(test)]
 mod signals_test;
 
-use crate::api::drill::Drills;
-use crate::api::estimates::Forecasts;
-use crate::api::grpc::slurm::OwnJobCalls;
-use crate::api::guard::{Guard, Uses};
-use crate::api::handler::GrpcServices;
-use crate::api::heartbeats::LastHeard;
-use crate::api::member::Members;
-use crate::api::name_conflict::Names;
-use crate::api::secrets::Secrets;
-use crate::api::tunnels::TunnelCalls;
-use crate::api::worker::Workers;
-use crate::api::{Service, rest, versions};
-use crate::audit::{self, Denials, Heads, Reads};
-use crate::autoscale::provider_loop::Driving;
-use crate::checkpoint_gc;
 use crate::config::{ConfigError, CoordinatorConfig};
-use crate::core_machine::CoreMachine;
-use crate::disk_handover;
-use crate::drills::{Death, Silences};
-use crate::forward::Forward;
-use crate::history::HistoryReader;
-use crate::leader::effects::Effects;
-use crate::leader::thread::{self, LeaderHandle, ToLeader};
-use crate::leader::{election, outages, standstill};
-use crate::limits::Limits;
-use crate::membership::certificate_ends::CertificateEnds;
-use crate::membership::removal::Standing;
-use crate::membership::shared_secret::SecretKeeper;
-use crate::membership::{
-    absences, certificate_ends, leaderless, machine_certificate, own_events, standing, unreachable,
-};
-use crate::metrics::Requests;
-use crate::peers::Peers;
-use crate::proposer::Proposer;
-use crate::raft::{self, MembershipError, Node};
-use crate::restart::{RestartRequest, Restarts};
-use crate::security::authority::{CurrentAuthority, Files, RECOVERY_KEY};
-use crate::security::oidc::Providers;
-use crate::sessions::certificates::{self, Certificates};
-use crate::sessions::forwarder::Uplink;
-use crate::sessions::registration::Registrar;
-use crate::sessions::registry::Sessions;
-use crate::storage::disk_space::Room;
-use crate::storage::{RocksDisk, StorageError, disk_report, scrub};
-use crate::traces::Exporter;
-use crate::util::clock::{TermClock, wall_ms};
-use crate::watch::Hub;
-use crate::{store_events, store_marker, store_outage, store_retention};
 use futures::future::LocalBoxFuture;
-use muster_core::model::attempt::TERM_TO_KILL_MS;
-use muster_core::model::duration::Millis;
+use identity::{Identity, identify};
+use muster_api::access::secrets::Secrets;
+use muster_api::cluster::drill::Drills;
+use muster_api::cluster::member::Members;
+use muster_api::guard::{Guard, Uses};
+use muster_api::handler::GrpcServices;
+use muster_api::jobs::estimates::Forecasts;
+use muster_api::jobs::name_conflict::Names;
+use muster_api::service::{Parts, Service};
+use muster_api::workers::heartbeats::LastHeard;
+use muster_api::workers::tunnels::TunnelCalls;
+use muster_api::workers::worker::Workers;
+use muster_http::grpc::slurm::OwnJobCalls;
+use muster_http::rest;
+use muster_model::jobs::attempt::TERM_TO_KILL_MS;
+use muster_model::values::duration::Millis;
+use muster_node::audit::{self, Denials, Heads, Reads};
+use muster_node::autoscale::provider_loop::Driving;
+use muster_node::core_machine::CoreMachine;
+use muster_node::drills::{Death, Silences};
+use muster_node::forward::Forward;
+use muster_node::history::HistoryReader;
+use muster_node::leader::effects::Effects;
+use muster_node::leader::thread::{self, LeaderHandle, ToLeader};
+use muster_node::leader::{election, outages, standstill};
+use muster_node::limits::Limits;
+use muster_node::membership::certificate_ends::{self, CertificateEnds};
+use muster_node::membership::removal::Standing;
+use muster_node::membership::shared_secret::SecretKeeper;
+use muster_node::membership::{
+    absences, leaderless, machine_certificate, own_events, standing, unreachable, versions,
+};
+use muster_node::peers::Peers;
+use muster_node::proposer::Proposer;
+use muster_node::restart::{RestartRequest, Restarts};
+use muster_node::sessions::certificates::{self, Certificates};
+use muster_node::sessions::forwarder::Uplink;
+use muster_node::sessions::registration::Registrar;
+use muster_node::sessions::registry::Sessions;
+use muster_node::store::{checkpoint_gc, events, marker, outage, retention};
+use muster_node::watch::Hub;
+use muster_node::{disk_handover, disk_report};
 use muster_proto::channel::{ChannelError, Tls, listen};
 use muster_proto::connections::Connections;
 use muster_proto::tls::{self, refresh};
+use muster_raft::{MembershipError, Node};
+use muster_security::authority::{CurrentAuthority, Files, RECOVERY_KEY};
+use muster_security::oidc::Providers;
+use muster_storage::disk_space::Room;
+use muster_storage::util::clock::{TermClock, wall_ms};
+use muster_storage::{RocksDisk, StorageError, scrub};
+use muster_telemetry::metrics::Requests;
+use muster_telemetry::traces::Exporter;
 use parking_lot::RwLock;
+use port::bind;
+use routes::{Checks, Routes};
 use std::future::Future;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -80,9 +85,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub use error::StartError;
-use identity::{Identity, identify};
-use port::bind;
-use routes::{Checks, Routes};
 
 /// How long to wait until the previous process has released the port or a database.
 const TAKE_OVER: Duration = Duration::from_secs(10);
@@ -155,7 +157,7 @@ impl Running {
                 if !has_leader && end <= Instant::now() {
                     return;
                 }
-                tokio::time::sleep(crate::forward::PAUSE).await;
+                tokio::time::sleep(muster_node::forward::PAUSE).await;
             }
         }
     }
@@ -168,7 +170,7 @@ impl Running {
 
     /// Watches the status of the group as this member knows it.
     #[must_use]
-    pub fn node_status(&self) -> tokio::sync::watch::Receiver<raft::Status> {
+    pub fn node_status(&self) -> tokio::sync::watch::Receiver<muster_raft::Status> {
         self.node.status()
     }
 
@@ -210,7 +212,7 @@ impl Running {
                 Err(error) => StartError::Serve(error.to_string()),
             },
             reason = storage_failed(self.node.disks()) => StartError::StorageFailed(reason),
-            _ = status.wait_for(|status| status.role == raft::Role::Stopped) => {
+            _ = status.wait_for(|status| status.role == muster_raft::Role::Stopped) => {
                 StartError::StorageFailed("Raft stopped; the previous log lines have the reason".to_owned())
             }
             Ok(_) = self.removed.wait_for(|removed| *removed) => {
@@ -312,7 +314,8 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     let machine = CoreMachine::new(hub.clone(), leader.clone()).with_traces(tracker);
     let machine = Arc::new(RwLock::new(machine));
     let shared_secret = SecretKeeper::new(&dir, secrets.clone());
-    let mut raft_config = raft::Config::new(&dir, &secrets.cluster_id, member, shared_secret.peer().clone());
+    let mut raft_config =
+        muster_raft::Config::new(&dir, &secrets.cluster_id, member, shared_secret.peer().clone());
     raft_config.tls = Some(tls.clone());
     let node = start_node(raft_config, machine).await?;
     let room = Room::new(&dir, member, config.ballast.bytes(), config.disk_full_at)
@@ -321,10 +324,10 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     muster_proto::tasks::spawn(scrub::run(node.disks().to_vec()));
     muster_proto::tasks::spawn(unreachable::run(node.clone()));
     muster_proto::tasks::spawn(checkpoint_gc::run(node.clone(), store.clone()));
-    muster_proto::tasks::spawn(store_marker::run(node.clone(), store.clone()));
-    muster_proto::tasks::spawn(store_outage::run(node.status(), store.clone()));
+    muster_proto::tasks::spawn(marker::run(node.clone(), store.clone()));
+    muster_proto::tasks::spawn(outage::run(node.status(), store.clone()));
     let keep = config.store.keep.map(|Millis(ms)| Duration::from_millis(ms));
-    muster_proto::tasks::spawn(store_retention::run(node.clone(), store.clone(), keep));
+    muster_proto::tasks::spawn(retention::run(node.clone(), store.clone(), keep));
     if config.bootstrap && member == 1 {
         match node.bootstrap([(member, advertised.clone())]).await {
             Ok(()) => tracing::info!(cluster = secrets.cluster_id, "new cluster created"),
@@ -367,7 +370,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     let forward = Forward::new(node.clone(), proposer, peers, leadership, member, room);
     // Only a CA that was created together with its cluster has this setting.
     let is_upgraded = authority.get().is_none_or(|authority| !authority.record().isolates);
-    muster_proto::tasks::spawn(crate::cache_retention::run(forward.clone(), keep));
+    muster_proto::tasks::spawn(muster_node::store::cache_retention::run(forward.clone(), keep));
     muster_proto::tasks::spawn(versions::run(forward.clone(), is_upgraded));
     muster_proto::tasks::spawn(leaderless::run(forward.clone(), dir.clone()));
     muster_proto::tasks::spawn(outages::run(forward.clone(), clock));
@@ -381,7 +384,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     );
     muster_proto::tasks::spawn(own_events::run(forward.clone(), last_end));
     muster_proto::tasks::spawn(disk_handover::run(forward.clone()));
-    muster_proto::tasks::spawn(store_events::run(forward.clone(), store.clone()));
+    muster_proto::tasks::spawn(events::run(forward.clone(), store.clone()));
     let gate = shared_secret.gate().clone();
     let uses = Uses::read(&dir);
     let denials = Denials::default();
@@ -431,7 +434,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     until_stopped(&forward, audit_heads.clone().run(forward.clone()));
     let answered = Requests::default();
     let task_secrets = Secrets::new(forward.clone(), gate.clone(), authority.clone(), config.secrets.clone());
-    let service = Service {
+    let service = Service::new(Parts {
         forward: forward.clone(),
         store: store.clone(),
         hub,
@@ -441,7 +444,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         gate: gate.clone(),
         guard: guard.clone(),
         secrets: task_secrets.clone(),
-        notify: crate::notify::start(
+        notify: muster_node::notify::start(
             (&config.notify, &config.lineage),
             &forward,
             &gate,
@@ -462,8 +465,8 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         cors_origins: config.cors_origins.as_slice().into(),
         creates_queues: config.creates_queues,
         providers,
-    };
-    muster_proto::tasks::spawn(crate::api::definitions::firings::run(service.clone()));
+    });
+    muster_proto::tasks::spawn(muster_api::automation::definitions::firings::run(service.clone()));
     let workers = Workers {
         forward: forward.clone(),
         sessions: sessions.clone(),
@@ -555,7 +558,8 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
 /// locked.
 fn until_stopped(forward: &Forward, task: impl Future<Output = ()> + Send + 'static) {
     let mut status = forward.node().status();
-    let stopped = async move { drop(status.wait_for(|status| status.role == raft::Role::Stopped).await) };
+    let stopped =
+        async move { drop(status.wait_for(|status| status.role == muster_raft::Role::Stopped).await) };
     muster_proto::tasks::spawn(async move {
         tokio::select! {
             () = stopped => {}
@@ -565,13 +569,15 @@ fn until_stopped(forward: &Forward, task: impl Future<Output = ()> + Send + 'sta
 }
 
 async fn start_node(
-    config: raft::Config,
+    config: muster_raft::Config,
     machine: Arc<RwLock<CoreMachine>>,
 ) -> Result<Node<CoreMachine>, StartError> {
     let deadline = Instant::now() + TAKE_OVER;
     loop {
         match Node::start(config.clone(), machine.clone()).await {
-            Err(raft::StartError::Storage(StorageError::Locked { .. })) if Instant::now() < deadline => {
+            Err(muster_raft::StartError::Storage(StorageError::Locked { .. }))
+                if Instant::now() < deadline =>
+            {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
             other => return Ok(other?),

@@ -1,30 +1,31 @@
 //! The routes for users and their programs: REST, gRPC and the dashboard. Those for members and workers
 //! are added at the start of the member.
 
-use crate::api::grpc::access::AccessCalls;
-use crate::api::grpc::artifacts::ArtifactCalls;
-use crate::api::grpc::definitions::DefinitionCalls;
-use crate::api::grpc::enter::TaskCalls;
-use crate::api::grpc::health::Probes;
-use crate::api::grpc::notify::NotifyCalls;
-use crate::api::grpc::queues::QueueCalls;
-use crate::api::grpc::reruns::RerunCalls;
-use crate::api::grpc::reservations::ReservationCalls;
-use crate::api::grpc::routing::RoutingCalls;
-use crate::api::grpc::secrets::SecretCalls;
-use crate::api::grpc::services::ServiceCalls;
-use crate::api::grpc::slurm::SlurmCalls;
-use crate::api::grpc::usage::UsageCalls;
-use crate::api::grpc::{Grpc, reflection};
-use crate::api::handler::GrpcServices;
-use crate::api::keda::Keda;
-use crate::api::{Service, rest};
 use axum::Router;
+use muster_api::Service;
+use muster_api::handler::GrpcServices;
+use muster_http::grpc::access::AccessCalls;
+use muster_http::grpc::artifacts::ArtifactCalls;
+use muster_http::grpc::definitions::DefinitionCalls;
+use muster_http::grpc::enter::TaskCalls;
+use muster_http::grpc::health::Probes;
+use muster_http::grpc::notify::NotifyCalls;
+use muster_http::grpc::queues::QueueCalls;
+use muster_http::grpc::reruns::RerunCalls;
+use muster_http::grpc::reservations::ReservationCalls;
+use muster_http::grpc::routing::RoutingCalls;
+use muster_http::grpc::secrets::SecretCalls;
+use muster_http::grpc::services::ServiceCalls;
+use muster_http::grpc::slurm::SlurmCalls;
+use muster_http::grpc::usage::UsageCalls;
+use muster_http::grpc::{Grpc, reflection};
+use muster_http::keda::Keda;
+use muster_http::rest;
 use tokio_util::sync::CancellationToken;
 
 /// REST and the dashboard. Streams of the dashboard end with `stop`.
 pub(super) fn router(service: &Service, stop: &CancellationToken) -> Router {
-    rest::router(service.clone()).merge(crate::web::router(service.clone(), stop.clone()))
+    rest::router(service.clone()).merge(muster_web::router(service.clone(), stop.clone()))
 }
 
 /// The gRPC services, which are behind the guard.

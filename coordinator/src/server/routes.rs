@@ -1,17 +1,17 @@
 //! The path of every call from the port to its handler: the checks that all calls share, in their order.
 //! Out of scope: the layers of REST and of the dashboard, which are in their routers.
 
-use crate::api::grpc::timeout;
-use crate::api::guard::{self, Guard};
-use crate::api::handler::{GrpcServices, Handler};
-use crate::api::requests::Counted;
-use crate::api::rest::{self, Held, Machines, Seated};
-use crate::metrics::Requests;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
+use muster_api::guard::{self, Guard};
+use muster_api::handler::{GrpcServices, Handler};
+use muster_api::requests::Counted;
+use muster_http::grpc::timeout;
+use muster_http::rest::{self, Held, Machines, Seated};
+use muster_telemetry::metrics::Requests;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,17 +1,17 @@
 //! Tests of whole members in one process, with real sockets and disks and a simulated worker.
 
-use crate::autoscale::pool_config::PoolsConfig;
-use crate::forward::InTerm;
 use crate::{CoordinatorConfig, Running, start};
 use bytes::Bytes;
-use muster_core::api_types::{ClusterDoc, JobDoc, JobsDoc, WorkersDoc};
-use muster_core::command::{Command, Report, ReportKind, Request, Target};
-use muster_core::leader::instruction::Instruction;
-use muster_core::model::attempt::Outcome;
-use muster_core::model::ids::JobId;
-use muster_core::model::lease::RENEW_MS;
-use muster_core::model::worker::WorkerSpec;
-use muster_core::reply::Reply;
+use muster_documents::{ClusterDoc, JobDoc, JobsDoc, WorkersDoc};
+use muster_model::command::{Command, Report, ReportKind, Request, Target};
+use muster_model::ids::JobId;
+use muster_model::jobs::attempt::Outcome;
+use muster_model::reply::Reply;
+use muster_model::workers::instruction::Instruction;
+use muster_model::workers::lease::RENEW_MS;
+use muster_model::workers::worker::WorkerSpec;
+use muster_node::autoscale::pool_config::PoolsConfig;
+use muster_node::forward::InTerm;
 use muster_proto::api::api_client::ApiClient;
 use muster_proto::api::{
     GetRequest, ListJobsRequest, ListRequest, LogsRequest, Mutation, SubmitPart, SubmitReply, WatchRequest,

@@ -4,8 +4,7 @@
 
 use super::{Running, start};
 use crate::config::CoordinatorConfig;
-use crate::raft::Role;
-use muster_core::api_types::{PoolSignalDoc, PoolsDoc, SignalsDoc};
+use muster_documents::{PoolSignalDoc, PoolsDoc, SignalsDoc};
 use muster_proto::api::api_client::ApiClient;
 use muster_proto::api::{Document, GetRequest, ListRequest, SignalsRequest};
 use muster_proto::channel::{Bearer, dial_lazy};
@@ -13,6 +12,7 @@ use muster_proto::externalscaler::external_scaler_client::ExternalScalerClient;
 use muster_proto::externalscaler::{
     GetMetricSpecResponse, GetMetricsRequest, MetricSpec, MetricValue, ScaledObjectRef,
 };
+use muster_raft::Role;
 use std::path::Path;
 use std::time::Duration;
 use tonic::service::interceptor::InterceptedService;

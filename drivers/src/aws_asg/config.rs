@@ -1,6 +1,6 @@
 //! The configuration of an Auto Scaling group.
 
-use muster_core::model::duration::Millis;
+use muster_model::values::duration::Millis;
 use serde::Deserialize;
 use std::path::PathBuf;
 

@@ -1,5 +1,5 @@
 //! Sends one message to one receiver: by HTTP, by e-mail, or to a program. Out of scope: what is sent, and
-//! retries (`muster_coordinator::notify`). No error contains a URL, because URLs may contain tokens.
+//! retries (`muster_node::notify`). No error contains a URL, because URLs may contain tokens.
 
 mod address;
 mod mail;

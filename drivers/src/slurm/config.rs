@@ -1,6 +1,6 @@
 //! `driver = { kind = "slurm", … }`, and the checks that are possible before the first call.
 
-use muster_core::model::duration::Millis;
+use muster_model::values::duration::Millis;
 use serde::Deserialize;
 use std::path::PathBuf;
 

@@ -68,7 +68,7 @@ fn quoted(word: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::model::duration::Millis;
+    use muster_model::values::duration::Millis;
 
     #[test]
     fn slurm_script_labels_the_worker_with_its_job_id() {

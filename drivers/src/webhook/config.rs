@@ -1,7 +1,7 @@
 //! `driver = { kind = "webhook", … }`, and the checks that are possible before the first call.
 
 use super::sign::{SECRET_MIN, Secret};
-use muster_core::model::duration::Millis;
+use muster_model::values::duration::Millis;
 use reqwest::{Certificate, Url};
 use serde::Deserialize;
 use std::fmt;

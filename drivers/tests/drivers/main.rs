@@ -2,8 +2,6 @@
 //! project's own emulator for what moto lacks (hooks, size limits, signatures, faults). Google
 //! Cloud and Azure: emulators. Also programs, servers over real HTTP, and a real Slurm.
 
-#![allow(clippy::print_stderr)] // a skipped test prints the reason
-
 mod aws_emulator;
 mod aws_moto;
 mod azure;

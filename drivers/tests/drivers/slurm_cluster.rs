@@ -27,12 +27,12 @@ impl Cluster {
     pub fn start() -> Option<Self> {
         for program in ["munged", "slurmctld", "slurmd", "sbatch", "squeue", "scancel", "sinfo"] {
             if !has(program) {
-                eprintln!("skipped: no {program} (Debian: slurmctld slurmd slurm-client munge)");
+                muster_skip::skip(format_args!("no {program} (Debian: slurmctld slurmd slurm-client munge)"));
                 return None;
             }
         }
         if !nix::unistd::geteuid().is_root() {
-            eprintln!("skipped: slurmd starts jobs only as root");
+            muster_skip::skip("slurmd starts jobs only as root");
             return None;
         }
         let dir = tempfile::tempdir().unwrap();

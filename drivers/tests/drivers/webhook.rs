@@ -259,7 +259,7 @@ impl Book {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .inspect_err(|error| eprintln!("skipped: no python3: {error}"))
+            .inspect_err(|error| muster_skip::skip(format_args!("no python3: {error}")))
             .ok()?;
         let mut book = Self(child);
         while TcpStream::connect(address).await.is_err() {

@@ -2,10 +2,10 @@
 
 use crate::refusal::Refusal;
 use hyper::StatusCode;
-use muster_core::api_types::route::ClientKeyEntry;
-use muster_core::model::month::Month;
-use muster_core::model::route::{BATCH_ROWS_MAX, PICO, Tally, UsageCounts, UsageOf, UsageRow};
-use muster_core::model::time::Wall;
+use muster_documents::services::route::ClientKeyEntry;
+use muster_model::cost::month::Month;
+use muster_model::services::route::{BATCH_ROWS_MAX, PICO, Tally, UsageCounts, UsageOf, UsageRow};
+use muster_model::time::Wall;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -117,7 +117,7 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::model::route::KeyLimits;
+    use muster_model::services::route::KeyLimits;
 
     const MONTH: Month = Month(202_611);
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use hyper::HeaderMap;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE};
-use muster_core::model::route::{Price, Tally, UsageOf};
+use muster_model::services::route::{Price, Tally, UsageOf};
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::pin::Pin;
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
     use http_body_util::{BodyExt, StreamBody};
     use hyper::header::HeaderValue;
-    use muster_core::model::month::Month;
+    use muster_model::cost::month::Month;
 
     const WORD: &str = "data: {\"choices\":[{\"delta\":{}}]}\n\n";
     const USAGE: &str = "data: {\"choices\":[],\"usage\":{\"prompt_tokens\":10,\"completion_tokens\":5}}\n";

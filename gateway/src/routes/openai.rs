@@ -2,7 +2,7 @@
 //! confidence, and the answer of a classifier.
 
 use bytes::Bytes;
-use muster_core::model::route::{Confidence, Tier};
+use muster_model::services::route::{Confidence, Tier};
 use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;

@@ -11,9 +11,9 @@ use hyper::body::Body as _;
 use hyper::header::{CONTENT_LENGTH, EXPECT, HeaderValue, TRANSFER_ENCODING, UPGRADE};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, StatusCode};
-use muster_core::api_types::route::RouteEntry;
-use muster_core::model::route::{CLASSIFIER, Classifier, Confidence, Tier, UsageOf};
-use muster_core::model::service::{Protocol, Traffic};
+use muster_documents::services::route::RouteEntry;
+use muster_model::services::route::{CLASSIFIER, Classifier, Confidence, Tier, UsageOf};
+use muster_model::services::service::{Protocol, Traffic};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ const JUDGED_BYTES_MAX: u64 = 8 << 20;
 pub(super) struct Way<'a> {
     pub table: &'a Table,
     pub route: &'a RouteEntry,
-    pub ledger: &'a Arc<Mutex<super::Ledger>>,
+    pub ledger: &'a Arc<Mutex<super::ledger::Ledger>>,
     pub key: &'a str,
     pub head: Parts,
     pub body: Bytes,

@@ -1,7 +1,7 @@
 //! Replicas that fail, and clients that are over a limit.
 
 use crate::rig::{FAULT, OK, Replica, Rig, assert_has, counts, service, soon, until};
-use muster_core::api_types::gateway::GatewayServiceDoc;
+use muster_documents::services::gateway::GatewayServiceDoc;
 use std::time::Duration;
 use tokio::net::TcpSocket;
 

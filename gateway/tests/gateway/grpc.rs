@@ -4,8 +4,8 @@ use crate::rig::{Replica, Rig, assert_has, counts, service, soon};
 use bytes::Bytes;
 use hyper::header::HeaderValue;
 use hyper::{HeaderMap, Request, Response};
-use muster_core::api_types::gateway::GatewayServiceDoc;
-use muster_core::model::service::Protocol;
+use muster_documents::services::gateway::GatewayServiceDoc;
+use muster_model::services::service::Protocol;
 use std::time::Duration;
 
 fn request(service: &str) -> Request<()> {

@@ -1,7 +1,7 @@
 //! Start and stop, tables without members, and certificates.
 
 use crate::rig::{OK, Replica, Rig, assert_has, service, soon, until};
-use muster_core::api_types::gateway::GatewayTableDoc;
+use muster_documents::services::gateway::GatewayTableDoc;
 use muster_gateway::Tls;
 use rustls::pki_types::{CertificateDer, ServerName};
 use std::os::unix::fs::PermissionsExt;

@@ -1,8 +1,8 @@
 //! Requests that go well.
 
 use crate::rig::{FAULT, OK, Replica, Rig, Wire, assert_has, counts, service, until};
-use muster_core::api_types::gateway::{GatewayCanaryDoc, GatewayServiceDoc};
-use muster_core::model::service::Protocol;
+use muster_documents::services::gateway::{GatewayCanaryDoc, GatewayServiceDoc};
+use muster_model::services::service::Protocol;
 use tokio::net::TcpStream;
 
 #[tokio::test]

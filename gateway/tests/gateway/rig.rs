@@ -1,10 +1,10 @@
 //! A running gateway, and both ends of its connections.
 
-use muster_core::api_types::gateway::{
+use muster_documents::services::gateway::{
     EndpointDoc, GatewayReportDoc, GatewayServiceDoc, GatewayTableDoc, ServiceLoadDoc,
 };
-use muster_core::model::service::Traffic;
 use muster_gateway::{BoxFuture, Cluster, ClusterError, Config};
+use muster_model::services::service::Traffic;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

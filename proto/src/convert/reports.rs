@@ -4,8 +4,8 @@
 
 use super::packed::{BadBytes, pack, unpack};
 use crate::worker::Reports;
-use muster_core::command::{Report, ReportKind};
-use muster_core::model::attempt::Outcome;
+use muster_model::command::{Report, ReportKind};
+use muster_model::jobs::attempt::Outcome;
 
 /// The message with these reports.
 #[must_use]
@@ -56,7 +56,7 @@ pub fn read_reports(message: &Reports, is_upgraded: impl FnOnce() -> bool) -> Re
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token};
+    use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 
     #[test]
     fn reports_of_newer_kinds_are_separate() {

@@ -8,7 +8,7 @@
 //! The files belong to the operator, or the cluster has issued them for this machine
 //! ([`MachineKey`]).
 
-mod accept;
+pub mod accept;
 mod certificates;
 mod choose;
 mod connect;
@@ -32,7 +32,7 @@ pub use machine::{AuthorityHash, MachineIdentity, MachineKey, MachineRole, WORKE
 pub use server_stream::{Connection, ServerStream};
 pub use verify::AUTHORITY_NAME;
 
-use muster_core::api_types::rfc3339;
+use muster_model::values::rfc3339::rfc3339;
 
 /// A time in seconds since 1970 as a text for people, such as `2026-11-23 11:05 UTC`.
 #[must_use]

@@ -20,7 +20,7 @@
 //! registered. With a longer lease its attempt stays until T(1+ρ)+0.5 s have passed, and continues
 //! if the worker returns earlier.
 //!
-//! **Time** is real time in milliseconds, with the constants of `muster_core::model::lease`. A
+//! **Time** is real time in milliseconds, with the constants of `muster_model::workers::lease`. A
 //! clock runs at 99 or 101 % of real time: durations are monotone in the rate, so the ends of the
 //! bound are the worst cases. Time advances to the next relevant instant: a point of the grid on
 //! which heartbeats are sent, or the exact end of a lease on either side. Any message may be
@@ -40,14 +40,14 @@
 
 mod plants;
 mod protocol;
-mod search;
+pub mod search;
 mod state;
 
 pub use plants::Plant;
 pub use search::{Bounds, Found, LeaseModel, search};
 pub use state::World;
 
-use muster_core::model::lease::{
+use muster_model::workers::lease::{
     GRANT_AFTER_MS, KILL_BEFORE_MS, LEADER_LEASE_MS, LEASE_MS, RENEW_MS, RHO_PERCENT, WORKER_LEASE_MS,
     leader_lease_ms, worker_lease_ms,
 };

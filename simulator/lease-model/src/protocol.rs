@@ -4,7 +4,7 @@
 use crate::plants::Plant;
 use crate::state::{End, Heartbeat, Leader, Ms, Owner, Pending, Renewed, Runs, Start, World};
 use crate::{SHIM_TICK_MS, leader_lease, real, worker_lease};
-use muster_core::model::lease::{KILL_BEFORE_MS, LEASE_MS};
+use muster_model::workers::lease::{KILL_BEFORE_MS, LEASE_MS};
 
 /// A world to change, with a planted mistake or without.
 pub(crate) struct Step<'a> {

@@ -4,7 +4,7 @@
 use crate::plants::{NO_DEPOSED, ONE_LIVE, ONE_RESULT, ONE_START, Plant, SETTLED};
 use crate::protocol::Step;
 use crate::state::{End, Ms, Owner, Runs, World};
-use muster_core::model::lease::{LEASE_MS, RENEW_MS};
+use muster_model::workers::lease::{LEASE_MS, RENEW_MS};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 use std::time::{Duration, Instant};
 

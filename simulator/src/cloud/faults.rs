@@ -1,21 +1,22 @@
 //! Faults of the provider and changes by operators, chosen by the seed until the heal; the pool
 //! configurations; and the jobs that need machines of a pool.
 
-use super::{Cloud, savings};
+use super::group::Cloud;
+use super::savings;
 use crate::event::Event;
 use crate::options::MEMBERS;
 use crate::rng::Rng;
 use crate::world::World;
-use muster_core::autoscale::InstancePhase;
-use muster_core::command::Command;
-use muster_core::job_file::SpecBytes;
-use muster_core::model::fleet::{Fleet, Limits, PoolSpec, PoolTiming};
-use muster_core::model::gang::Gang;
-use muster_core::model::ids::WorkerId;
-use muster_core::model::job_spec::{
+use muster_model::command::Command;
+use muster_model::ids::WorkerId;
+use muster_model::jobs::gang::Gang;
+use muster_model::jobs::job_spec::{
     ArraySpec, IndexRange, Indices, JobSpec, Run, TaskCommon, TaskExtra, TaskSpec,
 };
-use muster_core::model::resources::Resources;
+use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_model::workers::fleet::{Fleet, Limits, PoolSpec, PoolTiming};
+use muster_model::workers::resources::Resources;
+use muster_scheduler::autoscale::InstancePhase;
 use std::collections::BTreeMap;
 
 /// Maximum number of ranks of a gang. After the heal every pool may have as many machines.
@@ -125,7 +126,7 @@ impl World {
         group.desired = rng.below(6) as u32;
         let mut too_many = group.counted().saturating_sub(group.desired);
         let protects = group.manners.protects;
-        let may_go = |i: &super::Instance| i.is_counted() && !(protects && i.protected);
+        let may_go = |i: &super::group::Instance| i.is_counted() && !(protects && i.protected);
         let victims: Vec<String> =
             group.instances.iter().filter(|(_, i)| may_go(i)).map(|(id, _)| id.clone()).collect();
         for id in victims {

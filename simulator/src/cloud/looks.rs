@@ -1,13 +1,14 @@
 //! The leader's input about pools: its configuration, and every ten seconds the state of each
 //! pool's group, which may be late, stale or missing.
 
-use super::Cloud;
+use super::group::Cloud;
+use crate::cloud::group::Told;
 use crate::event::Event;
 use crate::invariants;
 use crate::mutations::Plant;
 use crate::world::World;
-use muster_core::autoscale::{FailedRequest, GroupReport};
-use muster_core::leader::Input;
+use muster_leader::Input;
+use muster_scheduler::autoscale::FailedRequest;
 
 /// Interval between two reads of a group, ms.
 const LOOK_EVERY_MS: u64 = 10_000;
@@ -16,17 +17,9 @@ const BACK_OFF_MS: u64 = 5_000;
 /// Reads in 1,000 that return an old state.
 const STALE_PERMILLE: u64 = 100;
 
-/// The result of a call to the provider.
-#[derive(Debug, Clone)]
-pub enum Told {
-    Group(GroupReport),
-    /// The call failed or was refused.
-    Trouble,
-}
-
 impl Cloud {
     /// The pool configuration of a member.
-    pub(super) fn of_member(&self, m: usize) -> Option<muster_core::model::fleet::Fleet> {
+    pub(super) fn of_member(&self, m: usize) -> Option<muster_model::workers::fleet::Fleet> {
         self.fleets.get(self.configured[m]).cloned()
     }
 }

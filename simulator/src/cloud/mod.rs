@@ -9,201 +9,22 @@
 //! call here, so a machine comes up before or after both.
 
 mod faults;
+pub(crate) mod group;
 mod looks;
 mod orders;
 pub(crate) mod savings;
 
-pub use looks::Told;
-
-use crate::options::{MEMBERS, Options};
-use crate::rng::Rng;
-use crate::workers::Machine;
+use crate::cloud::group::{Cloud, Instance};
+use crate::machines::workers::Machine;
 use crate::world::World;
-use muster_core::autoscale::{GroupReport, InstancePhase, InstanceReport};
-use muster_core::model::fleet::{Fleet, PoolSavings};
-use muster_core::model::worker::{Device, INSTANCE_LABEL, WorkerSpec};
-use std::collections::{BTreeMap, VecDeque};
+pub use group::Told;
+use muster_model::workers::worker::INSTANCE_LABEL;
+use muster_scheduler::autoscale::InstancePhase;
 
 /// Interval at which the provider acts, ms.
 const MOVES_EVERY_MS: u64 = 500;
-/// Time that a provider waits for us after each request to wait, ms.
-const HOOK_MS: u64 = 30_000;
 /// Maximum age of the provider's answers, ms.
 const STALE_MS: u64 = 30_000;
-
-/// All groups, and the configuration of each member.
-pub struct Cloud {
-    pub rng: Rng,
-    pub groups: BTreeMap<String, Group>,
-    /// All configurations, in the order in which operators wrote them.
-    pub fleets: Vec<Fleet>,
-    /// By member: the position of its configuration in `fleets`.
-    pub configured: [usize; MEMBERS],
-    made: u32,
-    /// The settings of all pools, in a run with headroom and consolidation.
-    savings: Option<PoolSavings>,
-}
-
-/// One group of machines.
-pub struct Group {
-    pub desired: u32,
-    pub min: u32,
-    pub max: u32,
-    /// Instances by id.
-    pub instances: BTreeMap<String, Instance>,
-    template: WorkerSpec,
-    manners: Manners,
-    /// Highest generation of the orders received so far.
-    generation: u64,
-    /// Time until which the provider does not answer, and whether callers notice.
-    silent_until: (u64, bool),
-    /// Time until which calls fail, whether or not they took effect.
-    fails_until: u64,
-    /// Time until which the provider has no capacity.
-    scarce_until: u64,
-    /// Past reports with their times, the oldest first.
-    past: VecDeque<(u64, GroupReport)>,
-}
-
-/// The behaviour of a kind of provider.
-#[derive(Debug, Clone, Copy)]
-struct Manners {
-    /// The provider remembers the generation of the last order and refuses an older one. (AWS does
-    /// not.)
-    refuses_older: bool,
-    /// The provider has a hook: it waits before it ends a machine.
-    has_hook: bool,
-    /// The provider never chooses a protected instance.
-    protects: bool,
-    /// The provider reports a machine as up only some time after its worker has registered.
-    says_late: bool,
-    boot_ms: u64,
-    /// Machines in 1,000 that never join.
-    dud_permille: u64,
-}
-
-/// A machine of a group.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Instance {
-    pub since: u64,
-    pub phase: InstancePhase,
-    pub protected: bool,
-    /// Position of the machine in the world. `None` before the instance is powered on.
-    pub machine: Option<usize>,
-    /// When the instance is powered on. `None` if never.
-    up_at: Option<u64>,
-    /// When the provider reports the instance as up. `None` if never.
-    said_at: Option<u64>,
-    /// Time until which the provider waits for us.
-    waits_until: u64,
-    ends_at: u64,
-}
-
-impl Instance {
-    /// Whether the instance counts towards the desired number.
-    pub(crate) fn is_counted(&self) -> bool {
-        matches!(self.phase, InstancePhase::Booting | InstancePhase::InService)
-    }
-}
-
-impl Cloud {
-    pub(crate) fn new(options: &Options) -> Self {
-        let mut rng = Rng::new(options.seed, "cloud");
-        let mut groups = BTreeMap::new();
-        if options.cloud {
-            groups.insert("metal".to_owned(), Group::new(&mut rng, "metal", 16_000, 2));
-            if rng.chance(400) || options.savings {
-                groups.insert("spot".to_owned(), Group::new(&mut rng, "spot", 32_000, 0));
-            }
-        }
-        let savings = savings::settings(options);
-        let mut cloud = Self { rng, groups, fleets: Vec::new(), configured: [0; MEMBERS], made: 0, savings };
-        if options.cloud {
-            cloud.write_fleet(false);
-        }
-        cloud
-    }
-
-    /// Whether this run has a provider.
-    pub(crate) fn is_there(&self) -> bool {
-        !self.groups.is_empty()
-    }
-}
-
-impl Group {
-    fn new(rng: &mut Rng, pool: &str, cpu_milli: u64, gpus: usize) -> Self {
-        let device = |n| Device {
-            uuid: format!("{pool}-{n}"),
-            model: "H100-80GB".to_owned(),
-            memory: 80 << 30,
-            compute_capability: 90,
-            simulated: true,
-            ..Device::default()
-        };
-        let template = WorkerSpec {
-            name: pool.to_owned(),
-            pool: pool.to_owned(),
-            spot: pool == "spot",
-            cpu_milli,
-            memory: 64 << 30,
-            disk: 1 << 40,
-            devices: (0..gpus).map(device).collect(),
-            isolation: "none".to_owned(),
-            ..WorkerSpec::default()
-        };
-        let manners = Manners {
-            refuses_older: rng.chance(500),
-            has_hook: rng.chance(500),
-            protects: rng.chance(700),
-            says_late: rng.chance(150),
-            boot_ms: rng.range(1_000, 12_000),
-            dud_permille: rng.pick(&[0, 50, 200]),
-        };
-        Self {
-            desired: 0,
-            min: 0,
-            max: rng.pick(&[12, 12, 12, 5]),
-            instances: BTreeMap::new(),
-            template,
-            manners,
-            generation: 0,
-            silent_until: (0, false),
-            fails_until: 0,
-            scarce_until: 0,
-            past: VecDeque::new(),
-        }
-    }
-
-    /// Number of instances that count towards the desired number.
-    pub(crate) fn counted(&self) -> u32 {
-        self.instances.values().filter(|instance| instance.is_counted()).count() as u32
-    }
-
-    fn report(&self) -> GroupReport {
-        let one = |(id, instance): (&String, &Instance)| InstanceReport {
-            id: id.clone(),
-            phase: instance.phase,
-            protected: instance.protected || !self.manners.protects,
-            image: None,
-        };
-        let instances = self.instances.iter().map(one).collect();
-        let (desired, min, max) = (self.desired, self.min, self.max);
-        GroupReport { desired, min, max, instances, ..GroupReport::default() }
-    }
-
-    /// Begins to end an instance, through the hook if the provider has one.
-    fn end(&mut self, id: &str, now: u64, rng: &mut Rng) {
-        let has_hook = self.manners.has_hook;
-        let Some(instance) = self.instances.get_mut(id).filter(|instance| instance.is_counted()) else {
-            return;
-        };
-        if has_hook && instance.phase == InstancePhase::InService {
-            (instance.phase, instance.waits_until) = (InstancePhase::Held, now + HOOK_MS);
-        } else {
-            (instance.phase, instance.ends_at) = (InstancePhase::Going, now + rng.below(3_000));
-        }
-    }
-}
 
 impl World {
     /// The provider does everything that is due.

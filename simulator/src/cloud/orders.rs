@@ -2,11 +2,12 @@
 //! done although the caller receives an error. An order that waits behind others is dropped when
 //! its member no longer leads; an order in progress is not.
 
-use super::{Cloud, HOOK_MS, Told};
+use super::Told;
+use super::group::{Cloud, HOOK_MS};
 use crate::event::{Errand, Event};
 use crate::invariants::i13_scale_in;
 use crate::world::World;
-use muster_core::autoscale::{InstancePhase, Order};
+use muster_scheduler::autoscale::{InstancePhase, Order};
 
 /// Delay after an order before its group is read, ms.
 const LOOK_AFTER_MS: u64 = 2_000;

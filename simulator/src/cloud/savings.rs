@@ -4,8 +4,8 @@
 use crate::options::Options;
 use crate::rng::Rng;
 use muster_agent::StartOrder;
-use muster_core::model::fleet::{PoolSavings, PoolSpec};
-use muster_core::model::job_spec::{CheckpointSpec, JobSpec};
+use muster_model::jobs::job_spec::{CheckpointSpec, JobSpec};
+use muster_model::workers::fleet::{PoolSavings, PoolSpec};
 use std::collections::BTreeMap;
 
 /// Time between two changes of the prices, ms: slightly more than a task must run before it can move.

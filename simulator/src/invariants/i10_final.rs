@@ -3,8 +3,8 @@
 
 use super::i11_preemptions::has_stored;
 use crate::world::World;
-use muster_core::model::attempt::Cause;
-use muster_core::model::ids::{IndexRef, Token};
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::attempt::Cause;
 
 pub(crate) fn on_placed(world: &mut World, at: IndexRef) {
     if world.oracle.finals.contains(&at) {

@@ -2,8 +2,8 @@
 //! and every job ends.
 
 use crate::world::World;
-use muster_core::model::attempt::Cause;
-use muster_core::model::ids::IndexRef;
+use muster_model::ids::IndexRef;
+use muster_model::jobs::attempt::Cause;
 
 pub(crate) fn on_ended(world: &mut World, at: IndexRef, cause: &Cause) {
     if !cause.is_charged() {

@@ -3,30 +3,14 @@
 //! the commands alone.
 
 use crate::world::World;
-use muster_core::command::Command;
-use muster_core::event::Event;
-use muster_core::model::attempt::{Cause, StopReason};
-use muster_core::model::ids::{IndexRef, Token, WorkerId};
-use muster_core::model::notice::NoticeKind;
-use muster_core::model::placement::Seat;
-use muster_core::model::worker::Incarnation;
-use muster_core::reply::Reply;
-use muster_core::state::Applied;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// Workers under a notice.
-#[derive(Debug, Default)]
-pub struct Going {
-    workers: BTreeMap<WorkerId, Incarnation>,
-    /// The last registered incarnation of each worker.
-    registered: BTreeMap<WorkerId, Incarnation>,
-    /// Attempts that a notice evicted, if nothing else had stopped them before. Gangs are excluded:
-    /// one of their ranks may have failed before.
-    evicted: BTreeSet<Token>,
-    timed_out: BTreeSet<Token>,
-    /// Attempts whose processes had ended, so that a notice does not evict them.
-    storing: BTreeSet<Token>,
-}
+use muster_model::command::Command;
+use muster_model::event::Event;
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::attempt::{Cause, StopReason};
+use muster_model::jobs::placement::Seat;
+use muster_model::reply::Reply;
+use muster_model::workers::notice::NoticeKind;
+use muster_state::Applied;
 
 /// A command was applied and answered.
 pub(crate) fn on_applied(world: &mut World, command: &Command, applied: &Applied) {

@@ -5,20 +5,10 @@
 //! Boots with different disks are exempt, because nothing proves their order. So are delayed
 //! registrations after the worker was removed, because its record of earlier boots went with it.
 
-use crate::workers::boot_and_disk;
+use crate::machines::workers::boot_and_disk;
 use crate::world::World;
-use muster_core::model::ids::{Token, WorkerId};
-use muster_core::model::worker::Incarnation;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// The boots of each worker that have registered.
-#[derive(Debug, Default)]
-pub struct Boots {
-    /// The newest boot of each worker, and its disk.
-    newest: BTreeMap<WorkerId, (u32, u32)>,
-    /// Boots that ended according to an accepted registration.
-    ended: BTreeSet<(WorkerId, Incarnation)>,
-}
+use muster_model::ids::{Token, WorkerId};
+use muster_model::workers::worker::Incarnation;
 
 /// A registration was accepted for the first time; `m` applied it. It names the boots in `ended`.
 pub(crate) fn on_registered(

@@ -9,16 +9,15 @@
 
 use crate::event::Errand;
 use crate::world::World;
-use muster_core::autoscale::{GroupReport, InstancePhase, Order};
-use muster_core::command::Command;
-use muster_core::event::Event;
-use muster_core::model::ids::{Token, WorkerId};
-use muster_core::model::job::IndexState;
-use muster_core::model::placement::Seat;
-use muster_core::model::worker::WorkerState;
-use muster_core::reply::Reply;
-use muster_core::state::Applied;
-use std::collections::{BTreeMap, BTreeSet};
+use muster_model::command::Command;
+use muster_model::event::Event;
+use muster_model::ids::{Token, WorkerId};
+use muster_model::jobs::job::IndexState;
+use muster_model::jobs::placement::Seat;
+use muster_model::reply::Reply;
+use muster_model::workers::worker::WorkerState;
+use muster_scheduler::autoscale::{GroupReport, InstancePhase, Order};
+use muster_state::Applied;
 
 /// Validity of a provider's report, ms (`autoscale::GROUP_STALE_MS`).
 const KNOWN_MS: u64 = 60_000;
@@ -29,19 +28,6 @@ const SLACK_MS: u64 = 2_000;
 /// while something waits. Machines boot in less time, and a pool whose machines failed to start is
 /// tried again within less.
 const REST_MS: u64 = 360_000;
-
-/// The record that the checks are based on.
-#[derive(Debug, Default)]
-pub struct Leaving {
-    workers: BTreeSet<WorkerId>,
-    /// By member and pool, the last group report to a leader: term, time and report.
-    told: BTreeMap<(usize, String), (u64, u64, GroupReport)>,
-    /// When a worker registered: first, or again after its loss.
-    came: BTreeMap<WorkerId, u64>,
-    lost: BTreeSet<WorkerId>,
-    /// Time since which no attempt lives.
-    idle_since: Option<u64>,
-}
 
 /// A command was applied and answered.
 pub(crate) fn on_applied(world: &mut World, command: &Command, applied: &Applied) {

@@ -5,8 +5,8 @@
 use crate::linearize::{Answered, Finding, Operation, Verdict, check};
 use crate::register::{JobAnswer, JobCall, JobRegister, out_of_order, refused_may_come_again};
 use crate::world::World;
-use muster_core::command::{Command, Target};
-use muster_core::reply::{Rejection, Reply};
+use muster_model::command::{Command, Target};
+use muster_model::reply::{Rejection, Reply};
 
 type Told = Operation<JobCall, JobAnswer>;
 

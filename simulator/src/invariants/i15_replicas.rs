@@ -4,8 +4,8 @@
 
 use crate::options::MEMBERS;
 use crate::world::World;
-use muster_core::command::Batch;
-use muster_core::state::State;
+use muster_model::command::Batch;
+use muster_state::State;
 use std::sync::Arc;
 
 /// All members must apply the same entry at an index: an entry that was applied anywhere is never

@@ -3,8 +3,8 @@
 //! attempt on a lost worker, which no worker reported: I3 checks that.)
 
 use crate::world::World;
-use muster_core::model::attempt::Cause;
-use muster_core::model::ids::{IndexRef, Token};
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::attempt::Cause;
 
 pub(crate) fn on_ended(world: &mut World, at: IndexRef, token: Token, cause: &Cause) {
     let lives = world.oracle.running.get(&at).and_then(|all| all.iter().find(|(_, t)| *t == token));

@@ -2,8 +2,8 @@
 //! checks that a second answer equals the first.)
 
 use crate::world::World;
-use muster_core::model::ids::JobId;
-use muster_core::model::job::JobState;
+use muster_model::ids::JobId;
+use muster_model::jobs::job::JobState;
 use std::collections::BTreeSet;
 
 /// A new job: it must be the first job of its request.

@@ -2,8 +2,8 @@
 //! and no leader's clock is ahead.
 
 use crate::world::World;
-use muster_core::model::attempt::Cause;
-use muster_core::model::ids::{IndexRef, Token};
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::attempt::Cause;
 
 /// An attempt that ended by its timeout must have run for that long.
 pub(crate) fn on_ended(world: &mut World, at: IndexRef, token: Token, cause: &Cause) {

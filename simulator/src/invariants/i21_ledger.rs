@@ -1,41 +1,20 @@
 //! I21: at any time each thousandth of each device is in exactly one class. This file computes
 //! capacity and use independently: only from registrations, losses, grants and ends.
 
+use crate::invariants::records::There;
 use crate::options::MEMBERS;
 use crate::world::World;
-use muster_core::accounting::{Amount, Class, price};
-use muster_core::command::{Command, ReportKind};
-use muster_core::model::fleet::Fleet;
-use muster_core::model::ids::WorkerId;
-use muster_core::model::time::{Stamp, Tick, Wall};
-use muster_core::model::worker::{WorkerSpec, WorkerState};
-use std::collections::BTreeMap;
+use muster_model::command::{Command, ReportKind};
+use muster_model::cost::accounting::{Amount, Class, price};
+use muster_model::ids::WorkerId;
+use muster_model::time::{Stamp, Tick, Wall};
+use muster_model::workers::fleet::Fleet;
+use muster_model::workers::worker::{WorkerSpec, WorkerState};
 
 /// Thousandths of a whole device.
 const WHOLE: u64 = 1_000;
 
-/// Capacity and cost of a worker.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct There {
-    gpu_milli: u64,
-    /// attoUSD per millisecond.
-    rate: u128,
-}
-
-/// The accumulated capacity up to a tick.
-#[derive(Debug, Default)]
-pub struct Capacity {
-    at: u64,
-    there: BTreeMap<WorkerId, There>,
-    /// Thousandths of devices that live attempts use now.
-    taken_now: u64,
-    had: Amount,
-    taken: u128,
-    /// Position of the last log entry that added an amount without any time passing.
-    added_at: u64,
-}
-
-fn there(spec: &WorkerSpec, fleet: &Fleet) -> There {
+pub(super) fn there(spec: &WorkerSpec, fleet: &Fleet) -> There {
     let devices = spec.devices.len() as u64;
     let parts = if devices > 0 { devices * WHOLE } else { spec.cpu_milli };
     let price = price::micro_usd_per_hour(spec, fleet);

@@ -3,21 +3,14 @@
 //! because a program may need several attempts. Otherwise users who debug their commands would pause
 //! healthy workers.
 
+use crate::invariants::records::Tried;
 use crate::world::World;
-use muster_core::command::Command;
-use muster_core::model::breaker::{BreakerKey, Failure};
-use muster_core::model::ids::{IndexRef, JobId, TaskNo, WorkerId};
-use muster_core::model::placement::Seat;
-use muster_core::state::command_key;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// Which workers ran what.
-#[derive(Default)]
-pub struct Tried {
-    commands: BTreeMap<u64, BTreeSet<WorkerId>>,
-    /// Workers that ran the first attempt of an index of the task.
-    first: BTreeMap<(JobId, TaskNo), BTreeSet<WorkerId>>,
-}
+use muster_model::command::Command;
+use muster_model::ids::{IndexRef, WorkerId};
+use muster_model::jobs::placement::Seat;
+use muster_model::workers::breaker::{BreakerKey, Failure};
+use muster_state::command_key;
+use std::collections::BTreeSet;
 
 pub(crate) fn on_granted(world: &mut World, m: usize, at: IndexRef, seats: &[Seat]) {
     let state = &world.members[m].state;

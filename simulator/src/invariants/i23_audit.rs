@@ -2,29 +2,12 @@
 //! revoked token stays revoked, and each secret has its last value under the current key.
 
 use crate::world::World;
-use muster_core::command::Command;
-use muster_core::model::access::AccessChange;
-use muster_core::model::audit::{AuditChain, AuditRow};
-use muster_core::model::secret::{SecretChange, SecretId};
-use muster_core::reply::Reply;
-use muster_core::state::Applied;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// The audit log as the first member that applied each entry wrote it.
-#[derive(Default)]
-pub struct Audited {
-    pub rows: BTreeMap<u64, AuditRow>,
-    /// Calls of clients that took effect according to the log, by number.
-    calls: BTreeSet<usize>,
-    /// Those among them that were not part of a list.
-    single: BTreeSet<usize>,
-    /// Calls with a second entry.
-    twice: BTreeSet<usize>,
-    /// Tokens of users that were revoked.
-    revoked: BTreeSet<String>,
-    /// The last accepted value of each secret.
-    secrets: BTreeMap<SecretId, Vec<u8>>,
-}
+use muster_model::access::audit::AuditChain;
+use muster_model::access::grants::AccessChange;
+use muster_model::access::secret::SecretChange;
+use muster_model::command::Command;
+use muster_model::reply::Reply;
+use muster_state::Applied;
 
 pub(crate) fn on_applied(world: &mut World, command: &Command, applied: &Applied) {
     let audited = &mut world.oracle.audited;

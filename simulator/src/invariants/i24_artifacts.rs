@@ -2,29 +2,17 @@
 //! alias, or while an unfinished job reads it. Each success of a task that publishes adds one version, with
 //! the output of that attempt, unless its alias has the result of a newer job.
 
+use crate::invariants::records::VersionId;
 use crate::world::World;
-use muster_core::command::Command;
-use muster_core::event::Event;
-use muster_core::model::artifact_name::{Selector, publication};
-use muster_core::model::attempt::Cause;
-use muster_core::model::catalog::{CatalogChange, CollectionId, Version};
-use muster_core::model::ids::{IndexRef, JobId, Token};
-use muster_core::model::job_spec::TaskCommon;
-use muster_core::state::{Applied, State};
-use std::collections::{BTreeMap, BTreeSet};
-
-type VersionId = (CollectionId, u64);
-
-/// The catalog after the last command.
-#[derive(Default)]
-pub struct Published {
-    versions: BTreeSet<VersionId>,
-    aliases: BTreeSet<(CollectionId, String)>,
-    /// The job that made the version of each alias.
-    producers: BTreeMap<(CollectionId, String), JobId>,
-    /// The jobs that were submitted with each version as an input.
-    readers: BTreeMap<VersionId, Vec<JobId>>,
-}
+use muster_model::artifacts::artifact_name::{Selector, publication};
+use muster_model::artifacts::catalog::{CatalogChange, CollectionId, Version};
+use muster_model::command::Command;
+use muster_model::event::Event;
+use muster_model::ids::{IndexRef, JobId, Token};
+use muster_model::jobs::attempt::Cause;
+use muster_model::jobs::job_spec::TaskCommon;
+use muster_state::{Applied, State};
+use std::collections::BTreeSet;
 
 pub(crate) fn on_applied(world: &mut World, m: usize, command: &Command, applied: &Applied) {
     if !world.options.publishing {

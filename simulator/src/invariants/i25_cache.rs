@@ -1,25 +1,14 @@
 //! I25: a reused result comes from an attempt that succeeded with the same key in the same namespace, and no
 //! attempt runs for it. The check has keys of its own, from the jobs as their clients wrote them.
 
-use crate::cache::VARIANT;
 use crate::reference::Place;
+use crate::users::cache::VARIANT;
 use crate::world::World;
-use muster_core::command::Command;
-use muster_core::model::attempt::Cause;
-use muster_core::model::cache::CacheCommand;
-use muster_core::model::ids::{IndexRef, Token};
-use muster_core::model::job::IndexState;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// What the attempts of cached tasks have computed.
-#[derive(Default)]
-pub struct Results {
-    /// The key of each attempt at its grant.
-    granted: BTreeMap<Token, String>,
-    succeeded: BTreeSet<Token>,
-    /// Indices that have reused a result at some time.
-    reused: BTreeSet<IndexRef>,
-}
+use muster_model::artifacts::cache::CacheCommand;
+use muster_model::command::Command;
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::attempt::Cause;
+use muster_model::jobs::job::IndexState;
 
 /// Everything that the result of an index depends on. `None` if its task is not cached.
 fn key(world: &World, m: usize, at: IndexRef) -> Option<String> {

@@ -1,28 +1,15 @@
 //! I26: each event and each date fires exactly once. The events are counted as the log produces them, and
 //! the dates follow from the clock alone.
 
-use crate::definitions::{MINUTE_MS, SOURCES, TIMED, TRIGGERED};
+use crate::users::definitions::{MINUTE_MS, SOURCES, TIMED, TRIGGERED};
 use crate::world::World;
-use muster_core::command::Command;
-use muster_core::event::Event;
-use muster_core::job_file::SpecBytes;
-use muster_core::model::access::DEFAULT_NAMESPACE;
-use muster_core::model::definition::{FiringStep, Reason};
-use muster_core::reply::Reply;
-use muster_core::state::Applied;
-use std::collections::BTreeMap;
-
-/// The events and dates of a run.
-#[derive(Default)]
-pub struct Firings {
-    /// When the schedule was stored, ms.
-    scheduled: Option<i64>,
-    has_triggers: bool,
-    /// How often each event has occurred. A job ends again after a rerun.
-    occurred: BTreeMap<String, u32>,
-    /// The number of jobs for each event and each date.
-    fired: BTreeMap<String, u32>,
-}
+use muster_model::access::grants::DEFAULT_NAMESPACE;
+use muster_model::automation::definition::{FiringStep, Reason};
+use muster_model::command::Command;
+use muster_model::event::Event;
+use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_model::reply::Reply;
+use muster_state::Applied;
 
 pub(crate) fn on_applied(world: &mut World, m: usize, command: &Command, applied: &Applied) {
     if !world.options.automated {

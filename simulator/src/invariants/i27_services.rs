@@ -2,28 +2,16 @@
 //! if enough others are ready, promotes no broken revision, and starts no more replicas than allowed.
 //! Without faults each service gets the replicas that its load needs.
 
-use crate::services::{GATEWAYS, IN_FLIGHT, REPLICAS_MAX, SERVICES, Server, address};
+use crate::invariants::records::Served;
+use crate::users::servers::{GATEWAYS, IN_FLIGHT, REPLICAS_MAX, SERVICES, Server};
+use crate::users::services::address;
 use crate::world::World;
-use muster_core::command::Command;
-use muster_core::model::ids::{JobId, Token};
-use muster_core::model::service::{Health, Phase, Service, ServiceChange, ServiceId, Step, Strategy};
-use muster_core::reply::Reply;
-use muster_core::serving::table;
-use muster_core::state::{Applied, State};
-use std::collections::{BTreeMap, BTreeSet};
-
-/// What is known of the services from earlier commands.
-#[derive(Default)]
-pub struct Served {
-    /// Replicas that the leader has stopped.
-    stopped: BTreeSet<JobId>,
-    /// Replicas that have ever had a reason for a replacement.
-    replaced: BTreeSet<JobId>,
-    /// The replicas that got ordinary requests after the last command.
-    serving: BTreeSet<JobId>,
-    /// The services after the last command.
-    before: BTreeMap<ServiceId, Service>,
-}
+use muster_leader::serving::table;
+use muster_model::command::Command;
+use muster_model::ids::{JobId, Token};
+use muster_model::reply::Reply;
+use muster_model::services::service::{Health, Phase, ServiceChange, ServiceId, Step, Strategy};
+use muster_state::{Applied, State};
 
 pub(crate) fn on_applied(world: &mut World, m: usize, command: &Command, applied: &Applied) {
     if !world.options.serving {

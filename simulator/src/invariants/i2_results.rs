@@ -4,8 +4,8 @@
 //! durable before it is.
 
 use crate::world::World;
-use muster_core::model::attempt::{Cause, Outcome};
-use muster_core::model::ids::{IndexRef, Token};
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::attempt::{Cause, Outcome};
 
 pub(crate) fn on_placed(world: &mut World, at: IndexRef, token: Token, index: u64) {
     if token <= world.oracle.last_token || token.0 < index {

@@ -4,8 +4,8 @@
 
 use super::i9_gangs;
 use crate::world::World;
-use muster_core::model::attempt::Cause;
-use muster_core::model::ids::{IndexRef, Token};
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::attempt::Cause;
 
 pub(crate) fn on_start(world: &mut World, w: usize, token: Token, at: IndexRef) {
     let others = world.oracle.running.get(&at).into_iter().flatten();

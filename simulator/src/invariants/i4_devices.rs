@@ -5,21 +5,11 @@
 //! on a worker whose full disk is in the log either.
 
 use crate::world::World;
-use muster_core::command::Command;
-use muster_core::model::device_event::{Returns, Verdict};
-use muster_core::model::ids::{Token, WorkerId};
-use muster_core::model::placement::{Seat, Share, WHOLE};
-use muster_core::model::worker::Incarnation;
-use muster_core::reply::Reply;
-use std::collections::BTreeMap;
-
-/// Devices in quarantine with the condition for their return, and the last logged event of each
-/// worker's incarnation.
-#[derive(Debug, Default)]
-pub struct Health {
-    out: BTreeMap<String, Returns>,
-    seen: BTreeMap<(WorkerId, Incarnation), u64>,
-}
+use muster_model::command::Command;
+use muster_model::ids::{Token, WorkerId};
+use muster_model::jobs::placement::{Seat, Share, WHOLE};
+use muster_model::reply::Reply;
+use muster_model::workers::device_event::{Returns, Verdict};
 
 /// A command was applied and answered.
 pub(crate) fn on_applied(world: &mut World, command: &Command, reply: &Reply) {

@@ -3,7 +3,7 @@
 
 use crate::reference::Place;
 use crate::world::World;
-use muster_core::model::ids::{IndexRef, TaskNo, Token, WorkerId};
+use muster_model::ids::{IndexRef, TaskNo, Token, WorkerId};
 
 /// A grant: the dependencies must be satisfied now.
 pub(crate) fn on_placed(world: &mut World, at: IndexRef) {

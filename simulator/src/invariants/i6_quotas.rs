@@ -3,17 +3,14 @@
 //! commands alone.
 
 use super::i11_preemptions::has_stored;
+use crate::invariants::records::Quotas;
 use crate::world::World;
-use muster_core::command::Command;
-use muster_core::model::attempt::{Attempt, StopReason};
-use muster_core::model::ids::{JobId, Token};
-use muster_core::model::queue::{Counted, DEPTH_MAX, QueueChange, QueueSpec};
-use muster_core::reply::Reply;
+use muster_model::command::Command;
+use muster_model::ids::{JobId, Token};
+use muster_model::jobs::attempt::{Attempt, StopReason};
+use muster_model::queues::queue::{Counted, DEPTH_MAX, QueueChange, QueueSpec};
+use muster_model::reply::Reply;
 use std::collections::BTreeMap;
-
-/// The settings of queues.
-#[derive(Debug, Default)]
-pub struct Quotas(BTreeMap<String, QueueSpec>);
 
 /// A command was applied and answered by member `m`.
 pub(crate) fn on_applied(world: &mut World, m: usize, command: &Command, reply: &Reply) {

@@ -3,15 +3,10 @@
 //! alone.
 
 use crate::world::World;
-use muster_core::command::Command;
-use muster_core::model::ids::{IndexRef, Token};
-use muster_core::model::reservation::{NewReservation, ReservedTime};
-use muster_core::reply::Reply;
-use std::collections::BTreeMap;
-
-/// Reservations by name, with the ticks of their start and end. `None` once one is deleted.
-#[derive(Debug, Default)]
-pub struct Reserved(BTreeMap<String, Option<(NewReservation, u64, u64)>>);
+use muster_model::command::Command;
+use muster_model::ids::{IndexRef, Token};
+use muster_model::queues::reservation::ReservedTime;
+use muster_model::reply::Reply;
 
 /// A command was applied and answered by member `m`.
 pub(crate) fn on_applied(world: &mut World, m: usize, command: &Command, reply: &Reply) {

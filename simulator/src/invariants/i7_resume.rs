@@ -3,26 +3,14 @@
 //! are in the store. An older checkpoint is used only if the store has lost the newer one, and none if
 //! a rerun has changed the inputs. This file keeps its own record from events alone.
 
-use crate::reference::Repeated;
 use crate::store::There;
 use crate::world::World;
 use muster_agent::StartOrder;
-use muster_core::model::attempt::{Cause, Outcome};
-use muster_core::model::checkpoint::Checkpoint;
-use muster_core::model::ids::{IndexRef, Token};
-use muster_core::model::job_spec::CheckpointSpec;
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::attempt::{Cause, Outcome};
+use muster_model::jobs::checkpoint::Checkpoint;
+use muster_model::jobs::job_spec::CheckpointSpec;
 use std::collections::BTreeMap;
-
-/// The record that the checks are based on.
-#[derive(Debug, Default)]
-pub struct Saves {
-    /// The usable committed checkpoints of each index, the oldest first.
-    pub all: BTreeMap<IndexRef, Vec<(u64, Token)>>,
-    /// The newest step of each attempt that committed any.
-    pub by_token: BTreeMap<Token, u64>,
-    /// The checkpoint from which each attempt must begin.
-    from: BTreeMap<Token, Option<(u64, Token)>>,
-}
 
 fn names(kept: &[Checkpoint]) -> Vec<(u64, Token)> {
     kept.iter().map(|c| (c.step, c.token)).collect()
@@ -73,13 +61,6 @@ pub(crate) fn on_ended(world: &mut World, m: usize, at: IndexRef, token: Token) 
     forget_unusable(world, m, at, token);
     if world.oracle.reference.is_outdated(at) {
         world.oracle.saves.all.remove(&at);
-    }
-}
-
-/// A rerun was applied: indices whose inputs change do not resume from a checkpoint.
-pub(crate) fn on_repeated(saves: &mut Saves, repeated: &Repeated) {
-    for at in &repeated.afresh {
-        saves.all.remove(at);
     }
 }
 

@@ -1,11 +1,11 @@
 //! I8: a committed checkpoint is complete in the store, for every rank, and was written by the
 //! living token. No worker is told that a checkpoint is committed before it is in the log.
 
-use crate::saver::is_single;
+use crate::machines::saver::is_single;
 use crate::store::{There, digest};
 use crate::world::World;
-use muster_core::model::checkpoint::Verdict;
-use muster_core::model::ids::{IndexRef, Token};
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::checkpoint::Verdict;
 
 pub(crate) fn on_committed(world: &mut World, m: usize, at: IndexRef, token: Token, step: u64) {
     let Some(seats) = world.oracle.live.get(&token).filter(|live| live.0 == at).map(|live| live.1.len())

@@ -3,10 +3,10 @@
 //! every rank succeeds. The gang's size is read from the job as its client wrote it.
 
 use crate::world::World;
-use muster_core::model::attempt::{Cause, Outcome};
-use muster_core::model::gang::Gang;
-use muster_core::model::ids::{IndexRef, Token, WorkerId};
-use muster_core::model::placement::Seat;
+use muster_model::ids::{IndexRef, Token, WorkerId};
+use muster_model::jobs::attempt::{Cause, Outcome};
+use muster_model::jobs::gang::Gang;
+use muster_model::jobs::placement::Seat;
 use std::collections::BTreeSet;
 
 /// The gang specification of this index. `None` if the index is no gang.

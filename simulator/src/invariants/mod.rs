@@ -27,6 +27,7 @@ pub mod i6_reservations;
 pub mod i7_resume;
 pub mod i8_whole;
 pub mod i9_gangs;
+pub(crate) mod records;
 
 use crate::world::World;
 

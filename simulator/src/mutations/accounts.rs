@@ -3,12 +3,12 @@
 use super::Plant;
 use super::state::rebuilt;
 use crate::world::World;
-use muster_core::command::Command;
-use muster_core::model::access::{AccessChange, Grant, Role, UserToken};
-use muster_core::model::row_key::Key;
-use muster_core::model::secret::SecretChange;
-use muster_core::model::time::Stamp;
-use muster_core::state::{Applied, Row};
+use muster_model::access::grants::{AccessChange, Grant, Role, UserToken};
+use muster_model::access::secret::SecretChange;
+use muster_model::command::Command;
+use muster_model::row_key::Key;
+use muster_model::time::Stamp;
+use muster_state::{Applied, Row};
 
 impl World {
     /// A token that this command revoked exists again.

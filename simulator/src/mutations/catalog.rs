@@ -2,12 +2,12 @@
 
 use super::Plant;
 use super::state::rebuilt;
-use crate::workers::artifact;
+use crate::machines::workers::artifact;
 use crate::world::World;
-use muster_core::command::{Command, ReportKind};
-use muster_core::job_file::SpecBytes;
-use muster_core::model::task_artifacts::ARTIFACTS_VARIABLE;
-use muster_core::state::Row;
+use muster_model::artifacts::task_artifacts::ARTIFACTS_VARIABLE;
+use muster_model::command::{Command, ReportKind};
+use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_state::Row;
 
 impl World {
     /// Changes this member's state or the command before it is applied.

@@ -3,16 +3,16 @@
 
 use super::Plant;
 use super::state::rebuilt;
-use crate::replicas::Origin;
+use crate::replicas::member::Origin;
 use crate::store::Place;
 use crate::world::World;
-use muster_core::command::{Command, Report, ReportKind};
-use muster_core::event::Event;
-use muster_core::leader::instruction::{ResumeOrder, StartOrder};
-use muster_core::model::checkpoint::{Checkpoint, Part, Progress};
-use muster_core::model::ids::{IndexRef, Token};
-use muster_core::model::worker::Incarnation;
-use muster_core::state::{Applied, Delta, Row};
+use muster_model::command::{Command, Report, ReportKind};
+use muster_model::event::Event;
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::checkpoint::{Checkpoint, Part, Progress};
+use muster_model::workers::instruction::{ResumeOrder, StartOrder};
+use muster_model::workers::worker::Incarnation;
+use muster_state::{Applied, Delta, Row};
 
 impl World {
     /// A checkpoint that an old token stored is committed for the current token.
@@ -80,7 +80,7 @@ impl World {
             && rank == 0
             && let Some(shelf) = self.store.shelves.get_mut(&at)
         {
-            let stamp = muster_core::model::time::Stamp::default();
+            let stamp = muster_model::time::Stamp::default();
             let parts = vec![Part::default()];
             shelf.collect(&[Checkpoint {
                 step,

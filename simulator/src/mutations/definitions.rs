@@ -3,10 +3,10 @@
 use super::Plant;
 use super::state::rebuilt;
 use crate::world::World;
-use muster_core::command::Command;
-use muster_core::model::definition::{DefinitionRow, FiringState, FiringStep, Reason};
-use muster_core::reply::Reply;
-use muster_core::state::{Applied, Row};
+use muster_model::automation::definition::{DefinitionRow, FiringState, FiringStep, Reason};
+use muster_model::command::Command;
+use muster_model::reply::Reply;
+use muster_state::{Applied, Row};
 
 impl World {
     /// A step of a definition leaves a part of its effect out.

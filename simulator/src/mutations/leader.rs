@@ -1,14 +1,14 @@
 //! Planted bugs in the leader's inputs and outputs.
 
 use super::Plant;
-use crate::replicas::Origin;
+use crate::replicas::member::Origin;
 use crate::world::World;
-use muster_core::command::{Command, Report, ReportKind};
-use muster_core::leader::instruction::Instruction;
-use muster_core::leader::{Input, Output, SessionId};
-use muster_core::model::ids::{IndexRef, TaskNo, Token};
-use muster_core::model::worker::Incarnation;
-use muster_core::state::Phase;
+use muster_leader::{Input, Output, SessionId};
+use muster_model::command::{Command, Report, ReportKind};
+use muster_model::ids::{IndexRef, TaskNo, Token};
+use muster_model::workers::instruction::Instruction;
+use muster_model::workers::worker::Incarnation;
+use muster_state::Phase;
 
 impl World {
     /// Changes an input of the leader.

@@ -19,9 +19,9 @@ mod state;
 mod worker;
 
 pub use hunt::Caught;
-use muster_core::autoscale::GroupReport;
-use muster_core::model::attempt::Attempt;
-use muster_core::model::ids::{Token, WorkerId};
+use muster_model::ids::{Token, WorkerId};
+use muster_model::jobs::attempt::Attempt;
+use muster_scheduler::autoscale::GroupReport;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A planted bug.

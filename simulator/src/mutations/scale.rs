@@ -2,12 +2,12 @@
 
 use super::Plant;
 use crate::world::World;
-use muster_core::autoscale::Order;
-use muster_core::command::Command;
-use muster_core::leader::Output;
-use muster_core::model::fleet::PoolScale;
-use muster_core::model::ids::WorkerId;
-use muster_core::model::worker::{INSTANCE_LABEL, Worker, WorkerState};
+use muster_leader::Output;
+use muster_model::command::Command;
+use muster_model::ids::WorkerId;
+use muster_model::workers::fleet::PoolScale;
+use muster_model::workers::worker::{INSTANCE_LABEL, Worker, WorkerState};
+use muster_scheduler::autoscale::Order;
 
 impl World {
     /// Wrong orders that are given in addition to these outputs.

@@ -2,9 +2,9 @@
 
 use super::Plant;
 use crate::world::World;
-use muster_core::api_types::gateway::{EndpointDoc, GatewayReportDoc, GatewayServiceDoc};
-use muster_core::command::Command;
-use muster_core::model::service::{Health, ServiceChange, Step};
+use muster_documents::services::gateway::{EndpointDoc, GatewayReportDoc, GatewayServiceDoc};
+use muster_model::command::Command;
+use muster_model::services::service::{Health, ServiceChange, Step};
 
 impl World {
     /// The table has each replica whose last report was that it is ready.

@@ -1,24 +1,24 @@
 //! Planted bugs in the log, in the application of entries and in the stored rows.
 
 use super::Plant;
-use crate::replicas::Origin;
+use crate::replicas::member::Origin;
 use crate::world::World;
-use muster_core::accounting::Meter;
-use muster_core::command::{Command, ReportKind, Request, Target};
-use muster_core::event::Event;
-use muster_core::job_file::SpecBytes;
-use muster_core::model::attempt::{AttemptState, Outcome, StopReason};
-use muster_core::model::breaker::Failure;
-use muster_core::model::cache::CacheCommand;
-use muster_core::model::cache_key::Digest;
-use muster_core::model::device_record::DeviceHealth;
-use muster_core::model::earlier_incarnations::EarlierIncarnations;
-use muster_core::model::ids::{JobId, Token};
-use muster_core::model::row_key::Key;
-use muster_core::model::time::{Stamp, Tick};
-use muster_core::model::worker::{Incarnation, Worker, WorkerState};
-use muster_core::reply::Reply;
-use muster_core::state::{Applied, Changes, Entry, Job, Phase, Row, State};
+use muster_model::artifacts::cache::CacheCommand;
+use muster_model::artifacts::cache_key::Digest;
+use muster_model::command::{Command, ReportKind, Request, Target};
+use muster_model::cost::accounting::Meter;
+use muster_model::event::Event;
+use muster_model::ids::{JobId, Token};
+use muster_model::jobs::attempt::{AttemptState, Outcome, StopReason};
+use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_model::reply::Reply;
+use muster_model::row_key::Key;
+use muster_model::time::{Stamp, Tick};
+use muster_model::workers::breaker::Failure;
+use muster_model::workers::device_record::DeviceHealth;
+use muster_model::workers::earlier_incarnations::EarlierIncarnations;
+use muster_model::workers::worker::{Incarnation, Worker, WorkerState};
+use muster_state::{Applied, Changes, Entry, Job, Phase, Row, State};
 use std::collections::BTreeMap;
 
 impl World {
@@ -303,7 +303,7 @@ impl World {
                             ReportKind::Ended { outcome: Outcome::Fenced, artifacts: Vec::new(), ran_ms: 0 };
                         let attempt = state.attempt(token).expect("its own token");
                         let rank = attempt.seat_on(worker).expect("its own seat").0;
-                        muster_core::command::Report { token, rank, at: attempt.at, kind }
+                        muster_model::command::Report { token, rank, at: attempt.at, kind }
                     });
                 let reports = reports.collect();
                 let command = Command::Reports { worker, incarnation: incarnation.clone(), reports };
@@ -324,7 +324,7 @@ impl World {
         let outcome = if self.planted.is(Plant::TakesOneForAll) { Outcome::Exit(0) } else { Outcome::Fenced };
         for (other, seat) in (0..).zip(&attempt.seats).filter(|(other, _)| *other != rank) {
             let kind = ReportKind::Ended { outcome: outcome.clone(), artifacts: Vec::new(), ran_ms: 0 };
-            let reports = vec![muster_core::command::Report { token, rank: other, at: attempt.at, kind }];
+            let reports = vec![muster_model::command::Report { token, rank: other, at: attempt.at, kind }];
             let incarnation = Incarnation::default();
             let command = Command::Reports { worker: seat.worker, incarnation, reports };
             let applied = self.members[m].state.apply(Entry { command: &command, ..entry });

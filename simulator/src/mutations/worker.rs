@@ -3,8 +3,8 @@
 use super::Plant;
 use crate::world::World;
 use muster_agent::Action;
-use muster_core::command::{Report, ReportKind};
-use muster_core::model::ids::Token;
+use muster_model::command::{Report, ReportKind};
+use muster_model::ids::Token;
 
 /// Excess of the deadline in `long-lease`, ms. In `reports-early` processes survive for a tenth of
 /// it.

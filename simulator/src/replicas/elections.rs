@@ -1,10 +1,10 @@
 //! Elections, handovers, and the end of a deposed leader's term.
 
-use super::{Origin, Proposal, Term};
+use super::member::{Origin, Proposal, Term};
 use crate::event::Event;
 use crate::options::MEMBERS;
 use crate::world::World;
-use muster_core::leader::Input;
+use muster_leader::Input;
 use std::collections::{BTreeSet, VecDeque};
 
 impl World {

@@ -1,13 +1,13 @@
 //! The leader's thread of a member and its requests: proposals through the member's queue, and
 //! confirmations by a majority.
 
-use super::Origin;
+use super::member::Origin;
 use crate::event::Event;
 use crate::invariants;
 use crate::world::World;
-use muster_core::command::Command;
-use muster_core::leader::{Input, Output, SessionId};
-use muster_core::reply::Replies;
+use muster_leader::{Input, Output, SessionId};
+use muster_model::command::Command;
+use muster_model::reply::Replies;
 
 /// Proposals in 1,000 of a leader that wait in its member's queue.
 const QUEUED_PERMILLE: u64 = 10;

@@ -251,7 +251,7 @@ async fn local_disk_error_does_not_mean_a_lost_object() {
 async fn directory_tells_for_each_of_many_blobs_whether_it_exists() {
     let Rig { top: _top, store, .. } = &Rig::new();
     let blobs: Vec<_> = (0..500).map(|n| Bytes::from(format!("{n}"))).collect();
-    let ids: Vec<_> = blobs.iter().map(|bytes| muster_core::model::blob::BlobId::of(bytes)).collect();
+    let ids: Vec<_> = blobs.iter().map(|bytes| muster_model::artifacts::blob::BlobId::of(bytes)).collect();
     let stored = ids.iter().zip(blobs).step_by(3).map(|(id, bytes)| (id.store_key(), bytes));
     store.put_all(stored.collect()).await.unwrap();
     let expected: Vec<_> = (0..500).map(|n| n % 3 == 0).collect();

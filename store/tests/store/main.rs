@@ -8,7 +8,7 @@ mod s3;
 mod server;
 mod shape;
 
-use muster_core::model::checkpoint::Sha256;
+use muster_model::jobs::checkpoint::Sha256;
 use muster_store::{Store, StoreOptions};
 use muster_test_servers::Moto;
 use server::Server;

@@ -2,7 +2,7 @@
 
 use crate::{LARGE, Rig, credentials, digest, open};
 use bytes::Bytes;
-use muster_core::model::blob::BlobId;
+use muster_model::artifacts::blob::BlobId;
 use muster_store::{Marker, Store, StoreError};
 use std::io::Seek;
 

@@ -1,7 +1,7 @@
 //! Client calls to a chosen member, each with a time limit and one of three outcomes: answered,
 //! refused, or unknown.
 
-use muster_core::api_types::{ClusterDoc, CostDoc, JobDoc, JobsDoc, WorkersDoc};
+use muster_documents::{ClusterDoc, CostDoc, JobDoc, JobsDoc, WorkersDoc};
 use muster_proto::api::api_client::ApiClient;
 use muster_proto::api::{
     CostRequest, Document, DrainRequest, GetRequest, ListJobsRequest, ListRequest, Mutation, SubmitPart,

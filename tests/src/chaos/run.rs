@@ -10,7 +10,7 @@ use super::oracles::{Violation, agreement, books, kernel, order, promises};
 use super::world::{MEMBERS, WORKERS, World};
 use super::{evidence, schedule};
 use anyhow::{Context, Result, bail};
-use muster_core::api_types::JobDoc;
+use muster_documents::JobDoc;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,7 +1,5 @@
 //! A minute of fault injection in every test run, and the fixed schedule of a seed.
 
-#![allow(clippy::print_stderr)] // a skipped test prints the reason
-
 use muster_tests::process::binary;
 use std::process::{Command, Output};
 
@@ -20,8 +18,8 @@ fn chaos_minute_causes_no_violation() {
     // disks and freezes workers. `make chaos` uses random seeds.
     let output = chaos(&["--duration", "60s", "--seed", "9"]);
     let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
-    if stderr.starts_with("skipped: ") {
-        eprintln!("{stderr}");
+    if let Some(why) = stderr.strip_prefix("skipped: ") {
+        muster_tests::skip(why.trim());
         return;
     }
     assert!(output.status.success(), "{stdout}{stderr}");

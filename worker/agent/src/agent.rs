@@ -12,16 +12,16 @@ use crate::input::{Action, Adopted, Input, Instruction, Journaled, StartOrder};
 use crate::lease::{self, Lease};
 use crate::replicas::Replicas;
 use crate::saving::Saving;
-use muster_core::command::{Report, ReportKind};
-use muster_core::health::{AGENT_RESTARTED, ENDED_BEFORE};
-use muster_core::leader::terms::{Terms, listening};
-use muster_core::model::artifact::Artifact;
-use muster_core::model::attempt::Outcome;
-use muster_core::model::checkpoint::{Saved, Verdict};
-use muster_core::model::device_event::DeviceEvent;
-use muster_core::model::ids::{IndexRef, Token};
-use muster_core::model::lease::RENEW_MS;
-use muster_core::model::service::Health;
+use muster_model::artifacts::artifact::Artifact;
+use muster_model::command::{Report, ReportKind};
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::checkpoint::{Saved, Verdict};
+use muster_model::services::service::Health;
+use muster_model::workers::device_event::DeviceEvent;
+use muster_model::workers::health::{AGENT_RESTARTED, ENDED_BEFORE};
+use muster_model::workers::lease::RENEW_MS;
+use muster_model::workers::terms::{Terms, listening};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of forgotten tokens that are stored individually, so that tokens may arrive out of order.

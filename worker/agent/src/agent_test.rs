@@ -3,13 +3,13 @@
 
 use crate::Agent;
 use crate::input::{Action, Input, Instruction, Journaled, LaunchOrder, StartOrder};
-use muster_core::command::{Report, ReportKind};
-use muster_core::model::attempt::Outcome;
-use muster_core::model::checkpoint::{Part, Saved, Sha256, Verdict};
-use muster_core::model::device_event::{DeviceEvent, DeviceEventKind};
-use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token};
-use muster_core::model::lease::{KILL_BEFORE_MS, RENEW_MS, WORKER_LEASE_MS};
-use muster_core::model::notice::{Notice, NoticeKind, NoticeSource};
+use muster_model::command::{Report, ReportKind};
+use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::checkpoint::{Part, Saved, Sha256, Verdict};
+use muster_model::workers::device_event::{DeviceEvent, DeviceEventKind};
+use muster_model::workers::lease::{KILL_BEFORE_MS, RENEW_MS, WORKER_LEASE_MS};
+use muster_model::workers::notice::{Notice, NoticeKind, NoticeSource};
 
 /// An agent whose session opened, with its first heartbeat, at 1000 ms.
 struct Rig(Agent);

@@ -4,7 +4,7 @@
 //! Out of scope: restarts. Events that a killed agent has not delivered are lost. A persistent
 //! fault is detected again at the next check of the device.
 
-use muster_core::model::device_event::DeviceEvent;
+use muster_model::workers::device_event::DeviceEvent;
 use std::collections::BTreeMap;
 
 /// Maximum number of waiting events. The oldest are dropped, because the newest describe the
@@ -47,7 +47,7 @@ impl Events {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::model::device_event::DeviceEventKind;
+    use muster_model::workers::device_event::DeviceEventKind;
 
     fn xid(code: u32) -> DeviceEvent {
         let kind = DeviceEventKind::Xid(code);

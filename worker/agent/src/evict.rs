@@ -17,12 +17,12 @@
 //! order to stop needs no state here.
 
 use crate::input::{Action, Adopted, StartOrder};
-use muster_core::model::attempt::{Outcome, TERM_TO_KILL_MS};
-use muster_core::model::ids::Token;
-use muster_core::model::lease::RENEW_MS;
-use muster_core::model::notice::{Notice, NoticeKind};
-use muster_core::model::placement::WHOLE;
-use muster_core::model::replica_stop::{drain_within, serves_on_ms};
+use muster_model::ids::Token;
+use muster_model::jobs::attempt::{Outcome, TERM_TO_KILL_MS};
+use muster_model::jobs::placement::WHOLE;
+use muster_model::services::replica_stop::{drain_within, serves_on_ms};
+use muster_model::workers::lease::RENEW_MS;
+use muster_model::workers::notice::{Notice, NoticeKind};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

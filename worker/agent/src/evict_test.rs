@@ -4,15 +4,15 @@
 use crate::Agent;
 use crate::evict::REPORT_MS;
 use crate::input::{Action, Adopted, Input, Instruction, Journaled, LaunchOrder, StartOrder};
-use muster_core::command::ReportKind;
-use muster_core::leader::instruction::DeviceOrder;
-use muster_core::model::attempt::{Outcome, TERM_TO_KILL_MS};
-use muster_core::model::checkpoint::{Part, Saved};
-use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token};
-use muster_core::model::job_spec::CheckpointSpec;
-use muster_core::model::lease::RENEW_MS;
-use muster_core::model::notice::{Notice, NoticeKind, NoticeSource};
-use muster_core::model::placement::WHOLE;
+use muster_model::command::ReportKind;
+use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
+use muster_model::jobs::attempt::{Outcome, TERM_TO_KILL_MS};
+use muster_model::jobs::checkpoint::{Part, Saved};
+use muster_model::jobs::job_spec::CheckpointSpec;
+use muster_model::jobs::placement::WHOLE;
+use muster_model::workers::instruction::DeviceOrder;
+use muster_model::workers::lease::RENEW_MS;
+use muster_model::workers::notice::{Notice, NoticeKind, NoticeSource};
 
 const SAVE: i32 = 10;
 

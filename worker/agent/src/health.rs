@@ -1,7 +1,7 @@
 //! The health of a replica from the results of its checks, and the time of the next check. The shell
 //! makes the checks.
 
-use muster_core::model::service::{Health, HealthCheck};
+use muster_model::services::service::{Health, HealthCheck};
 
 /// A replica that stays unhealthy for this long has failed, ms.
 const UNHEALTHY_MAX_MS: u64 = 60_000;

@@ -1,17 +1,17 @@
 //! Inputs and actions of the agent.
 
-use muster_core::command::Report;
-use muster_core::model::artifact::Artifact;
-use muster_core::model::attempt::Outcome;
-use muster_core::model::checkpoint::{Saved, Verdict};
-use muster_core::model::device_event::DeviceEvent;
-use muster_core::model::ids::{IndexRef, Token};
-use muster_core::model::notice::Notice;
-use muster_core::model::service::Health;
+use muster_model::artifacts::artifact::Artifact;
+use muster_model::command::Report;
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::checkpoint::{Saved, Verdict};
+use muster_model::services::service::Health;
+use muster_model::workers::device_event::DeviceEvent;
+use muster_model::workers::notice::Notice;
 use serde::{Deserialize, Serialize};
 
-pub use muster_core::leader::instruction::{Instruction, LaunchOrder, StartOrder};
-pub use muster_core::model::artifact::InputOrder;
+pub use muster_model::artifacts::artifact::InputOrder;
+pub use muster_model::workers::instruction::{Instruction, LaunchOrder, StartOrder};
 
 /// The journal entry of an attempt, which survives a restart of the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

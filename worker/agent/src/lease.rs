@@ -4,7 +4,7 @@
 //! A lease counts from the *sending* of a heartbeat, so a slow acknowledgement shortens it and
 //! never extends it. Each attempt has a lease of its own length, which its start order names.
 
-use muster_core::model::lease::{KILL_BEFORE_MS, WORKER_LEASE_MS, worker_lease_ms};
+use muster_model::workers::lease::{KILL_BEFORE_MS, WORKER_LEASE_MS, worker_lease_ms};
 use std::collections::BTreeMap;
 
 /// Heartbeats, the highest term, and the newest renewal.

@@ -4,9 +4,9 @@
 //! acknowledgement. The leader proposes only changes.
 
 use crate::input::Action;
-use muster_core::model::ids::Token;
-use muster_core::model::replica_stop::drain_within;
-use muster_core::model::service::Health;
+use muster_model::ids::Token;
+use muster_model::services::replica_stop::drain_within;
+use muster_model::services::service::Health;
 use std::collections::BTreeMap;
 
 /// An order to stop that waits for the end of a drain. Times are of the boot-time clock, ms.

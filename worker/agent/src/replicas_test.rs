@@ -2,11 +2,11 @@
 
 use crate::Agent;
 use crate::input::{Action, Adopted, Input, Instruction, Journaled, LaunchOrder, StartOrder};
-use muster_core::command::ReportKind;
-use muster_core::leader::terms::listening_variable;
-use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token};
-use muster_core::model::notice::{Notice, NoticeKind, NoticeSource};
-use muster_core::model::service::{Health, HealthCheck, Listening, Protocol};
+use muster_model::command::ReportKind;
+use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
+use muster_model::services::service::{Health, HealthCheck, Listening, Protocol};
+use muster_model::workers::notice::{Notice, NoticeKind, NoticeSource};
+use muster_model::workers::terms::listening_variable;
 
 const TOKEN: Token = Token(1);
 

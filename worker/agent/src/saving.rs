@@ -1,9 +1,9 @@
 //! A stored checkpoint without a verdict from the log. The agent reports it with each heartbeat
 //! until the verdict arrives.
 
-use muster_core::command::{Report, ReportKind};
-use muster_core::model::checkpoint::Saved;
-use muster_core::model::ids::{IndexRef, Token};
+use muster_model::command::{Report, ReportKind};
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::checkpoint::Saved;
 
 #[derive(Debug, Clone)]
 pub struct Saving {

@@ -4,14 +4,16 @@
 //! check, whose limit is set in `muster-worker` (run/mod.rs), plus one commit.
 
 use muster_agent::{Action, Agent, Input, Instruction};
-use muster_core::command::Command;
-use muster_core::job_file::{self, Format, SpecBytes};
-use muster_core::leader::{self, Leader, Output, SessionId};
-use muster_core::model::device_event::{DeviceEvent, DeviceEventKind};
-use muster_core::model::ids::{Token, WorkerId};
-use muster_core::model::time::{Stamp, Tick, Wall};
-use muster_core::model::worker::{Device, Incarnation, WorkerSpec};
-use muster_core::state::{Entry, State};
+use muster_job_file::Format;
+use muster_job_file::parse;
+use muster_leader::{Leader, Output, SessionId};
+use muster_model::command::Command;
+use muster_model::ids::{Token, WorkerId};
+use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_model::time::{Stamp, Tick, Wall};
+use muster_model::workers::device_event::{DeviceEvent, DeviceEventKind};
+use muster_model::workers::worker::{Device, Incarnation, WorkerSpec};
+use muster_state::{Entry, State};
 
 const SESSION: SessionId = SessionId(1);
 
@@ -45,9 +47,9 @@ impl Pair {
             held: Vec::new(),
         });
         let state = Box::new(pair.state.full_delta());
-        pair.leader.step(0, leader::Input::Elected { term: 1, state });
+        pair.leader.step(0, muster_leader::Input::Elected { term: 1, state });
         let (session, worker, held) = (SESSION, WorkerId(1), Vec::new());
-        pair.leader.step(0, leader::Input::SessionOpened { session, worker, incarnation, held });
+        pair.leader.step(0, muster_leader::Input::SessionOpened { session, worker, incarnation, held });
         pair.step(Input::SessionOpened);
         pair
     }
@@ -57,7 +59,7 @@ impl Pair {
         let stamp = Stamp { wall: Wall(0), tick: Tick(self.now) };
         let applied = self.state.apply(Entry { index: self.index, stamp, command });
         let delta = Box::new(self.state.delta(&applied.changes));
-        self.leader.step(self.now, leader::Input::Delta(delta));
+        self.leader.step(self.now, muster_leader::Input::Delta(delta));
     }
 
     /// Gives the worker an input and processes everything that follows from it at the same time.
@@ -81,9 +83,9 @@ impl Pair {
     fn say(&mut self, action: &Action) {
         let session = SESSION;
         let input = match action.clone() {
-            Action::Heartbeat { seq, held } => leader::Input::Heartbeat { session, seq, held },
-            Action::Report(reports) => leader::Input::Reports { session, reports },
-            Action::DeviceEvents(events) => leader::Input::DeviceEvents { session, events },
+            Action::Heartbeat { seq, held } => muster_leader::Input::Heartbeat { session, seq, held },
+            Action::Report(reports) => muster_leader::Input::Reports { session, reports },
+            Action::DeviceEvents(events) => muster_leader::Input::DeviceEvents { session, events },
             _ => return,
         };
         self.leader.step(self.now, input);
@@ -94,18 +96,19 @@ impl Pair {
     fn settle(&mut self) -> Vec<Instruction> {
         let mut told = Vec::new();
         loop {
-            let outputs = self.leader.step(self.now, leader::Input::Tick);
+            let outputs = self.leader.step(self.now, muster_leader::Input::Tick);
             if outputs.is_empty() {
                 return told;
             }
             for output in outputs {
                 match output {
                     Output::Confirm { batch } => {
-                        self.leader.step(self.now, leader::Input::Confirmed { batch, ok: true });
+                        self.leader.step(self.now, muster_leader::Input::Confirmed { batch, ok: true });
                     }
                     Output::Propose { id, commands } => {
                         commands.iter().for_each(|command| self.apply(command));
-                        self.leader.step(self.now, leader::Input::Proposed { id, replies: Some(Vec::new()) });
+                        self.leader
+                            .step(self.now, muster_leader::Input::Proposed { id, replies: Some(Vec::new()) });
                     }
                     Output::Instruct { instructions, .. } => told.extend(instructions),
                     Output::Close { .. } => panic!("no session may be closed"),
@@ -121,9 +124,9 @@ fn gpu_quarantine_stops_the_task_before_the_next_heartbeat() {
     let mut pair = Pair::new();
     // 1. A task gets the device and runs.
     let job = br#"{"name": "train", "tasks": {"t": {"run": "true", "resources": {"gpus": 1}}}}"#;
-    let file = job_file::parse(job, Format::Json, "job").expect("a job");
-    let spec = SpecBytes::encode(&job_file::check(&file, None).expect("sound").spec);
-    let request = muster_core::command::Request { id: "r1".to_owned(), user: "ann".to_owned() };
+    let file = parse(job, Format::Json, "job").expect("a job");
+    let spec = SpecBytes::encode(&muster_job_file::check(&file, None).expect("sound").spec);
+    let request = muster_model::command::Request { id: "r1".to_owned(), user: "ann".to_owned() };
     pair.apply(&Command::Submit { request, spec, parts: 0, forecast_micro_usd: None });
     pair.now = 1;
     let started: Vec<Instruction> = pair.settle();

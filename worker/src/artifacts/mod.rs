@@ -6,14 +6,14 @@
 
 mod remarks;
 
-use crate::blobs::{BlobError, Packed, Store, Trouble, Warning, pack_output, repack_output, upload};
 use crate::container::program::Record;
-use crate::isolation::with_rights_of;
 use crate::logs::LogFile;
-use muster_core::model::artifact::Artifact;
-use muster_core::model::attempt::Outcome;
-use muster_core::model::reuse::WITHOUT_TIMES;
+use muster_blobs::{BlobError, Packed, Store, Trouble, Warning, pack_output, repack_output, upload};
 use muster_failpoint::{Point, pass};
+use muster_isolation::with_rights_of;
+use muster_model::artifacts::artifact::Artifact;
+use muster_model::artifacts::reuse::WITHOUT_TIMES;
+use muster_model::jobs::attempt::Outcome;
 use remarks::Remarks;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -159,7 +159,7 @@ async fn upload_until_stored(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::model::tree::Tree;
+    use muster_model::artifacts::tree::Tree;
     use std::ffi::OsStr;
     use std::os::unix::ffi::OsStrExt;
 

@@ -1,8 +1,8 @@
 //! Tells the user what an output lacks, at the end of the attempt's stderr.
 
-use crate::blobs::Warning;
 use crate::logs::LogFile;
 use crate::shim::client::logs::append;
+use muster_blobs::Warning;
 
 /// Maximum number of lines for one attempt.
 const LINES_MAX: usize = 10;

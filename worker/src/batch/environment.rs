@@ -1,7 +1,7 @@
 //! The environment of the submitter of a batch job. It can hold keys, so the store has it only encrypted, and the
 //! log has only its key. Neither of the two reveals it alone.
 
-use muster_core::model::batch::ENVIRONMENT_BYTES;
+use muster_model::jobs::batch::ENVIRONMENT_BYTES;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use std::io::Read;
 use std::os::unix::fs::OpenOptionsExt;

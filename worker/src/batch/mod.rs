@@ -10,12 +10,12 @@ pub mod shared;
 
 pub use process::run;
 
-use crate::isolation::Account;
-use muster_core::leader::instruction::LaunchOrder;
-use muster_core::model::after::AFTER_VARIABLE;
-use muster_core::model::batch::{BATCH_VARIABLE, Batch, ENVIRONMENT_FILE};
-use muster_core::model::directory::{DIRECTORY_FAULT, DIRECTORY_VARIABLE};
-use muster_core::model::job_spec::SUBMITTER_VARIABLE;
+use muster_isolation::Account;
+use muster_model::jobs::after::AFTER_VARIABLE;
+use muster_model::jobs::batch::{BATCH_VARIABLE, Batch, ENVIRONMENT_FILE};
+use muster_model::jobs::directory::{DIRECTORY_FAULT, DIRECTORY_VARIABLE};
+use muster_model::jobs::job_spec::SUBMITTER_VARIABLE;
+use muster_model::workers::instruction::LaunchOrder;
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

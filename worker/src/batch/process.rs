@@ -4,10 +4,11 @@
 //! copies what they get to the logs of the attempt. It ignores signals, and ends as the script did.
 
 use super::Plan;
-use crate::shim::{process_tree, signals};
-use crate::supervising::{command, end_as, set_signals};
-use muster_core::model::batch::Batch;
-use muster_core::model::slurm::{LIMIT_VARIABLE, file_name};
+use crate::shim::signals;
+use muster_host::processes;
+use muster_host::supervising::{command, end_as, set_signals};
+use muster_model::jobs::batch::Batch;
+use muster_model::jobs::slurm::{LIMIT_VARIABLE, file_name};
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -89,7 +90,7 @@ fn unstarted(script: &Path, error: &io::Error) -> String {
 fn launchers() -> Vec<i32> {
     let own = format!("MUSTER_SCRATCH_DIR={}", std::env::var("MUSTER_SCRATCH_DIR").unwrap_or_default());
     let is_srun = |pid: &i32| std::fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == b"srun\n");
-    process_tree::with_variable(&own).into_iter().filter(is_srun).collect()
+    processes::with_variable(&own).into_iter().filter(is_srun).collect()
 }
 
 /// Adds the variables of a login shell that the job does not have, and the directories in its `PATH`.

@@ -8,11 +8,11 @@
 //! (`notice.sources`).
 
 use crate::config::WorkerConfig;
-use crate::notice::config::endpoint;
-use crate::notice::detect::sources;
-use crate::notice::{Facts, aws, azure, gcp};
-use muster_core::model::notice::NoticeSource;
-use muster_core::model::worker::{IMAGE_LABEL, INSTANCE_LABEL};
+use muster_model::workers::notice::NoticeSource;
+use muster_model::workers::worker::{IMAGE_LABEL, INSTANCE_LABEL};
+use muster_notices::config::endpoint;
+use muster_notices::detect::sources;
+use muster_notices::{Facts, aws, azure, gcp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -41,7 +41,7 @@ enum WhichError {
     #[error(transparent)]
     Azure(#[from] azure::AzureError),
     #[error(transparent)]
-    Endpoint(#[from] crate::notice::http::EndpointError),
+    Endpoint(#[from] muster_notices::http::EndpointError),
     #[error("no answer within {SAY_LIMIT:?}")]
     Time,
     #[error("invalid instance ID {0:?}")]
@@ -127,7 +127,7 @@ impl Which {
         let Facts { instance_id, image, zone } =
             timeout(SAY_LIMIT, self.facts(cloud)).await.map_err(|_| WhichError::Time)??;
         let id =
-            fit(&instance_id).ok_or_else(|| WhichError::NoId(crate::notice::merge::words(&instance_id)))?;
+            fit(&instance_id).ok_or_else(|| WhichError::NoId(muster_notices::merge::words(&instance_id)))?;
         let others = [(IMAGE_LABEL, image), (ZONE_LABEL, zone)];
         let others = others.into_iter().filter_map(|(label, value)| Some((label, fit(&value?)?)));
         let all = others.chain([(INSTANCE_LABEL, id)]);

@@ -2,13 +2,12 @@
 
 use std::path::PathBuf;
 
-use muster_core::model::container::{Mount, Runtime};
-
 use super::gpus::Gpus;
 use super::images::Image;
 use super::tools::{PLACE, Tools};
-use crate::isolation::Account;
 use crate::shim::engine::CGROUP;
+use muster_isolation::Account;
+use muster_model::jobs::container::{Mount, Runtime};
 
 /// What the container of an attempt gets.
 #[derive(Debug)]
@@ -169,7 +168,7 @@ mod tests {
     use super::*;
     use crate::container::Engine;
     use crate::container::pulled::Hold;
-    use muster_core::model::container::Container;
+    use muster_model::jobs::container::Container;
 
     fn line(runtime: Runtime, account: Option<&Account>) -> String {
         let engine = Engine::new(runtime, format!("/bin/{}", runtime.as_str()).into());

@@ -8,11 +8,10 @@
 
 use std::path::{Path, PathBuf};
 
-use muster_core::model::container::Runtime;
+use super::engine::{ANSWER_WITHIN, Engine};
+use muster_model::jobs::container::Runtime;
 use serde_json::Value;
 use tokio::sync::OnceCell;
-
-use super::engine::{ANSWER_WITHIN, Engine};
 
 const FILES: [&str; 2] = ["images.lock", "images.json"];
 /// A part of the name of each setting that adds a store.

@@ -7,11 +7,10 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use muster_core::model::container::{RUNTIMES_LABEL, Runtime};
-use serde_json::Value;
-
 use super::engine::Engine;
-use crate::cgroup::Kind;
+use muster_isolation::cgroup::Kind;
+use muster_model::jobs::container::{RUNTIMES_LABEL, Runtime};
+use serde_json::Value;
 
 /// Where the service of docker listens, unless `DOCKER_HOST` names another place.
 const DOCKER_SOCKET: &str = "/var/run/docker.sock";

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use muster_core::model::container::Runtime;
+use muster_model::jobs::container::Runtime;
 use tokio::process::Command;
 
 /// Timeout of calls that neither load nor start anything.

@@ -6,11 +6,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use muster_core::model::container::Runtime;
-use serde_json::Value;
-
 use super::engine::Engine;
-use crate::gpu::Device;
+use muster_devices::Device;
+use muster_model::jobs::container::Runtime;
+use serde_json::Value;
 
 /// Directories of CDI files.
 const CDI: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];

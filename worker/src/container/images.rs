@@ -12,14 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
-use bytes::Bytes;
-use muster_core::model::attempt::Outcome;
-use muster_core::model::container::{Container, Pull, Runtime};
-use muster_core::model::image_version::pin_key;
-use parking_lot::Mutex;
-use serde_json::Value;
-use tokio::process::Command;
-
 use super::catalog::{Catalog, Stamp};
 use super::detect::one_line;
 use super::engine::{ANSWER_WITHIN, Engine, EngineError};
@@ -28,8 +20,15 @@ use super::progress::Pulls;
 use super::pulled::{Hold, Pulled, Retention};
 use super::refusal::Refusal;
 use super::removal::{self, is_missing};
-use crate::blobs::{BlobError, STORE_PATIENCE, Store, outage_reason, patiently};
-use crate::clock::wall_ms;
+use bytes::Bytes;
+use muster_blobs::{BlobError, STORE_PATIENCE, Store, outage_reason, patiently};
+use muster_host::clock::wall_ms;
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::container::{Container, Pull, Runtime};
+use muster_model::jobs::image_version::pin_key;
+use parking_lot::Mutex;
+use serde_json::Value;
+use tokio::process::Command;
 
 /// Timeout of a pull. The largest images have some 30 GB.
 const PULL_WITHIN: Duration = Duration::from_secs(2 * 3_600);

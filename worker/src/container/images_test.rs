@@ -105,7 +105,7 @@ async fn image_version_that_the_worker_lacks_is_named_with_the_next_step() {
             "image \"x\" is not on this worker in the version that the job uses (sha256:6), and {why}; to use \
              another version, submit a new job"
         );
-        assert!(muster_core::model::container_fault::is_container_fault(&reason));
+        assert!(muster_model::jobs::container_fault::is_container_fault(&reason));
         assert_eq!(images.get(container, job, None).await.unwrap_err(), Outcome::Launch(reason));
     }
 }

@@ -16,11 +16,10 @@ use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
 
 use super::program::{Program, Record};
-use crate::cgroup::none::descendants;
-use crate::guest;
-use crate::guest::visitors;
 use crate::shim::plan::{REST_KILL_MS, REST_TERM_MS, STOP_KILL_MS};
 use crate::shim::protocol::ExitStatus;
+use muster_isolation::cgroup::none::descendants;
+use muster_isolation::guest::{self, visitors};
 
 /// Exit code if the program was not executed. Engines have the same codes for programs.
 const NOT_EXECUTED: i32 = 127;

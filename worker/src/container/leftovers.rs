@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-use muster_core::model::container::Runtime;
-
 use super::Images;
 use super::engine::{ANSWER_WITHIN, Engine, EngineError};
+use muster_model::jobs::container::Runtime;
 
 /// The label of all containers of a worker. Its value identifies the directory of the worker.
 const LABEL: &str = "muster.worker";

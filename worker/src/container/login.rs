@@ -3,15 +3,14 @@
 
 use std::path::{Path, PathBuf};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use muster_core::model::container::Runtime;
-use muster_core::model::secret::SecretValue;
-use serde_json::json;
-use tokio::process::Command;
-
 use super::engine::Engine;
 use crate::secrets;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use muster_model::access::secret::SecretValue;
+use muster_model::jobs::container::Runtime;
+use serde_json::json;
+use tokio::process::Command;
 
 /// The name that docker gives to the registry without a name.
 const DOCKER_HUB: &str = "https://index.docker.io/v1/";

@@ -61,7 +61,7 @@ impl Containers {
             loop {
                 tokio::time::sleep(period).await;
                 let Some(containers) = weak.upgrade() else { return };
-                containers.images.tidy(containers.retention, crate::clock::wall_ms()).await;
+                containers.images.tidy(containers.retention, muster_host::clock::wall_ms()).await;
             }
         });
         containers

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::isolation::Account;
 use crate::shim::engine::RECORD;
 use crate::shim::protocol::ExitStatus;
+use muster_isolation::Account;
 
 /// Maximum size of a record. Its text is from the task, which can write anything.
 const RECORD_MAX: u64 = 8 << 10;

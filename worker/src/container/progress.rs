@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::blobs::Store;
+use muster_blobs::Store;
 
 /// Interval between two reports.
 const REPORT_EVERY: Duration = Duration::from_secs(2);

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use muster_core::model::container::Runtime;
+use muster_model::jobs::container::Runtime;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 

@@ -4,9 +4,8 @@
 
 use std::time::Duration;
 
-use muster_core::model::container::Runtime;
-
 use super::engine::{ANSWER_WITHIN, Engine, EngineError};
+use muster_model::jobs::container::Runtime;
 
 /// Timeout of a removal. A large image has many files.
 const REMOVE_WITHIN: Duration = Duration::from_secs(120);

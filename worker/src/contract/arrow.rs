@@ -6,7 +6,7 @@ use arrow_array::types as t;
 use arrow_array::{Array, RecordBatchReader};
 use arrow_ipc::reader::{FileReader, StreamReader};
 use arrow_schema::{ArrowError, DataType, TimeUnit};
-use muster_core::contract::ColumnType;
+use muster_model::artifacts::contract::ColumnType;
 use serde_json::{Map, Value};
 use std::fs::File;
 use std::os::unix::fs::FileExt;

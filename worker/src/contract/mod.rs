@@ -19,11 +19,11 @@ mod text;
 pub use output::schema_in;
 pub use process::run;
 
-use crate::isolation::Account;
 use crate::shim::protocol::{CONTRACTS_FILE, LaunchFailure, VERDICT_FILE};
-use muster_core::contract::{CONTRACTS_VARIABLE, Contract, Contracts};
-use muster_core::leader::instruction::LaunchOrder;
-use muster_core::model::reuse::WITHOUT_TIMES;
+use muster_isolation::Account;
+use muster_model::artifacts::contract::{CONTRACTS_VARIABLE, Contract, Contracts};
+use muster_model::artifacts::reuse::WITHOUT_TIMES;
+use muster_model::workers::instruction::LaunchOrder;
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{OpenOptionsExt, fchown};

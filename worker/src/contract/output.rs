@@ -2,8 +2,8 @@
 
 use super::rules::{Rules, count_fault};
 use super::{arrow, parquet, text};
-use muster_core::contract::schema::{FILE_BYTES, Schema};
-use muster_core::contract::{Contract, DataFormat, SchemaSource};
+use muster_contract::{FILE_BYTES, Schema};
+use muster_model::artifacts::contract::{Contract, DataFormat, SchemaSource};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};

@@ -2,7 +2,7 @@
 
 use super::output::{Stamps, check, schema_in};
 use arrow_array::{ArrayRef, Float32Array, Int32Array, RecordBatch, StringArray};
-use muster_core::contract::{Contract, SchemaSource};
+use muster_model::artifacts::contract::{Contract, SchemaSource};
 use parquet::data_type::Int32Type;
 use parquet::file::writer::SerializedFileWriter;
 use serde_json::{Value, json};

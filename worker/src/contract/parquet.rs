@@ -2,7 +2,7 @@
 //! rules are read, page by page.
 
 use super::rules::{Rules, date, float, short_float, timestamp};
-use muster_core::contract::ColumnType;
+use muster_model::artifacts::contract::ColumnType;
 use parquet::basic::{ConvertedType, LogicalType, Repetition, Type as Physical};
 use parquet::errors::ParquetError;
 use parquet::file::reader::{FileReader, SerializedFileReader};

@@ -6,9 +6,9 @@
 use super::output::{Stamps, check, schema_in};
 use super::{Promised, Verdict, one_line};
 use crate::shim::protocol::{CONTRACTS_FILE, LaunchFailure, VERDICT_FILE};
-use crate::supervising::{command, end_as, set_signals};
-use muster_core::contract::schema::Schema;
-use muster_core::model::job_spec::{EXIT_ZERO_DONE, EXIT_ZERO_VARIABLE};
+use muster_contract::Schema;
+use muster_host::supervising::{command, end_as, set_signals};
+use muster_model::jobs::job_spec::{EXIT_ZERO_DONE, EXIT_ZERO_VARIABLE};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};

@@ -1,8 +1,8 @@
 //! The rules of a contract for the columns and rows of one file, and the texts of their violations.
 
 use jiff::civil::{Date, DateTime};
-use muster_core::contract::schema::{Mismatch, Schema};
-use muster_core::contract::{ColumnRules, ColumnType, Contract, RowRange};
+use muster_contract::{Mismatch, Schema};
+use muster_model::artifacts::contract::{ColumnRules, ColumnType, Contract, RowRange};
 use serde_json::{Number, Value};
 use std::cmp::Ordering;
 use std::fmt::Display;

@@ -3,8 +3,8 @@
 
 use super::marks::{Marks, Reading, ambiguous, grouped};
 use super::rules::{Rules, shown, value_fault};
-use muster_core::contract::schema::{Mismatch, Schema};
-use muster_core::contract::{ColumnType, Contract};
+use muster_contract::{Mismatch, Schema};
+use muster_model::artifacts::contract::{ColumnType, Contract};
 use serde::Deserializer as _;
 use serde::de::{self, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};

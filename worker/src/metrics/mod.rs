@@ -8,8 +8,8 @@ mod server;
 
 pub use server::{Endpoint, serve};
 
-use crate::blobs::{Cache, CacheUse, Store};
 use crate::shim::client::Health;
+use muster_blobs::{Cache, CacheUse, Store};
 use muster_metrics::{Exposition, Format, Kind, write_process};
 use parking_lot::Mutex;
 use std::path::PathBuf;

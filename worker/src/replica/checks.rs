@@ -1,6 +1,6 @@
 //! One question to a replica about its health, in its protocol.
 
-use muster_core::model::service::{Listening, Protocol};
+use muster_model::services::service::{Listening, Protocol};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;

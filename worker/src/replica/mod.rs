@@ -7,10 +7,10 @@ mod sockets;
 
 pub use ports::Ports;
 
-use crate::clock::boot_ms;
 use muster_agent::HealthWatch;
-use muster_core::model::replica_stop::DRAIN_MIN_MS;
-use muster_core::model::service::{Health, Listening};
+use muster_host::clock::boot_ms;
+use muster_model::services::replica_stop::DRAIN_MIN_MS;
+use muster_model::services::service::{Health, Listening};
 use nix::errno::Errno;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
@@ -157,7 +157,7 @@ pub async fn drained(port: u16) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::model::service::{HealthCheck, Protocol};
+    use muster_model::services::service::{HealthCheck, Protocol};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 

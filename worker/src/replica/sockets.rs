@@ -1,7 +1,7 @@
 //! The TCP sockets of the machine, and which of them belong to a task, from `/proc`. All calls block.
 
-use crate::shim::process_tree::with_variable;
 use crate::usage::Processes;
+use muster_host::processes::with_variable;
 use std::collections::{BTreeSet, HashSet};
 use std::io::ErrorKind;
 use std::net::IpAddr;

@@ -9,17 +9,17 @@
 
 use super::gpu_cleanup::HeldDevice;
 use super::prepare::kept_name;
-use crate::checkpoint::{Saver, Savers, Whose};
 use crate::logs_upload::AttemptLogs;
 use crate::shim::client::{Dirs, Exit, ExitStatus};
 use muster_agent::{Journaled, StartOrder};
-use muster_core::leader::terms::Terms;
-use muster_core::model::artifact::Artifact;
-use muster_core::model::attempt::{Outcome, TERM_TO_KILL_MS};
-use muster_core::model::ids::{IndexRef, Token};
-use muster_core::model::job_spec::{CheckpointSpec, EXIT_ZERO_DONE, EXIT_ZERO_VARIABLE};
-use muster_core::model::lease::{KILL_BEFORE_MS, LEASE_MS, RHO_PERCENT};
-use muster_core::model::service::Listening;
+use muster_checkpoints::{Saver, Savers, Whose};
+use muster_model::artifacts::artifact::Artifact;
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::attempt::{Outcome, TERM_TO_KILL_MS};
+use muster_model::jobs::job_spec::{CheckpointSpec, EXIT_ZERO_DONE, EXIT_ZERO_VARIABLE};
+use muster_model::services::service::Listening;
+use muster_model::workers::lease::{KILL_BEFORE_MS, LEASE_MS, RHO_PERCENT};
+use muster_model::workers::terms::Terms;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::SystemTime;

@@ -1,7 +1,6 @@
 //! Prepares the container of an attempt: its image, its files, and the command line of the engine.
 
 use super::prepare::{Preparer, refused};
-use crate::cgroup::Limits;
 use crate::container::arguments::Order;
 use crate::container::gpus::Gpus;
 use crate::container::images::Image;
@@ -9,9 +8,6 @@ use crate::container::login::Login;
 use crate::container::program::Program;
 use crate::container::tools::{PLACE, SOCKET, Tools};
 use crate::container::{engine, leftovers};
-use crate::gpu::Device;
-use crate::guest;
-use crate::isolation::{Account, Isolator, special_devices};
 use crate::secrets;
 use crate::shim::client::environment::{self, PASSED_ON};
 use crate::shim::client::launch::begin_preparing;
@@ -19,11 +15,14 @@ use crate::shim::client::{HostEnv, Launch, TaskEnv};
 use crate::shim::engine::{ENGINE_VARIABLE, PROGRAM, RECORD};
 use crate::shim::open_files;
 use muster_agent::StartOrder;
-use muster_core::model::attempt::Outcome;
-use muster_core::model::container::{CONTAINER_VARIABLE, Container, Mount, Runtime};
-use muster_core::model::image_version::progress_key;
-use muster_core::model::secret::{SECRETS_VARIABLE, SecretUse, read_uses};
-use muster_core::model::service_rows::SERVICE_JOB_VARIABLE;
+use muster_devices::Device;
+use muster_isolation::cgroup::Limits;
+use muster_isolation::{Account, Isolator, guest, special_devices};
+use muster_model::access::secret::{SECRETS_VARIABLE, SecretUse, read_uses};
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::container::{CONTAINER_VARIABLE, Container, Mount, Runtime};
+use muster_model::jobs::image_version::progress_key;
+use muster_model::services::service_rows::SERVICE_JOB_VARIABLE;
 use nix::sys::resource::{Resource, getrlimit};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -347,7 +346,7 @@ fn ulimits() -> [(&'static str, i64, i64); 2] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::isolation::{IsolationConfig, Level};
+    use muster_isolation::{IsolationConfig, Level};
     use std::os::unix::fs::{PermissionsExt, symlink};
 
     #[test]

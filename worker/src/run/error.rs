@@ -1,11 +1,11 @@
 //! Reasons why a worker does not run.
 
-use crate::ballast;
-use crate::blobs::BlobError;
 use crate::config::ConfigError;
 use crate::join::JoinError;
 use crate::journal::JournalError;
 use crate::shim::client::ShimError;
+use muster_blobs::BlobError;
+use muster_host::ballast;
 use muster_proto::channel::ChannelError;
 use muster_store::StoreError;
 use std::io;

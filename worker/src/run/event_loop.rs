@@ -2,13 +2,13 @@
 
 use super::actions::Internal;
 use super::{LOOK_EVERY, STOP_PATIENCE, Shutdown, TURN_MAX, Worker};
-use crate::clock::boot_ms;
-use crate::notice::Notices;
 use crate::session::{Session, SessionError, UNHEARD};
 use crate::shim::client::ShimEvent;
 use crate::{logs_upload, pulse, telemetry};
 use futures::future::{BoxFuture, OptionFuture};
 use muster_agent::Input;
+use muster_host::clock::boot_ms;
+use muster_notices::Notices;
 use std::future::Future;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;

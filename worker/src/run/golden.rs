@@ -3,12 +3,12 @@
 use super::attempt::{Kept, Result3};
 use super::gpu_cleanup::HeldDevice;
 use crate::journal::{Incarnation, Journal, Record};
-use muster_core::model::artifact::Artifact;
-use muster_core::model::attempt::Outcome;
-use muster_core::model::blob::BlobId;
-use muster_core::model::ids::{IndexRef, JobId, TaskNo};
-use muster_core::model::job_spec::CheckpointSpec;
 use muster_golden::{Codec, Golden, variants};
+use muster_model::artifacts::artifact::Artifact;
+use muster_model::artifacts::blob::BlobId;
+use muster_model::ids::{IndexRef, JobId, TaskNo};
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::job_spec::CheckpointSpec;
 
 fn kept() -> Kept {
     Kept {

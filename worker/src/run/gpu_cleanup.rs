@@ -2,7 +2,7 @@
 //! is reported only afterwards, so that the next task does not get a device whose memory the driver
 //! has not released yet.
 
-use crate::gpu::{Devices, Residue};
+use muster_devices::{Devices, Residue};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -56,7 +56,7 @@ async fn within(patience: Duration, pause: Duration, devices: &dyn Devices, held
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gpu::{Device, Event, Health, Sample};
+    use muster_devices::{Device, Event, Health, Sample};
     use parking_lot::Mutex;
 
     /// Returns the given results in order, and repeats the last one.

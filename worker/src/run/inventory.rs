@@ -5,6 +5,7 @@
 use super::Worker;
 use crate::machine;
 use muster_agent::Input;
+use muster_host::capacity;
 use muster_proto::convert::pack;
 
 /// Number of measurements in a row with less space after which the worker offers less: a minute.
@@ -61,7 +62,7 @@ impl Worker {
         if self.config.disk.is_some() || self.removed.is_some() || !self.runner.has_disk_space() {
             return false;
         }
-        let free = machine::free_disk(&self.config.data_dir);
+        let free = capacity::free_disk(&self.config.data_dir);
         let is_idle = self.runner.is_idle();
         if !self.offer.is_outdated(self.spec.disk, free, is_idle) {
             return false;

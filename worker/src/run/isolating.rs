@@ -1,12 +1,12 @@
 //! Isolates an attempt while it is prepared: its user, its files and its sandbox.
 
 use super::prepare::{Preparer, refused};
-use crate::isolation::{Account, Isolation, Isolator, Task, give};
 use crate::shim::client::{HostEnv, TaskEnv};
 use muster_agent::StartOrder;
-use muster_core::leader::terms::listening;
-use muster_core::model::attempt::Outcome;
-use muster_core::model::job_spec::SUBMITTER_VARIABLE;
+use muster_isolation::{Account, Isolation, Isolator, Task, give};
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::job_spec::SUBMITTER_VARIABLE;
+use muster_model::workers::terms::listening;
 use std::path::{Path, PathBuf};
 
 impl Preparer {

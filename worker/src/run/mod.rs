@@ -9,6 +9,7 @@
 mod actions;
 mod attempt;
 mod containing;
+pub mod devices;
 mod error;
 mod event_loop;
 #[cfg(test)]
@@ -27,22 +28,15 @@ mod start;
 
 pub use error::WorkerError;
 
-use crate::blobs::{Cache, GivenUp, Store};
-use crate::checkpoint::{Savers, socket};
-use crate::clock::boot_ms;
 use crate::cloud::instance::Which;
 use crate::config::WorkerConfig;
 use crate::container::Containers;
 use crate::container::detect::{self, Wish};
-use crate::gpu::nodes::Majors;
-use crate::gpu::open::{self, Opened};
-use crate::gpu::{Inventory, mps};
-use crate::isolation::Level;
 use crate::join::{Identity, identity};
 use crate::metrics::{self, Board, Endpoint, Metrics, Sample};
-use crate::notice::{Notices, Pace};
 use crate::outage::Outage;
 use crate::replica::Ports;
+use crate::run::devices::{Opened, open};
 use crate::session::{Members, Session};
 use crate::shim::client::{Dirs, Held, HostEnv, ShimClient, ShimConfig};
 use crate::telemetry::Gauge;
@@ -53,11 +47,18 @@ use actions::{ActionRunner, Internal};
 use futures::future::BoxFuture;
 use inventory::DiskOffer;
 use muster_agent::{Agent, Input};
-use muster_core::model::container::RUNTIMES_LABEL;
-use muster_core::model::directory::{ACCOUNTS_LABEL, SHARED_LABEL};
-use muster_core::model::ids::Token;
-use muster_core::model::notice::Notice;
-use muster_core::model::worker::{ARCH_LABEL, WorkerSpec};
+use muster_blobs::{Cache, GivenUp, Store};
+use muster_checkpoints::{Savers, socket};
+use muster_devices::nodes::Majors;
+use muster_devices::{Inventory, mps};
+use muster_host::clock::boot_ms;
+use muster_isolation::Level;
+use muster_model::ids::Token;
+use muster_model::jobs::container::RUNTIMES_LABEL;
+use muster_model::jobs::directory::{ACCOUNTS_LABEL, SHARED_LABEL};
+use muster_model::workers::notice::Notice;
+use muster_model::workers::worker::{ARCH_LABEL, WorkerSpec};
+use muster_notices::{Notices, Pace};
 use muster_proto::channel::Bearer;
 use muster_proto::convert::pack;
 use muster_proto::tls::{ends_first, is_ending};
@@ -150,7 +151,7 @@ async fn run_worker(
     };
     let boot = shim::boot_id().map_err(WorkerError::BootId)?;
     // The driver may answer slowly or never, so it is opened beside the next steps.
-    let mut opened = open::open(&config, &identity.name, &boot).map_err(crate::config::ConfigError::from)?;
+    let mut opened = open(&config, &identity.name, &boot).map_err(crate::config::ConfigError::from)?;
     // Runs in parallel to the next steps: a machine whose metadata service does not answer must not
     // delay tasks with running leases.
     let which = Which::here(&config, &identity.name, &boot);
@@ -267,7 +268,7 @@ async fn run_worker(
     let open_nodes = client.backend().devices_open.clone().filter(|_| isolator.level() != Level::Sandbox);
     let (connection, connected) = watch::channel(None);
     let bearer = Bearer::new(&identity.token);
-    let _ = savers.member.set(crate::own_job::Member::new(connected.clone(), bearer.clone()));
+    let _ = savers.member.set(muster_host::own_job::Member::new(connected.clone(), bearer.clone()));
     let tunnels = Tunnels::new(client.clone(), dirs.clone(), bearer.clone());
     let preparer = Preparer {
         worker: spec.name.clone(),

@@ -4,34 +4,32 @@
 use super::containing::{Contained, container_of, socket};
 use super::gpu_cleanup::HeldDevice;
 use super::isolating::login_of;
-use crate::ballast::is_no_space;
-use crate::batch;
-use crate::blobs::{BlobError, Cache, STORE_PATIENCE, outage_reason, patiently};
-use crate::cgroup::Limits;
-use crate::cgroup::devices::Node;
-use crate::checkpoint::Savers;
 use crate::container::Containers;
 use crate::container::images::Image;
 use crate::container::tools::Tools;
-use crate::contract;
-use crate::gpu::nodes::{self, Majors};
-use crate::gpu::{Device, Inventory, mps, visible};
-use crate::isolation::Isolator;
 use crate::machine::cpus;
-use crate::secrets;
 use crate::shim::client::launch::{argv, begin_preparing, end_preparing, mark};
 use crate::shim::client::{AttemptDirs, Dirs, GangEnv, HostEnv, Launch, Run, TaskEnv, environment};
-use crate::srun;
+use crate::{batch, contract, secrets};
 use muster_agent::StartOrder;
-use muster_core::contract::CONTRACTS_VARIABLE;
-use muster_core::health::DISK_FULL;
-use muster_core::leader::instruction::{DeviceOrder, GangOrder};
-use muster_core::leader::terms::LISTENING_VARIABLE;
-use muster_core::model::artifact::InputOrder;
-use muster_core::model::attempt::Outcome;
-use muster_core::model::container::{CONTAINER_VARIABLE, Runtime};
-use muster_core::model::placement::{Share, WHOLE};
-use muster_core::model::task_artifacts::ARTIFACTS_VARIABLE;
+use muster_blobs::{BlobError, Cache, STORE_PATIENCE, outage_reason, patiently};
+use muster_checkpoints::Savers;
+use muster_devices::nodes::{self, Majors};
+use muster_devices::{Device, Inventory, mps, visible};
+use muster_host::ballast::is_no_space;
+use muster_isolation::Isolator;
+use muster_isolation::cgroup::Limits;
+use muster_isolation::cgroup::devices::Node;
+use muster_model::artifacts::artifact::InputOrder;
+use muster_model::artifacts::contract::CONTRACTS_VARIABLE;
+use muster_model::artifacts::task_artifacts::ARTIFACTS_VARIABLE;
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::container::{CONTAINER_VARIABLE, Runtime};
+use muster_model::jobs::placement::{Share, WHOLE};
+use muster_model::workers::health::DISK_FULL;
+use muster_model::workers::instruction::{DeviceOrder, GangOrder};
+use muster_model::workers::terms::LISTENING_VARIABLE;
+use muster_srun::place;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -233,9 +231,9 @@ impl Preparer {
         let argv = argv.map_err(|error| refused("its contracts", error))?;
         let workers = what.gang.as_ref().map(|gang| {
             let addresses = gang.hosts.iter().map(|host| host.address.clone()).collect();
-            srun::Gang { addresses, rank: order.rank as usize }
+            muster_srun::Gang { addresses, rank: order.rank as usize }
         });
-        let slurm = srun::place(&what.env, &root, muster.as_deref(), workers.as_ref());
+        let slurm = place(&what.env, &root, muster.as_deref(), workers.as_ref());
         let slurm = slurm.map_err(|error| refused("its `srun`", error))?;
         let slurm = slurm.map(|slurm| slurm.for_script(what.shell.as_deref()));
         let task = TaskEnv {

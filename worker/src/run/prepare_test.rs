@@ -1,12 +1,12 @@
 //! Launch requests for start orders.
 
 use super::*;
-use crate::blobs::{Store, pack};
-use crate::isolation::{IsolationConfig, Level};
-use muster_core::leader::instruction::{GangHost, LaunchOrder, ResumeOrder};
-use muster_core::model::blob::BlobId;
-use muster_core::model::checkpoint::Part;
-use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token};
+use muster_blobs::{Store, pack};
+use muster_isolation::{IsolationConfig, Level};
+use muster_model::artifacts::blob::BlobId;
+use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
+use muster_model::jobs::checkpoint::Part;
+use muster_model::workers::instruction::{GangHost, LaunchOrder, ResumeOrder};
 
 struct Rig {
     top: tempfile::TempDir,

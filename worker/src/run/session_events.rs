@@ -6,9 +6,10 @@ use super::own_thread::within;
 use crate::session::{Session, SessionError};
 use crate::{last_boot, removal};
 use muster_agent::Input;
-use muster_core::model::usage::SAMPLES_TOKEN;
+use muster_model::jobs::usage::SAMPLES_TOKEN;
 use muster_proto::convert::unpack;
-use muster_proto::worker::{MemberMessage, Register, member_message::Kind as Down};
+use muster_proto::worker::member_message::Kind as Down;
+use muster_proto::worker::{MemberMessage, Register};
 use tokio::time::Instant;
 
 impl Worker {

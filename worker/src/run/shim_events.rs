@@ -3,7 +3,7 @@
 use super::Worker;
 use crate::shim::client::ShimEvent;
 use muster_agent::Input;
-use muster_core::model::ids::Token;
+use muster_model::ids::Token;
 
 impl Worker {
     pub(super) fn shim_said(&mut self, events: &mut Vec<ShimEvent>, inputs: &mut Vec<Input>) {

@@ -1,7 +1,7 @@
 //! The effect of a preemption notice on the agent's own process. It decides when all tasks count as
 //! evicted, and when an agent that was stopped by a signal ends.
 
-use muster_core::model::notice::{Notice, NoticeKind};
+use muster_model::workers::notice::{Notice, NoticeKind};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -71,7 +71,7 @@ impl Going {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::model::notice::NoticeSource;
+    use muster_model::workers::notice::NoticeSource;
 
     fn notice(kind: NoticeKind) -> Notice {
         Notice { source: NoticeSource::Sigterm, kind, in_ms: None, detail: String::new(), drill: false }

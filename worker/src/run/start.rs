@@ -1,18 +1,18 @@
 //! Steps of the worker's start that can take a while or need a second attempt.
 
 use super::WorkerError;
-use crate::blobs::Store;
-use crate::checkpoint::socket;
 use crate::config::WorkerConfig;
 use crate::container::leftovers::Names;
 use crate::container::pulled::Retention;
 use crate::container::tools::{self, Later};
 use crate::container::{Containers, Engine, Images};
-use crate::isolation::choice::closed;
-use crate::isolation::{Isolator, Level, ROOM, Wish, choose, default};
 use crate::journal::{Journal, JournalError};
-use crate::machine::memory;
 use crate::shim::client::{Dirs, ShimClient};
+use muster_blobs::Store;
+use muster_checkpoints::socket;
+use muster_host::capacity::memory;
+use muster_isolation::choice::closed;
+use muster_isolation::{Isolator, Level, ROOM, Wish, choose, default};
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};

@@ -3,8 +3,8 @@
 
 use super::calls::with_causes;
 use super::path_in;
-use crate::supervising::command;
-use muster_core::model::service::HealthCheck;
+use muster_host::supervising::command;
+use muster_model::services::service::HealthCheck;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::PermissionsExt;

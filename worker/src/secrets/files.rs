@@ -3,9 +3,9 @@
 //! A link in the directory of the attempt leads to them, so that the shim can remove them when no agent runs,
 //! and the next agent can if both have crashed.
 
-use crate::environ::Environ;
-use crate::isolation::{Account, give};
-use muster_core::model::secret::SecretValue;
+use muster_host::environ::Environ;
+use muster_isolation::{Account, give};
+use muster_model::access::secret::SecretValue;
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use rand::Rng;
 use std::fs::{DirBuilder, OpenOptions};

@@ -10,9 +10,9 @@ pub(crate) use files::place;
 pub use files::{DIR_VARIABLE, remove, root_of};
 pub use source::Source;
 
-use crate::isolation::Account;
-use muster_core::job_file::limits::ENV_STRING_BYTES;
-use muster_core::model::secret::{SECRETS_VARIABLE, SecretUse, SecretValue, read_uses};
+use muster_isolation::Account;
+use muster_model::access::secret::{SECRETS_VARIABLE, SecretUse, SecretValue, read_uses};
+use muster_model::jobs::limits::ENV_STRING_BYTES;
 use std::path::{Path, PathBuf};
 
 /// The names and values of secrets.

@@ -1,7 +1,7 @@
 //! Asks a member for the values of secrets, over the connection of the worker's session.
 
 use super::Values;
-use muster_core::model::secret::SecretValue;
+use muster_model::access::secret::SecretValue;
 use muster_proto::caller::is_transient;
 use muster_proto::channel::{Bearer, MESSAGE_BYTES_MAX};
 use muster_proto::worker::SecretsRequest;

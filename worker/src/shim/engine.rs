@@ -1,8 +1,8 @@
 //! What the shim knows about containers: the program that starts the one of an attempt, called the engine,
 //! and the names that it has in common with `crate::container`.
 
-use crate::environ::Environ;
-use muster_core::model::container::Runtime;
+use muster_host::environ::Environ;
+use muster_model::jobs::container::Runtime;
 
 /// The variable that tells the shim which engine an attempt starts. It never gets into a container.
 pub const ENGINE_VARIABLE: &str = "MUSTER_ENGINE";

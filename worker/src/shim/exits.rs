@@ -12,12 +12,11 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use muster_failpoint::{Point, hit, pass, tear};
-use serde::{Deserialize, Serialize};
-
 use super::protocol::{Exit, Token};
-use crate::ballast;
-use crate::file_id::is_replaced;
+use muster_failpoint::{Point, hit, pass, tear};
+use muster_host::ballast;
+use muster_host::file_id::is_replaced;
+use serde::{Deserialize, Serialize};
 
 /// Above this size, the file is rewritten with the held records only.
 const COMPACT_BYTES: u64 = 1 << 20;

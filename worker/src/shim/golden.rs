@@ -5,10 +5,10 @@ use super::exits::{Exits, NAME};
 use super::protocol::{
     Event, Exit, ExitStatus, Frames, Launch, LaunchFailure, Request, Running, write_frame,
 };
-use crate::cgroup::devices::Node;
-use crate::cgroup::{Kind, Limits, Probed};
-use crate::isolation::{Isolation, Room};
 use muster_golden::{Codec, Golden, variants};
+use muster_isolation::cgroup::devices::Node;
+use muster_isolation::cgroup::{Kind, Limits, Probed};
+use muster_isolation::{Isolation, Room};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

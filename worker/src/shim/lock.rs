@@ -10,7 +10,7 @@ use rustix::fs::{FlockOperation, flock};
 
 use super::socket;
 use super::start::ShimError;
-use crate::file_id::FileId;
+use muster_host::file_id::FileId;
 
 /// Lock file, locked while a shim serves the directory.
 pub const NAME: &str = "shim.lock";

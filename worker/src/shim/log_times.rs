@@ -1,5 +1,5 @@
 //! Records when the output of a task was read. Each log file has a file with its times beside it,
-//! so that log rotation removes both. See `muster_core::model::log_times` for the records.
+//! so that log rotation removes both. See `muster_model::jobs::log_times` for the records.
 //!
 //! An entry is written at most every 100 ms, and where the other stream wrote in between: readers merge
 //! both streams in the order of their times. Above a small size, the times take at most a quarter of the
@@ -9,9 +9,8 @@ use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use muster_core::model::log_times::{LogTime, RECORD_BYTES, within};
-
 use super::logs::segment_path;
+use muster_model::jobs::log_times::{LogTime, RECORD_BYTES, within};
 
 /// Shortest time between two entries of a stream that writes alone, in microseconds.
 const EVERY_US: u64 = 100_000;

@@ -25,8 +25,8 @@ use std::path::{Path, PathBuf};
 use rustix::io::Errno;
 
 use super::log_times::{TimesWriter, times_path};
-use crate::ballast;
-use crate::clock::wall_us;
+use muster_host::ballast;
+use muster_host::clock::wall_us;
 
 /// The line that marks the gap, at the end of the first file.
 pub const CUT_MARK: &str = "\n[muster] output cut here: the log reached its cap, the newest part follows\n";

@@ -6,7 +6,7 @@
 //! one attempt (`single`). The shim uses [`protocol`] on `DIR/shim.sock`, keeps exit records in
 //! `DIR/exits`, locks `DIR/shim.lock`, and logs its own errors to `DIR/shim.log`. It exits when it
 //! holds nothing and no agent has been connected for a while, or its directory was deleted.
-//! `crate::isolation` has the sandboxes that it starts attempts in.
+//! `muster_isolation` has the sandboxes that it starts attempts in.
 //!
 //! Architecture invariant: no tokio, no thread except the watchdog, the one that helps to start a
 //! burst of attempts and the short-lived ones of `shared_memory`, and no wait for the disk between a

@@ -13,7 +13,7 @@
 //! A renewal after the SIGTERM of an expiring lease does not save the attempt. Otherwise, a task
 //! that ignores SIGTERM would continue half stopped.
 
-use muster_core::model::lease::{KILL_BEFORE_MS, TERM_BEFORE_MS};
+use muster_model::workers::lease::{KILL_BEFORE_MS, TERM_BEFORE_MS};
 
 /// Time between the SIGTERM and the lease deadline, milliseconds.
 pub const FENCE_TERM_MS: u64 = TERM_BEFORE_MS;

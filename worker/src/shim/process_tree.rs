@@ -1,12 +1,12 @@
 //! The processes of an attempt as `/proc` shows them: which one has started which, what kind of program each
 //! is, and which of them handle a signal. `signals` decides from this who gets a signal.
 
+use super::engine::INIT;
+use super::signals::is_general;
+use muster_host::processes::{field, parent, status};
 use std::collections::{BTreeMap, HashSet};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
-
-use super::engine::INIT;
-use super::signals::is_general;
 
 /// Shells run their trap only after the command that they wait for has ended, so that command gets
 /// the signal too.
@@ -23,25 +23,6 @@ const BUILD_TOOLS: [&str; 2] = ["make", "gmake"];
 const FILTERS: [&str; 9] = ["gzip", "pigz", "bzip2", "pbzip2", "xz", "zstd", "lz4", "sort", "less"];
 /// Parts of the command line of Python processes that work for the process that started them.
 pub(super) const PYTHON_WORKERS: [&str; 3] = ["multiprocessing", "loky", "compile_worker"];
-
-/// The processes with this variable in their environment. Blocks.
-#[must_use]
-pub fn with_variable(variable: &str) -> Vec<i32> {
-    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let ids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-    ids.filter(|pid| has_variable(*pid, variable)).collect()
-}
-
-/// The process that started this one. 0 if it has ended.
-#[must_use]
-pub fn parent(pid: i32) -> i32 {
-    field(&status(pid), "PPid:").and_then(|text| text.parse().ok()).unwrap_or(0)
-}
-
-fn has_variable(pid: i32, variable: &str) -> bool {
-    let environment = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-    environment.split(|byte| *byte == 0).any(|one| one == variable.as_bytes())
-}
 
 /// The processes of an attempt, and which of them handle a signal.
 pub(super) struct Tree(BTreeMap<i32, Process>);
@@ -278,12 +259,6 @@ fn is_handled(caught: u64, blocked: u64, signal: i32) -> bool {
     (caught | awaited) & bit(signal) != 0
 }
 
-/// `/proc/PID/status`. Empty if the process does not exist. The name in it can have any bytes.
-fn status(pid: i32) -> String {
-    let bytes = std::fs::read(format!("/proc/{pid}/status")).unwrap_or_default();
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
 /// The name of the program file of a process. Empty if it cannot be read.
 fn program(pid: i32) -> String {
     let file = std::fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_default();
@@ -301,10 +276,6 @@ fn python_script(command_line: &str) -> Option<String> {
     let (program, rest) = command_line.split_once('\0')?;
     let name = program.rsplit('/').next().unwrap_or(program);
     (name.starts_with("python") && !rest.is_empty()).then(|| command_line.to_owned())
-}
-
-fn field<'a>(status: &'a str, name: &str) -> Option<&'a str> {
-    status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
 }
 
 #[cfg(test)]

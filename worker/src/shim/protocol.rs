@@ -11,9 +11,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::cgroup::{Limits, Probed};
-use crate::environ::Environ;
-use crate::isolation::Isolation;
+use muster_host::environ::Environ;
+use muster_isolation::Isolation;
+use muster_isolation::cgroup::{Limits, Probed};
 
 /// The fencing token of an attempt, which identifies the attempt in all messages.
 pub type Token = u64;
@@ -90,7 +90,7 @@ pub enum Request {
         token: Token,
         signal: i32,
     },
-    /// Start a guest in an attempt, see `crate::guest`. This is the only frame of a connection, in place of
+    /// Start a guest in an attempt, see `muster_isolation::guest`. This is the only frame of a connection, in place of
     /// `Hello`. The answer is an [`Admission`].
     Enter { token: Token },
     /// As `Enter`, but only list the processes of the attempt.

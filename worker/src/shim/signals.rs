@@ -15,7 +15,8 @@
 
 use std::collections::HashSet;
 
-use super::process_tree::{PYTHON_WORKERS, Tree, command_line, is_suspended, readers, with_variable};
+use super::process_tree::{PYTHON_WORKERS, Tree, command_line, is_suspended, readers};
+use muster_host::processes::with_variable;
 
 /// Whether every process must expect this signal. Other signals are only for programs that have a
 /// handler for them.
@@ -122,7 +123,7 @@ pub fn receivers(pids: &[i32], signal: i32) -> Vec<i32> {
 /// save before it ends. The workers of a data loader do not count: they only end. Blocks.
 #[must_use]
 pub fn can_save(variable: &str, signals: [i32; 2]) -> bool {
-    let members = crate::guest::visitors::without(&with_variable(variable));
+    let members = muster_isolation::guest::visitors::without(&with_variable(variable));
     let is_worker = |pid: i32, tree: &Tree| {
         let line = command_line(pid);
         PYTHON_WORKERS.iter().any(|part| line.contains(part))

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Mode, OFlags};
 
 use super::lock::Lock;
-use crate::file_id::FileId;
+use muster_host::file_id::FileId;
 
 /// Name of the socket in the directory.
 pub const NAME: &str = "shim.sock";
@@ -121,7 +121,7 @@ pub fn connect(dir: &Path) -> io::Result<UnixStream> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer::trusted;
+    use muster_host::peer::trusted;
 
     fn listen(dir: &Path) -> Socket {
         Socket::listen(Lock::take(dir).unwrap()).unwrap()

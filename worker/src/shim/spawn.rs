@@ -14,8 +14,8 @@ use std::ptr;
 
 use super::outputs::Outputs;
 use super::protocol::{Launch, LaunchFailure};
-use crate::environ::Environ;
-use crate::isolation::Entry;
+use muster_host::environ::Environ;
+use muster_isolation::Entry;
 
 const STACK_BYTES: usize = 64 << 10;
 /// The step of an attempt that cannot be isolated, for its error message.

@@ -17,7 +17,7 @@ use super::socket::Socket;
 use super::spawn::Spawner;
 use super::watchdog::{Watchdog, boot_timer};
 use super::{boot_id, open_files};
-use crate::cgroup::{self, CgroupError, Kind, Probed};
+use muster_isolation::cgroup::{self, CgroupError, Kind, Probed};
 
 /// The text that the shim prints on standard output when it listens. It closes the stream
 /// afterwards.

@@ -16,8 +16,8 @@ use rustix::time::{
 
 use super::plan::FENCE_KILL_MS;
 use super::protocol::Token;
-use crate::cgroup::Members;
-use crate::clock::boot_ms;
+use muster_host::clock::boot_ms;
+use muster_isolation::cgroup::Members;
 
 /// Delay after the event loop's own kill time, milliseconds.
 const AFTER_MS: u64 = 100;

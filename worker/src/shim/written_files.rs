@@ -8,11 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use muster_core::model::tree::times::Modified;
-
 use super::process_tree::count_running;
-use crate::checkpoint::writing::Writing;
-use crate::environ::Environ;
+use muster_checkpoints::writing::Writing;
+use muster_host::environ::Environ;
+use muster_model::artifacts::tree::times::Modified;
 
 /// What the processes of one attempt were writing at its signals.
 #[derive(Debug, Clone, Default)]

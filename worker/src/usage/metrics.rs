@@ -3,7 +3,7 @@
 //! The task controls the file, and the worker may be root. Links are not followed, and time and memory are
 //! limited whatever the file contains.
 
-use muster_core::api_types::{MetricPointDoc, TaskMetricDoc};
+use muster_documents::{MetricPointDoc, TaskMetricDoc};
 use serde_json::{Map, Value};
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};

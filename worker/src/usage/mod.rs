@@ -9,11 +9,11 @@ mod processes;
 pub mod recent;
 mod tally;
 
-use crate::blobs::{BlobError, Store};
 use metrics::MetricsFile;
-use muster_core::api_types::MeasuredDoc;
-use muster_core::model::telemetry::DeviceSample;
-use muster_core::model::usage::MEASURED_FROM_MS;
+use muster_blobs::{BlobError, Store};
+use muster_documents::MeasuredDoc;
+use muster_model::jobs::usage::MEASURED_FROM_MS;
+use muster_model::workers::telemetry::DeviceSample;
 use parking_lot::Mutex;
 pub use processes::Processes;
 use std::os::unix::fs::OpenOptionsExt;

@@ -1,7 +1,7 @@
 //! The recent samples of this worker. They are only in its memory, and a member reads them like a log.
 
-use muster_core::api_types::{GpuPointDoc, GpuSamplesDoc, MachinePointDoc, WorkerSamplesDoc};
-use muster_core::model::telemetry::Telemetry;
+use muster_documents::{GpuPointDoc, GpuSamplesDoc, MachinePointDoc, WorkerSamplesDoc};
+use muster_model::workers::telemetry::Telemetry;
 use muster_proto::worker::worker_message::Kind as Up;
 use muster_proto::worker::{LogData, WorkerMessage};
 use tokio::sync::mpsc::Sender;
@@ -74,7 +74,7 @@ fn push<T>(points: &mut Vec<T>, point: T) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::model::telemetry::DeviceSample;
+    use muster_model::workers::telemetry::DeviceSample;
 
     #[test]
     fn recent_samples_are_the_last_ones_of_measured_devices() {

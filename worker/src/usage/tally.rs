@@ -1,8 +1,8 @@
 //! The summary and the thinned curves of the samples of one attempt. The size does not grow with time.
 
 use super::processes::Used;
-use muster_core::api_types::{GpuUsageDoc, MeanPeakDoc, MeasuredDoc, UsagePointDoc, UsageSummaryDoc};
-use muster_core::model::telemetry::DeviceSample;
+use muster_documents::{GpuUsageDoc, MeanPeakDoc, MeasuredDoc, UsagePointDoc, UsageSummaryDoc};
+use muster_model::workers::telemetry::DeviceSample;
 
 /// Maximum number of points. After that, neighbours are merged.
 const POINTS_MAX: usize = 240;
@@ -207,7 +207,7 @@ fn of_gpu(sample: &DeviceSample, is_shared: bool, used: &Used) -> [Option<u64>; 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::model::telemetry::DeviceProcess;
+    use muster_model::workers::telemetry::DeviceProcess;
 
     fn gpu(uuid: &str, is_shared: bool) -> Gpu {
         Gpu { uuid: uuid.to_owned(), is_shared, memory: 80 }

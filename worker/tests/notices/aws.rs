@@ -1,8 +1,9 @@
 //! Tests of the notice source for AWS.
 
 use super::{Case, assert_goes, assert_stays};
-use muster_core::model::notice::{NoticeKind, NoticeSource::Aws};
-use muster_worker::notice::AdviceResponse;
+use muster_model::workers::notice::NoticeKind;
+use muster_model::workers::notice::NoticeSource::Aws;
+use muster_notices::AdviceResponse;
 use serde_json::{Value, json};
 
 const ACTION: &str = "spot/instance-action";

@@ -1,8 +1,9 @@
 //! Tests of the notice source for Azure.
 
 use super::{Case, assert_goes, assert_stays};
-use muster_core::model::notice::{NoticeKind, NoticeSource::Azure};
-use muster_worker::notice::AdviceResponse;
+use muster_model::workers::notice::NoticeKind;
+use muster_model::workers::notice::NoticeSource::Azure;
+use muster_notices::AdviceResponse;
 use serde_json::json;
 
 const EVENTS: &str = "GET /metadata/scheduledevents?api-version=2020-07-01 200";
@@ -77,8 +78,8 @@ async fn azure_event_approval_can_be_disabled() {
 async fn azure_events_are_ignored_until_the_name_is_known() {
     let case = Case::new(Azure, |_| {}).await;
     case.put("fault", json!({"kind": "status", "path": "compute/name"}));
-    let mut fresh = muster_worker::notice::Notices::start(
-        &muster_worker::notice::NoticeConfig {
+    let mut fresh = muster_notices::Notices::start(
+        &muster_notices::NoticeConfig {
             sources: Some(vec![Azure]),
             azure_endpoint: case.emulator.endpoint("w1"),
             ..Default::default()

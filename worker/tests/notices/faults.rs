@@ -3,8 +3,8 @@
 
 use super::{Case, assert_goes, next, pace};
 use futures::FutureExt;
-use muster_core::model::notice::NoticeSource::{self, Aws, Azure, Gcp};
-use muster_worker::notice::{NoticeConfig, Notices};
+use muster_model::workers::notice::NoticeSource::{self, Aws, Azure, Gcp};
+use muster_notices::{NoticeConfig, Notices};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

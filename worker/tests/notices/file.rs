@@ -1,8 +1,9 @@
 //! Tests of the notice source `file`.
 
 use super::{PATIENCE, assert_goes, assert_stays, next, pace};
-use muster_core::model::notice::{NoticeKind, NoticeSource::File};
-use muster_worker::notice::{NoticeConfig, Notices};
+use muster_model::workers::notice::NoticeKind;
+use muster_model::workers::notice::NoticeSource::File;
+use muster_notices::{NoticeConfig, Notices};
 use std::path::Path;
 
 fn start(dir: &Path) -> Notices {

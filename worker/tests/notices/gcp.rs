@@ -1,8 +1,8 @@
 //! Tests of the notice source for Google Cloud.
 
 use super::{Case, assert_goes, assert_stays};
-use muster_core::model::duration::Millis;
-use muster_core::model::notice::NoticeSource::Gcp;
+use muster_model::values::duration::Millis;
+use muster_model::workers::notice::NoticeSource::Gcp;
 use serde_json::json;
 
 const WAITS: &str = "instance/preempted?wait_for_change=true&last_etag=";

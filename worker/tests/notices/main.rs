@@ -1,8 +1,6 @@
 //! Tests of the notice sources over real sockets, against emulated metadata services, a file, and a
 //! private bus with a fake logind. These tests have never run against a real cloud.
 
-#![allow(clippy::print_stderr)] // a skipped test prints the reason
-
 mod aws;
 mod azure;
 #[path = "../support/bus.rs"]
@@ -16,8 +14,8 @@ mod which;
 
 use futures::FutureExt;
 use muster_cloud_metadata::Emulator;
-use muster_core::model::notice::{Notice, NoticeKind, NoticeSource};
-use muster_worker::notice::{NoticeConfig, Notices, Pace};
+use muster_model::workers::notice::{Notice, NoticeKind, NoticeSource};
+use muster_notices::{NoticeConfig, Notices, Pace};
 use serde_json::Value;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};

@@ -3,8 +3,8 @@
 use super::bus::Bus;
 use super::{PATIENCE, assert_goes, assert_stays, next, pace};
 use futures::FutureExt;
-use muster_core::model::notice::NoticeSource::Systemd;
-use muster_worker::notice::{NoticeConfig, Notices};
+use muster_model::workers::notice::NoticeSource::Systemd;
+use muster_notices::{NoticeConfig, Notices};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::io::Read;
 use std::os::fd::{AsFd, OwnedFd};

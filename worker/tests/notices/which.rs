@@ -1,10 +1,10 @@
 //! Tests of the instance identity that a worker reads from its cloud.
 
 use muster_cloud_metadata::Emulator;
-use muster_core::model::notice::NoticeSource::{self, Aws, Azure, Gcp};
+use muster_model::workers::notice::NoticeSource::{self, Aws, Azure, Gcp};
+use muster_notices::NoticeConfig;
 use muster_worker::WorkerConfig;
 use muster_worker::cloud::instance::Which;
-use muster_worker::notice::NoticeConfig;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;

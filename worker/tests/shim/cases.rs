@@ -3,12 +3,6 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use libtest_mimic::{Failed, Trial};
-use muster_worker::cgroup::devices::Node;
-use muster_worker::cgroup::{Kind, Limits};
-use muster_worker::clock::boot_ms;
-use muster_worker::shim::client::{ExitStatus, LaunchFailure, ShimEvent};
-
 use crate::cgroups::*;
 use crate::directories::*;
 use crate::isolated::*;
@@ -18,6 +12,11 @@ use crate::stops::*;
 use crate::support::{
     LONG_MS, Shims, alive, exe, kinds, launch, lock_is_free, pid_in, serving_pid, signal, until,
 };
+use libtest_mimic::{Failed, Trial};
+use muster_host::clock::boot_ms;
+use muster_isolation::cgroup::devices::Node;
+use muster_isolation::cgroup::{Kind, Limits};
+use muster_worker::shim::client::{ExitStatus, LaunchFailure, ShimEvent};
 
 type Case = fn(Kind) -> std::pin::Pin<Box<dyn Future<Output = ()>>>;
 
@@ -86,7 +85,7 @@ pub fn all() -> Vec<Trial> {
     let _ = writeln!(
         std::io::stderr(),
         "cgroup backends here: {kinds:?}; {}",
-        muster_worker::cgroup::probe().reason
+        muster_isolation::cgroup::probe().reason
     );
     let of = |kind: Kind| {
         move |(name, case): (&'static str, Case)| {
@@ -359,8 +358,8 @@ async fn a_shim_that_does_not_answer_is_reported(kind: Kind) {
 
 async fn leftovers_in_directories_of_before_are_killed(kind: Kind) {
     let parent = match kind {
-        Kind::V1 => muster_worker::cgroup::probe::v1_parents().unwrap().freezer,
-        Kind::V2 => muster_worker::cgroup::probe::v2_parent().unwrap(),
+        Kind::V1 => muster_isolation::cgroup::probe::v1_parents().unwrap().freezer,
+        Kind::V2 => muster_isolation::cgroup::probe::v2_parent().unwrap(),
         Kind::None => return skip("there are no directories without cgroups"),
     };
     // This simulates a worker that was started from another cgroup before.
@@ -392,7 +391,7 @@ async fn an_escaped_process_is_killed_before_the_end_is_told(kind: Kind) {
 }
 
 async fn out_of_memory_is_named(kind: Kind) {
-    if kind != Kind::V1 && kind != muster_worker::cgroup::probe().kind || kind == Kind::None {
+    if kind != Kind::V1 && kind != muster_isolation::cgroup::probe().kind || kind == Kind::None {
         return skip("this backend has no memory controller here");
     }
     let mut shims = Shims::start(kind).await;
@@ -421,7 +420,7 @@ async fn a_fork_bomb_dies(kind: Kind) {
     shims.client.kill(1);
     shims.exit(1).await;
     let needle = format!("MUSTER_SCRATCH_DIR={}", dir.join("attempts/1/scratch").display());
-    assert_eq!(muster_worker::cgroup::none::kill_by_environment(&[needle]), 0, "nothing is left");
+    assert_eq!(muster_isolation::cgroup::none::kill_by_environment(&[needle]), 0, "nothing is left");
 }
 
 async fn a_renewal_extends_all_but_the_excepted(kind: Kind) {

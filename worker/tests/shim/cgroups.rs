@@ -1,10 +1,9 @@
 //! The cgroups of attempts: how they are entered, and what the next attempt in one finds.
 
-use muster_worker::cgroup::{Kind, Limits, probe};
-use muster_worker::shim::client::ExitStatus;
-
 use crate::cases::skip;
 use crate::support::{Shims, launch};
+use muster_isolation::cgroup::{Kind, Limits, probe};
+use muster_worker::shim::client::ExitStatus;
 
 pub async fn a_task_starts_in_its_cgroup_without_clone3(kind: Kind) {
     let dir = tempfile::tempdir().unwrap();

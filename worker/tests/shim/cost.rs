@@ -4,11 +4,10 @@
 use std::io::Write;
 use std::time::Instant;
 
-use libtest_mimic::Trial;
-use muster_worker::cgroup::{Kind, Limits};
-use muster_worker::shim::client::ShimEvent;
-
 use crate::support::{Shims, kinds, launch};
+use libtest_mimic::Trial;
+use muster_isolation::cgroup::{Kind, Limits};
+use muster_worker::shim::client::ShimEvent;
 
 const TASKS: u64 = 10_000;
 const WINDOW: u64 = 8;

@@ -5,11 +5,10 @@ use std::io::Read;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use muster_worker::cgroup::Kind;
+use crate::support::{exe, serving_pid, signal, until};
+use muster_isolation::cgroup::Kind;
 use muster_worker::shim::{READY, lock, socket};
 use rustix::fs::{FlockOperation, flock};
-
-use crate::support::{exe, serving_pid, signal, until};
 
 /// Starts a shim that no agent uses, and that would wait for one for longer than a test lasts.
 fn start(dir: &Path, kind: Kind) -> Child {

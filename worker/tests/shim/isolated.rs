@@ -6,16 +6,15 @@
 use std::net::{IpAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
-use muster_core::model::secret::{SECRETS_VARIABLE, SecretValue};
-use muster_worker::cgroup::devices::Node;
-use muster_worker::cgroup::{Kind, Limits, network, none, probe};
-use muster_worker::isolation::{IsolationConfig, Isolator, Level, Task, trial};
-use muster_worker::secrets::{self, DIR_VARIABLE, Values};
-use muster_worker::shim::client::{AttemptDirs, Exit, ExitStatus, Launch};
-
 use crate::cases::{node, skip};
 use crate::programs::PYTHON;
 use crate::support::{LONG_MS, Shims, alive, launch, lock_is_free, until};
+use muster_isolation::cgroup::devices::Node;
+use muster_isolation::cgroup::{Kind, Limits, network, none, probe};
+use muster_isolation::{IsolationConfig, Isolator, Level, Task, trial};
+use muster_model::access::secret::{SECRETS_VARIABLE, SecretValue};
+use muster_worker::secrets::{self, DIR_VARIABLE, Values};
+use muster_worker::shim::client::{AttemptDirs, Exit, ExitStatus, Launch};
 
 /// The first user ID of jobs. Job 7 has the ID 5007 above it.
 const USERS: &str = "1879048192-2013265919";

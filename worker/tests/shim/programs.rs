@@ -2,11 +2,10 @@
 
 use std::path::Path;
 
-use muster_worker::cgroup::Kind;
-use muster_worker::shim::client::ExitStatus;
-
 use crate::cases::skip;
 use crate::isolated::Lab;
+use muster_isolation::cgroup::Kind;
+use muster_worker::shim::client::ExitStatus;
 
 /// Users of jobs cannot use an interpreter in the home directory of the person who runs the tests.
 pub const PYTHON: &str = "/usr/bin/python3";

@@ -48,11 +48,11 @@ pub fn client(args: impl Iterator<Item = OsString>) -> ExitCode {
     let [dir, kind, token, lease, command @ ..] = &args[..] else { return ExitCode::FAILURE };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let config = Shims::config(dir.as_ref(), muster_worker::cgroup::Kind::parse(kind).unwrap());
+        let config = Shims::config(dir.as_ref(), muster_isolation::cgroup::Kind::parse(kind).unwrap());
         let (client, _, mut events) = ShimClient::start(config).await.unwrap();
         let mut one = launch(dir.as_ref(), token.parse().unwrap(), &[]);
         one.argv = command.to_vec();
-        one.deadline_boot_ms = muster_worker::clock::boot_ms() + lease.parse::<u64>().unwrap();
+        one.deadline_boot_ms = muster_host::clock::boot_ms() + lease.parse::<u64>().unwrap();
         client.launch(vec![one]);
         while let Some(event) = events.recv().await {
             let _ = writeln!(std::io::stdout(), "{event:?}");

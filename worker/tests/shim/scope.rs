@@ -2,13 +2,12 @@
 
 use std::sync::{Arc, Mutex};
 
-use muster_worker::cgroup::Kind;
+use crate::bus::Bus;
+use crate::support::{Shims, launch};
+use muster_isolation::cgroup::Kind;
 use muster_worker::shim::client::scope::Manager;
 use muster_worker::shim::client::{ExitStatus, ShimConfig};
 use zbus::{Connection, OwnedObjectPath, OwnedVariant};
-
-use crate::bus::Bus;
-use crate::support::{Shims, launch};
 
 const PATH: &str = "/org/freedesktop/systemd1";
 const JOB: &str = "/org/freedesktop/systemd1/job/7";

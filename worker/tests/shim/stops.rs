@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use muster_worker::cgroup::{Kind, Limits};
-use muster_worker::checkpoint::writing::Writing;
-use muster_worker::clock::boot_ms;
-use muster_worker::shim::client::ExitStatus;
-
 use crate::cases::skip;
 use crate::support::{LONG_MS, Shims, alive, exe, launch, pid_in, until};
+use muster_checkpoints::writing::Writing;
+use muster_host::clock::boot_ms;
+use muster_isolation::cgroup::{Kind, Limits};
+use muster_worker::shim::client::ExitStatus;
 
 /// A program that needs a while and other programs to save after SIGTERM. Its argument is the prefix of
 /// its files.
@@ -107,7 +106,7 @@ pub async fn a_stop_after_the_end_of_the_program_does_not_count(kind: Kind) {
 }
 
 pub async fn an_oom_kill_in_a_pipe_ends_the_attempt(kind: Kind) {
-    if kind != Kind::V1 && kind != muster_worker::cgroup::probe().kind || kind == Kind::None {
+    if kind != Kind::V1 && kind != muster_isolation::cgroup::probe().kind || kind == Kind::None {
         return skip("this backend has no memory controller here");
     }
     let mut shims = Shims::start(kind).await;

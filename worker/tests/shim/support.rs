@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use muster_worker::cgroup::{Kind, Limits, probe};
-use muster_worker::clock::boot_ms;
+use muster_host::clock::boot_ms;
+use muster_isolation::cgroup::{Kind, Limits, probe};
 use muster_worker::shim::client::{Exit, ShimClient, ShimConfig, ShimEvent};
 use muster_worker::shim::protocol::{Launch, Token};
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -172,7 +172,7 @@ pub fn kinds() -> Vec<Kind> {
     }
     // On a machine with both versions, v2 can contain and kill groups even if v1 has the
     // controllers.
-    if probed.kind == Kind::V1 && muster_worker::cgroup::probe::v2_parent().is_ok() {
+    if probed.kind == Kind::V1 && muster_isolation::cgroup::probe::v2_parent().is_ok() {
         kinds.push(Kind::V2);
     }
     kinds

@@ -13,7 +13,6 @@ pub struct Bus {
 
 impl Bus {
     /// `None`, with a message, if `dbus-daemon` is not installed.
-    #[allow(clippy::print_stderr)] // a skipped test prints the reason
     pub fn start() -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         let config = dir.path().join("bus.conf");
@@ -31,7 +30,9 @@ impl Bus {
                 Some(Self { address, daemon, dir })
             }
             Err(error) => {
-                eprintln!("skipped: dbus-daemon cannot be started ({error}); apt-get install dbus");
+                muster_skip::skip(format_args!(
+                    "dbus-daemon cannot be started ({error}); apt-get install dbus"
+                ));
                 None
             }
         }

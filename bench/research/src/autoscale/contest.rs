@@ -11,7 +11,7 @@ use super::target::{Layout, Target};
 use super::world::{Rule, replay};
 use crate::spot::Counts;
 use anyhow::Result;
-use muster_core::model::fleet::PoolSavings;
+use muster_model::workers::fleet::PoolSavings;
 use serde::Serialize;
 use std::path::Path;
 

@@ -13,9 +13,9 @@
 //! that plain Kubernetes does not support fractions of a GPU.
 
 use super::world::{Rule, Wish, World};
-use muster_core::model::ids::WorkerId;
-use muster_core::model::resources::{GpuAmount, Resources};
-use muster_core::model::worker::WorkerSpec;
+use muster_model::ids::WorkerId;
+use muster_model::workers::resources::{GpuAmount, Resources};
+use muster_model::workers::worker::WorkerSpec;
 use std::collections::BTreeMap;
 
 /// `--scan-interval`, s.
@@ -245,7 +245,7 @@ impl Node {
 mod tests {
     use super::super::market::{Market, SpotSupply};
     use super::*;
-    use muster_core::model::resources::GpuRequest;
+    use muster_model::workers::resources::GpuRequest;
 
     fn market() -> Market {
         Market::new(SpotSupply { tick_s: 300, counts: vec![0] }, false)

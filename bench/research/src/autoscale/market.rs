@@ -9,8 +9,8 @@ use super::stream::Part;
 use crate::chance::Chance;
 use crate::spot::{Counts, counts};
 use anyhow::Result;
-use muster_core::model::worker::{Device, WorkerSpec};
-use muster_core::scheduler::{Ask, fits_empty};
+use muster_model::workers::worker::{Device, WorkerSpec};
+use muster_scheduler::{Ask, fits_empty};
 use std::path::Path;
 
 /// Price of one GPU, millionths of a USD per hour.

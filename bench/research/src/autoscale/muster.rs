@@ -7,14 +7,14 @@
 
 use super::market::BOOT_S;
 use super::world::{Rule, Wish, World};
-use muster_core::autoscale::{
+use muster_model::ids::{JobId, TaskNo, WorkerId};
+use muster_model::time::Tick;
+use muster_model::workers::fleet::{Fleet, PoolSavings, PoolScale, PoolSpec, PoolTiming};
+use muster_scheduler::autoscale::{
     Decision, GroupSeen, InstanceSeen, Machine, MachineState, Refusal, Savings, Situation, Starts, decide,
     kind,
 };
-use muster_core::model::fleet::{Fleet, PoolSavings, PoolScale, PoolSpec, PoolTiming};
-use muster_core::model::ids::{JobId, TaskNo, WorkerId};
-use muster_core::model::time::Tick;
-use muster_core::scheduler::{Kept, Movable, Waiting};
+use muster_scheduler::{Kept, Movable, Waiting};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -10,7 +10,7 @@ use crate::chance::Chance;
 use crate::replay::{Pod, pod, text};
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
-use muster_core::scheduler::Ask;
+use muster_scheduler::Ask;
 use std::collections::BTreeMap;
 use std::path::Path;
 

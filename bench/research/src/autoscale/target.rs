@@ -15,7 +15,7 @@
 
 use super::kubernetes::Node;
 use super::world::{Rule, Wish, World};
-use muster_core::model::ids::WorkerId;
+use muster_model::ids::WorkerId;
 
 /// Period of the metric, s.
 const PERIOD_S: u64 = 60;

@@ -17,10 +17,10 @@ use super::market::{BOOT_S, Market};
 use super::outcome::Outcome;
 use super::stream::Stream;
 use crate::chance::Chance;
-use muster_core::model::ids::WorkerId;
-use muster_core::model::placement::Share;
-use muster_core::model::used_resources::Used;
-use muster_core::scheduler::CapacityIndex;
+use muster_model::ids::WorkerId;
+use muster_model::jobs::placement::Share;
+use muster_model::workers::used_resources::Used;
+use muster_scheduler::CapacityIndex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
@@ -175,7 +175,7 @@ impl<'a> World<'a> {
     fn new(market: &'a Market, stream: &'a Stream, seed: u64) -> Self {
         let mut board = CapacityIndex::default();
         for job in &stream.jobs {
-            if let Some(shape) = muster_core::scheduler::Shape::of(&stream.asks[job.ask].resources) {
+            if let Some(shape) = muster_scheduler::Shape::of(&stream.asks[job.ask].resources) {
                 board.mix().observe(shape, 1);
             }
         }

@@ -7,8 +7,8 @@ use super::outcome::{Figures, Outcome};
 use super::stream::{Job, Stream};
 use super::target::{Layout, Target};
 use super::world::{Rule, Wish, World, replay};
-use muster_core::model::resources::{GpuAmount, GpuRequest, Resources};
-use muster_core::scheduler::Ask;
+use muster_model::workers::resources::{GpuAmount, GpuRequest, Resources};
+use muster_scheduler::Ask;
 
 /// Tasks with this number of GPUs: arrival and run time.
 fn stream(gpus: u32, jobs: &[(u64, u64)]) -> Stream {

@@ -12,10 +12,10 @@ use crate::schedule::cluster::Cluster;
 use crate::schedule::workload::{Job, Record, Saves, Setup};
 use anyhow::{Context, Result, ensure};
 use document::{Document, Row};
-use muster_core::model::job_spec::{StopSpec, TaskCommon, TriggerRule};
-use muster_core::model::queue::QueueSetting;
-use muster_core::model::time::Wall;
-use muster_core::past::{Recording, Run};
+use muster_model::jobs::job_spec::{StopSpec, TaskCommon, TriggerRule};
+use muster_model::queues::queue::QueueSetting;
+use muster_model::time::Wall;
+use muster_scheduler::past::{Recording, Run};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -145,7 +145,7 @@ fn replay(setup: Setup, jobs: &[Job]) -> Result<Vec<Record>> {
 mod tests {
     use super::*;
     use crate::schedule::workload::worker;
-    use muster_core::model::queue::ALL_QUEUES;
+    use muster_model::queues::queue::ALL_QUEUES;
 
     /// One GPU, without preemption. A run of 100 s has it when one of 10 s with a higher priority arrives.
     fn recording() -> Recording {

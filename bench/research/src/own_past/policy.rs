@@ -2,8 +2,8 @@
 
 use crate::schedule::workload::{Job, Setup};
 use anyhow::{Result, ensure};
-use muster_core::model::queue::{ALL_QUEUES, QueueSetting, WEIGHT_MAX};
-use muster_core::model::queue_order::QueueOrder;
+use muster_model::queues::queue::{ALL_QUEUES, QueueSetting, WEIGHT_MAX};
+use muster_model::queues::queue_order::QueueOrder;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;

@@ -5,9 +5,9 @@
 
 use super::trace::{Pod, Trace};
 use crate::chance::Chance;
-use muster_core::model::ids::WorkerId;
-use muster_core::model::used_resources::Used;
-use muster_core::scheduler::{CapacityIndex, Shape};
+use muster_model::ids::WorkerId;
+use muster_model::workers::used_resources::Used;
+use muster_scheduler::{CapacityIndex, Shape};
 use std::time::Instant;
 
 /// Demand at the end, % of the cluster's GPUs.

@@ -2,9 +2,9 @@
 
 use anyhow::{Context, Result, ensure};
 use flate2::read::GzDecoder;
-use muster_core::model::resources::{GpuAmount, GpuRequest, Resources};
-use muster_core::model::worker::{Device, WorkerSpec};
-use muster_core::scheduler::Ask;
+use muster_model::workers::resources::{GpuAmount, GpuRequest, Resources};
+use muster_model::workers::worker::{Device, WorkerSpec};
+use muster_scheduler::Ask;
 use std::fs::File;
 use std::io::{BufReader, Read};
 use std::path::Path;

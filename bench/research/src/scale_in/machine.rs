@@ -1,8 +1,8 @@
 //! A machine: the real agent, and processes that count their work in milliseconds and save it.
 
 use muster_agent::Agent;
-use muster_core::model::ids::{IndexRef, Token};
-use muster_core::model::worker::{Device, INSTANCE_LABEL, Incarnation, WorkerSpec};
+use muster_model::ids::{IndexRef, Token};
+use muster_model::workers::worker::{Device, INSTANCE_LABEL, Incarnation, WorkerSpec};
 use std::collections::BTreeMap;
 
 /// Pool of all machines.

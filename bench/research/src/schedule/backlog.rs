@@ -6,12 +6,12 @@ use super::workload::{Job, Setup, worker};
 use crate::chance::Chance;
 use anyhow::{Result, bail, ensure};
 use muster_bench::{Recorder, percentile};
-use muster_core::command::{Command, Report, ReportKind, Request};
-use muster_core::job_file::SpecBytes;
-use muster_core::model::attempt::Outcome;
-use muster_core::model::job_spec::{ArraySpec, IndexRange, Indices, TaskExtra};
-use muster_core::model::queue::QueueSetting;
-use muster_core::reply::Reply;
+use muster_model::command::{Command, Report, ReportKind, Request};
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::job_spec::{ArraySpec, IndexRange, Indices, TaskExtra};
+use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_model::queues::queue::QueueSetting;
+use muster_model::reply::Reply;
 use std::time::Instant;
 
 /// Indices of each job.

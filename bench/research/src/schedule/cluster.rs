@@ -3,18 +3,18 @@
 
 use super::workload::{Job, Record, Saves, Setup};
 use anyhow::{Result, bail, ensure};
-use muster_core::command::{Command, Report, ReportKind, Request};
-use muster_core::job_file::SpecBytes;
-use muster_core::model::attempt::{EXIT_SAVED, Outcome, StopReason};
-use muster_core::model::checkpoint::{Part, Saved};
-use muster_core::model::ids::{IndexRef, JobId, Token, WorkerId};
-use muster_core::model::queue::QueueChange;
-use muster_core::model::time::{Stamp, Tick, Wall};
-use muster_core::model::worker::Incarnation;
-use muster_core::reply::Reply;
-use muster_core::scheduler::{Plan, Policy, Preemption, View, plan};
-use muster_core::state::{Entry, State};
-use muster_core::version::CURRENT;
+use muster_model::command::{Command, Report, ReportKind, Request};
+use muster_model::ids::{IndexRef, JobId, Token, WorkerId};
+use muster_model::jobs::attempt::{EXIT_SAVED, Outcome, StopReason};
+use muster_model::jobs::checkpoint::{Part, Saved};
+use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_model::queues::queue::QueueChange;
+use muster_model::reply::Reply;
+use muster_model::time::{Stamp, Tick, Wall};
+use muster_model::version::CURRENT;
+use muster_model::workers::worker::Incarnation;
+use muster_scheduler::{Plan, Policy, Preemption, View, plan};
+use muster_state::{Entry, State};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -283,7 +283,7 @@ impl Cluster {
 mod tests {
     use super::super::workload::worker;
     use super::*;
-    use muster_core::model::queue::{ALL_QUEUES, QueueSetting};
+    use muster_model::queues::queue::{ALL_QUEUES, QueueSetting};
 
     /// A job of 100 s, and one of 10 s with a higher priority that arrives after 50 s.
     fn preempted(saves: Saves) -> Cluster {

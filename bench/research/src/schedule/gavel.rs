@@ -7,7 +7,7 @@ use super::table::read;
 use super::workload::{Job, Record, Setup, sliced_queue, worker};
 use anyhow::{Context, Result, ensure};
 use muster_bench::Recorder;
-use muster_core::model::queue_order::{QueueOrder, SPEEDS_VARIABLE, write_speeds};
+use muster_model::queues::queue_order::{QueueOrder, SPEEDS_VARIABLE, write_speeds};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};

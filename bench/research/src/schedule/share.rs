@@ -6,8 +6,8 @@ use super::workload::{Job, Setup, worker};
 use crate::chance::Chance;
 use anyhow::{Context, Result};
 use muster_bench::Recorder;
-use muster_core::model::job_spec::StopSpec;
-use muster_core::model::queue::{ALL_QUEUES, Counted, QueueSetting};
+use muster_model::jobs::job_spec::StopSpec;
+use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueSetting};
 use std::time::Instant;
 
 const WEIGHTS: [u32; 3] = [1, 2, 4];

@@ -8,7 +8,7 @@ use crate::chance::Chance;
 use crate::seeds::seeds;
 use anyhow::{Context, Result, ensure};
 use muster_bench::Recorder;
-use muster_core::model::queue_order::{EXPECTED_VARIABLE, QueueOrder};
+use muster_model::queues::queue_order::{EXPECTED_VARIABLE, QueueOrder};
 use std::path::{Path, PathBuf};
 
 const GPUS: u64 = 32;

@@ -1,10 +1,10 @@
 //! Input and output of a virtual cluster: workers, queues, jobs, and what happened to each job.
 
-use muster_core::model::job_spec::{CheckpointSpec, JobSpec, Run, TaskCommon, TaskSpec};
-use muster_core::model::queue::QueueSetting;
-use muster_core::model::queue_order::QueueOrder;
-use muster_core::model::resources::{GpuAmount, GpuRequest};
-use muster_core::model::worker::{Device, WorkerSpec};
+use muster_model::jobs::job_spec::{CheckpointSpec, JobSpec, Run, TaskCommon, TaskSpec};
+use muster_model::queues::queue::QueueSetting;
+use muster_model::queues::queue_order::QueueOrder;
+use muster_model::workers::resources::{GpuAmount, GpuRequest};
+use muster_model::workers::worker::{Device, WorkerSpec};
 use std::collections::BTreeMap;
 
 const SIGUSR1: i32 = 10;

@@ -16,7 +16,7 @@
 use super::trace::{Counts, counts};
 use crate::chance::Chance;
 use anyhow::Result;
-use muster_core::spot::effective_every;
+use muster_model::workers::spot::effective_every;
 use serde::Serialize;
 use std::collections::VecDeque;
 use std::fmt::Write as _;

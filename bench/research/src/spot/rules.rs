@@ -2,7 +2,7 @@
 
 use super::protocol::{Machine, Setting};
 use super::trace::LOOK_S;
-use muster_core::spot::{Choice, History, Runs, Standing, choose};
+use muster_model::workers::spot::{Choice, History, Runs, Standing, choose};
 
 /// A policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,11 +4,10 @@
 mod program;
 mod research;
 
-use crate::args::Global;
-use crate::context;
-use crate::failure::{DONE, Done, Failure, REFUSED};
-use crate::output;
 use muster_bench::{Options, Target};
+use muster_client::failure::{DONE, Done, Failure, REFUSED};
+use muster_client::global::Global;
+use muster_client::{context, output};
 use muster_proto::channel::Tls;
 
 /// Measures the performance of this version on this machine.

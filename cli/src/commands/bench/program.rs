@@ -1,6 +1,6 @@
 //! Finds the program `muster-bench` and replaces this process with it.
 
-use crate::failure::Failure;
+use muster_client::failure::Failure;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;

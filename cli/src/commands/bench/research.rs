@@ -1,8 +1,8 @@
 //! Verbs of `muster bench` that the program `muster-bench` runs. They are listed here; only the
 //! program reads their arguments.
 
-use crate::args::Global;
 use muster_bench::{Options, research};
+use muster_client::global::Global;
 use std::ffi::OsString;
 
 #[derive(Debug, clap::Subcommand)]

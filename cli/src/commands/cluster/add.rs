@@ -1,14 +1,13 @@
 //! `muster cluster add ADDRESS`: creates a join token for a new member and prints the command that
 //! starts it.
 
-use crate::args::Global;
-use crate::client::Client;
-use crate::commands::join_token::{self, TlsSection};
-use crate::context;
-use crate::failure::{DONE, Done, Failure};
-use crate::output::{self, OutputArgs};
-use muster_core::api_types::{ClusterDoc, MemberDoc};
-use muster_core::model::duration::Millis;
+use crate::commands::access::join_token::{self, TlsSection};
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::global::Global;
+use muster_client::output::{self, OutputArgs};
+use muster_client::{Client, context};
+use muster_documents::{ClusterDoc, MemberDoc};
+use muster_model::values::duration::Millis;
 use muster_proto::api::{ListRequest, PrepareMemberRequest};
 use muster_proto::channel::ChannelError;
 use serde::Serialize;

@@ -3,17 +3,17 @@
 
 use super::partial::Partial;
 use super::rotation::{self, PARTIAL};
-use crate::args::Global;
-use crate::client::{Client, is_transient, user};
-use crate::failure::{DONE, Done, Failure};
-use crate::output::plural::plural;
-use crate::output::progress::bar;
-use crate::output::time::{now_ms, size};
-use crate::output::{self, OutputArgs};
 use indicatif::ProgressBar;
-use muster_coordinator::backup::{BackupError, Verified, check_rows, verify};
-use muster_coordinator::util::background;
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::global::Global;
+use muster_client::output::plural::plural;
+use muster_client::output::progress::bar;
+use muster_client::output::time::{now_ms, size};
+use muster_client::output::{self, OutputArgs};
+use muster_client::{Client, is_transient, user};
+use muster_node::backup::{BackupError, Verified, check_rows, verify};
 use muster_proto::api::{BackupRequest, ConfirmBackupRequest};
+use muster_storage::util::background;
 use serde_json::json;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
@@ -136,7 +136,7 @@ pub fn describe(verified: &Verified) -> serde_json::Value {
         "term": head.term,
         "created": head.created,
         "version": head.version,
-        "format": muster_coordinator::backup::FORMAT,
+        "format": muster_node::backup::FORMAT,
         "store_url": head.store_url,
         "bytes": verified.bytes,
         "checksum": verified.checksum,
@@ -212,7 +212,7 @@ fn read_rows(partial: &Path, member: u64) -> Result<(), Failure> {
     let checked = check_rows(partial, &dir.join("copy"), None, |_| {});
     let _ = fs::remove_dir_all(&dir);
     checked.map(drop).map_err(|error| {
-        let cause = crate::commands::daemon::chain(&error);
+        let cause = crate::daemon_failure::chain(&error);
         if error.is_local() {
             let message = format!("no backup was written, because it could not be checked: {cause}");
             return Failure::new("IO", message).hint(needs_space);
@@ -246,7 +246,7 @@ async fn confirm(client: &mut Client, verified: &Verified) {
 /// The failure for a backup that cannot be used.
 pub fn refused(error: BackupError) -> Failure {
     let hint = error.hint();
-    Failure::new("BAD_BACKUP", crate::commands::daemon::chain(&error)).hint(hint)
+    Failure::new("BAD_BACKUP", crate::daemon_failure::chain(&error)).hint(hint)
 }
 
 #[cfg(test)]

@@ -2,15 +2,15 @@
 
 use super::idle_workers;
 use super::status::{self, START_MEMBERS};
-use crate::args::Global;
-use crate::client::Client;
-use crate::client::pages::{self, List, Trust};
-use crate::commands::worker::certificate::Warnings;
-use crate::commands::worker::list;
-use crate::failure::{DEGRADED, DONE, Done, Failure, UNREACHABLE};
-use crate::output::{self, OutputArgs, names, time};
-use muster_core::api_types::{ClusterDoc, MemberDoc, WorkerDoc, WorkersDoc};
-use muster_core::sort::Order;
+use crate::commands::workers::certificate::Warnings;
+use crate::commands::workers::list;
+use muster_client::Client;
+use muster_client::failure::{DEGRADED, DONE, Done, Failure, UNREACHABLE};
+use muster_client::global::Global;
+use muster_client::output::{self, OutputArgs, names, time};
+use muster_client::pages::{self, List, Trust};
+use muster_documents::{ClusterDoc, MemberDoc, WorkerDoc, WorkersDoc};
+use muster_model::sort::Order;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -242,7 +242,7 @@ fn store_faults(members: &[MemberDoc]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::worker::certificate::{EXPIRED, EXPIRING};
+    use crate::commands::workers::certificate::{EXPIRED, EXPIRING};
 
     #[test]
     fn cluster_check_does_not_know_the_state_without_a_valid_certificate() {

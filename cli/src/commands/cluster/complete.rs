@@ -1,11 +1,11 @@
 //! Whether all members take part, so that one of them can be restarted.
 
 use super::status;
-use crate::client::Client;
-use crate::failure::{Failure, UNREACHABLE};
-use crate::output::status::StatusLine;
-use muster_core::api_types::{ClusterDoc, MemberDoc};
-use muster_core::model::duration::Millis;
+use muster_client::Client;
+use muster_client::failure::{Failure, UNREACHABLE};
+use muster_client::output::status::StatusLine;
+use muster_documents::{ClusterDoc, MemberDoc};
+use muster_model::values::duration::Millis;
 use std::time::{Duration, Instant};
 
 /// Time between two looks at the cluster.

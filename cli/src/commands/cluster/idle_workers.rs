@@ -1,10 +1,10 @@
 //! What keeps new work away from workers that answer, for `muster cluster check`: a full disk, a
 //! shim that hangs, a pause by the circuit breaker, or tasks that a replaced machine has left.
 
-use crate::commands::worker::list;
-use crate::output::names;
-use muster_core::api_types::WorkerDoc;
-use muster_core::sort::Order;
+use crate::commands::workers::list;
+use muster_client::output::names;
+use muster_documents::WorkerDoc;
+use muster_model::sort::Order;
 
 /// Maximum number of workers that are named for each reason.
 const NAMED: usize = 5;
@@ -80,7 +80,7 @@ pub fn next_steps(workers: &[WorkerDoc]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::api_types::{BreakerDoc, LeaseDoc};
+    use muster_documents::{BreakerDoc, LeaseDoc};
 
     #[test]
     fn cluster_check_names_workers_that_get_no_tasks() {

@@ -1,11 +1,11 @@
 //! `muster cluster init`: creates the data directory of a first member, its join token and a
 //! context, and exits.
 
-use crate::args::Global;
 use crate::commands::daemon::{block_on, coordinator};
 use crate::config::coordinator::socket;
-use crate::failure::{DONE, Done, Failure};
-use crate::output;
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::global::Global;
+use muster_client::output;
 use muster_coordinator::config::{CoordinatorConfig, StoreConfig};
 use std::path::PathBuf;
 
@@ -59,7 +59,8 @@ impl Args {
         };
         let name = global.context.clone().unwrap_or_else(|| coordinator::CONTEXT.to_owned());
         block_on(async {
-            let running = muster_coordinator::start(config).await?;
+            let running =
+                muster_coordinator::start(config).await.map_err(crate::daemon_failure::member_failure)?;
             running.ready().await;
             coordinator::introduce(&running, &name, true)?;
             running.stop().await;

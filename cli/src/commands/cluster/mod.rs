@@ -18,9 +18,9 @@ pub mod status;
 pub mod transfer_leader;
 pub mod wait;
 
-use super::block_on;
-use crate::args::Global;
-use crate::failure::Done;
+use muster_client::failure::Done;
+use muster_client::global::Global;
+use muster_client::runtime::block_on;
 
 /// Manages the members of the cluster, which replicate its state with Raft.
 #[derive(Debug, clap::Args)]

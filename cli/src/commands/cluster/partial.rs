@@ -1,7 +1,7 @@
 //! The file into which a backup is written before it gets its name. It is locked, so that two commands with the
 //! same name never check or publish each other's data.
 
-use crate::failure::Failure;
+use muster_client::failure::Failure;
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
 use std::fs::{self, File};

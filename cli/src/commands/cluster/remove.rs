@@ -1,10 +1,9 @@
 //! `muster cluster remove ID`: removes a member, dead or alive.
 
-use crate::args::Global;
-use crate::client::{Client, user};
-use crate::context;
-use crate::failure::{DONE, Done};
-use crate::output::{self, OutputArgs};
+use muster_client::failure::{DONE, Done};
+use muster_client::global::Global;
+use muster_client::output::{self, OutputArgs};
+use muster_client::{Client, context, user};
 use muster_proto::api::RemoveMemberRequest;
 use serde_json::json;
 

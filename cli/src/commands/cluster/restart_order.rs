@@ -1,12 +1,12 @@
 //! `muster cluster restart-order`: the members in the order in which they are restarted.
 
 use super::status;
-use crate::args::Global;
-use crate::client::Client;
-use crate::failure::{DONE, Done};
-use crate::output::{self, OutputArgs};
-use muster_core::api_types::{ClusterDoc, MemberDoc};
-use muster_core::sort::Order;
+use muster_client::Client;
+use muster_client::failure::{DONE, Done};
+use muster_client::global::Global;
+use muster_client::output::{self, OutputArgs};
+use muster_documents::{ClusterDoc, MemberDoc};
+use muster_model::sort::Order;
 use serde_json::{Value, json};
 
 /// Prints the addresses of the members in the order in which to restart them.

@@ -2,17 +2,19 @@
 
 use super::backup::{describe, refused};
 use super::restored_context;
-use crate::args::Global;
-use crate::commands::daemon::{block_on, member_context::Learned};
+use crate::commands::daemon::block_on;
+use crate::commands::daemon::member_context::Learned;
 use crate::config::coordinator::socket;
-use crate::context::{Context, TlsArgs, TlsFiles};
-use crate::failure::{DONE, Done, Failure};
-use crate::output::plural::plural;
-use crate::output::progress::bar;
-use crate::output::{self, OutputArgs, time};
-use muster_coordinator::backup::{self, Restore, Restored};
-use muster_coordinator::security::authority::{Files, vault::Key};
+use muster_client::context::{Context, TlsArgs, TlsFiles};
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::global::Global;
+use muster_client::output::plural::plural;
+use muster_client::output::progress::bar;
+use muster_client::output::{self, OutputArgs, time};
+use muster_node::backup::{self, Restore, Restored};
 use muster_proto::channel::Tls;
+use muster_security::authority::Files;
+use muster_security::authority::vault::Key;
 use std::path::{Path, PathBuf};
 
 /// Creates a new cluster with one member from a backup.

@@ -1,9 +1,10 @@
 //! The context that `muster cluster restore` writes. The selected context changes only if its cluster
 //! does not answer, because the restore may be a test beside the running cluster.
 
-use crate::commands::daemon::{coordinator, member_context::Learned};
-use crate::context::{Context, Contexts};
-use crate::failure::Failure;
+use crate::commands::daemon::coordinator;
+use crate::commands::daemon::member_context::Learned;
+use muster_client::context::{Context, Contexts};
+use muster_client::failure::Failure;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::net::TcpStream;

@@ -1,8 +1,8 @@
 //! Backups in a directory: their names, and the removal of old ones. Files with other names are
 //! never touched.
 
-use crate::failure::Failure;
-use muster_coordinator::backup::Verified;
+use muster_client::failure::Failure;
+use muster_node::backup::Verified;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

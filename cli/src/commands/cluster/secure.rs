@@ -1,14 +1,15 @@
 //! `muster cluster secure`: lists what is open, adds what an upgraded cluster lacks, and replaces secrets
 //! after a leak.
 
-use crate::args::Global;
-use crate::client::{Client, request_id, user};
-use crate::failure::{DONE, Done, Failure};
-use crate::output::{self, OutputArgs, table::Table};
-use muster_coordinator::security::authority::vault::Key;
-use muster_coordinator::security::write_private;
-use muster_core::api_types::{SecurityDoc, SecurityStepDoc};
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::global::Global;
+use muster_client::output::table::Table;
+use muster_client::output::{self, OutputArgs};
+use muster_client::{Client, request_id, user};
+use muster_documents::{SecurityDoc, SecurityStepDoc};
 use muster_proto::api::{ListRequest, SecureRequest};
+use muster_security::authority::vault::Key;
+use muster_security::write_private;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -232,7 +233,7 @@ fn table(known: &SecurityDoc) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::api_types::SecuritySettingDoc;
+    use muster_documents::SecuritySettingDoc;
 
     #[test]
     fn security_table_shows_what_is_open() {

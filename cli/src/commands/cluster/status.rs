@@ -1,13 +1,15 @@
 //! `muster cluster status`: the leader and the members, each with its version, its disk and when it was
 //! last heard.
 
-use crate::args::Global;
-use crate::client::Client;
-use crate::commands::worker::certificate::EXPIRING;
-use crate::failure::{DONE, Done, Failure, UNREACHABLE};
-use crate::output::{self, OutputArgs, table::Table, time};
-use muster_core::api_types::{ClusterDoc, MemberDoc, parse_rfc3339};
-use muster_core::version::understood_by;
+use crate::commands::workers::certificate::EXPIRING;
+use muster_client::Client;
+use muster_client::failure::{DONE, Done, Failure, UNREACHABLE};
+use muster_client::global::Global;
+use muster_client::output::table::Table;
+use muster_client::output::{self, OutputArgs, time};
+use muster_documents::{ClusterDoc, MemberDoc};
+use muster_model::values::rfc3339::parse_rfc3339;
+use muster_model::version::understood_by;
 use muster_proto::api::ListRequest;
 use muster_proto::tls::date;
 use std::fmt::Write as _;

@@ -1,10 +1,10 @@
 //! `muster cluster transfer-leader [ID]`: makes another member leader without waiting for an
 //! election timeout.
 
-use crate::args::Global;
-use crate::client::{Client, user};
-use crate::failure::{DONE, Done};
-use crate::output::{self, OutputArgs};
+use muster_client::failure::{DONE, Done};
+use muster_client::global::Global;
+use muster_client::output::{self, OutputArgs};
+use muster_client::{Client, user};
 use muster_proto::api::TransferLeaderRequest;
 use serde_json::json;
 

@@ -2,15 +2,15 @@
 //! it.
 
 use super::complete::{applied, missing, until};
-use crate::args::Global;
-use crate::client::Client;
-use crate::commands::worker::{list, selection};
-use crate::failure::{DONE, Done, Failure};
-use crate::output::plural::plural;
-use crate::output::{self, OutputArgs};
-use muster_core::api_types::{ClusterDoc, WorkerDoc};
-use muster_core::model::duration::Millis;
-use muster_core::version::FIRST;
+use crate::commands::workers::{list, selection};
+use muster_client::Client;
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::global::Global;
+use muster_client::output::plural::plural;
+use muster_client::output::{self, OutputArgs};
+use muster_documents::{ClusterDoc, WorkerDoc};
+use muster_model::values::duration::Millis;
+use muster_model::version::FIRST;
 use serde_json::json;
 
 /// Waits until the cluster has the given state.

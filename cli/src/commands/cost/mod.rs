@@ -1,11 +1,12 @@
 //! Verbs for cost.
 
+pub mod budget;
 pub mod month;
 pub mod report;
 mod unused;
 
-use crate::args::Global;
-use crate::failure::Done;
+use muster_client::failure::Done;
+use muster_client::global::Global;
 
 /// Shows how GPU time and money were spent.
 #[derive(Debug, clap::Args)]

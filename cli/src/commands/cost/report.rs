@@ -2,12 +2,13 @@
 
 use super::month::Month;
 use super::unused;
-use crate::args::Global;
-use crate::client::Client;
-use crate::failure::{DONE, Done, Failure};
-use crate::output::{self, money::usd, table::Table};
 use clap::ValueEnum;
-use muster_core::api_types::{ClassesDoc, CostDoc, CostRowDoc, UnusedDoc};
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::global::Global;
+use muster_client::output::money::usd;
+use muster_client::output::table::Table;
+use muster_client::{Client, output};
+use muster_documents::{ClassesDoc, CostDoc, CostRowDoc, UnusedDoc};
 use muster_proto::api::{CostRequest, ListRequest};
 
 /// What a row stands for.

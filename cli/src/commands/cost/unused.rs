@@ -1,8 +1,9 @@
 //! `muster cost report --unused`: tasks that have used little of their GPUs or their memory.
 
-use crate::output::plural::plural;
-use crate::output::{table::Table, time::size};
-use muster_core::api_types::{UnusedDoc, UnusedTaskDoc};
+use muster_client::output::plural::plural;
+use muster_client::output::table::Table;
+use muster_client::output::time::size;
+use muster_documents::{UnusedDoc, UnusedTaskDoc};
 
 pub(super) fn table(doc: &UnusedDoc) -> String {
     let mut table = Table::new(&[

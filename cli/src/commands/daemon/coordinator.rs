@@ -5,23 +5,20 @@ use super::fixed_settings::FixedSettings;
 use super::member_context::{follow, forget, learn};
 use super::reload::{Reload, Usage};
 use super::{ConfigArgs, asked_to_stop, block_on, restart, systemd, warn};
-use crate::args::Global;
-use crate::client::Client;
-use crate::commands::rejected_token;
+use crate::commands::access::rejected_token;
 use crate::config::coordinator::CoordinatorFile;
-use crate::config::example;
-use crate::config::faults;
 use crate::config::flags::Flags;
 use crate::config::layers::{Merged, merge, merge_valid};
-use crate::config::log;
-use crate::config::ready;
-use crate::context::{self, Context, TlsFiles};
-use crate::failure::{DONE, Done, Failure, REMOVED};
-use crate::output;
+use crate::config::{example, faults, log, ready};
+use crate::daemon_failure::member_failure;
+use muster_client::context::{self, Context, TlsFiles};
+use muster_client::failure::{DONE, Done, Failure, REMOVED};
+use muster_client::global::Global;
+use muster_client::{Client, output};
 use muster_coordinator::config::CoordinatorConfig;
-use muster_coordinator::security::write_private;
 use muster_coordinator::{Running, StartError};
 use muster_proto::api::PrepareMemberRequest;
+use muster_security::write_private;
 use std::sync::Arc;
 
 /// Context that a new cluster gets if --context names none.
@@ -61,7 +58,7 @@ impl Args {
             let shared = faults::of_shared_sections(settings.tls.as_ref(), Usage::Member, &settings.log);
             faults::all(invalid.into_iter().chain(rest).chain(shared))?;
             if let (Some(tls), Ok(config)) = (&settings.tls, &checked) {
-                let certificates = faults::certificates(tls, Usage::Member)?;
+                let certificates = muster_client::context::certificates(tls, Usage::Member)?;
                 warn(&certificates.warnings(Some(&config.address())));
                 warn(certificates.ending().as_slice());
             }
@@ -149,7 +146,7 @@ async fn serve(config: CoordinatorConfig, name: String, compare: impl Fn() -> Re
     let start = systemd::Start::begin();
     // The start waits for ports, disks and other members, so a signal must end it too.
     let mut running = tokio::select! {
-        running = muster_coordinator::start(config) => running?,
+        running = muster_coordinator::start(config) => running.map_err(member_failure)?,
         _ = asked_to_stop() => return Ok(DONE),
     };
     introduce(&running, &name, bootstrap)?;
@@ -184,7 +181,7 @@ async fn serve(config: CoordinatorConfig, name: String, compare: impl Fn() -> Re
     {
         tracing::warn!("cannot remove the address {address} from the context: {}", failure.message);
     }
-    Err(error.into())
+    Err(member_failure(error))
 }
 
 /// Writes the context of a new cluster, or adds this member's address to the context that this

@@ -5,7 +5,7 @@
 //! Threads, memory, connections, the listener and locks are lost, as after SIGKILL. Files keep the
 //! state that the kernel has, and shims continue, because they are separate processes.
 
-use crate::failure::{Failure, REFUSED};
+use muster_client::failure::{Failure, REFUSED};
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -33,7 +33,7 @@ pub fn stay_dead(name: OsString, mut args: impl Iterator<Item = OsString>) -> Ex
         args.next().and_then(|ms| ms.to_str()?.parse().ok()).map_or(Duration::ZERO, Duration::from_millis);
     super::systemd::pause(away);
     let error = Command::new(image()).arg0(name).args(args).exec();
-    crate::output::talk(&format!("error: cannot restart this process after a drill: {error}"));
+    muster_client::output::talk(&format!("error: cannot restart this process after a drill: {error}"));
     ExitCode::from(REFUSED)
 }
 

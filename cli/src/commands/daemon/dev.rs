@@ -8,32 +8,31 @@
 
 use super::death::die;
 use super::dev_context::{self, Written};
-use super::gateway;
 use super::member_context::follow;
-use super::{Ending, block_on, ending, ending_with_terminal, warn};
-use crate::client::{Client, request_id, user};
-use crate::commands::job::plural;
+use super::{Ending, block_on, ending, ending_with_terminal, gateway, warn};
 use crate::config::coordinator::socket;
 use crate::config::flags::Flags;
 use crate::config::gateway::GatewaySection;
 use crate::config::layers::{Merged, merge};
 use crate::config::log::{self, LogFormat};
 use crate::config::notice::NoticeSection;
-use crate::context::Context;
-use crate::failure::{DONE, Done, Failure};
-use crate::output;
+use crate::daemon_failure::{member_failure, worker_failure};
+use muster_client::context::Context;
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::output::plural::plural;
+use muster_client::{Client, output, request_id, user};
 use muster_coordinator::StartError;
 use muster_coordinator::config::{CoordinatorConfig, StoreConfig};
-use muster_coordinator::notify::NotifyConfig;
-use muster_coordinator::storage::{DirLock, Holder, StorageError};
-use muster_core::api_types::service::{ServiceDetailsDoc, ServicesDoc};
-use muster_core::api_types::{WorkerDoc, WorkersDoc};
-use muster_core::model::lease::{KILL_BEFORE_MS, LEASE_DEFAULT_MS, worker_lease_ms};
-use muster_core::model::notice::NoticeSource;
-use muster_core::model::size::Size;
+use muster_documents::services::service::{ServiceDetailsDoc, ServicesDoc};
+use muster_documents::{WorkerDoc, WorkersDoc};
+use muster_isolation::Level;
+use muster_model::values::size::Size;
+use muster_model::workers::lease::{KILL_BEFORE_MS, LEASE_DEFAULT_MS, worker_lease_ms};
+use muster_model::workers::notice::NoticeSource;
+use muster_node::notify::NotifyConfig;
+use muster_notices::NoticeConfig;
 use muster_proto::api::{DrainRequest, GetServiceRequest, ListRequest, ListServicesRequest};
-use muster_worker::isolation::Level;
-use muster_worker::notice::NoticeConfig;
+use muster_storage::{DirLock, Holder, StorageError};
 use muster_worker::{ConfigError, Shutdown, WorkerConfig, WorkerError};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -272,8 +271,8 @@ impl Args {
                 None
             }
             away = death => return Err(die(away)),
-            error = running.failed() => Some(Failure::from(error)),
-            Some(ended) = workers.join_next() => Some(worker_failure(ended)),
+            error = running.failed() => Some(member_failure(error)),
+            Some(ended) = workers.join_next() => Some(worker_end(ended)),
         };
         drop(serving);
         // 5. Stop the workers first, because their last reports need a member.
@@ -307,7 +306,7 @@ fn not_started(error: StartError, dir: &Path) -> Failure {
              and --listen",
         );
     }
-    error.into()
+    member_failure(error)
 }
 
 /// The process that has locked the data directory of a member. `None` if it is free.
@@ -322,9 +321,9 @@ fn holder(member: &Path) -> Option<Holder> {
     }
 }
 
-fn worker_failure(ended: Result<Result<(), WorkerError>, tokio::task::JoinError>) -> Failure {
+fn worker_end(ended: Result<Result<(), WorkerError>, tokio::task::JoinError>) -> Failure {
     match ended {
-        Ok(Err(error)) => error.into(),
+        Ok(Err(error)) => worker_failure(error),
         Ok(Ok(())) => Failure::new("NO_START", "a worker stopped unexpectedly"),
         Err(error) => Failure::new("INTERNAL", format!("a worker crashed: {error}")),
     }
@@ -350,7 +349,7 @@ async fn await_ready(
         }
         tokio::select! {
             () = sleep(Duration::from_millis(10)) => {}
-            Some(ended) = workers.join_next() => return Err(worker_failure(ended)),
+            Some(ended) = workers.join_next() => return Err(worker_end(ended)),
         }
     }
     output::talk("warning: not all workers are ready yet");

@@ -1,8 +1,8 @@
 //! The context that `muster dev` writes. Each cluster has its own, so that a second one does not receive
 //! the commands for the first.
 
-use crate::context::{Context, Contexts};
-use crate::failure::Failure;
+use muster_client::context::{Context, Contexts};
+use muster_client::failure::Failure;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 

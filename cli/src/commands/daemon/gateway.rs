@@ -1,17 +1,16 @@
 //! `muster gateway`: settings, ports and signals. The crate `muster-gateway` passes on the requests.
 
-use super::gateway_calls;
 use super::reload::{Reload, Usage};
-use super::{ConfigArgs, asked_to_stop, block_on, chain, ending, systemd, warn};
-use crate::args::Global;
+use super::{ConfigArgs, asked_to_stop, block_on, chain, ending, gateway_calls, systemd, warn};
 use crate::config::coordinator::socket;
 use crate::config::flags::Flags;
 use crate::config::gateway::{GatewayFile, GatewaySection};
 use crate::config::layers::{Merged, merge};
 use crate::config::{example, faults, log, ready};
-use crate::context::{self, Context, TlsFiles};
-use crate::failure::{DONE, Done, Failure};
-use crate::output;
+use muster_client::context::{self, Context, TlsFiles};
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::global::Global;
+use muster_client::output;
 use muster_gateway::{Claims, Config, Tls};
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -189,7 +188,7 @@ fn members(settings: &GatewaySection, global: &Global) -> Result<Context, Failur
         let file = |file: &Option<PathBuf>| file.clone().unwrap_or_default();
         let files =
             TlsFiles { ca, certificate: file(&settings.client_certificate), key: file(&settings.client_key) };
-        faults::certificates(&muster_proto::channel::Tls::from(&files), Usage::Client)?;
+        muster_client::context::certificates(&muster_proto::channel::Tls::from(&files), Usage::Client)?;
         context.tls = Some(files);
     }
     if let Some(file) = &settings.token_file {

@@ -1,10 +1,10 @@
 //! The calls of a gateway to the members. The futures of [`Client`] cannot move between threads, so the gateway
 //! sends its calls to the task that owns the clients.
 
-use crate::client::{Client, parse};
-use crate::context::Context;
-use crate::failure::Failure;
-use muster_core::api_types::gateway::{GatewayReportDoc, GatewayTableDoc};
+use muster_client::context::Context;
+use muster_client::failure::Failure;
+use muster_client::{Client, parse};
+use muster_documents::services::gateway::{GatewayReportDoc, GatewayTableDoc};
 use muster_gateway::{BoxFuture, Cluster, ClusterError, Rejected};
 use muster_proto::api::{Document, GatewayTableRequest};
 use std::path::Path;

@@ -2,9 +2,9 @@
 //! receive the commands for another one.
 
 use super::dev_context::answers;
-use crate::context::{Context, Contexts};
-use crate::failure::Failure;
-use muster_coordinator::raft::Status;
+use muster_client::context::{Context, Contexts};
+use muster_client::failure::Failure;
+use muster_raft::Status;
 use std::collections::BTreeSet;
 use tokio::sync::watch::Receiver;
 
@@ -163,7 +163,7 @@ fn replace(contexts: &mut Contexts, token: &str, before: &BTreeSet<String>, now:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::context::TlsFiles;
+    use muster_client::context::TlsFiles;
     use std::path::PathBuf;
 
     fn context(port: u16, token: &str) -> Context {

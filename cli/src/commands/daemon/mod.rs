@@ -14,10 +14,10 @@ mod restart;
 mod systemd;
 pub mod worker;
 
-use crate::client::interrupt::is_ignored;
-use crate::failure::{Done, Failure, REFUSED, REMOVED};
-use crate::output;
-use muster_coordinator::StartError;
+use crate::daemon_failure::chain;
+use muster_client::failure::{Done, Failure};
+use muster_client::interrupt::is_ignored;
+use muster_client::output;
 use muster_worker::shim::open_files;
 use nix::sys::signal::Signal;
 use std::time::Duration;
@@ -149,31 +149,4 @@ pub async fn asked_to_stop() -> Ending {
     tracing::info!(signal = how.signal(), "asked to stop");
     systemd::notify("STOPPING=1");
     how
-}
-
-impl From<StartError> for Failure {
-    fn from(error: StartError) -> Self {
-        let hint = error.hint().to_owned();
-        let (code, exit) = match &error {
-            StartError::Removed { .. } => ("MEMBER_REMOVED", REMOVED),
-            StartError::JoinRefused { .. } => ("NO_START", REMOVED),
-            _ => ("NO_START", REFUSED),
-        };
-        Self::new(code, chain(&error)).hint(hint).exit(exit)
-    }
-}
-
-/// The text of an error and its sources, without repetitions.
-pub fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(error) = source {
-        let next = error.to_string();
-        if !text.contains(&next) {
-            text.push_str(": ");
-            text.push_str(&next);
-        }
-        source = error.source();
-    }
-    text
 }

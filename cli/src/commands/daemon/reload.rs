@@ -4,9 +4,9 @@
 //! A closed terminal sends SIGHUP too. It ends a daemon that was started there without `nohup`.
 
 use super::{has_terminal, loses_terminal};
-use crate::client::interrupt::is_ignored;
 use crate::config::log;
-use crate::failure::Failure;
+use muster_client::failure::Failure;
+use muster_client::interrupt::is_ignored;
 use muster_proto::channel::Tls;
 pub use muster_proto::tls::Usage;
 use muster_proto::tls::{Certificates, date, renew};

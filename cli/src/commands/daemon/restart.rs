@@ -2,8 +2,8 @@
 //! same arguments and the configuration file as it is now. The process keeps its ID, so a
 //! supervisor sees no exit, and none is needed.
 
-use crate::failure::Failure;
-use muster_coordinator::restart::RestartRequest;
+use muster_client::failure::Failure;
+use muster_node::restart::RestartRequest;
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::process::CommandExt;

@@ -2,19 +2,17 @@
 //! adopts them.
 
 use super::reload::Reload;
-use super::{ConfigArgs, Ending, asked_to_stop, block_on, chain, systemd, warn};
-use crate::config::example;
-use crate::config::faults;
+use super::{ConfigArgs, Ending, asked_to_stop, block_on, systemd, warn};
 use crate::config::flags::Flags;
 use crate::config::layers::{Merged, merge, merge_valid};
-use crate::config::log;
-use crate::config::ready;
 use crate::config::worker::WorkerFile;
-use crate::failure::{DONE, Done, Failure, REFUSED, REMOVED};
-use crate::output;
-use muster_core::model::notice::NoticeSource;
+use crate::config::{example, faults, log, ready};
+use crate::daemon_failure::worker_failure;
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::{context, output};
+use muster_model::workers::notice::NoticeSource;
+use muster_worker::Shutdown;
 use muster_worker::certificate::all_tls;
-use muster_worker::{Shutdown, WorkerError};
 
 /// Options of the daemon.
 #[derive(Debug, clap::Args)]
@@ -46,7 +44,7 @@ impl Args {
             let shared = faults::of_shared_sections(settings.tls.as_ref(), usage, &settings.log);
             faults::all(invalid.into_iter().chain(rest).chain(shared))?;
             if let Some(tls) = &settings.tls {
-                warn(faults::certificates(tls, usage)?.ending().as_slice());
+                warn(context::certificates(tls, usage)?.ending().as_slice());
             }
             if let Ok(config) = &checked {
                 warn(&config.isolation_settings.warnings());
@@ -72,7 +70,7 @@ impl Args {
         block_on(async {
             reload.start();
             systemd::Start::begin().ends_after(muster_worker::pulse::started());
-            let evicts = muster_worker::notice::sources(&config.notice).contains(&NoticeSource::Sigterm);
+            let evicts = muster_notices::sources(&config.notice).contains(&NoticeSource::Sigterm);
             let (first, again) = tokio::sync::oneshot::channel();
             let shutdown = async move {
                 if asked_to_stop().await != Ending::Terminate || !evicts {
@@ -90,23 +88,10 @@ impl Args {
                 asked_to_stop().await
             };
             tokio::select! {
-                ended = muster_worker::run(config, Box::pin(shutdown)) => ended?,
+                ended = muster_worker::run(config, Box::pin(shutdown)) => ended.map_err(worker_failure)?,
                 _ = impatient => {}
             }
             Ok(DONE)
         })
-    }
-}
-
-impl From<WorkerError> for Failure {
-    fn from(error: WorkerError) -> Self {
-        let hint = error.hint();
-        let (code, exit) = match &error {
-            WorkerError::Removed { .. } => ("WORKER_REMOVED", REMOVED),
-            // A refused join may succeed later, when the leases of the old machine are over.
-            _ => ("NO_START", REFUSED),
-        };
-        let failure = Self::new(code, chain(&error)).exit(exit);
-        if hint.is_empty() { failure } else { failure.hint(hint) }
     }
 }

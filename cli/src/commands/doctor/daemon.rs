@@ -10,11 +10,12 @@ use crate::config::layers::merge_valid;
 use crate::config::worker::WorkerFile;
 use crate::config::{faults, ready};
 use crate::data_dir::{MEMBER_LOCK, WORKER_LOCK, holder};
-use crate::failure::Failure;
+use muster_client::context;
+use muster_client::failure::Failure;
 use muster_coordinator::CoordinatorConfig;
-use muster_coordinator::storage::MemberFile;
 use muster_proto::channel::Tls;
 use muster_proto::tls::{Usage, date};
+use muster_storage::MemberFile;
 use muster_worker::join::{Identity, authority_in};
 use muster_worker::{WorkerConfig, certificate};
 use std::path::{Path, PathBuf};
@@ -176,7 +177,7 @@ impl Daemon {
 
     fn certificate(&self, tls: &Tls) -> Finding {
         let address = self.address();
-        let certificates = match faults::certificates(tls, self.usage()) {
+        let certificates = match context::certificates(tls, self.usage()) {
             Ok(certificates) => certificates,
             Err(Failure { message, hint, .. }) => {
                 return Finding::error(CERTIFICATE, message, hint.unwrap_or_default());

@@ -3,8 +3,8 @@
 
 use super::finding::Finding;
 use crate::data_dir::existing;
-use crate::output::time::size;
-use muster_coordinator::storage::disk_space::Space;
+use muster_client::output::time::size;
+use muster_storage::disk_space::Space;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

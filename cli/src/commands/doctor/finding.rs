@@ -1,8 +1,8 @@
 //! The result of one check, with the next step.
 
-use crate::failure::{DEGRADED, DONE, Failure, REFUSED};
-use crate::output::hint::complete;
-use crate::output::screen::Screen;
+use muster_client::failure::{DEGRADED, DONE, Failure, REFUSED};
+use muster_client::output::hint::complete;
+use muster_client::output::screen::Screen;
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
 

@@ -1,8 +1,8 @@
 //! Whether the driver lists all NVIDIA GPUs of this machine.
 
 use super::finding::Finding;
-use crate::commands::daemon::chain;
-use muster_worker::gpu::nvml::{LIBRARY, Listed, Nvml, NvmlError, Options};
+use crate::daemon_failure::chain;
+use muster_devices::nvml::{LIBRARY, Listed, Nvml, NvmlError, Options};
 use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
@@ -86,7 +86,7 @@ mod tests {
     fn gpus_that_the_driver_does_not_list_are_an_error() {
         let listed = |gpus: usize, silent| Listed {
             devices: Vec::new(),
-            driver: muster_worker::gpu::Driver { version: "570.86".into(), cuda: (12, 8) },
+            driver: muster_devices::Driver { version: "570.86".into(), cuda: (12, 8) },
             gpus: vec![(String::new(), String::new()); gpus],
             silent,
         };

@@ -1,10 +1,10 @@
 //! How far a worker with these settings isolates its tasks on this machine.
 
 use super::finding::Finding;
+use muster_isolation::cgroup::Kind;
+use muster_isolation::choice::ALLOWED;
+use muster_isolation::{Choice, Level, Wish, choose, default};
 use muster_worker::WorkerConfig;
-use muster_worker::cgroup::Kind;
-use muster_worker::isolation::choice::ALLOWED;
-use muster_worker::isolation::{Choice, Level, Wish, choose, default};
 use std::path::Path;
 
 const CHECK: &str = "isolation";
@@ -57,7 +57,7 @@ fn judge(wanted: Option<Level>, choice: &Choice) -> Finding {
 mod tests {
     use super::super::finding::State;
     use super::*;
-    use muster_worker::isolation::IsolationConfig;
+    use muster_isolation::IsolationConfig;
 
     #[test]
     fn account_that_the_machine_lacks_is_a_warning() {

@@ -2,7 +2,7 @@
 //! about a daemon that systemd starts.
 
 use super::finding::Finding;
-use crate::output::time::size;
+use muster_client::output::time::size;
 
 const FILES: &str = "open files";
 const MEMORY: &str = "locked memory";

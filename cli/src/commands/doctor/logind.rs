@@ -1,7 +1,7 @@
 //! How long logind lets tasks save their work when this machine shuts down.
 
 use super::finding::Finding;
-use muster_worker::notice::{correction, shutdown_delay};
+use muster_notices::{correction, shutdown_delay};
 
 const CHECK: &str = "shutdown";
 

@@ -2,9 +2,9 @@
 //! and whether large packets arrive. No call needs a token.
 
 use super::finding::Finding;
-use crate::output::time::now_ms;
 use futures::future::join_all;
-use muster_core::api_types::parse_rfc3339;
+use muster_client::output::time::now_ms;
+use muster_model::values::rfc3339::parse_rfc3339;
 use muster_proto::api::api_client::ApiClient;
 use muster_proto::api::{Document, ListRequest};
 use muster_proto::channel::{ChannelError, Tls, dial};

@@ -2,7 +2,7 @@
 
 use super::finding::{Finding, State};
 use crate::data_dir::may_write;
-use muster_coordinator::store::{Store, StoreError, others_can_enter};
+use muster_node::store::{Store, StoreError, others_can_enter};
 use std::path::Path;
 
 const CHECK: &str = "store";

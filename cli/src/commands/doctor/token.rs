@@ -1,12 +1,11 @@
 //! Whether the cluster accepts the token of this user.
 
 use super::finding::Finding;
-use crate::args::Global;
-use crate::client::Client;
-use crate::commands::rejected_token::explained;
-use crate::context;
-use crate::failure::Failure;
-use muster_core::api_types::CanIDoc;
+use crate::commands::access::rejected_token::explained;
+use muster_client::failure::Failure;
+use muster_client::global::Global;
+use muster_client::{Client, context};
+use muster_documents::CanIDoc;
 use muster_proto::api::CanIRequest;
 use std::time::Duration;
 
@@ -49,7 +48,7 @@ fn judge(answer: Result<CanIDoc, Failure>, explain: impl FnOnce(Failure) -> Fail
 mod tests {
     use super::super::finding::State;
     use super::*;
-    use muster_core::api_types::GrantDoc;
+    use muster_documents::GrantDoc;
 
     #[test]
     fn doctor_reports_a_token_that_the_cluster_rejects() {

@@ -2,13 +2,13 @@
 
 use super::fault::{Fault, device};
 use super::outcome::{Commits, Held, Outcome, outcome};
-use crate::client::Client;
-use crate::client::pages::{self, List, Trust};
-use crate::failure::Failure;
-use muster_core::api_types::{
+use muster_client::Client;
+use muster_client::failure::Failure;
+use muster_client::pages::{self, List, Trust};
+use muster_documents::{
     CheckpointsDoc, DeviceDoc, DeviceNoteDoc, JobDoc, JobSummary, JobsDoc, LeaseDoc, WorkersDoc,
-    parse_rfc3339,
 };
+use muster_model::values::rfc3339::parse_rfc3339;
 use muster_proto::api::{GetRequest, ListJobsRequest};
 use muster_proto::convert::TargetName;
 use std::collections::btree_map::Entry;
@@ -176,7 +176,7 @@ async fn workers(client: &mut Client) -> Result<WorkersDoc, Failure> {
 
 /// `None` if the job does not exist any more.
 async fn job(client: &mut Client, id: u64) -> Result<Option<JobDoc>, Failure> {
-    match crate::commands::job::get(client, id).await {
+    match crate::commands::jobs::get(client, id).await {
         Ok((_, doc)) => Ok(Some(doc)),
         Err(failure) if failure.code == "JOB_NOT_FOUND" => Ok(None),
         Err(failure) => Err(failure),

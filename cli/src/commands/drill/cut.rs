@@ -3,9 +3,9 @@
 use super::Common;
 use super::fault::{Fault, LOSS_MS, SILENCE_MAX_MS};
 use super::perform::perform;
-use crate::args::Global;
-use crate::failure::{Done, Failure};
-use muster_core::model::duration::Millis;
+use muster_client::failure::{Done, Failure};
+use muster_client::global::Global;
+use muster_model::values::duration::Millis;
 
 /// Disconnects a worker for a while.
 ///

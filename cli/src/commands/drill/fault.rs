@@ -1,11 +1,10 @@
 //! The faults: how each one is caused, when its effects are complete, and how it is undone.
 
 use super::baseline::{Baseline, Observations};
-use crate::client::{Client, request_id, user};
-use crate::failure::Failure;
-use crate::output;
-use muster_core::api_types::{ClusterDoc, DeviceDoc, WorkerDoc};
-use muster_core::model::lease::{
+use muster_client::failure::Failure;
+use muster_client::{Client, output, request_id, user};
+use muster_documents::{ClusterDoc, DeviceDoc, WorkerDoc};
+use muster_model::workers::lease::{
     LEADER_LEASE_MS, LEASE_MS, RECONNECT_P99_MS, RENEW_MS, TERM_BEFORE_MS, WORKER_LEASE_MS, leader_lease_ms,
 };
 use muster_proto::api::drill_request::Fault as Wire;
@@ -350,7 +349,7 @@ async fn cluster(client: &mut Client) -> Result<ClusterDoc, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::api_types::LeaseDoc;
+    use muster_documents::LeaseDoc;
 
     #[test]
     fn silence_keeps_all_leases_if_short_and_loses_all_if_long() {

@@ -3,8 +3,8 @@
 use super::Common;
 use super::fault::Fault;
 use super::perform::perform;
-use crate::args::Global;
-use crate::failure::Done;
+use muster_client::failure::Done;
+use muster_client::global::Global;
 
 /// Crashes the process of the leader.
 ///

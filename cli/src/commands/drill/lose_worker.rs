@@ -3,8 +3,8 @@
 use super::Common;
 use super::fault::{Fault, LOSE_WORKER, LOSS_MS};
 use super::perform::perform;
-use crate::args::Global;
-use crate::failure::Done;
+use muster_client::failure::Done;
+use muster_client::global::Global;
 
 /// Disconnects a worker until it is lost.
 ///

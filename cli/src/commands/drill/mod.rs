@@ -17,10 +17,10 @@ mod report;
 mod spot;
 mod xid;
 
-use crate::args::Global;
-use crate::failure::Done;
-use crate::output::OutputArgs;
-use muster_core::model::duration::Millis;
+use muster_client::failure::Done;
+use muster_client::global::Global;
+use muster_client::output::OutputArgs;
+use muster_model::values::duration::Millis;
 
 /// Tests the recovery of a live cluster with a deliberate fault.
 ///

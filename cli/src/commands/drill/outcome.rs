@@ -1,8 +1,9 @@
 //! The outcome of an affected attempt: how it ended, which attempt followed, and how much work was
 //! lost. Pure functions from documents to a result.
 
-use muster_core::api_types::{AttemptDoc, CheckpointsDoc, JobDoc, parse_rfc3339};
-use muster_core::sort::Order;
+use muster_documents::{AttemptDoc, CheckpointsDoc, JobDoc};
+use muster_model::sort::Order;
+use muster_model::values::rfc3339::parse_rfc3339;
 use muster_proto::convert::TargetName;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -141,7 +142,8 @@ pub fn outcome(doc: &JobDoc, held: &Held, commits: &Commits) -> Option<Outcome> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::api_types::{CheckpointDoc, TaskDoc, rfc3339};
+    use muster_documents::{CheckpointDoc, TaskDoc};
+    use muster_model::values::rfc3339::rfc3339;
 
     fn held() -> Held {
         let attempt = "7.train[3]#1".to_owned();

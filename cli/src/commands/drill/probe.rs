@@ -2,8 +2,8 @@
 //! request ID, so each one passes through the log and is acknowledged by a majority, but only one
 //! job exists: `drill`. It fits on no worker and is cancelled at the end.
 
-use crate::client::{Client, request_id, user};
-use crate::failure::{Failure, UNREACHABLE};
+use muster_client::failure::{Failure, UNREACHABLE};
+use muster_client::{Client, request_id, user};
 use muster_proto::api::Mutation;
 use serde_json::json;
 use std::cell::Cell;
@@ -37,7 +37,7 @@ pub async fn probe(mut client: Client, drill: &str, alone: bool, done: &Cell<boo
     let mut report = Report::default();
     let mut last = Instant::now();
     while !done.get() {
-        match crate::client::submit::send(&mut client, &job, None, &id, Default::default()).await {
+        match muster_client::jobs::submit::send(&mut client, &job, None, &id, Default::default()).await {
             Ok(reply) => {
                 report.acknowledged += 1;
                 report.jobs.insert(reply.job);

@@ -6,8 +6,8 @@
 use super::fault::{Fault, LOSS_MS, Leases, leases};
 use super::outcome::Outcome;
 use super::probe::Report;
-use crate::output::plural::plural;
-use crate::output::table::Table;
+use muster_client::output::plural::plural;
+use muster_client::output::table::Table;
 use serde::Serialize;
 
 /// Target from the loss of a worker until its tasks run elsewhere, s.

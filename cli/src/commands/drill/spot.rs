@@ -3,9 +3,9 @@
 use super::Common;
 use super::fault::Fault;
 use super::perform::perform;
-use crate::args::Global;
-use crate::failure::Done;
-use muster_core::model::duration::Millis;
+use muster_client::failure::Done;
+use muster_client::global::Global;
+use muster_model::values::duration::Millis;
 
 /// Sends a preemption notice to a worker.
 ///

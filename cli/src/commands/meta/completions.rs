@@ -1,8 +1,8 @@
 //! `muster completions SHELL`.
 
-use crate::failure::{DONE, Done};
-use crate::output;
 use clap_complete::Shell;
+use muster_client::failure::{DONE, Done};
+use muster_client::output;
 
 /// Prints the completion script for a shell.
 #[derive(Debug, clap::Args)]

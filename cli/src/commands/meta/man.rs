@@ -1,7 +1,7 @@
 //! `muster man DIR`: one man page for each verb.
 
-use crate::failure::{DONE, Done, Failure};
-use crate::output;
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::output;
 use std::path::PathBuf;
 
 /// Writes a man page for every verb into a directory.

@@ -1,8 +1,8 @@
 //! `muster schema job` and `muster schema openapi`: machine-readable schemas.
 
-use crate::failure::{DONE, Done};
-use crate::output;
 use clap::ValueEnum;
+use muster_client::failure::{DONE, Done};
+use muster_client::output;
 
 /// Prints the schema of job files or of the REST API.
 #[derive(Debug, clap::Args)]
@@ -26,8 +26,8 @@ impl Args {
     /// stdout is closed.
     pub fn run(self) -> Done {
         let schema = match self.what {
-            What::Job => muster_core::job_file::job_schema(),
-            What::Openapi => muster_coordinator::api::rest::openapi::document(),
+            What::Job => muster_job_file::job_schema(),
+            What::Openapi => muster_http::rest::document(),
         };
         output::data(&serde_json::to_string_pretty(&schema).unwrap_or_default())?;
         Ok(DONE)

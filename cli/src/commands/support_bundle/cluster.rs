@@ -1,12 +1,12 @@
 //! What the cluster knows: the documents of the read verbs, and the metrics of each member.
 
 use super::Bundle;
-use crate::args::Global;
-use crate::client::Client;
-use crate::client::pages::{self, List, Trust};
-use crate::context::{self, Context};
-use crate::failure::Failure;
-use muster_core::api_types::ClusterDoc;
+use muster_client::Client;
+use muster_client::context::{self, Context};
+use muster_client::failure::Failure;
+use muster_client::global::Global;
+use muster_client::pages::{self, List, Trust};
+use muster_documents::ClusterDoc;
 use muster_proto::api::{Document, ListEventsRequest, ListJobsRequest, ListRequest, SignalsRequest};
 use muster_proto::caller::Api;
 use muster_proto::channel::{Tls, dial};

@@ -2,8 +2,8 @@
 //! the logs of its daemons.
 
 use super::Bundle;
-use crate::args::Global;
 use crate::commands::doctor::INSTALLED;
+use muster_client::global::Global;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

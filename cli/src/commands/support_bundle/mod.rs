@@ -4,12 +4,12 @@ mod cluster;
 mod host;
 mod redact;
 
-use crate::args::Global;
-use crate::failure::{DONE, Done, Failure};
-use crate::output::{self, OutputArgs, time};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use muster_core::api_types::rfc3339;
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::global::Global;
+use muster_client::output::{self, OutputArgs, time};
+use muster_model::values::rfc3339::rfc3339;
 use redact::redact;
 use serde_json::json;
 use std::fs::File;

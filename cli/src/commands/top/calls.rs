@@ -2,13 +2,13 @@
 
 use super::rows::Cluster;
 use super::view::News;
-use crate::client::mutate::target_or_attempt;
-use crate::client::pages::{self, List, Trust};
-use crate::client::{Client, request_id, user};
-use crate::failure::Failure;
-use crate::output::capture;
-use crate::output::visible::visible;
-use muster_core::api_types::{JobsDoc, WorkersDoc};
+use muster_client::failure::Failure;
+use muster_client::jobs::mutate::target_or_attempt;
+use muster_client::output::capture;
+use muster_client::output::visible::visible;
+use muster_client::pages::{self, List, Trust};
+use muster_client::{Client, request_id, user};
+use muster_documents::{JobsDoc, WorkersDoc};
 use muster_proto::api::{ListJobsRequest, LogChunk, LogsRequest, Mutation};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};

@@ -100,7 +100,7 @@ mod tests {
     use super::super::rows::Cluster;
     use super::super::view::{Action, Key, News};
     use super::*;
-    use muster_core::api_types::{CountsDoc, GpuDoc, GpuSampleDoc, JobSummary, LeaseDoc, WorkerDoc};
+    use muster_documents::{CountsDoc, GpuDoc, GpuSampleDoc, JobSummary, LeaseDoc, WorkerDoc};
     use ratatui_core::backend::TestBackend;
     use ratatui_core::terminal::Terminal;
 

@@ -9,9 +9,9 @@ mod rows;
 mod terminal;
 mod view;
 
-use crate::args::Global;
-use crate::client::Client;
-use crate::failure::{DONE, Done, Failure};
+use muster_client::Client;
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::global::Global;
 use std::time::Duration;
 use terminal::Terminal;
 use tokio::signal::unix::{SignalKind, signal};

@@ -1,9 +1,10 @@
 //! The tables of `muster top`, from the documents of the cluster.
 
-use crate::output::visible::visible;
-use crate::output::{names, summary, time, zone};
-use muster_core::api_types::{GpuDoc, JobSummary, WorkerDoc, parse_rfc3339};
-use muster_core::sort::Order;
+use muster_client::output::visible::visible;
+use muster_client::output::{names, summary, time, zone};
+use muster_documents::{GpuDoc, JobSummary, WorkerDoc};
+use muster_model::sort::Order;
+use muster_model::values::rfc3339::parse_rfc3339;
 use std::cmp::Ordering;
 
 /// What the cluster has answered last.

@@ -1,9 +1,9 @@
 //! The terminal of `muster top`: raw mode, keys, and the cells that have changed.
 
 use super::view::Key;
-use crate::failure::Failure;
-use crate::output::capture;
-use crate::output::screen::{self, Screen};
+use muster_client::failure::Failure;
+use muster_client::output::capture;
+use muster_client::output::screen::{self, Screen};
 use nix::sys::termios::{self, SetArg, Termios};
 use ratatui_core::buffer::Buffer;
 use ratatui_core::layout::Rect;

@@ -1,9 +1,9 @@
 //! The state of `muster top`, and what each key does. No input or output.
 
 use super::rows::{Cluster, Row, Tab};
-use crate::output::time;
-use crate::output::visible::visible;
-use muster_core::sort::Order;
+use muster_client::output::time;
+use muster_client::output::visible::visible;
+use muster_model::sort::Order;
 
 /// Rows or lines for one page.
 const PAGE: isize = 20;

@@ -7,7 +7,7 @@ use crate::chaos::net::PORT;
 use crate::chaos::node::Role;
 use crate::chaos::world::World;
 use anyhow::{Context, Result, bail};
-use muster_core::api_types::ClusterDoc;
+use muster_documents::ClusterDoc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

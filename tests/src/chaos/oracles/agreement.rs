@@ -2,7 +2,7 @@
 //! show it.
 
 use super::Violation;
-use muster_core::api_types::JobDoc;
+use muster_documents::JobDoc;
 use std::collections::BTreeMap;
 
 /// Compares every job as reported by each member. The cluster must be idle.

@@ -2,7 +2,7 @@
 //! sum to the capacity of the workers, whatever faults there were.
 
 use super::Violation;
-use muster_core::api_types::{ClassesDoc, CostDoc};
+use muster_documents::{ClassesDoc, CostDoc};
 
 /// Tolerance in GPU-seconds. Documents contain binary fractions, so the last digits of sums may
 /// differ.
@@ -46,7 +46,7 @@ fn sum(classes: &ClassesDoc) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::api_types::CostRowDoc;
+    use muster_documents::CostRowDoc;
 
     fn report(capacity: f64, useful: f64, total: f64) -> CostDoc {
         let gpu_seconds = ClassesDoc { useful, idle: 1.5, total, ..ClassesDoc::default() };

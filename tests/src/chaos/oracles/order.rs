@@ -56,7 +56,7 @@ pub fn judge(jobs: &[JobOp], latches: &[LatchOp]) -> (Vec<Violation>, Vec<String
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::model::job::JobState;
+    use muster_model::jobs::job::JobState;
     use muster_sim::linearize::{Answered, Operation};
     use muster_sim::register::{JobAnswer, JobCall};
 

@@ -5,7 +5,7 @@ use crate::chaos::client::Answer;
 use crate::chaos::jobs::{Shape, Task};
 use crate::chaos::ledger::{Line, What};
 use crate::chaos::load::Record;
-use muster_core::api_types::{AttemptDoc, JobDoc, TaskDoc};
+use muster_documents::{AttemptDoc, JobDoc, TaskDoc};
 use std::collections::{BTreeMap, HashMap};
 
 /// Time after an acknowledged cancel in which a task of the job may still start: instructions in

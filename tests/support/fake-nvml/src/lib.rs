@@ -14,7 +14,7 @@
 
 mod calls;
 mod events;
-mod install;
+pub mod install;
 mod scenario;
 mod state;
 

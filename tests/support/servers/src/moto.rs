@@ -1,8 +1,6 @@
 //! moto, a server with the interfaces of AWS (S3, Auto Scaling), as a process on a free port. It ends with
 //! the test.
 
-#![allow(clippy::print_stderr)] // a skipped test prints the reason
-
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
@@ -37,9 +35,9 @@ impl Moto {
             // The shell still waits in `read` and ends when its stdin is closed.
             drop(shell.stdin.take());
             let _ = shell.wait();
-            let said = "skipped: no moto: `make test` installs it, or set MUSTER_MOTO to its moto_server";
-            eprintln!("{said}");
-            assert!(std::env::var_os("CI").is_none() && std::env::var_os("MUSTER_MOTO").is_none(), "{said}");
+            let said = "no moto: `make test` installs it, or set MUSTER_MOTO to its moto_server";
+            muster_skip::skip(said);
+            assert!(std::env::var_os("MUSTER_MOTO").is_none(), "{said}");
             return None;
         };
         // Discards the log, because the server would stop at a full pipe.

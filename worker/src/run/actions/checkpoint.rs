@@ -2,12 +2,12 @@
 //! at the end of an attempt.
 
 use super::ActionRunner;
-use crate::checkpoint::{GraceOver, deadline, is_own_directory};
-use crate::clock::boot_ms;
 use crate::run::attempt::{Grace, Local, Phase};
 use crate::shim::client::{AttemptDirs, Exit, ExitStatus, logs};
 use crate::shim::signals;
-use muster_core::model::attempt::{EXIT_SAVED, TERM_TO_KILL_MS};
+use muster_checkpoints::{GraceOver, deadline, is_own_directory};
+use muster_host::clock::boot_ms;
+use muster_model::jobs::attempt::{EXIT_SAVED, TERM_TO_KILL_MS};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 use tokio::sync::watch;

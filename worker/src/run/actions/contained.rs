@@ -5,7 +5,7 @@ use crate::container::detect::one_line;
 use crate::container::program::Record;
 use crate::run::prepare::Preparer;
 use crate::shim::client::{AttemptDirs, Exit, ExitStatus};
-use muster_core::model::attempt::{EXIT_SAVED, Outcome};
+use muster_model::jobs::attempt::{EXIT_SAVED, Outcome};
 use std::io::{Read, Seek, SeekFrom};
 
 /// The part of the log of an engine that is searched for the reason of its failure.

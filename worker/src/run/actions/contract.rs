@@ -4,8 +4,8 @@ use super::unstarted;
 use crate::contract::Verdict;
 use crate::run::attempt::Local;
 use crate::shim::client::AttemptDirs;
-use muster_core::contract::{violation_cause, violation_of};
-use muster_core::model::attempt::Outcome;
+use muster_model::artifacts::contract::{violation_cause, violation_of};
+use muster_model::jobs::attempt::Outcome;
 
 /// The outcome after the checks. A violation gets a line in the log of the task.
 pub(super) fn outcome(local: &mut Local, dirs: &AttemptDirs, ended: Outcome) -> Outcome {

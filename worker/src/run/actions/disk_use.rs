@@ -1,12 +1,11 @@
 //! Ends sandboxed attempts that use too much disk space, before the disk is full for all others.
 
-use super::ActionRunner;
-use super::Internal;
-use crate::ballast;
-use crate::checkpoint::is_own_directory;
-use crate::isolation::disk;
+use super::{ActionRunner, Internal};
 use crate::run::attempt::Phase;
 use crate::shim::client::logs;
+use muster_checkpoints::is_own_directory;
+use muster_host::ballast;
+use muster_isolation::disk;
 use std::time::Instant;
 
 impl ActionRunner {

@@ -1,7 +1,7 @@
 //! Forgets attempts whose ends are acknowledged, and removes or reuses their directories.
 
 use super::{ActionRunner, Turn};
-use muster_core::model::ids::Token;
+use muster_model::ids::Token;
 use std::time::Duration;
 use tokio::time::Instant;
 

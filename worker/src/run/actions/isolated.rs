@@ -2,9 +2,9 @@
 //! step. The same job may have worked on a worker without isolation.
 
 use super::unstarted::first_line;
-use crate::isolation::{ROOM, is_sandboxed};
 use crate::shim::client::{AttemptDirs, LaunchFailure, logs};
 use crate::shim::engine::RECORD;
+use muster_isolation::{ROOM, is_sandboxed};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 

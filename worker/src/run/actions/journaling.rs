@@ -1,14 +1,14 @@
 //! Journal actions of the shell: reads the journal at startup, and writes the records of a turn.
 
 use super::ActionRunner;
-use crate::clock::boot_ms;
 use crate::journal::Record;
 use crate::replica::was_ready;
 use crate::run::attempt::{Kept, KeptMore, Local, Phase, Result3, read_kept};
 use muster_agent::{Action, Adopted, Agent, Journaled, StartOrder};
-use muster_core::model::ids::Token;
-use muster_core::model::job_spec::StopSpec;
 use muster_failpoint::{Point, pass};
+use muster_host::clock::boot_ms;
+use muster_model::ids::Token;
+use muster_model::jobs::job_spec::StopSpec;
 
 impl ActionRunner {
     /// Returns the journal's attempts for the agent, and restores the shell's state of them.

@@ -6,9 +6,9 @@
 
 use super::stopping::StopOrder;
 use super::{ActionRunner, Turn};
-use crate::clock::boot_ms;
 use crate::run::attempt::{Local, Phase};
-use muster_core::model::attempt::Outcome;
+use muster_host::clock::boot_ms;
+use muster_model::jobs::attempt::Outcome;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl ActionRunner {

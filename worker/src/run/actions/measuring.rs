@@ -1,12 +1,12 @@
 //! Takes the samples of running attempts, and stores the measurements of ended ones.
 
 use super::ActionRunner;
-use crate::clock::boot_ms;
 use crate::run::attempt::Phase;
 use crate::shim::client::Exit;
 use crate::usage::{self, Gpu, Recorder, Running};
-use muster_core::model::telemetry::Telemetry;
-use muster_core::model::usage::{MEASURED_FROM_MS, usage_key};
+use muster_host::clock::boot_ms;
+use muster_model::jobs::usage::{MEASURED_FROM_MS, usage_key};
+use muster_model::workers::telemetry::Telemetry;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::JoinHandle;

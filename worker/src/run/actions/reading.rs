@@ -1,12 +1,11 @@
 //! Copies logs to the store while an attempt runs, and serves log readers.
 
 use super::{ActionRunner, Internal};
-use crate::clock::boot_ms;
-use crate::last_boot;
-use crate::logs;
 use crate::logs_upload::AttemptLogs;
 use crate::run::attempt::{Local, Phase, read_kept};
 use crate::session::Outbox;
+use crate::{last_boot, logs};
+use muster_host::clock::boot_ms;
 use muster_proto::worker::LogRequest;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;

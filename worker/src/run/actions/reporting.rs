@@ -6,8 +6,8 @@
 
 use super::ActionRunner;
 use crate::session::Outbox;
-use muster_core::command::{Report, ReportKind};
 use muster_failpoint::{Point, pass};
+use muster_model::command::{Report, ReportKind};
 use muster_proto::convert::reports_message;
 use muster_proto::worker::worker_message::Kind as Up;
 use std::collections::BTreeSet;
@@ -81,8 +81,8 @@ impl ActionRunner {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::model::attempt::Outcome;
-    use muster_core::model::ids::{IndexRef, JobId, TaskNo, Token};
+    use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
+    use muster_model::jobs::attempt::Outcome;
 
     fn report(token: u64, kind: ReportKind) -> Report {
         Report { token: Token(token), rank: 0, at: IndexRef::new(JobId(7), TaskNo(1), 2), kind }

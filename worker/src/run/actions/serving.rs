@@ -4,9 +4,9 @@ use super::{ActionRunner, Internal};
 use crate::replica::{self, Replica};
 use crate::run::attempt::Phase;
 use muster_agent::{Input, StartOrder};
-use muster_core::leader::terms::listening;
-use muster_core::model::ids::Token;
-use muster_core::model::service::{Health, Listening};
+use muster_model::ids::Token;
+use muster_model::services::service::{Health, Listening};
+use muster_model::workers::terms::listening;
 use tokio_util::task::AbortOnDropHandle;
 
 impl ActionRunner {

@@ -3,10 +3,10 @@
 
 use super::checkpoint::{self, CanSave};
 use super::{ActionRunner, Internal, Turn};
-use crate::clock::boot_ms;
 use crate::run::attempt::{Local, Phase};
-use muster_core::model::attempt::TERM_TO_KILL_MS;
-use muster_core::model::lease::TERM_BEFORE_MS;
+use muster_host::clock::boot_ms;
+use muster_model::jobs::attempt::TERM_TO_KILL_MS;
+use muster_model::workers::lease::TERM_BEFORE_MS;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;

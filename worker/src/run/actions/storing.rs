@@ -5,16 +5,16 @@
 
 use super::Internal;
 use crate::artifacts::{Collected, collect};
-use crate::blobs::Store;
-use crate::gpu::Devices;
 use crate::logs_upload::AttemptLogs;
 use crate::run::gpu_cleanup::{HeldDevice, vacate};
 use crate::run::prepare::Preparer;
 use futures::FutureExt;
 use futures::future::OptionFuture;
-use muster_core::model::artifact::Artifact;
-use muster_core::model::attempt::Outcome;
-use muster_core::model::ids::IndexRef;
+use muster_blobs::Store;
+use muster_devices::Devices;
+use muster_model::artifacts::artifact::Artifact;
+use muster_model::ids::IndexRef;
+use muster_model::jobs::attempt::Outcome;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,12 +2,12 @@
 //! ran, or an agent before it started them.
 
 use super::ActionRunner;
-use crate::clock::{boot_ms, wall_ms};
 use crate::run::attempt::Phase;
 use crate::shim::client::{Exit, ExitStatus};
 use muster_agent::Input;
-use muster_core::health::AGENT_RESTARTED;
-use muster_core::model::attempt::Outcome;
+use muster_host::clock::{boot_ms, wall_ms};
+use muster_model::jobs::attempt::Outcome;
+use muster_model::workers::health::AGENT_RESTARTED;
 
 impl ActionRunner {
     /// A shim does not answer, or does so again. `single`: its only attempt, if it has only one.

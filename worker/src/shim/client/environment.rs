@@ -9,11 +9,11 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use super::launch::AttemptDirs;
-use crate::environ::Environ;
 use crate::secrets::DIR_VARIABLE;
 use crate::shim::protocol::Token;
-use crate::srun::{OWN_STARTUP, SlurmEnv};
-use muster_core::model::job_spec::CPUS_VARIABLE;
+use muster_host::environ::Environ;
+use muster_model::jobs::job_spec::CPUS_VARIABLE;
+use muster_srun::{OWN_STARTUP, SlurmEnv};
 
 /// Variables that are always passed on from the worker.
 pub const PASSED_ON: [&str; 7] = ["PATH", "HOME", "USER", "LOGNAME", "SHELL", "LANG", "TZ"];
@@ -65,7 +65,7 @@ pub struct TaskEnv {
     pub restart_count: u32,
     /// UUIDs of the granted GPUs.
     pub gpus: Vec<String>,
-    /// Variables with which CUDA selects these GPUs, from [`crate::gpu::visible`].
+    /// Variables with which CUDA selects these GPUs, from [`muster_devices::visible`].
     pub cuda: Vec<(String, String)>,
     /// Variables that limit the task to its share of a GPU, if such limits exist.
     pub gpu_limits: Vec<(String, String)>,
@@ -444,7 +444,7 @@ mod tests {
             inputs: vec![("raw-images".into(), "/in/raw".into())],
             resume: Some(("/ckpt".into(), 500)),
             gpus: vec!["GPU-a".into(), "GPU-b".into()],
-            cuda: crate::gpu::visible::cuda(&[], Some(vec![0, 1])),
+            cuda: muster_devices::visible::cuda(&[], Some(vec![0, 1])),
             ..task()
         };
         let env = build(&full, &host());

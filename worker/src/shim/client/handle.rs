@@ -13,9 +13,9 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use super::health::Health;
 use super::link::{Link, LinkConfig};
 use super::scope;
-use crate::cgroup::{self, Kind, Probed};
 use crate::shim::protocol::{Exit, FrameError, Launch, LaunchFailure, Request, Running, Token};
 use crate::shim::{boot_id, exits, open_files};
+use muster_isolation::cgroup::{self, Kind, Probed};
 
 /// Directory of the single-attempt shims, below the worker's directory.
 const SINGLES: &str = "shims";

@@ -18,10 +18,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
-use crate::ballast;
 use crate::secrets;
 use crate::shim::protocol::Token;
 use kept::Kept;
+use muster_host::ballast;
 use untouched::Empties;
 
 /// A longer shell command is written to a file. The kernel accepts 128 KiB in one argument,
@@ -420,7 +420,7 @@ fn is_single_command(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_core::model::secret::{SECRETS_VARIABLE, SecretValue};
+    use muster_model::access::secret::{SECRETS_VARIABLE, SecretValue};
 
     #[test]
     fn attempt_directories_are_reused_only_if_untouched() {

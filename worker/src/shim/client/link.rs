@@ -21,10 +21,10 @@ use super::handle::{Held, ShimError, ShimEvent, kill_leftovers};
 use super::health::Health;
 use super::pulse::{Beat, Pulse, TICK};
 use super::scope;
-use crate::cgroup::Probed;
 use crate::shim::protocol::{Event, Frames, NEWEST, OLDEST, Request, Token, write_frame};
 use crate::shim::{READY, socket};
-use muster_core::health::NO_SHIM;
+use muster_isolation::cgroup::Probed;
+use muster_model::workers::health::NO_SHIM;
 
 /// First and last delay between attempts to get a shim back. The delay is short because the shim is
 /// local. It grows so that retries do not burden a machine that is short of processes.

@@ -7,11 +7,10 @@ use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
-use muster_core::model::log_times::LogTime;
-
-use crate::clock::wall_us;
 use crate::shim::log_times::{self, times_path};
 use crate::shim::logs::{head_bytes, segment_bytes, segment_path, size_of_segment, start_of_segment};
+use muster_host::clock::wall_us;
+use muster_model::jobs::log_times::LogTime;
 
 /// A piece of a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -5,23 +5,22 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::PathBuf;
 
-use muster_core::model::attempt::EXIT_SAVED;
-use muster_core::model::job_spec::{EXIT_ZERO_DONE, EXIT_ZERO_VARIABLE};
-use muster_failpoint::{Point, pass};
-use rustix::fs::OFlags;
-use rustix::pipe::{PipeFlags, pipe_with};
-
 use super::starts::Start;
 use super::{KEY_STREAMS, Server, chain, say, watch};
-use crate::cgroup::Group;
-use crate::clock::{boot_ms, wall_ms};
-use crate::isolation::Sandbox;
 use crate::secrets;
 use crate::shim::logs::Stream;
 use crate::shim::plan::Plan;
 use crate::shim::protocol::{Event, Exit, ExitStatus, Launch, LaunchFailure, Token};
 use crate::shim::shared_memory::SharedMemory;
 use crate::shim::written_files::WrittenFiles;
+use muster_failpoint::{Point, pass};
+use muster_host::clock::{boot_ms, wall_ms};
+use muster_isolation::Sandbox;
+use muster_isolation::cgroup::Group;
+use muster_model::jobs::attempt::EXIT_SAVED;
+use muster_model::jobs::job_spec::{EXIT_ZERO_DONE, EXIT_ZERO_VARIABLE};
+use rustix::fs::OFlags;
+use rustix::pipe::{PipeFlags, pipe_with};
 
 /// Interval between two checks for OOM kills. Without `memory.oom.group` (cgroup v1), the kernel
 /// kills only one process, and the others must not continue for long with incomplete results.

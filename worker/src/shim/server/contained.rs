@@ -4,15 +4,14 @@
 
 use std::os::fd::OwnedFd;
 
-use muster_core::model::container::Runtime;
-
 use super::attempts::Attempt;
 use super::{Server, chain};
-use crate::cgroup::{CgroupError, Group};
-use crate::guest::visitors;
 use crate::shim::engine::{CGROUP, runtime_of};
 use crate::shim::process_tree;
 use crate::shim::protocol::{Launch, LaunchFailure};
+use muster_isolation::cgroup::{CgroupError, Group};
+use muster_isolation::guest::visitors;
+use muster_model::jobs::container::Runtime;
 
 /// Maximum grace period of a container without a program, ms. The engine uses it to remove the container.
 const IDLE_GRACE_MS: u64 = 1_000;

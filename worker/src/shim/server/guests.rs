@@ -1,4 +1,4 @@
-//! Starts guests in running attempts, and ends them with the attempt. `crate::guest` describes them.
+//! Starts guests in running attempts, and ends them with the attempt. `muster_isolation::guest` describes them.
 
 use std::os::fd::{AsRawFd, BorrowedFd};
 
@@ -6,13 +6,13 @@ use rustix::event::epoll;
 
 use super::Server;
 use super::attempts::Attempt;
-use crate::cgroup::Kind;
-use crate::guest::visitors;
-use crate::isolation::Entry;
 use crate::shim::connection::Connection;
 use crate::shim::plan::REST_KILL_MS;
 use crate::shim::protocol::{Admission, Launch, Token};
 use crate::shim::spawn::Place;
+use muster_isolation::Entry;
+use muster_isolation::cgroup::Kind;
+use muster_isolation::guest::visitors;
 
 impl Server {
     /// Answers the only request of a connection. With `enters`, the connection then belongs to a guest.

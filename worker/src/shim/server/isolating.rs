@@ -5,9 +5,9 @@ use std::os::fd::OwnedFd;
 use super::attempts::{Attempt, exit_status};
 use super::contained::isolates;
 use super::{Server, chain};
-use crate::cgroup::Kind;
-use crate::isolation::{Entry, Isolation, Sandbox, SandboxError};
 use crate::shim::protocol::{Launch, LaunchFailure};
+use muster_isolation::cgroup::Kind;
+use muster_isolation::{Entry, Isolation, Sandbox, SandboxError};
 
 /// What the launch of an isolated attempt needs. Dropping it ends the sandbox.
 #[derive(Debug, Default)]

@@ -27,10 +27,9 @@ use super::socket::Socket;
 use super::spawn::Spawner;
 use super::start::{Options, ShimError};
 use super::watchdog::{Watchdog, arm};
-use crate::cgroup::{Backend, Kind, Network, Probed};
-use crate::clock::{boot_ms, wall_ms};
-
 use attempts::Attempt;
+use muster_host::clock::{boot_ms, wall_ms};
+use muster_isolation::cgroup::{Backend, Kind, Network, Probed};
 use starts::{BURST_MIN, Start, Starters};
 
 const KEY_LISTENER: u64 = 0;

@@ -4,13 +4,13 @@ use rustix::event::epoll;
 
 use super::attempts::started;
 use super::{KEY_AGENT, KEY_LISTENER, KEY_NEWCOMER, LAUNCHES_PER_TURN, Server, say, watch};
-use crate::clock::boot_ms;
-use crate::peer::trusted;
 use crate::shim::connection::Connection;
 use crate::shim::engine::runtime_of;
 use crate::shim::plan::Plan;
 use crate::shim::protocol::{Event, Launch, NEWEST, OLDEST, Request, Running, Token, shared_version};
 use crate::shim::socket::Found;
+use muster_host::clock::boot_ms;
+use muster_host::peer::trusted;
 
 /// Time between two checks of the socket. A new agent and its shim wait for longer.
 const SOCKET_CHECK_MS: u64 = 1_000;

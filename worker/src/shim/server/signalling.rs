@@ -9,9 +9,9 @@ use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use super::attempts::{Attempt, MEMORY_CHECK_MS};
 use super::{KEY_RECEIVERS, Server, say, watch};
-use crate::clock::boot_ms;
 use crate::shim::protocol::Token;
 use crate::shim::{process_tree, signals};
+use muster_host::clock::boot_ms;
 
 /// How long a signal waits until the shared memory of its receivers is noted. This usually takes
 /// less than 5 ms, and no time if the machine has no shared memory objects.

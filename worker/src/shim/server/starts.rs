@@ -10,17 +10,16 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use muster_failpoint::{Point, pass};
-use parking_lot::{Condvar, Mutex, MutexGuard};
-
 use super::Server;
 use super::contained::Contained;
 use super::isolating::Isolated;
-use crate::cgroup::Group;
-use crate::clock::{boot_ms, wall_ms};
 use crate::shim::plan::Plan;
 use crate::shim::protocol::{Event, Launch, LaunchFailure};
 use crate::shim::spawn::{Place, Spawner};
+use muster_failpoint::{Point, pass};
+use muster_host::clock::{boot_ms, wall_ms};
+use muster_isolation::cgroup::Group;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// The smallest number of starts that is worth waking the other threads.
 pub(super) const BURST_MIN: usize = 4;

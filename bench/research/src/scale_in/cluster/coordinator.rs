@@ -3,11 +3,11 @@
 
 use super::{Cluster, Event, Up};
 use muster_agent::Input as AgentInput;
-use muster_core::command::Command;
-use muster_core::leader::{Input, Leader, Output, SessionId};
-use muster_core::model::time::{Stamp, Tick, Wall};
-use muster_core::reply::Reply;
-use muster_core::state::{Changes, Entry};
+use muster_leader::{Input, Leader, Output, SessionId};
+use muster_model::command::Command;
+use muster_model::reply::Reply;
+use muster_model::time::{Stamp, Tick, Wall};
+use muster_state::{Changes, Entry};
 
 impl Cluster {
     pub(super) fn lead(&mut self, input: Input) {

@@ -1,9 +1,9 @@
 //! The job of the scale-in benchmark.
 
-use muster_core::model::job_spec::{
+use muster_model::jobs::job_spec::{
     ArraySpec, IndexRange, Indices, JobSpec, Run, StopSpec, TaskCommon, TaskExtra, TaskSpec,
 };
-use muster_core::model::resources::{GpuAmount, GpuRequest, Resources};
+use muster_model::workers::resources::{GpuAmount, GpuRequest, Resources};
 use std::collections::BTreeMap;
 
 /// For each task: GPUs of an index, and number of indices for each machine. Together they use all

@@ -2,8 +2,8 @@
 
 use super::{BOOT_MS, Cluster, Event};
 use crate::scale_in::machine::{Machine, POOL, name};
-use muster_core::autoscale::{GroupReport, InstancePhase, InstanceReport, Order};
-use muster_core::leader::Input;
+use muster_leader::Input;
+use muster_scheduler::autoscale::{GroupReport, InstancePhase, InstanceReport, Order};
 
 impl Cluster {
     pub(super) fn boot(&mut self, delay: u64) {

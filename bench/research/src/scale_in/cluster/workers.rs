@@ -3,9 +3,9 @@
 use super::{Cluster, Event, Up};
 use crate::scale_in::machine::Process;
 use muster_agent::{Action, Input as AgentInput, StartOrder};
-use muster_core::model::attempt::{EXIT_SAVED, Outcome, TERM_TO_KILL_MS};
-use muster_core::model::checkpoint::Verdict;
-use muster_core::model::ids::Token;
+use muster_model::ids::Token;
+use muster_model::jobs::attempt::{EXIT_SAVED, Outcome, TERM_TO_KILL_MS};
+use muster_model::jobs::checkpoint::Verdict;
 
 impl Cluster {
     pub(super) fn step(&mut self, number: u64, input: AgentInput) {

@@ -5,9 +5,9 @@
 
 use super::AttemptDirs;
 use super::left::{Left, remove, size};
-use crate::ballast;
 use crate::shim::client::logs;
-use muster_core::model::left_save::place_line;
+use muster_host::ballast;
+use muster_model::jobs::left_save::place_line;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::io;

@@ -5,13 +5,12 @@
 //! Most attempts leave nothing. This is seen without a look at single files.
 
 use super::AttemptDirs;
-use crate::ballast;
-use crate::checkpoint::{SAVES, committed, writing};
-use crate::isolation::{ROOM, with_rights_of};
 use crate::logs_upload;
 use crate::shim::engine::{PROGRAM, RECORD};
 use crate::shim::protocol::{CONTRACTS_FILE, VERDICT_FILE};
-use crate::srun;
+use muster_checkpoints::{SAVES, committed, writing};
+use muster_host::ballast;
+use muster_isolation::{ROOM, with_rights_of};
 use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -65,8 +64,8 @@ const OWN: [&str; 32] = [
     RECORD,
     CONTRACTS_FILE,
     VERDICT_FILE,
-    srun::DIR,
-    crate::guest::socket::DIR,
+    muster_srun::DIR,
+    muster_isolation::guest::socket::DIR,
 ];
 /// Logs have several files, whose names begin like this.
 const LOGS: [&str; 2] = ["stdout.log", "stderr.log"];

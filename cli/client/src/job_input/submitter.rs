@@ -1,0 +1,58 @@
+//! What a batch job takes from this process: its directory, its local time and its environment.
+
+use crate::failure::Failure;
+use muster_job_file::fields::batch::{Export, Submitter, options_in};
+use muster_worker::batch::environment::travels;
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// The surroundings of this process. `options` are those on the command line of `sbatch`.
+pub(super) fn here(ships_workdir: bool, options: &[String]) -> Submitter {
+    let directory = std::env::current_dir().ok().and_then(|dir| dir.into_os_string().into_string().ok());
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
+    Submitter {
+        directory: directory.filter(|_| !ships_workdir),
+        host: muster_worker::machine::host_name(),
+        options: [options_in(|name| std::env::var(name).ok()).as_slice(), options].concat(),
+        now,
+        offset_at: Some(offset_at),
+    }
+}
+
+fn offset_at(time: i64) -> i64 {
+    // SAFETY: an all-zero structure is valid, and the call gets valid pointers.
+    unsafe {
+        let mut local: libc::tm = std::mem::zeroed();
+        libc::localtime_r(&time, &mut local);
+        local.tm_gmtoff
+    }
+}
+
+/// The encrypted variables that the job gets, and their key.
+///
+/// # Errors
+/// They are too large.
+pub(super) fn sealed(export: &Export, request_id: &str) -> Result<(Vec<u8>, String), Failure> {
+    let own = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    // A job that submits another one must not pass on its own `srun`, or where its own processes meet.
+    let own = own.filter(|(name, value)| !muster_srun::is_for_login(name, value)).map(|(name, value)| {
+        (if name == muster_srun::OWN_STARTUP { "BASH_ENV".to_owned() } else { name }, value)
+    });
+    let is_in_job = std::env::var_os("MUSTER_JOB_ID").is_some();
+    // Only a batch job has the name of the cluster. There, the number of threads is the user's.
+    let sets_threads = is_in_job && std::env::var_os("SLURM_CLUSTER_NAME").is_none();
+    let of_job = |name: &str| {
+        "MASTER_ADDR MASTER_PORT RANK NODE_RANK LOCAL_RANK WORLD_SIZE LOCAL_WORLD_SIZE NNODES NPROC_PER_NODE"
+            .split(' ')
+            .any(|known| is_in_job && known == name)
+            || (sets_threads && name == "OMP_NUM_THREADS")
+    };
+    let wanted = own.filter(|(name, _)| (export.all && !of_job(name)) || export.names.contains(name));
+    let all: BTreeMap<String, String> = wanted.chain(export.values.iter().cloned()).collect();
+    let all: Vec<(String, String)> = all.into_iter().filter(|(name, _)| travels(name)).collect();
+    muster_worker::batch::environment::seal(&all, request_id).map_err(|message| {
+        Failure::new("TOO_LARGE", message)
+            .hint("unset that variable, or name those to pass with `#SBATCH --export=A,B`")
+    })
+}

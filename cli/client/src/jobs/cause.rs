@@ -1,0 +1,501 @@
+//! Why a job failed: a sentence, the last lines of its stderr, and the next step.
+
+use super::remedy::{own_path_hint, shipped_program_hint};
+use super::{failed, missing_file};
+use crate::failure::{Failure, NO_CODE};
+use crate::jobs::job_page::fetch;
+use crate::jobs::watch::Ended;
+use crate::output::visible::visible;
+use crate::{Client, output};
+use muster_documents::{AttemptDoc, JobDoc, LIMIT_IS_NOW, TaskDoc};
+use muster_model::jobs::attempt::EXIT_SAVED;
+use muster_model::services::service_rows::NOT_DEPLOYED;
+use muster_proto::api::{JobPageRequest, LogsRequest};
+use muster_proto::convert::TargetName;
+
+/// Number of printed lines of stderr.
+const LINES: usize = 10;
+
+/// Exit code for the cause of an end: that of the command, 128 plus the number of a signal, 124 for
+/// a timeout, else 125.
+#[must_use]
+pub fn code_of_cause(cause: &str) -> u8 {
+    let number = |prefix: &str| cause.strip_prefix(prefix)?.strip_suffix(')')?.parse::<i32>().ok();
+    if let Some(code) = number("exit(") {
+        return u8::try_from(code).unwrap_or(NO_CODE);
+    }
+    if let Some(signal) = number("signal(") {
+        return u8::try_from(128 + signal).unwrap_or(NO_CODE);
+    }
+    // The second one is that of idle GPUs.
+    if matches!(cause, "timeout" | "timeout(idle)") { 124 } else { NO_CODE }
+}
+
+/// What was printed while the job ran.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Printed {
+    Nothing,
+    /// The output of its tasks.
+    Output,
+    /// The output of a single command, which ends like a local one.
+    Command,
+}
+
+/// Prints why a job failed, the last lines of its stderr, and the next step. The lines of stderr are left
+/// out if they were already printed. For a single command, the cause is printed only for an exit code
+/// that may not come from its program.
+pub async fn print_cause(client: &mut Client, job: u64, ended: &Ended, printed: Printed) {
+    let name = TargetName { job, task: None, index: None, attempt: None };
+    print_cause_of(client, &name, ended, printed, false).await;
+}
+
+/// As [`print_cause`], for a job, a task or an index. `sets_path`: the job is known to replace `PATH`.
+pub async fn print_cause_of(
+    client: &mut Client,
+    name: &TargetName,
+    ended: &Ended,
+    printed: Printed,
+    sets_path: bool,
+) {
+    // This exit code has a meaning for Muster.
+    let is_special = i32::from(ended.code) == EXIT_SAVED;
+    let is_command = printed == Printed::Command && !is_special;
+    if ended.state != "failed" || (is_command && ended.code < 124) {
+        return;
+    }
+    // The job has ended in any case, so a failure of a request changes nothing.
+    let job = name.job;
+    let index = name.index.map_or_else(String::new, |index| format!("[{index}]"));
+    let id = name.task.as_ref().map_or_else(|| job.to_string(), |task| format!("{job}.{task}{index}"));
+    let failed = JobPageRequest { id, failed: true, ..JobPageRequest::default() };
+    let Ok(mut page) = fetch(client, &failed).await else { return };
+    failed::keep_part(&mut page.job, name);
+    page.job.tasks.iter_mut().for_each(failed::keep_failed);
+    page.job.tasks.iter().filter_map(failed_deployment).for_each(|line| output::talk(&line));
+    let Some((task, attempt)) = decisive_failure(&page.job, ended.code) else { return };
+    let cause = attempt.cause.as_deref().unwrap_or_default();
+    if is_command && cause.starts_with("exit(") {
+        return;
+    }
+    let may_miss_file = !page.job.has_workdir && missing_file::paths(&task.run).next().is_some();
+    let mut written = if has_run(cause) && (printed == Printed::Nothing || may_miss_file) {
+        written(client, job, task, attempt).await.unwrap_or_default()
+    } else {
+        Written::default()
+    };
+    let misses_file = may_miss_file && missing_file::named(&task.run, &written.stderr).is_some();
+    if printed != Printed::Nothing {
+        written = Written::default();
+    }
+    let mut lines = lines(job, task, attempt, &written);
+    if let Some(hint) = own_path_hint(cause).filter(|_| sets_path) {
+        // It replaces the general hint.
+        lines.pop();
+        lines.push(hint);
+    }
+    if page.job.has_workdir {
+        lines.extend(shipped_program_hint(cause));
+    }
+    if misses_file {
+        lines.push(format!("hint: {}", missing_file::HINT));
+    }
+    let others = failed::others(&page.job, &failed::name(job, task, attempt.index));
+    for line in lines.into_iter().chain(others) {
+        output::talk(&line);
+    }
+}
+
+/// Prints the next step if the command of a job without a `workdir` did not find one of its files.
+pub async fn print_missing_file(client: &mut Client, job: u64, command: &str) {
+    if missing_file::paths(command).next().is_none() {
+        return;
+    }
+    let failed = JobPageRequest { id: job.to_string(), failed: true, ..JobPageRequest::default() };
+    let Ok(page) = fetch(client, &failed).await else { return };
+    let mut attempts = page.job.tasks.iter().flat_map(|task| task.attempts.iter().map(move |a| (task, a)));
+    let Some((task, attempt)) = attempts.rfind(|(_, attempt)| attempt.state == "failed") else { return };
+    let written = written(client, job, task, attempt).await.unwrap_or_default();
+    if missing_file::named(command, &written.stderr).is_some() {
+        output::talk(&format!("hint: {}", missing_file::HINT));
+    }
+}
+
+/// The failure that gave the job this exit code, after [`failed::keep_failed`]. It is the earliest one,
+/// which need not belong to the first task of the file.
+fn decisive_failure(job: &JobDoc, code: u8) -> Option<(&TaskDoc, &AttemptDoc)> {
+    let ends = job.tasks.iter().flat_map(|task| task.attempts.iter().map(move |attempt| (task, attempt)));
+    ends.min_by_key(|(_, attempt)| {
+        let has_code = attempt.cause.as_deref().is_some_and(|cause| code_of_cause(cause) == code);
+        (!has_code, attempt.ended.clone())
+    })
+}
+
+/// Why a task could not deploy its service. Such a task has no attempt with a cause.
+fn failed_deployment(task: &TaskDoc) -> Option<String> {
+    let reason =
+        task.reason.as_deref().filter(|it| task.state == "failed" && it.starts_with(NOT_DEPLOYED))?;
+    Some(format!("task \"{}\" failed: {}", task.name, visible(reason)))
+}
+
+/// Whether the program started, so that it may have written something.
+fn has_run(cause: &str) -> bool {
+    !cause.starts_with("launch(")
+}
+
+/// The output of the failed attempt.
+#[derive(Debug, Default)]
+struct Written {
+    /// The last lines of stderr.
+    stderr: Vec<String>,
+    has_stdout: bool,
+}
+
+async fn written(
+    client: &mut Client,
+    job: u64,
+    task: &TaskDoc,
+    attempt: &AttemptDoc,
+) -> Result<Written, Failure> {
+    let request = LogsRequest {
+        job,
+        task: Some(task.name.clone()),
+        index: attempt.index,
+        attempt: Some(attempt.number),
+        rank: attempt.failed_rank.filter(|_| attempt.ranks.len() > 1),
+        both: true,
+        tail: Some(LINES as u64),
+        ..LogsRequest::default()
+    };
+    let mut stream = client.call(async |api| api.logs(request.clone()).await).await?;
+    let (mut stderr, mut has_stdout) = (Vec::new(), false);
+    while let Some(chunk) = stream.message().await? {
+        if chunk.stderr {
+            stderr.extend_from_slice(&chunk.bytes);
+        } else {
+            has_stdout |= !chunk.bytes.is_empty();
+        }
+    }
+    Ok(Written { stderr: last_lines(&stderr), has_stdout })
+}
+
+/// The last lines that are not blank. Of a line that a program has overwritten, as a progress bar does,
+/// only the last text counts.
+fn last_lines(bytes: &[u8]) -> Vec<String> {
+    let text = String::from_utf8_lossy(bytes);
+    let shown = text.lines().map(|line| line.trim_end().rsplit('\r').next().unwrap_or_default());
+    let lines: Vec<String> = shown.filter(|line| !line.trim().is_empty()).map(str::to_owned).collect();
+    lines[lines.len().saturating_sub(LINES)..].to_vec()
+}
+
+fn lines(job: u64, task: &TaskDoc, attempt: &AttemptDoc, written: &Written) -> Vec<String> {
+    let (cause, text) = (attempt.cause.as_deref().unwrap_or_default(), cause(attempt));
+    let worker = attempt.failed_on().unwrap_or_default();
+    let place = format!(" on {worker}");
+    let is_placed = !worker.is_empty() && !text.contains(&place);
+    let place = if is_placed { place.as_str() } else { "" };
+    let name = failed::name(job, task, attempt.index);
+    // An index is named as in other commands, so that the ID can be copied.
+    let what = if attempt.index.is_some() { name.clone() } else { format!("task \"{}\"", task.name) };
+    let mut lines = vec![format!("{what} failed{place}: {}", visible(&text))];
+    if !written.stderr.is_empty() {
+        lines.push("the last lines of its stderr:".to_owned());
+        lines.extend(written.stderr.iter().map(|line| format!("  {line}")));
+    }
+    // Quotes, because brackets are patterns in a shell.
+    let quote = if attempt.index.is_some() { "'" } else { "" };
+    let id = format!("{quote}{name}{quote}");
+    let contract =
+        cause.strip_prefix("contract(output: ").and_then(muster_model::artifacts::contract::violation_of);
+    let rejected = contract.map(|(output, _)| {
+        format!(
+            "the output is kept as rejected; `muster artifact get {quote}{name}.{output}{quote}` fetches it"
+        )
+    });
+    let rank = attempt.failed_rank.filter(|_| attempt.ranks.len() > 1);
+    let rank = rank.map_or_else(String::new, |rank| format!(" --rank {rank}"));
+    let saved = attempt.checkpoint_step.or(attempt.resumed_step);
+    let remedy = with_new_limit(&job.to_string(), &text, saved)
+        .or_else(|| saved.and_then(|step| continuing(&job.to_string(), cause, step)));
+    let hint = remedy.or(rejected).or_else(|| super::remedy::remedy(cause, worker)).unwrap_or_else(|| {
+        if !written.stderr.is_empty() {
+            format!("`muster logs {id}{rank} --stderr` prints its whole stderr")
+        } else if written.has_stdout && !cause.starts_with("contract(") {
+            format!("`muster logs {id}{rank}` prints its output")
+        } else {
+            format!("`muster show {job}` lists its tasks and events")
+        }
+    });
+    lines.push(format!("hint: {hint}"));
+    lines
+}
+
+/// The next step for a task that ran out of memory or time, and whose limit was updated since. `text` is the
+/// sentence about its end, and `step` that of its checkpoint.
+pub fn with_new_limit(job: &str, text: &str, step: Option<u64>) -> Option<String> {
+    text.contains(LIMIT_IS_NOW).then(|| {
+        let what =
+            step.map_or_else(|| "runs it again".to_owned(), |step| format!("continues from step {step}"));
+        format!("`muster rerun {job} --failed` {what} with the new limit")
+    })
+}
+
+/// The next step for a task that ran out of memory or time after it had committed a checkpoint. A new job
+/// would repeat its work.
+pub fn continuing(job: &str, cause: &str, step: u64) -> Option<String> {
+    let limit = match cause {
+        "oom" => "memory",
+        "timeout" => "time limit",
+        _ => return None,
+    };
+    Some(format!(
+        "`muster rerun {job} --failed` continues from step {step}, with the same {limit}; a job that is \
+         submitted again starts from the beginning"
+    ))
+}
+
+/// The cause as a sentence. Members of an older version send only its code.
+pub fn cause(attempt: &AttemptDoc) -> String {
+    attempt.cause_text.clone().or_else(|| attempt.cause.clone()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_documents::RankDoc;
+
+    fn explained(cause: &str, text: &str, index: Option<u32>, written: &Written) -> Vec<String> {
+        let attempt = AttemptDoc {
+            state: "failed".into(),
+            cause: Some(cause.into()),
+            cause_text: Some(text.into()),
+            worker: "w1".into(),
+            index,
+            ..AttemptDoc::default()
+        };
+        let task = TaskDoc { name: "main".into(), state: "failed".into(), ..TaskDoc::default() };
+        lines(36, &task, &attempt, written)
+    }
+
+    #[test]
+    fn failed_deployment_has_the_reason_of_the_rollback() {
+        let reason = Some("service a: revision 2 was rolled back: slow".to_owned());
+        let task = TaskDoc { name: "s".into(), state: "failed".into(), reason, ..TaskDoc::default() };
+        let line = "task \"s\" failed: service a: revision 2 was rolled back: slow";
+        assert_eq!(failed_deployment(&task).as_deref(), Some(line));
+    }
+
+    #[test]
+    fn cause_of_a_failed_job_has_a_hint_for_the_next_step() {
+        let empty = "the command starts in an empty directory; `--workdir .` (`workdir: .` in a job file) \
+                     sends your files";
+        for (cause, text, hint) in [
+            (
+                "launch(program \"x\" not found)",
+                "program \"x\" not found on w1",
+                "check the spelling and the task's PATH, or install the program on w1",
+            ),
+            ("launch(program \"./run.sh\" not found)", "program \"./run.sh\" not found on w1", empty),
+            (
+                "launch(program \"./run.sh\" is not executable)",
+                "could not start on w1: program \"./run.sh\" is not executable",
+                "run `chmod +x ./run.sh`, or name its interpreter, as in `sh ./run.sh`; if it is a \
+                 directory, name a program in it",
+            ),
+            (
+                "launch(program \"A=1\" not found)",
+                "program \"A=1\" not found on w1",
+                "set the variable A with `--env` (`env` in a job file)",
+            ),
+            (
+                "launch(program \"--cpus\" not found)",
+                "program \"--cpus\" not found on w1",
+                "`--cpus` is taken as the program; options of `muster run` come before `--`",
+            ),
+            (
+                "launch(program \"/usr\" is not executable)",
+                "could not start on w1: program \"/usr\" is not executable",
+                "`/usr` is a directory; name a program in it",
+            ),
+            (
+                "launch(program \"/no-such.py\" is not executable in the container)",
+                "could not start on w1: program \"/no-such.py\" is not executable in the container",
+                "make it executable in the image or mount, or name its interpreter, as in `python3 /no-such.py`",
+            ),
+            (
+                "launch(program \"./no-such.py\" is not executable)",
+                "could not start on w1: program \"./no-such.py\" is not executable",
+                "run `chmod +x ./no-such.py`, or name its interpreter, as in `python3 ./no-such.py`; if \
+                 it is a directory, name a program in it",
+            ),
+            (
+                "launch(program \"echo a; exit 3\" not found)",
+                "program \"echo a; exit 3\" not found on w1",
+                "the command is executed without a shell; use `sh -c '…'`",
+            ),
+            (
+                "launch(program \"cd\" not found)",
+                "program \"cd\" not found on w1",
+                "`cd` is a command of the shell; use `sh -c 'cd …'`",
+            ),
+        ] {
+            let expected = [format!("task \"main\" failed: {text}"), format!("hint: {hint}")];
+            assert_eq!(explained(cause, text, None, &Written::default()), expected, "{cause}");
+        }
+        for (cause, text, hint) in [
+            ("oom", "ran out of memory", "raise its memory (`--memory` or `resources.memory`)"),
+            (
+                "timeout",
+                "stopped after its time limit of 1 s",
+                "raise its time limit (`--time` or `timeout`)",
+            ),
+            (
+                "oom",
+                "ran out of memory; the limit is now 8 GiB",
+                "`muster rerun 36 --failed` runs it again with the new limit",
+            ),
+            ("exit(3)", "exited with code 3", "`muster show 36` lists its tasks and events"),
+            (
+                "contract(output: x)",
+                "exited with 0 but did not write its output \"x\"",
+                "write the file to $MUSTER_OUTPUT_DIR, not to the current directory",
+            ),
+            (
+                "contract(output: x: the disk is full)",
+                "exited with 0, but its output \"x\" could not be stored: the disk is full",
+                "`muster show 36` lists its tasks and events",
+            ),
+        ] {
+            let expected = [format!("task \"main\" failed on w1: {text}"), format!("hint: {hint}")];
+            assert_eq!(explained(cause, text, None, &Written::default()), expected, "{cause}");
+        }
+    }
+
+    #[test]
+    fn cause_of_a_task_with_a_checkpoint_has_the_command_that_continues() {
+        let task = TaskDoc { name: "train".into(), ..TaskDoc::default() };
+        for (cause, committed, resumed, expected) in [
+            (
+                "oom",
+                Some(35),
+                Some(20),
+                "hint: `muster rerun 4 --failed` continues from step 35, with the same memory",
+            ),
+            (
+                "timeout",
+                None,
+                Some(20),
+                "hint: `muster rerun 4 --failed` continues from step 20, with the same time",
+            ),
+            ("timeout", None, None, "hint: raise its time limit"),
+            ("exit(1)", Some(35), None, "hint: `muster show 4`"),
+        ] {
+            let attempt = AttemptDoc {
+                cause: Some(cause.into()),
+                checkpoint_step: committed,
+                resumed_step: resumed,
+                ..AttemptDoc::default()
+            };
+            let hint = lines(4, &task, &attempt, &Written::default()).pop().unwrap();
+            assert!(hint.starts_with(expected), "{cause}: {hint}");
+        }
+    }
+
+    #[test]
+    fn cause_of_a_gang_names_the_failed_rank_and_its_logs() {
+        let rank = |rank, worker: &str| RankDoc { rank, worker: worker.into(), ..RankDoc::default() };
+        let mut attempt = AttemptDoc {
+            cause: Some("exit(7)".into()),
+            cause_text: Some("rank 1 on w2 exited with code 7".into()),
+            worker: "w1".into(),
+            ranks: vec![rank(0, "w1"), rank(1, "w2")],
+            failed_rank: Some(1),
+            ..AttemptDoc::default()
+        };
+        let task = TaskDoc { name: "train".into(), ..TaskDoc::default() };
+        let written = Written { stderr: Vec::new(), has_stdout: true };
+        let expected = [
+            "task \"train\" failed: rank 1 on w2 exited with code 7",
+            "hint: `muster logs 4.train --rank 1` prints its output",
+        ];
+        assert_eq!(lines(4, &task, &attempt, &written), expected);
+        // Members of an older version do not know the rank.
+        (attempt.failed_rank, attempt.cause_text) = (None, None);
+        assert_eq!(lines(4, &task, &attempt, &written)[0], "task \"train\" failed: exit(7)");
+    }
+
+    #[test]
+    fn cause_describes_the_failure_that_gave_the_exit_code() {
+        let failed = |name: &str, cause: &str, ended: &str| TaskDoc {
+            name: name.into(),
+            attempts: vec![AttemptDoc {
+                cause: Some(cause.into()),
+                ended: Some(ended.into()),
+                ..AttemptDoc::default()
+            }],
+            ..TaskDoc::default()
+        };
+        let job = JobDoc {
+            id: 7,
+            tasks: vec![
+                failed("slow", "timeout", "2026-01-01T00:00:03.000Z"),
+                failed("late", "exit(3)", "2026-01-01T00:00:02.000Z"),
+                failed("quick", "exit(3)", "2026-01-01T00:00:01.000Z"),
+            ],
+            ..JobDoc::default()
+        };
+        let name = |job: &JobDoc, code| decisive_failure(job, code).map(|(task, _)| task.name.clone());
+        assert_eq!(name(&job, 3).as_deref(), Some("quick"));
+        assert_eq!(name(&job, 124).as_deref(), Some("slow"));
+    }
+
+    #[test]
+    fn cause_of_a_program_that_failed_contains_the_last_lines_of_its_stderr() {
+        let stderr = last_lines(b"10%\r20%\n\nValueError: x\n");
+        let written = Written { stderr, has_stdout: true };
+        let expected = [
+            "36.main[7] failed on w1: exited with code 1",
+            "the last lines of its stderr:",
+            "  20%",
+            "  ValueError: x",
+            "hint: `muster logs '36.main[7]' --stderr` prints its whole stderr",
+        ];
+        assert_eq!(explained("exit(1)", "exited with code 1", Some(7), &written), expected);
+        let silent = Written { stderr: Vec::new(), has_stdout: true };
+        let hint = explained("exit(1)", "exited with code 1", None, &silent).pop();
+        assert_eq!(hint.as_deref(), Some("hint: `muster logs 36.main` prints its output"));
+        let many = "x\n".repeat(30);
+        assert_eq!(last_lines(many.as_bytes()).len(), LINES);
+    }
+
+    #[test]
+    fn exit_code_follows_from_the_cause() {
+        for (cause, code) in [
+            ("exit(7)", 7),
+            ("signal(9)", 137),
+            ("timeout", 124),
+            ("timeout(idle)", 124),
+            ("oom", 125),
+            ("lost(worker)", 125),
+            ("exit(x)", 125),
+        ] {
+            assert_eq!(code_of_cause(cause), code, "{cause}");
+        }
+    }
+
+    #[test]
+    fn shipped_program_without_a_path_gets_a_hint() {
+        let hint = |program: &str| shipped_program_hint(&format!("launch(program \"{program}\" not found)"));
+        assert!(hint("t.sh").unwrap().ends_with("write `./t.sh`"));
+        for program in ["./t.sh", "cd", "echo a"] {
+            assert_eq!(hint(program), None, "{program}");
+        }
+    }
+
+    #[test]
+    fn violation_names_the_rejected_output() {
+        for (index, name) in [(None, "36.main.data"), (Some(7), "'36.main[7].data'")] {
+            let lines = explained("contract(output: data: violated: x)", "x", index, &Written::default());
+            assert!(lines.last().unwrap().contains(&format!("`muster artifact get {name}`")), "{lines:?}");
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! What verbs share for jobs, their tasks and their attempts.
+
+pub mod batch;
+pub mod cause;
+pub mod failed;
+mod interpreter;
+pub mod job_name;
+pub mod job_page;
+mod missing_file;
+pub mod mutate;
+pub mod outcome;
+mod remedy;
+pub mod ship;
+pub mod stdin;
+pub mod store_wait;
+pub mod submit;
+pub mod waiting;
+pub mod watch;

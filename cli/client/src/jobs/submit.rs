@@ -1,0 +1,189 @@
+//! Submits a checked job file, in messages of at most 1 MiB.
+
+use super::store_wait::not_submitted;
+use crate::change::unconfirmed_job;
+use crate::failure::Failure;
+use crate::{Client, user};
+use muster_model::artifacts::blob::BlobId;
+use muster_proto::api::{JobWarning, SubmitPart, SubmitReply};
+use std::collections::HashMap;
+
+/// Maximum size of the JSON text in one message, bytes.
+const PART_BYTES: usize = 1 << 20;
+
+/// Settings of a submission that are no part of the job file.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct How {
+    pub hold: bool,
+    pub no_cache: bool,
+}
+
+/// Submits a job of the user, and prints the warnings of the server, such as a request that the cluster
+/// cannot satisfy. If the caller `follows` the job, Ctrl-C cancels it.
+///
+/// # Errors
+/// As for [`send`].
+pub async fn submit(
+    client: &mut Client,
+    job: &str,
+    workdir: Option<BlobId>,
+    request_id: &str,
+    how: How,
+    follows: bool,
+) -> Result<SubmitReply, Failure> {
+    let reply = send(client, job, workdir, request_id, how).await?;
+    // The warnings about the file were printed before the submission.
+    for JobWarning { message, .. } in &reply.warnings {
+        crate::output::talk(&format!("warning: {message}"));
+        if let Some(hint) = constraint_hint(message, reply.job, follows) {
+            crate::output::talk(&format!("hint: {hint}"));
+        }
+    }
+    Ok(reply)
+}
+
+/// The next step if no worker satisfies a constraint. `None` for other warnings.
+fn constraint_hint(warning: &str, job: u64, follows: bool) -> Option<String> {
+    let cancel = if follows {
+        "cancel the job with Ctrl-C".to_owned()
+    } else {
+        format!("cancel the job with `muster cancel {job}`")
+    };
+    if warning.contains(" has `spot: require`, and ") {
+        // `muster run` has no such field.
+        let other = if follows { cancel.as_str() } else { "write `spot: allow`" };
+        return Some(format!("start a worker with `--spot`, or {other}"));
+    }
+    if warning.contains("no worker satisfies the constraints `") {
+        return Some(format!("start a worker that satisfies them, or {cancel}"));
+    }
+    if warning.contains(" workers may run it: `") {
+        return Some(format!("start more workers that satisfy this, or {cancel}"));
+    }
+    let constraint = warning.split_once("no worker satisfies the constraint `")?.1.trim_end_matches('`');
+    // Only a comparison with one label says which worker is missing.
+    let label = constraint.strip_prefix("worker.labels.").and_then(|rest| {
+        let (name, value) = rest.split_once("==")?;
+        let value = value.trim();
+        let quote = value.chars().next().filter(|c| matches!(c, '\'' | '"'))?;
+        let value = value.strip_prefix(quote)?.strip_suffix(quote)?;
+        let is_plain = |text: &str| {
+            !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+        };
+        (is_plain(name.trim()) && is_plain(value)).then(|| format!("{}={value}", name.trim()))
+    });
+    let start = match label {
+        Some(label) => format!("start a worker with --label {label}"),
+        None => "start a worker that satisfies it".to_owned(),
+    };
+    Some(format!("{start}, or {cancel}"))
+}
+
+/// Submits `job`: JSON text of the public schema, with its parameters set. Prints nothing.
+///
+/// # Errors
+/// The server rejects the job, or no coordinator is reachable. The error says if the job may still be
+/// accepted.
+pub async fn send(
+    client: &mut Client,
+    job: &str,
+    workdir: Option<BlobId>,
+    request_id: &str,
+    how: How,
+) -> Result<SubmitReply, Failure> {
+    let submitted = call(client, job, workdir, request_id, how).await;
+    submitted.map_err(|failure| {
+        if client.may_have_effect(&failure) {
+            unconfirmed_job(failure, request_id)
+        } else {
+            not_submitted(failure)
+        }
+    })
+}
+
+/// Submits a job that fits into one message, prints the warnings of the server, and returns the job.
+///
+/// # Errors
+/// The server rejects the job, or no coordinator is reachable.
+pub async fn one_part(client: &mut Client, part: &SubmitPart) -> Result<u64, Failure> {
+    let sent = client.call(async |api| api.submit(tokio_stream::iter(vec![part.clone()])).await).await;
+    let reply = sent.map_err(|failure| {
+        if client.may_have_effect(&failure) {
+            failure.hint("the job may still start; `muster ps --mine` shows whether it exists")
+        } else {
+            not_submitted(failure)
+        }
+    })?;
+    for JobWarning { message, .. } in &reply.warnings {
+        crate::output::talk(&format!("warning: {message}"));
+    }
+    Ok(reply.job)
+}
+
+/// The messages with the JSON text of a job.
+pub fn parts(job: &str) -> Vec<SubmitPart> {
+    let chunks = job.as_bytes().chunks(PART_BYTES);
+    chunks.map(|chunk| SubmitPart { job: chunk.to_vec().into(), ..SubmitPart::default() }).collect()
+}
+
+async fn call(
+    client: &mut Client,
+    job: &str,
+    workdir: Option<BlobId>,
+    request_id: &str,
+    how: How,
+) -> Result<SubmitReply, Failure> {
+    let workdir = bytes::Bytes::from(workdir.map(|id| id.0.to_vec()).unwrap_or_default());
+    let user = user();
+    client
+        .call(async |api| {
+            let mut parts = parts(job);
+            if let Some(first) = parts.first_mut() {
+                first.request_id = request_id.to_owned();
+                first.params = HashMap::new();
+                first.user.clone_from(&user);
+                first.workdir.clone_from(&workdir);
+                (first.hold, first.no_cache) = (how.hold, how.no_cache);
+            }
+            api.submit(tokio_stream::iter(parts)).await
+        })
+        .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn constraint_without_a_worker_gets_the_missing_label() {
+        let hint = |constraint: &str| {
+            let text = format!("task \"main\" waits: no worker satisfies the constraint `{constraint}`");
+            constraint_hint(&text, 4, false).expect("a hint")
+        };
+        assert_eq!(
+            hint("worker.labels.zone == 'eu1'"),
+            "start a worker with --label zone=eu1, or cancel the job with `muster cancel 4`"
+        );
+        for other in ["worker.cuda >= '99'", "worker.labels.zone == 'eu1' || worker.name == 'a'"] {
+            assert!(hint(other).starts_with("start a worker that satisfies it, or"), "{other}");
+        }
+        assert_eq!(constraint_hint("task \"main\" needs 8 GPUs", 4, false), None);
+        for (warning, expected) in [
+            ("task \"main\" waits: no worker satisfies the constraints `a` and `b`", "start a worker that"),
+            (
+                "task \"main\" needs 2 workers …; only 1 of 3 workers may run it: `a`",
+                "start more workers that",
+            ),
+        ] {
+            assert!(
+                constraint_hint(warning, 4, true).is_some_and(|hint| hint.starts_with(expected)),
+                "{warning}"
+            );
+        }
+        let spot = "task \"main\" has `spot: require`, and no worker is a spot machine";
+        for (follows, other) in [(false, "write `spot: allow`"), (true, "cancel the job with Ctrl-C")] {
+            let expected = format!("start a worker with `--spot`, or {other}");
+            assert_eq!(constraint_hint(spot, 4, follows), Some(expected));
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! Prints the output of tasks while they run.
+
+pub mod follow;
+mod line_starts;
+mod line_times;
+mod whole_lines;

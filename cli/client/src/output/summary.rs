@@ -1,0 +1,75 @@
+//! Summary of how far a job or a task is. It never contradicts the state.
+
+use muster_documents::CountsDoc;
+use std::fmt::Write;
+
+/// Number of indices that succeeded, of all, such as `14/15`. Skipped ones never count as done, so that
+/// the numbers of a job are the sums of those of its tasks.
+#[must_use]
+pub fn fraction(counts: &CountsDoc) -> String {
+    format!("{}/{}", counts.succeeded, counts.total)
+}
+
+/// The state of a job in tables and text. A job stays `running` in JSON from its first start, but is shown as
+/// `waiting` while none of its tasks runs.
+#[must_use]
+pub fn job_state<'a>(state: &'a str, counts: &CountsDoc) -> &'a str {
+    let waits = counts.live() == 0 && counts.finished() < counts.total;
+    if state == "running" && waits { "waiting" } else { state }
+}
+
+/// For example `14/15 done, 1 failed`.
+#[must_use]
+pub fn text(counts: &CountsDoc) -> String {
+    let mut text = format!("{} done", fraction(counts));
+    for (number, state) in [
+        (counts.failed, "failed"),
+        (counts.skipped, "skipped"),
+        (counts.cancelled, "cancelled"),
+        (counts.running, "running"),
+        (counts.starting, "starting"),
+        (counts.stopping, "stopping"),
+        (counts.ready, "ready"),
+        (counts.waiting, "waiting"),
+        (counts.held, "held"),
+    ] {
+        if number > 0 {
+            let _ = write!(text, ", {number} {state}");
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn job_state_is_waiting_while_nothing_of_a_started_job_runs() {
+        let ready = CountsDoc { total: 2, ready: 1, ..CountsDoc::default() };
+        for (state, counts, expected) in [
+            ("running", CountsDoc { succeeded: 1, ..ready }, "waiting"),
+            ("running", CountsDoc { running: 1, ..ready }, "running"),
+            ("running", CountsDoc { starting: 1, ..ready }, "running"),
+            ("running", CountsDoc { stopping: 1, ..ready }, "running"),
+            ("pending", CountsDoc { ready: 2, ..ready }, "pending"),
+        ] {
+            assert_eq!(job_state(state, &counts), expected);
+        }
+    }
+
+    #[test]
+    fn job_summary_counts_only_successful_work_as_done() {
+        let all = CountsDoc { total: 15, ..CountsDoc::default() };
+        for (counts, expected) in [
+            (CountsDoc { succeeded: 15, ..all }, "15/15 done"),
+            (CountsDoc { succeeded: 14, failed: 1, ..all }, "14/15 done, 1 failed"),
+            (CountsDoc { failed: 1, skipped: 14, ..all }, "0/15 done, 1 failed, 14 skipped"),
+            (CountsDoc { succeeded: 3, cancelled: 12, ..all }, "3/15 done, 12 cancelled"),
+            (CountsDoc { succeeded: 14, skipped: 1, ..all }, "14/15 done, 1 skipped"),
+            (CountsDoc { succeeded: 3, running: 2, waiting: 10, ..all }, "3/15 done, 2 running, 10 waiting"),
+        ] {
+            assert_eq!(text(&counts), expected);
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Lists of workers and devices. Members send them in pages, because the list of a large cluster
+//! exceeds the size of a message. Members of version 0.1.0 send the whole list at once.
+
+use crate::failure::Failure;
+use crate::{Api, Client, parse};
+use muster_proto::api::{ListRequest, PageRequest};
+use serde::de::DeserializeOwned;
+use serde_json::value::{RawValue, to_raw_value};
+use std::collections::BTreeMap;
+
+/// Maximum number of entries in a page. Members send fewer if they are large.
+const PAGE: u32 = 1_000;
+
+/// A list that members send in pages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum List {
+    Workers,
+    Devices,
+}
+
+impl List {
+    /// The field of the document that contains the entries.
+    fn field(self) -> &'static str {
+        match self {
+            Self::Workers => "workers",
+            Self::Devices => "devices",
+        }
+    }
+}
+
+/// Whether a list may be what one member knows while there is no leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Trust {
+    /// As for [`Client::read`].
+    MayBeStale,
+    Current,
+}
+
+/// Fetches a whole list, as JSON and as a parsed value. A single page is returned as received.
+///
+/// # Errors
+/// As for [`Client::document`]. Also without a leader if the list must be current.
+pub async fn fetch<T: DeserializeOwned>(
+    client: &mut Client,
+    list: List,
+    trust: Trust,
+) -> Result<(String, T), Failure> {
+    let json = json(client, list, trust).await?;
+    let value = parse(&json)?;
+    Ok((json, value))
+}
+
+async fn json(client: &mut Client, list: List, trust: Trust) -> Result<String, Failure> {
+    let (mut pages, mut after) = (Vec::new(), String::new());
+    loop {
+        let request = PageRequest { limit: PAGE, after: after.clone() };
+        let ask = async |api: &mut Api| match list {
+            List::Workers => api.list_workers_page(request.clone()).await,
+            List::Devices => api.list_devices_page(request.clone()).await,
+        };
+        let page = match trust {
+            Trust::MayBeStale => client.read(ask).await,
+            Trust::Current => client.call(ask).await,
+        };
+        let page = match page {
+            Err(failure) if failure.code == "UNSUPPORTED" => return whole(client, list, trust).await,
+            page => page?,
+        };
+        pages.push(page.json);
+        if page.next.is_empty() {
+            return merged(list.field(), pages);
+        }
+        after = page.next;
+    }
+}
+
+/// The list of a member of version 0.1.0.
+async fn whole(client: &mut Client, list: List, trust: Trust) -> Result<String, Failure> {
+    let ask = async |api: &mut Api| match list {
+        List::Workers => api.list_workers(ListRequest {}).await,
+        List::Devices => api.list_devices(ListRequest {}).await,
+    };
+    let document = match trust {
+        Trust::MayBeStale => client.read(ask).await?,
+        Trust::Current => client.call(ask).await?,
+    };
+    Ok(document.json)
+}
+
+/// One document with the entries of all pages. Entries keep the fields that this version does not
+/// know.
+fn merged(field: &str, mut pages: Vec<String>) -> Result<String, Failure> {
+    if pages.len() == 1 {
+        return Ok(pages.swap_remove(0));
+    }
+    let mut document: BTreeMap<String, Box<RawValue>> = BTreeMap::new();
+    let mut entries: Vec<Box<RawValue>> = Vec::new();
+    for page in &pages {
+        let mut page: BTreeMap<String, Box<RawValue>> = parse(page)?;
+        if let Some(listed) = page.remove(field) {
+            entries.extend(parse::<Vec<Box<RawValue>>>(listed.get())?);
+        }
+        // The other fields, such as `stale`: a list is stale if one of its pages is.
+        document.append(&mut page);
+    }
+    // Values that were parsed from JSON can be written as JSON.
+    if let Ok(entries) = to_raw_value(&entries) {
+        document.insert(field.to_owned(), entries);
+    }
+    Ok(serde_json::to_string(&document).unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_are_merged_in_their_order_with_unknown_fields() {
+        let page = |text: &str| text.to_owned();
+        let one = r#"{ "workers": [{"id": 1}] }"#;
+        assert_eq!(merged("workers", vec![page(one)]).unwrap(), one);
+        let pages = vec![
+            page(r#"{"stale": true, "workers": [{"z": 1.50, "id": 1}, {"id": 2}]}"#),
+            page(r#"{"workers": [{"id": 3}]}"#),
+        ];
+        let expected = r#"{"stale":true,"workers":[{"z": 1.50, "id": 1},{"id": 2},{"id": 3}]}"#;
+        assert_eq!(merged("workers", pages).unwrap(), expected);
+        assert!(merged("workers", vec![page("{}"), page("no JSON")]).is_err());
+    }
+}

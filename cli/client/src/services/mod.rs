@@ -1,0 +1,3 @@
+//! What verbs share for services and their routes.
+
+pub mod stuck;

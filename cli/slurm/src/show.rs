@@ -1,0 +1,248 @@
+//! `scontrol show`.
+
+use crate::cluster::{Cluster, Id, invalid_job};
+use crate::record::{NULL, Record, Selection, or_null};
+use crate::scontrol::{COMMANDS, value_of};
+use crate::squeue::KEPT_SECONDS;
+use crate::{VERSION, error, sinfo, times};
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::output::time::now_ms;
+use muster_client::output::visible::visible;
+use muster_client::output::{self, names};
+use muster_documents::WorkerDoc;
+use muster_job_file::slurm::tools::host_names;
+use muster_model::jobs::slurm::compress;
+use muster_model::sort::Order;
+
+/// The largest array, and one more, as Slurm counts.
+const ARRAY_SIZE: u64 = muster_model::jobs::limits::INDICES + 1;
+
+/// `words` follow `show`.
+///
+/// # Errors
+/// The entity does not exist, or no member is reachable.
+pub async fn run(cluster: &mut Cluster, words: &[String], is_one_line: bool) -> Done {
+    let first = words.first().map_or("", String::as_str);
+    let (entity, name) = match first.split_once('=') {
+        Some((entity, name)) => (entity, Some(name)),
+        None => (first, words.get(1).map(|word| value_of(word))),
+    };
+    let hosts =
+        |text: &str| host_names(text).map_err(|fault| error(format!("Invalid hostlist: {}", fault.message)));
+    let entity = entity.to_lowercase();
+    let blocks = match entity.trim_end_matches('s') {
+        "hostname" | "hostlist" | "hostlistsorted" => {
+            let own = std::env::var("SLURM_JOB_NODELIST").ok();
+            let list = name.or(own.as_deref()).ok_or_else(|| error("host list is empty"))?;
+            let mut all = hosts(list)?;
+            if entity == "hostlistsorted" {
+                all.order_by(|a, b| names::key(a).cmp(&names::key(b)));
+            }
+            let all: Vec<&str> = all.iter().map(String::as_str).collect();
+            let text = if entity.starts_with("hostname") { all.join("\n") } else { compress(&all) };
+            return output::data(&text).map(|()| DONE);
+        }
+        "config" | "conf" => return output::data(&config()).map(|()| DONE),
+        "job" | "jobid" => jobs(cluster, name).await?,
+        "node" | "nodename" => {
+            let (workers, wanted) = (sinfo::workers(cluster).await?, name.map(hosts).transpose()?);
+            let find = |name: &String| {
+                workers
+                    .iter()
+                    .find(|worker| worker.name == *name)
+                    .ok_or_else(|| error(format!("Node {name} not found")))
+            };
+            let found: Result<Vec<&WorkerDoc>, Failure> =
+                wanted.map_or_else(|| Ok(workers.iter().collect()), |names| names.iter().map(find).collect());
+            found?.into_iter().map(node).collect()
+        }
+        "partition" | "partitionname" | "part" => {
+            let workers = sinfo::workers(cluster).await?;
+            let all = sinfo::partitions(&workers);
+            if let Some(name) = name.filter(|name| !all.contains_key(name)) {
+                return Err(error(format!("Partition {name} not found")));
+            }
+            let found = all.iter().filter(|(own, _)| name.is_none_or(|name| name == **own));
+            found.map(|(name, members)| partition(name, members, all.len() == 1)).collect()
+        }
+        _ => {
+            return Err(error(format!("invalid entity:{entity} for keyword:show"))
+                .hint(format!("Muster has {COMMANDS}")));
+        }
+    };
+    let (between, end) = if is_one_line { (" ", "\n") } else { ("\n   ", "\n\n") };
+    let block =
+        |lines: &Vec<String>| lines.iter().map(|line| visible(line)).collect::<Vec<_>>().join(between) + end;
+    output::bytes(blocks.iter().map(block).collect::<String>().as_bytes())?;
+    Ok(DONE)
+}
+
+fn config() -> String {
+    let pairs = [
+        ("ClusterName", "muster".to_owned()),
+        ("MaxArraySize", ARRAY_SIZE.to_string()),
+        ("MinJobAge", format!("{KEPT_SECONDS} sec")),
+        ("SLURM_VERSION", VERSION.to_owned()),
+    ];
+    let lines = pairs.iter().map(|(key, value)| format!("{key:<23} = {value}\n"));
+    format!("Configuration data as of {}\n", times::stamp(now_ms())) + &lines.collect::<String>()
+}
+
+async fn jobs(cluster: &mut Cluster, id: Option<&str>) -> Result<Vec<Vec<String>>, Failure> {
+    let ids = id.map(Id::parse).transpose()?.unwrap_or_default();
+    let (selection, now) = (Selection::of(ids.into_iter().map(Id::or_own_index).collect()), now_ms());
+    let since = if id.is_some() { 0 } else { now - KEPT_SECONDS * 1_000 };
+    let found = cluster.jobs(selection.request(Some(since))).await?;
+    match (selection.records(&found).as_slice(), id) {
+        ([], Some(_)) => Err(invalid_job()),
+        ([], None) => Ok(vec![vec!["No jobs in the system".to_owned()]]),
+        (records, _) => Ok(records.iter().map(|record| job(record, now)).collect()),
+    }
+}
+
+fn job(record: &Record<'_>, now_ms: i64) -> Vec<String> {
+    let (job, batch, row) = (record.job, &record.job.batch, &record.row);
+    let stamp = |ms: Option<i64>| ms.map_or_else(|| "Unknown".to_owned(), times::stamp);
+    let array = format!(" ArrayJobId={} ArrayTaskId={}", job.id, record.indices());
+    let dependency = or_null(batch.dependency.as_ref().filter(|_| row.reason == "Dependency"));
+    let nodes = if row.nodes.is_empty() { NULL.to_owned() } else { record.node_list() };
+    let file =
+        |pattern: Option<&String>| pattern.map_or_else(|| "/dev/null".to_owned(), |it| file_name(it, record));
+    let mut lines = vec![
+        format!(
+            "JobId={}{} JobName={}",
+            record.number(),
+            if row.indices.is_empty() { "" } else { &array },
+            batch.name
+        ),
+        format!("UserId={}", job.user),
+        format!(
+            "Priority={} Nice=0 Account={} QOS={}",
+            job.priority,
+            or_null(batch.account.as_ref()),
+            or_null(batch.qos.as_ref())
+        ),
+        format!("JobState={} Reason={} Dependency={dependency}", row.state, row.reason),
+        format!(
+            "Requeue={} Restarts={} BatchFlag=1 ExitCode={}",
+            u8::from(batch.requeue),
+            row.restarts,
+            record.exit_code()
+        ),
+        format!(
+            "RunTime={} TimeLimit={} TimeMin=N/A",
+            times::long(record.elapsed(now_ms)),
+            record.limit(times::long)
+        ),
+        format!("SubmitTime={0} EligibleTime={0}", times::stamp(job.submitted_ms)),
+        format!("StartTime={} EndTime={} Deadline=N/A", stamp(row.started_ms), stamp(record.end_ms())),
+        format!("Partition={}", record.partition()),
+        format!("NodeList={nodes}"),
+    ];
+    lines.extend(row.nodes.first().map(|first| format!("BatchHost={first}")));
+    lines.extend([
+        format!(
+            "NumNodes={} NumCPUs={} NumTasks={} CPUs/Task={}",
+            record.nodes(),
+            record.cpus(),
+            batch.ntasks,
+            batch.cpus_per_task
+        ),
+        format!("TRES={}", record.resources()),
+        format!("MinCPUsNode={} MinMemoryNode={}", batch.cpus_per_node, times::memory(batch.memory_per_node)),
+        format!("Features={}", or_null(batch.constraint.as_ref())),
+        format!("Command={}", or_null(Some(&batch.command).filter(|text| !text.is_empty()))),
+        format!("WorkDir={}", or_null(batch.directory.as_ref())),
+    ]);
+    lines.extend(batch.comment.as_ref().map(|comment| format!("Comment={comment}")));
+    lines.extend([
+        format!("StdErr={}", file(batch.error.as_ref())),
+        format!("StdOut={}", file(batch.output.as_ref())),
+    ]);
+    lines.extend(record.gpus().map(|gpus| format!("TresPerNode={gpus}")));
+    lines
+}
+
+/// The name of an output file. Patterns without a known value stay.
+fn file_name(pattern: &str, record: &Record<'_>) -> String {
+    let (mut name, mut rest) = (String::new(), pattern);
+    while let Some((before, after)) = rest.split_once('%') {
+        let mut letters = after.trim_start_matches(|c: char| c.is_ascii_digit()).chars();
+        let width = after[..after.len() - letters.as_str().len()].parse::<usize>().unwrap_or(0).min(10);
+        let value = match letters.next() {
+            Some('j' | 'J') => Some(format!("{:0width$}", record.number())),
+            Some('A') => Some(format!("{:0width$}", record.job.id)),
+            Some('a') => record.index().map(|index| format!("{index:0width$}")),
+            Some('x') => Some(record.job.batch.name.clone()),
+            Some('u') => Some(record.job.user.clone()),
+            Some('N') => record.row.nodes.first().cloned(),
+            Some('%') => Some("%".to_owned()),
+            _ => None,
+        };
+        name += before;
+        name += value.as_deref().unwrap_or("%");
+        rest = if value.is_some() { letters.as_str() } else { after };
+    }
+    name + rest
+}
+
+/// `cpu=8,mem=64G,gres/gpu=2`.
+fn resources(cpus: u64, memory: u64, gpus: u64) -> String {
+    let gpus = if gpus > 0 { format!(",gres/gpu={gpus}") } else { String::new() };
+    format!("cpu={cpus},mem={}{gpus}", times::memory(memory))
+}
+
+fn node(worker: &WorkerDoc) -> Vec<String> {
+    let (cpus, used) = (worker.cpu_milli / 1_000, worker.used_cpu_milli.div_ceil(1_000));
+    let state = match sinfo::state(worker) {
+        ("drain", _) => "IDLE+DRAIN".to_owned(),
+        ("drng", _) => "MIXED+DRAIN".to_owned(),
+        (_, long) => long.to_uppercase(),
+    };
+    let partitions =
+        sinfo::partitions(std::slice::from_ref(worker)).into_keys().collect::<Vec<_>>().join(",");
+    let mut lines = vec![
+        format!("NodeName={}", worker.name),
+        format!("CPUAlloc={used} CPUEfctv={cpus} CPUTot={cpus}"),
+        format!("AvailableFeatures={}", sinfo::features(worker)),
+        format!("Gres={}", sinfo::gres(worker, false)),
+        format!("NodeAddr={} NodeHostName={}", worker.host, worker.name),
+        format!("RealMemory={} AllocMem={}", worker.memory >> 20, worker.used_memory >> 20),
+        format!("State={state} TmpDisk={}", worker.disk >> 20),
+        format!("Partitions={partitions}"),
+        format!("CfgTRES={}", resources(cpus, worker.memory, worker.gpus.len() as u64)),
+        format!("AllocTRES={}", resources(used, worker.used_memory, worker.used_gpus)),
+    ];
+    lines.extend(sinfo::reason(worker).map(|reason| format!("Reason={reason}")));
+    lines
+}
+
+fn partition(name: &str, members: &[&WorkerDoc], is_default: bool) -> Vec<String> {
+    let cpus: u64 = members.iter().map(|worker| worker.cpu_milli / 1_000).sum();
+    let memory: u64 = members.iter().map(|worker| worker.memory).sum();
+    let gpus: u64 = members.iter().map(|worker| worker.gpus.len() as u64).sum();
+    vec![
+        format!("PartitionName={name}"),
+        format!("AllowAccounts=ALL AllowQos=ALL Default={}", if is_default { "YES" } else { "NO" }),
+        "DefaultTime=NONE MaxNodes=UNLIMITED MaxTime=UNLIMITED".to_owned(),
+        format!("Nodes={}", sinfo::node_list(members)),
+        format!("State=UP TotalCPUs={cpus} TotalNodes={}", members.len()),
+        format!("TRES={}", resources(cpus, memory, gpus)),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::tests::array;
+
+    #[test]
+    fn scontrol_shows_an_index_with_its_output_file() {
+        let mut jobs = [array()];
+        jobs[0].batch.output = Some("/a/%x-%A_%3a.%%%t".to_owned());
+        let lines = job(&Selection::default().records(&jobs)[0], 0);
+        assert_eq!(lines[0], "JobId=1000420160399 ArrayJobId=42 ArrayTaskId=1 JobName=long-job-name");
+        assert_eq!(lines[3], "JobState=FAILED Reason=NonZeroExitCode Dependency=(null)");
+        assert_eq!(lines.last().unwrap(), "StdOut=/a/long-job-name-42_001.%%t");
+    }
+}

@@ -1,0 +1,243 @@
+//! `sinfo`: workers as nodes, and pools as partitions.
+
+use crate::cluster::Cluster;
+use crate::error;
+use crate::layout::{Field, Layout};
+use crate::options::{Options, Table};
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::output::{self, names};
+use muster_client::pages::{self, List, Trust};
+use muster_documents::{WorkerDoc, WorkersDoc};
+use muster_job_file::slurm::tools::host_names;
+use muster_model::jobs::slurm::compress;
+use muster_model::sort::Order;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub const OPTIONS: Table = "a/all M/clusters= e/exact o/format= O/Format= hide R/list-reasons local l/long N/Node \
+    noconvert n/nodes= h/noheader p/partition= r/responding S/sort= t/states= s/summarize v/verbose";
+
+const FIELDS: [Field; 24] = [
+    ('P', "Partition", "PARTITION"),
+    ('R', "PartitionName", "PARTITION"),
+    ('a', "Available", "AVAIL"),
+    ('l', "Time", "TIMELIMIT"),
+    ('L', "DefaultTime", "DEFAULTTIME"),
+    ('t', "StateCompact", "STATE"),
+    ('T', "StateLong", "STATE"),
+    ('n', "NodeHost", "HOSTNAMES"),
+    ('o', "NodeAddr", "NODE_ADDR"),
+    ('c', "CPUs", "CPUS"),
+    ('O', "CPUsLoad", "CPU_LOAD"),
+    ('m', "Memory", "MEMORY"),
+    ('e', "FreeMem", "FREE_MEM"),
+    (' ', "AllocMem", "ALLOCMEM"),
+    ('d', "Disk", "TMP_DISK"),
+    ('G', "Gres", "GRES"),
+    (' ', "GresUsed", "GRES_USED"),
+    ('f', "Features", "AVAIL_FEATURES"),
+    ('E', "Reason", "REASON"),
+    ('N', "NodeList", "NODELIST"),
+    ('D', "Nodes", "NODES"),
+    ('A', "NodeAI", "NODES(A/I)"),
+    ('F', "NodeAIOT", "NODES(A/I/O/T)"),
+    ('C', "CPUsState", "CPUS(A/I/O/T)"),
+];
+/// The fields about all nodes of a line. Nodes share a line if their other fields are equal.
+const OF_ALL: [&str; 5] = ["NodeList", "Nodes", "NodeAI", "NodeAIOT", "CPUsState"];
+
+/// All workers, in the order of their names.
+///
+/// # Errors
+/// No member is reachable.
+pub async fn workers(cluster: &mut Cluster) -> Result<Vec<WorkerDoc>, Failure> {
+    let (_, WorkersDoc { mut workers, .. }) =
+        pages::fetch(cluster.client()?, List::Workers, Trust::MayBeStale).await?;
+    workers.order_by(|a, b| names::key(&a.name).cmp(&names::key(&b.name)));
+    Ok(workers)
+}
+
+/// The workers of each partition: their pool, and the value of their label `partition`.
+pub fn partitions(workers: &[WorkerDoc]) -> BTreeMap<&str, Vec<&WorkerDoc>> {
+    let mut all: BTreeMap<&str, Vec<&WorkerDoc>> = BTreeMap::new();
+    for worker in workers {
+        let labelled =
+            worker.labels.get("partition").into_iter().flat_map(|names| names.split(['+', ',', ' ']));
+        for name in labelled.chain([worker.pool.as_str()]).collect::<BTreeSet<_>>() {
+            all.entry(name).or_default().push(worker);
+        }
+    }
+    all
+}
+
+/// The short and the long form of the state.
+pub fn state(worker: &WorkerDoc) -> (&'static str, &'static str) {
+    match worker.state.as_str() {
+        "lost" => ("down", "down"),
+        "draining" => ("drng", "draining"),
+        "ready" if worker.leases.is_empty() => ("idle", "idle"),
+        "ready" if worker.used_cpu_milli >= worker.cpu_milli => ("alloc", "allocated"),
+        "ready" => ("mix", "mixed"),
+        _ => ("drain", "drained"),
+    }
+}
+
+/// The GPUs by model, as in `gpu:h100:8`. With `only_used`, only those that attempts hold are counted.
+pub fn gres(worker: &WorkerDoc, only_used: bool) -> String {
+    let mut models: BTreeMap<String, usize> = BTreeMap::new();
+    for gpu in &worker.gpus {
+        *models.entry(gpu.model.to_lowercase().replace(' ', "_")).or_default() +=
+            usize::from(!only_used || gpu.held_by.is_some());
+    }
+    let parts: Vec<String> = models.iter().map(|(model, count)| format!("gpu:{model}:{count}")).collect();
+    if parts.is_empty() { "(null)".to_owned() } else { parts.join(",") }
+}
+
+pub fn node_list(workers: &[&WorkerDoc]) -> String {
+    compress(&workers.iter().map(|worker| worker.name.as_str()).collect::<Vec<_>>())
+}
+
+/// # Errors
+/// An option is invalid, or no member is reachable.
+pub async fn run(words: &[String]) -> Done {
+    let options = Options::read(OPTIONS, words)?;
+    let layout = layout(&options)?;
+    output::bytes(text(&workers(&mut Cluster::default()).await?, &layout, &options)?.as_bytes())?;
+    Ok(DONE)
+}
+
+fn layout(options: &Options) -> Result<Layout, Failure> {
+    let variable = std::env::var("SINFO_FORMAT").ok().filter(|text| !text.is_empty());
+    let text = match (options.value("format"), options.value("Format")) {
+        (Some(text), _) => text,
+        (_, Some(text)) => return Layout::long(text, &FIELDS),
+        _ if options.has("list-reasons") => "%20E %N",
+        _ if options.has("summarize") => "%9P %.5a %.10l %.16F %N",
+        _ if options.has("Node") && options.has("long") => "%16N %.5D %.9P %.11T %.4c %.8m %.8d %20G %20E",
+        _ if options.has("Node") => "%16N %.5D %.9P %6t",
+        _ if options.has("long") => "%9P %.5a %.10l %.6D %.11T %N",
+        _ => variable.as_deref().unwrap_or("%9P %.5a %.10l %.6D %.6t %N"),
+    };
+    Layout::short(text, &FIELDS)
+}
+
+fn text(workers: &[WorkerDoc], layout: &Layout, options: &Options) -> Result<String, Failure> {
+    let nodes = options.value("nodes").map(host_names).transpose().map_err(|fault| error(fault.message))?;
+    let (states, wanted, all) = (options.list("states"), options.list("partition"), partitions(workers));
+    let is_meant = |worker: &&WorkerDoc| {
+        let (short, long) = state(worker);
+        let has_state =
+            |text: &String| text.to_lowercase() == short || long.starts_with(&text.to_lowercase());
+        (states.is_empty() || states.iter().any(has_state))
+            && nodes.as_ref().is_none_or(|names| names.contains(&worker.name))
+            && (!options.has("list-reasons") || worker.state != "ready")
+            && (!options.has("responding") || worker.state != "lost")
+    };
+    let (mut lines, mut places) = (Vec::<(String, Vec<&WorkerDoc>)>::new(), BTreeMap::new());
+    for (name, members) in
+        all.iter().filter(|(name, _)| wanted.is_empty() || wanted.iter().any(|one| one == *name))
+    {
+        // A job without a partition runs in any of them, so only a single one is the default.
+        let partition = format!("{name}{}", if all.len() == 1 { "*" } else { "" });
+        for worker in members.iter().copied().filter(is_meant) {
+            let own = layout.names().filter(|name| !OF_ALL.contains(name));
+            let mut key: Vec<String> = own.map(|name| value(&partition, &[worker], name)).collect();
+            key.extend(options.has("Node").then(|| worker.name.clone()));
+            let at = *places.entry(key).or_insert(lines.len());
+            if at == lines.len() {
+                lines.push((partition.clone(), Vec::new()));
+            }
+            if lines[at].1.iter().all(|known| known.id != worker.id) {
+                lines[at].1.push(worker);
+            }
+        }
+    }
+    let heading = if options.has("noheader") { String::new() } else { layout.heading() };
+    let lines = lines.iter().map(|(partition, nodes)| layout.line(|name| value(partition, nodes, name)));
+    Ok(std::iter::once(heading).chain(lines).collect())
+}
+
+/// `nodes` is not empty.
+fn value(partition: &str, nodes: &[&WorkerDoc], name: &str) -> String {
+    let first = nodes[0];
+    let (machine, absent) = (first.machine.as_ref(), || "N/A".to_owned());
+    let ready = || nodes.iter().filter(|worker| worker.state == "ready");
+    let (busy, idle) = (ready().filter(|worker| !worker.leases.is_empty()).count(), ready().count());
+    match name {
+        "Partition" => partition.to_owned(),
+        "PartitionName" => partition.trim_end_matches('*').to_owned(),
+        "Available" => "up".to_owned(),
+        "Time" => "infinite".to_owned(),
+        "DefaultTime" => "n/a".to_owned(),
+        "StateCompact" => state(first).0.to_owned(),
+        "StateLong" => state(first).1.to_owned(),
+        "NodeHost" => first.name.clone(),
+        "NodeAddr" => first.host.clone(),
+        "CPUs" => (first.cpu_milli / 1_000).to_string(),
+        "CPUsLoad" => {
+            machine.map_or_else(absent, |machine| format!("{:.2}", f64::from(machine.load_milli[0]) / 1e3))
+        }
+        "Memory" => (first.memory >> 20).to_string(),
+        "FreeMem" => machine
+            .map_or_else(absent, |it| (it.memory_total.saturating_sub(it.memory_used) >> 20).to_string()),
+        "AllocMem" => (first.used_memory >> 20).to_string(),
+        "Disk" => (first.disk >> 20).to_string(),
+        "Gres" => gres(first, false),
+        "GresUsed" => gres(first, true),
+        "Features" => features(first),
+        "Reason" => reason(first).unwrap_or_else(|| "none".to_owned()),
+        "NodeList" => node_list(nodes),
+        "Nodes" => nodes.len().to_string(),
+        "NodeAI" => format!("{busy}/{}", idle - busy),
+        "NodeAIOT" => format!("{busy}/{}/{}/{}", idle - busy, nodes.len() - idle, nodes.len()),
+        _ => {
+            let total: u64 = nodes.iter().map(|worker| worker.cpu_milli / 1_000).sum();
+            let used: u64 = nodes.iter().map(|worker| worker.used_cpu_milli.div_ceil(1_000)).sum();
+            let free: u64 =
+                ready().map(|worker| worker.cpu_milli.saturating_sub(worker.used_cpu_milli) / 1_000).sum();
+            format!("{used}/{free}/{}/{total}", total.saturating_sub(used + free))
+        }
+    }
+}
+
+/// The values of the labels, which `--constraint` selects.
+pub fn features(worker: &WorkerDoc) -> String {
+    let own = worker.labels.iter().filter(|(name, value)| !name.starts_with("muster_") && *value != "false");
+    let values: BTreeSet<&str> =
+        own.map(|(name, value)| if value == "true" { name } else { value }.as_str()).collect();
+    if values.is_empty() { "(null)".to_owned() } else { Vec::from_iter(values).join(",") }
+}
+
+pub fn reason(worker: &WorkerDoc) -> Option<String> {
+    if worker.state == "lost" { Some("Not responding".to_owned()) } else { worker.drain_reason.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sinfo_joins_the_nodes_with_equal_fields() {
+        let worker = |(id, state): (u64, &str)| WorkerDoc {
+            id,
+            name: format!("gpu{id}"),
+            state: state.to_owned(),
+            pool: "main".to_owned(),
+            cpu_milli: 8_000,
+            ..WorkerDoc::default()
+        };
+        let workers = [(1, "ready"), (2, "ready"), (3, "lost")].map(worker);
+        let printed = |words: &[&str]| {
+            let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
+            let options = Options::read(OPTIONS, &words).unwrap();
+            text(&workers, &layout(&options).unwrap(), &options).unwrap()
+        };
+        let expected = [
+            "PARTITION AVAIL  TIMELIMIT  NODES  STATE NODELIST\n",
+            "main*        up   infinite      2   idle gpu[1-2]\n",
+            "main*        up   infinite      1   down gpu3\n",
+        ];
+        assert_eq!(printed(&[]), expected.concat());
+        assert_eq!(printed(&["-ho", "%R %F %C"]), "main 0/2/1/3 0/16/8/24\n");
+        assert_eq!(printed(&["-hN", "-t", "idle", "-o", "%N"]), "gpu1\ngpu2\n");
+    }
+}

@@ -1,0 +1,201 @@
+//! `squeue`: the jobs that wait or run.
+
+use crate::cluster::{Cluster, Id, invalid_job};
+use crate::layout::{Field, Layout};
+use crate::options::{Options, Table};
+use crate::record::{Record, Selection, or_null};
+use crate::{error, times};
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::output;
+use muster_client::output::time::now_ms;
+use muster_model::sort::Order;
+use std::cmp::Ordering;
+
+pub const OPTIONS: Table = "A/account= a/all r/array M/clusters= o/format= O/Format= hide j/jobs? local l/long me \
+    n/name= noconvert w/nodelist= h/noheader p/partition= q/qos= S/sort= start t/states= u/user= v/verbose";
+/// How long a job is listed after its end if its state is requested: `MinJobAge`.
+pub const KEPT_SECONDS: i64 = 300;
+
+const DEFAULT: &str = "%.18i %.9P %.8j %.8u %.2t %.10M %.6D %R";
+const LONG: &str = "%.18i %.9P %.8j %.8u %.8T %.10M %.9l %.6D %R";
+const START: &str = "%.18i %.9P %.8j %.8u %.2t %.19S %.6D %20Y %R";
+const FIELDS: [Field; 41] = [
+    ('i', "JobArrayID", "JOBID"),
+    ('A', "JobID", "JOBID"),
+    ('F', "ArrayJobID", "ARRAY_JOB_ID"),
+    ('K', "ArrayTaskID", "ARRAY_TASK_ID"),
+    ('j', "Name", "NAME"),
+    ('u', "UserName", "USER"),
+    ('a', "Account", "ACCOUNT"),
+    ('q', "QOS", "QOS"),
+    ('P', "Partition", "PARTITION"),
+    ('T', "State", "STATE"),
+    ('t', "StateCompact", "ST"),
+    ('r', "Reason", "REASON"),
+    ('R', "ReasonList", "NODELIST(REASON)"),
+    ('N', "NodeList", "NODELIST"),
+    ('Y', "SchedNodes", "SCHEDNODES"),
+    ('B', "BatchHost", "EXEC_HOST"),
+    ('D', "NumNodes", "NODES"),
+    ('C', "NumCPUs", "CPUS"),
+    ('c', "MinCPUs", "MIN_CPUS"),
+    ('m', "MinMemory", "MIN_MEMORY"),
+    ('b', "tres-per-node", "TRES_PER_NODE"),
+    ('M', "TimeUsed", "TIME"),
+    ('l', "TimeLimit", "TIME_LIMIT"),
+    ('L', "TimeLeft", "TIME_LEFT"),
+    ('V', "SubmitTime", "SUBMIT_TIME"),
+    ('S', "StartTime", "START_TIME"),
+    ('e', "EndTime", "END_TIME"),
+    ('Q', "PriorityLong", "PRIORITY"),
+    ('p', "Priority", "PRIORITY"),
+    ('E', "Dependency", "DEPENDENCY"),
+    ('f', "Feature", "FEATURES"),
+    ('k', "Comment", "COMMENT"),
+    ('o', "Command", "COMMAND"),
+    ('Z', "WorkDir", "WORK_DIR"),
+    (' ', "NumTasks", "TASKS"),
+    (' ', "cpus-per-task", "CPUS_PER_TASK"),
+    (' ', "tres-alloc", "TRES_ALLOC"),
+    (' ', "tres", "TRES_ALLOC"),
+    (' ', "RestartCnt", "RESTART_COUNT"),
+    (' ', "STDOUT", "STDOUT"),
+    (' ', "STDERR", "STDERR"),
+];
+
+/// # Errors
+/// An option is invalid, the only requested job does not exist, or no member is reachable.
+pub async fn run(words: &[String]) -> Done {
+    let options = Options::read(OPTIONS, words)?;
+    let lists: Vec<String> = options.list("jobs").into_iter().chain(options.rest.clone()).collect();
+    if !options.has("jobs") && !options.rest.is_empty() {
+        return Err(error(format!("Unrecognized option: {}", options.rest[0])).hint("select jobs with -j"));
+    }
+    let mut selection = Selection::new(&options, Id::parse_all(&lists)?, ["states", "account"])?;
+    if selection.states.is_empty() {
+        let all = ["PENDING", "RUNNING", "COMPLETING"];
+        selection.states = all[..if options.has("start") { 1 } else { 3 }].to_vec();
+    }
+    let (layout, now, mut cluster) = (layout(&options)?, now_ms(), Cluster::default());
+    let wants_ended =
+        selection.states.iter().any(|state| !matches!(*state, "PENDING" | "RUNNING" | "COMPLETING"));
+    let jobs = cluster.jobs(selection.request(wants_ended.then_some(now - KEPT_SECONDS * 1_000))).await?;
+    if let ([only], true) = (selection.ids.as_slice(), jobs.is_empty()) {
+        cluster.job(only.job).await.map_err(|failure| {
+            if failure == invalid_job() {
+                error("slurm_load_jobs error: Invalid job id specified")
+            } else {
+                failure
+            }
+        })?;
+    }
+    let mut records = selection.records(&jobs);
+    sort(&mut records, options.value("sort").unwrap_or("P,t,-p"), now)?;
+    let heading = if options.has("noheader") { String::new() } else { layout.heading() };
+    let lines = records.iter().map(|record| layout.line(|name| value(record, name, now)));
+    output::bytes(std::iter::once(heading).chain(lines).collect::<String>().as_bytes())?;
+    Ok(DONE)
+}
+
+fn layout(options: &Options) -> Result<Layout, Failure> {
+    let variable = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
+    match (options.value("format"), options.value("Format")) {
+        (Some(text), _) => Layout::short(text, &FIELDS),
+        (_, Some(text)) => Layout::long(text, &FIELDS),
+        _ if options.has("start") => Layout::short(START, &FIELDS),
+        _ if options.has("long") => Layout::short(LONG, &FIELDS),
+        _ => match (variable("SQUEUE_FORMAT"), variable("SQUEUE_FORMAT2")) {
+            (None, Some(text)) => Layout::long(&text, &FIELDS),
+            (text, _) => Layout::short(text.as_deref().unwrap_or(DEFAULT), &FIELDS),
+        },
+    }
+}
+
+/// `keys` are letters of fields, with `-` for the reverse order.
+fn sort(records: &mut [Record<'_>], keys: &str, now_ms: i64) -> Result<(), Failure> {
+    for key in keys.rsplit(',').filter(|key| !key.is_empty()) {
+        let letter = key.trim_start_matches(['+', '-']);
+        let field = FIELDS.iter().find(|field| field.0 != ' ' && letter.chars().eq([field.0]));
+        let (_, name, _) = field.ok_or_else(|| error(format!("Invalid sort specification: {key}")))?;
+        let of = |record: &Record<'_>| match *name {
+            "JobArrayID" => (record.job.id, String::new()),
+            "TimeUsed" => (record.elapsed(now_ms), String::new()),
+            _ => {
+                let text = value(record, name, now_ms);
+                (text.parse().unwrap_or(0), text)
+            }
+        };
+        let turned = |order: Ordering| if key.starts_with('-') { order.reverse() } else { order };
+        records.order_by(|a, b| turned(of(a).cmp(&of(b))));
+    }
+    Ok(())
+}
+
+fn value(record: &Record<'_>, name: &str, now_ms: i64) -> String {
+    let (job, batch, row) = (record.job, &record.job.batch, &record.row);
+    let or_absent = |text: Option<String>| text.unwrap_or_else(|| "N/A".to_owned());
+    let is_pending = row.state == "PENDING";
+    match name {
+        // Indices that wait share a line, so this is what `scancel` needs.
+        "JobArrayID" | "JobID" => record.id(),
+        "ArrayJobID" => job.id.to_string(),
+        "ArrayTaskID" => or_absent(Some(record.indices()).filter(|text| !text.is_empty())),
+        "Name" => batch.name.clone(),
+        "UserName" => job.user.clone(),
+        "Account" => or_null(batch.account.as_ref()),
+        "QOS" => or_null(batch.qos.as_ref()),
+        "Partition" => record.partition(),
+        "State" => row.state.clone(),
+        "StateCompact" => record.short_state().to_owned(),
+        "Reason" => row.reason.clone(),
+        "ReasonList" if row.reason != "None" => format!("({})", row.reason),
+        "ReasonList" | "NodeList" if !is_pending => record.node_list(),
+        "ReasonList" | "NodeList" => String::new(),
+        "BatchHost" => row.nodes.first().cloned().unwrap_or_else(|| "n/a".to_owned()),
+        "NumNodes" => record.nodes().to_string(),
+        "NumCPUs" => record.cpus().to_string(),
+        "MinCPUs" => batch.cpus_per_node.to_string(),
+        "MinMemory" => times::memory(batch.memory_per_node),
+        "tres-per-node" => or_absent(record.gpus()),
+        "TimeUsed" => times::short(record.elapsed(now_ms)),
+        "TimeLimit" => record.limit(times::short),
+        "TimeLeft" => record.limit(|limit| times::short(limit.saturating_sub(record.elapsed(now_ms)))),
+        "SubmitTime" => times::stamp(job.submitted_ms),
+        "StartTime" => or_absent(row.started_ms.map(times::stamp)),
+        "EndTime" => or_absent(record.end_ms().map(times::stamp)),
+        "Priority" | "PriorityLong" => job.priority.to_string(),
+        "Dependency" => or_null(batch.dependency.as_ref().filter(|_| row.reason == "Dependency")),
+        "Feature" => or_null(batch.constraint.as_ref()),
+        "Comment" => or_null(batch.comment.as_ref()),
+        "Command" => or_null(Some(&batch.command).filter(|text| !text.is_empty())),
+        "WorkDir" => or_null(batch.directory.as_ref()),
+        "NumTasks" => batch.ntasks.to_string(),
+        "cpus-per-task" => batch.cpus_per_task.to_string(),
+        "tres-alloc" | "tres" => record.resources(),
+        "RestartCnt" => row.restarts.to_string(),
+        "STDOUT" => or_null(batch.output.as_ref()),
+        "STDERR" => or_null(batch.error.as_ref()),
+        _ => or_null(None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::tests::array;
+
+    #[test]
+    fn squeue_has_the_default_format_and_order_of_slurm() {
+        let (jobs, layout) = ([array()], Layout::short(DEFAULT, &FIELDS).unwrap());
+        let mut records = Selection::default().records(&jobs).split_off(1);
+        sort(&mut records, "P,t,-p", 65_000).unwrap();
+        let lines: String =
+            records.iter().map(|record| layout.line(|name| value(record, name, 65_000))).collect();
+        let expected = [
+            "             JOBID PARTITION     NAME     USER ST       TIME  NODES NODELIST(REASON)\n",
+            "      42_[3-5,9%1]   default long-job      ann PD       0:00      1 (JobArrayTaskLimit)\n",
+            "              42_2   default long-job      ann  R       1:05      1 gpu1\n",
+        ];
+        assert_eq!(layout.heading() + &lines, expected.concat());
+    }
+}

@@ -1,0 +1,228 @@
+//! `srun` and `salloc` outside of a job. They submit a batch job that waits for a connection, as the job of
+//! `muster run --pty` does, so that its command has the input, the output and the signals of this process.
+
+use crate::cluster::{Change, Cluster, Id};
+use crate::error;
+use muster_client::enter::{process, pty};
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::global::Global;
+use muster_client::interrupt::{Interrupt, Interrupts};
+use muster_client::jobs::batch::Batch;
+use muster_client::output;
+use muster_job_file::SpecErrors;
+use muster_job_file::slurm::tools::Allocation;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncBufReadExt, BufReader};
+
+/// The name of the process with which `salloc` keeps its job. The job ends with the stdin of this process, so
+/// also if `salloc` is killed.
+pub const HOLDER: &str = "salloc-holder";
+/// The command of that job. It prints its variables and an empty line. Without the brackets, the submission
+/// would warn of an unknown variable.
+const HOLDING: &str = "env | grep '^SLUR[M]_[A-Z_]*='; echo; exec cat";
+/// Variables of the job that describe a process in it, and not the allocation.
+const OF_PROCESS: [&str; 5] =
+    ["SLURM_PROCID", "SLURM_LOCALID", "SLURM_NODEID", "SLURM_GTIDS", "SLURM_TASK_PID"];
+/// Time between two questions whether a job still waits.
+const POLL: Duration = Duration::from_millis(200);
+
+/// The job of `salloc`, or the one in which this process runs.
+fn current_job() -> Option<String> {
+    std::env::var("SLURM_JOB_ID").ok().filter(|id| !id.is_empty())
+}
+
+/// Runs the `srun` or `sbcast` of a job that exists, on its first worker.
+async fn in_job(id: &str, command: Vec<String>, has_terminal: bool) -> Done {
+    let id = Id::parse(id)?[0];
+    if let Some(scratch) = std::env::var_os("MUSTER_SCRATCH_DIR")
+        && Id::own().is_some_and(|own| own.job == id.job)
+    {
+        let own = Path::new(&scratch).with_file_name(muster_srun::DIR).join(&command[0]);
+        let program = if has_terminal { PathBuf::from(&command[0]) } else { own };
+        return Err(Failure::io(
+            "start",
+            &program,
+            &std::process::Command::new(&program).args(&command[1..]).exec(),
+        ));
+    }
+    // It starts in this directory, if the worker has it.
+    let here = std::env::current_dir().unwrap_or_default().display().to_string();
+    let shell = ["sh", "-c", "cd \"$0\" 2>/dev/null; exec \"$@\"", here.as_str()].map(str::to_owned);
+    let target = Cluster::default().target(id).await?;
+    process::connected(&Global::default(), &target, shell.into_iter().chain(command).collect(), has_terminal)
+        .await
+}
+
+/// # Errors
+/// There is no job, or it cannot be entered.
+pub async fn sbcast(words: &[String]) -> Done {
+    let job =
+        current_job().ok_or_else(|| error("Need a job").hint("call sbcast in a script, or in salloc"))?;
+    in_job(&job, std::iter::once("sbcast".to_owned()).chain(words.iter().cloned()).collect(), false).await
+}
+
+fn read(words: &[String]) -> Result<Allocation, Failure> {
+    Ok(Allocation::read(words).map_err(SpecErrors::from)?)
+}
+
+fn quoted(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+/// Submits the job for a call, which runs `command`.
+async fn submit(
+    cluster: &mut Cluster,
+    call: &Allocation,
+    name: &str,
+    command: &[String],
+) -> Result<u64, Failure> {
+    let script: Vec<String> = command.iter().map(|word| quoted(word)).collect();
+    let mut words = vec![format!("--job-name={name}")];
+    words.extend(call.job.iter().cloned());
+    words.extend(call.is_quiet.then(|| "--quiet".to_owned()));
+    // Another attempt would have no connection.
+    words.extend(["--output=/dev/null", "--error=/dev/null", "--no-requeue"].map(str::to_owned));
+    words.push(format!("--wrap=exec {}", script.join(" ")));
+    Batch::read(&words)?.submit(cluster.client()?).await
+}
+
+/// With `--immediate`, waits until the job has its workers, and cancels it if that takes too long.
+async fn placed_in_time(job: u64, call: &Allocation) -> Result<(), Failure> {
+    let Some(seconds) = call.patience_s else { return Ok(()) };
+    let (mut cluster, start) = (Cluster::default(), Instant::now());
+    while cluster.job(job).await?.rows.iter().any(|row| row.state == "PENDING" && row.reason != "Prolog") {
+        if start.elapsed().as_secs() >= u64::from(seconds) {
+            cluster.change(Id { job, index: None }, Change::Cancel).await?;
+            return Err(error("Unable to allocate resources: Requested nodes are busy"));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(())
+}
+
+/// # Errors
+/// An option is invalid, the job is rejected, or no member is reachable.
+pub async fn srun(words: &[String]) -> Done {
+    let call = read(words)?;
+    let Some(program) = call.command.first() else { return Err(error("No command given to execute.")) };
+    let step = |options: &[String]| -> Vec<String> {
+        let srun = std::iter::once("srun".to_owned()).chain(options.iter().cloned());
+        srun.filter(|_| !call.has_terminal).chain(call.command.iter().cloned()).collect()
+    };
+    if let Some(job) = call.job_id.clone().or_else(current_job) {
+        return in_job(&job, step(&call.all), call.has_terminal).await;
+    }
+    let mut cluster = Cluster::default();
+    let name = Path::new(program).file_name().map_or_else(|| "srun".into(), |name| name.to_string_lossy());
+    let mut interrupts = Interrupts::listen();
+    let job = submit(&mut cluster, &call, &name, &pty::command(step(&call.step))).await?;
+    tokio::select! {
+        placed = placed_in_time(job, &call) => placed?,
+        interrupt = interrupts.signal() => return revoke(&mut cluster, job, interrupt).await,
+    }
+    connect(&mut cluster, job, call.has_terminal, &mut interrupts).await
+}
+
+async fn connect(cluster: &mut Cluster, job: u64, has_terminal: bool, interrupts: &mut Interrupts) -> Done {
+    match pty::connect(&Global::default(), cluster.client()?, job, has_terminal, interrupts).await {
+        Ok(done) => done,
+        Err(interrupt) => revoke(cluster, job, interrupt).await,
+    }
+}
+
+async fn revoke(cluster: &mut Cluster, job: u64, interrupt: Interrupt) -> Done {
+    cluster.change(Id { job, index: None }, Change::Cancel).await?;
+    output::talk(&format!("Job allocation {job} has been revoked"));
+    Ok(interrupt.end_process())
+}
+
+/// The process [`HOLDER`].
+///
+/// # Errors
+/// The job cannot be entered.
+pub async fn hold(words: &[String]) -> Done {
+    let job = Id::parse(words.first().map_or("", String::as_str))?[0].job;
+    connect(&mut Cluster::default(), job, false, &mut Interrupts::listen()).await
+}
+
+/// # Errors
+/// As for [`srun`].
+pub async fn salloc(words: &[String]) -> Done {
+    let has_shell = !words.iter().any(|word| word == "--no-shell");
+    let own = |word: &&String| matches!(word.as_str(), "--no-shell" | "--bell" | "--no-bell");
+    let call = read(&words.iter().filter(|word| !own(word)).cloned().collect::<Vec<_>>())?;
+    let say = |text: String| {
+        if !call.is_quiet {
+            output::talk(&format!("salloc: {text}"));
+        }
+    };
+    let (mut cluster, mut interrupts) = (Cluster::default(), Interrupts::listen());
+    // Without a shell, the job stays until it is cancelled.
+    let script = if has_shell { HOLDING } else { "echo; exec sleep 1000000000" };
+    let holding = ["sh", "-c", script].map(str::to_owned).to_vec();
+    let command = if has_shell { pty::command(holding) } else { holding };
+    let job = submit(&mut cluster, &call, "interactive", &command).await?;
+    let id = Id { job, index: None };
+    let waiting = async {
+        placed_in_time(job, &call).await?;
+        granted(job, has_shell).await
+    };
+    let granted = tokio::select! {
+        granted = waiting => granted?,
+        interrupt = interrupts.signal() => {
+            cluster.change(id, Change::Cancel).await?;
+            say(format!("Job allocation {job} has been revoked."));
+            return Ok(interrupt.end_process());
+        }
+    };
+    say(format!("Granted job allocation {job}"));
+    let Some((mut holder, variables)) = granted else { return Ok(DONE) };
+    let shell = [std::env::var("SHELL").unwrap_or_else(|_| "/bin/sh".to_owned())];
+    let command = if call.command.is_empty() { &shell[..] } else { &call.command };
+    // The command gets the signals of the terminal itself.
+    let ran = tokio::process::Command::new(&command[0]).args(&command[1..]).envs(variables).status().await;
+    say(format!("Relinquishing job allocation {job}"));
+    // This closes its stdin.
+    let _ = holder.wait().await;
+    let status = ran.map_err(|cause| Failure::io("start", Path::new(&command[0]), &cause))?;
+    Ok(status.code().or_else(|| status.signal().map(|signal| 128 + signal)).unwrap_or(1) as u8)
+}
+
+/// Waits until the job runs. With `has_shell`, returns its holder and its variables.
+async fn granted(
+    job: u64,
+    has_shell: bool,
+) -> Result<Option<(tokio::process::Child, Vec<(String, String)>)>, Failure> {
+    let ended = || {
+        error(format!("Job allocation {job} has ended before its start")).hint(format!("muster show {job}"))
+    };
+    if !has_shell {
+        let mut cluster = Cluster::default();
+        loop {
+            match cluster.job(job).await?.rows.first().map(|row| row.state.as_str()) {
+                Some("PENDING") => tokio::time::sleep(POLL).await,
+                Some("RUNNING") => return Ok(None),
+                _ => return Err(ended()),
+            }
+        }
+    }
+    let failed =
+        |cause: std::io::Error| error(format!("cannot start the process that keeps the job: {cause}"));
+    let mut command = tokio::process::Command::new(std::env::current_exe().map_err(failed)?);
+    // In its own group, Ctrl-C in the shell does not reach it.
+    command.arg0(HOLDER).arg(job.to_string()).process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut holder = command.kill_on_drop(true).spawn().map_err(failed)?;
+    let (mut lines, mut variables) =
+        (BufReader::new(holder.stdout.take().ok_or_else(ended)?).lines(), Vec::new());
+    loop {
+        let line = lines.next_line().await.map_err(failed)?.ok_or_else(ended)?;
+        match line.split_once('=') {
+            Some((name, _)) if OF_PROCESS.contains(&name) => {}
+            Some((name, value)) => variables.push((name.to_owned(), value.to_owned())),
+            None => return Ok(Some((holder, variables))),
+        }
+    }
+}

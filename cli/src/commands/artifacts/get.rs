@@ -1,0 +1,241 @@
+//! `muster artifact get NAME [PATH]`: downloads an artifact. Each blob is checked against its hash, and the
+//! result appears only when it is complete.
+
+use bytes::Bytes;
+use clap::builder::NonEmptyStringValueParser;
+use muster_blobs::{BlobError, unpack_from};
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::global::Global;
+use muster_client::interrupt::Interrupts;
+use muster_client::output::time::size;
+use muster_client::output::{self, OutputArgs, progress};
+use muster_client::{Client, is_transient};
+use muster_documents::ArtifactDoc;
+use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::tree::{EntryKind, Manifest, Tree};
+use muster_proto::api::{ArtifactRequest, Blob, DownloadArtifactRequest};
+use std::path::{Path, PathBuf};
+use tonic::Streaming;
+
+/// How often a download that gets nothing is continued, on the next member.
+const TRIES: u32 = 5;
+/// Number of blobs between the connection and the disk.
+const WAITING: usize = 16;
+
+/// Downloads an artifact, and prints where it is.
+///
+/// A file is written to PATH, or into PATH if that is a directory. A directory becomes PATH, which must be
+/// empty or missing. An alias that moves during the download does not affect it.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Example:\n  muster artifact get 42.train.model ./model\n  muster artifact get models/digits@prod"
+)]
+pub struct Args {
+    /// An output, as in 42.train.model, or a version, as in models/digits@prod.
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Where to write it; `-` is stdout, for a single file [default: the name of the file, the output or the collection].
+    #[arg(value_name = "PATH")]
+    path: Option<PathBuf>,
+    /// Replaces a file that exists.
+    #[arg(long)]
+    force: bool,
+    /// Namespace of the collection [default: your only one, else `default`].
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    namespace: Option<String>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+impl Args {
+    /// # Errors
+    /// The artifact does not exist, the path is taken or cannot be written, or no coordinator is reachable.
+    pub async fn run(self, global: &Global) -> Done {
+        let name = super::numbered(global, &self.name).await?;
+        let request = ArtifactRequest { name, namespace: self.namespace.clone() };
+        let (doc, tree, mut blobs) = open(Client::new(global)?, request).await?;
+        if doc.rejected {
+            output::talk(&format!("warning: {} is rejected: its task broke a contract", doc.id));
+        }
+        if self.path.as_deref().is_some_and(|path| path.as_os_str() == "-") {
+            for id in printed_chunks(&tree, &doc.id, self.output.is_json())? {
+                output::bytes(&blobs.next(*id).await?)?;
+            }
+            return Ok(DONE);
+        }
+        let to = destination(self.path.as_deref(), &doc, tree.single_name(), self.force)?;
+        blobs.unpack(tree, to.clone()).await?;
+        if self.output.is_json() {
+            let result = serde_json::json!({ "path": to.display().to_string(), "artifact": doc });
+            output::document(&result.to_string())?;
+        } else {
+            output::talk(&format!("downloaded {}, {}", doc.id, size(doc.size)));
+            output::data(&to.display().to_string())?;
+        }
+        Ok(DONE)
+    }
+}
+
+/// Begins the download of an artifact.
+async fn open(mut client: Client, request: ArtifactRequest) -> Result<(ArtifactDoc, Tree, Blobs), Failure> {
+    let (_, doc) =
+        client.document::<ArtifactDoc>(async |api| api.artifacts.show(request.clone()).await).await?;
+    let request = DownloadArtifactRequest {
+        name: doc.id.clone(),
+        namespace: Some(doc.namespace.clone()),
+        hash: Some(doc.hash.clone()),
+        skip: 0,
+    };
+    let mut blobs = Blobs { client, request, stream: None };
+    let tree = blobs.tree(doc.hash.parse().map_err(damaged)?).await?;
+    Ok((doc, tree, blobs))
+}
+
+/// The text of an output that is a single small file.
+///
+/// # Errors
+/// It does not exist or is a directory, or no coordinator is reachable.
+pub async fn small_file(client: Client, name: String) -> Result<String, Failure> {
+    let (doc, tree, mut blobs) = open(client, ArtifactRequest { name, namespace: None }).await?;
+    let mut bytes = Vec::new();
+    for id in printed_chunks(&tree, &doc.id, false)? {
+        bytes.extend_from_slice(&blobs.next(*id).await?);
+    }
+    String::from_utf8(bytes).map_err(damaged)
+}
+
+/// The chunks of the artifact `id` for stdout.
+fn printed_chunks<'a>(tree: &'a Tree, id: &str, is_json: bool) -> Result<&'a [BlobId], Failure> {
+    let message = match tree.entries.first().filter(|_| tree.single).map(|entry| &entry.kind) {
+        _ if is_json => "stdout cannot have both the file and the JSON document".to_owned(),
+        Some(EntryKind::File { chunks, .. }) => return Ok(chunks.as_slice()),
+        _ => format!("{id} is a directory, and only a single file can be written to stdout"),
+    };
+    Err(Failure::new("IO", message).hint("give a path instead of -"))
+}
+
+/// The path of the result. `file` is the name of an artifact that is a single file.
+fn destination(
+    given: Option<&Path>,
+    doc: &ArtifactDoc,
+    file: Option<&str>,
+    force: bool,
+) -> Result<PathBuf, Failure> {
+    let name = doc.collection.as_deref().unwrap_or(&doc.id).rsplit(['/', '.']).next().unwrap_or_default();
+    let to = match (given, file) {
+        (Some(dir), Some(file)) if dir.is_dir() || dir.to_string_lossy().ends_with('/') => dir.join(file),
+        (Some(path), _) => path.components().collect(),
+        (None, file) => PathBuf::from(file.unwrap_or(name)),
+    };
+    let Ok(found) = std::fs::symlink_metadata(&to) else { return Ok(to) };
+    let is_empty = || to.file_name().is_some() && to.read_dir().is_ok_and(|mut all| all.next().is_none());
+    let hint = match file {
+        Some(_) if force && !found.is_dir() => return Ok(to),
+        None if found.is_dir() && is_empty() => return Ok(to),
+        Some(_) if !found.is_dir() => "replace it with --force, or give another path",
+        _ => "give a path that does not exist yet",
+    };
+    Err(Failure::new("EXISTS", format!("{} exists", to.display())).hint(hint))
+}
+
+fn damaged(cause: impl std::fmt::Display) -> Failure {
+    Failure::new("BAD_ANSWER", format!("the download is damaged: {cause}")).hint("repeat the command")
+}
+
+/// The blobs of an artifact. If a member stops, the next one continues.
+struct Blobs {
+    client: Client,
+    request: DownloadArtifactRequest,
+    stream: Option<Streaming<Blob>>,
+}
+
+impl Blobs {
+    /// The next blob, which has to be `id`.
+    async fn next(&mut self, id: BlobId) -> Result<Bytes, Failure> {
+        let mut tries = 0;
+        loop {
+            let mut stream = match self.stream.take() {
+                Some(stream) => stream,
+                None => {
+                    let request = &self.request;
+                    self.client.call(async |api| api.artifacts.download(request.clone()).await).await?
+                }
+            };
+            tries += 1;
+            match stream.message().await {
+                Ok(Some(blob)) if BlobId::of(&blob.bytes) == id => {
+                    self.request.skip += 1;
+                    self.stream = Some(stream);
+                    return Ok(blob.bytes);
+                }
+                Ok(Some(_)) => return Err(damaged(format!("blob {id} has another hash"))),
+                Ok(None) if tries >= TRIES => return Err(damaged("it ends too early")),
+                Err(status) if tries >= TRIES || !is_transient(&status) => return Err(status.into()),
+                Ok(None) | Err(_) => self.client.turn(),
+            }
+        }
+    }
+
+    async fn tree(&mut self, manifest: BlobId) -> Result<Tree, Failure> {
+        let parts = match Manifest::decode(&self.next(manifest).await?).map_err(damaged)? {
+            Manifest::Whole(tree) => return Ok(tree),
+            Manifest::Parts(parts) => parts,
+        };
+        let mut list = Vec::new();
+        for part in parts {
+            list.extend_from_slice(&self.next(part).await?);
+        }
+        Tree::decode(&list).map_err(damaged)
+    }
+
+    /// Writes the files on a thread of their own, so that the connection stays alive with a slow disk.
+    async fn unpack(&mut self, tree: Tree, to: PathBuf) -> Result<(), Failure> {
+        let mut ids = Vec::new();
+        for entry in &tree.entries {
+            if let EntryKind::File { chunks, .. } = &entry.kind {
+                ids.extend_from_slice(chunks);
+            }
+        }
+        let bar = progress::bar("artifact", tree.size());
+        let mut interrupts = Interrupts::listen();
+        let (sender, mut waiting) = tokio::sync::mpsc::channel(WAITING);
+        let write = move || unpack_from(&tree, &to, || waiting.blocking_recv().ok_or(BlobError::Stopped));
+        let written = tokio::task::spawn_blocking(write);
+        let received = async {
+            let sender = sender;
+            for id in ids {
+                let bytes = self.next(id).await?;
+                bar.inc(bytes.len() as u64);
+                if sender.send(bytes).await.is_err() {
+                    break;
+                }
+            }
+            Ok::<(), Failure>(())
+        };
+        let received = tokio::select! {
+            received = received => Ok(received),
+            interrupt = interrupts.signal() => Err(interrupt),
+        };
+        // The thread removes what it has written if blobs are missing.
+        let written = written.await.unwrap_or(Err(BlobError::Stopped));
+        bar.finish_and_clear();
+        received.map_err(|interrupt| Failure::silent(interrupt.end_process()))??;
+        written.map_err(|error| Failure::new("IO", error.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::artifacts::tree::Entry;
+
+    #[test]
+    fn artifact_for_stdout_is_a_single_file() {
+        let kind = EntryKind::File { size: 1, chunks: vec![BlobId::of(b"x")] };
+        let mut tree = Tree { single: true, entries: vec![Entry { path: "f".into(), mode: 0o644, kind }] };
+        assert_eq!(printed_chunks(&tree, "1.a.o", false).unwrap(), [BlobId::of(b"x")]);
+        assert!(printed_chunks(&tree, "1.a.o", true).is_err());
+        tree.single = false;
+        assert!(printed_chunks(&tree, "1.a.o", false).unwrap_err().message.contains("is a directory"));
+    }
+}

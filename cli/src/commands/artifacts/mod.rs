@@ -1,0 +1,61 @@
+//! Verbs for artifacts: versions of collections, and outputs of jobs.
+
+mod change;
+pub mod get;
+pub mod lineage;
+mod list;
+pub mod put;
+mod show;
+pub mod store;
+
+use muster_client::Client;
+use muster_client::failure::{Done, Failure};
+use muster_client::global::Global;
+use muster_client::jobs::job_name;
+
+/// Lists, downloads and uploads results, and names their versions.
+///
+/// An artifact is an output of a job, as in 42.train.model, or a version of a collection, as in
+/// models/digits@3, models/digits@latest or models/digits@prod.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Example:\n  muster artifact get 42.train.model ./model")]
+pub struct Args {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Verb {
+    List(list::Args),
+    Show(show::Args),
+    Get(get::Args),
+    Put(put::Args),
+    Alias(change::AliasArgs),
+    Delete(change::DeleteArgs),
+    Keep(change::KeepArgs),
+}
+
+impl Args {
+    /// # Errors
+    /// The verb fails.
+    pub async fn run(self, global: &Global) -> Done {
+        match self.verb {
+            Verb::List(args) => args.run(global).await,
+            Verb::Show(args) => args.run(global).await,
+            Verb::Get(args) => args.run(global).await,
+            Verb::Put(args) => args.run(global).await,
+            Verb::Alias(args) => args.run(global).await,
+            Verb::Delete(args) => args.run(global).await,
+            Verb::Keep(args) => args.run(global).await,
+        }
+    }
+}
+
+/// Replaces the name of a job, as in `last.train.model`, by its number. The name of a collection has no dot.
+async fn numbered(global: &Global, name: &str) -> Result<String, Failure> {
+    let has_name = name.split_once('.').is_some_and(|(job, _)| job.parse::<u64>().is_err());
+    if !has_name || name.contains(['/', '@']) {
+        return Ok(name.to_owned());
+    }
+    job_name::resolve(&mut Client::new(global)?, name).await
+}

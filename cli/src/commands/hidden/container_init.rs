@@ -1,0 +1,15 @@
+//! `muster container-init`: a hidden verb, with which this program is the first process in a container.
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::ExitCode;
+
+/// Runs this process as the first one of a container, for the program in the file that `args` names.
+pub fn run(mut args: impl Iterator<Item = OsString>) -> ExitCode {
+    let Some(file) = args.next() else {
+        muster_client::output::talk("error: workers start this program in containers");
+        return ExitCode::from(muster_client::failure::USAGE);
+    };
+    let code = muster_worker::container::init::run(Path::new(&file));
+    ExitCode::from(u8::try_from(code).unwrap_or(muster_client::failure::REFUSED))
+}

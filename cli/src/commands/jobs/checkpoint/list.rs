@@ -1,0 +1,96 @@
+//! `muster checkpoint list ID`: one line for each committed checkpoint that is kept.
+
+use muster_client::Client;
+use muster_client::failure::{DONE, Done};
+use muster_client::global::Global;
+use muster_client::jobs::job_name::resolve;
+use muster_client::jobs::mutate::target;
+use muster_client::output::table::Table;
+use muster_client::output::{self, OutputArgs, time};
+use muster_documents::{CheckpointDoc, CheckpointsDoc};
+use muster_proto::api::GetRequest;
+
+/// Lists the committed checkpoints of a job, a task or an index.
+///
+/// The next attempt resumes from the last one.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  muster checkpoint list 42\n  muster checkpoint list 42.train[7] --output json"
+)]
+pub struct Args {
+    /// Job (42), task (42.train) or index (42.train[7]). A job can also be named; `last` is your
+    /// newest job.
+    #[arg(value_name = "ID")]
+    id: String,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+impl Args {
+    /// # Errors
+    /// The ID does not exist, or no coordinator is reachable.
+    pub async fn run(self, global: &Global) -> Done {
+        let mut client = Client::new(global)?;
+        let id = resolve(&mut client, &self.id).await?;
+        target(&id)?;
+        let request = GetRequest { id };
+        let (json, found) = client
+            .document::<CheckpointsDoc>(async |api| api.list_checkpoints(request.clone()).await)
+            .await?;
+        if self.output.is_json() {
+            output::document(&json)?;
+        } else {
+            output::data(&table(&found.checkpoints, time::now_ms()))?;
+        }
+        Ok(DONE)
+    }
+}
+
+fn table(rows: &[CheckpointDoc], now_ms: i64) -> String {
+    let mut table =
+        Table::new(&["ATTEMPT", ">STEP", ">SIZE", ">FILES", ">RANKS", ">TOOK", ">AGE", "RESUMED BY"]);
+    for row in rows {
+        let index = row.index.map(|index| format!("[{index}]")).unwrap_or_default();
+        table.row([
+            format!("{}.{}{index}#{}", row.job, row.task, row.attempt),
+            row.step.to_string(),
+            time::size(row.size),
+            row.files.to_string(),
+            row.ranks.to_string(),
+            format!("{:.1}s", row.took_seconds),
+            time::ago(&row.committed, now_ms),
+            resumed_by(row),
+        ]);
+    }
+    table.render()
+}
+
+/// The attempts that resumed from a checkpoint. Older coordinators list only the last one.
+fn resumed_by(row: &CheckpointDoc) -> String {
+    let all = if row.resumed_by_all.is_empty() { row.resumed_by.as_slice() } else { &row.resumed_by_all };
+    all.iter().map(|number| format!("#{number}")).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn checkpoint_table_has_one_line_for_each_checkpoint() {
+        let json = r#"{"checkpoints": [
+            {"job": 42, "task": "train", "index": 7, "step": 500, "attempt": 2, "token": 99, "size": 1572864, "files": 3,
+             "ranks": 1, "committed": "1970-01-01T00:01:00Z", "took_seconds": 1.25, "resumed_by": 3},
+            {"job": 42, "task": "train", "index": null, "step": 550, "attempt": 2, "token": 99, "size": 0, "files": 0,
+             "ranks": 4, "committed": "1970-01-01T00:02:00Z", "took_seconds": 0.0, "resumed_by": 4, "resumed_by_all": [3, 4]},
+            {"job": 42, "task": "train", "index": null, "step": 600, "attempt": 3, "token": 100, "size": 0, "files": 0,
+             "ranks": 4, "committed": "1970-01-01T00:02:00Z", "took_seconds": 0.0, "resumed_by": null}], "omitted": 0}"#;
+        let found: CheckpointsDoc = serde_json::from_str(json).unwrap();
+        let expected = "\
+ATTEMPT        STEP    SIZE  FILES  RANKS  TOOK  AGE  RESUMED BY
+42.train[7]#2   500  1.5MiB      3      1  1.2s   2m  #3
+42.train#2      550      0B      0      4  0.0s   1m  #3, #4
+42.train#3      600      0B      0      4  0.0s   1m  -
+";
+        assert_eq!(table(&found.checkpoints, 180_000), expected);
+    }
+}

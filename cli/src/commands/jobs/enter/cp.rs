@@ -1,0 +1,116 @@
+//! `muster cp`: copies files from and to a running task.
+
+use super::RankArgs;
+use muster_client::Client;
+use muster_client::enter::tunnel::{Tunnel, begin, expect, failure};
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::global::Global;
+use muster_client::jobs::job_name;
+use muster_client::output::plural::plural;
+use muster_client::output::{self, OutputArgs};
+use muster_isolation::guest::Link;
+use muster_isolation::guest::copy::{self, Copied};
+use muster_isolation::guest::protocol::{News, Open};
+use serde_json::json;
+use std::io::ErrorKind;
+use std::path::Path;
+
+/// Copies a file or a directory from or to a running task.
+///
+/// One of the two paths is ID:PATH. It is read or written with the rights of the task, and relative to its working
+/// directory. As with `cp -r`, a copy goes into TO if that is a directory, and DIR/. is the content of DIR. Only
+/// for the owner of the job and for admins.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  muster cp 42:plots .\n  muster cp config.yaml '42.train[7]:'")]
+pub struct Args {
+    /// ID:PATH, or a path on this machine. Write ./NAME for a name with a colon.
+    #[arg(value_name = "FROM")]
+    from: String,
+    /// A path on this machine, or ID:PATH.
+    #[arg(value_name = "TO")]
+    to: String,
+    /// Has no effect: a directory is always copied with its content.
+    #[arg(short = 'r', long = "recursive", short_alias = 'R')]
+    _recursive: bool,
+    #[command(flatten)]
+    rank: RankArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// The ID and the path in `ID:PATH`. `None` for a path on this machine.
+fn in_task(text: &str) -> Option<(&str, &str)> {
+    let (id, path) = text.split_once(':').filter(|(id, _)| !id.is_empty() && !id.contains('/'))?;
+    Some((id, if path.is_empty() { "." } else { path }))
+}
+
+impl Args {
+    /// # Errors
+    /// A file cannot be read or written, or the task cannot be entered.
+    pub async fn run(self, global: &Global) -> Done {
+        let (id, from, to, is_upload) = match (in_task(&self.from), in_task(&self.to)) {
+            (Some((id, from)), None) => (id, from.to_owned(), self.to.clone(), false),
+            (None, Some((id, to))) => (id, self.from.clone(), to.to_owned(), true),
+            _ => {
+                return Err(Failure::usage("exactly one of the two paths must be in a task").hint(
+                    "write ID:PATH for it, as in `muster cp 42:plots .`, and ./NAME for a name with a colon",
+                ));
+            }
+        };
+        if is_upload {
+            std::fs::metadata(&from).map_err(|error| Failure::io("read", Path::new(&from), &error))?;
+        }
+        let mut client = Client::new(global)?;
+        let target = job_name::resolve(&mut client, id).await?;
+        let tunnel = Tunnel::open(&mut client, &target, self.rank.rank).await?;
+        let Copied { files, bytes, skipped } = tunnel
+            .with(move |link| if is_upload { upload(link, &from, to) } else { download(link, from, &to) })
+            .await?;
+        if self.output.is_json() {
+            output::data(
+                &json!({"id": target, "files": files, "bytes": bytes, "skipped": skipped}).to_string(),
+            )?;
+        }
+        if skipped > 0 {
+            output::talk(&format!("warning: devices, sockets and pipes were left out: {skipped}"));
+        }
+        output::talk(&format!("copied {} with {}", plural(files, "file"), plural(bytes, "byte")));
+        Ok(DONE)
+    }
+}
+
+fn download(link: &Link, from: String, to: &str) -> Result<Copied, Failure> {
+    let name = copy::name_of(&from);
+    begin(link, &Open::Send(from))?;
+    copy::receive(link, Path::new(to), name.as_deref()).map_err(|error| failure(&error))
+}
+
+fn upload(link: &Link, from: &str, to: String) -> Result<Copied, Failure> {
+    begin(link, &Open::Receive { path: to, name: copy::name_of(from) })?;
+    let sent = copy::send(link, Path::new(from));
+    // If the guest has given up, its message has the reason.
+    if sent.as_ref().err().is_none_or(|error| error.kind() != ErrorKind::Other) {
+        expect(link, &News::Done)?;
+    }
+    sent.map_err(|error| failure(&error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cp_accepts_the_option_for_directories() {
+        for option in ["-r", "-R", "--recursive"] {
+            let command = <Args as clap::Args>::augment_args(clap::Command::new("cp"));
+            assert!(command.try_get_matches_from(["cp", option, "42:plots", "."]).is_ok(), "{option}");
+        }
+    }
+
+    #[test]
+    fn cp_path_is_in_a_task_if_an_id_precedes_it() {
+        assert_eq!(in_task("42.train[7]:/tmp/a:b"), Some(("42.train[7]", "/tmp/a:b")));
+        assert_eq!(in_task("last:"), Some(("last", ".")));
+        assert_eq!([in_task("./a:b"), in_task("plots"), in_task(":x")], [None, None, None]);
+    }
+}

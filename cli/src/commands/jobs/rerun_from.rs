@@ -1,0 +1,119 @@
+//! `muster rerun ID --from TASK`: submits a job again with changes, and keeps the results that they do not
+//! affect.
+
+use muster_client::change::keeps_times;
+use muster_client::failure::Failure;
+use muster_client::global::Global;
+use muster_client::jobs::job_name::resolve_target;
+use muster_client::jobs::mutate::MutateArgs;
+use muster_client::jobs::ship;
+use muster_client::{Client, output, parse, request_id, user};
+use muster_documents::{AffectedDoc, RerunDoc};
+use muster_leader::rerun::UNLESS_CACHED;
+use muster_proto::api::RerunFromRequest;
+use std::path::PathBuf;
+
+/// Maximum number of tasks that are named in each list.
+const TASKS_MAX: usize = 10;
+
+/// Changes with which a rerun is a new job.
+#[derive(Debug, Default, PartialEq, Eq, clap::Args)]
+#[command(next_help_heading = "As a new job, with changes")]
+pub struct Changes {
+    /// Run this task again, and all that depend on it. Can be repeated.
+    #[arg(long, value_name = "TASK")]
+    from: Vec<String>,
+    /// Set a parameter. The tasks that use it run again.
+    #[arg(long = "param", value_name = "K=V")]
+    params: Vec<String>,
+    /// Memory of the tasks of --from, or else of those that failed, e.g. 16GiB.
+    #[arg(long, value_name = "SIZE")]
+    memory: Option<String>,
+    /// Ship this directory instead of the job's files. The tasks whose code differs run again.
+    #[arg(long, value_name = "DIR")]
+    workdir: Option<PathBuf>,
+    /// Take nothing from the cache. Without --from, all tasks run again.
+    #[arg(long)]
+    no_cache: bool,
+}
+
+impl Changes {
+    /// Submits the new job, and prints and returns its ID.
+    ///
+    /// # Errors
+    /// The arguments do not name one job, the server rejects the changes, or no coordinator is reachable.
+    pub async fn run(self, args: &MutateArgs, global: &Global) -> Result<u64, Failure> {
+        let hint = "write `muster rerun 42 --from train`";
+        let [id] = args.ids.as_slice() else {
+            return Err(Failure::usage("a rerun with changes takes one job").hint(hint));
+        };
+        let mut client = Client::new(global)?;
+        let target = resolve_target(&mut client, id).await?;
+        if let Some(task) = &target.task {
+            let hint = format!("write `muster rerun {} --from {task}`", target.job);
+            return Err(Failure::usage("a rerun with changes takes a job, not a task").hint(hint));
+        }
+        let given = args.request_id.as_deref();
+        let mut workdir = Vec::new();
+        if let Some(dir) = &self.workdir {
+            let files = ship::Workdir { dir, ignore: &[], gitignore: false, times: keeps_times(given) };
+            workdir = ship::workdir(&mut client, &files).await?.0.to_vec();
+        }
+        let request = RerunFromRequest {
+            request_id: request_id(given),
+            user: user(),
+            job: target.job,
+            from: self.from,
+            params: self.params,
+            memory: self.memory,
+            workdir: workdir.into(),
+            no_cache: self.no_cache,
+        };
+        let json = client.change(async |api| api.reruns.rerun_from(request.clone()).await).await?.json;
+        let doc: RerunDoc = parse(&json)?;
+        if args.output.is_json() {
+            output::document(&json)?;
+        } else {
+            output::data(&doc.job.to_string())?;
+        }
+        lines(&doc).iter().for_each(|line| output::talk(line));
+        Ok(doc.job)
+    }
+}
+
+fn affected_line(task: &AffectedDoc) -> String {
+    match task.reason.strip_suffix(UNLESS_CACHED) {
+        Some(reason) => format!("{} runs again unless the cache has its result: {reason}", task.task),
+        None => format!("{} runs again: {}", task.task, task.reason),
+    }
+}
+
+fn lines(doc: &RerunDoc) -> Vec<String> {
+    let more = |count: u64| count.checked_sub(TASKS_MAX as u64).filter(|more| *more > 0);
+    let mut lines = vec![format!("submitted the new job {} as a rerun of job {}", doc.job, doc.rerun_of)];
+    let affected = doc.affected.iter().take(TASKS_MAX);
+    lines.extend(affected.map(affected_line));
+    lines.extend(more(doc.affected_count).map(|more| format!("{more} more tasks run again")));
+    if !doc.kept.is_empty() {
+        let names = doc.kept[..doc.kept.len().min(TASKS_MAX)].join(", ");
+        let more = more(doc.kept_count).map(|more| format!(" and {more} more")).unwrap_or_default();
+        lines.push(format!("reused from job {}: {names}{more}", doc.rerun_of));
+    }
+    lines.extend(doc.warnings.iter().map(|warning| format!("warning: {warning}")));
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rerun_does_not_promise_that_a_cached_task_runs() {
+        let line = |reason: String| affected_line(&AffectedDoc { task: "use".to_owned(), reason });
+        assert_eq!(line("as requested".to_owned()), "use runs again: as requested");
+        assert_eq!(
+            line(format!("it depends on side{UNLESS_CACHED}")),
+            "use runs again unless the cache has its result: it depends on side"
+        );
+    }
+}

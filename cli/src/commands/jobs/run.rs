@@ -1,0 +1,453 @@
+//! `muster run -- CMD…`: submits one command, streams its output and returns its exit code.
+//!
+//! Only `--workdir DIR` ships a directory. Without it, the command starts in an empty scratch
+//! directory of its worker.
+
+use super::option_names::{of_options, option_of};
+use super::overrides::with_value;
+use muster_client::change::keeps_times;
+use muster_client::enter::pty;
+use muster_client::failure::{DONE, Done, Failure, UNREACHABLE};
+use muster_client::global::Global;
+use muster_client::interrupt::{Interrupt, Interrupts};
+use muster_client::job_input::{beside, home};
+use muster_client::jobs::cause::{Printed, print_cause_of, print_missing_file};
+use muster_client::jobs::watch::{self, Ended};
+use muster_client::jobs::{ship, stdin, submit, waiting};
+use muster_client::logs::follow;
+use muster_client::{Client, output, request_id, user};
+use muster_documents::CheckpointsDoc;
+use muster_proto::api::{GetRequest, LogsRequest, Mutation, SubmitReply};
+use muster_proto::convert::TargetName;
+use nix::sys::signal::Signal;
+use std::cell::Cell;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// Time for which an unreachable cluster is called again. The job continues meanwhile.
+const RECONNECT_FOR: Duration = Duration::from_secs(600);
+/// Maximum time that a call needs to find that no member is reachable.
+const CALL_MAX: Duration = Duration::from_secs(120);
+
+/// Runs one command on the cluster.
+///
+/// Streams the output of the command and returns its exit code. The command starts in an empty
+/// scratch directory; `--workdir DIR` ships a directory with it. The job is cancelled if this command
+/// ends before it: by Ctrl-C, SIGTERM, a closed terminal, or because its output is no longer read.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  muster run -- sh -c 'echo hi; exit 7'\n  muster run --gpus 2 --time 2h --workdir . -- python3 train.py\n  muster run --array 0-99%10 -- sh -c 'echo $MUSTER_INDEX'\n  muster run --stdin -- sort < names.txt\n  muster run --gpus 1 --pty -- bash"
+)]
+pub struct Args {
+    #[command(flatten)]
+    needs: Needs,
+    #[command(flatten)]
+    settings: Settings,
+    /// Directory to ship with the command [default: none].
+    #[arg(long, value_name = "DIR")]
+    workdir: Option<PathBuf>,
+    /// Files in DIR that are not shipped, with the syntax of .gitignore.
+    #[arg(long, value_name = "PATTERN", requires = "workdir")]
+    ignore: Vec<String>,
+    /// Also leave out what the .gitignore files of DIR exclude.
+    #[arg(long, requires = "workdir")]
+    gitignore: bool,
+    /// Pass stdin to the command. It is read to its end first, at most 5 GiB.
+    #[arg(long, short = 'i')]
+    stdin: bool,
+    /// Give the command this terminal, as for a shell. Its output is not kept.
+    #[arg(long, conflicts_with_all = ["stdin", "detach", "array", "workers", "attempts"])]
+    pty: bool,
+    /// Submit the job, print its ID and return; the job continues.
+    #[arg(long, short)]
+    detach: bool,
+    /// Request ID: repeated calls with the same one and the same job return the same job.
+    #[arg(long, value_name = "ID")]
+    request_id: Option<String>,
+    /// Command and its arguments, executed without a shell.
+    #[arg(required = true, last = true, value_name = "CMD")]
+    command: Vec<String>,
+}
+
+// The options are in several types, because the code that defines one needs 8 KiB of stack for each of its
+// options, and each page of the stack delays the start.
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+struct Needs {
+    /// Name of the job.
+    #[arg(long)]
+    name: Option<String>,
+    /// Queue of the job.
+    #[arg(long)]
+    queue: Option<String>,
+    /// Priority from 0 to 100 [default: 50].
+    #[arg(long)]
+    priority: Option<String>,
+    /// Number of CPUs, e.g. 4 or 0.5.
+    #[arg(long, value_name = "N")]
+    cpus: Option<String>,
+    /// Memory, e.g. 16GiB.
+    #[arg(long, value_name = "SIZE")]
+    memory: Option<String>,
+    /// Disk space, e.g. 100GiB.
+    #[arg(long, value_name = "SIZE")]
+    disk: Option<String>,
+    /// Number of GPUs, optionally with a model, e.g. 2 or 2xH100.
+    #[arg(long, value_name = "GPUS")]
+    gpus: Option<String>,
+    /// Run the command once for each index: 0-99, or 0-99%10 for at most ten at a time.
+    #[arg(long, value_name = "RANGE")]
+    array: Option<String>,
+    /// Number of workers on which the command runs at the same time; it starts on all or none.
+    #[arg(long, value_name = "N")]
+    workers: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+struct Settings {
+    /// Maximum run time, e.g. 2h, or `forever` for a command without an end.
+    #[arg(long, value_name = "DURATION")]
+    time: Option<String>,
+    /// How long the command continues without the coordinators, e.g. 10m [default: 60s].
+    #[arg(long, value_name = "DURATION")]
+    lease: Option<String>,
+    /// Environment variable of the command; K alone takes the value from this shell.
+    #[arg(long = "env", short, value_name = "K=V")]
+    env: Vec<String>,
+    /// Secret that the command gets as the file $MUSTER_SECRETS_DIR/NAME, or with NAME=env as a variable.
+    #[arg(long, value_name = "NAME")]
+    secret: Vec<String>,
+    /// Replace {{ … }} templates in the command and in --env; by default, both are used as they are.
+    #[arg(long)]
+    templates: bool,
+    /// Label of the job.
+    #[arg(long = "label", value_name = "K=V")]
+    labels: Vec<String>,
+    /// Condition on workers as a CEL expression, e.g. "worker.labels.zone == 'eu1'".
+    #[arg(long, value_name = "CEL")]
+    constraint: Vec<String>,
+    /// Maximum number of attempts; only failures of the command itself count.
+    #[arg(long, value_name = "N")]
+    attempts: Option<String>,
+    /// Files in $MUSTER_CHECKPOINT_DIR to commit as checkpoints, e.g. "*.pt" [default: none].
+    #[arg(long, value_name = "PATTERN")]
+    checkpoint: Option<String>,
+    /// Image of a container in which the command runs, e.g. docker.io/library/python:3.12.
+    #[arg(long, value_name = "IMAGE")]
+    container: Option<String>,
+}
+
+impl Args {
+    /// # Errors
+    /// Every failure that is not the end of the job has exit code 125.
+    pub async fn run(self, global: &Global) -> Done {
+        self.submit_and_follow(global).await.map_err(Failure::without_job_code)
+    }
+
+    async fn submit_and_follow(mut self, global: &Global) -> Done {
+        // 1. Check everything before something is shipped.
+        let dir = self.workdir.take().map(|dir| home::directory(Path::new(""), &dir));
+        let ignore = std::mem::take(&mut self.ignore);
+        let gitignore = self.gitignore;
+        if let Some(dir) = dir.as_deref().filter(|dir| !dir.is_dir()) {
+            let message = format!("--workdir: there is no directory {}", dir.display());
+            return Err(Failure::new("WORKDIR", message));
+        }
+        let id = request_id(self.request_id.as_deref());
+        let times = keeps_times(self.request_id.as_deref());
+        let (passes_stdin, detach, array) = (self.stdin, self.detach, self.needs.array.is_some());
+        let (command, name) = (self.command.join(" "), self.needs.name.clone());
+        let has_terminal = self.pty;
+        let sets_path = self.settings.env.iter().any(|pair| pair.split('=').next() == Some("PATH"));
+        let named = beside::file_in(&command, Path::new("."));
+        let file = self.job()?;
+        for warning in &muster_job_file::check(&file, None).map_err(of_options)?.warnings {
+            output::talk(&format!("warning: {}: {}", option_of(&warning.field), warning.message));
+        }
+        if let Some(named) = named.filter(|_| dir.is_none()) {
+            output::talk(&format!(
+                "warning: {named} is not sent: the command starts in an empty directory; add --workdir . to \
+                 send your files"
+            ));
+        }
+        if let Some(script) = beside::script_in(&command, dir.as_deref().unwrap_or(Path::new("."))) {
+            output::talk(&format!("warning: {}", beside::of_directives(&script)));
+        }
+        if !passes_stdin && !has_terminal && stdin::is_left_unread() {
+            output::talk("hint: stdin is not passed to the command; add --stdin to pass it");
+        }
+        // 2. Ship the files. Until the submission, a signal simply ends this process; only the copy of
+        //    stdin has to be removed first.
+        let mut client = Client::new(global)?;
+        let of = |dir| ship::Workdir { dir, ignore: &ignore, gitignore, times };
+        let files = dir.as_deref().map(of);
+        let (workdir, mut interrupts) = if passes_stdin {
+            let mut interrupts = Interrupts::listen();
+            let shipped = tokio::select! {
+                shipped = stdin::ship(&mut client, files.as_ref()) => Ok(shipped?),
+                signal = interrupts.signal() => Err(signal),
+            };
+            match shipped {
+                Ok(shipped) => (Some(shipped), interrupts),
+                Err(signal) => return Ok(signal.end_process()),
+            }
+        } else {
+            let shipped = match &files {
+                Some(files) => Some(ship::workdir(&mut client, files).await?),
+                None => None,
+            };
+            (shipped, Interrupts::listen())
+        };
+        // 3. Submit the job. An interrupt waits for its ID, because the job may already exist.
+        let json = file.to_json();
+        let submitting = submit::submit(&mut client, &json, workdir, &id, submit::How::default(), !detach);
+        let submitted = with_id(submitting, &mut interrupts).await;
+        let submitted = submitted.map_err(|failure| {
+            if client.may_have_effect(&failure) { or_cancel(failure, name.as_deref()) } else { failure }
+        });
+        let (job, interrupt) = match submitted? {
+            Ok(submitted) => submitted,
+            Err(signal) => return Ok(signal.end_process()),
+        };
+        if let Some(interrupt) = interrupt {
+            return Ok(cancel(global, job, interrupt, &mut interrupts, None).await);
+        }
+        if detach {
+            output::data(&job.to_string())?;
+            output::talk(&format!("submitted job {job}; `muster logs {job} -f` prints its output"));
+            return Ok(DONE);
+        }
+        if has_terminal {
+            return match pty::run(global, &mut client, job, &mut interrupts).await {
+                Ok(done) => done,
+                Err(interrupt) => Ok(cancel(global, job, interrupt, &mut interrupts, None).await),
+            };
+        }
+        // 4. Print its output until it ends.
+        let mut printer = follow::Printer::new(false, array && follow::Printer::for_people());
+        let over = tokio::select! {
+            ended = waiting::beside(global, job, stream(&mut client, job, &mut printer)) => Ok(ended),
+            interrupt = interrupts.next() => Err(interrupt),
+        };
+        let ended = match over {
+            Ok(Ok(ended)) => ended,
+            // A write to the closed output was faster than the check.
+            Ok(Err(failure)) if failure == Failure::silent(DONE) => {
+                return Ok(cancel(global, job, Interrupt::ClosedOutput, &mut interrupts, None).await);
+            }
+            Ok(Err(failure)) => {
+                let next = format!(
+                    "job {job} was not cancelled; follow it with `muster logs {job} -f`, or end it with \
+                     `muster cancel {job}`"
+                );
+                // The hint of a rejected token says how to get a new one.
+                if failure.code == "UNAUTHENTICATED" {
+                    output::talk(&next);
+                    return Err(failure);
+                }
+                return Err(failure.hint(next));
+            }
+            Err(interrupt) => {
+                return Ok(cancel(global, job, interrupt, &mut interrupts, Some(&mut printer)).await);
+            }
+        };
+        if ended.code != 0 {
+            output::talk(&format!("job {job} {} (exit code {})", ended.state, ended.code));
+            // The cause of an array names the failed indices, and a missing file too.
+            let printed = if array { Printed::Output } else { Printed::Command };
+            let whole = TargetName { job, task: None, index: None, attempt: None };
+            print_cause_of(&mut client, &whole, &ended, printed, sets_path).await;
+            if !array && dir.is_none() && ended.state == "failed" {
+                print_missing_file(&mut client, job, &command).await;
+            }
+        }
+        Ok(ended.code)
+    }
+
+    fn job(self) -> Result<muster_job_file::JobFile, Failure> {
+        let options = muster_job_file::RunOptions {
+            name: self.needs.name,
+            queue: self.needs.queue,
+            priority: self.needs.priority,
+            cpus: self.needs.cpus,
+            memory: self.needs.memory,
+            disk: self.needs.disk,
+            gpus: self.needs.gpus,
+            array: self.needs.array,
+            workers: self.needs.workers,
+            time: self.settings.time,
+            lease: self.settings.lease,
+            env: self.settings.env.iter().filter_map(|pair| with_value(pair)).collect(),
+            secret: self.settings.secret,
+            label: self.settings.labels,
+            constraint: self.settings.constraint,
+            templates: self.settings.templates,
+            attempts: self.settings.attempts,
+            checkpoint: self.settings.checkpoint,
+            container: self.settings.container,
+            ..muster_job_file::RunOptions::default()
+        };
+        let command = if self.stdin { stdin::command(self.command) } else { self.command };
+        let command = if self.pty { pty::command(command) } else { command };
+        Ok(options.job(muster_job_file::RunFile::Exec(command)).map_err(of_options)?)
+    }
+}
+
+/// Adds how to end a job that may start later, although its client has ended.
+fn or_cancel(failure: Failure, name: Option<&str>) -> Failure {
+    let Some(hint) = failure.hint.clone() else { return failure };
+    let by_name = name.map(|name| format!(", or `muster cancel --mine --name {name}`")).unwrap_or_default();
+    failure.hint(format!("{hint}; Ctrl-C in that command cancels the job{by_name}"))
+}
+
+/// Waits for the ID of the submitted job, and returns an interrupt that came meanwhile. A second signal
+/// ends the wait.
+async fn with_id(
+    submitting: impl Future<Output = Result<SubmitReply, Failure>>,
+    interrupts: &mut Interrupts,
+) -> Result<Result<(u64, Option<Interrupt>), Interrupt>, Failure> {
+    let mut submitting = std::pin::pin!(submitting);
+    let interrupt = tokio::select! {
+        reply = &mut submitting => return Ok(Ok((reply?.job, None))),
+        interrupt = interrupts.next() => interrupt,
+    };
+    tokio::select! {
+        reply = &mut submitting => Ok(Ok((reply?.job, Some(interrupt)))),
+        signal = interrupts.signal() => {
+            output::talk(
+                "the submission was not confirmed; `muster ps --mine` shows whether the job exists, and \
+                 `muster cancel` ends it",
+            );
+            Ok(Err(signal))
+        }
+    }
+}
+
+/// Prints the output of the job until it ends. A lost connection does not end the job, so the cluster is
+/// called again for a while.
+async fn stream(client: &mut Client, job: u64, printer: &mut follow::Printer) -> Result<Ended, Failure> {
+    let request = LogsRequest { job, follow: true, both: true, ..LogsRequest::default() };
+    let mut unreachable_since = None;
+    loop {
+        let from = Instant::now();
+        let followed = match follow::follow(client, request.clone(), printer).await {
+            Ok(Some(ended)) => Ok(ended),
+            Ok(None) => watch::until_final(client, job, |_| ()).await,
+            Err(failure) => Err(failure),
+        };
+        match followed {
+            Err(failure) if failure.exit == UNREACHABLE => {
+                if from.elapsed() > CALL_MAX {
+                    // The cluster answered in between.
+                    unreachable_since = None;
+                }
+                let since = *unreachable_since.get_or_insert_with(|| {
+                    output::talk(&format!("the cluster is unreachable; job {job} continues; trying again"));
+                    Instant::now()
+                });
+                if since.elapsed() > RECONNECT_FOR {
+                    return Err(failure);
+                }
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            followed => return followed,
+        }
+    }
+}
+
+/// What follows the message about the cancellation, and how to leave without it.
+fn output_follows(interrupt: Interrupt) -> &'static str {
+    match interrupt {
+        Interrupt::Signal(Signal::SIGINT) => {
+            "; waiting for its last output; press Ctrl-C again to stop waiting"
+        }
+        _ => "; waiting for its last output; send the signal again to stop waiting",
+    }
+}
+
+/// How to continue a cancelled job that has `saved` its progress. `None` if it has no checkpoint.
+fn to_continue(job: u64, saved: &CheckpointsDoc) -> Option<String> {
+    let newest = saved.checkpoints.last()?;
+    let from = if newest.index.is_some() { "its checkpoints" } else { "its newest checkpoint" };
+    Some(format!("hint: `muster rerun {job} --failed` continues from {from}"))
+}
+
+/// Cancels the job and ends this process as the interrupt would have done. With a `printer`, the last
+/// output of the job is printed. A second signal ends the process at once.
+async fn cancel(
+    global: &Global,
+    job: u64,
+    interrupt: Interrupt,
+    interrupts: &mut Interrupts,
+    printer: Option<&mut follow::Printer>,
+) -> u8 {
+    let printer = printer.filter(|_| interrupt.is_watched());
+    let then = if printer.is_some() { output_follows(interrupt) } else { "" };
+    output::talk(&format!("cancelling job {job} ({}){then}", interrupt.reason()));
+    let is_accepted = Cell::new(false);
+    let cancelling = async {
+        // A new connection, because the interrupted call may have left the old one in use.
+        let mut client = Client::new(global)?;
+        let request = Mutation { request_id: request_id(None), target: job.to_string(), user: user() };
+        match client.change(async |api| api.cancel(request.clone()).await).await {
+            Ok(_) => output::talk(&format!("cancelled job {job}")),
+            // The job has just ended.
+            Err(failure) if failure.code == "WRONG_STATE" => output::talk(&failure.message),
+            Err(failure) => return Err(failure),
+        }
+        is_accepted.set(true);
+        if let Some(printer) = printer {
+            stream(&mut client, job, printer).await?;
+            let request = GetRequest { id: job.to_string() };
+            let (_, saved) = client
+                .document::<CheckpointsDoc>(async |api| api.list_checkpoints(request.clone()).await)
+                .await?;
+            if let Some(line) = to_continue(job, &saved) {
+                output::talk(&line);
+            }
+        }
+        Ok(())
+    };
+    let not_cancelled = format!("job {job} may still run; `muster cancel {job}` ends it");
+    tokio::select! {
+        cancelled = cancelling => {
+            if let Err(failure) = cancelled
+                && !is_accepted.get()
+            {
+                output::talk(&format!("error: cannot cancel job {job}: {}", failure.message));
+                output::talk(&format!("hint: {not_cancelled}"));
+            }
+        }
+        _ = interrupts.signal() => {
+            if is_accepted.get() {
+                output::talk(&format!("the cancel of job {job} was accepted; its tasks are being stopped"));
+            } else {
+                output::talk(&format!("the cancel was not confirmed: {not_cancelled}"));
+            }
+        }
+    }
+    interrupt.end_process()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cancelled_job_with_a_checkpoint_has_the_command_that_continues_it() {
+        let saved = |index: &str| -> CheckpointsDoc {
+            let json = format!(
+                r#"{{"checkpoints": [{{"job": 42, "task": "main", "index": {index}, "step": 13, "attempt": 1,
+                "token": 9, "size": 1, "files": 1, "ranks": 1, "committed": "1970-01-01T00:01:00Z",
+                "took_seconds": 0.1, "resumed_by": null}}], "omitted": 0}}"#
+            );
+            serde_json::from_str(&json).unwrap()
+        };
+        assert_eq!(to_continue(42, &CheckpointsDoc::default()), None);
+        for (index, from) in [("null", "its newest checkpoint"), ("7", "its checkpoints")] {
+            let expected = format!("hint: `muster rerun 42 --failed` continues from {from}");
+            assert_eq!(to_continue(42, &saved(index)), Some(expected));
+        }
+    }
+}

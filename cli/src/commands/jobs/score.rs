@@ -1,0 +1,293 @@
+//! `muster score`: runs a data set through a service, as a job. Its tasks are in `muster_worker::score`.
+
+use super::submit::wait_for_jobs;
+use crate::commands::artifacts::{get, put};
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::global::Global;
+use muster_client::jobs::{ship, submit};
+use muster_client::output::plural::plural;
+use muster_client::output::{self, OutputArgs};
+use muster_client::{Client, parse, request_id, user};
+use muster_documents::ArtifactChangeDoc;
+use muster_documents::services::service::{ServiceDetailsDoc, ServiceDoc};
+use muster_job_file::Format;
+use muster_model::access::grants::DEFAULT_NAMESPACE;
+use muster_model::artifacts::artifact_name::{ArtifactName, publication};
+use muster_model::services::service::Protocol;
+use muster_model::sort::Order;
+use muster_model::values::duration::Millis;
+use muster_model::values::plain_text::escape;
+use muster_proto::api::{GetServiceRequest, PutArtifactRequest, SubmitPart};
+use muster_worker::score::{
+    Input, KEY_VARIABLE, Origin, RESULTS_FILE, REVISION_LABEL, ROWS_INPUT, SERVICE_LABEL, SUMMARY_FILE,
+    Settings, Summary, VERB,
+};
+use serde_json::json;
+use std::path::{Path, PathBuf};
+
+/// Runs a data set through a service, and prints the name of the artifact with the results.
+///
+/// Each row is the JSON body of one POST. The results have one line for each row, in the same order. The
+/// exit code is 1 if a row has failed. The work is a job, which continues if this command ends.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  muster score --service digits --input datasets/scans@latest --path /predict --rate 200\n  muster score --service digits --input scans.jsonl --path /predict --replicas 4"
+)]
+pub struct Args {
+    /// The service.
+    #[arg(long, value_name = "NAME")]
+    service: String,
+    /// An artifact, or a local file or directory: JSON Lines, or CSV with a header.
+    #[arg(long, value_name = "ARTIFACT")]
+    input: String,
+    /// Path of the requests in the service.
+    #[arg(long, value_name = "PATH", default_value = "/")]
+    path: String,
+    /// Maximum number of requests for each second, in total [default: no limit].
+    #[arg(long, value_name = "N", value_parser = rate)]
+    rate: Option<f64>,
+    /// Number of open requests; with --replicas, for each of them.
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=512))]
+    concurrency: u32,
+    /// How often a row is sent again after a transient failure.
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(0..=100))]
+    retries: u32,
+    /// Longest time of one request, which includes a start from zero.
+    #[arg(long, value_name = "DURATION", default_value = "15m")]
+    timeout: Millis,
+    /// A column of CSV files that is text, even where it looks like a number.
+    #[arg(long, value_name = "COLUMN")]
+    text: Vec<String>,
+    /// Start this many replicas of the stable revision for the job, and send nothing to those of the service.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=500))]
+    #[arg(conflicts_with_all = ["gateway", "gateway_ca", "key_secret", "key_env"])]
+    replicas: Option<u32>,
+    /// Collection that gets the results as a new version, if no row has failed.
+    #[arg(long, value_name = "COLLECTION")]
+    publish: Option<String>,
+    /// A gateway as workers reach it [default: all gateways that run].
+    #[arg(long, value_name = "URL")]
+    gateway: Option<String>,
+    /// File with the CA of the gateways [default: those of the worker's system].
+    #[arg(long, value_name = "FILE")]
+    gateway_ca: Option<PathBuf>,
+    /// The secret that has the key for the service.
+    #[arg(long, value_name = "NAME", conflicts_with = "key_env")]
+    key_secret: Option<String>,
+    /// The variable of this shell that has the key. The key is then stored with the job.
+    #[arg(long, value_name = "NAME")]
+    key_env: Option<String>,
+    /// Namespace of the service [default: the only one with this name].
+    #[arg(long, value_name = "NAME")]
+    namespace: Option<String>,
+    /// Queue of the job [default: that of the job that has deployed the service].
+    #[arg(long)]
+    queue: Option<String>,
+    /// Submit the job, print its ID and return.
+    #[arg(long, short)]
+    detach: bool,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+fn rate(text: &str) -> Result<f64, &'static str> {
+    text.parse().ok().filter(|rate| (0.001..=1e9).contains(rate)).ok_or("expected a number from 0.001")
+}
+
+fn warn(warnings: &[String]) {
+    warnings.iter().for_each(|warning| output::talk(&format!("warning: {warning}")));
+}
+
+fn scored_by(origin: Origin) -> String {
+    let inputs: Vec<String> = origin.inputs.into_values().collect();
+    let with = if inputs.is_empty() { String::new() } else { format!(" with {}", inputs.join(", ")) };
+    format!("scored by revision {} of {}{with}", origin.revision, origin.service)
+}
+
+impl Args {
+    /// # Errors
+    /// The service or the input does not exist, the job is rejected, or no coordinator is reachable.
+    pub async fn run(mut self, global: &Global) -> Done {
+        // 1. Check everything before something is uploaded.
+        if let Some(Err(fault)) = self.publish.as_deref().map(publication) {
+            return Err(Failure::new(fault.code(), &fault.message).hint(&fault.hint));
+        }
+        let is_local = Path::new(&self.input).exists();
+        let is_artifact = ArtifactName::is_external(&self.input) && ArtifactName::parse(&self.input).is_ok();
+        if !is_local && !is_artifact {
+            return Err(Failure::usage(format!("--input: {} is neither a file nor an artifact", self.input))
+                .hint("name an artifact as in datasets/scans@latest or 42.prepare.rows"));
+        }
+        if is_local {
+            let input = Input::check(Path::new(&self.input), &self.text);
+            warn(&input.map_err(|error| Failure::usage(error.to_string()))?.warnings);
+        }
+        let unset = |name: &String| Failure::usage(format!("--key-env: the variable {name} is not set"));
+        let key =
+            self.key_env.as_ref().map(|name| std::env::var(name).map_err(|_| unset(name))).transpose()?;
+        let mut client = Client::new(global)?;
+        let request = GetServiceRequest {
+            name: self.service.clone(),
+            namespace: self.namespace.clone().unwrap_or_default(),
+        };
+        let (_, ServiceDetailsDoc { service, revisions, .. }) =
+            client.document(async |api| api.services.get(request.clone()).await).await?;
+        let Some(stable) = revisions.into_iter().find(|one| Some(one.revision) == service.revision) else {
+            let message = format!("service {:?} has no stable revision", service.name);
+            return Err(Failure::new("WRONG_STATE", message).hint("wait for its deployment"));
+        };
+        let origin =
+            Origin { service: service.name.clone(), revision: stable.revision, inputs: stable.inputs };
+        let settings = self.settings(&service, origin)?;
+        if self.queue.is_none() {
+            self.queue = super::get(&mut client, stable.job).await.ok().map(|(_, job)| job.queue);
+        }
+        // 2. Submit the job.
+        if is_local {
+            self.input = upload(&mut client, Path::new(&self.input), &service).await?;
+        }
+        let first = SubmitPart {
+            request_id: request_id(None),
+            user: user(),
+            job: self.job(&settings, key.as_deref())?.into_bytes().into(),
+            replicas_of: if self.replicas.is_some() { service.name } else { String::new() },
+            ..SubmitPart::default()
+        };
+        let job = submit::one_part(&mut client, &first).await?;
+        let results = format!("{job}.score.results");
+        output::talk(&format!("submitted job {job}; `muster logs {job} -f` shows its progress"));
+        if self.detach {
+            return self.print(&job.to_string(), &json!({"job": job, "results": results})).map(|()| DONE);
+        }
+        // 3. Wait for it. There are results also if rows have failed.
+        let code = wait_for_jobs(&mut client, global, vec![job], None).await?;
+        let summary = match get::small_file(client, format!("{job}.score.summary")).await {
+            Ok(text) => parse::<Summary>(&text)?,
+            Err(_) if code != DONE => return Ok(code),
+            Err(failure) => return Err(failure),
+        };
+        let Summary { rows, failed, origin, warnings, .. } = summary;
+        if !is_local {
+            warn(&warnings);
+        }
+        let revision = origin.as_ref().map(|origin| origin.revision);
+        output::talk(
+            &origin.map_or_else(|| "scored by a route; each row names its tier".to_owned(), scored_by),
+        );
+        let published = match &self.publish {
+            Some(collection) if code == DONE => format!("; published in {collection}"),
+            Some(_) => "; nothing was published".to_owned(),
+            None => String::new(),
+        };
+        output::talk(&format!("{}, {failed} failed{published}", plural(rows, "row")));
+        self.print(
+            &results,
+            &json!({"job": job, "results": results, "rows": rows, "failed": failed, "revision": revision}),
+        )?;
+        Ok(code)
+    }
+
+    fn print(&self, text: &str, doc: &serde_json::Value) -> Result<(), Failure> {
+        if self.output.is_json() { output::document(&doc.to_string()) } else { output::data(text) }
+    }
+
+    fn settings(&self, service: &ServiceDoc, origin: Origin) -> Result<Settings, Failure> {
+        let ServiceDoc { name, namespace, .. } = service;
+        let refused = |why: &str, hint: &str| {
+            Err(Failure::new("WRONG_STATE", format!("service {name:?} {why}")).hint(hint))
+        };
+        if service.protocol != Protocol::Http {
+            return refused("does not speak HTTP", "write a job with a client of its protocol");
+        }
+        let urls = match &self.gateway {
+            _ if self.replicas.is_some() => Vec::new(),
+            _ if service.needs_key && self.key_secret.is_none() && self.key_env.is_none() => {
+                return refused("needs a key", "add --key-secret NAME, or start replicas with --replicas N");
+            }
+            Some(url) if !url.starts_with("http://") && !url.starts_with("https://") => {
+                return Err(Failure::usage(format!(
+                    "--gateway: {url} does not begin with http:// or https://"
+                )));
+            }
+            Some(url) if namespace == DEFAULT_NAMESPACE => {
+                vec![format!("{}/{name}", url.trim_end_matches('/'))]
+            }
+            Some(url) => vec![format!("{}/{name}.{namespace}", url.trim_end_matches('/'))],
+            None if service.urls.is_empty() => {
+                return refused("has no gateway", "start `muster gateway`, or add --replicas N");
+            }
+            None => service.urls.clone(),
+        };
+        let read =
+            |path: &Path| std::fs::read_to_string(path).map_err(|error| Failure::io("read", path, &error));
+        let shares = self.replicas.unwrap_or(1);
+        Ok(Settings {
+            origin,
+            urls,
+            path: format!("/{}", self.path.trim_start_matches('/')),
+            rate: self.rate.map(|rate| rate / f64::from(shares)),
+            concurrency: self.concurrency,
+            retries: self.retries,
+            timeout_ms: self.timeout.get(),
+            shares,
+            text: self.text.clone(),
+            secret: self.key_secret.clone(),
+            authority: self.gateway_ca.as_deref().map(read).transpose()?,
+        })
+    }
+
+    /// The job file. A failed task has no outputs, so `score` succeeds, and `check` fails for failed rows.
+    fn job(&self, settings: &Settings, key: Option<&str>) -> Result<String, Failure> {
+        let outputs = json!({"results": {"path": RESULTS_FILE}, "summary": {"path": SUMMARY_FILE}});
+        let run = json!(["muster", VERB, "rows", escape(&json!(settings).to_string())]);
+        let mut sending = json!({"run": run, "inputs": {ROWS_INPUT: self.input}, "outputs": outputs});
+        if let Some(name) = &self.key_secret {
+            sending["secrets"] = json!([name]);
+        }
+        if let Some(key) = key {
+            sending["env"] = json!({KEY_VARIABLE: escape(key)});
+        }
+        let sender = if self.replicas.is_some() { "replica" } else { "score" };
+        let mut check =
+            json!({"run": ["muster", VERB, "check", sender], "inputs": {"summary": "score.summary"}});
+        if let Some(collection) = &self.publish {
+            check["inputs"]["results"] = json!("score.results");
+            check["outputs"] = json!({"results": {"path": RESULTS_FILE, "publish": collection}});
+        }
+        let tasks = match self.replicas {
+            None => json!({"score": sending, "check": check}),
+            Some(count) => {
+                sending["array"] = json!(format!("0-{}", count - 1));
+                let run = json!(["muster", VERB, "merge", count.to_string()]);
+                let inputs = json!({"shares": "replica.results", "summaries": "replica.summary"});
+                let merge = json!({"run": run, "inputs": inputs, "outputs": outputs});
+                json!({"replica": sending, "score": merge, "check": check})
+            }
+        };
+        let name: String = format!("score-{}", self.service).chars().take(63).collect();
+        let labels =
+            json!({SERVICE_LABEL: self.service, REVISION_LABEL: settings.origin.revision.to_string()});
+        let text = json!({"name": name, "labels": labels, "tasks": tasks}).to_string();
+        let mut file = muster_job_file::parse(text.as_bytes(), Format::Json, "score")?;
+        file.tasks.0.order_by_key(|(name, _)| name == "check");
+        file.queue.clone_from(&self.queue);
+        Ok(file.to_json())
+    }
+}
+
+/// Uploads local rows as a version of a collection of the service, and returns its name.
+async fn upload(client: &mut Client, path: &Path, service: &ServiceDoc) -> Result<String, Failure> {
+    let packed = put::pack(path)?;
+    ship::artifact(client, &packed).await?;
+    let request = PutArtifactRequest {
+        request_id: request_id(None),
+        user: user(),
+        name: format!("score-inputs/{}", service.name),
+        namespace: Some(service.namespace.clone()),
+        manifest: packed.manifest.0.to_vec().into(),
+    };
+    let json = client.change(async |api| api.artifacts.put(request.clone()).await).await?.json;
+    let id = parse::<ArtifactChangeDoc>(&json)?.id.unwrap_or_default();
+    output::talk(&format!("uploaded {} as {id}", path.display()));
+    Ok(id)
+}

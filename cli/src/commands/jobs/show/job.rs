@@ -1,0 +1,281 @@
+//! The text of `muster show` for a job: its tasks and its timeline, or its failed indices.
+
+use super::parts::{attempt_name, image_text};
+use crate::commands::jobs::reuse;
+use muster_client::jobs::cause::cause;
+use muster_client::jobs::failed::{failed_line, unlisted_line};
+use muster_client::output::plural::grouped;
+use muster_client::output::screen::Screen;
+use muster_client::output::table::Table;
+use muster_client::output::visible::visible;
+use muster_client::output::zone::{Zone, localized};
+use muster_client::output::{names, summary, time};
+use muster_documents::{AttemptDoc, JobDoc, LISTED_MAX, TaskDoc, TimelineDoc};
+use muster_model::sort::Order;
+use std::fmt::Write;
+
+/// Maximum number of timeline events in the text; `--output json` has all.
+const TIMELINE_LINES: usize = 30;
+/// Maximum number of names in one cell of the table; `--output json` has all.
+const NAMES_MAX: usize = 100;
+
+/// Says that the list of tasks is not complete.
+pub(super) fn omitted_line(job: &JobDoc) -> String {
+    let listed = job.tasks.len() as u64;
+    format!(
+        "{} of {} tasks shown, failed ones first; --state, --limit and --all select others",
+        grouped(listed),
+        grouped(listed + job.tasks_omitted)
+    )
+}
+
+/// The failed indices of all tasks, after `keep_failed`.
+pub(super) fn failed_text(job: &JobDoc) -> String {
+    let mut table = Table::new(&["FAILED", "~CAUSE", "WORKER"]);
+    for task in &job.tasks {
+        for attempt in &task.attempts {
+            let ranks: Vec<&str> = attempt.ranks.iter().map(|rank| rank.worker.as_str()).collect();
+            let worker = attempt.failed_on().map_or_else(|| joined(&ranks), str::to_owned);
+            table.row([attempt_name(task, attempt), cause(attempt), worker]);
+        }
+    }
+    let mut out = table.render();
+    let listed: usize = job.tasks.iter().map(|task| task.attempts.len()).sum();
+    if job.counts.failed > listed as u64 {
+        let _ = writeln!(out, "{}", unlisted_line(job, job.counts.failed - listed as u64));
+    }
+    out
+}
+
+pub(super) fn job_text(job: &JobDoc, now_ms: i64) -> String {
+    let zone = Zone::of(&job.submitted);
+    let state = summary::job_state(&job.state, &job.counts);
+    let mut out = format!("job {} `{}` {}", job.id, job.name, Screen::stdout().state(state));
+    if let Some(code) = job.exit_code {
+        let _ = write!(out, " (exit code {code})");
+    }
+    let _ = write!(
+        out,
+        "\nqueue {}, priority {}, user {}, submitted {} {zone}",
+        job.queue,
+        job.priority,
+        visible(&job.user),
+        zone.time(&job.submitted)
+    );
+    let took = time::took(job.started.as_deref(), job.ended.as_deref(), now_ms);
+    if !took.is_empty() && matches!(state, "waiting" | "held") {
+        let _ = write!(out, ", first started {took} ago");
+    } else if !took.is_empty() {
+        let _ = write!(out, ", {} {took}", if job.ended.is_some() { "took" } else { "running for" });
+    }
+    if !job.labels.is_empty() {
+        let labels: Vec<String> = job.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
+        let _ = write!(out, "\nlabels {}", visible(&labels.join(" ")));
+    }
+    let _ = write!(out, "\n{}\n\n", summary::text(&job.counts));
+    let mut table =
+        Table::new(&["TASK", "*STATE", ">DONE", ">ATTEMPTS", "~LAST", "~WORKERS", "~NEEDS", "~REASON"]);
+    for task in &job.tasks {
+        let last = decisive_attempt(task);
+        let why = task.reason.as_deref().or(task.blocker.as_deref()).map(localized);
+        table.row([
+            task.name.clone(),
+            task.state.clone(),
+            summary::fraction(&task.counts),
+            (task.attempts.len() as u64 + task.attempts_omitted).to_string(),
+            last.map(|a| {
+                if a.ended.is_some() || a.cause.is_some() { cause(a) } else { a.shown_state().to_owned() }
+            })
+            .unwrap_or_default(),
+            workers(task),
+            joined(&task.needs.iter().map(|n| n.task.as_str()).collect::<Vec<_>>()),
+            why.or_else(|| reuse::origin(task)).unwrap_or_default(),
+        ]);
+    }
+    out.push_str(&table.render());
+    if let Some(line) = failed_line(job) {
+        let _ = writeln!(out, "{line}");
+    }
+    let mut requests = std::collections::BTreeMap::<&str, Vec<&str>>::new();
+    for task in &job.tasks {
+        if let Some(text) = &task.requests {
+            requests.entry(text.as_str()).or_default().push(&task.name);
+        }
+    }
+    for (text, tasks) in requests.iter().take(NAMES_MAX) {
+        let _ = writeln!(out, "requests of {}: {}", joined(tasks), visible(text));
+    }
+    let images: std::collections::BTreeSet<String> = job.tasks.iter().filter_map(image_text).collect();
+    for image in images.iter().take(NAMES_MAX) {
+        let _ = writeln!(out, "image {image}");
+    }
+    for task in &job.tasks {
+        for note in &task.notes {
+            let _ = writeln!(out, "note: {}: {}", task.name, localized(note));
+        }
+    }
+    if !job.timeline.is_empty() {
+        out.push('\n');
+        let events = TimelineDoc::most_important(&job.timeline, TIMELINE_LINES);
+        let omitted = job.timeline.len() - events.len();
+        let mut lines: Vec<String> = events
+            .iter()
+            .map(|event| format!("{}  {}", zone.time(&event.time), visible(&event.text)))
+            .collect();
+        if omitted > 0 {
+            let gap = events.iter().zip(&job.timeline).take_while(|(shown, event)| **shown == *event).count();
+            let least = if job.timeline.len() < LISTED_MAX { "" } else { "at least " };
+            lines.insert(gap, format!("… {least}{omitted} more events (`--output json` shows up to 1,000)"));
+        }
+        let _ = writeln!(out, "{}", lines.join("\n"));
+    }
+    out
+}
+
+/// The attempt that explains the state of a task: of a failed task the last one of an index that is still
+/// failed, else the last one.
+fn decisive_attempt(task: &TaskDoc) -> Option<&AttemptDoc> {
+    let mut later = None;
+    let is_final_failure = |attempt: &&AttemptDoc| {
+        later.replace(attempt.index) != Some(attempt.index) && attempt.state == "failed"
+    };
+    task.attempts
+        .iter()
+        .rev()
+        .find(is_final_failure)
+        .filter(|_| task.state == "failed")
+        .or(task.attempts.last())
+}
+
+/// Names of all workers that ran the listed attempts.
+fn workers(task: &TaskDoc) -> String {
+    let ranks = task.attempts.iter().flat_map(|attempt| &attempt.ranks).map(|rank| rank.worker.as_str());
+    let mut found: Vec<&str> =
+        task.attempts.iter().map(|attempt| attempt.worker.as_str()).chain(ranks).collect();
+    found.order_by(|a, b| names::key(a).cmp(&names::key(b)));
+    found.dedup();
+    joined(&found)
+}
+
+/// The names for one cell. A longer one would widen every row.
+fn joined(names: &[&str]) -> String {
+    let mut text = names.get(..NAMES_MAX).unwrap_or(names).join(",");
+    if names.len() > NAMES_MAX {
+        let _ = write!(text, " and {} more", names.len() - NAMES_MAX);
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_client::jobs::failed::keep_failed;
+    use muster_documents::CountsDoc;
+
+    fn attempt(index: u32, worker: &str, state: &str, cause: &str) -> AttemptDoc {
+        AttemptDoc {
+            number: 1,
+            index: Some(index),
+            state: state.into(),
+            cause: Some(cause.into()),
+            worker: worker.into(),
+            ..AttemptDoc::default()
+        }
+    }
+
+    #[test]
+    fn show_prints_job_state_exit_code_and_counts() {
+        let job = JobDoc {
+            id: 42,
+            name: "digits".into(),
+            state: "failed".into(),
+            exit_code: Some(7),
+            counts: CountsDoc { total: 2, failed: 1, skipped: 1, ..CountsDoc::default() },
+            tasks: vec![TaskDoc { name: "train".into(), state: "failed".into(), ..TaskDoc::default() }],
+            ..JobDoc::default()
+        };
+        let text = job_text(&job, 0);
+        assert!(text.starts_with("job 42 `digits` failed (exit code 7)\n"), "{text}");
+        assert!(text.contains("\n0/2 done, 1 failed, 1 skipped\n"), "{text}");
+    }
+
+    #[test]
+    fn show_marks_a_list_that_is_not_complete() {
+        let job = JobDoc { tasks: vec![TaskDoc::default()], tasks_omitted: 99_999, ..JobDoc::default() };
+        let expected =
+            "1 of 100,000 tasks shown, failed ones first; --state, --limit and --all select others";
+        assert_eq!(omitted_line(&job), expected);
+        let names = vec!["a"; 102];
+        assert!(joined(&names).ends_with("a,a and 2 more") && joined(&names[..2]) == "a,a");
+    }
+
+    #[test]
+    fn show_failed_lists_only_the_last_attempt_of_failed_indices() {
+        let again = |index, state: &str| AttemptDoc { number: 2, ..attempt(index, "w1", state, "exit(1)") };
+        let mut task = TaskDoc {
+            name: "fit".into(),
+            counts: CountsDoc { total: 4, succeeded: 2, failed: 2, ..CountsDoc::default() },
+            failed: vec![1, 3],
+            attempts: vec![
+                attempt(0, "w1", "succeeded", "exit(0)"),
+                attempt(1, "w1", "failed", "exit(1)"),
+                again(1, "failed"),
+                attempt(2, "w1", "failed", "exit(1)"),
+                again(2, "succeeded"),
+                AttemptDoc {
+                    cause_text: Some("exited with code 3".into()),
+                    ..attempt(3, "w2", "failed", "exit(3)")
+                },
+            ],
+            ..TaskDoc::default()
+        };
+        keep_failed(&mut task);
+        let job = JobDoc { counts: task.counts, tasks: vec![task], ..JobDoc::default() };
+        let expected = "\
+FAILED    CAUSE               WORKER
+fit[1]#2  exit(1)             w1
+fit[3]#1  exited with code 3  w2
+";
+        assert_eq!(failed_text(&job), expected);
+    }
+
+    #[test]
+    fn show_explains_a_failed_array_by_its_failed_attempt() {
+        let task = TaskDoc {
+            name: "fit".into(),
+            state: "failed".into(),
+            counts: CountsDoc { total: 3, succeeded: 2, failed: 1, ..CountsDoc::default() },
+            attempts: vec![
+                attempt(0, "w10", "succeeded", "exit(0)"),
+                attempt(1, "w2", "failed", "exit(7)"),
+                attempt(2, "w2", "failed", "exit(9)"),
+                attempt(2, "w2", "succeeded", "exit(0)"),
+            ],
+            ..TaskDoc::default()
+        };
+        let text = job_text(&JobDoc { tasks: vec![task], ..JobDoc::default() }, 0);
+        let row = "fit   failed   2/3         4  exit(7)  w2,w10   -      -\n";
+        assert!(text.ends_with(row), "{text}");
+    }
+
+    #[test]
+    fn show_keeps_failures_in_a_long_timeline() {
+        let event =
+            |event: &str, text: String| TimelineDoc { event: event.into(), text, ..TimelineDoc::default() };
+        let mut timeline = vec![event("attempt_ended", "fit[0]#1 failed: exit(1)".into())];
+        for index in 1..100 {
+            timeline.push(event("attempt_started", format!("fit[{index}]#1 started on w1")));
+            timeline.push(event("attempt_ended", format!("fit[{index}]#1 succeeded: exit(0)")));
+        }
+        let failures: Vec<TimelineDoc> =
+            (0..40).map(|n| event("attempt_ended", format!("{n} failed"))).collect();
+        let shown_events = |events| TimelineDoc::most_important(events, TIMELINE_LINES);
+        let shown = shown_events(&timeline);
+        assert_eq!((shown.len(), shown[0]), (TIMELINE_LINES, &timeline[0]));
+        assert_eq!(shown[1..], timeline[170..].iter().collect::<Vec<_>>());
+        assert_eq!(shown_events(&timeline[..20]).len(), 20);
+        let text = job_text(&JobDoc { timeline: timeline.clone(), ..JobDoc::default() }, 0);
+        assert!(text.contains("fit[0]#1 failed: exit(1)\n… 169 more events"), "{text}");
+        assert_eq!(shown_events(&failures), failures[10..].iter().collect::<Vec<_>>());
+    }
+}

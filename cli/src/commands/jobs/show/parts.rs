@@ -1,0 +1,153 @@
+//! Parts of the texts of `muster show`: the state, the command and the image of a task, and its attempts.
+
+use muster_client::jobs::cause::cause;
+use muster_client::jobs::failed::name;
+use muster_client::output::screen::Screen;
+use muster_client::output::visible::visible;
+use muster_client::output::zone::localized;
+use muster_documents::{AttemptDoc, LISTED_MAX, TaskDoc};
+use muster_proto::convert::TargetName;
+use std::fmt::Write;
+
+/// The requested object with its state, and the reason for it.
+pub fn heading(task: &TaskDoc, asked: &TargetName, screen: Screen) -> String {
+    let id = name(asked.job, task, asked.index);
+    let of_index = |attempt: &&AttemptDoc| asked.index.is_none_or(|index| attempt.index == Some(index));
+    let is_one = asked.index.is_some() || !task.array;
+    let mut attempts = task.attempts.iter().filter(of_index);
+    if let Some(number) = asked.attempt.filter(|_| is_one) {
+        return match attempts.find(|attempt| attempt.number == number) {
+            Some(attempt) => with_cause(&format!("attempt {id}#{number}"), attempt, screen),
+            None => format!("attempt {id}#{number}"),
+        };
+    }
+    if let Some(index) = asked.index {
+        return index_heading(&format!("index {id}"), index, task, attempts.next_back(), screen);
+    }
+    format!("task {id} {}{}", screen.state(&task.state), reason(task))
+}
+
+fn index_heading(
+    what: &str,
+    index: u32,
+    task: &TaskDoc,
+    last: Option<&AttemptDoc>,
+    screen: Screen,
+) -> String {
+    let counts = &task.counts;
+    let may_start = counts.waiting + counts.ready + counts.held > 0;
+    match last {
+        None if may_start => format!("{what} has not started{}", reason(task)),
+        None => format!("{what} never started{}", reason(task)),
+        Some(last) => {
+            let is_listed =
+                task.failed.is_empty() || task.failed.len() >= LISTED_MAX || task.failed.contains(&index);
+            let has_failed = last.state == "failed" && counts.failed > 0 && is_listed;
+            let runs_again = matches!(last.state.as_str(), "failed" | "evicted" | "lost") && !has_failed;
+            if runs_again && may_start {
+                format!("{what} waits for its next attempt")
+            } else {
+                with_cause(what, last, screen)
+            }
+        }
+    }
+}
+
+/// The state of an attempt, with the cause of a failure.
+fn with_cause(what: &str, attempt: &AttemptDoc, screen: Screen) -> String {
+    let cause = if attempt.state == "failed" { cause(attempt) } else { String::new() };
+    let separator = if cause.is_empty() { "" } else { ": " };
+    format!("{what} {}{separator}{}", screen.state(attempt.shown_state()), visible(&cause))
+}
+
+fn reason(task: &TaskDoc) -> String {
+    let reason = task.reason.as_ref().or(task.blocker.as_ref());
+    reason.map_or_else(String::new, |reason| format!(": {}", visible(&localized(reason))))
+}
+
+/// The complete command. One with several lines begins below `run`.
+pub fn command(run: &str) -> String {
+    // The indentation of a script can consist of tabs.
+    let shown = |line: &str| line.split('\t').map(visible).collect::<Vec<_>>().join("\t");
+    let run = run.trim_end().trim_start_matches(['\n', '\r']);
+    let mut out = String::new();
+    if run.contains('\n') {
+        out.push_str("run\n");
+        for line in run.lines() {
+            let _ = writeln!(out, "{}", format!("  {}", shown(line)).trim_end());
+        }
+    } else if !run.is_empty() {
+        let _ = writeln!(out, "run {}", shown(run));
+    }
+    out
+}
+
+/// The image of a task with its digest. `None` without a container.
+pub fn image_text(task: &TaskDoc) -> Option<String> {
+    let image = task.image.as_deref()?;
+    let digest = task.image_digest.as_deref().filter(|digest| !image.ends_with(*digest));
+    let text = digest.map_or_else(|| image.to_owned(), |digest| format!("{image} ({digest})"));
+    Some(visible(&text))
+}
+
+/// The name of an attempt in its job, such as `train[7]#2`.
+pub fn attempt_name(task: &TaskDoc, attempt: &AttemptDoc) -> String {
+    match attempt.index {
+        Some(index) => format!("{}[{index}]#{}", task.name, attempt.number),
+        None => format!("{}#{}", task.name, attempt.number),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_documents::CountsDoc;
+
+    #[test]
+    fn show_prints_every_line_of_a_command() {
+        for (run, expected) in [
+            ("a\n", "run a\n"),
+            ("\na\n\n", "run a\n"),
+            ("set -e\n\n\ttrain\x1b\n", "run\n  set -e\n\n  \ttrain\\u{1b}\n"),
+            ("", ""),
+        ] {
+            assert_eq!(command(run), expected, "{run:?}");
+        }
+    }
+
+    #[test]
+    fn show_names_the_state_of_the_index_or_attempt() {
+        let attempt = |index, number, state: &str| AttemptDoc {
+            index: Some(index),
+            number,
+            state: state.into(),
+            cause_text: Some("exited with code 2".into()),
+            ..AttemptDoc::default()
+        };
+        let task = TaskDoc {
+            name: "train".into(),
+            state: "running".into(),
+            array: true,
+            counts: CountsDoc { total: 5, failed: 1, succeeded: 1, waiting: 3, ..CountsDoc::default() },
+            failed: vec![2],
+            attempts: vec![
+                attempt(1, 1, "failed"),
+                attempt(1, 2, "succeeded"),
+                attempt(2, 1, "failed"),
+                attempt(3, 1, "failed"),
+            ],
+            ..TaskDoc::default()
+        };
+        for (id, expected) in [
+            ("12.train", "task 12.train running"),
+            ("12.train[1]", "index 12.train[1] succeeded"),
+            ("12.train[1]#1", "attempt 12.train[1]#1 failed: exited with code 2"),
+            ("12.train[2]", "index 12.train[2] failed: exited with code 2"),
+            ("12.train[3]", "index 12.train[3] waits for its next attempt"),
+            ("12.train[4]", "index 12.train[4] has not started"),
+        ] {
+            let asked = TargetName::with_attempt(id).unwrap();
+            assert_eq!(heading(&task, &asked, Screen::PLAIN), expected);
+        }
+    }
+}

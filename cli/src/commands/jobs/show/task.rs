@@ -1,0 +1,167 @@
+//! The text of `muster show` for a task, an index or an attempt.
+
+use super::parts::{attempt_name, command, image_text};
+use crate::commands::jobs::reuse;
+use muster_client::jobs::cause::cause;
+use muster_client::jobs::failed::failed_line;
+use muster_client::output::devices::Devices;
+use muster_client::output::plural::plural;
+use muster_client::output::screen::Screen;
+use muster_client::output::table::Table;
+use muster_client::output::visible::visible;
+use muster_client::output::zone::{Zone, localized};
+use muster_client::output::{summary, time};
+use muster_documents::{JobDoc, TaskDoc};
+use std::fmt::Write;
+
+pub(super) fn task_text(
+    heading: &str,
+    job: &JobDoc,
+    task: &TaskDoc,
+    devices: &Devices,
+    now_ms: i64,
+) -> String {
+    let (screen, zone) = (Screen::stdout(), Zone::of(&job.submitted));
+    let mut out = format!("{heading}\n");
+    if task.selected.is_some() {
+        let _ = write!(out, "task {}.{}: ", job.id, task.name);
+    }
+    let _ = writeln!(out, "{}", summary::text(&task.counts));
+    if let Some(line) = failed_line(job).filter(|_| task.selected.is_none()) {
+        let _ = writeln!(out, "{line}");
+    }
+    let run = task.selected.as_ref().map_or(&task.run, |selected| &selected.run);
+    out.push_str(&command(run));
+    out.extend(reuse::origin(task).map(|origin| origin + "\n"));
+    if let Some(requests) = &task.requests {
+        let _ = writeln!(out, "{}", visible(requests));
+    }
+    if let Some(image) = image_text(task) {
+        let _ = writeln!(out, "image {image}");
+    }
+    if let Some(selected) = &task.selected {
+        for (name, values) in [("matrix", &selected.matrix), ("params", &selected.params)] {
+            let values: Vec<String> = values.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            if !values.is_empty() {
+                let _ = writeln!(out, "{name} {}", visible(&values.join(" ")));
+            }
+        }
+    }
+    for note in &task.notes {
+        let _ = writeln!(out, "note: {}", localized(note));
+    }
+    for need in &task.needs {
+        let _ = writeln!(out, "needs {} {}", need.task, need.when);
+    }
+    out.push('\n');
+    let started = format!(">STARTED ({zone})");
+    let mut table = Table::new(&[
+        "ATTEMPT",
+        "*STATE",
+        "~CAUSE",
+        "WORKER",
+        "~DEVICES",
+        started.as_str(),
+        ">TOOK",
+        "?TOKEN",
+        ">RESUMED",
+        ">SAVED",
+    ]);
+    for attempt in &task.attempts {
+        table.row([
+            attempt_name(task, attempt),
+            attempt.shown_state().to_owned(),
+            cause(attempt),
+            attempt.worker.clone(),
+            // The ranks of a gang have their own rows.
+            match (attempt.ranks.len(), attempt.devices.len()) {
+                (0, _) | (_, 0) => devices.list(&attempt.worker, &attempt.devices, screen),
+                (_, all) => plural(all as u64, "GPU"),
+            },
+            attempt.started.as_deref().map(|time| zone.time(time)).unwrap_or_default(),
+            time::took(attempt.started.as_deref(), attempt.ended.as_deref(), now_ms),
+            attempt.token.to_string(),
+            attempt.resumed_step.map(|step| step.to_string()).unwrap_or_default(),
+            attempt.checkpoint_step.map(|step| step.to_string()).unwrap_or_default(),
+        ]);
+        for rank in &attempt.ranks {
+            let blank = String::new;
+            table.row([
+                format!("  rank {}", rank.rank),
+                if attempt.failed_rank == Some(rank.rank) { "failed".to_owned() } else { rank.state.clone() },
+                blank(),
+                rank.worker.clone(),
+                devices.list(&rank.worker, &rank.devices, screen),
+                blank(),
+                blank(),
+                blank(),
+                blank(),
+                blank(),
+            ]);
+        }
+    }
+    out.push_str(&table.render());
+    if task.attempts_omitted > 0 {
+        let _ = writeln!(out, "… and {} more", plural(task.attempts_omitted, "attempt"));
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_documents::{AttemptDoc, DeviceDoc, IndexDoc, RankDoc};
+
+    #[test]
+    fn show_prints_the_command_and_parameters_of_an_index() {
+        let values = |pairs: &[(&str, &str)]| {
+            pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+        };
+        let selected = IndexDoc {
+            index: 37,
+            run: "train --lr 0.1".into(),
+            matrix: values(&[("lr", "0.1"), ("seed", "3")]),
+            params: values(&[("epochs", "20")]),
+        };
+        let run = "train --lr {{ matrix.lr }}".to_owned();
+        let task = TaskDoc { run, selected: Some(selected), ..TaskDoc::default() };
+        let text = task_text("", &JobDoc::default(), &task, &Devices::default(), 0);
+        let expected = "\nrun train --lr 0.1\nmatrix lr=0.1 seed=3\nparams epochs=20\n";
+        assert!(text.contains(expected), "{text}");
+    }
+
+    #[test]
+    fn show_lists_devices_by_number_and_those_of_a_gang_for_each_rank() {
+        let gpus = |worker: &str| (0..8).map(|n| format!("GPU-{worker}-{n}")).collect::<Vec<String>>();
+        let device = |(worker, n): (&str, u32)| DeviceDoc {
+            uuid: format!("GPU-{worker}-{n}"),
+            worker: worker.into(),
+            index: Some(n),
+            ..DeviceDoc::default()
+        };
+        let known: Vec<DeviceDoc> =
+            ["w1", "w2"].into_iter().flat_map(|w| (0..8).map(move |n| (w, n))).map(device).collect();
+        let rank = |rank, worker: &str| RankDoc {
+            rank,
+            worker: worker.into(),
+            devices: gpus(worker),
+            state: "running".into(),
+        };
+        let attempt = |index, worker: &str| AttemptDoc {
+            index: Some(index),
+            worker: worker.into(),
+            ..AttemptDoc::default()
+        };
+        let gang = AttemptDoc {
+            devices: [gpus("w1"), gpus("w2")].concat(),
+            ranks: vec![rank(0, "w1"), rank(1, "w2")],
+            ..attempt(0, "w1")
+        };
+        let single = AttemptDoc { devices: gpus("w2"), ..attempt(1, "w2") };
+        let task = TaskDoc { name: "t".into(), attempts: vec![gang, single], ..TaskDoc::default() };
+        let text = task_text("", &JobDoc::default(), &task, &Devices::of_cluster(&known), 0);
+        let found: Vec<&str> =
+            text.lines().filter_map(|line| line.split("  ").find(|c| c.contains("GPU"))).collect();
+        assert_eq!(found, ["16 GPUs", "w1: GPU 0-7", "w2: GPU 0-7", "w2: GPU 0-7"], "{text}");
+    }
+}

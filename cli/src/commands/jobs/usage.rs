@@ -1,0 +1,327 @@
+//! The part of `muster show` with what attempts have used, and with their metrics.
+
+use super::get_task;
+use muster_client::Client;
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::jobs::job_page;
+use muster_client::output::money::usd;
+use muster_client::output::table::Table;
+use muster_client::output::visible::visible;
+use muster_client::output::{self, capture, time};
+use muster_documents::{AttemptUsageDoc, CostRowDoc, MeanPeakDoc, TaskMetricDoc, UsageDoc, UsageSummaryDoc};
+use muster_model::sort::Order;
+use muster_proto::api::{JobPageRequest, UsageRequest};
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::time::Duration;
+
+/// Number of attempts that are asked for below a job, and how many of them are printed.
+const BRIEF_ASKED: u32 = 50;
+const BRIEF_ROWS: usize = 10;
+/// How long `muster show` waits for them. They are in the store, which may not answer.
+const BRIEF_WITHIN: Duration = Duration::from_secs(2);
+/// Maximum number of metrics, and of axes of a matrix, in a table; `--output json` has all.
+const COLUMNS_MAX: usize = 8;
+/// Number of characters of a curve.
+const CURVE_WIDTH: usize = 30;
+
+/// The options that select the measurements instead of the job.
+#[derive(Debug, clap::Args)]
+#[group(multiple = false)]
+pub struct UsageArgs {
+    /// List what each index has used, and the metrics that it has written to $MUSTER_METRICS_FILE.
+    #[arg(long, conflicts_with_all = ["failed", "state"])]
+    usage: bool,
+    /// As --usage, with the best last value of this metric first: the highest one, but the lowest one
+    /// of a loss or an error.
+    #[arg(long, value_name = "METRIC", conflicts_with_all = ["failed", "state"])]
+    best: Option<String>,
+    /// As --best, with the highest value first.
+    #[arg(long, value_name = "METRIC", conflicts_with_all = ["failed", "state"])]
+    highest: Option<String>,
+    /// As --best, with the lowest value first.
+    #[arg(long, value_name = "METRIC", conflicts_with_all = ["failed", "state"])]
+    lowest: Option<String>,
+}
+
+impl UsageArgs {
+    #[must_use]
+    pub fn is_wanted(&self) -> bool {
+        self.usage || self.order().is_some()
+    }
+
+    /// The metric, and whether its lowest value is first.
+    fn order(&self) -> Option<(&str, bool)> {
+        let best = self.best.as_deref().map(|name| (name, TaskMetricDoc::is_lower_better(name)));
+        best.or(self.highest.as_deref().map(|name| (name, false)))
+            .or(self.lowest.as_deref().map(|name| (name, true)))
+    }
+
+    /// # Errors
+    /// The ID or the metric does not exist, or no coordinator is reachable.
+    pub async fn run(&self, client: &mut Client, id: &str, limit: Option<u32>, is_json: bool) -> Done {
+        let (sort, lowest) = self.order().unwrap_or_default();
+        if sort.is_empty() && !self.usage {
+            return Err(Failure::usage("the name of the metric is empty").hint("write --best accuracy"));
+        }
+        let limit = limit.unwrap_or(0);
+        let request = UsageRequest { id: id.to_owned(), curves: false, sort: sort.to_owned(), lowest, limit };
+        let (json, doc) = match fetch(client, request).await {
+            Ok(found) => found,
+            Err(failure) => {
+                // With `--watch`, the metric can still come.
+                let is_missing = failure.message.contains(TaskMetricDoc::NOT_REPORTED);
+                if !(is_missing && capture::is_on() && is_open(client, id).await) {
+                    return Err(failure);
+                }
+                output::talk(&format!("not yet: {}", visible(&failure.message)));
+                return Ok(DONE);
+            }
+        };
+        if is_json {
+            output::document(&json)?;
+        } else if doc.attempts.is_empty() {
+            output::talk(&format!(
+                "{id} has no measurements; an attempt has some after 10 s, or with its first metric"
+            ));
+        } else {
+            if !sort.is_empty() {
+                output::data(&best_line(client, &doc.attempts[0], sort, lowest).await)?;
+            }
+            output::data(&text(&doc, sort))?;
+        }
+        if doc.more {
+            output::talk("further attempts are not listed; --limit N shows up to 1000");
+        }
+        Ok(DONE)
+    }
+}
+
+/// Whether the job of this ID is known not to have ended.
+async fn is_open(client: &mut Client, id: &str) -> bool {
+    let id = id.split('.').next().unwrap_or_default().to_owned();
+    let request = JobPageRequest { id, limit: 1, brief: true, ..JobPageRequest::default() };
+    job_page::fetch(client, &request).await.is_ok_and(|page| page.job.ended.is_none())
+}
+
+/// The measurements, with the curves if there is only one attempt.
+async fn fetch(client: &mut Client, mut request: UsageRequest) -> Result<(String, UsageDoc), Failure> {
+    let found = client.document::<UsageDoc>(async |api| api.usage.of_attempts(request.clone()).await).await?;
+    if found.1.attempts.len() != 1 || found.1.more {
+        return Ok(found);
+    }
+    request.curves = true;
+    let with_curves =
+        client.document::<UsageDoc>(async |api| api.usage.of_attempts(request.clone()).await).await?;
+    // With curves, fewer attempts are examined.
+    Ok(if with_curves.1.attempts.is_empty() { found } else { with_curves })
+}
+
+/// Prints the measurements below a job or a task, if there are any. They are not essential, so failures are
+/// ignored.
+///
+/// # Errors
+/// stdout cannot be written.
+pub async fn print_brief(client: &mut Client, id: &str) -> Result<(), Failure> {
+    let request = UsageRequest { id: id.to_owned(), limit: BRIEF_ASKED, ..UsageRequest::default() };
+    let Ok(Ok((_, mut doc))) = tokio::time::timeout(BRIEF_WITHIN, fetch(client, request)).await else {
+        return Ok(());
+    };
+    output::data(&doc.cost.as_ref().map_or_else(String::new, cost_line))?;
+    if doc.attempts.is_empty() {
+        return Ok(());
+    }
+    let is_cut = doc.more || doc.attempts.len() > BRIEF_ROWS;
+    doc.attempts.truncate(BRIEF_ROWS);
+    output::data(&format!("\n{}", text(&doc, "")))?;
+    if is_cut {
+        output::talk("--usage lists further attempts, and --best METRIC sorts them");
+    }
+    Ok(())
+}
+
+/// Empty if the amounts round to zero.
+fn cost_line(cost: &CostRowDoc) -> String {
+    let (hours, money) = (cost.gpu_seconds.total / 3_600.0, cost.usd.total);
+    let useful = cost.gpu_seconds.useful / 3_600.0;
+    let time = (hours >= 0.005).then(|| format!("{hours:.2} GPU-hours, of which {useful:.2} useful"));
+    let parts: Vec<String> =
+        (money >= 0.005).then(|| format!("{} USD", usd(money))).into_iter().chain(time).collect();
+    if parts.is_empty() { String::new() } else { format!("\ncost: {}", parts.join(", ")) }
+}
+
+/// Names the first attempt of a sorted list, with the values of its matrix.
+async fn best_line(client: &mut Client, first: &AttemptUsageDoc, metric: &str, lowest: bool) -> String {
+    let name = visible(metric);
+    let Some(value) = first.measured.metric(metric).and_then(|metric| metric.last) else {
+        return format!("no attempt has a finite last value of {name}\n\n");
+    };
+    let index = first.attempt.split('#').next().unwrap_or_default();
+    let mut line =
+        format!("{} {name}: {} in {index}", if lowest { "lowest" } else { "highest" }, number(value));
+    if first.index.is_some()
+        && let Ok(job) = get_task(client, index).await
+    {
+        let matrix =
+            job.tasks.iter().filter_map(|task| task.selected.as_ref()).flat_map(|index| &index.matrix);
+        for (key, value) in matrix {
+            let _ = write!(line, " {}", visible(&format!("{key}={value}")));
+        }
+    }
+    line + if first.state == "failed" { " (failed)\n\n" } else { "\n\n" }
+}
+
+/// `first`: the metric for the first column.
+fn text(doc: &UsageDoc, first: &str) -> String {
+    let mut out = match doc.attempts.as_slice() {
+        [one] if !one.measured.metrics.is_empty() => {
+            table(&doc.attempts, &[]) + "\n" + &metrics_table(&one.measured.metrics)
+        }
+        all => {
+            let mut metrics: Vec<&str> = doc.metrics.iter().map(String::as_str).collect();
+            metrics.order_by_key(|name| *name != first);
+            metrics.truncate(COLUMNS_MAX);
+            table(all, &metrics)
+        }
+    };
+    let notes = doc.attempts.iter().flat_map(|one| one.measured.notes.iter().map(move |note| (one, note)));
+    for (one, note) in notes.take(BRIEF_ROWS) {
+        let _ = writeln!(out, "note: {}: {}", one.attempt, visible(note));
+    }
+    out
+}
+
+/// Headings and cells of the summary. The cell of a quantity that was not measured is empty.
+fn summary_cells(summary: &UsageSummaryDoc) -> [(&'static str, String); 5] {
+    let both = |doc: Option<MeanPeakDoc>, show: fn(u64) -> String| {
+        doc.map_or_else(String::new, |doc| format!("{}/{}", show(doc.mean), show(doc.peak)))
+    };
+    [
+        (">GPU", both(summary.gpu_permille, |permille| format!("{}%", (permille + 5) / 10))),
+        (">GPU MEMORY", both(summary.gpu_memory, time::size)),
+        ("?POWER", both(summary.power_milliwatts, |milliwatts| format!("{}W", milliwatts / 1_000))),
+        ("?CPUS", both(summary.cpu_milli, |milli| time::cpus((milli + 50) / 100 * 100))),
+        (">MEMORY", both(summary.memory, time::size)),
+    ]
+}
+
+fn table(attempts: &[AttemptUsageDoc], metrics: &[&str]) -> String {
+    let cells: Vec<_> = attempts.iter().map(|one| summary_cells(&one.measured.summary)).collect();
+    let measured: Vec<usize> = (0..5).filter(|at| cells.iter().any(|row| !row[*at].1.is_empty())).collect();
+    let mut headings = vec!["ATTEMPT".to_owned(), "*STATE".to_owned()];
+    let axes: BTreeSet<&String> = attempts.iter().flat_map(|one| one.matrix.keys()).collect();
+    let axes: Vec<&String> = axes.into_iter().take(COLUMNS_MAX).collect();
+    headings.extend(axes.iter().map(|axis| format!("~{}", visible(axis))));
+    headings.extend(metrics.iter().map(|name| format!(">{}", visible(name))));
+    headings.extend(measured.iter().map(|at| cells[0][*at].0.to_owned()));
+    let mut table = Table::new(&headings.iter().map(String::as_str).collect::<Vec<_>>());
+    for (one, cells) in attempts.iter().zip(&cells) {
+        let rank = one.rank.map_or_else(String::new, |rank| format!(" rank {rank}"));
+        let values = metrics.iter().map(|name| one.measured.metric(name).map_or_else(String::new, last));
+        let used = measured.iter().map(|at| cells[*at].1.clone());
+        let matrix = axes.iter().map(|axis| one.matrix.get(*axis).cloned().unwrap_or_default());
+        let head = [format!("{}{rank}", one.attempt), one.state.clone()];
+        table.row(head.into_iter().chain(matrix).chain(values).chain(used));
+    }
+    table.render() + if measured.is_empty() { "" } else { "use is shown as mean/peak\n" }
+}
+
+fn metrics_table(metrics: &[TaskMetricDoc]) -> String {
+    let mut table = Table::new(&["METRIC", ">LAST", ">STEP", ">MIN", ">MAX", "~CURVE"]);
+    for metric in metrics {
+        let [min, max] = [metric.min, metric.max].map(|value| value.map_or_else(String::new, number));
+        table.row([metric.name.clone(), last(metric), number(metric.step), min, max, curve(metric)]);
+    }
+    table.render()
+}
+
+fn last(metric: &TaskMetricDoc) -> String {
+    metric.last.map_or_else(|| "NaN".to_owned(), number)
+}
+
+/// A whole number, or about five digits.
+fn number(value: f64) -> String {
+    if value.fract() == 0.0 && value.abs() < 1e15 {
+        return format!("{value:.0}");
+    }
+    if !(1e-3..1e6).contains(&value.abs()) {
+        return format!("{value:.3e}");
+    }
+    let decimals = (4.0 - value.abs().log10().floor()).max(1.0) as usize;
+    format!("{value:.decimals$}").trim_end_matches('0').trim_end_matches('.').to_owned()
+}
+
+fn curve(metric: &TaskMetricDoc) -> String {
+    const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
+    let (Some(min), Some(max), true) = (metric.min, metric.max, metric.points.len() > 1) else {
+        return String::new();
+    };
+    let parts = metric.points.chunks(metric.points.len().div_ceil(CURVE_WIDTH));
+    let means = parts.map(|part| part.iter().map(|point| point.value).sum::<f64>() / part.len() as f64);
+    // The cast makes 0 of the NaN of a constant metric.
+    means.map(|mean| BARS[(((mean - min) / (max - min) * 7.0).round() as usize).min(7)]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_documents::{MeasuredDoc, MetricPointDoc};
+
+    fn attempt(index: u32, loss: Option<f64>) -> AttemptUsageDoc {
+        let points = [4.0, 2.0, 0.5].map(|value| MetricPointDoc { step: 0.0, value }).to_vec();
+        let (min, max) = (Some(0.5), Some(4.0));
+        let metric =
+            TaskMetricDoc { name: "loss".into(), count: 3, step: 30.0, last: loss, min, max, points };
+        let summary = UsageSummaryDoc {
+            gpu_permille: Some(MeanPeakDoc { mean: 854, peak: 1_000 }),
+            ..Default::default()
+        };
+        AttemptUsageDoc {
+            attempt: format!("7.fit[{index}]#1"),
+            state: "succeeded".into(),
+            measured: MeasuredDoc { summary, metrics: vec![metric], ..MeasuredDoc::default() },
+            ..AttemptUsageDoc::default()
+        }
+    }
+
+    #[test]
+    fn usage_table_has_the_measured_columns_and_one_attempt_has_curves() {
+        let attempts = vec![attempt(0, Some(0.5)), attempt(1, None)];
+        let mut doc = UsageDoc { attempts, metrics: vec!["loss".into()], ..UsageDoc::default() };
+        let expected = "ATTEMPT     STATE      loss       GPU\n7.fit[0]#1  succeeded   0.5  85%/100%\n\
+            7.fit[1]#1  succeeded   NaN  85%/100%\nuse is shown as mean/peak\n";
+        assert_eq!(text(&doc, "loss"), expected);
+        doc.attempts.truncate(1);
+        assert!(text(&doc, "").ends_with("loss     0.5    30  0.5    4  █▄▁\n"), "{}", text(&doc, ""));
+    }
+
+    #[test]
+    fn usage_table_has_a_column_for_each_axis_of_a_matrix() {
+        let mut attempts = [attempt(0, Some(0.5)), attempt(1, None)];
+        attempts[0].matrix.insert("lr".into(), "0.1".into());
+        let shown = table(&attempts, &[]);
+        let cells: Vec<_> = shown.lines().take(3).filter_map(|line| line.split_whitespace().nth(2)).collect();
+        assert_eq!(cells, ["lr", "0.1", "-"]);
+    }
+
+    #[test]
+    fn cost_of_a_job_is_shown_unless_it_rounds_to_zero() {
+        let mut cost = CostRowDoc::default();
+        assert_eq!(cost_line(&cost), "");
+        (cost.gpu_seconds.total, cost.gpu_seconds.useful, cost.usd.total) = (7_200.0, 5_400.0, 8.5);
+        assert_eq!(cost_line(&cost), "\ncost: 8.50 USD, 2.00 GPU-hours, of which 1.50 useful");
+    }
+
+    #[test]
+    fn best_loss_is_the_lowest_one() {
+        let is_lower_better = TaskMetricDoc::is_lower_better;
+        assert!(["loss", "val/Loss", "valLoss", "top5_error", "eval.ppl"].into_iter().all(is_lower_better));
+        assert!(!["accuracy", "answer_f1", "power"].into_iter().any(is_lower_better));
+    }
+
+    #[test]
+    fn metric_values_have_about_five_digits() {
+        let shown = [0.912_345_6, 1234.5678, 3.0, -0.25, 0.000_012_34, 120_000.0].map(number);
+        assert_eq!(shown, ["0.91235", "1234.6", "3", "-0.25", "1.234e-5", "120000"]);
+    }
+}

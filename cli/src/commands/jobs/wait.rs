@@ -1,0 +1,212 @@
+//! `muster wait ID…`: waits until jobs end and returns their exit code.
+
+use super::get_task;
+use super::show::find_task;
+use muster_client::Client;
+use muster_client::failure::{DONE, Done, Failure, NO_CODE};
+use muster_client::global::Global;
+use muster_client::jobs::cause::{Printed, code_of_cause, print_cause_of};
+use muster_client::jobs::failed::keep_failed;
+use muster_client::jobs::job_name::resolve_to_wait;
+use muster_client::jobs::mutate::target;
+use muster_client::jobs::waiting;
+use muster_client::jobs::watch::{Ended, until_final};
+use muster_client::output::status::StatusLine;
+use muster_client::output::{self, OutputArgs};
+use muster_documents::{JobDoc, TaskDoc};
+use muster_model::values::duration::Millis;
+use serde_json::json;
+use std::time::Duration;
+
+/// Waits until jobs, tasks or indices end.
+///
+/// The exit code is that of the first one, in the given order, that did not succeed. A skipped task
+/// has the code 0, also if a task before it failed; wait for the job to include those.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  muster wait 42\n  muster wait last\n  muster wait 42.prepare 43 --timeout 10m"
+)]
+pub struct Args {
+    /// Job (42), task (42.train) or index (42.train[7]). A job can also be named; `last` is your
+    /// newest job.
+    #[arg(required = true, value_name = "ID")]
+    ids: Vec<String>,
+    /// Maximum time to wait; after it, the exit code is 125 and the job continues.
+    #[arg(long, value_name = "DURATION")]
+    timeout: Option<Millis>,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+impl Args {
+    /// # Errors
+    /// Every failure that is not the end of the job has exit code 125.
+    pub async fn run(self, global: &Global) -> Done {
+        let timeout = self.timeout;
+        let ids = self.ids.join(", ");
+        let waited = async {
+            match timeout {
+                Some(limit) => {
+                    let duration = Duration::from_millis(limit.0);
+                    tokio::time::timeout(duration, self.wait(global)).await.unwrap_or_else(|_| {
+                        Err(Failure::new("TIMEOUT", format!("stopped waiting for {ids} after {limit}"))
+                            .hint("nothing was cancelled; `muster show ID` shows the state"))
+                    })
+                }
+                None => self.wait(global).await,
+            }
+        };
+        waited.await.map_err(Failure::without_job_code)
+    }
+
+    async fn wait(self, global: &Global) -> Done {
+        let mut client = Client::new(global)?;
+        // All names are replaced first, because newer jobs may follow while this one is awaited.
+        let mut targets = Vec::with_capacity(self.ids.len());
+        for id in &self.ids {
+            let id = resolve_to_wait(&mut client, id).await?;
+            targets.push((target(&id)?, id));
+        }
+        let mut code = DONE;
+        for (name, id) in &targets {
+            let ended = match &name.task {
+                None => {
+                    let line = StatusLine;
+                    let ended = until_final(&mut client, name.job, |text| line.show(text));
+                    waiting::beside(global, name.job, ended).await?
+                }
+                Some(task) => task_final(&mut client, id, name.index, task).await?,
+            };
+            if self.output.is_json() {
+                output::data(&json!({"id": id, "state": ended.state, "exit_code": ended.code}).to_string())?;
+            } else {
+                output::talk(&format!("{id} {}", ended.state));
+            }
+            print_cause_of(&mut client, name, &ended, Printed::Nothing, false).await;
+            if code == DONE {
+                code = ended.code;
+            }
+        }
+        Ok(code)
+    }
+}
+
+/// Polls the job until the task or index is final, because only jobs have a stream of events. Four
+/// requests per second are cheap.
+async fn task_final(client: &mut Client, id: &str, index: Option<u32>, task: &str) -> Result<Ended, Failure> {
+    loop {
+        let job = get_task(client, id).await?;
+        if let Some(ended) = ended(&job, find_task(&job, task)?, index) {
+            return Ok(ended);
+        }
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
+}
+
+fn is_final(state: &str) -> bool {
+    matches!(state, "succeeded" | "failed" | "skipped" | "cancelled")
+}
+
+fn ended(job: &JobDoc, task: &TaskDoc, index: Option<u32>) -> Option<Ended> {
+    let attempts = || task.attempts.iter().filter(|a| index.is_none_or(|i| a.index == Some(i)));
+    let job_final = is_final(&job.state);
+    let state = match index {
+        None if is_final(&task.state) => task.state.clone(),
+        None => return None,
+        Some(_) => {
+            let last = attempts().next_back();
+            match last {
+                Some(a) if a.state == "succeeded" => "succeeded".to_owned(),
+                Some(a) if is_final(&task.state) || job_final => {
+                    if is_final(&a.state) {
+                        a.state.clone()
+                    } else {
+                        task.state.clone()
+                    }
+                }
+                None if is_final(&task.state) => task.state.clone(),
+                _ => return None,
+            }
+        }
+    };
+    let code = match state.as_str() {
+        "succeeded" | "skipped" => DONE,
+        "failed" => code_of_failure(job, task, index),
+        _ => NO_CODE,
+    };
+    Some(Ended { state, code })
+}
+
+/// The exit code of the first failure of a task or index. The job has the same code if nothing else in it
+/// failed.
+fn code_of_failure(job: &JobDoc, task: &TaskDoc, index: Option<u32>) -> u8 {
+    let is_only = index.is_none() && job.state == "failed" && job.counts.failed == task.counts.failed;
+    if let Some(code) = job.exit_code.filter(|_| is_only) {
+        return u8::try_from(code).unwrap_or(NO_CODE);
+    }
+    let mut task = task.clone();
+    if let Some(index) = index {
+        task.attempts.retain(|attempt| attempt.index.is_none_or(|of| of == index));
+        // The list of failed indices has a limit, and this one has failed in any case.
+        task.failed.clear();
+    }
+    keep_failed(&mut task);
+    let first = task.attempts.iter().min_by(|a, b| a.ended.cmp(&b.ended));
+    first.and_then(|attempt| attempt.cause.as_deref()).map_or(NO_CODE, code_of_cause)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_documents::{AttemptDoc, CountsDoc};
+
+    fn attempt(index: u32, state: &str, cause: &str) -> AttemptDoc {
+        AttemptDoc {
+            index: Some(index),
+            state: state.into(),
+            cause: Some(cause.into()),
+            ..AttemptDoc::default()
+        }
+    }
+
+    #[test]
+    fn wait_returns_the_exit_code_of_a_task_or_index() {
+        let job = JobDoc { state: "running".into(), ..JobDoc::default() };
+        let mut task = TaskDoc {
+            state: "running".into(),
+            counts: CountsDoc { failed: 1, ..CountsDoc::default() },
+            attempts: vec![attempt(0, "succeeded", "exit(0)"), attempt(1, "failed", "exit(7)")],
+            ..TaskDoc::default()
+        };
+        assert_eq!(ended(&job, &task, None), None);
+        assert_eq!(ended(&job, &task, Some(0)), Some(Ended { state: "succeeded".into(), code: 0 }));
+        assert_eq!(ended(&job, &task, Some(1)), None, "another attempt may follow");
+        task.state = "failed".into();
+        assert_eq!(ended(&job, &task, Some(1)), Some(Ended { state: "failed".into(), code: 7 }));
+        assert_eq!(ended(&job, &task, None), Some(Ended { state: "failed".into(), code: 7 }));
+    }
+
+    #[test]
+    fn wait_for_the_only_task_of_a_job_returns_the_same_code_as_for_the_job() {
+        let at = |second: u32, attempt| AttemptDoc {
+            ended: Some(format!("2026-01-01T00:00:0{second}.000Z")),
+            ..attempt
+        };
+        let counts = CountsDoc { total: 3, failed: 2, ..CountsDoc::default() };
+        let attempts = vec![
+            at(3, attempt(0, "failed", "launch(x)")),
+            // Repeated with success.
+            at(1, attempt(1, "failed", "exit(9)")),
+            at(2, attempt(1, "succeeded", "exit(0)")),
+            at(2, attempt(2, "failed", "exit(17)")),
+        ];
+        let state = "failed".to_owned();
+        let task = TaskDoc { state: state.clone(), counts, attempts, ..TaskDoc::default() };
+        let mut job = JobDoc { state: "running".into(), counts, ..JobDoc::default() };
+        let code = |job: &JobDoc, index| ended(job, &task, index).map(|ended| ended.code);
+        assert_eq!([None, Some(0), Some(2)].map(|index| code(&job, index)), [Some(17), Some(125), Some(17)]);
+        // Times have milliseconds, so only the job knows the first of two failures at the same time.
+        (job.state, job.exit_code) = (state, Some(125));
+        assert_eq!(code(&job, None), Some(125));
+    }
+}

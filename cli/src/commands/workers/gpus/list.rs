@@ -1,0 +1,135 @@
+//! `muster gpus`: one line for each device.
+
+use muster_client::failure::Done;
+use muster_client::global::Global;
+use muster_client::output::devices::short_uuid;
+use muster_client::output::screen::Screen;
+use muster_client::output::table::Table;
+use muster_client::output::{OutputArgs, names, time};
+use muster_client::pages::List;
+use muster_client::view;
+use muster_documents::{DeviceDoc, DevicesDoc};
+use muster_model::sort::Order;
+
+/// Lists the GPUs of all workers.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Example:\n  muster gpus --output json")]
+#[group(skip)] // flattened into `gpus`, whose own group has the name
+pub struct Args {
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+impl Args {
+    /// # Errors
+    /// No coordinator is reachable.
+    pub async fn run(self, global: &Global) -> Done {
+        let text = |doc: &DevicesDoc| table(&doc.devices, Screen::stdout());
+        view::print_list(global, self.output, List::Devices, text).await
+    }
+}
+
+fn table(devices: &[DeviceDoc], screen: Screen) -> String {
+    let mut table = Table::new(&[
+        "WORKER", ">GPU", "~MODEL", "UUID", "*HEALTH", "HELD BY", ">UTIL", ">MEMORY", ">TEMP", ">POWER",
+    ]);
+    // Devices that no worker reports now stay last.
+    let mut devices: Vec<&DeviceDoc> = devices.iter().collect();
+    devices.order_by(|a, b| {
+        let gone = a.index.is_none().cmp(&b.index.is_none());
+        gone.then_with(|| names::key(&a.worker).cmp(&names::key(&b.worker)))
+    });
+    for device in devices {
+        let known = |value: Option<String>| value.unwrap_or_else(|| "n/a".to_owned());
+        let sample = device.sample.clone().unwrap_or_default();
+        table.row([
+            device.worker.clone(),
+            device.index.map_or_else(|| "gone".to_owned(), |index| index.to_string()),
+            model(device),
+            short_uuid(&device.uuid, screen),
+            health(device).to_owned(),
+            holders(device),
+            known(sample.utilization_permille.map(|permille| format!("{}%", (permille + 5) / 10))),
+            memory(sample.memory_used, device.memory),
+            known(sample.temperature.map(|celsius| format!("{celsius}C"))),
+            known(sample.power_milliwatts.map(|mw| format!("{}W", (mw + 500) / 1_000))),
+        ]);
+    }
+    table.render()
+}
+
+/// Health for display: `paused` if the GPU is healthy, but the circuit breaker of its worker keeps new
+/// work away.
+pub fn health(device: &DeviceDoc) -> &str {
+    if device.health == "healthy" && device.breaker.is_some() { "paused" } else { &device.health }
+}
+
+/// Used and total memory, or only the total if the use is unknown.
+fn memory(used: Option<u64>, total: u64) -> String {
+    used.map_or_else(|| time::size(total), |used| format!("{}/{}", time::size(used), time::size(total)))
+}
+
+/// The model, with ` (simulated)` if the device is simulated.
+pub fn model(device: &DeviceDoc) -> String {
+    format!("{}{}", device.model, if device.simulated { " (simulated)" } else { "" })
+}
+
+/// `42.train#1`, `42.train#1 50%, 43.eval#1 25%`.
+pub fn holders(device: &DeviceDoc) -> String {
+    let part = |milli: u32| if milli >= 1_000 { String::new() } else { format!(" {}%", (milli + 5) / 10) };
+    let holders = device.holders.iter().map(|h| format!("{}{}", h.attempt, part(h.milli)));
+    holders.collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_documents::{GpuSampleDoc, HolderDoc};
+
+    #[test]
+    fn gpu_table_has_short_uuids_on_a_terminal() {
+        let uuid = "GPU-01234567-89ab-8000-a000-000000000000";
+        let device = DeviceDoc { uuid: uuid.into(), ..DeviceDoc::default() };
+        let terminal = Screen { width: Some(200), colour: false };
+        let wide = table(std::slice::from_ref(&device), terminal);
+        assert!(wide.contains("GPU-01234567 ") && !wide.contains(uuid), "{wide}");
+        assert!(table(&[device], Screen::PLAIN).contains(uuid));
+    }
+
+    #[test]
+    fn gpu_table_shows_unknown_values_as_n_a() {
+        let holder =
+            |attempt: &str, milli| HolderDoc { attempt: attempt.into(), milli, ..HolderDoc::default() };
+        let one = DeviceDoc {
+            uuid: "GPU-a".into(),
+            worker: "w1".into(),
+            index: Some(0),
+            model: "H100".into(),
+            memory: 80 << 30,
+            simulated: true,
+            health: "healthy".into(),
+            holders: vec![holder("1.a#1", 500), holder("2.b#3", 250)],
+            ..DeviceDoc::default()
+        };
+        let two = DeviceDoc {
+            index: None,
+            simulated: false,
+            health: "quarantined".into(),
+            holders: vec![holder("3.c[7]#1", 1_000)],
+            sample: Some(GpuSampleDoc {
+                utilization_permille: Some(0),
+                memory_used: Some(1 << 30),
+                temperature: Some(41),
+                power_milliwatts: Some(71_600),
+                ..GpuSampleDoc::default()
+            }),
+            ..one.clone()
+        };
+        let expected = "\
+WORKER   GPU  MODEL             UUID   HEALTH       HELD BY               UTIL      MEMORY  TEMP  POWER
+w1         0  H100 (simulated)  GPU-a  healthy      1.a#1 50%, 2.b#3 25%   n/a       80GiB   n/a    n/a
+w1      gone  H100              GPU-a  quarantined  3.c[7]#1                0%  1GiB/80GiB   41C    72W
+";
+        assert_eq!(table(&[one, two], Screen::PLAIN), expected);
+    }
+}

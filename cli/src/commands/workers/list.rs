@@ -1,0 +1,400 @@
+//! `muster workers`: machines with their resources.
+
+use super::certificate::Warnings;
+use super::unstored;
+use crate::commands::cluster::status::heard;
+use muster_client::failure::Done;
+use muster_client::global::Global;
+use muster_client::output::screen::Screen;
+use muster_client::output::table::Table;
+use muster_client::output::{OutputArgs, names, time};
+use muster_client::pages::List;
+use muster_client::view;
+use muster_documents::{BreakerDoc, GpuDoc, NoticeDoc, WorkerDoc, WorkersDoc};
+use muster_model::sort::Order;
+use muster_model::values::rfc3339::parse_rfc3339;
+use muster_scheduler::Silence;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+/// Position of the column with the number of finished tasks whose results are being stored, after
+/// the leases.
+const STORING_AT: usize = 8;
+
+/// Lists the workers with their resources and how much of them is in use.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Example:\n  muster workers --output json")]
+pub struct Args {
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+impl Args {
+    /// # Errors
+    /// No coordinator is reachable.
+    pub async fn run(self, global: &Global) -> Done {
+        let text = |listed: &Listed| text(&listed.known(), time::now_ms());
+        view::print_list(global, self.output, List::Workers, text).await
+    }
+}
+
+/// The list, and whether only one member vouches for it.
+#[derive(Debug, Deserialize)]
+struct Listed {
+    #[serde(default)]
+    stale: bool,
+    #[serde(flatten)]
+    doc: WorkersDoc,
+}
+
+impl Listed {
+    /// Without a leader, no member knows whether a worker still answers.
+    fn known(&self) -> Vec<WorkerDoc> {
+        let mut workers = self.doc.workers.clone();
+        for worker in workers.iter_mut().filter(|worker| self.stale && may_answer(worker)) {
+            worker.state = "unknown".to_owned();
+        }
+        workers
+    }
+}
+
+fn text(workers: &[WorkerDoc], now_ms: i64) -> String {
+    let free = if Screen::stdout().width.is_some() { free_line(workers) } else { String::new() };
+    let mut text = format!("{}{free}{}", table(workers), pauses(workers));
+    for (at, line) in Warnings::of(workers, now_ms).lines().enumerate() {
+        let _ = writeln!(text, "{}{line}", if at == 0 { "\n" } else { "" });
+    }
+    text
+}
+
+/// How many GPUs can get a task now. Empty without GPUs.
+fn free_line(workers: &[WorkerDoc]) -> String {
+    let ready =
+        workers.iter().filter(|worker| shown_state(worker) == "ready").flat_map(|worker| &worker.gpus);
+    let free = ready.filter(|gpu| gpu.held_by.is_none() && gpu.health == "healthy").count();
+    match workers.iter().map(|worker| worker.gpus.len()).sum::<usize>() {
+        0 => String::new(),
+        all => format!("{free} of {all} GPUs are free; the columns show used/total\n"),
+    }
+}
+
+fn table(workers: &[WorkerDoc]) -> String {
+    // The column is only there while results are being stored.
+    let is_storing = workers.iter().any(|worker| unstored::count(worker) > 0);
+    let mut headings = vec![
+        ">ID",
+        "NAME",
+        "*STATE",
+        "~POOL",
+        ">CPUS",
+        ">MEMORY",
+        "~GPUS",
+        ">LEASES",
+        "~NOTICE",
+        "~ISOLATION",
+        "~VERSION",
+        "?LAST HEARD",
+    ];
+    if is_storing {
+        headings.insert(STORING_AT, ">STORING");
+    }
+    let mut table = Table::new(&headings);
+    let mut workers: Vec<&WorkerDoc> = workers.iter().collect();
+    workers.order_by(|a, b| names::key(&a.name).cmp(&names::key(&b.name)));
+    for worker in workers {
+        let mut cells = vec![
+            worker.id.to_string(),
+            worker.name.clone(),
+            shown_state(worker),
+            worker.pool.clone(),
+            cpus(worker),
+            format!("{}/{}", time::size(worker.used_memory), time::size(worker.memory)),
+            gpus(worker),
+            worker.leases.len().to_string(),
+            worker.notice.as_ref().map(|n| notice(n, time::now_ms())).unwrap_or_default(),
+            isolation(worker),
+            worker.version.clone(),
+            worker.last_heartbeat.as_deref().map(|at| heard(at, time::now_ms())).unwrap_or_default(),
+        ];
+        if is_storing {
+            cells.insert(STORING_AT, unstored::count(worker).to_string());
+        }
+        table.row(cells);
+    }
+    table.render()
+}
+
+/// How tasks are separated, and the reason if it could be better. Members of earlier versions only know
+/// how their processes are grouped.
+#[must_use]
+pub fn isolation(worker: &WorkerDoc) -> String {
+    match (worker.task_isolation.as_str(), worker.task_isolation_reason.as_str()) {
+        ("", _) => worker.isolation.clone(),
+        (level, "") => level.to_owned(),
+        (level, reason) => format!("{level}: {reason}"),
+    }
+}
+
+/// The used and the offered CPUs. Members of version 0.1.0 report only whole ones.
+#[must_use]
+pub fn cpus(worker: &WorkerDoc) -> String {
+    let offered = worker.cpu_milli.max(worker.cpus.saturating_mul(1_000));
+    format!("{}/{}", time::cpus(worker.used_cpu_milli), time::cpus(offered))
+}
+
+/// Whether the worker is neither lost nor switched off.
+#[must_use]
+pub fn may_answer(worker: &WorkerDoc) -> bool {
+    worker.state != "lost" && worker.off_since.is_none()
+}
+
+/// State for display: `disk full`, `shim hangs` or `paused` if the worker is ready, but its disk,
+/// its shim or its circuit breaker keeps new work away, and `drained, off` if it was drained and
+/// switched off, and `revoked` if it is lost because of that.
+#[must_use]
+pub fn state(worker: &WorkerDoc) -> &str {
+    match worker.state.as_str() {
+        "ready" if worker.disk_full => "disk full",
+        "ready" if worker.shim_hangs => "shim hangs",
+        "ready" if worker.breaker.is_some() => "paused",
+        "drained" if worker.off_since.is_some() => "drained, off",
+        "lost" if worker.revoked => "revoked",
+        state => state,
+    }
+}
+
+/// [`state`], or `silent 5 s` if the worker has missed heartbeats: new work is placed elsewhere.
+/// The machine of a drained worker may be switched off, so its silence is no fault.
+#[must_use]
+pub fn shown_state(worker: &WorkerDoc) -> String {
+    let is_expected = matches!(worker.state.as_str(), "lost" | "drained");
+    let seconds = worker.heartbeat_seconds.filter(|_| !is_expected).unwrap_or_default();
+    // The cast saturates, and negative numbers become 0.
+    match Silence::after((seconds * 1_000.0) as u64) {
+        Silence::Heard => state(worker).to_owned(),
+        Silence::Late | Silence::Silent => format!("silent {seconds:.0} s"),
+    }
+}
+
+/// Why a circuit breaker is open, and when the next attempt is placed as a test.
+#[must_use]
+pub fn pause(breaker: &BreakerDoc) -> String {
+    let next = match breaker.state.as_str() {
+        "open" => format!("the next probe starts in {} s", breaker.probe_in),
+        "half_open" => "the next attempt is the probe".to_owned(),
+        _ => "a probe is running".to_owned(),
+    };
+    format!("{}; {next}", breaker.reason)
+}
+
+/// What an operator does about a paused worker.
+#[must_use]
+pub fn end_pause(worker: &str) -> String {
+    format!("correct the cause on the machine, then `muster worker undrain {worker}` ends the pause")
+}
+
+/// A line for each paused worker, after an empty one. Nothing if no worker is paused.
+fn pauses(workers: &[WorkerDoc]) -> String {
+    let mut paused: Vec<(&str, &BreakerDoc)> =
+        workers.iter().filter_map(|worker| Some((worker.name.as_str(), worker.breaker.as_ref()?))).collect();
+    paused.order_by(|a, b| names::key(a.0).cmp(&names::key(b.0)));
+    let Some((first, _)) = paused.first() else { return String::new() };
+    let hint = format!("hint: {}\n", end_pause(first));
+    let lines = paused.iter().map(|(name, breaker)| format!("{name} is paused: {}\n", pause(breaker)));
+    format!("\n{}{hint}", lines.collect::<String>())
+}
+
+/// The source of a notice and the time until the instance is reclaimed, and whether it is a drill.
+#[must_use]
+pub fn notice(notice: &NoticeDoc, now_ms: i64) -> String {
+    let what = match (notice.kind.as_str(), notice.deadline.as_deref().and_then(|at| parse_rfc3339(at).ok()))
+    {
+        ("advice", _) => "may be reclaimed".to_owned(),
+        (_, Some(at)) if at > now_ms => format!("reclaimed in {} s", (at - now_ms + 999) / 1_000),
+        (_, Some(_)) => "deadline passed".to_owned(),
+        (_, None) => "will be reclaimed".to_owned(),
+    };
+    format!("{}: {what}{}", notice.source, if notice.drill { " (drill)" } else { "" })
+}
+
+/// For example `3/8 H100 (simulated)`: used GPUs, all GPUs, model. MIG instances are counted for each
+/// profile, as in `1/7 H100 1g.10gb`, and quarantined GPUs apart.
+#[must_use]
+pub fn gpus(worker: &WorkerDoc) -> String {
+    let mut models: BTreeMap<String, (u64, u64, u64)> = BTreeMap::new();
+    for gpu in &worker.gpus {
+        let (used, all, quarantined) = models.entry(model(gpu)).or_default();
+        if gpu.health == "quarantined" {
+            *quarantined += 1;
+            continue;
+        }
+        *used += u64::from(gpu.held_by.is_some());
+        *all += 1;
+    }
+    let texts = models.iter().map(|(model, counts)| match counts {
+        (used, all, 0) => format!("{used}/{all} {model}"),
+        (used, all, quarantined) => format!("{used}/{all} {model} ({quarantined} quarantined)"),
+    });
+    texts.collect::<Vec<_>>().join(", ")
+}
+
+/// The model, with the profile of a MIG instance, and ` (simulated)` if the device is simulated.
+#[must_use]
+pub fn model(gpu: &GpuDoc) -> String {
+    let profile = gpu.mig.as_ref().map(|profile| format!(" {profile}")).unwrap_or_default();
+    format!("{}{profile}{}", gpu.model, if gpu.simulated { " (simulated)" } else { "" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_documents::LeaseDoc;
+
+    #[test]
+    fn isolation_has_its_reason_unless_it_is_the_highest() {
+        let of = |cgroup: &str, level: &str, reason: &str| {
+            isolation(&WorkerDoc {
+                isolation: cgroup.into(),
+                task_isolation: level.into(),
+                task_isolation_reason: reason.into(),
+                ..WorkerDoc::default()
+            })
+        };
+        assert_eq!(of("cgroup2", "sandbox", ""), "sandbox");
+        assert_eq!(of("cgroup2", "none", "not root"), "none: not root");
+        assert_eq!(of("cgroup2", "", ""), "cgroup2");
+    }
+
+    #[test]
+    fn notice_text_has_source_and_deadline() {
+        let text = |kind: &str, deadline: Option<&str>, drill| {
+            let (kind, source) = (kind.to_owned(), "aws".to_owned());
+            let deadline = deadline.map(str::to_owned);
+            notice(&NoticeDoc { kind, source, deadline, drill, ..NoticeDoc::default() }, 1_000)
+        };
+        assert_eq!(text("preemption", Some("1970-01-01T00:00:30.500Z"), false), "aws: reclaimed in 30 s");
+        assert_eq!(
+            text("preemption", Some("1970-01-01T00:00:00.500Z"), true),
+            "aws: deadline passed (drill)"
+        );
+        assert_eq!(text("preemption", None, false), "aws: will be reclaimed");
+        assert_eq!(text("advice", None, false), "aws: may be reclaimed");
+    }
+
+    #[test]
+    fn worker_state_is_unknown_without_a_majority() {
+        let worker = |state: &str| WorkerDoc { state: state.into(), ..WorkerDoc::default() };
+        let doc = WorkersDoc { workers: vec![worker("ready"), worker("lost")] };
+        let mut json = serde_json::to_value(&doc).unwrap();
+        let states = |json: &serde_json::Value| -> Vec<String> {
+            let listed: Listed = serde_json::from_str(&json.to_string()).unwrap();
+            listed.known().into_iter().map(|worker| worker.state).collect()
+        };
+        assert_eq!(states(&json), ["ready", "lost"]);
+        json["stale"] = true.into();
+        assert_eq!(states(&json), ["unknown", "lost"]);
+    }
+
+    #[test]
+    fn worker_pauses_have_reason_and_next_probe() {
+        let breaker = |state: &str| {
+            let (state, reason) = (state.to_owned(), "it failed".to_owned());
+            Some(BreakerDoc { state, reason, probe_in: 21, ..BreakerDoc::default() })
+        };
+        let worker = |name: &str, breaker| WorkerDoc { name: name.into(), breaker, ..WorkerDoc::default() };
+        assert_eq!(pauses(&[worker("w1", None)]), "");
+        assert_eq!(
+            pauses(&[worker("w3", breaker("probing")), worker("w2", breaker("open")), worker("w1", None)]),
+            "\nw2 is paused: it failed; the next probe starts in 21 s\nw3 is paused: it failed; a probe is \
+             running\nhint: correct the cause on the machine, then `muster worker undrain w2` ends the pause\n"
+        );
+    }
+
+    #[test]
+    fn gpu_text_marks_simulated_gpus() {
+        let gpu = |held: Option<&str>| GpuDoc {
+            model: "H100".into(),
+            simulated: true,
+            held_by: held.map(str::to_owned),
+            ..GpuDoc::default()
+        };
+        let worker = WorkerDoc { gpus: vec![gpu(None), gpu(Some("1.a#1"))], ..WorkerDoc::default() };
+        assert_eq!(gpus(&worker), "1/2 H100 (simulated)");
+        let slice = GpuDoc { model: "H100".into(), mig: Some("1g.10gb".into()), ..GpuDoc::default() };
+        let worker = WorkerDoc { gpus: vec![slice.clone(), slice], ..WorkerDoc::default() };
+        assert_eq!(gpus(&worker), "0/2 H100 1g.10gb");
+        let mut worker = worker;
+        worker.gpus[0].health = "quarantined".into();
+        assert_eq!(gpus(&worker), "0/1 H100 1g.10gb (1 quarantined)");
+    }
+
+    #[test]
+    fn worker_table_is_ordered_by_name_and_marks_paused_workers() {
+        let worker = |id, name: &str, breaker| WorkerDoc {
+            id,
+            name: name.into(),
+            state: "ready".into(),
+            breaker,
+            ..WorkerDoc::default()
+        };
+        let text = table(&[
+            worker(1, "w1", None),
+            worker(2, "w10", None),
+            worker(3, "w2", Some(BreakerDoc { state: "open".into(), ..BreakerDoc::default() })),
+        ]);
+        let rows: Vec<Vec<&str>> =
+            text.lines().skip(1).map(|line| line.split_whitespace().take(3).collect()).collect();
+        assert_eq!(rows, [["1", "w1", "ready"], ["3", "w2", "paused"], ["2", "w10", "ready"]]);
+        assert!(!text.contains("STORING"), "{text}");
+    }
+
+    #[test]
+    fn worker_certificate_that_has_expired_is_below_the_table() {
+        let certificate_ends = Some("1970-01-01T00:00:00Z".to_owned());
+        let worker = WorkerDoc { name: "w1".into(), certificate_ends, ..WorkerDoc::default() };
+        let line = "\n\nthe certificate of worker w1 expired on 1970-01-01 00:00 UTC; if it is from [tls], \
+                    replace it; if the cluster issued it, join the worker again\n";
+        assert!(text(&[worker], 1).ends_with(line));
+    }
+
+    #[test]
+    fn silent_worker_is_shown_with_the_time_since_its_last_heartbeat() {
+        let shown = |state: &str, heartbeat_seconds| {
+            shown_state(&WorkerDoc { state: state.into(), heartbeat_seconds, ..WorkerDoc::default() })
+        };
+        assert_eq!(shown("ready", None), "ready");
+        assert_eq!(shown("ready", Some(2.4)), "ready");
+        assert_eq!(shown("ready", Some(5.2)), "silent 5 s");
+        assert_eq!(shown("draining", Some(9.0)), "silent 9 s");
+        assert_eq!(shown("lost", Some(30.0)), "lost");
+        assert_eq!(shown("drained", Some(9.0)), "drained");
+        let full = |state: &str| WorkerDoc { state: state.into(), disk_full: true, ..WorkerDoc::default() };
+        assert_eq!([state(&full("ready")), state(&full("draining"))], ["disk full", "draining"]);
+    }
+
+    #[test]
+    fn drained_worker_that_is_off_is_not_shown_as_lost() {
+        let off = WorkerDoc {
+            state: "drained".into(),
+            off_since: Some("1970-01-01T00:00:00Z".into()),
+            heartbeat_seconds: Some(30.0),
+            ..WorkerDoc::default()
+        };
+        assert_eq!(shown_state(&off), "drained, off");
+        // No member needs to answer for that.
+        let listed = Listed { stale: true, doc: WorkersDoc { workers: vec![off] } };
+        assert_eq!(listed.known()[0].state, "drained");
+    }
+
+    #[test]
+    fn worker_table_counts_results_that_are_being_stored() {
+        let lease = LeaseDoc { state: "storing".into(), ..LeaseDoc::default() };
+        let worker = WorkerDoc { leases: vec![lease], ..WorkerDoc::default() };
+        let text = table(&[worker, WorkerDoc::default()]);
+        let column = text.find("STORING").expect("the column") + "STORING".len();
+        let counts: Vec<&str> = text.lines().skip(1).map(|line| &line[column - 1..column]).collect();
+        assert_eq!(counts, ["1", "0"], "{text}");
+        assert!(text.contains("LEASES  STORING  NOTICE"), "{text}");
+    }
+}

@@ -1,0 +1,3 @@
+//! What exists only for an older release.
+
+pub mod log_targets;

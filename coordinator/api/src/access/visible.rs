@@ -1,0 +1,93 @@
+//! Which jobs and queues the current caller may see or change. A job has the namespace of its queue. A job
+//! that the caller may not see does not exist for the caller.
+
+use muster_model::ids::JobId;
+use muster_node::error::ApiError;
+use muster_security::access::{Forbidden, call};
+use muster_state::{Job, State};
+
+/// Stands for an attempt of a namespace that the caller may not see.
+const HIDDEN: &str = "(other namespace)";
+
+/// Whether the caller may see the jobs of this queue.
+pub(crate) fn sees_queue(state: &State, queue: &str) -> bool {
+    call::sees(state.access().namespace_of(queue))
+}
+
+/// Whether the caller may make the current call for the jobs of this queue.
+pub(crate) fn may_change(state: &State, queue: &str) -> bool {
+    call::may(state.access().namespace_of(queue))
+}
+
+/// Checks that the caller may make the current call for a job of this queue. A stream or a wait of the call
+/// ends when that no longer holds.
+///
+/// # Errors
+/// The caller may only see the job, or not even that.
+pub(crate) fn check_job(state: &State, id: JobId, queue: &str) -> Result<(), ApiError> {
+    if may_change(state, queue) {
+        call::concerns(id, queue);
+        return Ok(());
+    }
+    if !sees_queue(state, queue) {
+        return Err(ApiError::NoJob(id.0));
+    }
+    Err(forbidden(state, queue))
+}
+
+/// Checks that the caller may make the current call for this queue.
+///
+/// # Errors
+/// [`ApiError::ForeignQueue`].
+pub(crate) fn check_queue(state: &State, queue: &str) -> Result<(), ApiError> {
+    if may_change(state, queue) { Ok(()) } else { Err(forbidden(state, queue)) }
+}
+
+fn forbidden(state: &State, queue: &str) -> ApiError {
+    let needed = call::current().map_or_else(String::new, |call| call.rule.needed());
+    let namespace = state.access().namespace_of(queue).to_owned();
+    let denied = Box::new(Forbidden::current(needed));
+    ApiError::ForeignQueue { denied, queue: queue.to_owned(), namespace }
+}
+
+/// The name of an attempt for documents about workers and GPUs, which all users may read.
+pub(crate) fn name_of(state: &State, job: &Job, name: String) -> String {
+    if sees_queue(state, &job.spec.queue) { name } else { HIDDEN.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::access::grants::{AccessChange, Grant, Role};
+    use muster_model::command::{Command, Request};
+    use muster_model::time::Stamp;
+    use muster_security::access::call::{Call, Identity, within};
+    use muster_security::access::rule_of;
+    use muster_state::Entry;
+    use std::sync::Arc;
+
+    /// The code of the error for a job in queue `research` of namespace `vision`.
+    async fn checked(path: &str, role: Role, namespace: &str) -> &'static str {
+        let mut state = State::new();
+        let (queue, of) = ("research".to_owned(), "vision".to_owned());
+        let change = Box::new(AccessChange::SetNamespace { queue, namespace: of });
+        let request = Request { id: "r".to_owned(), user: "ann".to_owned() };
+        let command = Command::ChangeAccess { request, change };
+        state.apply(Entry { index: 1, stamp: Stamp::default(), command: &command });
+        let (name, rule) = rule_of(path).expect("a call");
+        let grants = vec![Grant { role, namespace: Some(namespace.to_owned()) }];
+        let caller = Identity { user: "bob".to_owned(), grants, is_shared: false, token: None };
+        let call = Arc::new(Call::new(name, rule, caller, String::new()));
+        let check = async { check_job(&state, JobId(7), "research") };
+        within(call, check).await.err().map_or("", |error| error.code())
+    }
+
+    #[tokio::test]
+    async fn job_of_another_namespace_does_not_exist() {
+        assert_eq!(checked("Api/GetJob", Role::Viewer, "vision").await, "");
+        assert_eq!(checked("Api/GetJob", Role::Admin, "speech").await, "JOB_NOT_FOUND");
+        assert_eq!(checked("Api/Cancel", Role::Submitter, "vision").await, "");
+        assert_eq!(checked("Api/Cancel", Role::Viewer, "vision").await, "FORBIDDEN");
+        assert_eq!(checked("Api/Cancel", Role::Admin, "speech").await, "JOB_NOT_FOUND");
+    }
+}

@@ -1,0 +1,131 @@
+//! Artifacts by name: versions of collections, and outputs of jobs. This file finds them. `views` describes
+//! them, `content` reads and stores their files, `change` changes collections, `pin` fixes the inputs of a
+//! submission, and `lineage` follows inputs and outputs.
+
+mod change;
+mod content;
+mod lineage;
+pub mod outputs;
+mod pin;
+pub mod store;
+pub mod tar;
+pub(crate) mod tar_head;
+mod views;
+
+pub use change::Limits;
+pub use views::ArtifactPage;
+
+use crate::service::Service;
+use muster_documents::ArtifactDoc;
+use muster_model::access::grants::DEFAULT_NAMESPACE;
+use muster_model::artifacts::artifact::Artifact;
+use muster_model::artifacts::artifact_fault::ArtifactFault;
+use muster_model::artifacts::artifact_name::{ArtifactName, Selector};
+use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::catalog::CollectionId;
+use muster_model::ids::IndexRef;
+use muster_model::values::name::is_name;
+use muster_node::error::ApiError;
+use muster_proto::convert::TargetName;
+use muster_security::access::{Forbidden, call};
+
+/// The name of an artifact as a user gives it.
+#[derive(Debug, Clone, Default)]
+pub struct Named {
+    pub name: String,
+    /// `None` for the caller's only namespace, else `default`. An output has that of its job.
+    pub namespace: Option<String>,
+}
+
+/// An artifact that exists.
+struct Located {
+    doc: ArtifactDoc,
+    manifest: BlobId,
+    /// The index, if the artifact is an output of a job.
+    at: Option<IndexRef>,
+    /// When that job ended, ms since 1970.
+    ended_ms: Option<i64>,
+}
+
+/// The namespace of a call, if the caller may make the call there.
+fn namespace(given: Option<&str>) -> Result<String, ApiError> {
+    let only = || {
+        let call = call::current()?;
+        let first = call.caller.grants.first()?.namespace.clone()?;
+        call.caller.grants.iter().all(|grant| grant.namespace.as_ref() == Some(&first)).then_some(first)
+    };
+    let namespace = given.map(str::to_owned).or_else(only).unwrap_or_else(|| DEFAULT_NAMESPACE.to_owned());
+    if !is_name(&namespace) {
+        let message = "invalid namespace: use 1 to 63 letters, digits, -, _ and .";
+        return Err(ApiError::BadRequest(message.to_owned()));
+    }
+    if !call::may(&namespace) {
+        let needed = call::current().map_or_else(String::new, |call| call.rule.needed());
+        return Err(ApiError::Forbidden(Forbidden::current(format!("{needed} in namespace {namespace:?}"))));
+    }
+    Ok(namespace)
+}
+
+impl Service {
+    /// Finds an artifact that the caller may see.
+    async fn locate(&self, named: &Named) -> Result<Located, ApiError> {
+        match ArtifactName::parse(&named.name)? {
+            ArtifactName::Version { collection, selector } => {
+                let id = CollectionId { namespace: namespace(named.namespace.as_deref())?, name: collection };
+                self.forward.catch_up().await?;
+                self.forward.read(|state| {
+                    let (number, version) =
+                        state.catalog().select(&id, &selector.unwrap_or(Selector::Latest))?;
+                    let doc = views::whole_version(state.catalog(), &id, number, version);
+                    Ok(Located { doc, manifest: version.manifest, at: None, ended_ms: None })
+                })
+            }
+            ArtifactName::Output { job, task, index, output } => {
+                self.locate_output(TargetName { job, task: Some(task), index, attempt: None }, &output).await
+            }
+            ArtifactName::Object(object) => {
+                let message = format!("{} is not stored by Muster", object.url());
+                Err(ArtifactFault::invalid(message, "read it with a client for S3").into())
+            }
+        }
+    }
+
+    async fn locate_output(&self, name: TargetName, output: &str) -> Result<Located, ApiError> {
+        let found = self.find_named(name).await?;
+        let (no, position) = (found.target.task.unwrap_or_default(), found.target.index.unwrap_or(0));
+        self.forward.read(|state| {
+            let job = found.job(state)?;
+            let task = &job.spec.tasks[no.0 as usize];
+            let (id, name) = (job.id, &task.name);
+            if let Some(array) = task.array().filter(|_| found.target.index.is_none()) {
+                let hint =
+                    format!("name one index, as in {id}.{name}[{}].{output}", array.index(0).unwrap_or(0));
+                return Err(ArtifactFault::invalid(format!("task {id}.{name} is an array"), hint).into());
+            }
+            let stored = job.task(no).indices.artifacts(position);
+            let Some(artifact) = stored.iter().find(|artifact| Artifact::output(artifact) == output) else {
+                let fault = if task.outputs().iter().any(|declared| &*declared.name == output) {
+                    let (what, shown) = match task.array().and_then(|array| array.index(position)) {
+                        Some(index) => {
+                            (format!("index {id}.{name}[{index}]"), format!("'{id}.{name}[{index}]'"))
+                        }
+                        None => (format!("task {id}.{name}"), id.to_string()),
+                    };
+                    let message = format!("{what} has not stored its output {output:?}");
+                    ArtifactFault::unknown(
+                        message,
+                        format!("`muster show {shown}` tells whether it has succeeded"),
+                    )
+                } else {
+                    let message = format!("task {id}.{name} has no output {output:?}");
+                    ArtifactFault::unknown(message, format!("`muster artifact list {id}` lists the outputs"))
+                };
+                return Err(fault.into());
+            };
+            let at = IndexRef::new(id, no, position);
+            let doc = views::of_output(state, job, at, artifact);
+            let ended_ms = job.ended.map(|ended| ended.wall.0);
+            Ok(Located { doc, manifest: artifact.manifest, at: Some(at), ended_ms })
+        })
+    }
+}

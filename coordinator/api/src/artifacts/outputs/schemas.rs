@@ -1,0 +1,85 @@
+//! Checks the contracts of a submitted job. The files of their schemas are read from the stored workdir.
+
+use crate::service::Service;
+use muster_contract::{FILE_BYTES, Schema};
+use muster_job_file::{SpecCode, SpecError};
+use muster_model::artifacts::contract::{CONTRACTS_VARIABLE, SchemaSource, contracts_of};
+use muster_model::artifacts::tree::{EntryKind, Tree};
+use muster_model::jobs::job_spec::JobSpec;
+use muster_model::sort::Order;
+use muster_model::version::CONTRACTS;
+use muster_node::error::ApiError;
+use muster_node::membership::versions;
+use std::collections::{BTreeMap, BTreeSet};
+
+impl Service {
+    /// Rejects a job with a schema that is none.
+    ///
+    /// # Errors
+    /// Also if the cluster is too old for contracts, or the store cannot be read.
+    pub(crate) async fn check_contracts(&self, spec: &JobSpec) -> Result<(), ApiError> {
+        if spec.commons.iter().all(|common| !common.env.contains_key(CONTRACTS_VARIABLE)) {
+            return Ok(());
+        }
+        versions::require(&self.forward, CONTRACTS).await?;
+        let (mut commons, mut sources, mut schemas) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+        for task in spec.tasks.iter().filter(|task| commons.insert(task.common)) {
+            let Some(files) = spec.common(task).code_tree().or(spec.workdir) else { continue };
+            for (name, contract) in contracts_of(spec.common(task)) {
+                let new = contract.schema.filter(|source| sources.insert((files, format!("{source:?}"))));
+                let field = format!("tasks.{}.outputs.{name}.schema", task.name);
+                schemas.extend(new.map(|source| (files, field, source)));
+            }
+        }
+        schemas.order_by_key(|(files, ..)| *files);
+        let (mut read, mut tree) = (None, Tree::default());
+        for (files, field, source) in schemas {
+            if read.replace(files) != Some(files) {
+                tree = self.tree(files).await?;
+            }
+            if let Some(reason) = self.schema_fault(&tree, source).await? {
+                return Err(ApiError::Spec(SpecError::at(SpecCode::InvalidValue, field, reason).into()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Why this is no schema.
+    async fn schema_fault(&self, tree: &Tree, source: SchemaSource) -> Result<Option<String>, ApiError> {
+        let mut known = (source, BTreeMap::<String, Vec<u8>>::new());
+        loop {
+            let compile = move || {
+                let mut missing = None;
+                let loaded = Schema::load(&known.0, |path| {
+                    missing = (!known.1.contains_key(path)).then(|| path.to_owned());
+                    known.1.get(path).cloned().ok_or_else(|| format!("the workdir has no file {path}"))
+                });
+                (known, missing, loaded.err())
+            };
+            let compiled = muster_proto::tasks::blocking(compile).await;
+            let (same, missing, fault) = compiled.map_err(|error| ApiError::Stopped(error.to_string()))?;
+            known = same;
+            let Some(path) = missing else { return Ok(fault) };
+            let is_on_the_way =
+                |own: &str| path.strip_prefix(own).is_some_and(|r| r.is_empty() || r.starts_with('/'));
+            let mut entries = tree.entries.iter().filter(|entry| is_on_the_way(&entry.path));
+            let bytes = match entries
+                .find(|entry| !matches!(entry.kind, EntryKind::Dir))
+                .map(|e| (&e.path, &e.kind))
+            {
+                Some((own, EntryKind::File { size, .. })) if *own == path && *size > FILE_BYTES => {
+                    return Ok(Some(format!("{path} is larger than 4 MiB, the maximum size of a schema")));
+                }
+                Some((own, EntryKind::File { chunks, .. })) if *own == path => self.joined(chunks).await?,
+                // Only the client and the worker know where a link leads.
+                Some((_, EntryKind::Symlink { .. })) => return Ok(None),
+                _ => {
+                    return Ok(Some(format!(
+                        "the shipped workdir has no file {path}; it may be ignored, or not in `code`"
+                    )));
+                }
+            };
+            known.1.insert(path, bytes);
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Pins the inputs of a submission: each name is replaced by the content that it means now. Every attempt of
+//! the job then reads the same files, whatever happens to an alias.
+
+use crate::service::Service;
+use muster_job_file::render_artifacts;
+use muster_model::artifacts::artifact_fault::ArtifactFault;
+use muster_model::artifacts::artifact_name::{ArtifactName, Selector};
+use muster_model::artifacts::catalog::CollectionId;
+use muster_model::command::Request;
+use muster_model::ids::JobId;
+use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
+use muster_model::reply::{Rejection, Reply};
+use muster_model::version::ARTIFACT_CATALOG;
+use muster_node::error::ApiError;
+use muster_node::membership::versions::require;
+use muster_node::store::retention::renew;
+use muster_proto::convert::TargetName;
+use muster_state::State;
+use muster_storage::util::clock::wall_ms;
+use muster_store::limits::RENEW_AFTER;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Reference and digest by source.
+type Pins = BTreeMap<String, (String, String)>;
+
+impl Service {
+    /// Renders the names of the job's artifacts and pins its inputs. Returns whether `spec` has changed. A
+    /// repeated request keeps the inputs of its job.
+    ///
+    /// # Errors
+    /// A name is invalid, an input does not exist in the job's namespace, or there is no leader.
+    pub(crate) async fn pin_artifacts(
+        &self,
+        request: &Request,
+        spec: &mut JobSpec,
+    ) -> Result<bool, ApiError> {
+        if !spec.uses_catalog() {
+            return Ok(false);
+        }
+        require(&self.forward, ARTIFACT_CATALOG).await?;
+        self.forward.catch_up().await?;
+        let (namespace, mut pins) = self.forward.read(|state| {
+            (state.access().namespace_of(&spec.queue).to_owned(), earlier_pins(state, request))
+        });
+        let mut all = render_artifacts(spec, &namespace)?;
+        for (no, artifacts) in &mut all {
+            for input in &mut artifacts.inputs {
+                let place = format!("input {:?} of task {:?}", input.name, spec.tasks[no.0 as usize].name);
+                if input.object().is_some() {
+                    self.check_outside(&input.reference).map_err(|fault| fault.at(&place))?;
+                }
+                if !input.digest.is_empty() {
+                    continue;
+                }
+                // All tasks get the same version of a source.
+                if !pins.contains_key(&input.source) {
+                    let pin = self.pin(&namespace, &input.source).await.map_err(|error| match error {
+                        ApiError::Rejected(Rejection::Artifact(fault)) => ApiError::from(fault.at(&place)),
+                        error => error,
+                    })?;
+                    pins.insert(input.source.clone(), pin);
+                }
+                (input.reference, input.digest) = pins[&input.source].clone();
+            }
+        }
+        spec.set_artifacts(&all);
+        Ok(true)
+    }
+
+    /// Refuses objects of the cluster's own store, which has the files of all namespaces.
+    fn check_outside(&self, url: &str) -> Result<(), ArtifactFault> {
+        if !self.store.contains_url(url) {
+            return Ok(());
+        }
+        let hint = "name the artifact instead, as in models/digits@3 or 42.train.model";
+        Err(ArtifactFault::invalid(format!("{url} is in the cluster's own store"), hint))
+    }
+
+    async fn pin(&self, namespace: &str, source: &str) -> Result<(String, String), ApiError> {
+        match ArtifactName::parse(source)? {
+            ArtifactName::Version { collection, selector } => self.forward.read(|state| {
+                let id = CollectionId::new(namespace, &collection);
+                let (number, version) = state.catalog().select(&id, &selector.unwrap_or(Selector::Latest))?;
+                Ok((format!("{collection}@{number}"), version.manifest.to_string()))
+            }),
+            ArtifactName::Output { job, task, index, output } => {
+                self.pin_output(
+                    namespace,
+                    TargetName { job, task: Some(task), index, attempt: None },
+                    &output,
+                )
+                .await
+            }
+            ArtifactName::Object(object) => Ok((object.url(), format!("sha256:{}", object.sha256))),
+        }
+    }
+
+    async fn pin_output(
+        &self,
+        namespace: &str,
+        name: TargetName,
+        output: &str,
+    ) -> Result<(String, String), ApiError> {
+        // The namespace of the job decides, and not the roles of the caller: a schedule has no caller, and
+        // all users of the namespace can read what the job gets.
+        let id = JobId(name.job);
+        let is_own = self.forward.read(|state| {
+            let queue = state.job(id).map(|job| &job.spec.queue);
+            let queue = queue.or_else(|| state.archived().get(&id).map(|job| &job.queue));
+            queue.is_some_and(|queue| state.access().namespace_of(queue) == namespace)
+        });
+        if !is_own {
+            let hint = "a job reads only artifacts of its own namespace; `muster ps` lists the jobs";
+            return Err(
+                ArtifactFault::unknown(format!("namespace {namespace:?} has no job {id}"), hint).into()
+            );
+        }
+        let found = self.locate_output(name, output).await?;
+        let reference = found.doc.id;
+        if found.doc.rejected {
+            let hint = format!("`muster show {id}` names the violation");
+            return Err(
+                ArtifactFault::invalid(format!("{reference} was rejected by a contract"), hint).into()
+            );
+        }
+        // Retention spares the outputs of recent jobs. Older ones must not be deleted before the new job
+        // refers to them.
+        let age_ms = found.ended_ms.and_then(|ended| u64::try_from(wall_ms() - ended).ok());
+        if Duration::from_millis(age_ms.unwrap_or(0)) >= RENEW_AFTER
+            && !renew(&self.store, found.manifest).await?
+        {
+            let hint = "run its job again; `publish` keeps an output after its job";
+            return Err(ArtifactFault::unknown(format!("{reference} is no longer in the store"), hint).into());
+        }
+        Ok((reference, found.doc.hash))
+    }
+}
+
+/// The inputs of the job that this request has created already.
+fn earlier_pins(state: &State, request: &Request) -> Pins {
+    let Some(Reply::Submitted { job, .. }) = state.answer_to(request) else { return Pins::new() };
+    let commons = state.job(*job).into_iter().flat_map(|job| &job.spec.commons);
+    commons
+        .flat_map(TaskCommon::pinned_inputs)
+        .map(|input| (input.source, (input.reference, input.digest)))
+        .collect()
+}

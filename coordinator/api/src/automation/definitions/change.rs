@@ -1,0 +1,331 @@
+//! What users do with definitions: put, submit, pause, delete and backfill.
+
+use super::views::{definition_doc, run_doc};
+use super::{Named, caller_as_owner};
+use crate::access::visible::check_queue;
+use crate::jobs::submit::{OfDefinition, Submission, Submitted};
+use crate::service::{Service, changed};
+use muster_documents::{BackfillDateDoc, BackfillDoc, DefinitionChangedDoc, DefinitionDoc};
+use muster_expr::calendar::Calendar;
+use muster_job_file::parse;
+use muster_job_file::{Format, JobFile};
+use muster_model::artifacts::blob::BlobId;
+use muster_model::automation::definition::{
+    BACKFILL_RUNNING, BackfillDate, CatchUp, DefinitionChange, DefinitionFault, DefinitionId, FILE_BYTES_MAX,
+    Reprocess,
+};
+use muster_model::automation::run_facts::RunFacts;
+use muster_model::command::{Command, Request};
+use muster_model::jobs::job_spec::JobSpec;
+use muster_model::time::Wall;
+use muster_model::version::DEFINITIONS;
+use muster_node::error::ApiError;
+use muster_node::membership::versions::require;
+use muster_storage::util::clock::wall_ms;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+
+/// A submission of a definition by a user.
+#[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+#[schemars(rename = "DefinitionSubmission")]
+pub struct Manual {
+    /// Values for parameters of the job file, as texts.
+    pub params: BTreeMap<String, String>,
+    /// The logical date: a day, or a time in RFC 3339. Default: now.
+    pub date: Option<String>,
+    /// Submit the job on hold.
+    pub hold: bool,
+    /// Run the tasks with `cache: true` in any case.
+    pub no_cache: bool,
+}
+
+/// Past dates to run.
+#[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct Backfill {
+    /// The first day in the time zone of the schedule, or a time in RFC 3339. Required without `cancel`.
+    pub from: Option<String>,
+    /// The last day or time. Default: now.
+    pub to: Option<String>,
+    /// Number of jobs that run at once. Default: 4.
+    pub max_running: Option<u32>,
+    /// Run the newest date first.
+    pub reverse: bool,
+    /// Which dates with a job run again: `none`, `failed` or `all`. Default: `none`.
+    pub reprocess: Option<String>,
+    /// Only list the dates.
+    pub dry_run: bool,
+    /// Drop the runs that still wait, instead of adding some.
+    pub cancel: bool,
+}
+
+/// A job file that can be stored.
+struct Storable {
+    file: JobFile,
+    json: String,
+    /// `None` if parameters have no value yet.
+    spec: Option<JobSpec>,
+    backfill: Vec<BackfillDate>,
+}
+
+fn storable(job: &[u8], format: Format) -> Result<Storable, ApiError> {
+    let file = parse(job, format, "job").map_err(ApiError::Spec)?;
+    let json = file.to_json();
+    if json.len() > FILE_BYTES_MAX {
+        let message = format!("the job has {} bytes as JSON; a definition has at most 1 MiB", json.len());
+        let hint = "use an array for similar tasks, and put scripts into the workdir";
+        return Err(DefinitionFault::invalid(message, hint).into());
+    }
+    muster_job_file::check_definition(&file).map_err(ApiError::Spec)?;
+    let backfill = match file.schedule.as_ref().and_then(|schedule| schedule.backfill.as_ref()) {
+        Some(range) => {
+            let calendar = Calendar::of(file.automation().schedule.as_ref())?;
+            calendar.with_days(&calendar.range(&range.from, range.to.as_deref(), Wall(wall_ms()))?)
+        }
+        None => Vec::new(),
+    };
+    let spec = muster_job_file::check(&file, None).ok().map(|checked| checked.spec);
+    Ok(Storable { file, json, spec, backfill })
+}
+
+impl Service {
+    /// `muster job put`.
+    ///
+    /// # Errors
+    /// The file is invalid, could never run or closes a cycle of triggers, or there is no leader.
+    pub async fn put_definition(
+        &self,
+        request: Request,
+        (job, format): (Vec<u8>, Format),
+        workdir: Option<BlobId>,
+    ) -> Result<DefinitionChangedDoc, ApiError> {
+        let checked = muster_proto::tasks::blocking(move || storable(&job, format)).await;
+        let Storable { file, json, spec, backfill } =
+            checked.map_err(|error| ApiError::Stopped(error.to_string()))??;
+        self.forward.catch_up().await?;
+        require(&self.forward, DEFINITIONS).await?;
+        let queue = file.queue.as_deref().unwrap_or("default");
+        self.forward.read(|state| check_queue(state, queue))?;
+        self.check_created(queue)?;
+        match workdir {
+            None if file.workdir.is_some() => return Err(ApiError::WorkdirNotSent),
+            Some(id) if !self.has_workdir(id).await? => return Err(ApiError::NoWorkdir),
+            _ => {}
+        }
+        // Secrets and workers may come before the first run.
+        let mut warnings = Vec::new();
+        if let Some(spec) = &spec {
+            let faults = [
+                self.check_secrets(spec).await.err(),
+                self.refuse_impossible(spec).err(),
+                spec.subscriptions().iter_mut().try_for_each(|one| self.admit_subscription(one)).err(),
+            ];
+            warnings.extend(faults.iter().flatten().map(super::firings::reason));
+        }
+        let (id, owner, before) = self.forward.read(|state| {
+            let namespace = state.access().namespace_of(queue).to_owned();
+            let owner = caller_as_owner(state, &request.user, &namespace);
+            let id = DefinitionId { namespace, name: file.name.clone().unwrap_or_default() };
+            let before = state.definitions().heads().get(&id).map(|head| u64::from(head.version));
+            (id, owner, before)
+        });
+        let automation = file.automation();
+        if automation.reads_previous
+            && automation.schedule.as_ref().is_some_and(|it| it.catch_up != CatchUp::All)
+        {
+            warnings.push(
+                "each date reads the result of the one before it, so a date that is left out stops all later \
+                 ones; `catch_up: all` leaves none out"
+                    .to_owned(),
+            );
+        }
+        let change = DefinitionChange::Put { file: json, workdir, owner, automation, backfill };
+        let version = self.propose_change(request, &id, change).await?;
+        let mut definition = self.doc_after_change(&id).await?;
+        definition.warnings.append(&mut warnings);
+        definition.warnings.extend(self.forward.read(|state| state.unknown_sources(&id)));
+        Ok(DefinitionChangedDoc { definition, changed: before != Some(version) })
+    }
+
+    /// `muster job delete`, `muster schedule pause` and `resume`.
+    ///
+    /// # Errors
+    /// The definition does not exist, or there is no leader.
+    pub async fn change_definition(
+        &self,
+        request: Request,
+        named: &Named,
+        change: DefinitionChange,
+    ) -> Result<DefinitionChangedDoc, ApiError> {
+        self.forward.catch_up().await?;
+        let deletes = change == DefinitionChange::Delete;
+        let found = self.forward.read(|state| {
+            named.whole(state).map(|(id, head)| (id.clone(), definition_doc(self, state, id, head)))
+        });
+        let (id, before) = match found {
+            // The first attempt succeeded, but its reply was lost.
+            Err(_) if deletes && self.forward.read(|state| state.answer_to(&request).is_some()) => {
+                let definition =
+                    DefinitionDoc { name: named.parts().0.to_owned(), ..DefinitionDoc::default() };
+                return Ok(DefinitionChangedDoc { definition, changed: true });
+            }
+            found => found?,
+        };
+        let changed = self.propose_change(request, &id, change).await? > 0;
+        let definition = if deletes { before } else { self.doc_after_change(&id).await? };
+        Ok(DefinitionChangedDoc { definition, changed })
+    }
+
+    /// `muster submit @NAME`.
+    ///
+    /// # Errors
+    /// The definition does not exist, the date is invalid, or those of [`Service::submit`].
+    pub async fn submit_definition(
+        &self,
+        request: Request,
+        named: &Named,
+        manual: Manual,
+    ) -> Result<Submitted, ApiError> {
+        self.forward.catch_up().await?;
+        let (definition, schedule, version) = self.forward.read(|state| {
+            let found = named.version(state)?;
+            let namespace = &found.id.namespace;
+            let definition = (format!("{}@{}", found.id.name, found.number), namespace.clone());
+            Ok::<_, ApiError>((definition, found.head.automation.schedule.clone(), found.version.clone()))
+        })?;
+        muster_job_file::check_without_event(&version.file)?;
+        let calendar = Calendar::of(schedule.as_ref())?;
+        let facts = match (&manual.date, &schedule) {
+            (Some(date), Some(_)) => calendar.facts(calendar.logical_time(date)?),
+            (Some(date), None) => calendar.span(date).map(|_| RunFacts::parse(date).unwrap_or_default())?,
+            (None, _) => {
+                // A repeated request keeps its time.
+                let now = self.run_facts(&request);
+                if schedule.is_some() { calendar.facts(calendar.span(&now.time)?.0) } else { now }
+            }
+        };
+        let (definition, namespace) = definition;
+        let submission = Submission {
+            request: Some(request),
+            params: manual.params,
+            workdir: version.workdir,
+            job: version.file.into_bytes(),
+            format: Format::Json,
+            hold: manual.hold,
+            no_cache: manual.no_cache,
+            replicas_of: None,
+        };
+        let is_now = manual.date.is_none();
+        let of = OfDefinition { facts: RunFacts { definition, ..facts }, is_now, namespace, firing: None };
+        self.submit_of(submission, Some(of)).await
+    }
+
+    /// `muster backfill`.
+    ///
+    /// # Errors
+    /// The definition does not exist, the range is invalid, or there is no leader.
+    pub async fn backfill(
+        &self,
+        request: Request,
+        named: &Named,
+        asked: Backfill,
+    ) -> Result<BackfillDoc, ApiError> {
+        let bad = |message: &str| ApiError::BadRequest(message.to_owned());
+        self.forward.catch_up().await?;
+        let (id, schedule, in_order, file, owner) = self.forward.read(|state| {
+            let (id, head) = named.whole(state)?;
+            let (file, schedule) =
+                (named.version(state)?.version.file.clone(), head.automation.schedule.clone());
+            Ok::<_, ApiError>((
+                id.clone(),
+                schedule,
+                head.automation.reads_previous,
+                file,
+                caller_as_owner(state, &request.user, &id.namespace),
+            ))
+        })?;
+        let from = match (asked.from, asked.cancel) {
+            (None, true) if !asked.dry_run => {
+                let runs = self.propose_change(request, &id, DefinitionChange::CancelBackfill).await?;
+                return Ok(BackfillDoc { runs, dates: Vec::new(), in_order });
+            }
+            (_, true) => return Err(bad("a cancel has no dates and no dry run")),
+            (None, false) => return Err(bad("a backfill needs its first date: `from`")),
+            (Some(from), false) => from,
+        };
+        let reprocess = match asked.reprocess.as_deref() {
+            None | Some("none") => Reprocess::None,
+            Some("failed") => Reprocess::Failed,
+            Some("all") => Reprocess::All,
+            Some(other) => {
+                return Err(bad(&format!("reprocess is {other:?}; allowed are none, failed and all")));
+            }
+        };
+        let max_running = asked.max_running.unwrap_or(BACKFILL_RUNNING);
+        if max_running == 0 {
+            return Err(bad("max_running is 0; at least one job must run at a time"));
+        }
+        if in_order && asked.reverse {
+            let message = "each date reads the result of the one before it, so the newest cannot run first";
+            return Err(DefinitionFault::invalid(message, "leave out --reverse").into());
+        }
+        let (to, reverse) = (asked.to, asked.reverse);
+        let dates = tokio::task::spawn_blocking(move || {
+            // Each run would be refused if an input or a parameter has no value.
+            muster_job_file::check_without_event(&file)?;
+            let file = parse(file.as_bytes(), Format::Json, "job").map_err(ApiError::Spec)?;
+            muster_job_file::check(&file, None).map_err(ApiError::Spec)?;
+            let calendar = Calendar::of(schedule.as_ref())?;
+            let mut times = calendar.range(&from, to.as_deref(), Wall(wall_ms()))?;
+            if times.is_empty() {
+                let message =
+                    format!("the schedule has no date from {from} to {}", to.as_deref().unwrap_or("now"));
+                return Err(
+                    DefinitionFault::invalid(message, "a backfill runs only dates in the past").into()
+                );
+            }
+            if reverse {
+                times.reverse();
+            }
+            let times = calendar.with_days(&times);
+            Ok::<_, ApiError>((calendar, times))
+        });
+        let (calendar, times) = dates.await.map_err(|error| ApiError::Stopped(error.to_string()))??;
+        let dates: Vec<BackfillDateDoc> = self.forward.read(|state| {
+            let plan = times.iter().zip(state.definitions().backfill_plan(&id, &times, reprocess));
+            plan.map(|(date, (runs, earlier))| {
+                let earlier = earlier.map(|run| run_doc(&calendar, run));
+                BackfillDateDoc { time: calendar.text(date.time), runs, earlier }
+            })
+            .collect()
+        });
+        let runs = if asked.dry_run {
+            muster_security::access::call::record();
+            dates.iter().filter(|date| date.runs).count() as u64
+        } else {
+            let change = DefinitionChange::Backfill { times, reprocess, max_running, owner };
+            self.propose_change(request, &id, change).await?
+        };
+        Ok(BackfillDoc { runs, dates, in_order })
+    }
+
+    async fn propose_change(
+        &self,
+        request: Request,
+        id: &DefinitionId,
+        change: DefinitionChange,
+    ) -> Result<u64, ApiError> {
+        let command = Command::ChangeDefinition { request, id: id.clone(), change: Box::new(change) };
+        Ok(changed(&self.forward.one(command).await?))
+    }
+
+    async fn doc_after_change(&self, id: &DefinitionId) -> Result<DefinitionDoc, ApiError> {
+        self.forward.catch_up().await.map_err(ApiError::unconfirmed)?;
+        let doc = self.forward.read(|state| {
+            state.definitions().heads().get(id).map(|head| definition_doc(self, state, id, head))
+        });
+        doc.ok_or_else(|| DefinitionFault::Unknown(id.name.clone()).into())
+    }
+}

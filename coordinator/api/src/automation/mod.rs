@@ -1,0 +1,6 @@
+//! The use cases for schedules, triggers, approvals and notifications.
+
+mod approvals;
+pub mod definitions;
+pub mod notify;
+pub(crate) mod slo;

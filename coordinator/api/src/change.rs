@@ -1,0 +1,182 @@
+//! Changes of many jobs, tasks or indices in one call. They are given by ID or selected by their
+//! properties. One that cannot be changed does not stop the others.
+
+use crate::access::visible::may_change;
+use crate::jobs::unmet::{Rerun, find_to_change};
+use crate::service::{Service, Verb, changed, explained};
+use crate::views::{JobFilter, matches};
+use muster_model::command::{Command, Request, Target};
+use muster_model::jobs::job::JobState;
+use muster_model::reply::Reply;
+use muster_node::error::ApiError;
+use muster_state::{Job, State};
+
+/// Commands in one proposal. It is far below the limit of an entry, and other commands do not wait
+/// long for one.
+const BATCH: usize = 2_000;
+/// Maximum number of targets in a call.
+const TARGETS_MAX: usize = 200_000;
+
+/// What to change.
+#[derive(Debug, Clone)]
+pub enum Wanted {
+    /// IDs of jobs, tasks or indices.
+    Targets(Vec<String>),
+    /// All jobs that match. States that the verb cannot change are left out.
+    Selection(Selection),
+}
+
+/// The properties of jobs to change. Empty values match every job.
+#[derive(Debug, Clone, Default)]
+pub struct Selection {
+    pub filter: JobFilter,
+    pub name: String,
+}
+
+/// The result for one target.
+#[derive(Debug)]
+pub struct Outcome {
+    pub target: String,
+    /// Number of changed indices.
+    pub indices: Result<u64, ApiError>,
+}
+
+impl Service {
+    /// Changes all targets that can be changed. The outcomes are in the order of the targets.
+    ///
+    /// A repeated request returns the same outcomes, because each target has its own request ID,
+    /// which is derived from that of the call.
+    ///
+    /// # Errors
+    /// There are too many targets, or there is no leader. Some targets may already be changed, and
+    /// the same request continues with the others.
+    pub async fn change(
+        &self,
+        verb: Verb,
+        request: &Request,
+        wanted: Wanted,
+    ) -> Result<Vec<Outcome>, ApiError> {
+        // 1. Find the targets in one state.
+        self.forward.catch_up().await?;
+        let names = match wanted {
+            Wanted::Targets(names) => names,
+            Wanted::Selection(selection) => {
+                check_states(&selection.filter.states)?;
+                self.forward.read(|state| selected(state, verb, request, &selection))
+            }
+        };
+        if names.len() > TARGETS_MAX {
+            return Err(ApiError::BadRequest(format!(
+                "{} targets in one request; the maximum is {TARGETS_MAX}",
+                names.len()
+            )));
+        }
+        let mut found: Vec<Result<Target, ApiError>> = self.forward.read(|state| {
+            let mut rerun = Rerun::default();
+            let find = |name: &String| find_to_change(state, verb, &part(request, name), name, &mut rerun);
+            names.iter().map(find).collect()
+        });
+        if verb == Verb::Rerun {
+            for target in &mut found {
+                if let Ok(Target { job, .. }) = target
+                    && self.lacks_workdir(*job).await
+                {
+                    *target = Err(ApiError::NoWorkdir);
+                }
+            }
+        }
+        // 2. Propose the changes in large batches.
+        let commands: Vec<Command> = names
+            .iter()
+            .zip(&found)
+            .filter_map(|(name, target)| {
+                Some(verb.command(part(request, name), target.as_ref().ok()?.clone()))
+            })
+            .collect();
+        let mut replies = Vec::with_capacity(commands.len());
+        for batch in commands.chunks(BATCH) {
+            let done = self.forward.propose(batch.to_vec()).await;
+            let is_first = replies.is_empty();
+            replies.extend(done.map_err(|error| if is_first { error } else { error.unconfirmed() })?);
+        }
+        // 3. Combine the replies with the targets that do not exist.
+        let mut replies = replies.into_iter();
+        let outcomes = self.forward.read(|state| {
+            let outcome = |(target, found): (String, Result<Target, ApiError>)| {
+                let indices = found.and_then(|found| match replies.next() {
+                    Some(Reply::Rejected(rejection)) => Err(explained(state, verb, &found, rejection)),
+                    Some(reply) => Ok(changed(&reply)),
+                    None => Err(ApiError::Stopped("the leader returned an empty reply".to_owned())),
+                });
+                Outcome { target, indices }
+            };
+            names.into_iter().zip(found).map(outcome).collect()
+        });
+        Ok(outcomes)
+    }
+}
+
+/// The request for one target of a call.
+fn part(request: &Request, target: &str) -> Request {
+    Request { id: format!("{}:{target}", request.id), user: request.user.clone() }
+}
+
+/// Rejects a word that is not a state of a job. As a filter, it would match nothing.
+pub fn check_states(states: &[String]) -> Result<(), ApiError> {
+    let all = [
+        JobState::Pending,
+        JobState::Running,
+        JobState::Held,
+        JobState::Succeeded,
+        JobState::Failed,
+        JobState::Cancelled,
+    ];
+    match states.iter().find(|name| !all.iter().any(|state| state.as_str() == **name)) {
+        Some(bad) => Err(ApiError::BadRequest(format!(
+            "{bad:?} is not a state of a job; use {}",
+            all.map(JobState::as_str).join(", ")
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// The jobs that match and that the verb can change. Jobs that the same request has already changed
+/// are included, so that its repetition returns them again.
+fn selected(state: &State, verb: Verb, request: &Request, selection: &Selection) -> Vec<String> {
+    let stateless = JobFilter { states: Vec::new(), ..selection.filter.clone() };
+    let wants = |job: &&Job| {
+        let name = job.id.to_string();
+        (selection.name.is_empty() || selection.name == job.spec.name)
+            && may_change(state, &job.spec.queue)
+            && matches(job, &stateless)
+            && ((matches(job, &selection.filter) && can_change(verb, job.state()))
+                || state.answer_to(&part(request, &name)).is_some())
+    };
+    state.jobs().filter(wants).map(|job| job.id.to_string()).collect()
+}
+
+fn can_change(verb: Verb, state: JobState) -> bool {
+    match verb {
+        Verb::Cancel | Verb::Hold | Verb::Release => !state.is_terminal(),
+        Verb::Rerun => matches!(state, JobState::Failed | JobState::Cancelled),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn selection_rejects_an_unknown_state() {
+        assert!(check_states(&["running".to_owned(), "held".to_owned()]).is_ok());
+        let error = check_states(&["runing".to_owned()]).expect_err("unknown").to_string();
+        assert!(error.starts_with("\"runing\" is not a state of a job; use pending, running"), "{error}");
+    }
+
+    #[test]
+    fn selection_contains_only_jobs_that_the_verb_can_change() {
+        let states = [JobState::Pending, JobState::Running, JobState::Held, JobState::Failed];
+        assert_eq!(states.map(|state| can_change(Verb::Cancel, state)), [true, true, true, false]);
+        assert_eq!(states.map(|state| can_change(Verb::Rerun, state)), [false, false, false, true]);
+    }
+}

@@ -1,0 +1,85 @@
+//! What the leader knows about each worker: measurements, certificate, last heartbeat and failures.
+
+use muster_metrics::{Exposition, Kind};
+use muster_model::ids::WorkerId;
+use muster_model::workers::telemetry::{DeviceSample, Telemetry};
+use muster_node::leader::heartbeats::Heard;
+use std::collections::BTreeMap;
+
+/// Writes the measurements of the GPUs.
+pub fn write_gpus(
+    all: &mut Exposition,
+    names: &BTreeMap<WorkerId, String>,
+    measured: &BTreeMap<WorkerId, Telemetry>,
+) {
+    let mut each = |name: &'static str, help: &str, value: &dyn Fn(&DeviceSample) -> Option<f64>| {
+        let mut family = all.family(Kind::Gauge, name, help);
+        for (worker, telemetry) in measured {
+            let Some(worker) = names.get(worker) else { continue };
+            for device in &telemetry.devices {
+                if let Some(value) = value(device) {
+                    family.sample(&[("worker", worker), ("uuid", &device.uuid)], value);
+                }
+            }
+        }
+    };
+    each("muster_gpu_utilization_ratio", "Fraction of the time in which the GPU was computing.", &|d| {
+        d.utilization_permille.map(|permille| f64::from(permille) / 1_000.0)
+    });
+    each("muster_gpu_memory_used_bytes", "GPU memory in use.", &|d| d.memory_used.map(|bytes| bytes as f64));
+    each("muster_gpu_temperature_celsius", "GPU temperature.", &|d| d.temperature.map(f64::from));
+    each("muster_gpu_power_watts", "GPU power draw.", &|d| d.power_mw.map(|mw| f64::from(mw) / 1_000.0));
+}
+
+/// Writes the free disk space of the workers.
+pub fn write_worker_disks(
+    all: &mut Exposition,
+    names: &BTreeMap<WorkerId, String>,
+    measured: &BTreeMap<WorkerId, Telemetry>,
+) {
+    let help = "Free space on the disk with the data directory of a worker.";
+    let mut family = all.family(Kind::Gauge, "muster_worker_disk_free_bytes", help);
+    for (worker, telemetry) in measured {
+        if let Some(name) = names.get(worker).filter(|_| telemetry.machine.disk_total > 0) {
+            family.count(&[("worker", name)], telemetry.machine.disk_free);
+        }
+    }
+}
+
+/// Writes when workers were last heard, and the ends of their certificates. Without TLS there are no
+/// certificates.
+pub fn write_heard(
+    all: &mut Exposition,
+    names: &BTreeMap<WorkerId, String>,
+    heard: &BTreeMap<WorkerId, Heard>,
+) {
+    let help = "Time since a worker was last heard.";
+    let mut family = all.family(Kind::Gauge, "muster_worker_last_heard_seconds", help);
+    for (worker, heard) in heard {
+        if let Some(worker) = names.get(worker) {
+            family.sample(&[("worker", worker)], heard.age.as_secs_f64());
+        }
+    }
+    let help = "End of a worker's certificate, in seconds since 1970.";
+    let mut family = all.family(Kind::Gauge, "muster_worker_tls_not_after_seconds", help);
+    for (worker, heard) in heard {
+        if let (Some(worker), Some(end)) = (names.get(worker), heard.certificate) {
+            family.count(&[("worker", worker)], end.at);
+        }
+    }
+}
+
+/// Writes how many attempts failed on each worker.
+pub fn write_failures(
+    all: &mut Exposition,
+    names: &BTreeMap<WorkerId, String>,
+    failures: &BTreeMap<WorkerId, u64>,
+) {
+    let help = "Attempts that failed or were lost on a worker.";
+    let mut family = all.family(Kind::Counter, "muster_worker_failed_attempts_total", help);
+    for (worker, count) in failures {
+        if let Some(worker) = names.get(worker) {
+            family.count(&[("worker", worker)], *count);
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! The code of tasks with `cache` or `code`: the digest of their files, and a tree with only the paths of
+//! `code`. The member computes both from the stored workdir, so no client can claim the code of another job.
+
+use crate::service::Service;
+use bytes::Bytes;
+use muster_job_file::{SpecCode, SpecError, SpecErrors};
+use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::reuse::{FILES_VARIABLE, TREE_VARIABLE};
+use muster_model::artifacts::tree::times::{Modified, NAME};
+use muster_model::artifacts::tree::{BadTree, CHUNK_BYTES, EntryKind, Manifest, Tree};
+use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
+use muster_model::values::nearest::nearest;
+use muster_model::version::CACHE;
+use muster_node::error::ApiError;
+use muster_node::store::{Store, StoreError};
+use std::collections::BTreeMap;
+
+/// A stored directory.
+#[derive(Default)]
+struct Files {
+    /// Without the file of times.
+    tree: Tree,
+    times: BTreeMap<String, Modified>,
+}
+
+fn has_code(common: &TaskCommon) -> bool {
+    common.is_cached() || common.code().is_some()
+}
+
+impl Service {
+    /// Adds the code to the tasks that have `cache` or `code`. Returns whether there are any.
+    ///
+    /// # Errors
+    /// The workdir lacks a path of `code`, the code of a cached task has a link that leads out of it, the cluster
+    /// is too old, or the store fails.
+    pub(crate) async fn resolve_code(&self, spec: &mut JobSpec) -> Result<bool, ApiError> {
+        if !spec.commons.iter().any(has_code) {
+            return Ok(false);
+        }
+        muster_node::membership::versions::require(&self.forward, CACHE).await?;
+        let files = read(&self.store, spec.workdir).await?;
+        let mut owned = spec.clone();
+        let selected = tokio::task::spawn_blocking(move || add_code(&mut owned, &files).map(|b| (owned, b)));
+        let (resolved, blobs) = selected.await.map_err(|error| ApiError::Stopped(error.to_string()))??;
+        if !blobs.is_empty() {
+            self.store.put_blobs(blobs.into_iter().collect()).await?;
+        }
+        *spec = resolved;
+        Ok(true)
+    }
+
+    /// Whether two workdirs have the same content. The store may have lost the old one.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub(crate) async fn has_same_files(
+        &self,
+        old: Option<BlobId>,
+        new: Option<BlobId>,
+    ) -> Result<bool, ApiError> {
+        if old == new {
+            return Ok(true);
+        }
+        let new = read(&self.store, new).await?;
+        match read(&self.store, old).await {
+            Ok(old) => Ok(old.tree.content() == new.tree.content()),
+            Err(ApiError::NoWorkdir) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+fn invalid(error: BadTree) -> ApiError {
+    ApiError::BadRequest(format!("invalid working directory: {error}"))
+}
+
+/// The bytes of these blobs, one after the other.
+async fn joined(store: &Store, blobs: &[BlobId]) -> Result<Vec<u8>, ApiError> {
+    let lost = |error: StoreError| if error.is_lost() { ApiError::NoWorkdir } else { error.into() };
+    let mut bytes = Vec::new();
+    for id in blobs {
+        bytes.extend_from_slice(&store.get(*id).await.map_err(lost)?);
+    }
+    Ok(bytes)
+}
+
+async fn read(store: &Store, workdir: Option<BlobId>) -> Result<Files, ApiError> {
+    let Some(id) = workdir else { return Ok(Files::default()) };
+    let mut tree = match Manifest::decode(&joined(store, &[id]).await?).map_err(invalid)? {
+        Manifest::Whole(tree) => tree,
+        Manifest::Parts(parts) => Tree::decode(&joined(store, &parts).await?).map_err(invalid)?,
+    };
+    let mut times = BTreeMap::new();
+    // A time takes at most 16 bytes. A larger file belongs to the user.
+    let size_max = 64 + 16 * tree.entries.len() as u64;
+    if let Some(at) = tree.entries.iter().position(|entry| entry.path == NAME && entry.size() <= size_max)
+        && let EntryKind::File { chunks, .. } = &tree.entries[at].kind
+    {
+        let content = joined(store, chunks).await?;
+        if let Some(found) = tree.times(&content) {
+            times = found.into_iter().map(|(entry, time)| (entry.path.clone(), time)).collect();
+            tree.entries.remove(at);
+        }
+    }
+    Ok(Files { tree, times })
+}
+
+/// Sets the variables of the tasks. Returns the blobs of the new trees.
+fn add_code(spec: &mut JobSpec, files: &Files) -> Result<BTreeMap<BlobId, Bytes>, ApiError> {
+    let (whole, whole_link) = (files.tree.content(), files.tree.link_outside());
+    let mut blobs = BTreeMap::new();
+    let mut known: BTreeMap<String, (BlobId, BlobId, Option<String>)> = BTreeMap::new();
+    for number in 0..spec.commons.len() {
+        let common = &spec.commons[number];
+        let (content, tree, link) = match common.code() {
+            None if common.is_cached() => (whole, None, whole_link),
+            None => continue,
+            Some(paths) => {
+                let name = paths.join("\n");
+                if !known.contains_key(&name) {
+                    let part =
+                        files.tree.select(&paths).map_err(|path| missing(spec, number, path, files))?;
+                    let manifest = add_tree(&part, files, &mut blobs).map_err(invalid)?;
+                    let link = part.link_outside().map(str::to_owned);
+                    known.insert(name.clone(), (part.content(), manifest, link));
+                }
+                let (content, manifest, link) = &known[&name];
+                (*content, Some(*manifest), link.as_deref())
+            }
+        };
+        if let Some(link) = link.filter(|_| common.is_cached()) {
+            return Err(linked(spec, number, link));
+        }
+        let env = &mut spec.commons[number].env;
+        env.insert(FILES_VARIABLE.to_owned(), content.to_string());
+        env.extend(tree.map(|tree| (TREE_VARIABLE.to_owned(), tree.to_string())));
+    }
+    Ok(blobs)
+}
+
+/// Adds the blobs of a part of the files, with their times. Returns its manifest.
+fn add_tree(part: &Tree, files: &Files, blobs: &mut BTreeMap<BlobId, Bytes>) -> Result<BlobId, BadTree> {
+    let mut add = |bytes: Vec<u8>| {
+        let id = BlobId::of(&bytes);
+        blobs.insert(id, Bytes::from(bytes));
+        id
+    };
+    let times: Vec<_> = part.entries.iter().map(|entry| files.times.get(&entry.path).copied()).collect();
+    let (manifest, lists) = match part.with_times(&times) {
+        Some((timed, content)) => {
+            for chunk in content.chunks(CHUNK_BYTES) {
+                add(chunk.to_vec());
+            }
+            timed.to_blobs()?
+        }
+        None => part.to_blobs()?,
+    };
+    for list in lists {
+        add(list);
+    }
+    Ok(add(manifest))
+}
+
+/// The first task that has the settings with this number.
+fn task_with(spec: &JobSpec, number: usize) -> &str {
+    spec.tasks.iter().find(|task| task.common as usize == number).map_or("", |task| &task.name)
+}
+
+/// The error for a link out of the workdir in the code of the cached settings with this number.
+fn linked(spec: &JobSpec, number: usize, link: &str) -> ApiError {
+    let task = task_with(spec, number);
+    let message = format!(
+        "task \"{task}\" cannot be cached: {link:?} is a link out of the workdir, so a change of its target would \
+         not be noticed"
+    );
+    let hint =
+        "copy the target into the workdir, leave the link out with `code` or `ignore`, or set cache: false";
+    let error = SpecError::at(SpecCode::InvalidValue, format!("tasks.{task}.cache"), message).hint(hint);
+    ApiError::Spec(SpecErrors(vec![error]))
+}
+
+/// The error for a path of `code` in the settings with this number.
+fn missing(spec: &JobSpec, number: usize, path: &str, files: &Files) -> ApiError {
+    let task = task_with(spec, number);
+    let hint = match nearest(path, files.tree.entries.iter().map(|entry| entry.path.as_str())) {
+        _ if spec.workdir.is_none() => "the job has no workdir; add `workdir: .`".to_owned(),
+        Some(near) => format!("did you mean \"{near}\"?"),
+        None => "paths are relative to the workdir, and ignored files are not shipped".to_owned(),
+    };
+    let message = format!("the workdir has no \"{path}\", which task \"{task}\" names in `code`");
+    let error = SpecError::at(SpecCode::InvalidValue, format!("tasks.{task}.code"), message).hint(hint);
+    ApiError::Spec(SpecErrors(vec![error]))
+}

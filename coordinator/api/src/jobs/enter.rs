@@ -1,0 +1,98 @@
+//! Entering a running task: which attempt a name means, and who may enter it. A process in an attempt can read
+//! its secrets, so a role for its queue is not enough.
+
+use crate::service::Service;
+use crate::views::attempt_name;
+use muster_model::access::grants::Role;
+use muster_model::command::Target;
+use muster_model::ids::{Token, WorkerId};
+use muster_model::jobs::attempt::{Attempt, AttemptState};
+use muster_model::version::ENTERING_TASKS;
+use muster_node::error::ApiError;
+use muster_node::sessions::tunnels::{self, Tunnel, refusal};
+use muster_proto::tunnel::NOT_READY;
+use muster_security::access::call;
+use muster_state::{Job, State};
+use tonic::Status;
+
+/// Code of the error if nothing of the target runs, or will run.
+const NOT_RUNNING: &str = "TASK_NOT_RUNNING";
+
+impl Service {
+    /// Opens a tunnel into a rank of the only running attempt of `target`.
+    ///
+    /// # Errors
+    /// The caller may not enter the job, not exactly one attempt runs, or its worker opens no tunnel.
+    pub async fn enter(&self, target: &str, rank: u32) -> Result<Tunnel, Status> {
+        let found = self.find(target).await?;
+        muster_node::membership::versions::require(&self.forward, ENTERING_TASKS).await?;
+        let (worker, token) = self.forward.read(|state| -> Result<(WorkerId, Token), Status> {
+            let job = found.job(state)?;
+            check_owner(state, job)?;
+            let attempt = only_attempt(state, job, &found.target, target)?;
+            let name = name_of(job, attempt);
+            let worker = worker_of(attempt, rank, &name)?;
+            call::changes(format!("attempt {name} rank {rank}"));
+            Ok((worker, attempt.token))
+        })?;
+        tunnels::open(&self.forward, &self.sessions, worker, token).await
+    }
+}
+
+fn name_of(job: &Job, attempt: &Attempt) -> String {
+    attempt_name(&job.spec, job.id, attempt.at.task, attempt.at.index, attempt.number)
+}
+
+fn check_owner(state: &State, job: &Job) -> Result<(), Status> {
+    let is_owner = call::current().is_some_and(|call| call.caller.user == job.user);
+    if is_owner || call::has(Role::Admin, Some(state.access().namespace_of(&job.spec.queue))) {
+        return Ok(());
+    }
+    let message = format!("job {} belongs to {:?}; only its owner and admins may enter it", job.id, job.user);
+    Err(refusal("FORBIDDEN", message, &format!("`muster logs {}` prints its output", job.id)))
+}
+
+/// `text`: the name of the target, as the caller wrote it.
+fn only_attempt<'a>(state: &'a State, job: &Job, target: &Target, text: &str) -> Result<&'a Attempt, Status> {
+    let is_meant = |attempt: &&Attempt| {
+        attempt.state != AttemptState::Storing
+            && target.task.is_none_or(|task| task == attempt.at.task)
+            && target.index.is_none_or(|position| position == attempt.at.index)
+    };
+    let mut live = state.live_of_job(job.id).filter(is_meant);
+    match (live.next(), live.next()) {
+        (Some(only), None) => Ok(only),
+        (Some(first), Some(_)) => {
+            let name = name_of(job, first);
+            let hint = format!("name one, as in '{}'", name.split('#').next().unwrap_or_default());
+            let message = format!("{text} has {} running attempts", 2 + live.count());
+            Err(refusal("AMBIGUOUS_TASK", message, &hint))
+        }
+        (None, _) if job.ended.is_some() => {
+            let hint = format!("`muster logs {}` prints its output", job.id);
+            Err(refusal(NOT_RUNNING, format!("job {} has ended", job.id), &hint))
+        }
+        (None, _) => {
+            let hint = format!("`muster show {}` shows its state", job.id);
+            Err(refusal(NOT_READY, format!("{text} does not run at the moment"), &hint))
+        }
+    }
+}
+
+/// The worker of a rank that has not ended. The worker knows first whether it has started.
+///
+/// # Errors
+/// The attempt has no such rank, or the rank has ended.
+pub(crate) fn worker_of(attempt: &Attempt, rank: u32, name: &str) -> Result<WorkerId, Status> {
+    let Some(seat) = attempt.seats.get(rank as usize) else {
+        let known = match attempt.seats.len() {
+            0 | 1 => "it runs on one worker".to_owned(),
+            count => format!("its ranks are 0 to {}", count - 1),
+        };
+        return Err(ApiError::NoRank { what: name.to_owned(), rank, known }.into());
+    };
+    if attempt.has_ended(rank) {
+        return Err(refusal(NOT_RUNNING, format!("rank {rank} of {name} has ended"), ""));
+    }
+    Ok(seat.worker)
+}

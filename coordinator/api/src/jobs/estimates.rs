@@ -1,0 +1,382 @@
+//! Start estimates for `muster explain` and `muster plan`. The member that answers makes the forecast on a
+//! blocking thread, one at a time, and all callers that wait meanwhile share the next one.
+
+use super::plan::PLANNED;
+use crate::access::visible::sees_queue;
+use crate::service::Service;
+use muster_documents::{ChainDoc, ExplainDoc, PastEstimatesDoc, TaskExplainDoc};
+use muster_model::command::Target;
+use muster_model::ids::{JobId, TaskNo};
+use muster_model::jobs::job::IndexState;
+use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::time::Tick;
+use muster_model::values::rfc3339::rfc3339;
+use muster_node::error::ApiError;
+use muster_node::forward::Forward;
+use muster_scheduler::KeptReservation;
+use muster_scheduler::forecast::{Estimate, Forecast, Holder, NoEstimate, Snapshot};
+use muster_state::{Job, Phase, State};
+use muster_storage::util::clock::wall_ms;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
+
+/// A forecast that took longer than this is used again.
+const COSTLY: Duration = Duration::from_millis(100);
+/// After its end, it is used for this many times as long as it took, but at most for [`REUSE_MAX`].
+const REUSE: u32 = 9;
+const REUSE_MAX: Duration = Duration::from_secs(5);
+/// The same for pages. An open page asks again and again, and would keep half of a core busy.
+const PAGE_REUSE: u32 = 50;
+const PAGE_REUSE_MAX: Duration = Duration::from_secs(60);
+/// Time after which a forecast stops.
+const TIME_MAX: Duration = Duration::from_secs(4);
+const NOT_READY: &str = "the forecast is not ready yet; ask again in some seconds";
+/// Maximum number of tasks in the chain of a task.
+const CHAIN_MAX: usize = 50;
+
+/// How long an explanation waits for a forecast, and how old that may be.
+#[derive(Debug, Clone, Copy)]
+pub struct Patience {
+    wait: Duration,
+    age: Duration,
+    /// A page describes few tasks, and a later update brings what is missing.
+    pub(crate) is_for_page: bool,
+}
+
+impl Patience {
+    /// For `muster explain` and other programs.
+    pub const CALL: Self = Self { wait: Duration::from_secs(1), age: Duration::ZERO, is_for_page: false };
+    /// For a page that a browser loads. It is enough for a forecast that is too cheap to be used again.
+    pub const PAGE: Self = Self { wait: Duration::from_millis(150), age: Duration::ZERO, is_for_page: true };
+    /// For the updates of open pages, which share their forecasts.
+    pub const UPDATE: Self = Self { age: Duration::from_secs(2), is_for_page: true, ..Self::CALL };
+
+    /// How long to wait if a forecast has already run for this time. Pages do not each wait for a slow one.
+    fn wait_after(self, running: Duration) -> Duration {
+        if self.is_for_page { self.wait.saturating_sub(running) } else { self.wait }
+    }
+}
+
+/// The newest forecast of this member.
+#[derive(Clone, Default)]
+pub struct Forecasts {
+    newest: Arc<Mutex<Option<Made>>>,
+    /// When the next one began, while it is made.
+    making: Arc<parking_lot::Mutex<Option<Instant>>>,
+}
+
+struct Made {
+    snapshot: Snapshot,
+    estimates: Estimates,
+    began: Instant,
+    took: Duration,
+}
+
+impl Made {
+    fn new(forward: &Forward, kept: Vec<KeptReservation>) -> Self {
+        let began = Instant::now();
+        let (mut snapshot, wall) = {
+            let machine = forward.node().machine().read();
+            let (now, wall) = (machine.tick_now(), wall_ms());
+            (Snapshot::of(machine.state(), &machine.learnt().run_times, now).with_reservations(kept), wall)
+        };
+        let estimates = Estimates { forecast: forecast(&mut snapshot), wall };
+        Self { snapshot, estimates, began, took: began.elapsed() }
+    }
+
+    /// Whether it answers a call that arrived at this time. `page`: the job, if the call is for a page.
+    fn serves(&self, asked: Instant, page: Option<JobId>) -> bool {
+        let is_for_page = page.is_some_and(|job| self.estimates.forecast.has_job(job));
+        self.began >= asked || asked < self.began + age_max(self.took, is_for_page)
+    }
+}
+
+/// The age until which a forecast that took this time answers later calls.
+fn age_max(took: Duration, is_for_page: bool) -> Duration {
+    let (factor, max) = if is_for_page { (PAGE_REUSE, PAGE_REUSE_MAX) } else { (REUSE, REUSE_MAX) };
+    if took > COSTLY { took + (took * factor).min(max) } else { Duration::ZERO }
+}
+
+/// A forecast that takes about [`TIME_MAX`] at most.
+fn forecast(snapshot: &mut Snapshot) -> Arc<Forecast> {
+    let began = Instant::now();
+    let used_percent =
+        || u64::try_from(100 * began.elapsed().as_millis() / TIME_MAX.as_millis()).unwrap_or(100);
+    Arc::new(Forecast::in_time(snapshot, &used_percent))
+}
+
+/// A forecast, and the time of its snapshot in ms since 1970.
+#[derive(Clone)]
+pub(crate) struct Estimates {
+    pub forecast: Arc<Forecast>,
+    wall: i64,
+}
+
+impl Service {
+    /// The shared forecast. With `planned`, a forecast of the same snapshot with this job.
+    ///
+    /// # Errors
+    /// This member stops.
+    pub(crate) async fn estimates(&self, planned: Option<Arc<Job>>) -> Result<Estimates, ApiError> {
+        self.estimates_at(Instant::now(), None, planned).await
+    }
+
+    /// As [`Service::estimates`], for a call that arrived at this time.
+    async fn estimates_at(
+        &self,
+        asked: Instant,
+        page: Option<JobId>,
+        planned: Option<Arc<Job>>,
+    ) -> Result<Estimates, ApiError> {
+        // A forecast that is used again needs neither the leader nor a thread.
+        let served = self
+            .forecasts
+            .newest
+            .lock()
+            .await
+            .as_ref()
+            .filter(|made| made.serves(asked, page))
+            .map(|made| made.estimates.clone());
+        if let Some(estimates) = served.filter(|_| planned.is_none()) {
+            return Ok(estimates);
+        }
+        let kept = self.kept_reservations().await;
+        // The thread keeps the lock, so a caller that gives up does not lead to a second forecast.
+        let mut newest = self.forecasts.newest.clone().lock_owned().await;
+        let (forward, making) = (self.forward.clone(), self.forecasts.making.clone());
+        let make = move || {
+            let made = newest.take().filter(|made| made.serves(asked, page)).unwrap_or_else(|| {
+                *making.lock() = Some(Instant::now());
+                let made = Made::new(&forward, kept);
+                *making.lock() = None;
+                made
+            });
+            let mut estimates = made.estimates.clone();
+            if let Some(job) = planned {
+                estimates.forecast = forecast(&mut made.snapshot.with_job(&job));
+            }
+            *newest = Some(made);
+            estimates
+        };
+        muster_proto::tasks::blocking(make).await.map_err(|error| ApiError::Stopped(error.to_string()))
+    }
+
+    /// Adds estimates to the explanation of a target, and remembers them for [`Service::past_estimates`].
+    ///
+    /// # Errors
+    /// This member stops.
+    pub(crate) async fn add_estimates(
+        &self,
+        doc: &mut ExplainDoc,
+        target: &Target,
+        patience: Patience,
+    ) -> Result<(), ApiError> {
+        let waiting: Vec<(usize, TaskNo)> = self.forward.read(|state| {
+            let Some(job) = state.job(target.job) else { return Vec::new() };
+            let numbers = doc.tasks.iter().enumerate();
+            let numbers = numbers.filter_map(|(at, task)| Some((at, job.spec.find(&task.task)?)));
+            numbers.filter(|(_, no)| may_start(job, *no, target.index)).collect()
+        });
+        let Some(&(first, _)) = waiting.first() else { return Ok(()) };
+        let asked = Instant::now().checked_sub(patience.age).unwrap_or_else(Instant::now);
+        let making = *self.forecasts.making.lock();
+        let wait = patience.wait_after(making.map_or(Duration::ZERO, |began| began.elapsed()));
+        let page = patience.is_for_page.then_some(target.job);
+        let estimates = tokio::time::timeout(wait, self.estimates_at(asked, page, None)).await;
+        doc.past_estimates = self.past_estimates();
+        let Ok(estimates) = estimates else {
+            // A forecast that has begun continues, and answers the next call.
+            for (at, _) in waiting {
+                doc.tasks[at].estimate_note = Some(NOT_READY.to_owned());
+            }
+            doc.estimate_note = Some(NOT_READY.to_owned());
+            return Ok(());
+        };
+        let estimates = estimates?;
+        let machine = self.forward.node().machine().read();
+        let state = machine.state();
+        let Some(job) = state.job(target.job) else { return Ok(()) };
+        for (at, no) in waiting {
+            let estimate = estimates.describe(state, job, (no, target.index), &mut doc.tasks[at]);
+            // A task that starts at once is no test of an estimate.
+            let waits = |estimate: &Estimate| estimate.expected > estimates.forecast.now();
+            if let Some(estimate) = estimate.filter(waits)
+                && target.index.is_none()
+                && may_start(job, no, None)
+            {
+                machine.learnt().accuracy.lock().on_stated(job.id, no, &estimate);
+            }
+        }
+        // As for the other fields at the top, a task that can run next is the most informative.
+        let next = &doc.tasks[doc.tasks.iter().position(|task| task.position.is_some()).unwrap_or(first)];
+        doc.estimated_start.clone_from(&next.estimated_start);
+        doc.earliest_start.clone_from(&next.earliest_start);
+        doc.latest_start.clone_from(&next.latest_start);
+        doc.estimate_note.clone_from(&next.estimate_note);
+        doc.chain = target.task.map(|no| estimates.chain(state, job, no)).unwrap_or_default();
+        Ok(())
+    }
+
+    /// How good the estimates of this member were. `None` if no task with an estimate has started.
+    pub(crate) fn past_estimates(&self) -> Option<PastEstimatesDoc> {
+        let (within_range, starts) = self.forward.node().machine().read().learnt().accuracy.lock().within();
+        (starts > 0).then_some(PastEstimatesDoc { starts, within_range })
+    }
+}
+
+/// Whether the task or the index waits, and needs no user to start.
+fn may_start(job: &Job, no: TaskNo, index: Option<u32>) -> bool {
+    let run = job.task(no);
+    let is_pending = match index {
+        Some(index) => run.indices.state(index) == Some(IndexState::Pending),
+        None => run.indices.count(IndexState::Pending) > 0,
+    };
+    let needs_answer = job.common(no).needs_approval() && run.phase != Phase::Open;
+    is_pending
+        && !needs_answer
+        && !job.common(no).deploys()
+        && !job.held
+        && !run.held
+        && run.outcome().is_none()
+}
+
+impl Estimates {
+    /// Writes the estimate of a task or an index into its document, or why it has none.
+    pub fn describe(
+        &self,
+        state: &State,
+        job: &Job,
+        (no, index): (TaskNo, Option<u32>),
+        doc: &mut TaskExplainDoc,
+    ) -> Option<Estimate> {
+        doc.queue_share_percent = doc.position.map(|_| self.forecast.share_percent(state, &job.spec.queue));
+        match self.forecast.estimate(state, job, no, index) {
+            Ok(estimate) => {
+                doc.estimated_start = Some(self.time(estimate.expected));
+                doc.earliest_start = Some(self.time(estimate.earliest));
+                doc.latest_start = Some(self.time(estimate.latest));
+                doc.estimate_note = estimate.earlier_after.map(|holder| {
+                    format!("the task may start earlier because of {}", described(state, job, &holder))
+                });
+                Some(estimate)
+            }
+            Err(why) => {
+                doc.estimate_note = awaited_approval(job, no).or_else(|| Some(why_none(state, job, why)));
+                None
+            }
+        }
+    }
+
+    /// The tasks that have to end before this one, the most distant first.
+    fn chain(&self, state: &State, job: &Job, no: TaskNo) -> Vec<ChainDoc> {
+        let open = |no: TaskNo| {
+            let needs = job.spec.tasks[no.0 as usize].needs.iter().map(|need| need.task);
+            needs.filter(move |parent| job.task(*parent).outcome().is_none())
+        };
+        let (mut found, mut seen, mut next) = (vec![no], BTreeSet::new(), 0);
+        while let Some(child) = found.get(next).copied() {
+            let room = CHAIN_MAX + 1 - found.len();
+            found.extend(open(child).filter(|parent| seen.insert(*parent)).take(room));
+            next += 1;
+        }
+        let name = |no: TaskNo| job.spec.tasks[no.0 as usize].name.to_string();
+        let doc = |no: TaskNo| {
+            let estimate = self.forecast.estimate(state, job, no, None).ok();
+            ChainDoc {
+                task: name(no),
+                state: job.task_state(no).to_owned(),
+                needs: open(no).take(CHAIN_MAX).map(name).collect(),
+                estimated_start: estimate
+                    .filter(|_| may_start(job, no, None))
+                    .map(|estimate| self.time(estimate.expected)),
+            }
+        };
+        found.into_iter().skip(1).rev().map(doc).collect()
+    }
+
+    fn time(&self, tick: Tick) -> String {
+        rfc3339(self.wall.saturating_add_unsigned(tick.since(self.forecast.now())))
+    }
+}
+
+/// The nearest approval or rollout that the task or one before it still needs. A forecast ends neither.
+fn awaited_approval(job: &Job, no: TaskNo) -> Option<String> {
+    if !job.spec.commons.iter().any(TaskCommon::needs_approval) && !job.spec.deploys() {
+        return None;
+    }
+    let (mut found, mut seen, mut next) = (vec![no], BTreeSet::new(), 0);
+    while let Some(at) = found.get(next).copied() {
+        next += 1;
+        let (task, phase) = (&job.spec.tasks[at.0 as usize], job.task(at).phase);
+        let name = &task.name;
+        match (phase, job.common(at).approval()) {
+            (Phase::Gated, Some(approval)) if job.id != PLANNED => {
+                let advice = approval.advice(&format!("{}.{name}", job.id));
+                return Some(format!("the task waits for the approval of {name}; {advice}"));
+            }
+            (Phase::Gated | Phase::Waiting | Phase::Asking, Some(approval)) => {
+                return Some(format!("task {name} will need approval by the role {}", approval.roles()));
+            }
+            (Phase::Waiting | Phase::Asking | Phase::Deploying, _) if job.common(at).deploys() => {
+                return Some(format!("task {name} deploys a service, and the end of its rollout is unknown"));
+            }
+            (Phase::Waiting, None) => {
+                found.extend(task.needs.iter().map(|need| need.task).filter(|parent| seen.insert(*parent)));
+            }
+            _ => {}
+        }
+    }
+    None
+}
+
+fn why_none(state: &State, job: &Job, why: NoEstimate) -> String {
+    let text = match why {
+        NoEstimate::Holder(holder) => {
+            let queue = &job.spec.queue;
+            let shares_slices = state.queue_settings().specs().slicing(queue).is_some()
+                && state.job(holder.job).is_some_and(|other| other.spec.queue == *queue);
+            let slice = if shares_slices { "; its time slice can end at a checkpoint" } else { "" };
+            return format!("the task waits for {}{slice}", described(state, job, &holder));
+        }
+        NoEstimate::Bound => "more tasks start before this one than a forecast can follow",
+        NoEstimate::TooNew => "the job is newer than the last forecast; ask again in some seconds",
+        NoEstimate::Machine => "the task waits for a new machine of a pool",
+        NoEstimate::Slice => "the task can start when a time slice ends at a checkpoint",
+        NoEstimate::Never => "the task would not start even after all tasks with a known end have ended",
+    };
+    text.to_owned()
+}
+
+/// The task with an unknown end, for a user of `job`.
+fn described(state: &State, job: &Job, holder: &Holder) -> String {
+    let task = |job: &Job| job.spec.task(holder.task).map_or_else(String::new, |task| task.name.to_string());
+    let name = match state.job(holder.job).filter(|other| sees_queue(state, &other.spec.queue)) {
+        _ if holder.job == job.id => format!("task {} of this job", task(job)),
+        Some(other) => format!("task {} of job {}", task(other), other.id),
+        None => "a task of another namespace".to_owned(),
+    };
+    let why =
+        if holder.has_no_end { "has no end" } else { "has no time limit and no comparable earlier runs" };
+    format!("{name}, which {why}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn forecast_is_reused_for_some_seconds_at_most() {
+        let ages = [50, 200, 35_000].map(|took| age_max(Duration::from_millis(took), false).as_millis());
+        assert_eq!(ages, [0, 2_000, 40_000]);
+    }
+
+    #[test]
+    fn forecast_that_is_slow_serves_pages_for_longer_and_does_not_delay_them() {
+        let ages = [50, 200, 4_000].map(|took| age_max(Duration::from_millis(took), true).as_millis());
+        assert_eq!(ages, [0, 10_200, 64_000]);
+        let waits = [Patience::PAGE, Patience::CALL].map(|one| one.wait_after(Duration::from_secs(2)));
+        assert_eq!(waits, [Duration::ZERO, Duration::from_secs(1)]);
+    }
+}

@@ -1,0 +1,470 @@
+//! `muster explain`: why tasks wait, and how failed ones ended. Any member can explain this from its
+//! state.
+
+use super::estimates::Patience;
+use super::failed_resume;
+use super::unmet::why_skipped;
+use crate::access::visible::sees_queue;
+use crate::cluster::unreachable;
+use crate::service::{Service, word_for};
+use crate::views::{TaskPage, attempt_name, attempt_state, busy_worker, image, stored, time};
+use crate::workers::lease_ends::LeaseEnds;
+use muster_documents::{BlockerDoc, EndDoc, ExplainDoc, JobDoc, RunningDoc, TaskDoc, TaskExplainDoc};
+use muster_model::command::Target;
+use muster_model::ids::{JobId, TaskNo};
+use muster_model::jobs::attempt::{Attempt, AttemptState};
+use muster_model::jobs::job::TaskOutcome;
+use muster_model::jobs::placement::Seat;
+use muster_model::time::Tick;
+use muster_node::error::ApiError;
+use muster_node::membership::record::fold_events;
+use muster_node::stale;
+use muster_scheduler::{Blocker, Explanation, KeptReservation, explain_to};
+use muster_state::{Job, State};
+use std::collections::BTreeMap;
+
+/// Maximum number of explained tasks of a job. The first ones are explained.
+const TASKS_MAX: usize = 50;
+/// The same for the ready tasks of a page, which describes no more. Each one can cost several plans.
+const PAGE_READY_MAX: usize = 5;
+/// Number of the first tasks of a job that can have notes although they have ended without a failure.
+const ENDED_MAX: u32 = 1_000;
+/// Maximum number of tasks whose ended attempts are read.
+const NOTED_MAX: u32 = 50;
+/// Maximum number of attempts of a task whose transfers are described.
+const TRANSFERS_MAX: usize = 3;
+/// Maximum number of notes about lost workers.
+const LOST_MAX: usize = 3;
+/// Maximum number of failed tasks whose end is described.
+const ENDS_MAX: u32 = 20;
+/// Maximum number of causes of one failed task. Indices with further ones are not described.
+const CAUSES_MAX: usize = 10;
+/// Maximum number of running attempts.
+const RUNNING_MAX: usize = 20;
+
+impl Service {
+    /// What the state does not say.
+    async fn known(&self) -> Known {
+        let has_lost = self.forward.read(unreachable::any);
+        // The list of events is long, so it is only read if it is needed.
+        let leases = if has_lost {
+            fold_events(&self.forward, LeaseEnds::default(), LeaseEnds::learn).await.unwrap_or_default()
+        } else {
+            LeaseEnds::default()
+        };
+        let kept = self.kept_reservations().await;
+        Known {
+            leases,
+            outage: self.store.outages().current().map(|outage| outage.to_string()),
+            has_majority: stale::current().is_none(),
+            notes: BTreeMap::new(),
+            kept,
+        }
+    }
+
+    /// Explains why a job, a task or an index waits, or how it failed. First waits until this member
+    /// knows everything that was acknowledged.
+    ///
+    /// # Errors
+    /// The job, task or index does not exist, or there is no leader.
+    pub async fn explain(&self, id: &str) -> Result<ExplainDoc, ApiError> {
+        self.explain_with(id, Patience::CALL).await
+    }
+
+    /// As [`Service::explain`], with another patience for the estimates.
+    ///
+    /// # Errors
+    /// Those of [`Service::explain`].
+    pub async fn explain_with(&self, id: &str, patience: Patience) -> Result<ExplainDoc, ApiError> {
+        let found = self.find(id).await?;
+        let target = &found.target;
+        let mut known = self.known().await;
+        // Ended attempts are on disk, so they are only read if they may have a note.
+        if self.forward.read(|state| found.job(state).map(|job| may_lack_saves(state, job)))? {
+            let page = TaskPage { limit: NOTED_MAX, ..TaskPage::default() };
+            let job = self.get_job_page(id, &page).await?.0;
+            known.notes = job.tasks.into_iter().map(|task| (task.name, task.notes)).collect();
+        }
+        let (mut doc, has_failed) = self.forward.read_now(|state, now| {
+            let job = found.job(state)?;
+            let all = 0..u32::try_from(job.tasks().len()).unwrap_or(u32::MAX);
+            let matters = |no: TaskNo| {
+                no.0 < ENDED_MAX || matches!(job.task(no).outcome(), None | Some(TaskOutcome::Failed))
+            };
+            let asked =
+                all.map(TaskNo).filter(|no| target.task.map_or_else(|| matters(*no), |task| task == *no));
+            let has_name = target.task.is_some();
+            let explained = asked.map(|no| match why_skipped(job, no).filter(|_| has_name) {
+                Some(reason) => skipped(job, no, reason),
+                None => task(state, now, job, no, target.index, &known),
+            });
+            let tasks = first_waiting(explained, patience);
+            // A task that can run next is more informative than tasks that depend on it.
+            let first = tasks.iter().find(|t| t.position.is_some()).or_else(|| tasks.first()).cloned();
+            let first = first.unwrap_or_default();
+            let doc = ExplainDoc {
+                id: id.to_owned(),
+                past: None,
+                state: job.state().as_str().to_owned(),
+                part_state: part_state(job, target).map(str::to_owned),
+                running: running(state, job, target),
+                blockers: first.blockers,
+                position: first.position,
+                smallest_change: first.smallest_change,
+                reuse: crate::views::reuse::reasons(job, target),
+                tasks,
+                ..ExplainDoc::default()
+            };
+            Ok::<_, ApiError>((doc, job.counts().failed > 0))
+        })?;
+        let blockers = doc.tasks.iter_mut().flat_map(|task| &mut task.blockers).chain(&mut doc.blockers);
+        self.add_pool_states(blockers.map(|blocker| &mut blocker.reason).collect()).await;
+        if known.has_majority {
+            self.add_estimates(&mut doc, target, patience).await?;
+        }
+        if !has_failed {
+            return Ok(doc);
+        }
+        let failed = TaskPage { failed: true, limit: ENDS_MAX, ..TaskPage::default() };
+        let mut job = self.get_job_page(id, &failed).await?.0;
+        self.forward.read(|state| failed_resume::name_checkpoints(state, &mut job));
+        doc.ends = ends(&job);
+        Ok(doc)
+    }
+}
+
+/// Facts besides the state that explain why a task waits.
+#[derive(Debug, Clone, Default)]
+struct Known {
+    /// When the leases on lost workers end.
+    leases: LeaseEnds,
+    /// Why and since when this member cannot use the store.
+    outage: Option<String>,
+    has_majority: bool,
+    /// The notes of `muster show` about ended attempts, by task.
+    notes: BTreeMap<String, Vec<String>>,
+    /// The reservations of waiting tasks.
+    kept: Vec<KeptReservation>,
+}
+
+/// Whether tasks of the job have had other attempts before or have to stop, so that they may have
+/// lost their progress. It does not matter for a job that has succeeded.
+fn may_lack_saves(state: &State, job: &Job) -> bool {
+    let has_failed = job.counts().failed > 0;
+    let is_watched = |task| job.spec.common(task).checkpoint.as_ref().is_some_and(|c| c.watch.is_some());
+    let is_stopped = || state.live_of_job(job.id).any(|attempt| attempt.stop.is_some());
+    (job.ended.is_none() || has_failed)
+        && (job.retried + job.lost > 0
+            || is_stopped()
+            || (has_failed && job.spec.tasks.iter().any(is_watched)))
+}
+
+/// The state of the requested task or index. `None` for a job.
+fn part_state(job: &Job, target: &Target) -> Option<&'static str> {
+    let no = target.task?;
+    match target.index {
+        Some(position) => job.task(no).indices.state(position).map(word_for),
+        None => Some(job.task_state(no)),
+    }
+}
+
+/// Where the job, the task or the index runs, and since when.
+fn running(state: &State, job: &Job, target: &Target) -> Vec<RunningDoc> {
+    let is_asked = |attempt: &&Attempt| {
+        target.task.is_none_or(|task| attempt.at.task == task)
+            && target.index.is_none_or(|index| attempt.at.index == index)
+    };
+    let name = |id| state.worker(id).map_or_else(String::new, |worker| worker.spec.name.clone());
+    let doc = |attempt: &Attempt| {
+        let is_unreachable = state.is_unreachable(attempt);
+        // A single worker is no gang. The other workers of a gang may still answer.
+        let is_named = |seat: &&Seat| {
+            attempt.seats.len() > 1 && (!is_unreachable || state.is_unreachable_on(attempt, seat.worker))
+        };
+        RunningDoc {
+            attempt: attempt_name(&job.spec, job.id, attempt.at.task, attempt.at.index, attempt.number),
+            state: if is_unreachable { "unreachable" } else { attempt_state(attempt.state) }.to_owned(),
+            worker: name(attempt.first_worker()),
+            workers: attempt.seats.iter().filter(is_named).map(|seat| name(seat.worker)).collect(),
+            since: time(attempt.started.unwrap_or(attempt.placed)),
+        }
+    };
+    state.live_of_job(job.id).filter(is_asked).take(RUNNING_MAX).map(doc).collect()
+}
+
+/// How the failed tasks ended, with one entry for each cause.
+fn ends(job: &JobDoc) -> Vec<EndDoc> {
+    job.tasks.iter().filter(|task| task.counts.failed > 0).flat_map(|task| causes(job.id, task)).collect()
+}
+
+/// The causes of the last attempts of the indices that failed. With a selected index, only its own.
+fn causes(job: u64, task: &TaskDoc) -> Vec<EndDoc> {
+    let selected = task.selected.as_ref().map(|selected| selected.index);
+    let mut ends: Vec<EndDoc> = Vec::new();
+    for (n, attempt) in task.attempts.iter().enumerate() {
+        let is_last = task.attempts.get(n + 1).is_none_or(|next| next.index != attempt.index);
+        let is_asked = selected.is_none() || attempt.index == selected;
+        // An attempt can fail and be repeated successfully, so the indices that failed are listed apart.
+        let has_failed = attempt.index.is_none_or(|index| task.failed.contains(&index));
+        let (Some(cause), Some(text)) = (&attempt.cause, &attempt.cause_text) else { continue };
+        if !is_last || !is_asked || !has_failed {
+            continue;
+        }
+        if let Some(end) = ends.iter_mut().find(|end| end.text == *text) {
+            end.indices.extend(attempt.index);
+        } else if ends.len() < CAUSES_MAX {
+            let index = attempt.index.map_or_else(String::new, |index| format!("[{index}]"));
+            ends.push(EndDoc {
+                attempt: format!("{job}.{}{index}#{}", task.name, attempt.number),
+                cause: cause.clone(),
+                text: text.clone(),
+                checkpoint_step: attempt.checkpoint_step.or(attempt.resumed_step),
+                indices: attempt.index.into_iter().collect(),
+            });
+        }
+    }
+    ends
+}
+
+/// The first explanations that say something. Later ones are not calculated.
+fn first_waiting(explained: impl Iterator<Item = TaskExplainDoc>, patience: Patience) -> Vec<TaskExplainDoc> {
+    let (mut tasks, mut ready) = (Vec::new(), 0);
+    for task in explained.filter(waits).take(TASKS_MAX) {
+        ready += usize::from(task.position.is_some());
+        tasks.push(task);
+        if patience.is_for_page && ready == PAGE_READY_MAX {
+            break;
+        }
+    }
+    tasks
+}
+
+fn waits(task: &TaskExplainDoc) -> bool {
+    !task.blockers.is_empty() || task.position.is_some() || !task.notes.is_empty()
+}
+
+fn task(
+    state: &State,
+    now: Tick,
+    job: &Job,
+    no: TaskNo,
+    index: Option<u32>,
+    known: &Known,
+) -> TaskExplainDoc {
+    let Explanation { blockers, position, fitting, workers, smallest_change, mut notes } =
+        explain_to(state, job, no, index, now, &known.kept, &|other| sees_queue(state, &other.spec.queue));
+    let is_asked = |attempt: &&Attempt| index.is_none_or(|index| attempt.at.index == index);
+    let live = || state.live_of_task(job.id, no).filter(is_asked);
+    let times = (state.tick(), &known.leases);
+    let held = live().filter_map(|attempt| unreachable::holders_of(state, job, attempt, times));
+    notes.extend(held.take(LOST_MAX));
+    if position.is_some() && fitting == 0 {
+        notes.extend(unreachable::kept(state, state.tick(), &known.leases).take(LOST_MAX));
+    }
+    let reachable = live().filter(|attempt| !state.is_unreachable(attempt));
+    let outage = known.outage.as_deref();
+    notes.extend(reachable.filter_map(|attempt| transfer(state, job, attempt, outage)).take(TRANSFERS_MAX));
+    let shown = job.spec.task(no).and_then(|task| known.notes.get(&*task.name));
+    let is_new = |note: &&String| !notes.contains(note);
+    let more: Vec<String> = shown.into_iter().flatten().filter(is_new).cloned().collect();
+    notes.extend(more);
+    let explained = TaskExplainDoc {
+        task: job.spec.task(no).map_or_else(String::new, |task| task.name.to_string()),
+        state: job.task_state(no).to_owned(),
+        blockers: blockers.into_iter().map(|found| blocker(state, found)).collect(),
+        position,
+        has_time_slices: state.queue_settings().specs().slicing(&job.spec.queue).is_some(),
+        fitting_workers: fitting,
+        workers,
+        smallest_change,
+        notes,
+        ..TaskExplainDoc::default()
+    };
+    if known.has_majority { explained } else { without_majority(explained) }
+}
+
+/// The explanation of a task of a job that is not submitted.
+pub(crate) fn task_of_plan(
+    state: &State,
+    now: Tick,
+    job: &Job,
+    no: TaskNo,
+    kept: &[KeptReservation],
+) -> TaskExplainDoc {
+    let known = Known { has_majority: stale::current().is_none(), kept: kept.to_vec(), ..Known::default() };
+    task(state, now, job, no, None, &known)
+}
+
+/// Without a majority, no change of a ready task would start it.
+fn without_majority(mut task: TaskExplainDoc) -> TaskExplainDoc {
+    if task.position.is_some() {
+        let reason = "no task starts while the cluster has no majority of its members".to_owned();
+        task.blockers.insert(0, BlockerDoc { reason, ..BlockerDoc::default() });
+        task.fitting_workers = 0;
+        task.smallest_change = Some(
+            "start the members that do not answer, or restart them if their process still runs; `muster \
+             cluster status` lists them"
+                .to_owned(),
+        );
+    }
+    task
+}
+
+/// What an attempt waits for while its program does not run: its worker fetches or stores files.
+/// `outage`: why that takes long, if it is known.
+fn transfer(state: &State, job: &Job, attempt: &Attempt, outage: Option<&str>) -> Option<String> {
+    let what = match attempt.state {
+        AttemptState::Starting => match image(job, attempt.at.task) {
+            Some(image) => format!("is pulling image {image} or fetching its inputs and files"),
+            None => "fetches its inputs and files".to_owned(),
+        },
+        AttemptState::Storing => format!("stores its {}", stored(attempt)),
+        AttemptState::Running | AttemptState::Stopping => return None,
+    };
+    let worker = busy_worker(state, attempt)?;
+    let since = match (attempt.state, attempt.started) {
+        (AttemptState::Storing, Some(started)) => format!("its program started at {}", time(started)),
+        _ => format!("since {}", time(attempt.placed)),
+    };
+    let id = attempt_name(&job.spec, job.id, attempt.at.task, attempt.at.index, attempt.number);
+    let cause =
+        outage.unwrap_or("if this takes long, look at `muster cluster check` and the log of that worker");
+    Some(format!("{id}: worker {worker} {what} ({since}); {cause}"))
+}
+
+/// A skipped task has a blocker like a waiting one, but it stays.
+fn skipped(job: &Job, no: TaskNo, reason: String) -> TaskExplainDoc {
+    TaskExplainDoc {
+        task: job.spec.task(no).map_or_else(String::new, |task| task.name.to_string()),
+        state: job.task_state(no).to_owned(),
+        blockers: vec![BlockerDoc { reason, ..BlockerDoc::default() }],
+        ..TaskExplainDoc::default()
+    }
+}
+
+fn blocker(state: &State, blocker: Blocker) -> BlockerDoc {
+    let Blocker { reason, count, holders } = blocker;
+    let is_visible = |id: &JobId| state.job(*id).is_none_or(|job| sees_queue(state, &job.spec.queue));
+    BlockerDoc { reason, count, holders: holders.into_iter().filter(is_visible).map(|job| job.0).collect() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_documents::{AttemptDoc, CountsDoc, IndexDoc};
+    use muster_job_file::{Format, load};
+    use muster_model::command::{Command, Placement, Request};
+    use muster_model::ids::{IndexRef, JobId, WorkerId};
+    use muster_model::jobs::placement::GANG_PORTS;
+    use muster_model::jobs::spec_bytes::SpecBytes;
+    use muster_model::time::Stamp;
+    use muster_model::version::CURRENT;
+    use muster_model::workers::worker::{Incarnation, WorkerSpec};
+    use muster_state::Entry;
+
+    #[test]
+    fn explain_names_only_the_workers_of_a_gang_that_do_not_answer() {
+        let file = b"name: fit\ntasks: {train: {run: x, workers: 2, lease: 60s}}";
+        let (_, checked) = load(file, Format::Yaml, "x.yaml", &[] as &[&str]).expect("a job");
+        let incarnation = Incarnation("a".to_owned());
+        let register = |name: &str| {
+            let spec = WorkerSpec {
+                name: name.to_owned(),
+                cpu_milli: 8_000,
+                memory: 64 << 30,
+                disk: 1 << 40,
+                ..WorkerSpec::default()
+            };
+            Command::Register { spec: Box::new(spec), incarnation: incarnation.clone(), held: Vec::new() }
+        };
+        let submit = Command::Submit {
+            request: Request { id: "r".to_owned(), user: "ann".to_owned() },
+            spec: SpecBytes::encode(&checked.spec),
+            parts: 0,
+            forecast_micro_usd: None,
+        };
+        let placement = Placement {
+            at: IndexRef::new(JobId(1), TaskNo(0), 0),
+            seats: [1, 2].map(|worker| Seat::whole(WorkerId(worker), &[])).to_vec(),
+            port: GANG_PORTS.start,
+        };
+        let commands = [
+            Command::SetVersion { version: CURRENT },
+            register("h1"),
+            register("h2"),
+            submit,
+            Command::ApplyPlan { placements: vec![placement] },
+            Command::LoseWorker { worker: WorkerId(1), incarnation: incarnation.clone() },
+        ];
+        let mut state = State::new();
+        for (index, command) in (1..).zip(&commands) {
+            state.apply(Entry { index, stamp: Stamp::default(), command });
+        }
+        let job = state.job(JobId(1)).expect("a job");
+        let found = running(&state, job, &Target { job: JobId(1), task: None, index: None });
+        assert_eq!((found[0].state.as_str(), &found[0].workers[..]), ("unreachable", &["h1".to_owned()][..]));
+    }
+
+    #[test]
+    fn explain_for_a_page_calculates_only_the_ready_tasks_that_it_shows() {
+        let calculated = |patience| {
+            let mut count = 0;
+            let ready = (1..1_000).map(|at| TaskExplainDoc { position: Some(at), ..Default::default() });
+            first_waiting(ready.inspect(|_| count += 1), patience);
+            count
+        };
+        assert_eq!([Patience::PAGE, Patience::CALL].map(calculated), [PAGE_READY_MAX, TASKS_MAX]);
+    }
+
+    #[test]
+    fn explain_without_a_majority_names_it_as_the_first_reason() {
+        let advice = Some("ask for at most 1 CPU: worker w1 has room for that now".to_owned());
+        let ready = TaskExplainDoc {
+            position: Some(1),
+            fitting_workers: 1,
+            smallest_change: advice,
+            ..TaskExplainDoc::default()
+        };
+        let found = without_majority(ready);
+        assert!(found.blockers[0].reason.contains("no majority"), "{found:?}");
+        assert!(found.smallest_change.is_some_and(|change| change.starts_with("start the members")));
+        let waiting = TaskExplainDoc { state: "waiting".into(), ..TaskExplainDoc::default() };
+        assert_eq!(without_majority(waiting.clone()), waiting, "its parents are the reason");
+    }
+
+    #[test]
+    fn explain_describes_each_cause_of_a_failed_task() {
+        let attempt = |index, number, state: &str, text: &str| AttemptDoc {
+            index,
+            number,
+            state: state.into(),
+            cause: Some("exit(1)".into()),
+            cause_text: Some(text.into()),
+            ..AttemptDoc::default()
+        };
+        let failed = CountsDoc { failed: 1, ..CountsDoc::default() };
+        let task = |name: &str, attempts| TaskDoc {
+            name: name.into(),
+            counts: failed,
+            attempts,
+            ..TaskDoc::default()
+        };
+        let one = task("a", vec![attempt(None, 1, "failed", "first"), attempt(None, 2, "failed", "second")]);
+        let repeated = vec![attempt(Some(3), 1, "failed", "bad"), attempt(Some(7), 1, "failed", "repeated")];
+        let array = TaskDoc { failed: vec![3], ..task("b", repeated) };
+        let mut job = JobDoc { id: 4, tasks: vec![one, array], ..JobDoc::default() };
+        let found = |job: &JobDoc| -> Vec<String> {
+            ends(job).into_iter().map(|end| format!("{} {}", end.attempt, end.text)).collect()
+        };
+        assert_eq!(found(&job), ["4.a#2 second", "4.b[3]#1 bad"]);
+        job.tasks[1].selected = Some(IndexDoc { index: 7, ..IndexDoc::default() });
+        assert_eq!(found(&job), ["4.a#2 second"]);
+
+        // Each cause has its own indices.
+        let ended = [(1, "bad"), (2, "worse"), (3, "bad")];
+        let attempts = ended.map(|(index, text)| attempt(Some(index), 1, "failed", text)).to_vec();
+        job.tasks = vec![TaskDoc { failed: vec![1, 2, 3], ..task("c", attempts) }];
+        let causes: Vec<_> = ends(&job).into_iter().map(|end| (end.text, end.indices)).collect();
+        assert_eq!(causes, [("bad".to_owned(), vec![1, 3]), ("worse".to_owned(), vec![2])]);
+    }
+}

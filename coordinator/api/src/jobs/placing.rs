@@ -1,0 +1,54 @@
+//! Checks `directory`, `after` and `slurm` of a submitted job against the cluster.
+
+use crate::access::visible::sees_queue;
+use crate::service::Service;
+use muster_model::jobs::after::Condition;
+use muster_model::jobs::job_spec::JobSpec;
+use muster_model::version::BATCH_JOBS;
+use muster_node::error::ApiError;
+use muster_node::membership::versions;
+use muster_scheduler::{Shortfall, check_directory};
+use muster_state::{State, index_state};
+
+pub(crate) fn impossible(Shortfall { message, hint }: Shortfall) -> ApiError {
+    ApiError::Impossible { message, hint }
+}
+
+impl Service {
+    /// Rejects a job that could never start.
+    ///
+    /// # Errors
+    /// No worker shares its directory, it waits for a job that does not exist, or the cluster is too old.
+    pub(crate) async fn check_placing(&self, spec: &JobSpec) -> Result<(), ApiError> {
+        if !spec.has_after() && !spec.is_batch() && spec.directory().is_none() {
+            return Ok(());
+        }
+        versions::require(&self.forward, BATCH_JOBS).await?;
+        if spec.has_after() {
+            // The other job may have been submitted to another member a moment ago.
+            self.forward.catch_up().await?;
+        }
+        self.forward
+            .read(|state| check_directory(state, spec).and_then(|()| check_after(state, spec)))
+            .map_err(impossible)
+    }
+}
+
+fn check_after(state: &State, spec: &JobSpec) -> Result<(), Shortfall> {
+    for condition in spec.after().into_iter().flatten() {
+        let Condition::Job { job: id, index, .. } = condition else { continue };
+        let job = state.job(id);
+        let queue =
+            job.map(|job| &job.spec.queue).or_else(|| state.archived().get(&id).map(|old| &old.queue));
+        let missing = match index {
+            _ if !queue.is_some_and(|queue| sees_queue(state, queue)) => format!("job {id}"),
+            Some(index) if job.and_then(|job| index_state(job, index)).is_none() => {
+                format!("index {index} of job {id}")
+            }
+            _ => continue,
+        };
+        let message = format!("the job waits for {missing}, which does not exist");
+        return Err(Shortfall { message, hint: "`muster ps` lists the jobs".to_owned() });
+    }
+    Ok(())
+}

@@ -1,0 +1,114 @@
+//! `muster plan`: what would happen to a job if it were submitted now. Nothing is written.
+
+use super::explain::task_of_plan;
+use super::submit::Submission;
+use crate::access::visible::{check_queue, sees_queue};
+use crate::service::Service;
+use muster_documents::{PlanDoc, PlannedTaskDoc};
+use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::task_artifacts::ARTIFACTS_VARIABLE;
+use muster_model::command::Command;
+use muster_model::ids::{JobId, TaskNo, WorkerId};
+use muster_model::jobs::job::IndexState;
+use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_model::reply::Reply;
+use muster_model::time::{Stamp, Wall};
+use muster_node::error::ApiError;
+use muster_scheduler::cost_forecast::forecast;
+use muster_scheduler::request_warnings;
+use muster_state::{Entry, Job, Phase};
+use muster_storage::util::clock::wall_ms;
+use std::sync::Arc;
+
+/// The ID of a planned job. No real job reaches it, so it is the newest one.
+pub(crate) const PLANNED: JobId = JobId(1 << 62);
+/// Maximum number of described tasks.
+const TASKS_MAX: usize = 50;
+
+impl Service {
+    /// Plans a job without submitting it. Its working directory is not needed.
+    ///
+    /// # Errors
+    /// The job file is invalid, its queue or a budget would refuse it, no worker could ever run it, or
+    /// there is no leader.
+    pub async fn plan(&self, submission: Submission) -> Result<PlanDoc, ApiError> {
+        let Submission { request, params, job, format, .. } = submission;
+        let request = request.ok_or_else(|| ApiError::BadRequest("a plan needs a request".to_owned()))?;
+        self.forward.catch_up().await?;
+        let check =
+            self.checker(job, format, params, Some(BlobId([0; 32])), (self.run_facts(&request), true));
+        let checked = muster_proto::tasks::blocking(check).await;
+        let mut spec = checked.map_err(|error| ApiError::Stopped(error.to_string()))??.spec;
+        let resolved =
+            self.forward.read(|state| muster_scheduler::resolve_batch(state, &mut spec, &request.user));
+        resolved.map_err(super::placing::impossible)?;
+        self.check_placing(&spec).await?;
+        self.forward.read(|state| check_queue(state, &spec.queue))?;
+        // The inputs must exist, but the copy of the state below has no artifacts.
+        self.pin_artifacts(&request, &mut spec).await?;
+        for common in &mut spec.commons {
+            common.env.remove(ARTIFACTS_VARIABLE);
+        }
+        self.refuse_impossible(&spec)?;
+        let forecast_micro_usd = self.forecast(&spec);
+        let (mut copy, tick) = self.forward.read_now(|state, now| (state.for_admission(), now));
+        // The copy refuses what the queue and the budgets would refuse.
+        let admit = move || {
+            let (user, stamp) = (request.user.clone(), Stamp { wall: Wall(wall_ms()), tick });
+            let command =
+                Command::Submit { request, spec: SpecBytes::encode(&spec), parts: 0, forecast_micro_usd };
+            match copy.apply(Entry { index: 1, stamp, command: &command }).reply {
+                Reply::Rejected(rejection) => Err(ApiError::from(rejection)),
+                _ => Ok(Arc::new(Job::new(PLANNED, Arc::new(spec), String::new(), user, stamp))),
+            }
+        };
+        let job = muster_proto::tasks::blocking(admit)
+            .await
+            .map_err(|error| ApiError::Stopped(error.to_string()))??;
+        let estimates = self.estimates(Some(job.clone())).await?;
+        let kept = self.kept_reservations().await;
+        let past_estimates = self.past_estimates();
+        Ok(self.forward.read_now(|state, now| {
+            let name = |id: &WorkerId| state.worker(*id).map(|worker| worker.spec.name.clone());
+            let planned = |no: TaskNo| {
+                let mut explanation = task_of_plan(state, now, &job, no, &kept);
+                if job.task(no).phase == Phase::Gated {
+                    // The command for the answer needs the ID of a real job.
+                    explanation.smallest_change = None;
+                }
+                let estimate = estimates.describe(state, &job, (no, None), &mut explanation);
+                PlannedTaskDoc {
+                    explanation,
+                    starts_now: estimate.is_some_and(|start| start.expected == estimates.forecast.now()),
+                    indices: u64::from(job.task(no).indices.count(IndexState::Pending)),
+                    indices_starting_now: estimates.forecast.starting_now(job.id, no),
+                    workers: estimates.forecast.planned_workers(no).iter().filter_map(name).collect(),
+                    deploys: job.common(no).deploys(),
+                }
+            };
+            let tasks: Vec<PlannedTaskDoc> =
+                (0..job.tasks().len().min(TASKS_MAX) as u32).map(TaskNo).map(planned).collect();
+            let is_seen = |id: &JobId| state.job(*id).is_some_and(|job| sees_queue(state, &job.spec.queue));
+            let (seen, hidden): (Vec<JobId>, Vec<JobId>) = estimates.forecast.preempted().partition(is_seen);
+            let workers: Vec<_> = state.workers().map(|worker| &worker.spec).collect();
+            let warnings = request_warnings(state, &job.spec, |queue| sees_queue(state, queue));
+            PlanDoc {
+                name: job.spec.name.clone(),
+                queue: job.spec.queue.clone(),
+                starts_now: tasks.iter().any(|task| task.starts_now),
+                // These texts have the same length, so their order is that of the times.
+                estimated_start: tasks
+                    .iter()
+                    .filter_map(|task| task.explanation.estimated_start.clone())
+                    .min(),
+                preempts: seen.into_iter().map(|id| id.0).collect(),
+                preempts_hidden: hidden.len() as u64,
+                cost_usd: forecast(&job.spec, &workers, state.fleet()).map(|micro| micro as f64 / 1e6),
+                tasks_omitted: (job.tasks().len() - tasks.len()) as u64,
+                tasks,
+                past_estimates,
+                warnings: warnings.into_iter().map(|warning| warning.message).collect(),
+            }
+        }))
+    }
+}

@@ -1,0 +1,254 @@
+//! A rerun with changes, which is a new job. `muster_leader::rerun` decides which tasks keep their results.
+
+use super::job_change::Settings;
+use crate::access::visible::check_queue;
+use crate::automation::notify::{caller_as_author, has_lapsed};
+use crate::service::Service;
+use muster_documents::{AffectedDoc, RerunDoc};
+use muster_job_file::with_params;
+use muster_leader::rerun::{Changes, UNLESS_CACHED, Why, is_renamed, plan};
+use muster_model::access::grants::Author;
+use muster_model::artifacts::blob::BlobId;
+use muster_model::command::Request;
+use muster_model::ids::TaskNo;
+use muster_model::jobs::job::TaskOutcome;
+use muster_model::jobs::job_change::JobChange;
+use muster_model::jobs::job_spec::JobSpec;
+use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_model::reply::{Rejection, Reply};
+use muster_model::version::CACHE;
+use muster_node::error::ApiError;
+use muster_node::store::StoreError;
+use muster_node::store::retention::is_complete;
+use muster_scheduler::request_warnings;
+use muster_state::{Job, State};
+use muster_storage::util::clock::wall_ms;
+use muster_store::limits::RENEW_AFTER;
+use std::collections::BTreeSet;
+
+/// Maximum number of tasks in each list of the document.
+const LISTED_MAX: usize = 1_000;
+
+/// What a user changes.
+#[derive(Debug, Clone, Default)]
+pub struct RerunFrom {
+    /// Tasks that run again in any case.
+    pub from: Vec<String>,
+    /// Each as `NAME=VALUE`.
+    pub params: Vec<String>,
+    /// For the tasks in `from`, or else for those that failed.
+    pub memory: Option<String>,
+    pub workdir: Option<BlobId>,
+    pub no_cache: bool,
+}
+
+fn refused(why: String, hint: String) -> ApiError {
+    Rejection::Unchangeable { why, hint }.into()
+}
+
+impl Service {
+    /// Submits a job that has ended again, with changes.
+    ///
+    /// # Errors
+    /// The job has not ended, a change is invalid or affects no task, or those of a submission.
+    pub async fn rerun_from(
+        &self,
+        request: Request,
+        id: u64,
+        asked: RerunFrom,
+    ) -> Result<RerunDoc, ApiError> {
+        let stopped = |error: tokio::task::JoinError| ApiError::Stopped(error.to_string());
+        // 1. Change a copy of the specification.
+        let old = self.ended_job(id).await?;
+        muster_node::membership::versions::require(&self.forward, CACHE).await?;
+        let find = |name: &String| {
+            let known = || old.spec.tasks.iter().map(|task| task.name.to_string()).collect();
+            old.spec.find(name).ok_or_else(|| ApiError::NoTask {
+                job: id,
+                task: name.clone(),
+                known: known(),
+            })
+        };
+        let from = asked.from.iter().map(find).collect::<Result<BTreeSet<TaskNo>, _>>()?;
+        let (original, params) = (old.spec.clone(), asked.params);
+        let changed = tokio::task::spawn_blocking(move || with_params(&original, &params));
+        let mut spec = changed.await.map_err(stopped)?.map_err(ApiError::Spec)?;
+        if asked.memory.is_some() {
+            spec = with_memory(&old, &spec, &from, asked.memory)?;
+        }
+        let namespace = self.forward.read(|state| state.access().namespace_of(&spec.queue).to_owned());
+        spec.commons.iter_mut().for_each(|task| task.set_secrets_namespace(&namespace));
+        self.pin_artifacts(&request, &mut spec).await?;
+        // 2. Compare the files.
+        spec.workdir = asked.workdir.or(spec.workdir);
+        if let Some(workdir) = spec.workdir.filter(|_| asked.workdir.is_none())
+            && !self.has_workdir(workdir).await?
+        {
+            let hint = "send its files again with --workdir DIR".to_owned();
+            return Err(refused(format!("the store no longer has the files of job {id}"), hint));
+        }
+        self.resolve_code(&mut spec).await?;
+        let has_new_files = !self.has_same_files(old.spec.workdir, spec.workdir).await?;
+        let changes = Changes { from, has_new_files, no_cache: asked.no_cache, lost: self.lost(&old).await? };
+        // 3. Decide what runs again.
+        let planned = tokio::task::spawn_blocking(move || {
+            let all =
+                plan(&old, &mut spec, &changes).map_err(|error| ApiError::BadRequest(error.to_string()))?;
+            let doc = describe(&old, &spec, &all);
+            let has_new_names = (0..spec.tasks.len() as u32).any(|no| is_renamed(&old, &spec, TaskNo(no)));
+            Ok::<_, ApiError>((spec, doc, has_new_names))
+        });
+        let (mut spec, mut doc, has_new_names) = planned.await.map_err(stopped)??;
+        if doc.affected_count == 0 && !has_new_names {
+            let hint = "name the first task that has to run again with --from TASK".to_owned();
+            return Err(refused(
+                format!("no task of job {id} has changed or failed; nothing to rerun"),
+                hint,
+            ));
+        }
+        // 4. Submit the job.
+        self.forward.read(|state| check_queue(state, &spec.queue))?;
+        self.check_created(&spec.queue)?;
+        self.check_secrets(&spec).await?;
+        let dropped =
+            self.forward.read(|state| keep_own_receivers(state, &mut spec, caller_as_author(state).as_ref()));
+        doc.warnings.extend(dropped);
+        doc.warnings.extend(self.forward.read(|state| state.moved_inputs(&spec)));
+        let mut bytes = SpecBytes::encode(&spec);
+        let unsent = self.admit_notify(&mut spec, &mut bytes).await?;
+        doc.warnings.extend(unsent.map(|warning| warning.message));
+        self.check_contracts(&spec).await?;
+        self.check_placing(&spec).await?;
+        self.refuse_impossible(&spec)?;
+        let sees = crate::access::visible::sees_queue;
+        let warnings = self.forward.read(|state| request_warnings(state, &spec, |queue| sees(state, queue)));
+        doc.warnings.extend(warnings.into_iter().map(|warning| warning.message));
+        match self.propose_job(&request, bytes, self.forecast(&spec), false).await? {
+            Reply::Submitted { job, .. } => Ok(RerunDoc { job: job.0, ..doc }),
+            _ => Err(ApiError::Stopped("unexpected reply to a submission".to_owned())),
+        }
+    }
+
+    /// A copy of a job in memory that has ended.
+    async fn ended_job(&self, id: u64) -> Result<Job, ApiError> {
+        let found = self.find(&id.to_string()).await?;
+        if found.archived.is_some() {
+            let hint = "submit its job file again; tasks with `cache: true` reuse their results".to_owned();
+            return Err(refused(format!("job {id} is archived, so it cannot run again"), hint));
+        }
+        let job = self.forward.read(|state| found.job(state).cloned())?;
+        if job.ended.is_none() {
+            let hint = format!("wait with `muster wait {id}`, or end it with `muster cancel {id}`");
+            return Err(refused(format!("job {id} has not ended, so its results can still change"), hint));
+        }
+        Ok(job)
+    }
+
+    /// The tasks whose outputs the store no longer has. Retention has not touched those of a recent job.
+    async fn lost(&self, job: &Job) -> Result<BTreeSet<TaskNo>, StoreError> {
+        let mut lost = BTreeSet::new();
+        let age_ms = wall_ms().saturating_sub(job.ended.map_or(0, |ended| ended.wall.0));
+        if i128::from(age_ms) < RENEW_AFTER.as_millis() as i128 {
+            return Ok(lost);
+        }
+        for (no, task) in (0..).zip(job.tasks()) {
+            let artifacts = task.indices.with_artifacts().flat_map(|i| task.indices.artifacts(i));
+            let manifests: Vec<BlobId> = artifacts.map(|artifact| artifact.manifest).collect();
+            for manifest in manifests {
+                if !is_complete(&self.store, manifest).await? {
+                    lost.insert(TaskNo(no));
+                    break;
+                }
+            }
+        }
+        Ok(lost)
+    }
+}
+
+/// Removes the receivers that another user or a revoked token has chosen, because they would get the rights
+/// of the caller. Returns a warning for each.
+fn keep_own_receivers(state: &State, spec: &mut JobSpec, caller: Option<&Author>) -> Vec<String> {
+    let (own, others): (Vec<_>, Vec<_>) = spec.subscriptions().into_iter().partition(|one| {
+        one.author.as_ref().map(|by| &by.account) == caller.map(|by| &by.account) && !has_lapsed(state, one)
+    });
+    spec.set_subscriptions(&own);
+    let why = "because another user or a revoked token has set it; `muster notify set` adds a receiver";
+    others.iter().map(|one| format!("the new job does not notify {}, {why}", one.receiver)).collect()
+}
+
+/// The job with this memory for the tasks in `from`, or else for those that failed.
+fn with_memory(
+    old: &Job,
+    spec: &JobSpec,
+    from: &BTreeSet<TaskNo>,
+    memory: Option<String>,
+) -> Result<JobSpec, ApiError> {
+    let has_failed = |no: &TaskNo| old.task(*no).outcome() == Some(TaskOutcome::Failed);
+    let tasks: Vec<TaskNo> = if from.is_empty() {
+        (0..spec.tasks.len() as u32).map(TaskNo).filter(has_failed).collect()
+    } else {
+        from.iter().copied().collect()
+    };
+    match (Settings { memory, ..Settings::default() }).change()? {
+        JobChange::Update(update) if !tasks.is_empty() => Ok(update.applied_to(spec, &tasks)),
+        _ => Err(refused(
+            format!("no task of job {} has failed, so the new memory applies to none", old.id),
+            "name the task with --from TASK".to_owned(),
+        )),
+    }
+}
+
+/// The document, without the ID of the new job.
+fn describe(old: &Job, spec: &JobSpec, all: &[Option<Why>]) -> RerunDoc {
+    let mut doc = RerunDoc { rerun_of: old.id.0, ..RerunDoc::default() };
+    let mut has_unknown_code = false;
+    for ((task, why), run) in spec.tasks.iter().zip(all).zip(old.tasks()) {
+        if let Some(why) = why {
+            has_unknown_code |= *why == Why::Code && spec.common(task).code().is_none();
+            doc.affected_count += 1;
+            if doc.affected.len() < LISTED_MAX {
+                let (common, mut reason) = (spec.common(task), why.text(spec));
+                if common.is_cached() && !common.refreshes_cache() {
+                    reason.push_str(UNLESS_CACHED);
+                }
+                doc.affected.push(AffectedDoc { task: task.name.to_string(), reason });
+            }
+        } else if run.outcome() == Some(TaskOutcome::Succeeded) {
+            doc.kept_count += 1;
+            if doc.kept.len() < LISTED_MAX {
+                doc.kept.push(task.name.to_string());
+            }
+        }
+    }
+    if has_unknown_code {
+        let warning = "the workdir has changed, so all tasks without `code` run again; to avoid that, name \
+                       the files of each task with `code:` in the job file";
+        doc.warnings.push(warning.to_owned());
+    }
+    doc
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_job_file::{Format, load};
+    use muster_model::access::grants::{Grant, Role};
+
+    #[test]
+    fn rerun_keeps_only_the_receivers_of_its_caller() {
+        let text = b"notify: [{program: own}, {program: other}, {program: revoked}]\ntasks: {a: {run: x}}";
+        let mut spec = load(text, Format::Yaml, "x.yaml", &[] as &[&str]).expect("a job").1.spec;
+        let state = State::new();
+        let mut all = spec.subscriptions();
+        for (one, (account, token)) in
+            all.iter_mut().zip([("admin", None), ("bob", None), ("admin", Some("t1"))])
+        {
+            one.grants = vec![Grant::everywhere(Role::Submitter)];
+            one.author = Some(state.access().author(account, token));
+        }
+        spec.set_subscriptions(&all);
+        let warnings = keep_own_receivers(&state, &mut spec, Some(&state.access().author("admin", None)));
+        assert_eq!(spec.subscriptions(), all[..1]);
+        assert!(warnings.len() == 2 && warnings[0].contains("program other"), "{warnings:?}");
+    }
+}

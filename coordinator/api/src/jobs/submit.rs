@@ -1,0 +1,393 @@
+//! Submission of jobs. The job file is parsed and validated with the same code as on the command
+//! line. Jobs that no worker could ever run are rejected. The job is then written to the log, in
+//! parts if it is large.
+
+use super::placing::impossible;
+use crate::access::visible::{check_queue, sees_queue};
+use crate::service::Service;
+use muster_failpoint::{Point, pass};
+use muster_job_file::parse;
+use muster_job_file::{Checked, Format};
+use muster_model::artifacts::blob::BlobId;
+use muster_model::automation::definition::{DefinitionFault, DefinitionId, FiringStep};
+use muster_model::automation::run_facts::RunFacts;
+use muster_model::command::{Command, Request, Target};
+use muster_model::cost::budget::Scope;
+use muster_model::ids::JobId;
+use muster_model::jobs::job_spec::JobSpec;
+use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_model::jobs::warning::SpecWarning;
+use muster_model::reply::{Rejection, Reply};
+use muster_model::version::{DEFINITIONS, HELD_SUBMISSIONS, SERVICES};
+use muster_model::workers::resources::Resources;
+use muster_model::workers::worker::WorkerSpec;
+use muster_node::error::ApiError;
+use muster_node::proposer::BATCH_BYTES_MAX;
+use muster_node::store::patience::{deadline, patiently};
+use muster_scheduler::cost_forecast::forecast;
+use muster_scheduler::{could_ever_fit, fits_empty, nearest, request_warnings, resolve_batch};
+use muster_state::State;
+use muster_storage::util::clock::wall_ms;
+use std::collections::BTreeMap;
+
+/// Maximum number of new machines of a pool that the hint for an impossible request takes into account.
+const MACHINES_MAX: u32 = 8;
+/// Size of the parts of a large job, in bytes.
+const PART_BYTES: usize = 3 << 20;
+
+/// A job that a user submits.
+#[derive(Debug, Clone, Default)]
+pub struct Submission {
+    pub request: Option<Request>,
+    /// Values of parameters, as text.
+    pub params: BTreeMap<String, String>,
+    pub workdir: Option<BlobId>,
+    /// The job file, in the public schema.
+    pub job: Vec<u8>,
+    /// The format of the job file.
+    pub format: Format,
+    pub hold: bool,
+    /// Whether tasks with `cache: true` run in any case.
+    pub no_cache: bool,
+    /// The service whose replicas a job of `muster score` starts.
+    pub replicas_of: Option<String>,
+}
+
+/// What a job of a definition has in addition to its file.
+pub(crate) struct OfDefinition {
+    pub facts: RunFacts,
+    /// Whether the time of `facts` is that of the submission.
+    pub is_now: bool,
+    pub namespace: String,
+    /// The waiting run that gets the job. `None` if a user submits it.
+    pub firing: Option<(DefinitionId, u64)>,
+}
+
+/// The result of a submission.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Submitted {
+    pub job: JobId,
+    pub tasks: u32,
+    pub indices: u64,
+    pub name: String,
+    /// Requests that this cluster cannot satisfy now.
+    pub warnings: Vec<SpecWarning>,
+    /// Fields of the job file that have no effect. The command line finds them itself.
+    pub file_warnings: Vec<SpecWarning>,
+}
+
+/// Moves the default priority into the range of the queue.
+fn fit_priority(state: &State, job: &mut JobSpec) {
+    let range = state.queue_settings().specs().inherited(&job.queue, |spec| spec.priorities);
+    if let Some((low, high)) = range {
+        job.priority = job.priority.clamp(low, high);
+    }
+}
+
+/// Rejects the job of a definition whose queue has left the namespace of the definition.
+fn check_namespace(state: &State, queue: &str, namespace: &str) -> Result<(), DefinitionFault> {
+    let now = state.access().namespace_of(queue);
+    if now == namespace {
+        return Ok(());
+    }
+    let message = format!("queue {queue:?} has moved from namespace {namespace:?} to {now:?}");
+    Err(DefinitionFault::invalid(
+        message,
+        "store the job again with `muster job put`, and delete this definition",
+    ))
+}
+
+impl Service {
+    /// Creates a job. The same request ID always returns the same job.
+    ///
+    /// # Errors
+    /// Those of [`ApiError`]. No job was created.
+    pub async fn submit(&self, submission: Submission) -> Result<Submitted, ApiError> {
+        self.submit_of(submission, None).await
+    }
+
+    /// As [`Service::submit`], also for the job of a definition.
+    pub(crate) async fn submit_of(
+        &self,
+        submission: Submission,
+        of: Option<OfDefinition>,
+    ) -> Result<Submitted, ApiError> {
+        let Submission { request, params, workdir, job, format, hold, no_cache, replicas_of } = submission;
+        let request = request.ok_or_else(|| {
+            ApiError::BadRequest("the first message of a submission must contain the request".to_owned())
+        })?;
+        // 1. Validate the job file on a blocking thread, because a large file takes a while.
+        let run = of.as_ref().map_or_else(|| self.run_facts(&request), |of| of.facts.clone());
+        let now = of.as_ref().is_none_or(|of| of.is_now).then(|| run.clone());
+        let check = self.checker(job, format, params, workdir, (run, of.is_some()));
+        let (forward, user) = (self.forward.clone(), request.user.clone());
+        let (Checked { spec: mut resolved, warnings: file_warnings }, mut bytes, of_batch) =
+            tokio::task::spawn_blocking(move || {
+                let mut checked = check()?;
+                let of_batch = forward
+                    .read(|state| resolve_batch(state, &mut checked.spec, &user))
+                    .map_err(impossible)?;
+                // The job keeps its secrets if its queue moves to another namespace.
+                let queue = &checked.spec.queue;
+                let namespace = forward.read(|state| state.access().namespace_of(queue).to_owned());
+                checked.spec.commons.iter_mut().for_each(|task| task.set_secrets_namespace(&namespace));
+                checked.spec.commons.iter_mut().for_each(|task| task.set_refresh(no_cache));
+                let bytes = SpecBytes::encode(&checked.spec);
+                Ok::<_, ApiError>((checked, bytes, of_batch))
+            })
+            .await
+            .map_err(|error| ApiError::Stopped(error.to_string()))??;
+        if let Some(of) = &of {
+            self.forward.read(|state| check_namespace(state, &resolved.queue, &of.namespace))?;
+        }
+        self.forward.read(|state| check_queue(state, &resolved.queue))?;
+        self.check_created(&resolved.queue)?;
+        if RunFacts::of(&resolved).is_some() {
+            muster_node::membership::versions::require(&self.forward, DEFINITIONS).await?;
+        }
+        if resolved.deploys() {
+            muster_node::membership::versions::require(&self.forward, SERVICES).await?;
+        }
+        self.check_secrets(&resolved).await?;
+        let unsent = self.admit_notify(&mut resolved, &mut bytes).await?;
+        // 2. Reject a job that could never run.
+        if let Some(workdir) = resolved.workdir {
+            let look = || async {
+                // The workers refuse a store that another cluster has taken over.
+                self.store.check_owner().await?;
+                self.store.exists(workdir).await
+            };
+            if !patiently(deadline(), look).await? {
+                return Err(ApiError::NoWorkdir);
+            }
+        }
+        let is_pinned = self.pin_artifacts(&request, &mut resolved).await?;
+        if self.resolve_code(&mut resolved).await? || is_pinned {
+            bytes = SpecBytes::encode(&resolved);
+        }
+        if let Some(name) = &replicas_of {
+            self.forward.read(|state| crate::services::scoring::add_replica(state, &mut resolved, name))?;
+            bytes = SpecBytes::encode(&resolved);
+        }
+        self.check_contracts(&resolved).await?;
+        self.check_placing(&resolved).await?;
+        self.refuse_impossible(&resolved)?;
+        let mut warnings =
+            self.forward.read(|state| request_warnings(state, &resolved, |queue| sees_queue(state, queue)));
+        warnings.extend(unsent);
+        warnings.extend(of_batch);
+        // 3. Write the job to the log.
+        let forecast = self.forecast(&resolved);
+        // A member with the first cluster version does not know jobs that are submitted on hold.
+        let is_held = hold && self.forward.read(State::version) >= HELD_SUBMISSIONS;
+        let reply = match of.and_then(|of| of.firing) {
+            Some((id, number)) => {
+                let user = request.user.clone();
+                let step =
+                    FiringStep::Submit { id, number, user, spec: bytes.0, forecast_micro_usd: forecast };
+                self.forward.one(Command::Fire(Box::new(step))).await?
+            }
+            None => match self.propose_job(&request, bytes, forecast, is_held).await {
+                // An earlier try of this request was still on its way, and has the time of its own arrival.
+                Err(ApiError::Rejected(Rejection::RequestIdReused { .. }))
+                    if now.is_some() && now == RunFacts::of(&resolved) =>
+                {
+                    self.forward.catch_up().await?;
+                    let RunFacts { time, previous_time, .. } = self.run_facts(&request);
+                    RunFacts { time, previous_time, ..now.unwrap_or_default() }.write(&mut resolved);
+                    self.propose_job(&request, SpecBytes::encode(&resolved), forecast, is_held).await?
+                }
+                reply => reply?,
+            },
+        };
+        let Reply::Submitted { job, tasks, indices } = reply else {
+            return Err(ApiError::Stopped("unexpected reply to a submission".to_owned()));
+        };
+        if hold && !is_held {
+            let target = Target { job, task: None, index: None };
+            self.forward
+                .one(Command::Hold { request: request.of_hold(), target })
+                .await
+                // The job exists.
+                .map_err(ApiError::unconfirmed)?;
+        }
+        pass(Point::SubmitReplyBefore);
+        Ok(Submitted { job, tasks, indices, name: resolved.name, warnings, file_warnings })
+    }
+
+    /// The logical time of a submission. A repeated request keeps that of its job.
+    pub(crate) fn run_facts(&self, request: &Request) -> RunFacts {
+        let earlier = self.forward.read(|state| match state.answer_to(request)? {
+            Reply::Submitted { job, .. } => RunFacts::of(&state.job(*job)?.spec),
+            _ => None,
+        });
+        earlier.unwrap_or_else(|| RunFacts::at(wall_ms()))
+    }
+
+    /// The check of a job file, for a blocking thread. Only a definition or a plan `may_be_automatic`.
+    pub(crate) fn checker(
+        &self,
+        job: Vec<u8>,
+        format: Format,
+        params: BTreeMap<String, String>,
+        workdir: Option<BlobId>,
+        (run, may_be_automatic): (RunFacts, bool),
+    ) -> impl FnOnce() -> Result<Checked, ApiError> + Send + use<> {
+        let forward = self.forward.clone();
+        move || -> Result<Checked, ApiError> {
+            let mut file = parse(&job, format, "job").map_err(ApiError::Spec)?;
+            file.run_facts = run;
+            if file.is_automatic() && !may_be_automatic {
+                let message = "a job with `schedule` or `on` is submitted by the cluster";
+                let hint = "store it with `POST /v1/definitions` or `muster job put FILE`";
+                return Err(DefinitionFault::invalid(message, hint).into());
+            }
+            let has_priority = file.priority.is_some();
+            if workdir.is_none() && file.workdir_path().is_some() {
+                return Err(ApiError::WorkdirNotSent);
+            }
+            let texts: Vec<String> = params.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            file.set_params(&texts).map_err(ApiError::Spec)?;
+            let mut checked = muster_job_file::check(&file, workdir).map_err(ApiError::Spec)?;
+            if !has_priority {
+                forward.read(|state| fit_priority(state, &mut checked.spec));
+            }
+            Ok(checked)
+        }
+    }
+
+    pub(crate) async fn propose_job(
+        &self,
+        request: &Request,
+        spec: SpecBytes,
+        forecast_micro_usd: Option<u64>,
+        is_held: bool,
+    ) -> Result<Reply, ApiError> {
+        let submit = |spec: SpecBytes, parts: u32| {
+            let request = request.clone();
+            if is_held {
+                Command::SubmitHeld { request, spec, parts, forecast_micro_usd }
+            } else {
+                Command::Submit { request, spec, parts, forecast_micro_usd }
+            }
+        };
+        if spec.0.len() <= BATCH_BYTES_MAX - 4096 {
+            return self.forward.one(submit(spec, 0)).await;
+        }
+        let mut parts = 0;
+        for bytes in spec.0.chunks(PART_BYTES) {
+            self.forward
+                .one(Command::SubmitPart { request: request.clone(), part: parts, bytes: bytes.to_vec() })
+                .await?;
+            parts += 1;
+        }
+        self.forward.one(submit(SpecBytes(Vec::new()), parts)).await
+    }
+
+    /// The expected cost of the job. `None` if no budget needs it.
+    pub(crate) fn forecast(&self, spec: &JobSpec) -> Option<u64> {
+        self.forward.read(|state| {
+            let queue = Scope::Queue(spec.queue.clone());
+            let asked = spec.budget.is_some() || state.ledger().budgets().contains_key(&queue);
+            let workers: Vec<_> = state.workers().map(|worker| &worker.spec).collect();
+            asked.then(|| forecast(spec, &workers, state.fleet())).flatten()
+        })
+    }
+
+    /// Rejects a job with a task that fits no registered worker and no machine of a pool.
+    pub(crate) fn refuse_impossible(&self, spec: &JobSpec) -> Result<(), ApiError> {
+        for (number, common) in spec.commons.iter().enumerate() {
+            let ranks = common.gang.as_ref().map_or(1, |gang| gang.min);
+            // Read under the lock without a copy of the workers. Even among ten thousand of them, one
+            // that fits is usually found early.
+            let check = |state: &State| could_ever_run(state, &common.resources, ranks);
+            let Err((message, hint)) = self.forward.read(check) else { continue };
+            let task =
+                spec.tasks.iter().find(|task| task.common as usize == number).map_or("", |task| &task.name);
+            return Err(ApiError::Impossible { message: format!("task \"{task}\" {message}"), hint });
+        }
+        Ok(())
+    }
+}
+
+/// Whether a worker or a new machine of a pool could ever run a task, else the reason and the next step.
+/// Without both, every task is possible, because workers may join later. The same applies to a pool
+/// without a template: its machines are unknown until one joins.
+fn could_ever_run(state: &State, resources: &Resources, ranks: u32) -> Result<(), (String, String)> {
+    let pools = || state.fleet().pools.iter().filter(|(_, pool)| pool.max > 0);
+    let mut templates = pools().filter_map(|(_, pool)| pool.template.as_deref());
+    let is_unknown = state.workers().next().is_none() && pools().any(|(_, pool)| pool.template.is_none());
+    if is_unknown || templates.any(|machine| fits_empty(resources, machine)) {
+        return Ok(());
+    }
+    // The message names the largest worker.
+    let machines: Vec<WorkerSpec> = pools()
+        .filter_map(|(name, pool)| {
+            let machine = pool.template.as_deref()?.clone();
+            let machine = WorkerSpec { name: format!("pool {name}"), ..machine };
+            Some(std::iter::repeat_n(machine, pool.max.min(MACHINES_MAX) as usize))
+        })
+        .flatten()
+        .collect();
+    let all = state.workers().map(|worker| &worker.spec).chain(&machines);
+    could_ever_fit(resources, all.clone()).map_err(|short| {
+        let hint = nearest(resources, ranks, all).unwrap_or(short.hint);
+        (short.message, hint)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::queues::queue::{QueueChange, QueueSetting};
+    use muster_model::time::Stamp;
+    use muster_model::version::CURRENT;
+    use muster_model::workers::fleet::{Fleet, PoolSpec};
+    use muster_model::workers::gpu_spec;
+    use muster_model::workers::resources::{GpuAmount, GpuRequest};
+    use muster_state::Entry;
+
+    #[test]
+    fn impossible_request_is_rejected_by_the_templates_of_empty_pools() {
+        let command = |template: Option<Box<WorkerSpec>>| {
+            let pool = PoolSpec { max: 4, template, ..PoolSpec::default() };
+            let fleet = Fleet { pools: BTreeMap::from([("gpu".to_owned(), pool)]), ..Fleet::default() };
+            Command::SetFleet { fleet: Box::new(fleet) }
+        };
+        let devices = gpu_spec::parse("8xH100-80GB").expect("GPUs");
+        let template = WorkerSpec { cpu_milli: 96_000, devices, ..WorkerSpec::default() };
+        let gpus = |count| {
+            let gpus = GpuRequest { amount: GpuAmount::Whole(count), ..GpuRequest::default() };
+            Resources { gpus: Some(gpus), ..Resources::default() }
+        };
+        let mut state = State::new();
+        assert_eq!(could_ever_run(&state, &gpus(16), 1), Ok(()), "workers may join");
+        state.apply(Entry { index: 1, stamp: Stamp::default(), command: &command(None) });
+        assert_eq!(could_ever_run(&state, &gpus(16), 1), Ok(()), "the machines are unknown");
+        state.apply(Entry { index: 2, stamp: Stamp::default(), command: &command(Some(Box::new(template))) });
+        assert_eq!(could_ever_run(&state, &gpus(8), 1), Ok(()));
+        let (message, hint) = could_ever_run(&state, &gpus(16), 1).expect_err("impossible");
+        assert_eq!(message, "asks for 16 GPUs, but the largest worker (pool gpu) has 8");
+        assert!(hint.contains("ask for at most 8 GPUs"), "{hint}");
+    }
+
+    #[test]
+    fn default_priority_fits_the_range_of_the_queue() {
+        let settings = vec![QueueSetting::Priorities(Some((10, 40)))];
+        let change = Box::new(QueueChange::Set { queue: "night".to_owned(), settings });
+        let request = Request { id: "r1".to_owned(), user: "ann".to_owned() };
+        let commands = [Command::SetVersion { version: CURRENT }, Command::ChangeQueue { request, change }];
+        let mut state = State::new();
+        for (index, command) in (1..).zip(&commands) {
+            state.apply(Entry { index, stamp: Stamp::default(), command });
+        }
+        let priority_in = |queue: &str| {
+            let file = format!("queue: {queue}\ntasks: {{a: {{run: x}}}}");
+            let loaded = muster_job_file::load(file.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]);
+            let mut job = loaded.expect("a job").1.spec;
+            fit_priority(&state, &mut job);
+            job.priority
+        };
+        assert_eq!((priority_in("night"), priority_in("default")), (40, 50));
+    }
+}

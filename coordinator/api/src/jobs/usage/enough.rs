@@ -1,0 +1,94 @@
+//! The request that would have been enough for what attempts have used.
+
+use muster_documents::{GpuUsageDoc, UsageSummaryDoc};
+
+/// A GPU is used if its utilization in thousandths, or its memory in bytes, has ever reached this value. A
+/// CUDA context alone needs less memory.
+const USED_PERMILLE: u64 = 50;
+const USED_MEMORY: u64 = 1 << 30;
+/// Used GPUs with a lower mean utilization could be fewer, in thousandths.
+const LITTLE_PERMILLE: u64 = 300;
+/// A part of a GPU is advised in these steps, in thousandths.
+const QUARTER: u64 = 250;
+
+/// The value with a reserve of a quarter.
+fn with_reserve(value: u64) -> u64 {
+    value.saturating_add(value / 4)
+}
+
+/// Thousandths of GPUs that one attempt needed. `None` unless all of its GPUs were measured.
+fn needed_milli(summary: &UsageSummaryDoc) -> Option<u64> {
+    let measured = |gpu: &GpuUsageDoc| Some((gpu.permille?, gpu.memory?.peak, gpu.memory_total.max(1)));
+    let mut used: Vec<_> = summary.gpus.iter().map(measured).collect::<Option<_>>()?;
+    if used.is_empty() {
+        return None;
+    }
+    used.retain(|(permille, memory, _)| permille.peak >= USED_PERMILLE || *memory >= USED_MEMORY);
+    let whole = used.len() as u64 * 1_000;
+    if used.iter().any(|(permille, ..)| permille.mean >= LITTLE_PERMILLE) {
+        return Some(whole);
+    }
+    let parts = used.iter().map(|(permille, memory, total)| permille.mean.max(memory * 1_000 / total).max(1));
+    let part = with_reserve(parts.sum());
+    Some(part.next_multiple_of(if part < 1_000 { QUARTER } else { 1_000 }).min(whole))
+}
+
+/// Thousandths of GPUs that would have been enough for all attempts. `None` if that is not less than the
+/// `requested` whole GPUs, or unknown.
+pub(super) fn gpu_milli(requested: u32, all: &[&UsageSummaryDoc]) -> Option<u64> {
+    let needed = all.iter().filter_map(|summary| needed_milli(summary)).max()?;
+    (needed < u64::from(requested) * 1_000).then_some(needed)
+}
+
+/// Bytes that would have been enough for this peak. `None` if that is more than half of the request.
+pub(super) fn memory(requested: u64, peak: u64) -> Option<u64> {
+    let needed = with_reserve(peak).max(1);
+    let enough = needed.checked_next_multiple_of(if needed < 1 << 30 { 128 << 20 } else { 1 << 30 })?;
+    (enough <= requested / 2).then_some(enough)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_documents::MeanPeakDoc;
+
+    /// An attempt on GPUs of 80 GiB, each with a constant utilization in thousandths and memory in GiB.
+    fn used(gpus: &[(u64, u64)]) -> UsageSummaryDoc {
+        let constant = |value| Some(MeanPeakDoc { mean: value, peak: value });
+        let gpu = |(permille, gib): &(u64, u64)| GpuUsageDoc {
+            uuid: String::new(),
+            permille: constant(*permille),
+            memory: constant(gib << 30),
+            memory_total: 80 << 30,
+        };
+        UsageSummaryDoc { gpus: gpus.iter().map(gpu).collect(), ..UsageSummaryDoc::default() }
+    }
+
+    #[test]
+    fn enough_gpus_follow_from_utilization_and_memory() {
+        let enough = |gpus: &[(u64, u64)]| gpu_milli(gpus.len() as u32, &[&used(gpus)]);
+        assert_eq!(enough(&[(900, 40), (0, 0), (0, 0), (0, 0)]), Some(1_000));
+        assert_eq!(enough(&[(0, 0), (0, 0)]), Some(0));
+        assert_eq!(enough(&[(100, 4)]), Some(250));
+        assert_eq!(enough(&[(100, 30)]), Some(500));
+        assert_eq!(enough(&[(200, 8); 8]), Some(2_000));
+        assert_eq!(enough(&[(50, 75)]), None, "the memory needs the whole GPU");
+        assert_eq!(enough(&[(600, 2); 2]), None);
+    }
+
+    #[test]
+    fn enough_gpus_are_those_of_the_largest_attempt_and_unknown_without_samples() {
+        assert_eq!(gpu_milli(1, &[&used(&[(100, 4)]), &used(&[(900, 4)])]), None);
+        assert_eq!(gpu_milli(1, &[&used(&[])]), None);
+        let unmeasured = UsageSummaryDoc { gpus: vec![GpuUsageDoc::default()], ..UsageSummaryDoc::default() };
+        assert_eq!(gpu_milli(1, &[&unmeasured]), None);
+    }
+
+    #[test]
+    fn enough_memory_has_a_reserve_and_is_rounded_up() {
+        assert_eq!(memory(64 << 30, 10 << 30), Some(13 << 30));
+        assert_eq!(memory(1 << 30, 5 << 20), Some(128 << 20));
+        assert_eq!(memory(16 << 30, 10 << 30), None);
+        assert_eq!(memory(0, 1), None);
+    }
+}

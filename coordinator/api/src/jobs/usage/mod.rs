@@ -1,0 +1,304 @@
+//! Measurements over time: those of attempts from the object store, and those of a worker from the worker.
+//! `unused` compares them with the requests.
+
+mod enough;
+mod unused;
+
+use crate::service::Service;
+use crate::views::{attempt_name, attempt_state, matrix};
+use futures::{StreamExt, TryStreamExt};
+use muster_documents::{AttemptUsageDoc, MeasuredDoc, TaskMetricDoc, UsageDoc, WorkerSamplesDoc};
+use muster_model::command::Target;
+use muster_model::ids::{IndexRef, WorkerId};
+use muster_model::jobs::attempt::Cause;
+use muster_model::jobs::job_spec::JobSpec;
+use muster_model::jobs::usage::{SAMPLES_TOKEN, usage_key};
+use muster_model::sort::Order;
+use muster_model::time::{Stamp, Wall};
+use muster_model::values::nearest::nearest;
+use muster_node::error::ApiError;
+use muster_proto::convert::TargetName;
+use muster_state::{History, State};
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Number of objects that are read concurrently.
+const READS: usize = 64;
+/// Number of attempts in an answer: the default, the maximum, and the maximum with curves.
+const LIMIT: u32 = 100;
+const LIMIT_MAX: u32 = 1_000;
+const CURVES_MAX: u32 = 100;
+/// Maximum number of attempts with measurements that are sorted by a metric.
+const SORTED_MAX: usize = 20_000;
+/// How long a worker has to send its samples.
+const WORKER_WITHIN: Duration = Duration::from_secs(5);
+
+/// The requested measurements.
+#[derive(Debug, Clone, Default)]
+pub struct UsageQuery {
+    /// A job, a task, an index or an attempt. An index has all its attempts. A job or a task has the last
+    /// attempt of each index.
+    pub id: String,
+    /// Whether the answer has the curves, and not only the summaries.
+    pub curves: bool,
+    /// The metric by whose last value the attempts are sorted, highest first. Empty for the order of the job.
+    pub sort: String,
+    /// Whether the lowest value is first.
+    pub lowest: bool,
+    /// Maximum number of attempts. 0 for 100.
+    pub limit: u32,
+}
+
+/// An attempt that has started.
+#[derive(Debug, Clone)]
+struct Ran {
+    at: IndexRef,
+    number: u32,
+    ranks: u32,
+    state: &'static str,
+    /// `None` while it runs.
+    cause: Option<Cause>,
+    ms: u64,
+}
+
+impl Ran {
+    fn ended(ended: &History) -> Option<Self> {
+        let ms = ended.ended.wall.0 - ended.started.unwrap_or(ended.placed).wall.0;
+        (!matches!(ended.cause, Cause::Launch(_))).then(|| Self {
+            at: ended.at,
+            number: ended.number,
+            ranks: u32::try_from(ended.seats.len()).unwrap_or(1),
+            state: ended.cause.end_state(),
+            cause: Some(ended.cause.clone()),
+            ms: u64::try_from(ms).unwrap_or(0),
+        })
+    }
+}
+
+impl Service {
+    /// `muster show`: what attempts have used, and the metrics that they have reported.
+    ///
+    /// # Errors
+    /// The ID does not exist, no attempt has the metric to sort by, the store cannot be read, or there is no
+    /// leader.
+    pub async fn usage(&self, query: &UsageQuery) -> Result<UsageDoc, ApiError> {
+        let name = TargetName::with_attempt(&query.id)?;
+        let wanted = name.attempt;
+        let found = self.find_named(name).await?;
+        let spec = self.forward.read(|state| found.job(state).map(|job| job.spec.clone()))?;
+        let target = found.target;
+        let most = if query.curves { CURVES_MAX } else { LIMIT_MAX };
+        let limit = (if query.limit == 0 { LIMIT } else { query.limit.min(most) }) as usize;
+        let is_sorted = !query.sort.is_empty();
+        let is_array = |task| spec.task(task).is_some_and(|task| task.array().is_some());
+        let is_one = target.index.is_some() || target.task.is_some_and(|task| !is_array(task));
+        // 1. Select the attempts.
+        let mut ran = self.ran(target.clone(), if is_sorted { usize::MAX } else { limit + 1 }).await?;
+        if let Some(number) = wanted {
+            ran.retain(|ran| ran.number == number);
+        } else if !is_one {
+            let last: BTreeMap<IndexRef, Ran> = ran.into_iter().map(|ran| (ran.at, ran)).collect();
+            ran = last.into_values().collect();
+        }
+        let mut ranks = ranks_of(&ran);
+        let mut more = false;
+        if !is_sorted {
+            more = ranks.len() > limit;
+            // Of one index, the last attempts matter most. Of one attempt, the first ranks do.
+            let first = if is_one && wanted.is_none() { ranks.len().saturating_sub(limit) } else { 0 };
+            ranks = ranks.into_iter().skip(first).take(limit).collect();
+        } else if ranks.len() > LIMIT_MAX as usize {
+            let task = target.task.map_or_else(String::new, |task| format!("/{}", task.0));
+            let listed = self.store.list(&format!("logs/{}{task}", target.job.0)).await?;
+            let stored: BTreeSet<String> = listed.into_iter().map(|(key, _)| key).collect();
+            ranks.retain(|(ran, rank)| stored.contains(&usage_key(ran.at, ran.number, *rank)));
+            if ranks.len() > SORTED_MAX {
+                return Err(ApiError::BadRequest(format!(
+                    "{} has {} attempts with measurements, and at most {SORTED_MAX} can be sorted; name one \
+                     of its tasks, or compare the results in a task that depends on them",
+                    query.id,
+                    ranks.len()
+                )));
+            }
+        }
+        // 2. Read and sort them. The curves of many attempts would need too much memory, so they are read
+        //    for those that remain.
+        let mut read = self.measured_of(ranks, query.curves && !is_sorted).await?;
+        if is_sorted {
+            if !read.iter().any(|(_, measured)| measured.metric(&query.sort).is_some()) {
+                return Err(no_metric(query, &metric_names(read.iter().map(|(_, measured)| measured))));
+            }
+            read.order_by(|(_, a), (_, b)| by_metric(a, b, query));
+            more = read.len() > limit;
+            read.truncate(limit);
+            if query.curves {
+                read = self.measured_of(read.into_iter().map(|(rank, _)| rank).collect(), true).await?;
+            }
+        }
+        let metrics = metric_names(read.iter().map(|(_, measured)| measured));
+        let attempts = read.into_iter().map(|((ran, rank), measured)| row(&spec, &ran, rank, measured));
+        let wall = Wall(muster_storage::util::clock::wall_ms());
+        let of_job =
+            |state: &State, tick| state.cost_of_jobs(&[target.job.0], Stamp { wall, tick }, &|_| true);
+        let cost = if target.task.is_none() { self.forward.read_now(of_job).pop() } else { None };
+        Ok(UsageDoc { attempts: attempts.collect(), metrics, more, cost })
+    }
+
+    /// The recent samples of the worker with this name or ID. A worker that is not connected has none.
+    ///
+    /// # Errors
+    /// The worker does not exist, or there is no leader.
+    pub async fn worker_samples(&self, name: &str) -> Result<WorkerSamplesDoc, ApiError> {
+        let worker = self.get_worker(name).await?;
+        let asked = self.read_from_worker(WorkerId(worker.id), SAMPLES_TOKEN);
+        let bytes = tokio::time::timeout(WORKER_WITHIN, asked).await.ok().flatten().unwrap_or_default();
+        let doc: WorkerSamplesDoc = serde_json::from_slice(&bytes).unwrap_or_default();
+        Ok(WorkerSamplesDoc { worker: worker.name, ..doc })
+    }
+
+    /// The attempts of a target that have started, in order. Of the ended ones, only those of the first
+    /// `indices` indices are read.
+    async fn ran(&self, target: Target, indices: usize) -> Result<Vec<Ran>, ApiError> {
+        let Target { job, task, index } = target;
+        let now = muster_storage::util::clock::wall_ms();
+        // Live attempts are read first. One that ends in between is then found among the ended ones.
+        let mut all: BTreeMap<(IndexRef, u32), Ran> = self.forward.read(|state| {
+            let is_meant =
+                |at: IndexRef| task.is_none_or(|t| t == at.task) && index.is_none_or(|i| i == at.index);
+            let live = state.live_of_job(job).filter(|attempt| is_meant(attempt.at));
+            live.filter_map(|attempt| {
+                let ran = Ran {
+                    at: attempt.at,
+                    number: attempt.number,
+                    ranks: u32::try_from(attempt.seats.len()).unwrap_or(1),
+                    state: attempt_state(attempt.state),
+                    cause: None,
+                    ms: u64::try_from(now - attempt.started?.wall.0).unwrap_or(0),
+                };
+                Some(((ran.at, ran.number), ran))
+            })
+            .collect()
+        });
+        let history = self.history.clone();
+        let ended = tokio::task::spawn_blocking(move || {
+            let (mut ended, mut seen) = (Vec::<Ran>::new(), 0);
+            history.visit(job, task, index, &mut |one| {
+                let Some(ran) = Ran::ended(&one) else { return true };
+                seen += usize::from(ended.last().is_none_or(|last| last.at != ran.at));
+                if seen <= indices {
+                    ended.push(ran);
+                }
+                seen <= indices
+            })?;
+            Ok::<_, std::io::Error>(ended)
+        });
+        let ended = ended.await.map_err(|error| ApiError::Stopped(error.to_string()))??;
+        all.extend(ended.into_iter().map(|ran| ((ran.at, ran.number), ran)));
+        Ok(all.into_values().collect())
+    }
+
+    /// The stored measurements of those ranks that have some, in the same order.
+    async fn measured_of(
+        &self,
+        ranks: Vec<(Ran, u32)>,
+        curves: bool,
+    ) -> Result<Vec<((Ran, u32), MeasuredDoc)>, ApiError> {
+        let store = self.store.clone();
+        let read = move |(ran, rank): (Ran, u32)| {
+            let store = store.clone();
+            async move {
+                let bytes = store.read_from(&usage_key(ran.at, ran.number, rank), 0).await?;
+                let measured = bytes.and_then(|bytes| serde_json::from_slice::<MeasuredDoc>(&bytes).ok());
+                let measured = measured.map(|all| if curves { all } else { without_curves(all) });
+                Ok::<_, ApiError>(measured.map(|measured| ((ran, rank), measured)))
+            }
+        };
+        let read: Vec<_> = futures::stream::iter(ranks).map(read).buffered(READS).try_collect().await?;
+        Ok(read.into_iter().flatten().collect())
+    }
+}
+
+fn ranks_of(ran: &[Ran]) -> Vec<(Ran, u32)> {
+    ran.iter().flat_map(|ran| (0..ran.ranks).map(move |rank| (ran.clone(), rank))).collect()
+}
+
+fn without_curves(mut measured: MeasuredDoc) -> MeasuredDoc {
+    measured.points = Vec::new();
+    measured.metrics.iter_mut().for_each(|metric| metric.points = Vec::new());
+    measured
+}
+
+fn row(spec: &JobSpec, ran: &Ran, rank: u32, measured: MeasuredDoc) -> AttemptUsageDoc {
+    let task = spec.task(ran.at.task);
+    AttemptUsageDoc {
+        attempt: attempt_name(spec, ran.at.job, ran.at.task, ran.at.index, ran.number),
+        task: task.map_or_else(String::new, |task| task.name.to_string()),
+        index: task.and_then(|task| task.array()?.index(ran.at.index)),
+        matrix: matrix(spec, ran.at.task, ran.at.index),
+        number: ran.number,
+        rank: (ran.ranks > 1).then_some(rank),
+        state: ran.state.to_owned(),
+        measured,
+    }
+}
+
+/// Attempts without a finite last value are last in both directions.
+fn by_metric(a: &MeasuredDoc, b: &MeasuredDoc, query: &UsageQuery) -> Ordering {
+    let value = |measured: &MeasuredDoc| measured.metric(&query.sort).and_then(|metric| metric.last);
+    match (value(a), value(b)) {
+        (Some(a), Some(b)) if query.lowest => a.total_cmp(&b),
+        (Some(a), Some(b)) => b.total_cmp(&a),
+        (a, b) => b.is_some().cmp(&a.is_some()),
+    }
+}
+
+fn metric_names<'a>(all: impl Iterator<Item = &'a MeasuredDoc>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    let names = all.flat_map(|measured| &measured.metrics).map(|metric| &metric.name);
+    names.filter(|name| seen.insert(*name)).cloned().collect()
+}
+
+fn no_metric(query: &UsageQuery, known: &[String]) -> ApiError {
+    let next = match nearest(&query.sort, known.iter().map(String::as_str)) {
+        Some(similar) => format!("did you mean {similar:?}?"),
+        None if known.is_empty() => "a task writes metrics as JSON lines to $MUSTER_METRICS_FILE".to_owned(),
+        None => format!("it has {}", known[..known.len().min(20)].join(", ")),
+    };
+    ApiError::BadRequest(format!("{} {} {:?}; {next}", query.id, TaskMetricDoc::NOT_REPORTED, query.sort))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reported(name: &str, last: Option<f64>) -> MeasuredDoc {
+        let metric = TaskMetricDoc { name: name.to_owned(), last, ..TaskMetricDoc::default() };
+        MeasuredDoc { metrics: vec![metric], ..MeasuredDoc::default() }
+    }
+
+    #[test]
+    fn usage_without_a_finite_value_is_last_in_both_orders() {
+        let sorted = |lowest| {
+            let query = UsageQuery { sort: "loss".to_owned(), lowest, ..UsageQuery::default() };
+            let mut all = [None, Some(2.0), Some(-1.0), Some(3.0)].map(|last| reported("loss", last));
+            all.sort_by(|a, b| by_metric(a, b, &query));
+            all.map(|measured| measured.metrics[0].last)
+        };
+        assert_eq!(sorted(false), [Some(3.0), Some(2.0), Some(-1.0), None]);
+        assert_eq!(sorted(true), [Some(-1.0), Some(2.0), Some(3.0), None]);
+    }
+
+    #[test]
+    fn usage_error_for_an_unknown_metric_names_the_known_ones() {
+        let all = [reported("loss", None), reported("accuracy", None), reported("loss", None)];
+        let known = metric_names(all.iter());
+        let error = |sort: &str, known: &[String]| {
+            let query = UsageQuery { id: "7".to_owned(), sort: sort.to_owned(), ..UsageQuery::default() };
+            no_metric(&query, known).to_string()
+        };
+        assert!(error("acuracy", &known).contains("did you mean \"accuracy\"?"));
+        assert!(error("bleu_score", &known).contains("it has loss, accuracy"));
+        assert!(error("f1", &[]).contains("$MUSTER_METRICS_FILE"));
+    }
+}

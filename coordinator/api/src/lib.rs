@@ -1,0 +1,22 @@
+//! The use cases of a member by subject, as methods of [`Service`]. [`guard`] admits each call, and [`views`]
+//! builds the documents.
+//!
+//! Architecture invariant: only adapters use wire types. Those for workers and members are here, and those
+//! for users are in `muster_http`.
+
+pub mod access;
+pub mod artifacts;
+pub mod automation;
+pub mod change;
+pub mod cluster;
+pub mod guard;
+pub mod handler;
+pub mod jobs;
+pub mod queues;
+pub mod requests;
+pub mod service;
+pub mod services;
+pub mod views;
+pub mod workers;
+
+pub use service::Service;

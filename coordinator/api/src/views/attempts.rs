@@ -1,0 +1,294 @@
+//! Documents of attempts, and the choice of those that a long array lists.
+
+use super::convert::{attempt_state, devices, time, user_index};
+use muster_documents::{AttemptDoc, EndFacts, LISTED_MAX, RankDoc, TaskDoc};
+use muster_model::ids::{IndexRef, WorkerId};
+use muster_model::jobs::attempt::{Attempt, RankState};
+use muster_model::jobs::job_change::JobNote;
+use muster_model::jobs::job_spec::JobSpec;
+use muster_model::jobs::placement::Seat;
+use muster_state::{History, State};
+use std::collections::{BTreeSet, VecDeque};
+
+/// The ended attempts of one task that are listed. A long array has more than fit, and the most
+/// important ones are kept.
+#[derive(Debug, Default)]
+pub(super) struct Listed {
+    /// By importance, see [`Listed::importance`].
+    kept: [VecDeque<History>; 4],
+    /// Number of attempts that are not listed.
+    pub omitted: u64,
+}
+
+impl Listed {
+    /// The place of an attempt in `kept`: attempts of the requested index, those that made an index
+    /// fail, other failed ones, and the rest.
+    fn importance(ended: &History, wanted: Option<IndexRef>) -> usize {
+        match ended.cause.end_state() {
+            _ if wanted == Some(ended.at) => 0,
+            "failed" if !ended.retried => 1,
+            "failed" => 2,
+            _ => 3,
+        }
+    }
+
+    /// Adds the next attempt in the order of the history.
+    pub fn add(&mut self, ended: History, wanted: Option<IndexRef>) {
+        self.kept[Self::importance(&ended, wanted)].push_back(ended);
+        if self.kept.iter().map(VecDeque::len).sum::<usize>() <= LISTED_MAX {
+            return;
+        }
+        // The newest attempts are kept. Of the indices that failed, the document names the first
+        // ones, so their attempts have to be the first ones, too. The requested index is never left
+        // out. It has few attempts.
+        let [_, failed, retried, others] = &mut self.kept;
+        let omitted = others.pop_front().or_else(|| retried.pop_front()).or_else(|| failed.pop_back());
+        self.omitted += u64::from(omitted.is_some());
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &History> {
+        self.kept.iter().flatten()
+    }
+}
+
+/// The importance of an attempt in a document, in ascending order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Importance {
+    Succeeded,
+    /// It ended in another way, and the index continued.
+    Continued,
+    Live,
+    /// The last attempt of its index, and it failed.
+    Failed,
+    /// An attempt of the requested index.
+    Requested,
+}
+
+/// The importance of the attempt at this position. Attempts are sorted by index and number.
+fn importance(doc: &TaskDoc, position: usize) -> Importance {
+    let attempt = &doc.attempts[position];
+    let is_last = doc.attempts.get(position + 1).is_none_or(|next| next.index != attempt.index);
+    match attempt.state.as_str() {
+        _ if doc.selected.as_ref().is_some_and(|index| attempt.index == Some(index.index)) => {
+            Importance::Requested
+        }
+        "succeeded" => Importance::Succeeded,
+        "failed" if is_last => Importance::Failed,
+        "failed" => Importance::Continued,
+        _ if attempt.ended.is_some() => Importance::Continued,
+        _ => Importance::Live,
+    }
+}
+
+/// Leaves out the least important attempts until the task has at most `limit`. Those of the
+/// requested index always stay.
+pub(super) fn omit_extra(doc: &mut TaskDoc, limit: usize) {
+    let count = doc.attempts.len();
+    if count <= limit {
+        return;
+    }
+    let known: Vec<Importance> = (0..count).map(|position| importance(doc, position)).collect();
+    let mut order: Vec<usize> = (0..count).filter(|n| known[*n] != Importance::Requested).collect();
+    // Attempts of the lowest indices are left out first, but of the indices that failed, the first
+    // ones stay.
+    order.sort_by_key(|n| (known[*n], if known[*n] == Importance::Failed { count - n } else { *n }));
+    let omitted: BTreeSet<usize> = order.into_iter().take(count - limit).collect();
+    let mut positions = 0..count;
+    doc.attempts.retain(|_| positions.next().is_none_or(|position| !omitted.contains(&position)));
+    doc.attempts_omitted += omitted.len() as u64;
+}
+
+/// The text for a worker that no longer exists. Histories have only its number, which alone would
+/// look like a name.
+fn removed(worker: WorkerId) -> String {
+    format!("worker {worker} (removed)")
+}
+
+/// The ranks of an attempt. Exactly one if it is not a gang.
+fn ranks(state: &State, seats: &[Seat], is: impl Fn(u32) -> RankState) -> Vec<RankDoc> {
+    let doc = |(rank, seat): (u32, &Seat)| {
+        let worker = state.worker(seat.worker);
+        RankDoc {
+            rank,
+            worker: worker.map_or_else(|| removed(seat.worker), |w| w.spec.name.clone()),
+            devices: devices(worker, &seat.devices),
+            state: match is(rank) {
+                RankState::Starting => "starting",
+                RankState::Running => "running",
+                RankState::Ended | RankState::Failed => "ended",
+                RankState::Storing => "storing",
+            }
+            .to_owned(),
+        }
+    };
+    (0..).zip(seats).map(doc).collect()
+}
+
+/// Adds the ranks to the document of an attempt. Only a gang lists all its ranks; other attempts
+/// have only a worker and its devices.
+fn with_ranks(doc: AttemptDoc, ranks: Vec<RankDoc>, is_gang: bool) -> AttemptDoc {
+    AttemptDoc {
+        worker: ranks.first().map(|r| r.worker.clone()).unwrap_or_default(),
+        devices: ranks.iter().flat_map(|r| r.devices.iter().cloned()).collect(),
+        ranks: if is_gang { ranks } else { Vec::new() },
+        ..doc
+    }
+}
+
+/// The worker that the cause of an attempt names. Without a failed rank, the cause of a gang does not
+/// tell which of its workers it is about.
+fn blamed(ranks: &[RankDoc], failed: Option<u32>) -> Option<&str> {
+    if let Some(rank) = failed.and_then(|rank| ranks.get(rank as usize)) {
+        return Some(&rank.worker);
+    }
+    match ranks {
+        [] => None,
+        [only] => Some(&only.worker),
+        _ => Some("one of its workers"),
+    }
+}
+
+pub(super) fn ended_doc(state: &State, spec: &JobSpec, notes: &[JobNote], ended: &History) -> AttemptDoc {
+    let ranks = ranks(state, &ended.seats, |_| RankState::Ended);
+    let is_gang = spec.task(ended.at.task).is_some_and(|task| spec.common(task).gang.is_some());
+    let rank = ended.failed_rank.filter(|_| ranks.len() > 1);
+    let facts = EndFacts::of(spec, ended.at.task, blamed(&ranks, rank), notes, ended.ended.tick);
+    let ran_ms = ended.started.zip(ended.asked).map(|(started, asked)| asked.tick.since(started.tick));
+    let cause_text = EndFacts { rank, ran_ms, ..facts }.text(&ended.cause);
+    let doc = AttemptDoc {
+        number: ended.number,
+        index: user_index(spec, ended.at.task, ended.at.index),
+        state: ended.cause.end_state().to_owned(),
+        cause: Some(ended.cause.to_string()),
+        cause_text: Some(cause_text),
+        placed: Some(time(ended.placed)),
+        started: ended.started.map(time),
+        ended: Some(time(ended.ended)),
+        token: ended.token.0,
+        resumed_step: ended.resumed,
+        checkpoint_step: ended.committed,
+        asked_to_stop: ended.asked.map(time),
+        failed_rank: ended.failed_rank,
+        ..AttemptDoc::default()
+    };
+    with_ranks(doc, ranks, is_gang)
+}
+
+pub(super) fn live_doc(state: &State, spec: &JobSpec, attempt: &Attempt) -> AttemptDoc {
+    let rank = |rank: u32| attempt.ranks.get(rank as usize).copied().unwrap_or(RankState::Running);
+    let ranks = ranks(state, &attempt.seats, rank);
+    let doc = AttemptDoc {
+        number: attempt.number,
+        index: user_index(spec, attempt.at.task, attempt.at.index),
+        state: attempt_state(attempt.state).to_owned(),
+        cause: None,
+        placed: Some(time(attempt.placed)),
+        started: attempt.started.map(time),
+        ended: None,
+        token: attempt.token.0,
+        resumed_step: attempt.progress.resumed,
+        checkpoint_step: attempt.progress.committed,
+        asked_to_stop: attempt.asked.map(time),
+        unreachable: state.is_unreachable(attempt),
+        failed_rank: attempt.failed_rank(),
+        ..AttemptDoc::default()
+    };
+    with_ranks(doc, ranks, !attempt.ranks.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::ids::{JobId, TaskNo, Token};
+    use muster_model::jobs::attempt::{Cause, StopReason};
+    use muster_model::time::Stamp;
+
+    fn ended(index: u32, cause: Cause) -> History {
+        History {
+            at: IndexRef::new(JobId(1), TaskNo(0), index),
+            number: 1,
+            token: Token(u64::from(index)),
+            seats: Vec::new(),
+            cause,
+            placed: Stamp::default(),
+            started: None,
+            ended: Stamp::default(),
+            retried: false,
+            resumed: None,
+            committed: None,
+            asked: None,
+            failed_rank: None,
+        }
+    }
+
+    #[test]
+    fn attempt_on_a_removed_worker_does_not_show_a_bare_number() {
+        let seats = [Seat::whole(WorkerId(7), &[])];
+        let ranks = ranks(&State::default(), &seats, |_| RankState::Ended);
+        assert_eq!(ranks[0].worker, "worker 7 (removed)");
+    }
+
+    #[test]
+    fn gang_evicted_by_a_notice_does_not_blame_the_worker_of_rank_0() {
+        let ranks = ["w1", "w2"].map(|worker| RankDoc { worker: worker.into(), ..RankDoc::default() });
+        let facts = |ranks| EndFacts { worker: blamed(ranks, None), ..EndFacts::default() };
+        let notice = Cause::Evicted(StopReason::Notice);
+        assert_eq!(facts(&ranks[..1]).text(&notice), "w1 got a preemption notice");
+        assert_eq!(facts(&ranks[..]).text(&notice), "one of its workers got a preemption notice");
+        assert_eq!(blamed(&ranks, Some(1)), Some("w2"));
+    }
+
+    #[test]
+    fn listed_attempts_include_failures_and_the_requested_index() {
+        let mut listed = Listed::default();
+        let wanted = Some(IndexRef::new(JobId(1), TaskNo(0), 7));
+        for index in 0..3_000 {
+            listed.add(ended(index, Cause::Exit(i32::from(index == 3))), wanted);
+        }
+        let indices: Vec<u32> = listed.iter().map(|ended| ended.at.index).collect();
+        assert_eq!((indices.len(), listed.omitted), (LISTED_MAX, 2_000));
+        assert_eq!(indices[..3], [7, 3, 2_002]);
+    }
+
+    #[test]
+    fn listed_attempts_keep_the_requested_index_among_many_failures() {
+        let mut listed = Listed::default();
+        let wanted = Some(IndexRef::new(JobId(1), TaskNo(0), 1_500));
+        (0..2_000).for_each(|index| listed.add(ended(index, Cause::Exit(1)), wanted));
+        let indices: Vec<u32> = listed.iter().map(|ended| ended.at.index).collect();
+        // The others are the first ones, as in the list of failed indices.
+        assert_eq!((indices.len(), listed.omitted), (LISTED_MAX, 1_000));
+        assert_eq!((indices[0], indices[1], indices[999]), (1_500, 0, 998));
+    }
+
+    #[test]
+    fn listed_attempts_include_a_failed_index_among_many_retried_ones() {
+        let mut listed = Listed::default();
+        for index in 0..3_000 {
+            listed.add(History { retried: index != 7, ..ended(index, Cause::Exit(1)) }, None);
+            listed.add(History { number: 2, ..ended(index, Cause::Exit(i32::from(index == 9))) }, None);
+        }
+        let first: Vec<(u32, u32)> =
+            listed.iter().map(|ended| (ended.at.index, ended.number)).take(2).collect();
+        assert_eq!((first, listed.omitted), (vec![(7, 1), (9, 2)], 5_000));
+    }
+
+    #[test]
+    fn omitted_attempts_are_not_those_of_failed_indices() {
+        let attempt = |index: u32, state: &str| AttemptDoc {
+            index: Some(index),
+            state: state.to_owned(),
+            ended: (state != "running").then(String::new),
+            ..AttemptDoc::default()
+        };
+        let mut attempts = vec![attempt(0, "failed"), attempt(1, "failed"), attempt(1, "succeeded")];
+        attempts.extend((2..2_000).map(|index| attempt(index, "running")));
+        attempts.push(attempt(2_000, "failed"));
+        let mut doc = TaskDoc { attempts, ..TaskDoc::default() };
+        omit_extra(&mut doc, 3);
+        let indices: Vec<Option<u32>> = doc.attempts.iter().map(|attempt| attempt.index).collect();
+        assert_eq!((indices, doc.attempts_omitted), (vec![Some(0), Some(1_999), Some(2_000)], 1_999));
+        omit_extra(&mut doc, 1);
+        assert_eq!(doc.attempts[0].index, Some(0));
+    }
+}

@@ -1,0 +1,119 @@
+//! Documents of committed checkpoints.
+
+use super::convert::{time, user_index};
+use crate::service::Service;
+use muster_documents::{CheckpointDoc, CheckpointsDoc};
+use muster_model::command::Target;
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::attempt::Cause;
+use muster_model::jobs::checkpoint::Checkpoint;
+use muster_node::error::ApiError;
+use muster_state::Job;
+use std::collections::BTreeMap;
+
+/// Maximum number of checkpoints in a list. Further ones are only counted.
+const CHECKPOINTS_MAX: usize = 10_000;
+
+/// The numbers of the attempts that resumed from a step, by their fencing tokens.
+type Resumed = BTreeMap<Token, u32>;
+
+impl Service {
+    /// `muster checkpoint list`: the kept checkpoints of a job, a task or an index.
+    ///
+    /// # Errors
+    /// The job, task or index does not exist, or there is no leader.
+    pub async fn list_checkpoints(&self, id: &str) -> Result<CheckpointsDoc, ApiError> {
+        let found = self.find(id).await?;
+        let Target { job: id, task, index } = found.target;
+        // 1. Find the attempts that resumed from a checkpoint. The ended ones are on disk.
+        let history = self.history.clone();
+        let ended = tokio::task::spawn_blocking(move || {
+            let mut began: BTreeMap<(IndexRef, u64), Resumed> = BTreeMap::new();
+            history.visit(id, task, index, &mut |ended| {
+                if let Some(step) = ended.resumed.filter(|_| has_begun(&ended.cause)) {
+                    began.entry((ended.at, step)).or_default().insert(ended.token, ended.number);
+                }
+                true
+            })?;
+            Ok::<_, std::io::Error>(began)
+        });
+        let mut began = ended.await.map_err(|error| ApiError::Stopped(error.to_string()))??;
+        // 2. Read the checkpoints and the live attempts from the state.
+        self.forward.read(|state| {
+            let job = found.job(state)?;
+            for attempt in state.live_of_job(id) {
+                if let Some(step) = attempt.progress.resumed {
+                    began.entry((attempt.at, step)).or_default().insert(attempt.token, attempt.number);
+                }
+            }
+            let kept = state.checkpoints_of(id, task).filter(|(at, _)| index.is_none_or(|i| at.index == i));
+            let mut doc = CheckpointsDoc::default();
+            for (at, checkpoint) in kept {
+                if doc.checkpoints.len() < CHECKPOINTS_MAX {
+                    let by = began.get(&(at, checkpoint.step));
+                    let by = by.map_or_else(Vec::new, |all| resumed_from(checkpoint, all));
+                    doc.checkpoints.push(checkpoint_doc(job, at, checkpoint, by));
+                } else {
+                    doc.omitted += 1;
+                }
+            }
+            Ok(doc)
+        })
+    }
+}
+
+/// Whether an attempt with this cause has started its program, which then resumed.
+fn has_begun(cause: &Cause) -> bool {
+    !matches!(cause, Cause::Launch(_) | Cause::BadCheckpoint { .. })
+}
+
+/// The attempts that resumed from this checkpoint, of `all` that resumed from its step. A later
+/// attempt can commit the same step again, after it has resumed from an older one.
+fn resumed_from(kept: &Checkpoint, all: &Resumed) -> Vec<u32> {
+    all.iter().filter(|(token, _)| **token > kept.token).map(|(_, number)| *number).collect()
+}
+
+/// `resumed`: the attempts that resumed from it.
+fn checkpoint_doc(job: &Job, at: IndexRef, kept: &Checkpoint, resumed: Vec<u32>) -> CheckpointDoc {
+    CheckpointDoc {
+        job: at.job.0,
+        task: job.spec.task(at.task).map_or_else(String::new, |task| task.name.to_string()),
+        index: user_index(&job.spec, at.task, at.index),
+        step: kept.step,
+        attempt: kept.attempt,
+        token: kept.token.0,
+        size: kept.size(),
+        files: kept.parts.iter().map(|part| u64::from(part.files)).sum(),
+        ranks: kept.parts.len() as u64,
+        committed: time(kept.committed),
+        took_seconds: kept.took_ms as f64 / 1_000.0,
+        resumed_by: resumed.last().copied(),
+        resumed_by_all: resumed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::time::Stamp;
+
+    #[test]
+    fn resumed_by_lists_only_attempts_after_the_one_that_committed_the_step() {
+        let kept = |token| Checkpoint {
+            step: 20,
+            token: Token(token),
+            attempt: 1,
+            parts: Vec::new(),
+            committed: Stamp::default(),
+            took_ms: 0,
+            worked_ms: 0,
+        };
+        // The first attempt has committed the step, and two have resumed from it.
+        let resumed = Resumed::from([(Token(5), 2), (Token(8), 3)]);
+        assert_eq!(resumed_from(&kept(4), &resumed), [2, 3]);
+        // The third one has resumed from an older step, and committed this one again.
+        assert_eq!(resumed_from(&kept(7), &resumed), [3]);
+        let bad = Cause::BadCheckpoint { step: 20, reason: "damaged".to_owned() };
+        assert!(has_begun(&Cause::Lost) && !has_begun(&bad));
+    }
+}

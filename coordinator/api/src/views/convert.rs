@@ -1,0 +1,81 @@
+//! Conversions that several documents share.
+
+use muster_documents::CountsDoc;
+use muster_model::ids::{JobId, TaskNo};
+use muster_model::jobs::attempt::{Attempt, AttemptState};
+use muster_model::jobs::job::Counts;
+use muster_model::jobs::job_spec::JobSpec;
+use muster_model::jobs::placement::Share;
+use muster_model::time::Stamp;
+use muster_model::values::rfc3339::rfc3339;
+use muster_model::workers::worker::Worker;
+
+pub(crate) fn time(stamp: Stamp) -> String {
+    rfc3339(stamp.wall.0)
+}
+
+pub(super) fn counts(counts: &Counts) -> CountsDoc {
+    CountsDoc {
+        total: counts.total,
+        waiting: counts.waiting,
+        ready: counts.ready,
+        held: counts.held,
+        starting: counts.starting,
+        running: counts.running,
+        stopping: counts.stopping,
+        succeeded: counts.succeeded,
+        failed: counts.failed,
+        skipped: counts.skipped,
+        cancelled: counts.cancelled,
+    }
+}
+
+/// Counts starting and stopping indices separately. The core counts all live indices as running;
+/// the attempts have their exact state.
+pub(super) fn split_live<'a>(mut doc: CountsDoc, live: impl Iterator<Item = &'a Attempt>) -> CountsDoc {
+    for attempt in live {
+        match attempt.state {
+            AttemptState::Running | AttemptState::Storing => {}
+            AttemptState::Starting => {
+                doc.running = doc.running.saturating_sub(1);
+                doc.starting += 1;
+            }
+            AttemptState::Stopping => {
+                doc.running = doc.running.saturating_sub(1);
+                doc.stopping += 1;
+            }
+        }
+    }
+    doc
+}
+
+pub(crate) fn attempt_state(state: AttemptState) -> &'static str {
+    match state {
+        AttemptState::Starting => "starting",
+        AttemptState::Running => "running",
+        AttemptState::Stopping => "stopping",
+        AttemptState::Storing => "storing",
+    }
+}
+
+pub(super) fn devices(worker: Option<&Worker>, shares: &[Share]) -> Vec<String> {
+    let uuid = |share: &Share| {
+        worker
+            .and_then(|w| w.spec.devices.get(usize::from(share.device)))
+            .map_or_else(|| format!("#{}", share.device), |d| d.uuid.clone())
+    };
+    shares.iter().map(uuid).collect()
+}
+
+pub(super) fn user_index(spec: &JobSpec, task: TaskNo, position: u32) -> Option<u32> {
+    spec.task(task)?.array()?.index(position)
+}
+
+/// The full name of an attempt, for example `42.train[7]#2`.
+pub(crate) fn attempt_name(spec: &JobSpec, job: JobId, task: TaskNo, position: u32, number: u32) -> String {
+    let name = spec.task(task).map_or("", |task| &task.name);
+    match user_index(spec, task, position) {
+        Some(index) => format!("{job}.{name}[{index}]#{number}"),
+        None => format!("{job}.{name}#{number}"),
+    }
+}

@@ -1,0 +1,141 @@
+//! Documents of used time and money, and of budgets.
+
+use crate::access::visible::{check_job, check_queue, sees_queue};
+use crate::service::Service;
+use muster_documents::{BudgetDoc, BudgetsDoc, CostDoc, CostRowDoc};
+use muster_model::command::{Command, Request};
+use muster_model::cost::budget::{Budget, BudgetRow, OnExceed, Scope, USD_MAX};
+use muster_model::time::{Stamp, Wall};
+use muster_node::error::ApiError;
+use muster_security::access::call;
+use muster_state::State;
+use muster_state::cost::report::Query;
+use muster_storage::util::clock::wall_ms;
+
+impl Service {
+    /// The rows of these jobs in the report by job, as this member knows them now. Its cost does not depend on
+    /// the number of other jobs.
+    #[must_use]
+    pub fn cost_of_jobs(&self, ids: &[u64]) -> Vec<CostRowDoc> {
+        let wall = Wall(wall_ms());
+        self.forward.read_now(|state, tick| {
+            state.cost_of_jobs(ids, Stamp { wall, tick }, &|queue: &str| sees_queue(state, queue))
+        })
+    }
+
+    /// `muster cost report`. Running attempts are counted until now, based on this member's clock
+    /// since the last log entry.
+    ///
+    /// # Errors
+    /// The query is invalid, or there is no leader.
+    pub async fn cost(
+        &self,
+        by: &str,
+        label: Option<&str>,
+        from: Option<&str>,
+        to: Option<&str>,
+    ) -> Result<CostDoc, ApiError> {
+        let query =
+            Query::parse(by, label, from, to).map_err(|error| ApiError::BadRequest(error.to_string()))?;
+        self.forward.catch_up().await?;
+        let wall = Wall(wall_ms());
+        Ok(self.forward.read_now(|state, tick| {
+            // Costs without a queue are those of unused machines, which belong to no namespace.
+            let sees =
+                |queue: &str| if queue.is_empty() { call::sees_all() } else { sees_queue(state, queue) };
+            state.cost(&query, Stamp { wall, tick }, &sees)
+        }))
+    }
+
+    /// `muster budget show`. The values are those of the last evaluation in the log, at most a
+    /// minute ago.
+    ///
+    /// # Errors
+    /// There is no leader.
+    pub async fn budgets(&self) -> Result<BudgetsDoc, ApiError> {
+        self.forward.catch_up().await?;
+        Ok(self.forward.read(|state| BudgetsDoc {
+            budgets: state
+                .ledger()
+                .budgets()
+                .iter()
+                .filter(|(scope, _)| queue_of(state, scope).is_none_or(|queue| sees_queue(state, queue)))
+                .map(|(scope, row)| doc(scope, row))
+                .collect(),
+        }))
+    }
+
+    /// `muster budget set`. `scope` is `queue:NAME` for a monthly budget or `job:ID`. `usd` is
+    /// `None` to remove the budget. `on_exceed` is `hold`, `cancel` or `warn`; empty text means
+    /// `hold`. Returns false if there was no budget to remove.
+    ///
+    /// # Errors
+    /// An argument is invalid, or the job does not exist.
+    pub async fn set_budget(
+        &self,
+        request: Request,
+        scope: &str,
+        usd: Option<f64>,
+        on_exceed: &str,
+    ) -> Result<bool, ApiError> {
+        let bad = |what: String| ApiError::BadRequest(what);
+        let scope = Scope::parse(scope)
+            .ok_or_else(|| bad(format!("{scope:?} is not a budget scope; use queue:NAME or job:ID")))?;
+        if let Scope::Queue(name) = &scope
+            && name.len() > QUEUE_NAME_MAX
+        {
+            return Err(bad(format!("a queue's name has at most {QUEUE_NAME_MAX} characters")));
+        }
+        let on_exceed = match on_exceed {
+            "" => OnExceed::default(),
+            word => OnExceed::parse(word).ok_or_else(|| {
+                bad(format!("{word:?} is not an action for a spent budget; use hold, cancel or warn"))
+            })?,
+        };
+        let of = |usd: f64| {
+            let budget = Budget::of_usd(usd, on_exceed);
+            budget.ok_or_else(|| {
+                bad(format!("invalid budget of {usd} USD: it must be above 0 and at most {USD_MAX}"))
+            })
+        };
+        let budget = usd.map(of).transpose()?;
+        self.forward.catch_up().await?;
+        self.forward.read(|state| match (&scope, queue_of(state, &scope)) {
+            (Scope::Job(id), Some(queue)) => check_job(state, *id, queue),
+            (Scope::Queue(queue), _) => check_queue(state, queue),
+            // The state rejects it.
+            (Scope::Job(_), None) => Ok(()),
+        })?;
+        // A repeated request gets the answer of the first one.
+        let changes = budget.is_some()
+            || self.forward.read(|state| {
+                state.ledger().budgets().contains_key(&scope) || state.answer_to(&request).is_some()
+            });
+        self.forward.one(Command::SetBudget { request, scope, budget }).await.map(|_| changes)
+    }
+}
+
+/// The queue to which a budget belongs. `None` for a job that is not in memory.
+fn queue_of<'a>(state: &'a State, scope: &'a Scope) -> Option<&'a str> {
+    match scope {
+        Scope::Job(id) => state.job(*id).map(|job| job.spec.queue.as_str()),
+        Scope::Queue(name) => Some(name),
+    }
+}
+
+/// Same limit as in a job file.
+const QUEUE_NAME_MAX: usize = 63;
+
+fn doc(scope: &Scope, row: &BudgetRow) -> BudgetDoc {
+    let usd = |micro: u64| micro as f64 / 1e6;
+    BudgetDoc {
+        scope: scope.to_string(),
+        period: if row.month.is_some() { "month" } else { "job" }.to_owned(),
+        month: row.month.map(|month| month.to_string()),
+        usd: usd(row.budget.micro_usd),
+        spent_usd: usd(row.spent),
+        reserved_usd: usd(row.reserved),
+        on_exceed: row.budget.on_exceed.as_str().to_owned(),
+        alerts: row.alerts.iter().map(|(percent, _)| u32::from(*percent)).collect(),
+    }
+}

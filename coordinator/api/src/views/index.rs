@@ -1,0 +1,60 @@
+//! One index of an array with its own command.
+
+use muster_documents::IndexDoc;
+use muster_expr::template::Renderer;
+use muster_model::ids::{IndexRef, TaskNo};
+use muster_model::jobs::job_spec::{JobSpec, Run};
+use muster_model::values::plain_text;
+use muster_state::Job;
+use std::collections::BTreeMap;
+
+/// A command as one text, which has the same effect in a shell.
+pub(super) fn command(run: &Run) -> String {
+    match run {
+        Run::Shell(_) => run.typed(),
+        Run::Exec(words) => {
+            words.iter().map(|word| quoted(&plain_text::typed(word))).collect::<Vec<_>>().join(" ")
+        }
+    }
+}
+
+/// The word as in a shell, with quotes if it needs them.
+fn quoted(word: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_./:=,@%+".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
+/// The values of the index at this position. Empty without a matrix.
+pub(crate) fn matrix(spec: &JobSpec, no: TaskNo, position: u32) -> BTreeMap<String, String> {
+    let Some(array) = spec.task(no).and_then(|task| task.array()) else { return BTreeMap::new() };
+    array.value(position).into_iter().map(|(axis, value)| (axis.to_owned(), value.plain())).collect()
+}
+
+/// The index with the command that it runs and its parameters. `None` for a task without an array.
+/// A template that fails is replaced by its error, as in the attempt that could not start.
+pub(super) fn selected(job: &Job, at: IndexRef) -> Option<IndexDoc> {
+    let array = job.spec.task(at.task)?.array()?;
+    let rendered = Renderer::new().render(&job.spec, job.id, at.task, at.index);
+    Some(IndexDoc {
+        index: array.index(at.index)?,
+        run: rendered.map_or_else(|error| error.to_string(), |rendered| command(&rendered.run)),
+        matrix: matrix(&job.spec, at.task, at.index),
+        params: job.spec.params.iter().map(|(name, value)| (name.clone(), value.plain())).collect(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_without_a_shell_shows_where_its_arguments_end() {
+        let run = Run::Exec(["sh", "-c", "sleep 2; exit 1", "", "it's", "--lr=0.1"].into_iter().collect());
+        assert_eq!(command(&run), r"sh -c 'sleep 2; exit 1' '' 'it'\''s' --lr=0.1");
+        assert_eq!(command(&Run::Shell("sleep 2; exit 1".into())), "sleep 2; exit 1");
+    }
+}

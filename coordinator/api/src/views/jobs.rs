@@ -1,0 +1,244 @@
+//! Lists of jobs. `job.rs` has the document of one job.
+
+use super::convert::{counts, split_live, time};
+use super::transfer::held_up;
+use crate::access::visible::sees_queue;
+use crate::service::Service;
+use muster_documents::{CountsDoc, EndFacts, JobSummary, JobsDoc};
+use muster_model::ids::JobId;
+use muster_model::jobs::job::JobState;
+use muster_model::time::Stamp;
+use muster_node::error::ApiError;
+use muster_scheduler::Reasons;
+use muster_security::access::call;
+use muster_state::jobs::archived_job::ArchivedJob;
+use muster_state::{Job, State};
+use muster_storage::util::clock::wall_ms;
+use std::collections::BTreeMap;
+
+/// The filter of a list of jobs.
+#[derive(Debug, Clone, Default)]
+pub struct JobFilter {
+    pub states: Vec<String>,
+    pub queue: String,
+    pub user: String,
+    /// Each one is `key=value` or `key`.
+    pub labels: Vec<String>,
+    pub since_ms: Option<i64>,
+    /// Only jobs submitted at most this long ago, by the clock of this member. Overrides `since_ms`,
+    /// which depends on the clock of the caller.
+    pub since_ago_ms: Option<u64>,
+    /// Only jobs with this name. Empty for all.
+    pub name: String,
+    /// Maximum number of jobs. 0 for all.
+    pub limit: u32,
+    /// Only jobs with smaller IDs. 0 for all.
+    pub before: u64,
+    /// Whether to count the jobs beyond `limit`.
+    pub count: bool,
+}
+
+pub(super) fn summary(state: &State, job: &Job) -> JobSummary {
+    JobSummary {
+        id: job.id.0,
+        name: job.spec.name.clone(),
+        state: job.state().as_str().to_owned(),
+        queue: job.spec.queue.clone(),
+        user: job.user.clone(),
+        submitted: time(job.submitted),
+        started: job.started.map(time),
+        ended: job.ended.map(time),
+        priority: u32::from(job.spec.priority),
+        labels: job.spec.labels.clone(),
+        tasks: split_live(counts(&job.counts()), state.live_of_job(job.id)),
+        reason: None,
+        slurm: muster_documents::BatchDoc::of(&job.spec).map(Box::new),
+    }
+}
+
+fn archived_summary(id: JobId, job: &ArchivedJob) -> JobSummary {
+    let [total, failed, skipped, cancelled] =
+        [job.total, job.failed, job.skipped, job.cancelled].map(u64::from);
+    let succeeded = total.saturating_sub(failed + skipped + cancelled);
+    let failure = job.failure.as_ref().filter(|_| job.state == JobState::Failed);
+    JobSummary {
+        id: id.0,
+        name: job.name.clone(),
+        state: job.state.as_str().to_owned(),
+        queue: job.queue.clone(),
+        user: job.user.clone(),
+        submitted: time(job.submitted),
+        started: job.started.map(time),
+        ended: Some(time(job.ended)),
+        priority: u32::from(job.priority),
+        labels: job.labels.clone(),
+        tasks: CountsDoc { total, succeeded, failed, skipped, cancelled, ..CountsDoc::default() },
+        slurm: None,
+        reason: failure.map(|cause| EndFacts::default().text(cause)),
+    }
+}
+
+/// What a filter compares, apart from the state.
+struct Facts<'a> {
+    name: &'a str,
+    queue: &'a str,
+    user: &'a str,
+    labels: &'a BTreeMap<String, String>,
+    submitted: Stamp,
+}
+
+impl JobFilter {
+    /// Whether a job passes the filter, apart from `before` and `limit`. The state comes last,
+    /// because it depends on all tasks.
+    fn passes(&self, facts: &Facts<'_>, state: impl FnOnce() -> JobState) -> bool {
+        (self.queue.is_empty() || self.queue == facts.queue)
+            && (self.user.is_empty() || self.user == facts.user)
+            && (self.name.is_empty() || self.name == facts.name)
+            && self.since_ms.is_none_or(|since| facts.submitted.wall.0 >= since)
+            && self.labels.iter().all(|label| match label.split_once('=') {
+                Some((key, value)) => facts.labels.get(key).is_some_and(|found| found == value),
+                None => facts.labels.contains_key(label),
+            })
+            && (self.states.is_empty() || {
+                let state = state().as_str();
+                self.states.iter().any(|wanted| wanted == state)
+            })
+    }
+}
+
+/// Whether the job passes the filter, apart from `before` and `limit`.
+pub(crate) fn matches(job: &Job, filter: &JobFilter) -> bool {
+    let spec = &job.spec;
+    let facts = Facts {
+        name: &spec.name,
+        queue: &spec.queue,
+        user: &job.user,
+        labels: &spec.labels,
+        submitted: job.submitted,
+    };
+    filter.passes(&facts, || job.state())
+}
+
+/// A job of a list.
+enum Known<'a> {
+    InMemory(&'a Job),
+    Archived(JobId, &'a ArchivedJob),
+}
+
+impl Known<'_> {
+    fn queue(&self) -> &str {
+        match self {
+            Self::InMemory(job) => &job.spec.queue,
+            Self::Archived(_, job) => &job.queue,
+        }
+    }
+
+    fn matches(&self, filter: &JobFilter) -> bool {
+        match self {
+            Self::InMemory(job) => matches(job, filter),
+            Self::Archived(_, job) => {
+                let ArchivedJob { name, queue, user, labels, submitted, state, .. } = job;
+                let facts = Facts { name, queue, user, labels, submitted: *submitted };
+                filter.passes(&facts, || *state)
+            }
+        }
+    }
+}
+
+/// All jobs with a lower ID than `before`, newest first.
+fn known(state: &State, before: JobId) -> impl Iterator<Item = Known<'_>> {
+    let mut jobs = state.jobs_before(before).peekable();
+    let mut archived = state.archived().range(..before).rev().peekable();
+    std::iter::from_fn(move || {
+        let job = jobs.peek().map(|job| job.id);
+        if archived.peek().is_some_and(|(id, _)| job.is_none_or(|job| **id > job)) {
+            return archived.next().map(|(id, job)| Known::Archived(*id, job));
+        }
+        jobs.next().map(Known::InMemory)
+    })
+}
+
+impl Service {
+    /// `muster ps`: jobs, newest first.
+    ///
+    /// # Errors
+    /// There is no leader.
+    pub async fn list_jobs(&self, filter: &JobFilter) -> Result<JobsDoc, ApiError> {
+        self.forward.catch_up().await?;
+        let limit = if filter.limit == 0 { usize::MAX } else { filter.limit as usize };
+        let ago =
+            filter.since_ago_ms.map(|ms| wall_ms().saturating_sub(i64::try_from(ms).unwrap_or(i64::MAX)));
+        let filter = JobFilter { since_ms: ago.or(filter.since_ms), ..filter.clone() };
+        let outage = self.store.outages().current().map(|outage| outage.to_string());
+        let kept = self.kept_reservations().await;
+        let mut doc = self.forward.read_now(|state, now| {
+            let mut reasons = Reasons::new(state, now).with_reservations(&kept);
+            let before = JobId(if filter.before == 0 { u64::MAX } else { filter.before });
+            let sees_all = call::sees_all();
+            let is_visible = |job: &Known<'_>| sees_all || sees_queue(state, job.queue());
+            let mut found = known(state, before).filter(|job| job.matches(&filter) && is_visible(job));
+            let jobs = found.by_ref().take(limit);
+            let jobs = jobs.map(|job| match job {
+                Known::InMemory(job) => {
+                    let live = || state.live_of_job(job.id);
+                    let reason = outage.as_deref().and_then(|outage| held_up(state, live(), outage));
+                    JobSummary { reason: reason.or_else(|| reasons.of_job(job)), ..summary(state, job) }
+                }
+                Known::Archived(id, job) => archived_summary(id, job),
+            });
+            let jobs = jobs.collect();
+            JobsDoc { jobs, omitted: filter.count.then(|| found.count() as u64) }
+        });
+        let reasons = doc.jobs.iter_mut().filter_map(|job| job.reason.as_mut());
+        self.add_pool_states(reasons.collect()).await;
+        Ok(doc)
+    }
+
+    /// The summary of a job and its exit code, as this member currently knows them.
+    #[must_use]
+    pub fn peek(&self, id: JobId) -> Option<(JobSummary, Option<i32>)> {
+        self.forward.read(|state| match state.job(id) {
+            Some(job) => Some((summary(state, job), job.exit_code())),
+            None => state.archived().get(&id).map(|job| (archived_summary(id, job), Some(job.exit_code))),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::jobs::attempt::Cause;
+
+    #[test]
+    fn archived_job_is_listed_with_its_result() {
+        let stamp = Stamp::default();
+        let job = ArchivedJob {
+            name: "fit".to_owned(),
+            queue: "default".to_owned(),
+            user: "ann".to_owned(),
+            priority: 50,
+            labels: BTreeMap::from([("team".to_owned(), "a".to_owned())]),
+            submitted: stamp,
+            started: None,
+            ended: stamp,
+            state: JobState::Failed,
+            exit_code: 3,
+            failure: Some(Cause::Exit(3)),
+            total: 9,
+            failed: 1,
+            skipped: 2,
+            cancelled: 0,
+        };
+        let doc = archived_summary(JobId(7), &job);
+        assert_eq!((doc.id, doc.state.as_str(), doc.tasks.succeeded), (7, "failed", 6));
+        assert_eq!(doc.reason.as_deref(), Some("exited with code 3"));
+        let known = Known::Archived(JobId(7), &job);
+        let with = |states: &str, label: &str| JobFilter {
+            states: vec![states.to_owned()],
+            labels: vec![label.to_owned()],
+            ..JobFilter::default()
+        };
+        assert!(known.matches(&with("failed", "team=a")));
+        assert!(!known.matches(&with("failed", "team=b")) && !known.matches(&with("running", "team")));
+    }
+}

@@ -1,0 +1,378 @@
+//! Jobs with the states and reasons of Slurm, for `squeue`, `sacct` and `scontrol`.
+
+use super::JobFilter;
+use crate::service::Service;
+use muster_documents::{BatchDoc, JobSummary, SlurmJobDoc, SlurmJobsDoc, SlurmRowDoc};
+use muster_model::ids::{IndexRef, JobId, TaskNo};
+use muster_model::jobs::attempt::{Attempt, AttemptState, Cause};
+use muster_model::jobs::job::{IndexState, JobState};
+use muster_model::jobs::job_spec::JobSpec;
+use muster_model::jobs::placement::Seat;
+use muster_model::sort::Order;
+use muster_model::values::rfc3339::parse_rfc3339;
+use muster_node::error::ApiError;
+use muster_state::{History, Job, State};
+use std::collections::BTreeMap;
+
+/// Maximum number of jobs in a page, and of rows and ranges of indices.
+const JOBS_MAX: usize = 1_000;
+const ROWS_MAX: usize = 10_000;
+/// A job of Slurm has one task.
+const TASK: TaskNo = TaskNo(0);
+
+/// The requested jobs. An empty list selects all.
+#[derive(Debug, Clone, Default)]
+pub struct SlurmFilter {
+    pub jobs: Vec<u64>,
+    pub users: Vec<String>,
+    pub names: Vec<String>,
+    /// `None` leaves out what has ended.
+    pub ended_since_ms: Option<i64>,
+    /// The job and the position with which the page starts. Job 0 for the newest one.
+    pub from: (u64, u32),
+}
+
+impl SlurmFilter {
+    /// Whether the job may be meant. Its name in Muster has the letters of the written one, or its first ones.
+    fn may_mean(&self, job: &JobSummary) -> bool {
+        let letters = |name: &str| name.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "");
+        let is_similar =
+            |name: &String| letters(name).is_empty() || letters(name).contains(&letters(&job.name));
+        let ended = job.ended.as_deref().and_then(|time| parse_rfc3339(time).ok());
+        (self.users.is_empty() || self.users.contains(&job.user))
+            && (self.names.is_empty() || self.names.iter().any(is_similar))
+            && ended.is_none_or(|ended| self.ended_since_ms.is_some_and(|since| ended >= since))
+    }
+}
+
+/// The rows of one job, before the history is read.
+#[derive(Debug, Default)]
+struct Rows {
+    rows: Vec<SlurmRowDoc>,
+    /// The positions that have ended.
+    ended: Vec<(u32, IndexState)>,
+    size: usize,
+    /// The first position that did not fit.
+    next: Option<u32>,
+}
+
+impl Service {
+    /// One page of jobs, newest first. Jobs that do not exist are left out.
+    ///
+    /// # Errors
+    /// There is no leader.
+    pub async fn slurm_jobs(&self, filter: &SlurmFilter) -> Result<SlurmJobsDoc, ApiError> {
+        let (mut doc, mut size) = (SlurmJobsDoc::default(), 0);
+        for summary in self.slurm_summaries(filter).await?.into_iter().filter(|job| filter.may_mean(job)) {
+            if doc.jobs.len() >= JOBS_MAX || size >= ROWS_MAX {
+                doc.next = Some((summary.id, 0));
+                break;
+            }
+            let from = if summary.id == filter.from.0 { filter.from.1 } else { 0 };
+            let Some((job, next)) = self.slurm_job(&summary, filter, from).await? else { continue };
+            size += job.rows.iter().map(|row| row.indices.len().max(1)).sum::<usize>();
+            doc.jobs.push(job);
+            if let Some(position) = next {
+                doc.next = Some((summary.id, position));
+                break;
+            }
+        }
+        Ok(doc)
+    }
+
+    async fn slurm_summaries(&self, filter: &SlurmFilter) -> Result<Vec<JobSummary>, ApiError> {
+        let last = if filter.from.0 == 0 { u64::MAX - 1 } else { filter.from.0.min(u64::MAX - 1) };
+        if filter.jobs.is_empty() {
+            let open = ["pending", "running", "held"].map(str::to_owned).to_vec();
+            let states = if filter.ended_since_ms.is_some() { Vec::new() } else { open };
+            let user = if let [only] = filter.users.as_slice() { only.clone() } else { String::new() };
+            return Ok(self
+                .list_jobs(&JobFilter { states, user, before: last + 1, ..JobFilter::default() })
+                .await?
+                .jobs);
+        }
+        let mut ids: Vec<u64> = filter.jobs.iter().copied().filter(|id| *id <= last).collect();
+        ids.sort_unstable();
+        ids.dedup();
+        let mut found = Vec::new();
+        for id in ids.into_iter().rev() {
+            let next =
+                self.list_jobs(&JobFilter { before: id + 1, limit: 1, ..JobFilter::default() }).await?;
+            found.extend(next.jobs.into_iter().filter(|job| job.id == id));
+            if found.len() > JOBS_MAX {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    /// The job from this position on, and the position at which it continues. `None` if it has another name,
+    /// or was forgotten in the meantime.
+    async fn slurm_job(
+        &self,
+        summary: &JobSummary,
+        filter: &SlurmFilter,
+        from: u32,
+    ) -> Result<Option<(SlurmJobDoc, Option<u32>)>, ApiError> {
+        let id = JobId(summary.id);
+        let why = summary.reason.as_deref().unwrap_or_default();
+        let look = |state: &State, job: &Job| {
+            (head(job), job.spec.clone(), rows(state, job, from, filter.ended_since_ms.is_some(), why))
+        };
+        let found = match self.forward.read_stored(|state| state.job(id).map(|job| look(state, job))).await? {
+            Some(found) => Some(found),
+            None => self.archived(id).await?.map(|job| self.forward.read(|state| look(state, &job))),
+        };
+        let Some((mut doc, spec, Rows { mut rows, ended, next, .. })) = found else { return Ok(None) };
+        if !filter.names.is_empty() && !filter.names.contains(&doc.batch.name) {
+            return Ok(None);
+        }
+        if let Some((last, _)) = ended.last().copied() {
+            let history = self.history.clone();
+            let read = tokio::task::spawn_blocking(move || {
+                let mut attempts = BTreeMap::new();
+                history.visit(id, Some(TASK), None, &mut |attempt| {
+                    let position = attempt.at.index;
+                    if position >= from {
+                        attempts.insert(position, attempt);
+                    }
+                    position <= last
+                })?;
+                Ok::<_, std::io::Error>(attempts)
+            });
+            let attempts = read.await.map_err(|error| ApiError::Stopped(error.to_string()))??;
+            let job_ended = summary.ended.as_deref().and_then(|time| parse_rfc3339(time).ok());
+            self.forward.read(|state| {
+                rows.extend(ended.iter().map(|(position, stored)| {
+                    let row = ended_row(state, *stored, attempts.get(position));
+                    let indices = range(&spec, *position).into_iter().collect();
+                    SlurmRowDoc { indices, ended_ms: row.ended_ms.or(job_ended), ..row }
+                }));
+            });
+        }
+        rows.retain(|row| {
+            row.ended_ms.is_none_or(|ms| filter.ended_since_ms.is_some_and(|since| ms >= since))
+        });
+        rows.order_by_key(|row| row.indices.first().copied());
+        doc.rows = rows;
+        Ok(Some((doc, next)))
+    }
+}
+
+fn head(job: &Job) -> SlurmJobDoc {
+    let (spec, task) = (&job.spec, job.spec.task(TASK));
+    let of_job_file = || {
+        let common = task.map(|task| spec.common(task).clone()).unwrap_or_default();
+        let (nodes, cpus) =
+            (common.gang.map_or(1, |gang| gang.min), common.resources.cpu_milli.div_ceil(1_000));
+        BatchDoc {
+            name: spec.name.clone(),
+            nodes,
+            ntasks: nodes,
+            cpus_per_task: u32::try_from(cpus).unwrap_or(u32::MAX),
+            cpus_per_node: cpus,
+            gpus_per_node: common.resources.gpu_count(),
+            memory_per_node: common.resources.memory,
+            time_limit_seconds: common.timeout_ms.map(|ms| ms / 1_000),
+            requeue: true,
+            ..BatchDoc::default()
+        }
+    };
+    SlurmJobDoc {
+        id: job.id.0,
+        user: job.user.clone(),
+        queue: spec.queue.clone(),
+        priority: spec.priority.into(),
+        submitted_ms: job.submitted.wall.0,
+        task: task.map_or_else(String::new, |task| task.name.to_string()),
+        max_running: task.and_then(|task| task.max_running()),
+        batch: BatchDoc::of(spec).unwrap_or_else(of_job_file),
+        rows: Vec::new(),
+    }
+}
+
+/// The index at this position as a range. `None` without an array.
+fn range(spec: &JobSpec, position: u32) -> Option<(u32, u32)> {
+    let index = spec.task(TASK)?.array()?.index(position)?;
+    Some((index, index))
+}
+
+fn row(state: &str, reason: &str) -> SlurmRowDoc {
+    SlurmRowDoc { state: state.to_owned(), reason: reason.to_owned(), ..SlurmRowDoc::default() }
+}
+
+/// `why`: the reason for which the job waits, as `muster ps` prints it.
+fn rows(state: &State, job: &Job, from: u32, with_ended: bool, why: &str) -> Rows {
+    let mut found = Rows::default();
+    if job.spec.tasks.len() != 1 {
+        found.rows.push(whole_job(state, job, why));
+        return found;
+    }
+    // Those that wait for their turn, and those that are held.
+    let mut waiting = [Vec::<(u32, u32)>::new(), Vec::new()];
+    'all: for (first, last, stored) in job.task(TASK).indices.runs() {
+        if stored.is_terminal() && !with_ended {
+            continue;
+        }
+        for position in first.max(from)..=last {
+            if found.size >= ROWS_MAX {
+                found.next = Some(position);
+                break 'all;
+            }
+            let index = range(&job.spec, position);
+            if stored.is_terminal() {
+                found.ended.push((position, stored));
+            } else if let Some(attempt) = state.attempt_of(IndexRef::new(job.id, TASK, position)) {
+                found
+                    .rows
+                    .push(SlurmRowDoc { indices: index.into_iter().collect(), ..live_row(state, attempt) });
+            } else {
+                let (ranges, (index, _)) =
+                    (&mut waiting[usize::from(stored == IndexState::Held)], index.unwrap_or_default());
+                if let Some((_, end)) = ranges.last_mut().filter(|(_, end)| end.checked_add(1) == Some(index))
+                {
+                    *end = index;
+                    continue;
+                }
+                ranges.push((index, index));
+            }
+            found.size += 1;
+        }
+    }
+    let is_array = range(&job.spec, 0).is_some();
+    for (ranges, is_held) in waiting.into_iter().zip([false, true]).filter(|(ranges, _)| !ranges.is_empty()) {
+        let reason = if is_held { "JobHeldUser" } else { pending_reason(state, job, why) };
+        found.rows.push(SlurmRowDoc {
+            indices: if is_array { ranges } else { Vec::new() },
+            ..row("PENDING", reason)
+        });
+    }
+    found
+}
+
+fn pending_reason(state: &State, job: &Job, why: &str) -> &'static str {
+    let limit = job.spec.task(TASK).and_then(|task| task.max_running());
+    if job.held || job.task(TASK).held {
+        "JobHeldUser"
+    } else if state.awaited(job).is_some() {
+        let has_dependency = BatchDoc::of(&job.spec).is_none_or(|batch| batch.dependency.is_some());
+        if has_dependency { "Dependency" } else { "BeginTime" }
+    } else if limit.is_some_and(|limit| job.live >= limit) {
+        "JobArrayTaskLimit"
+    } else {
+        reason_in(why)
+    }
+}
+
+fn reason_in(why: &str) -> &'static str {
+    let words = [
+        ("budget", "AssocGrpBillingMinutes"),
+        ("quota", "AssocGrpGRES"),
+        ("maximum", "AssocGrpGRES"),
+        ("reserved", "Priority"),
+        ("constraint", "BadConstraints"),
+    ];
+    words.into_iter().find(|(word, _)| why.contains(word)).map_or("Resources", |(_, reason)| reason)
+}
+
+fn on_workers(state: &State, seats: &[Seat], row: SlurmRowDoc) -> SlurmRowDoc {
+    let workers = || seats.iter().filter_map(|seat| state.worker(seat.worker));
+    let nodes = workers().map(|worker| worker.spec.name.clone()).collect();
+    SlurmRowDoc { nodes, pool: workers().next().map(|worker| worker.spec.pool.clone()), ..row }
+}
+
+/// An attempt is pending until its script runs: clients take `CONFIGURING` for an end, and signal what is
+/// `RUNNING`.
+fn live_row(state: &State, attempt: &Attempt) -> SlurmRowDoc {
+    let row = match attempt.state {
+        AttemptState::Starting => row("PENDING", "Prolog"),
+        AttemptState::Running => row("RUNNING", "None"),
+        AttemptState::Stopping | AttemptState::Storing => row("COMPLETING", "None"),
+    };
+    let (started_ms, restarts) = (attempt.started.map(|time| time.wall.0), attempt.number.saturating_sub(1));
+    on_workers(state, &attempt.seats, SlurmRowDoc { started_ms, restarts, ..row })
+}
+
+fn ended_row(state: &State, stored: IndexState, last: Option<&History>) -> SlurmRowDoc {
+    let row = match stored {
+        IndexState::Succeeded => row("COMPLETED", "None"),
+        IndexState::Failed => failed_row(last.map(|last| &last.cause)),
+        _ => row("CANCELLED", "None"),
+    };
+    let Some(last) = last else { return row };
+    let started_ms = Some(last.started.unwrap_or(last.placed).wall.0);
+    let (ended_ms, restarts) = (Some(last.ended.wall.0), last.number.saturating_sub(1));
+    on_workers(state, &last.seats, SlurmRowDoc { started_ms, ended_ms, restarts, ..row })
+}
+
+fn failed_row(cause: Option<&Cause>) -> SlurmRowDoc {
+    let (state, reason, exit_code, signal) = match cause {
+        Some(Cause::Exit(code)) => ("FAILED", "NonZeroExitCode", *code, 0),
+        Some(Cause::Signal(signal)) => ("FAILED", "RaisedSignal", 0, *signal),
+        Some(Cause::Timeout | Cause::Idle) => ("TIMEOUT", "TimeLimit", 0, 15),
+        Some(Cause::Oom) => ("OUT_OF_MEMORY", "OutOfMemory", 0, 125),
+        Some(Cause::Evicted(_)) => ("PREEMPTED", "None", 0, 15),
+        Some(cause) if cause.is_lost() || matches!(cause, Cause::Device(_)) => {
+            ("NODE_FAIL", "NodeDown", 1, 0)
+        }
+        Some(Cause::Contract(_)) => ("FAILED", "NonZeroExitCode", 1, 0),
+        _ => ("FAILED", "JobLaunchFailure", 1, 0),
+    };
+    SlurmRowDoc { exit_code, signal, ..row(state, reason) }
+}
+
+/// The only row of a job with several tasks.
+fn whole_job(state: &State, job: &Job, why: &str) -> SlurmRowDoc {
+    let row = match job.state() {
+        JobState::Succeeded => row("COMPLETED", "None"),
+        JobState::Failed => failed_row(job.first_failure.as_ref()),
+        JobState::Cancelled => row("CANCELLED", "None"),
+        _ if job.live > 0 => row("RUNNING", "None"),
+        _ => row("PENDING", pending_reason(state, job, why)),
+    };
+    let seats: BTreeMap<_, Seat> = state
+        .live_of_job(job.id)
+        .flat_map(|attempt| &attempt.seats)
+        .map(|seat| (seat.worker, seat.clone()))
+        .collect();
+    let [started_ms, ended_ms] = [job.started, job.ended].map(|time| time.map(|time| time.wall.0));
+    on_workers(state, &seats.into_values().collect::<Vec<_>>(), SlurmRowDoc { started_ms, ended_ms, ..row })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_job_file::{Format, load};
+    use muster_model::command::{Command, Placement, Request, Target};
+    use muster_model::ids::WorkerId;
+    use muster_model::jobs::spec_bytes::SpecBytes;
+    use muster_model::time::Stamp;
+    use muster_model::workers::worker::{Incarnation, WorkerSpec};
+    use muster_state::Entry;
+
+    #[test]
+    fn slurm_rows_join_the_indices_that_wait() {
+        let (_, job) =
+            load(b"tasks: {a: {run: x, array: '10-19'}}", Format::Yaml, "x.yaml", &[] as &[&str]).unwrap();
+        let request = |id: &str| Request { id: id.to_owned(), user: "ann".to_owned() };
+        let spec = Box::new(WorkerSpec { name: "w1".to_owned(), cpu_milli: 8_000, ..WorkerSpec::default() });
+        let placement = Placement::single(IndexRef::new(JobId(1), TASK, 0), Seat::whole(WorkerId(1), &[]));
+        let (bytes, target) =
+            (SpecBytes::encode(&job.spec), Target { job: JobId(1), task: Some(TASK), index: Some(3) });
+        let commands = [
+            Command::Register { spec, incarnation: Incarnation::default(), held: Vec::new() },
+            Command::Submit { request: request("r1"), spec: bytes, parts: 0, forecast_micro_usd: None },
+            Command::ApplyPlan { placements: vec![placement] },
+            Command::Cancel { request: request("r2"), target },
+        ];
+        let mut state = State::new();
+        for (index, command) in (1..).zip(&commands) {
+            state.apply(Entry { index, stamp: Stamp::default(), command });
+        }
+        let found = rows(&state, state.job(JobId(1)).unwrap(), 0, true, "over its quota");
+        let [live, waiting] = found.rows.as_slice() else { panic!("{found:?}") };
+        assert_eq!((&live.indices[..], &live.nodes[..]), (&[(10, 10)][..], &["w1".to_owned()][..]));
+        assert_eq!((&waiting.indices[..], &waiting.reason[..]), (&[(11, 12), (14, 19)][..], "AssocGrpGRES"));
+        assert_eq!(found.ended, [(3, IndexState::Cancelled)]);
+    }
+}

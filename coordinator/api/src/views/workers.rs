@@ -1,0 +1,238 @@
+//! Documents of workers and their devices.
+
+use super::convert::{attempt_name, attempt_state, devices, time};
+use crate::access::visible::name_of;
+use crate::queues::reservations::wall_of;
+use crate::service::Service;
+use crate::workers::devices::{breaker_doc, health};
+use muster_documents::{GpuDoc, LeaseDoc, LinkDoc, NoticeDoc, WorkerDoc, WorkersDoc};
+use muster_model::jobs::container::RUNTIMES_LABEL;
+use muster_model::jobs::directory::{ACCOUNTS_LABEL, SHARED_LABEL};
+use muster_model::jobs::placement::Share;
+use muster_model::time::{Stamp, Tick, Wall};
+use muster_model::workers::notice::Noticed;
+use muster_model::workers::worker::{ARCH_LABEL, Worker, WorkerState};
+use muster_node::error::ApiError;
+use muster_state::State;
+use std::collections::BTreeMap;
+
+fn worker_doc(state: &State, now: Tick, worker: &Worker) -> WorkerDoc {
+    let spec = &worker.spec;
+    let used = state.used(worker.id);
+    let mut holders = BTreeMap::new();
+    let mut leases = Vec::new();
+    for token in state.tokens_of(worker.id) {
+        let Some(attempt) = state.attempt(token) else { continue };
+        let name = state.job(attempt.at.job).map_or_else(String::new, |job| {
+            let (at, number) = (attempt.at, attempt.number);
+            name_of(state, job, attempt_name(&job.spec, job.id, at.task, at.index, number))
+        });
+        let held: &[Share] = match attempt.seat_on(worker.id) {
+            Some((_, seat)) if !attempt.is_storing() => &seat.devices,
+            _ => &[],
+        };
+        for share in held {
+            let holder: &mut String = holders.entry(share.device).or_default();
+            // A shared device has several holders.
+            if !holder.is_empty() {
+                holder.push_str(", ");
+            }
+            holder.push_str(&name);
+        }
+        leases.push(LeaseDoc {
+            attempt: name,
+            job: attempt.at.job.0,
+            token: token.0,
+            state: attempt_state(attempt.state).to_owned(),
+            devices: devices(Some(worker), held),
+            unreachable: state.is_unreachable_on(attempt, worker.id),
+            lease_seconds: attempt.lease_ms.div_ceil(1_000),
+        });
+    }
+    let gpu = |(number, device): (usize, &muster_model::workers::worker::Device)| GpuDoc {
+        uuid: device.uuid.clone(),
+        model: device.model.clone(),
+        memory: device.memory,
+        compute_capability: match device.compute_capability {
+            0 => String::new(),
+            both => format!("{}.{}", both / 10, both % 10),
+        },
+        simulated: device.simulated,
+        numa: device.numa.map(u32::from),
+        links: device
+            .links
+            .iter()
+            .map(|link| LinkDoc {
+                peer: u32::from(link.peer),
+                class: link.class.as_str().to_owned(),
+                lanes: u32::from(link.lanes),
+            })
+            .collect(),
+        mig: device.mig.clone(),
+        health: if state.is_quarantined(&device.uuid) { "quarantined" } else { health(device) }.to_owned(),
+        reason: state
+            .devices()
+            .get(&device.uuid)
+            .and_then(|d| d.quarantine())
+            .map(|quarantine| quarantine.reason.clone()),
+        held_by: u16::try_from(number).ok().and_then(|number| holders.get(&number).cloned()),
+        sample: None,
+    };
+    let deadline = worker
+        .drain
+        .as_ref()
+        .filter(|_| worker.state == WorkerState::Draining)
+        .and_then(|drain| drain.deadline);
+    let is_off = state.is_off(worker);
+    let (task_isolation, task_isolation_reason) = spec.task_isolation();
+    let runtimes = spec.labels.get(RUNTIMES_LABEL);
+    WorkerDoc {
+        id: worker.id.0,
+        name: spec.name.clone(),
+        // A worker that is off as planned is no failure.
+        state: if is_off { WorkerState::Drained } else { worker.state }.as_str().to_owned(),
+        pool: spec.pool.clone(),
+        spot: spec.spot,
+        labels: own_labels(&spec.labels),
+        cpu_milli: spec.cpu_milli,
+        cpus: spec.cpu_milli / 1_000,
+        memory: spec.memory,
+        disk: spec.disk,
+        gpus: spec.devices.iter().enumerate().map(gpu).collect(),
+        isolation: spec.cgroup().to_owned(),
+        task_isolation: task_isolation.to_owned(),
+        task_isolation_reason: task_isolation_reason.to_owned(),
+        containers: runtimes.into_iter().flat_map(|names| names.split(',')).map(str::to_owned).collect(),
+        leases,
+        used_cpu_milli: used.cpu_milli,
+        used_memory: used.memory,
+        used_disk: used.disk,
+        used_gpus: used.devices.len() as u64,
+        version: spec.version.clone(),
+        host: spec.host.clone(),
+        drain_reason: worker.drain.as_ref().map(|drain| drain.reason.clone()),
+        drain_deadline: deadline.map(|tick| time(Stamp { wall: Wall(wall_of(tick, worker.changed)), tick })),
+        notice: worker.notice.as_ref().map(notice_doc),
+        notice_sources: spec.notices.iter().map(|source| source.as_str().to_owned()).collect(),
+        notice_seconds: spec.notice_ms.map(|ms| ms as f64 / 1_000.0),
+        breaker: breaker_doc(state, now, worker.id),
+        drill: None,
+        heartbeat_seconds: None,
+        joined: time(worker.joined),
+        changed: time(worker.changed),
+        last_heartbeat: None,
+        lost_since: (worker.state == WorkerState::Lost && !is_off).then(|| time(worker.changed)),
+        certificate_ends: None,
+        certificate_ends_soon: false,
+        machine: None,
+        disk_full: worker.disk_full,
+        shim_hangs: worker.shim_hangs,
+        off_since: is_off.then(|| time(worker.changed)),
+        revoked: false,
+    }
+}
+
+/// The labels without those with which workers report their container runtimes and architecture.
+fn own_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let is_own = |(name, _): &(&String, &String)| {
+        ![RUNTIMES_LABEL, ARCH_LABEL, SHARED_LABEL, ACCOUNTS_LABEL].contains(&name.as_str())
+    };
+    labels.iter().filter(is_own).map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+fn notice_doc(noticed: &Noticed) -> NoticeDoc {
+    let Noticed { notice, since, deadline } = noticed;
+    let at = |tick: Tick| {
+        let ms = i64::try_from(tick.since(since.tick)).unwrap_or(i64::MAX);
+        Stamp { wall: Wall(since.wall.0.saturating_add(ms)), tick }
+    };
+    NoticeDoc {
+        kind: notice.kind.as_str().to_owned(),
+        source: notice.source.as_str().to_owned(),
+        detail: notice.detail.clone(),
+        drill: notice.drill,
+        since: time(*since),
+        deadline: deadline.map(|tick| time(at(tick))),
+    }
+}
+
+impl Service {
+    /// `muster workers`.
+    ///
+    /// # Errors
+    /// There is no leader.
+    pub async fn list_workers(&self) -> Result<WorkersDoc, ApiError> {
+        self.forward.catch_up().await?;
+        let mut workers: Vec<WorkerDoc> = self
+            .forward
+            .read_now(|state, now| state.workers().map(|worker| worker_doc(state, now, worker)).collect());
+        self.measured(&mut workers).await;
+        Ok(WorkersDoc { workers })
+    }
+
+    /// `muster worker show`.
+    ///
+    /// # Errors
+    /// The worker does not exist, or there is no leader.
+    pub async fn get_worker(&self, text: &str) -> Result<WorkerDoc, ApiError> {
+        let id = self.worker(text).await?;
+        let mut worker = self
+            .forward
+            .read_now(|state, now| state.worker(id).map(|worker| worker_doc(state, now, worker)))
+            .ok_or_else(|| ApiError::NoWorker(text.to_owned()))?;
+        self.measured(std::slice::from_mut(&mut worker)).await;
+        Ok(worker)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::command::{Command, Request};
+    use muster_model::ids::WorkerId;
+    use muster_model::version::CURRENT;
+    use muster_model::workers::worker::{Incarnation, WorkerSpec};
+    use muster_state::Entry;
+
+    #[test]
+    fn drained_worker_that_is_off_is_not_lost() {
+        let (mut state, incarnation) = (State::new(), Incarnation("a".to_owned()));
+        let request = Request { id: "r".to_owned(), user: "ann".to_owned() };
+        let spec = Box::new(WorkerSpec { name: "w1".to_owned(), ..WorkerSpec::default() });
+        let commands = [
+            Command::SetVersion { version: CURRENT },
+            Command::Register { spec, incarnation: incarnation.clone(), held: Vec::new() },
+            Command::LoseWorker { worker: WorkerId(1), incarnation },
+            Command::Drain { request, worker: WorkerId(1), deadline_ms: None, reason: String::new() },
+        ];
+        let since = "1970-01-01T00:00:20.000Z".to_owned();
+        let mut shown = Vec::new();
+        for (index, command) in (1..).zip(&commands) {
+            let stamp = Stamp { wall: Wall(20_000), tick: Tick(20_000) };
+            state.apply(Entry { index, stamp, command });
+            let doc = state.worker(WorkerId(1)).map(|worker| worker_doc(&state, state.tick(), worker));
+            shown.extend(doc.map(|doc| (doc.state, doc.lost_since, doc.off_since)));
+        }
+        let expected = [
+            ("ready".to_owned(), None, None),
+            ("lost".to_owned(), Some(since.clone()), None),
+            ("drained".to_owned(), None, Some(since)),
+        ];
+        assert_eq!(shown, expected);
+    }
+
+    #[test]
+    fn runtimes_of_a_worker_are_no_label() {
+        let labels = [("zone", "eu1"), (RUNTIMES_LABEL, "podman,apptainer"), (ARCH_LABEL, "x86_64")];
+        let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let spec = Box::new(WorkerSpec { name: "w1".to_owned(), labels, ..WorkerSpec::default() });
+        let mut state = State::new();
+        let register = Command::Register { spec, incarnation: Incarnation("a".to_owned()), held: Vec::new() };
+        for (index, command) in (1..).zip([&Command::SetVersion { version: CURRENT }, &register]) {
+            state.apply(Entry { index, stamp: Stamp { wall: Wall(1), tick: Tick(1) }, command });
+        }
+        let doc = worker_doc(&state, state.tick(), state.worker(WorkerId(1)).unwrap());
+        assert_eq!(doc.containers, ["podman", "apptainer"]);
+        assert_eq!(doc.labels.into_keys().collect::<Vec<_>>(), ["zone"]);
+    }
+}

@@ -1,0 +1,223 @@
+//! Devices: their status and holders, quarantine and return to service.
+
+use crate::access::visible::name_of;
+use crate::service::{Service, changed};
+use crate::views::{attempt_name, time};
+use muster_documents::{BreakerDoc, DeviceDoc, DeviceNoteDoc, DevicesDoc, GpuSampleDoc, HolderDoc};
+use muster_model::command::{Command, Request};
+use muster_model::ids::WorkerId;
+use muster_model::time::Tick;
+use muster_model::workers::breaker::{Breaker, BreakerKey, Gate};
+use muster_model::workers::device_event::Returns;
+use muster_model::workers::device_record::{DeviceNote, DeviceRecord};
+use muster_model::workers::telemetry::Telemetry;
+use muster_model::workers::worker::{Device, Worker};
+use muster_node::error::ApiError;
+use muster_state::State;
+use std::collections::BTreeMap;
+
+/// The attempts that hold a share of a worker's devices, by device number.
+pub(crate) fn holders(state: &State, worker: WorkerId) -> BTreeMap<u16, Vec<HolderDoc>> {
+    let mut all: BTreeMap<u16, Vec<HolderDoc>> = BTreeMap::new();
+    for token in state.tokens_of(worker) {
+        let Some(attempt) = state.attempt(token).filter(|attempt| !attempt.is_storing()) else { continue };
+        let Some((_, seat)) = attempt.seat_on(worker) else { continue };
+        let (at, number) = (attempt.at, attempt.number);
+        let name = state.job(at.job).map_or_else(String::new, |job| {
+            name_of(state, job, attempt_name(&job.spec, at.job, at.task, at.index, number))
+        });
+        for share in &seat.devices {
+            all.entry(share.device).or_default().push(HolderDoc {
+                attempt: name.clone(),
+                job: at.job.0,
+                milli: u32::from(share.milli),
+                memory: share.memory,
+            });
+        }
+    }
+    all
+}
+
+/// The devices of a worker that only an operator returns to service. `None` if the worker has no
+/// devices.
+pub(crate) fn awaiting_operator(state: &State, worker: WorkerId) -> Option<Vec<String>> {
+    let devices = state.worker(worker).map(|worker| &worker.spec.devices).filter(|all| !all.is_empty())?;
+    let is_awaiting = |uuid: &String| {
+        let quarantine = state.devices().get(uuid).and_then(|record| record.quarantine());
+        quarantine.is_some_and(|quarantine| quarantine.returns == Returns::Operator)
+    };
+    Some(devices.iter().map(|device| &device.uuid).filter(|uuid| is_awaiting(uuid)).cloned().collect())
+}
+
+/// The circuit breaker of a worker. `None` if it is closed.
+pub(crate) fn breaker_doc(state: &State, now: Tick, worker: WorkerId) -> Option<BreakerDoc> {
+    let breaker: &Breaker = state.breakers().get(&BreakerKey::Worker(worker))?;
+    let (word, probe_in) = match breaker.gate(now) {
+        Gate::Closed => return None,
+        Gate::Open(until) => ("open", until.since(now).div_ceil(1000)),
+        Gate::HalfOpen => ("half_open", 0),
+        Gate::Probing(_) => ("probing", 0),
+    };
+    Some(BreakerDoc {
+        state: word.to_owned(),
+        reason: breaker.reason.clone(),
+        since: time(breaker.since),
+        probe_in,
+    })
+}
+
+/// The health of a device that is not quarantined.
+pub(crate) fn health(device: &Device) -> &'static str {
+    if device.absent { "unknown" } else { "healthy" }
+}
+
+fn of_worker(worker: &Worker, number: u16, device: &Device) -> DeviceDoc {
+    DeviceDoc {
+        uuid: device.uuid.clone(),
+        worker: worker.spec.name.clone(),
+        index: Some(u32::from(number)),
+        model: device.model.clone(),
+        memory: device.memory,
+        simulated: device.simulated,
+        health: health(device).to_owned(),
+        ..DeviceDoc::default()
+    }
+}
+
+fn add_record(doc: &mut DeviceDoc, record: &DeviceRecord) {
+    if let Some(quarantine) = record.quarantine() {
+        "quarantined".clone_into(&mut doc.health);
+        doc.reason = Some(quarantine.reason.clone());
+        doc.since = Some(time(quarantine.since));
+        doc.returns_by_itself = quarantine.returns == Returns::Probe;
+    }
+    doc.ends.clone_from(&record.ends);
+    doc.faults = record.faults;
+}
+
+fn note_doc(state: &State, note: &DeviceNote) -> DeviceNoteDoc {
+    let attempt = |(at, number): &(muster_model::ids::IndexRef, u32)| match state.job(at.job) {
+        Some(job) => name_of(state, job, attempt_name(&job.spec, at.job, at.task, at.index, *number)),
+        // The name of the task is unknown after its job was removed from memory.
+        None => at.job.to_string(),
+    };
+    DeviceNoteDoc {
+        time: time(note.at),
+        event: note.what.clone(),
+        text: note.text.clone(),
+        attempts: note.held.iter().map(attempt).collect(),
+    }
+}
+
+/// All devices, by worker and number. Devices that no worker has any more are last.
+fn device_docs(state: &State, now: Tick, measured: &BTreeMap<WorkerId, Telemetry>) -> Vec<DeviceDoc> {
+    let mut docs = Vec::new();
+    let mut left: BTreeMap<&str, &DeviceRecord> =
+        state.devices().iter().map(|(uuid, record)| (uuid.as_str(), record)).collect();
+    for worker in state.workers() {
+        let mut held = holders(state, worker.id);
+        let breaker = breaker_doc(state, now, worker.id);
+        for (number, device) in (0_u16..).zip(&worker.spec.devices) {
+            let mut doc = of_worker(worker, number, device);
+            doc.holders = held.remove(&number).unwrap_or_default();
+            doc.breaker = breaker.clone();
+            if let Some(record) = left.remove(device.uuid.as_str()) {
+                add_record(&mut doc, record);
+            }
+            doc.sample = measured.get(&worker.id).and_then(|of| GpuSampleDoc::of(of, &doc.uuid));
+            if doc.health == "unknown" {
+                let reason = doc.sample.as_ref().and_then(|sample| sample.unhealthy.clone());
+                doc.reason = Some(reason.unwrap_or_else(|| "the worker does not list the GPU".to_owned()));
+            }
+            docs.push(doc);
+        }
+    }
+    for (uuid, record) in left {
+        let mut doc = DeviceDoc {
+            uuid: uuid.to_owned(),
+            worker: state.worker(record.worker).map_or_else(String::new, |w| w.spec.name.clone()),
+            model: record.model.clone(),
+            health: "healthy".to_owned(),
+            ..DeviceDoc::default()
+        };
+        add_record(&mut doc, record);
+        docs.push(doc);
+    }
+    docs
+}
+
+impl Service {
+    /// `muster gpus`.
+    ///
+    /// # Errors
+    /// There is no leader.
+    pub async fn list_devices(&self) -> Result<DevicesDoc, ApiError> {
+        self.forward.catch_up().await?;
+        let measured = self.telemetry().await;
+        Ok(DevicesDoc { devices: self.forward.read_now(|state, now| device_docs(state, now, &measured)) })
+    }
+
+    /// `muster gpus show`.
+    ///
+    /// # Errors
+    /// The device does not exist, or there is no leader.
+    pub async fn get_device(&self, text: &str) -> Result<DeviceDoc, ApiError> {
+        let uuid = self.device(text).await?;
+        let measured = self.telemetry().await;
+        self.forward.read_now(|state, now| {
+            let found = device_docs(state, now, &measured).into_iter().find(|doc| doc.uuid == uuid);
+            let mut doc = found.ok_or_else(|| ApiError::NoDevice(text.to_owned()))?;
+            if let Some(record) = state.devices().get(&uuid) {
+                doc.history = record.notes.iter().map(|note| note_doc(state, note)).collect();
+            }
+            Ok(doc)
+        })
+    }
+
+    /// Finds the device whose UUID starts with `text`.
+    pub(crate) async fn device(&self, text: &str) -> Result<String, ApiError> {
+        self.forward.catch_up().await?;
+        let found: Vec<String> = self.forward.read(|state| {
+            let known = state.workers().flat_map(|w| w.spec.devices.iter().map(|d| &d.uuid));
+            let mut found: Vec<String> =
+                known.chain(state.devices().keys()).filter(|uuid| uuid.starts_with(text)).cloned().collect();
+            found.sort();
+            found.dedup();
+            found
+        });
+        match found.as_slice() {
+            [uuid] => Ok(uuid.clone()),
+            _ if found.iter().any(|uuid| uuid == text) => Ok(text.to_owned()),
+            [] => Err(ApiError::NoDevice(text.to_owned())),
+            several => Err(ApiError::BadRequest(format!(
+                "{text:?} matches {} devices, for example {} and {}; write more characters",
+                several.len(),
+                several[0],
+                several[1]
+            ))),
+        }
+    }
+
+    /// Quarantines a device. Returns the number of evicted attempts.
+    ///
+    /// # Errors
+    /// Those of [`ApiError`].
+    pub async fn quarantine_device(
+        &self,
+        request: Request,
+        uuid: &str,
+        reason: String,
+    ) -> Result<u64, ApiError> {
+        let uuid = self.device(uuid).await?;
+        Ok(changed(&self.forward.one(Command::QuarantineDevice { request, uuid, reason }).await?))
+    }
+
+    /// Returns a device to service. Returns 0 if it was in service already.
+    ///
+    /// # Errors
+    /// Those of [`ApiError`].
+    pub async fn return_device(&self, request: Request, uuid: &str, reason: String) -> Result<u64, ApiError> {
+        let uuid = self.device(uuid).await?;
+        Ok(changed(&self.forward.one(Command::ReturnDevice { request, uuid, reason }).await?))
+    }
+}

@@ -1,0 +1,15 @@
+//! The use cases for workers, their devices and their pools.
+
+mod connected;
+pub mod devices;
+mod drain;
+pub(crate) mod gpu_use;
+pub mod heartbeats;
+pub(crate) mod lease_ends;
+mod shim_ends;
+pub mod signals;
+pub mod telemetry;
+pub mod tunnels;
+pub mod worker;
+pub(crate) mod worker_credentials;
+mod worker_faults;

@@ -1,0 +1,125 @@
+//! Records when a connected worker has a fault that keeps it from starting tasks, and when that is
+//! over. Nothing is placed on the worker in between.
+
+use super::shim_ends::ShimEnds;
+use muster_model::command::Command;
+use muster_model::ids::WorkerId;
+use muster_model::version::{ClusterVersion, HANGING_SHIMS_ARE_KNOWN, WORKER_DISKS_ARE_KNOWN};
+use muster_model::workers::worker::{Incarnation, Worker};
+use muster_node::forward::Forward;
+use muster_proto::worker::Heartbeat;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// Number of heartbeats in a row without the fault after which the worker gets tasks again. The
+/// space on an almost full disk changes often.
+const FREE_BEATS: u32 = 2;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    /// Its disk has no space for new tasks.
+    DiskFull,
+    /// Its shim does not answer.
+    ShimHangs,
+}
+
+impl Fault {
+    fn since(self) -> ClusterVersion {
+        match self {
+            Self::DiskFull => WORKER_DISKS_ARE_KNOWN,
+            Self::ShimHangs => HANGING_SHIMS_ARE_KNOWN,
+        }
+    }
+
+    fn is_recorded(self, worker: &Worker) -> bool {
+        match self {
+            Self::DiskFull => worker.disk_full,
+            Self::ShimHangs => worker.shim_hangs,
+        }
+    }
+
+    fn command(self, worker: WorkerId, incarnation: Incarnation, there: bool) -> Command {
+        match self {
+            Self::DiskFull => Command::SetWorkerDisk { worker, incarnation, full: there },
+            Self::ShimHangs => Command::SetWorkerShim { worker, incarnation, hangs: there },
+        }
+    }
+}
+
+/// What the heartbeats of one session report.
+pub(crate) struct WorkerFaults {
+    worker: WorkerId,
+    incarnation: Incarnation,
+    disk: Reported,
+    shim: Reported,
+    shim_ends: ShimEnds,
+}
+
+/// What they report about one fault.
+struct Reported {
+    fault: Fault,
+    free_beats: u32,
+    /// Taken while a change is on its way to the log.
+    turn: Arc<Semaphore>,
+}
+
+impl WorkerFaults {
+    pub fn new(worker: WorkerId, incarnation: Incarnation) -> Self {
+        let (disk, shim) = (Reported::new(Fault::DiskFull), Reported::new(Fault::ShimHangs));
+        Self { worker, incarnation, disk, shim, shim_ends: ShimEnds::default() }
+    }
+
+    /// Handles a heartbeat.
+    pub fn heard(&mut self, forward: &Forward, beat: &Heartbeat) {
+        let whose = (self.worker, &self.incarnation);
+        self.disk.heard(forward, whose, beat.disk_full);
+        self.shim.heard(forward, whose, beat.shim_hangs);
+        self.shim_ends.heard(forward, self.worker, beat);
+    }
+}
+
+impl Reported {
+    fn new(fault: Fault) -> Self {
+        Self { fault, free_beats: 0, turn: Arc::new(Semaphore::new(1)) }
+    }
+
+    fn heard(&mut self, forward: &Forward, (worker, incarnation): (WorkerId, &Incarnation), there: bool) {
+        let fault = self.fault;
+        let recorded = forward.read(|state| {
+            let known = state.worker(worker).filter(|_| state.version() >= fault.since());
+            known.map(|worker| fault.is_recorded(worker))
+        });
+        let Some(recorded) = recorded else { return };
+        if !self.has_changed(recorded, there) {
+            return;
+        }
+        let Ok(turn) = self.turn.clone().try_acquire_owned() else { return };
+        let (command, forward) = (fault.command(worker, incarnation.clone(), there), forward.clone());
+        muster_proto::tasks::spawn(async move {
+            // The next heartbeat tries again.
+            if let Err(error) = forward.one(command).await {
+                tracing::debug!(%worker, %error, ?fault, "cannot record a fault of a worker");
+            }
+            drop(turn);
+        });
+    }
+
+    fn has_changed(&mut self, recorded: bool, there: bool) -> bool {
+        self.free_beats = if there { 0 } else { self.free_beats.saturating_add(1) };
+        recorded != there && (there || self.free_beats >= FREE_BEATS)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn worker_fault_is_over_after_two_heartbeats_without_it() {
+        let mut disk = Reported::new(Fault::DiskFull);
+        let beats = [(false, false), (false, true), (true, true), (true, false), (true, true), (true, false)];
+        let changes = beats.map(|(recorded, full)| disk.has_changed(recorded, full));
+        assert_eq!(changes, [false, true, false, false, false, false]);
+        assert!(disk.has_changed(true, false));
+    }
+}

@@ -1,0 +1,118 @@
+//! The gRPC adapters of `muster.api.v1.SlurmJobs`, for users, and of `muster.worker.v1.OwnJob`, with which a
+//! job for Slurm acts on itself.
+
+use super::{accepts_stale, document, read};
+use muster_api::jobs::job_change::signal;
+use muster_api::service::{Service, Verb, request};
+use muster_api::views::SlurmFilter;
+use muster_api::workers::worker::Workers;
+use muster_model::access::grants::{Grant, Role};
+use muster_model::ids::Token;
+use muster_model::jobs::job_change::JobChange;
+use muster_model::reply::Rejection;
+use muster_node::error::ApiError;
+use muster_proto::api::slurm_jobs_server::{SlurmJobs, SlurmJobsServer};
+use muster_proto::api::{Document, SlurmJobsRequest};
+use muster_proto::worker::own_job_server::{OwnJob, OwnJobServer};
+use muster_proto::worker::{OwnJobReply, OwnJobRequest};
+use muster_security::access::call::{Call, Identity, within};
+use muster_security::access::rule_of;
+use muster_state::State;
+use std::sync::Arc;
+use tonic::{Request, Response, Status};
+
+/// Maximum size of a request in bytes. The IDs of jobs take the most space.
+const REQUEST_BYTES_MAX: usize = 256 << 10;
+
+/// The service for users.
+pub struct SlurmCalls(Service);
+
+impl SlurmCalls {
+    /// Creates the service in a form that can be added to a server. The guard admits its calls.
+    #[must_use]
+    pub fn server(service: Service) -> SlurmJobsServer<Self> {
+        SlurmJobsServer::new(Self(service)).max_decoding_message_size(REQUEST_BYTES_MAX)
+    }
+}
+
+#[tonic::async_trait]
+impl SlurmJobs for SlurmCalls {
+    async fn list(&self, call: Request<SlurmJobsRequest>) -> Result<Response<Document>, Status> {
+        let accepts_stale = accepts_stale(&call);
+        let SlurmJobsRequest { jobs, users, names, ended_since_ms, from_job, from_position } =
+            call.into_inner();
+        let filter = SlurmFilter { jobs, users, names, ended_since_ms, from: (from_job, from_position) };
+        read(accepts_stale, self.0.slurm_jobs(&filter)).await
+    }
+}
+
+/// The service for workers.
+pub struct OwnJobCalls(Service, Workers);
+
+impl OwnJobCalls {
+    /// Creates the service in a form that can be added to a server. It checks the worker itself.
+    #[must_use]
+    pub fn server(service: Service, workers: Workers) -> OwnJobServer<Self> {
+        OwnJobServer::new(Self(service, workers)).max_decoding_message_size(REQUEST_BYTES_MAX)
+    }
+}
+
+/// The job of an attempt.
+struct Own {
+    job: u64,
+    task: String,
+    owner: Identity,
+}
+
+/// `None` unless the attempt belongs to a job for Slurm and runs on this worker.
+fn own(state: &State, token: Token, worker: &str) -> Option<Own> {
+    let attempt = state.attempt(token)?;
+    attempt.seat_on(state.worker_named(worker)?.id)?;
+    let job = state.job(attempt.at.job).filter(|job| job.spec.compat_slurm)?;
+    let namespace = Some(state.access().namespace_of(&job.spec.queue).to_owned());
+    let grants = vec![Grant { role: Role::Submitter, namespace }];
+    let owner = Identity { user: job.user.clone(), grants, is_shared: false, token: None };
+    Some(Own { job: job.id.0, task: job.spec.task(attempt.at.task)?.name.to_string(), owner })
+}
+
+#[tonic::async_trait]
+impl OwnJob for OwnJobCalls {
+    async fn ask(&self, call: Request<OwnJobRequest>) -> Result<Response<OwnJobReply>, Status> {
+        let (service, worker) = (&self.0, self.1.authenticate(&call)?.name);
+        let OwnJobRequest { token, request_id, verb, index, value } = call.into_inner();
+        let token = Token(token);
+        service.forward.catch_up().await?;
+        let found = service.forward.read(|state| own(state, token, &worker));
+        let Own { job, task, owner } = found.ok_or(ApiError::Rejected(Rejection::Fenced { token }))?;
+        let target = index.map_or_else(|| job.to_string(), |index| format!("{job}.{task}[{index}]"));
+        let name = match verb.as_str() {
+            "list" => {
+                let from = (job, index.unwrap_or(0));
+                let filter =
+                    SlurmFilter { jobs: vec![job], ended_since_ms: Some(0), from, ..SlurmFilter::default() };
+                let Document { json } = document(&service.slurm_jobs(&filter).await?)?.into_inner();
+                return Ok(Response::new(OwnJobReply { json }));
+            }
+            "cancel" => "Api/Cancel",
+            "hold" => "Api/Hold",
+            "release" => "Api/Release",
+            "requeue" => "Api/Requeue",
+            "signal" => "Api/Signal",
+            _ => "",
+        };
+        let unknown = || ApiError::BadRequest(format!("a job cannot {verb:?} itself"));
+        let (name, rule) = rule_of(name).ok_or_else(unknown)?;
+        let by = request(request_id, owner.user.clone())?;
+        let change = async {
+            match Verb::named(&verb) {
+                Some(verb) => service.mutate(verb, by, &target).await,
+                None if verb == "signal" => service.change_job(by, &target, signal(&value)?).await,
+                None => service.change_job(by, &target, JobChange::Requeue).await,
+            }
+        };
+        // The audit log has the change as one of the job's user, from the attempt.
+        let from = format!("job {job} on {worker}");
+        within(Arc::new(Call::new(name, rule, owner, from)), change).await?;
+        Ok(Response::new(OwnJobReply::default()))
+    }
+}

@@ -1,0 +1,6 @@
+//! The routes for schedules, triggers, approvals and notifications.
+
+pub(super) mod approvals;
+pub(super) mod definitions;
+pub(super) mod notify;
+pub(super) mod slo;

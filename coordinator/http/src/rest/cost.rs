@@ -1,0 +1,66 @@
+//! `/v1/cost` and `/v1/budgets`: used time and money, and budgets. Budgets are set with
+//! `muster budget set`.
+
+use super::artifacts::transfer::live;
+use super::doc::Doc;
+use super::extract::Query;
+use super::openapi::Api;
+use super::operation::Operation;
+use super::problem::Problem;
+use axum::extract::State;
+use axum::response::Response;
+use muster_api::service::Service;
+use muster_documents::{BudgetsDoc, CostDoc};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+/// The query of a cost report.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Asked {
+    /// How to group the rows: `job`, `user`, `queue`, `pool`, or `label:KEY` for the values of that
+    /// label.
+    #[schemars(regex(pattern = "^(job|user|queue|pool|label:[a-zA-Z0-9_./-]+)$"), extend("default" = "queue"))]
+    by: Option<String>,
+    /// First month (UTC). Default: all stored months. Not allowed with `by=job`, because a job is
+    /// always counted as a whole.
+    #[schemars(regex(pattern = "^20[0-9]{2}-(0[1-9]|1[0-2])$"))]
+    from: Option<String>,
+    /// Last month (UTC).
+    #[schemars(regex(pattern = "^20[0-9]{2}-(0[1-9]|1[0-2])$"))]
+    to: Option<String>,
+}
+
+pub(super) fn routes(api: Api) -> Api {
+    let cost = "GPU time and cost.\nCounted up to the last log entry, which is at most a minute old. The \
+        total of a row is the sum of its classes.";
+    let budgets = "Budgets, with the amount spent of each.";
+    api.get(
+        "/v1/cost",
+        get_cost,
+        Operation::new("scaling", "getCost", cost).query::<Asked>().answers::<CostDoc>("The cost report"),
+    )
+    .get(
+        "/v1/budgets",
+        list_budgets,
+        Operation::new("scaling", "listBudgets", budgets).answers::<BudgetsDoc>("The budgets"),
+    )
+}
+
+async fn get_cost(State(service): State<Service>, Query(asked): Query<Asked>) -> Result<Response, Problem> {
+    let by = asked.by.as_deref().unwrap_or("queue");
+    let (by, label) = match by.split_once(':') {
+        Some(("label", key)) => ("label", Some(key)),
+        _ => (by, None),
+    };
+    // The service treats empty text as missing. In a query, it is an error.
+    if [asked.from.as_deref(), asked.to.as_deref()].contains(&Some("")) {
+        return Err(Problem::bad_request("from, to: write a month as YYYY-MM, for example 2026-11"));
+    }
+    let doc = service.cost(by, label, asked.from.as_deref(), asked.to.as_deref()).await?;
+    Ok(live(Doc(doc)))
+}
+
+async fn list_budgets(State(service): State<Service>) -> Result<Doc<BudgetsDoc>, Problem> {
+    Ok(Doc(service.budgets().await?))
+}

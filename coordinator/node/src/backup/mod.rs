@@ -1,0 +1,26 @@
+//! Backups: the whole replicated state as of one log index in one file, and a new cluster from such
+//! a file.
+//!
+//! - [`format`]: the file format, in which a chain of checksums covers every byte
+//! - `read`: verification and unpacking
+//! - [`recording()`]: the work that a backup records, for a replay
+//! - `recovery`: whether a recovery key opens a backup
+//! - [`restore`]: creation of a data directory
+//!
+//! Neither the file nor a restore includes the object store (blobs, artifacts, logs), the cluster's
+//! secret, or tokens, which depend on the secret.
+
+#[cfg(test)]
+mod backup_test;
+mod error;
+mod format;
+mod read;
+pub mod recording;
+mod recovery;
+pub mod restore;
+
+pub use error::BackupError;
+pub use format::{FORMAT, Head, write};
+pub use read::{Verified, verify};
+pub use recording::recording;
+pub use restore::{Restore, Restored, check_rows, restore};

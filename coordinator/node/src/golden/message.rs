@@ -1,0 +1,103 @@
+//! Golden bytes of core types in the `bytes` fields of protobuf messages: a format byte, then
+//! postcard.
+//!
+//! The core has golden bytes of the types themselves. These tests cover the container of each
+//! field.
+
+use crate::leader::telemetry::Looked;
+use crate::leader::thread::Up;
+use muster_golden::{Codec, Golden, variants};
+use muster_model::command::{Command, Report, ReportKind};
+use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
+use muster_model::reply::Reply;
+use muster_model::workers::device_event::{DeviceEvent, DeviceEventKind};
+use muster_model::workers::instruction::Instruction;
+use muster_model::workers::notice::{Notice, NoticeKind, NoticeSource};
+use muster_model::workers::telemetry::Telemetry;
+use muster_model::workers::worker::{Incarnation, WorkerSpec};
+use muster_proto::convert::{pack, unpack};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+fn packed<T: Serialize + DeserializeOwned>() -> Codec<T> {
+    Codec {
+        encode: |value| pack(value).to_vec(),
+        decode: |bytes| unpack(bytes).map_err(|error| error.to_string()),
+    }
+}
+
+fn check<T: Serialize + DeserializeOwned>(golden: &mut Golden, field: &str, sample: &T) {
+    golden.coded(field, sample, &packed());
+}
+
+fn report() -> Report {
+    let at = IndexRef::new(JobId(301), TaskNo(302), 303);
+    Report { token: Token(304), rank: 305, at, kind: ReportKind::Running }
+}
+
+fn event() -> DeviceEvent {
+    let kind = DeviceEventKind::Thermal;
+    DeviceEvent { seq: 306, uuid: "GPU-1".to_owned(), kind, at: 307, detail: "hot".to_owned() }
+}
+
+fn notice() -> Notice {
+    let (source, kind) = (NoticeSource::File, NoticeKind::Withdrawn);
+    Notice { source, kind, in_ms: Some(308), detail: "back".to_owned(), drill: true }
+}
+
+fn measured() -> Telemetry {
+    Telemetry { at: 309, ..Telemetry::default() }
+}
+
+/// Messages of a worker's session that a member forwards.
+fn ups() -> Vec<(&'static str, Up)> {
+    let (computing, empty) = (vec!["GPU-1".to_owned()], vec!["GPU-2".to_owned()]);
+    let samples = [
+        Up::Opened {
+            worker: WorkerId(311),
+            incarnation: Incarnation("boot-1".to_owned()),
+            held: vec![Token(312)],
+        },
+        Up::Heartbeat { seq: 313, held: vec![Token(314)] },
+        Up::Reports(vec![report()]),
+        Up::DeviceEvents(vec![event()]),
+        Up::Notice(notice()),
+        Up::Telemetry(WorkerId(315), Box::new(measured())),
+        Up::Computing(WorkerId(316), Looked { computing, empty }),
+        Up::Closed,
+    ];
+    variants!(Up { Opened, Heartbeat, Reports, DeviceEvents, Notice, Telemetry, Computing, Closed }, samples)
+}
+
+#[test]
+fn golden_encoding_of_packed_fields() {
+    let mut golden = super::open("message");
+    check(&mut golden, "Commands.commands", &vec![Command::Settle, Command::Restored]);
+    check(&mut golden, "CommandReplies.replies", &vec![Reply::Done, Reply::Changed { indices: 317 }]);
+    check(&mut golden, "TelemetryReply.telemetry", &vec![(WorkerId(318), measured())]);
+    check(&mut golden, "SicknessOrder.event", &event());
+    check(&mut golden, "Register.spec", &WorkerSpec { name: "w1".to_owned(), ..WorkerSpec::default() });
+    check(&mut golden, "Reports.reports", &vec![report()]);
+    check(&mut golden, "DeviceEvents.events", &vec![event()]);
+    check(&mut golden, "NoticeMessage.notice", &notice());
+    check(&mut golden, "Telemetry.telemetry", &measured());
+    check(
+        &mut golden,
+        "Instructions.instructions",
+        &vec![Instruction::NoticeHeard, Instruction::Kill { token: Token(319) }],
+    );
+    golden.coded_variants("SessionUp.message", &ups(), &packed());
+    golden.finish();
+}
+
+#[test]
+fn fuzz_message() {
+    fn read<T: DeserializeOwned>(bytes: &[u8]) -> &'static str {
+        if unpack::<T>(bytes).is_ok() { "+" } else { "-" }
+    }
+    muster_fuzz::Fuzz::new("message").golden("message").run(|bytes| {
+        let of_members = [read::<Vec<Command>>(bytes), read::<Vec<Reply>>(bytes), read::<Up>(bytes)];
+        let of_workers = [read::<WorkerSpec>(bytes), read::<Vec<Report>>(bytes), read::<Telemetry>(bytes)];
+        of_members.concat() + &of_workers.concat() + read::<Notice>(bytes) + read::<Vec<DeviceEvent>>(bytes)
+    });
+}

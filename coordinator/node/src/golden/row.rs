@@ -1,0 +1,23 @@
+//! Golden bytes of row values in the database (a version, then the core's encoding), and of the
+//! digest that members compare.
+
+use muster_golden::Codec;
+use muster_model::ids::MemberId;
+use muster_state::Row;
+use muster_state::rows::MembersRow;
+use muster_storage::{Digest, rows};
+use std::collections::BTreeMap;
+
+#[test]
+fn golden_encoding_of_rows() {
+    let mut golden = super::open("row");
+    let stored = Codec::<Row> { encode: rows::encode, decode: rows::decode };
+    let row = Row::Members(MembersRow { last: MemberId(301), admissions: BTreeMap::new() });
+    golden.coded("row", &row, &stored);
+
+    let mut digest = Digest::default();
+    digest.set(b"key", Some(b"value"));
+    digest.set(b"other", Some(b""));
+    golden.bytes("digest", &digest.bytes());
+    golden.finish();
+}

@@ -1,0 +1,144 @@
+//! When and where the leader takes its steps.
+//!
+//! A task passes the leader three times, and waking another thread takes longer than a step in a small
+//! cluster. So the leader's thread lends its work to the runtime while steps are short, and takes it back
+//! when they may delay other work. The order of the messages stays the same.
+
+use super::thread::{SideEffects, Thread, ToLeader, Up};
+use muster_model::command::{Report, ReportKind};
+use muster_storage::util::abort_on_panic::Vital;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
+use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+
+/// Maximum number of inputs that are processed before the next tick.
+const BURST: usize = 4096;
+/// How long reports of starts wait for other commands, with which they then share a log entry. Nothing else
+/// waits: an end causes a tick at once.
+const STARTS_WAIT: Duration = Duration::from_millis(2);
+/// A burst that takes longer does not belong in the runtime.
+const SLOW: Duration = Duration::from_millis(5);
+/// How long the thread keeps its work after a slow burst.
+const KEPT_FOR: Duration = Duration::from_secs(1);
+
+/// The leader with its messages.
+pub(super) struct Pace<H> {
+    thread: Thread<H>,
+    receiver: Receiver<ToLeader>,
+    /// When the next tick is due.
+    due: Instant,
+    /// Until then, the runtime gets no work.
+    kept_until: Instant,
+}
+
+impl<H: SideEffects> Pace<H> {
+    pub fn new(thread: Thread<H>, receiver: Receiver<ToLeader>) -> Self {
+        let now = Instant::now();
+        Self { thread, receiver, due: now, kept_until: now }
+    }
+
+    /// Runs on the leader's thread until the leader stops. `arrived` is notified after each message.
+    pub fn run(mut self, runtime: &Handle, arrived: &Arc<Notify>) {
+        loop {
+            if self.is_light() {
+                let lent = runtime.spawn(self.run_in_runtime(arrived.clone()));
+                let Ok(Some(back)) = runtime.block_on(lent) else { return };
+                self = back;
+            }
+            // There are no ticks while another member leads.
+            let first = if self.thread.leads() {
+                self.receiver.recv_timeout(self.due.saturating_duration_since(Instant::now()))
+            } else {
+                self.receiver.recv().map_err(|_| RecvTimeoutError::Disconnected)
+            };
+            if matches!(first, Err(RecvTimeoutError::Disconnected)) || !self.burst(first.ok(), false) {
+                return;
+            }
+        }
+    }
+
+    /// Runs while the work is light. `None` if the leader has stopped.
+    async fn run_in_runtime(mut self, arrived: Arc<Notify>) -> Option<Self> {
+        let _vital = Vital("the leader's task");
+        let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
+        loop {
+            if !self.burst(None, true) {
+                return None;
+            }
+            if !self.is_light() {
+                return Some(self);
+            }
+            // Moving the timer may wake another thread, so it stays if it is early, or only a little late.
+            let wait = self.due.saturating_duration_since(Instant::now());
+            let due = tokio::time::Instant::now() + wait;
+            if timer.is_elapsed() || due + STARTS_WAIT < timer.deadline() {
+                timer.as_mut().reset(due);
+            }
+            tokio::select! {
+                biased;
+                () = arrived.notified() => tokio::task::coop::consume_budget().await,
+                () = &mut timer => {}
+            }
+        }
+    }
+
+    fn is_light(&self) -> bool {
+        self.thread.leads() && self.thread.is_small() && Instant::now() >= self.kept_until
+    }
+
+    /// Processes the waiting messages, and lets the core decide if that is due. False if the leader has stopped.
+    fn burst(&mut self, mut first: Option<ToLeader>, is_in_runtime: bool) -> bool {
+        let begun = Instant::now();
+        let mut taken = 0;
+        while taken < BURST {
+            let message = match first.take().map_or_else(|| self.receiver.try_recv(), Ok) {
+                Ok(ToLeader::Stop) | Err(TryRecvError::Disconnected) => return false,
+                Err(TryRecvError::Empty) => break,
+                Ok(message) => message,
+            };
+            self.due = self.due.min(begun + patience(&message));
+            taken += self.thread.take(message);
+        }
+        // The first plan for a large submission is already left to the thread.
+        let may_decide = self.thread.leads() && (!is_in_runtime || self.thread.is_small());
+        if may_decide && self.due <= Instant::now() {
+            self.thread.tick();
+            self.due = Instant::now() + self.thread.interval();
+        }
+        if taken >= BURST || begun.elapsed() > SLOW {
+            self.kept_until = Instant::now() + KEPT_FOR;
+        }
+        true
+    }
+}
+
+/// How long the tick after this message may wait.
+fn patience(message: &ToLeader) -> Duration {
+    let is_start = |report: &Report| matches!(report.kind, ReportKind::Running);
+    let has_only_starts = |(_, up): &(u64, Up)| matches!(up, Up::Reports(all) if all.iter().all(is_start));
+    match message {
+        ToLeader::Up { ups, .. } if ups.iter().all(has_only_starts) => STARTS_WAIT,
+        _ => Duration::ZERO,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
+
+    #[test]
+    fn only_reports_of_starts_wait_for_a_tick() {
+        let at = IndexRef::new(JobId(1), TaskNo(0), 0);
+        let report = |kind| Up::Reports(vec![Report { token: Token(1), rank: 0, at, kind }]);
+        let with_start = |up| ToLeader::Up { line: 1, ups: vec![(1, report(ReportKind::Running)), (2, up)] };
+        assert_eq!(patience(&with_start(report(ReportKind::Running))), STARTS_WAIT);
+        for up in [report(ReportKind::Storing), Up::Heartbeat { seq: 1, held: Vec::new() }] {
+            assert_eq!(patience(&with_start(up)), Duration::ZERO);
+        }
+        assert_eq!(patience(&ToLeader::Deposed), Duration::ZERO);
+    }
+}

@@ -1,0 +1,149 @@
+//! Raises the cluster version once every member and worker supports a newer one, and names those
+//! that do not.
+
+use super::new_cluster::{Start, allow_preemption};
+use crate::error::ApiError;
+use crate::forward::Forward;
+use muster_model::command::Command;
+use muster_model::version::{CURRENT, ClusterVersion, needed_by, understood_by};
+use muster_model::workers::worker::WorkerState;
+use muster_proto::member::StandingRequest;
+use muster_raft::{Member, Role};
+use muster_storage::util::clock::wall_ms;
+use std::time::Duration;
+
+/// Interval of the check during a rolling upgrade.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// Time until the next try if the leader cannot propose yet.
+const AGAIN_AFTER: Duration = Duration::from_millis(50);
+/// Time limit for the answer of a member.
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+
+/// A member or worker that keeps the cluster at an older version.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Outdated {
+    /// For example `member 2 (10.0.0.2:7070)` or `worker w7`.
+    pub name: String,
+    /// Version of its program. `None` if it does not respond.
+    pub program: Option<String>,
+}
+
+impl std::fmt::Display for Outdated {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.program.as_deref() {
+            None => write!(f, "{} does not answer", self.name),
+            // 0.1.0 does not report its version to other members.
+            Some("") => write!(f, "{} runs version 0.1.0", self.name),
+            Some(program) => write!(f, "{} runs version {program}", self.name),
+        }
+    }
+}
+
+/// Raises the cluster version while this member leads, until it is the newest one that this program
+/// knows. `is_upgraded`: a program of the first cluster version has created the cluster.
+pub async fn run(forward: Forward, is_upgraded: bool) {
+    // The first check follows the election at once, so that a new cluster has the newest version
+    // before its first job.
+    let start = Start { at_ms: wall_ms(), is_upgraded };
+    let mut status = forward.node().status();
+    let mut pause = Duration::ZERO;
+    if status.wait_for(|status| matches!(status.role, Role::Leader | Role::Stopped)).await.is_err() {
+        return;
+    }
+    loop {
+        tokio::time::sleep(std::mem::replace(&mut pause, CHECK_EVERY)).await;
+        let role = forward.node().status().borrow().role;
+        let known = forward.read(|state| state.version());
+        if role == Role::Leader && known >= CURRENT {
+            // The member that raised the version may have stopped before it could do this.
+            allow_preemption(&forward, start).await;
+        }
+        if role == Role::Stopped || known >= CURRENT {
+            return;
+        }
+        // A joining member has not reported its version yet.
+        let joins = forward.read(|state| !state.admissions().is_empty());
+        if role != Role::Leader || joins || !outdated(&forward, CURRENT).await.is_empty() {
+            continue;
+        }
+        match forward.propose_here(vec![Command::SetVersion { version: CURRENT }]).await {
+            Ok(_) => {
+                tracing::info!(from = known.0, to = CURRENT.0, "cluster version raised");
+                allow_preemption(&forward, start).await;
+            }
+            Err(error) => {
+                tracing::debug!(%error, "cannot raise the cluster version yet");
+                pause = AGAIN_AFTER;
+            }
+        }
+    }
+}
+
+/// The members and workers that do not support this version. Lost workers do not count.
+pub async fn outdated(forward: &Forward, needed: ClusterVersion) -> Vec<Outdated> {
+    let members = forward.node().status().borrow().members.clone();
+    let others = members.iter().filter(|member| member.id != forward.member());
+    let asked = others.map(async |member| (member, program_of(forward, member).await));
+    let members = futures::future::join_all(asked).await.into_iter().map(|(member, program)| Outdated {
+        name: format!("member {} ({})", member.id, member.address),
+        program,
+    });
+    let workers: Vec<Outdated> = forward.read(|state| {
+        let there = state.workers().filter(|worker| worker.state != WorkerState::Lost);
+        let named = there.map(|worker| Outdated {
+            name: format!("worker {}", worker.spec.name),
+            program: Some(worker.spec.version.clone()),
+        });
+        named.collect()
+    });
+    let is_old =
+        |one: &Outdated| one.program.as_deref().is_none_or(|program| understood_by(program) < needed);
+    members.chain(workers).filter(is_old).collect()
+}
+
+/// The program version of a member. `None` if it does not respond, or if another member responds at
+/// its address.
+async fn program_of(forward: &Forward, member: &Member) -> Option<String> {
+    let mut peer = forward.peers().at(&member.address).ok()?;
+    let asked = peer.standing(StandingRequest::default());
+    let reply = tokio::time::timeout(ANSWER_WITHIN, asked).await.ok()?.ok()?.into_inner();
+    (reply.member == member.id).then_some(reply.version)
+}
+
+/// Rejects commands that a member or worker of the cluster does not support yet.
+///
+/// # Errors
+/// [`ApiError::ClusterTooOld`] with the name of an outdated member or worker.
+pub async fn check(forward: &Forward, commands: &[Command]) -> Result<(), ApiError> {
+    require(forward, commands.iter().map(needed_by).max().unwrap_or_default()).await
+}
+
+/// Rejects a call that a member or worker of the cluster does not support yet.
+///
+/// # Errors
+/// [`ApiError::ClusterTooOld`] with the name of an outdated member or worker.
+pub async fn require(forward: &Forward, needed: ClusterVersion) -> Result<(), ApiError> {
+    let version = forward.read(|state| state.version());
+    if needed <= version {
+        return Ok(());
+    }
+    // Boxed, or every proposal would have the size of this rare case.
+    let oldest = Box::pin(outdated(forward, needed)).await.into_iter().next();
+    let reason = oldest.map_or_else(|| "the upgrade is not finished".to_owned(), |one| one.to_string());
+    Err(ApiError::ClusterTooOld { needed, version, reason })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outdated_program_is_named_with_its_version() {
+        let text = |program: Option<&str>| {
+            Outdated { name: "worker w7".to_owned(), program: program.map(str::to_owned) }.to_string()
+        };
+        assert_eq!(text(Some("0.1.0")), "worker w7 runs version 0.1.0");
+        assert_eq!(text(Some("")), "worker w7 runs version 0.1.0");
+        assert_eq!(text(None), "worker w7 does not answer");
+    }
+}

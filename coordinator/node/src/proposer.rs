@@ -1,0 +1,360 @@
+//! Proposals on this member. Commands that wait while other proposals are in flight share the next
+//! log entry.
+
+use crate::core_machine::CoreMachine;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use muster_failpoint::{Point, pass};
+use muster_model::access::secret::SecretChange;
+use muster_model::artifacts::cache::CacheCommand;
+use muster_model::command::{Batch, Command, Placement, Report, ReportKind};
+use muster_model::jobs::attempt::Outcome;
+use muster_model::queues::queue::{QueueChange, QueueSetting};
+use muster_model::reply::Replies;
+use muster_model::services::service::ServiceChange;
+use muster_model::time::Stamp;
+use muster_model::workers::device_event::Judged;
+use muster_raft::{Node, ProposeError};
+use muster_storage::util::abort_on_panic::Vital;
+use muster_storage::util::clock::TermClock;
+use muster_telemetry::metrics::Counters;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::sync::{mpsc, oneshot};
+
+/// Maximum size of the commands in one entry, in bytes. It is below the 4 MiB limit of an entry.
+pub const BATCH_BYTES_MAX: usize = 3_584 << 10;
+/// Maximum number of entries in flight. More of them would only make the entries smaller, and each costs
+/// every member two syncs.
+const IN_FLIGHT: usize = 2;
+/// The same after an entry that had no room for all waiting commands.
+const IN_FLIGHT_FULL: usize = 4;
+
+/// Receives the result of a proposal.
+type Done = Box<dyn FnOnce(Result<Replies, ProposeError>) + Send>;
+
+struct Waiting {
+    commands: Vec<Command>,
+    bytes: usize,
+    /// The term in which a leader made this decision. `None` if the commands are not bound to a
+    /// term.
+    term: Option<u64>,
+    done: Done,
+}
+
+/// Proposes commands on this member. Cloning it is cheap.
+#[derive(Clone)]
+pub struct Proposer {
+    queue: mpsc::UnboundedSender<Waiting>,
+}
+
+/// The approximate size of the commands in an entry, in bytes.
+#[must_use]
+pub fn weight(commands: &[Command]) -> usize {
+    commands
+        .iter()
+        .map(|command| match command {
+            Command::SubmitPart { bytes, .. } => bytes.len() + 256,
+            Command::Submit { spec, .. } | Command::SubmitHeld { spec, .. } => spec.0.len() + 256,
+            Command::ApplyPlan { placements } => 64 + placements.iter().map(placement).sum::<usize>(),
+            Command::Reports { reports, .. } => 128 + reports.iter().map(report).sum::<usize>(),
+            Command::Register { held, spec, .. } | Command::RegisterAfterReboot { held, spec, .. } => {
+                1024 + held.len() * 10 + spec.devices.len() * 128
+            }
+            Command::DeviceEvents { events, .. } => {
+                let event = |judged: &Judged| {
+                    96 + judged.text.len() + judged.event.detail.len() + judged.event.uuid.len()
+                };
+                128 + events.iter().map(event).sum::<usize>()
+            }
+            Command::Stop { tokens, .. }
+            | Command::EndLeases { tokens, .. }
+            | Command::Preempt { tokens, .. } => 128 + tokens.len() * 10,
+            Command::ChangeQueue { change, .. } => 512 + settings(change),
+            Command::ChangeReservation { new: Some(new), .. } => {
+                let texts = new.workers.iter().chain(new.labels.keys()).chain(new.labels.values());
+                512 + new.reason.len() + texts.map(|text| text.len() + 4).sum::<usize>()
+            }
+            Command::Cache(CacheCommand::LookUp { own, .. }) => 64 + own.len() * 50,
+            Command::ChangeRouting { change, .. } => change.weight(),
+            Command::ChangeNotify { .. } => 16 << 10,
+            Command::ChangeDefinition { change, .. } => change.weight(),
+            Command::ChangeService { change, .. } => match &**change {
+                ServiceChange::Steps { steps, .. } => 256 + steps.len() * 512,
+                _ => 1024,
+            },
+            Command::Fire(step) => step.weight(),
+            Command::SetPoolLeases { leases } => 64 + leases.len() * 96,
+            Command::ChangeSecret { change, .. } => 512 + secrets(change),
+            _ => 512,
+        })
+        .sum()
+}
+
+fn secrets(change: &SecretChange) -> usize {
+    match change {
+        SecretChange::Set { sealed, .. } => sealed.value.len(),
+        SecretChange::Delete { .. } => 0,
+        SecretChange::ReplaceKey { data_keys, .. } => {
+            data_keys.iter().map(|(id, (_, key))| 16 + id.namespace.len() + id.name.len() + key.len()).sum()
+        }
+    }
+}
+
+/// The submitters take the most space.
+fn settings(change: &QueueChange) -> usize {
+    let QueueChange::Set { settings, .. } = change else { return 0 };
+    let size = |setting: &QueueSetting| match setting {
+        QueueSetting::Submitters(users) => users.iter().map(|user| 8 + user.len()).sum::<usize>(),
+        _ => 96,
+    };
+    settings.iter().map(size).sum()
+}
+
+fn placement(placement: &Placement) -> usize {
+    32 + placement.seats.iter().map(|seat| 16 + 16 * seat.devices.len()).sum::<usize>()
+}
+
+fn report(report: &Report) -> usize {
+    match &report.kind {
+        ReportKind::Ended { outcome, artifacts, .. } => {
+            let text_bytes = match outcome {
+                Outcome::Launch(text) | Outcome::ContractOutput(text) => text.len(),
+                Outcome::BadCheckpoint { reason, .. } => reason.len(),
+                _ => 0,
+            };
+            160 + text_bytes + artifacts.iter().map(|artifact| 64 + artifact.name.len()).sum::<usize>()
+        }
+        ReportKind::Running | ReportKind::Storing => 64,
+        ReportKind::Saved(_) => 160,
+        ReportKind::Health(_) => 1024,
+    }
+}
+
+impl Proposer {
+    /// Starts the queue of `node`. It ends with the last clone of the handle.
+    #[must_use]
+    pub fn start(node: Node<CoreMachine>, clock: Arc<TermClock>, counters: Counters) -> Self {
+        let (queue, waiting) = mpsc::unbounded_channel();
+        tokio::spawn(serve(node, clock, counters, waiting));
+        Self { queue }
+    }
+
+    /// Queues commands without blocking and in order. `done` receives the result.
+    ///
+    /// With `term`, the commands are a leader's decision of that term and are rejected in any other
+    /// one. While they wait here, this member may lose and regain the leadership, and the reason
+    /// for the decision (a worker is silent, its devices are free) may no longer be true.
+    pub fn enqueue(
+        &self,
+        term: Option<u64>,
+        commands: Vec<Command>,
+        done: impl FnOnce(Result<Replies, ProposeError>) + Send + 'static,
+    ) {
+        let bytes = weight(&commands);
+        if let Err(mpsc::error::SendError(lost)) =
+            self.queue.send(Waiting { commands, bytes, term, done: Box::new(done) })
+        {
+            (lost.done)(Err(stopped()));
+        }
+    }
+
+    /// Proposes commands and waits for the replies, in the order of the commands.
+    ///
+    /// # Errors
+    /// Those of [`ProposeError`].
+    pub async fn propose(&self, commands: Vec<Command>) -> Result<Replies, ProposeError> {
+        self.propose_in(None, commands).await
+    }
+
+    /// Like [`Proposer::propose`], in this term only.
+    ///
+    /// # Errors
+    /// Those of [`ProposeError`].
+    pub async fn propose_in(
+        &self,
+        term: Option<u64>,
+        commands: Vec<Command>,
+    ) -> Result<Replies, ProposeError> {
+        let (sender, receiver) = oneshot::channel();
+        self.enqueue(term, commands, move |outcome| {
+            let _ = sender.send(outcome);
+        });
+        receiver.await.unwrap_or_else(|_| Err(stopped()))
+    }
+}
+
+fn stopped() -> ProposeError {
+    ProposeError::Fatal { reason: "shutting down".to_owned() }
+}
+
+async fn serve(
+    node: Node<CoreMachine>,
+    clock: Arc<TermClock>,
+    counters: Counters,
+    mut waiting: mpsc::UnboundedReceiver<Waiting>,
+) {
+    let _vital = Vital("the queue of proposals");
+    let mut in_flight = FuturesUnordered::new();
+    // Commands that did not fit into the last entry.
+    let mut left: Option<Waiting> = None;
+    loop {
+        let room = in_flight.len() < if left.is_some() { IN_FLIGHT_FULL } else { IN_FLIGHT };
+        let first = match left.take() {
+            Some(first) if room => first,
+            kept => {
+                left = kept;
+                tokio::select! {
+                    biased;
+                    Some(()) = in_flight.next() => continue,
+                    next = waiting.recv(), if room && left.is_none() => match next {
+                        Some(first) => first,
+                        None => break,
+                    },
+                }
+            }
+        };
+        let mut bytes = first.bytes;
+        let mut term = first.term;
+        let mut group = vec![first];
+        while let Ok(next) = waiting.try_recv() {
+            let other_term = term.is_some() && next.term.is_some() && term != next.term;
+            if other_term || bytes + next.bytes > BATCH_BYTES_MAX {
+                left = Some(next);
+                break;
+            }
+            bytes += next.bytes;
+            term = term.or(next.term);
+            group.push(next);
+        }
+        let stamp = clock.stamp();
+        in_flight.push(propose(node.clone(), counters.clone(), stamp, group));
+    }
+    while in_flight.next().await.is_some() {}
+}
+
+/// Proposes the group as one entry, and everything that `settle` returns as further entries.
+async fn propose(node: Node<CoreMachine>, counters: Counters, stamp: Stamp, group: Vec<Waiting>) {
+    let mut groups = VecDeque::from([group]);
+    while let Some(mut group) = groups.pop_front() {
+        let term = group.iter().find_map(|waiting| waiting.term);
+        let counts: Vec<usize> = group.iter().map(|waiting| waiting.commands.len()).collect();
+        let mut commands = Vec::with_capacity(counts.iter().sum());
+        for waiting in &mut group {
+            commands.append(&mut waiting.commands);
+        }
+        if commands.iter().any(changes_credentials) {
+            node.announce_commits();
+        }
+        pass(Point::ProposeBefore);
+        let from = Instant::now();
+        let batch = Batch { stamp, commands };
+        let outcome = node.propose_in(term, &batch).await;
+        if outcome.is_ok() {
+            counters.committed(from.elapsed());
+            pass(Point::ProposeCommitted);
+        }
+        // The commands may have to be proposed again.
+        let mut commands = batch.commands.into_iter();
+        for (waiting, count) in group.iter_mut().zip(counts) {
+            waiting.commands.extend(commands.by_ref().take(count));
+        }
+        groups.extend(settle(term, group, outcome));
+    }
+}
+
+/// Members check credentials without asking the leader, so they have to learn of such a change at once.
+fn changes_credentials(command: &Command) -> bool {
+    matches!(command, Command::ChangeAccess { .. } | Command::ChangeIdentity { .. })
+}
+
+/// Sends the result of a proposal to its callers. Returns groups to propose again: commands that
+/// were rejected only because of another command's term, and, one by one, commands that were too
+/// large only together.
+fn settle(
+    term: Option<u64>,
+    group: Vec<Waiting>,
+    outcome: Result<Replies, ProposeError>,
+) -> Vec<Vec<Waiting>> {
+    match outcome {
+        Ok(replies) => {
+            let mut replies = replies.into_iter();
+            for waiting in group {
+                (waiting.done)(Ok(replies.by_ref().take(waiting.commands.len()).collect()));
+            }
+            Vec::new()
+        }
+        Err(ProposeError::TooLarge { .. }) if group.len() > 1 => {
+            group.into_iter().map(|waiting| vec![waiting]).collect()
+        }
+        Err(error) => {
+            let over = term.is_some() && matches!(error, ProposeError::NotLeader { .. });
+            let (free, bound): (Vec<_>, Vec<_>) =
+                group.into_iter().partition(|waiting| over && waiting.term.is_none());
+            bound.into_iter().for_each(|waiting| (waiting.done)(Err(again(&error))));
+            if free.is_empty() { Vec::new() } else { vec![free] }
+        }
+    }
+}
+
+/// Copies an error, for several callers.
+fn again(error: &ProposeError) -> ProposeError {
+    match error {
+        ProposeError::NotLeader { leader } => ProposeError::NotLeader { leader: leader.clone() },
+        ProposeError::Unknown { leader } => ProposeError::Unknown { leader: leader.clone() },
+        ProposeError::TooLarge { bytes, limit } => ProposeError::TooLarge { bytes: *bytes, limit: *limit },
+        ProposeError::Encode(error) => ProposeError::Encode(error.clone()),
+        ProposeError::Fatal { reason } => ProposeError::Fatal { reason: reason.clone() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::reply::Reply;
+
+    fn waiting(term: Option<u64>, commands: usize) -> (Waiting, oneshot::Receiver<Option<Replies>>) {
+        let (sender, receiver) = oneshot::channel();
+        let done = move |outcome: Result<Replies, ProposeError>| drop(sender.send(outcome.ok()));
+        let commands = vec![Command::Restored; commands];
+        (Waiting { commands, bytes: 0, term, done: Box::new(done) }, receiver)
+    }
+
+    /// A submission is not rejected because it shared an entry with a decision of an earlier term.
+    #[test]
+    fn outdated_term_rejects_only_decisions_of_that_term() {
+        let (bound, mut refused) = waiting(Some(4), 1);
+        let (free, mut open) = waiting(None, 1);
+        let mut left = settle(Some(4), vec![bound, free], Err(ProposeError::NotLeader { leader: None }));
+        assert_eq!(refused.try_recv(), Ok(None));
+        let left = left.pop().expect("a group");
+        assert_eq!((left.len(), left[0].term), (1, None));
+        assert!(open.try_recv().is_err(), "no result was sent");
+
+        // Without a term, the error applies to these commands, too.
+        let left = settle(None, left, Err(ProposeError::NotLeader { leader: None }));
+        assert_eq!((left.len(), open.try_recv()), (0, Ok(None)));
+    }
+
+    /// Commands are not rejected because of the size of other commands.
+    #[test]
+    fn proposals_too_large_together_are_proposed_one_by_one() {
+        let ((one, mut first), (two, _second)) = (waiting(Some(4), 1), waiting(None, 1));
+        let too_large = || Err(ProposeError::TooLarge { bytes: 2, limit: 1 });
+        let mut left = settle(Some(4), vec![one, two], too_large());
+        assert_eq!(left.iter().map(Vec::len).collect::<Vec<_>>(), [1, 1]);
+        assert!(first.try_recv().is_err(), "no result was sent");
+        assert_eq!(settle(Some(4), left.remove(0), too_large()).len(), 0);
+        assert_eq!(first.try_recv(), Ok(None));
+    }
+
+    #[test]
+    fn proposal_replies_are_returned_to_their_own_callers() {
+        let ((one, mut first), (two, mut second)) = (waiting(Some(4), 1), waiting(None, 2));
+        let replies = vec![Reply::Done, Reply::Changed { indices: 1 }, Reply::Changed { indices: 2 }];
+        assert_eq!(settle(Some(4), vec![one, two], Ok(replies.clone())).len(), 0);
+        assert_eq!(first.try_recv(), Ok(Some(replies[..1].to_vec())));
+        assert_eq!(second.try_recv(), Ok(Some(replies[1..].to_vec())));
+    }
+}

@@ -1,0 +1,86 @@
+//! The object store that all members and workers share: content-addressed blobs and the logs of
+//! ended attempts.
+
+pub mod cache_retention;
+pub mod checkpoint_gc;
+pub mod events;
+pub mod marker;
+pub mod outage;
+pub mod patience;
+pub mod pruned_logs;
+mod references;
+pub mod retention;
+
+use crate::store::outage::Outages;
+use crate::store::patience::{deadline, patiently};
+use bytes::Bytes;
+use muster_failpoint::{Point, pass};
+use muster_model::artifacts::blob::BlobId;
+pub use muster_store::{StoreError, others_can_enter};
+use std::ops::Deref;
+use std::path::Path;
+
+/// A handle to the store. Cloning it is cheap.
+#[derive(Debug, Clone)]
+pub struct Store {
+    objects: muster_store::Store,
+    outages: Outages,
+}
+
+impl Deref for Store {
+    type Target = muster_store::Store;
+
+    fn deref(&self) -> &muster_store::Store {
+        &self.objects
+    }
+}
+
+impl Store {
+    /// Opens the store at `url`. Creates a missing directory.
+    ///
+    /// # Errors
+    /// The URL is invalid, or the directory cannot be created.
+    pub fn open(url: &str) -> Result<Self, StoreError> {
+        Ok(Self { objects: muster_store::Store::open(url)?, outages: Outages::default() })
+    }
+
+    /// Opens the store of the member of `cluster` with this data directory. Does not create it,
+    /// because its file system may not be mounted.
+    ///
+    /// # Errors
+    /// The URL is invalid.
+    pub fn open_for(url: &str, cluster: &str, data_dir: &Path) -> Result<Self, StoreError> {
+        let objects = muster_store::Store::open_for(url, cluster, data_dir)?;
+        Ok(Self { objects, outages: Outages::default() })
+    }
+
+    /// What this member knows about failures of the store.
+    #[must_use]
+    pub fn outages(&self) -> &Outages {
+        &self.outages
+    }
+
+    /// Stores blobs, whose bytes the caller has hashed. Existing ones are not written again. All are
+    /// durable when this method returns. Waits up to 30 s for a store that cannot be reached.
+    ///
+    /// # Errors
+    /// Errors of the store.
+    pub async fn put_blobs(&self, blobs: Vec<(BlobId, Bytes)>) -> Result<(), StoreError> {
+        patiently(deadline(), || self.put_blobs_once(blobs.clone())).await
+    }
+
+    async fn put_blobs_once(&self, blobs: Vec<(BlobId, Bytes)>) -> Result<(), StoreError> {
+        // Existing blobs are not written, so no write would notice that the store belongs to another cluster.
+        self.check_owner().await?;
+        let ids: Vec<BlobId> = blobs.iter().map(|(id, _)| *id).collect();
+        let found = self.reuse_all(&ids).await?;
+        let missing = blobs.into_iter().zip(found).filter(|(_, exists)| !exists);
+        let missing: Vec<_> = missing.map(|((id, bytes), _)| (id.store_key(), bytes)).collect();
+        if !missing.is_empty() {
+            pass(Point::StorePutBefore);
+            self.put_all(missing).await?;
+            pass(Point::StorePutAfter);
+        }
+        Ok(())
+    }
+}

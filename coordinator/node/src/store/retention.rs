@@ -1,0 +1,505 @@
+//! Deletes old output, job directories and artifacts from the object store. The leader does this once a day
+//! if `store.keep` is set, and any member for `muster store prune`.
+//!
+//! An object is deleted only if it is older than the limit and no job needs it. Jobs that have not ended,
+//! or have ended since the limit, need everything that they refer to. Blobs are shared by their hash, so
+//! all manifests of these jobs are read first. The versions of collections are needed until they are deleted.
+//!
+//! A new job can refer to an old blob. Its writer renews the blob before (`store/src/reuse.rs`), so the blob
+//! is no longer old. Attempts that still store their results are respected in the same way: no blob is
+//! deleted that could have been written or renewed since the oldest live attempt was placed.
+//!
+//! Out of scope: checkpoints, which [`crate::store::checkpoint_gc`] deletes with their job.
+
+use crate::core_machine::CoreMachine;
+use crate::store::pruned_logs::{PrunedLogs, Pruner};
+use crate::store::references::{manifests, of_spec};
+use crate::store::{Store, StoreError};
+use futures::StreamExt;
+use muster_documents::{StoreKindDoc, StorePruneDoc};
+use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::tree::{Manifest, Tree};
+use muster_model::version::{BLOBS_ARE_RENEWED, understood_by};
+use muster_raft::{Node, Role};
+use muster_state::State;
+use muster_store::Listed;
+use muster_store::limits::RENEW_AFTER;
+use std::collections::{BTreeSet, HashSet};
+use std::time::{Duration, SystemTime};
+use tokio::time::Instant;
+
+/// Delay of the first run after a start.
+const FIRST: Duration = Duration::from_secs(10 * 60);
+/// Interval between runs.
+const EVERY: Duration = Duration::from_secs(24 * 3_600);
+/// Interval between checks whether a run is due and this member leads, and between looks at the jobs.
+const LOOK: Duration = Duration::from_secs(1);
+/// Manifests that are read, and objects that are checked, in parallel.
+const AT_ONCE: usize = 16;
+/// Objects that are deleted together. Blobs are checked again just before.
+const BATCH: usize = 100;
+/// Tolerated difference between the clocks of the members, the workers and the store.
+const CLOCKS: Duration = Duration::from_secs(24 * 3_600);
+
+/// Deletes objects older than `keep` once a day while this member leads, until it stops.
+pub async fn run(node: Node<CoreMachine>, store: Store, keep: Option<Duration>) {
+    let Some(keep) = keep else { return };
+    let mut due = Instant::now() + FIRST;
+    while node.status().borrow().role != Role::Stopped {
+        tokio::time::sleep(LOOK).await;
+        if Instant::now() < due || node.status().borrow().role != Role::Leader {
+            continue;
+        }
+        due = Instant::now() + EVERY;
+        let look = |limit| Needed::of(node.machine().read().state(), limit);
+        match prune(&store, Pruner::Setting, keep, false, look).await {
+            Ok(done) => {
+                let objects: u64 = done.kinds.iter().map(|kind| kind.objects).sum();
+                let bytes: u64 = done.kinds.iter().map(|kind| kind.size).sum();
+                tracing::info!(objects, bytes, "deleted old objects from the object store");
+            }
+            Err(error) => {
+                tracing::warn!(%error, "cannot delete old objects from the object store; retrying tomorrow")
+            }
+        }
+    }
+}
+
+/// What the jobs of a state need.
+#[derive(Debug, Clone, Default)]
+pub struct Needed {
+    last_job: u64,
+    /// Jobs whose output stays.
+    jobs: BTreeSet<u64>,
+    /// Manifests whose blobs stay.
+    manifests: BTreeSet<BlobId>,
+    /// Blobs that were written or renewed since then may be needed without being in `manifests`: those
+    /// of live attempts and of archived jobs.
+    unlisted_since: Option<SystemTime>,
+    /// A daemon that uses old blobs again without renewing them.
+    outdated: Option<String>,
+}
+
+impl Needed {
+    /// What the jobs need that have not ended before `limit`.
+    #[must_use]
+    pub fn of(state: &State, limit: SystemTime) -> Self {
+        let mut all = Self::without_old_results(state, limit);
+        all.manifests.extend(state.cached_manifests().map(|(_, manifest)| manifest));
+        all
+    }
+
+    /// What is needed once the results that no task has used since `limit` have left the cache.
+    #[must_use]
+    pub fn without_old_results(state: &State, limit: SystemTime) -> Self {
+        let needed = state.jobs().filter(|job| {
+            !job.state().is_terminal() || job.ended.is_none_or(|ended| time(ended.wall.0) >= limit)
+        });
+        let mut all = Self { last_job: state.last_job().0, ..Self::default() };
+        for job in needed {
+            all.jobs.insert(job.id.0);
+            all.manifests.extend(manifests(job));
+            // A rerun has yet to copy the results of the old job.
+            let old: BTreeSet<_> = job.spec.commons.iter().filter_map(|task| task.kept_from()).collect();
+            let old = old.into_iter().filter(|_| job.ended.is_none()).filter_map(|id| state.job(id));
+            all.manifests.extend(old.flat_map(manifests));
+        }
+        all.manifests.extend(state.catalog().versions().values().map(|version| version.manifest));
+        let cached = state.cached_manifests().filter(|(used, _)| time(used.0) >= limit);
+        all.manifests.extend(cached.map(|(_, manifest)| manifest));
+        all.manifests.extend(state.definitions().workdirs());
+        all.manifests.extend(state.revision_jobs().flat_map(of_spec));
+        // The version of a revision's image is among the logs of the job that has deployed it.
+        all.jobs.extend(state.revision_jobs().filter_map(|spec| spec.deployed_by()).map(|(id, _)| id.0));
+        for attempt in state.live() {
+            // Rank 0 of a gang may have stored its results already.
+            all.manifests.extend(attempt.artifacts.iter().map(|artifact| artifact.manifest));
+            all.keep_since(time(attempt.placed.wall.0));
+        }
+        // The manifests of archived jobs are only on disk.
+        for (id, job) in state.archived().iter().filter(|(_, job)| time(job.ended.wall.0) >= limit) {
+            all.jobs.insert(id.0);
+            all.keep_since(time(job.submitted.wall.0));
+        }
+        let old_worker =
+            state.workers().find(|worker| understood_by(&worker.spec.version) < BLOBS_ARE_RENEWED);
+        all.outdated = if state.version() < BLOBS_ARE_RENEWED {
+            Some("a member has an old version".to_owned())
+        } else {
+            old_worker.map(|worker| format!("worker {} has an old version", worker.spec.name))
+        };
+        all
+    }
+
+    fn keep_since(&mut self, begun: SystemTime) {
+        self.unlisted_since = Some(self.unlisted_since.map_or(begun, |since| since.min(begun)));
+    }
+
+    /// Blobs that are older can be deleted if no manifest refers to them.
+    fn blob_limit(&self, limit: SystemTime) -> SystemTime {
+        let margin = RENEW_AFTER + CLOCKS;
+        let since = self.unlisted_since.and_then(|since| since.checked_sub(margin));
+        since.map_or(limit, |since| since.min(limit))
+    }
+}
+
+fn time(wall_ms: i64) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_millis(u64::try_from(wall_ms).unwrap_or_default())
+}
+
+/// Deletes objects that are older than `age` and that no job needs. `look` returns what the jobs need now.
+///
+/// # Errors
+/// An error of the store, or a manifest that this version cannot read. Some objects may be deleted.
+pub async fn prune(
+    store: &Store,
+    pruner: Pruner,
+    age: Duration,
+    dry_run: bool,
+    look: impl Fn(SystemTime) -> Needed,
+) -> Result<StorePruneDoc, StoreError> {
+    let limit = SystemTime::now().checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH);
+    // 1. Output. Its keys have the number of the job.
+    let mut logs = StoreKindDoc { kind: "logs".to_owned(), ..StoreKindDoc::default() };
+    let (mut looked, mut needed) = (Instant::now(), look(limit));
+    for name in store.folders("logs").await? {
+        let Ok(job) = name.parse::<u64>() else { continue };
+        // Not for each job, because a look visits all jobs.
+        if looked.elapsed() >= LOOK {
+            (looked, needed) = (Instant::now(), look(limit));
+        }
+        if job > needed.last_job || needed.jobs.contains(&job) {
+            continue;
+        }
+        let old = store.list_dated(&format!("logs/{name}")).await?.into_iter().filter(|o| o.modified < limit);
+        let old: Vec<Listed> = old.collect();
+        for batch in old.chunks(BATCH) {
+            remove(store, batch.to_vec(), dry_run, &mut logs).await?;
+        }
+        if !dry_run && !old.is_empty() {
+            PrunedLogs::now(pruner, age).write(store, job).await;
+        }
+    }
+    // 2. Blobs, folder by folder.
+    let mut blobs = StoreKindDoc { kind: "blobs".to_owned(), ..StoreKindDoc::default() };
+    let mut kept = Kept::default();
+    let mut blobs_kept = look(limit).outdated;
+    let folders = if blobs_kept.is_none() { store.folders("blobs").await? } else { Vec::new() };
+    for name in folders {
+        let listed = store.list_dated(&format!("blobs/{name}")).await?;
+        // An old job may have been run again since the last folder.
+        let needed = look(limit);
+        blobs_kept.clone_from(&needed.outdated);
+        if blobs_kept.is_some() {
+            break;
+        }
+        kept.add(store, &needed.manifests).await?;
+        let blob_limit = needed.blob_limit(limit);
+        let is_old = |blob: &Listed| blob.modified < blob_limit && kept.allows_removal(&blob.key);
+        let old: Vec<Listed> = listed.into_iter().filter(is_old).collect();
+        for batch in old.chunks(BATCH) {
+            let batch = still_old(store, batch, blob_limit).await?;
+            remove(store, batch, dry_run, &mut blobs).await?;
+        }
+    }
+    Ok(StorePruneDoc { dry_run, kinds: vec![blobs, logs], blobs_kept })
+}
+
+async fn remove(
+    store: &Store,
+    objects: Vec<Listed>,
+    dry_run: bool,
+    tally: &mut StoreKindDoc,
+) -> Result<(), StoreError> {
+    tally.objects += objects.len() as u64;
+    tally.size += objects.iter().map(|object| object.size).sum::<u64>();
+    if dry_run { Ok(()) } else { store.delete(objects.into_iter().map(|object| object.key)).await }
+}
+
+/// The blobs that were not renewed since they were listed.
+async fn still_old(store: &Store, blobs: &[Listed], limit: SystemTime) -> Result<Vec<Listed>, StoreError> {
+    let looks: Vec<_> = blobs.iter().map(|blob| store.look_at(&blob.key)).collect();
+    let mut looks = futures::stream::iter(looks).buffer_unordered(AT_ONCE);
+    let mut old = Vec::new();
+    while let Some(found) = looks.next().await {
+        old.extend(found?.filter(|blob| blob.modified < limit));
+    }
+    Ok(old)
+}
+
+/// The blobs that manifests refer to.
+#[derive(Debug, Default)]
+struct Kept {
+    read: BTreeSet<BlobId>,
+    /// The first bytes of each hash, to save memory. Equal ones only keep a blob longer.
+    blobs: HashSet<[u8; 8]>,
+}
+
+impl Kept {
+    /// Adds the blobs of the manifests that were not read yet.
+    async fn add(&mut self, store: &Store, manifests: &BTreeSet<BlobId>) -> Result<(), StoreError> {
+        let new: Vec<BlobId> = manifests.difference(&self.read).copied().collect();
+        let reads: Vec<_> = new.iter().map(|id| content(store, *id)).collect();
+        let mut reads = futures::stream::iter(reads).buffer_unordered(AT_ONCE);
+        while let Some(blobs) = reads.next().await {
+            self.blobs.extend(blobs?.iter().map(start));
+        }
+        self.read.extend(new);
+        Ok(())
+    }
+
+    fn allows_removal(&self, key: &str) -> bool {
+        let id = key.rsplit('/').next().and_then(|name| name.parse::<BlobId>().ok());
+        id.is_some_and(|id| !self.blobs.contains(&start(&id)))
+    }
+}
+
+fn start(id: &BlobId) -> [u8; 8] {
+    std::array::from_fn(|i| id.0[i])
+}
+
+/// The manifest `id` and all blobs that it names. Those of a lost manifest cannot be used any more.
+async fn content(store: &Store, id: BlobId) -> Result<Vec<BlobId>, StoreError> {
+    let unreadable = |reason: String| StoreError::Damaged {
+        key: id.store_key(),
+        reason: format!("no manifest: {reason}"),
+    };
+    let mut all = vec![id];
+    let Some(bytes) = unless_lost(store.get(id).await)? else { return Ok(all) };
+    let tree = match Manifest::decode(&bytes).map_err(|error| unreadable(error.to_string()))? {
+        Manifest::Whole(tree) => tree,
+        Manifest::Parts(parts) => {
+            let mut list = Vec::new();
+            for part in &parts {
+                let Some(bytes) = unless_lost(store.get(*part).await)? else { return Ok(all) };
+                list.extend_from_slice(&bytes);
+            }
+            all.extend(parts);
+            Tree::decode(&list).map_err(|error| unreadable(error.to_string()))?
+        }
+    };
+    all.extend(tree.chunks());
+    Ok(all)
+}
+
+/// Whether all blobs of a tree exist. Renews old ones, so that a run that is in progress spares them. In a
+/// bucket, that is not possible.
+///
+/// # Errors
+/// An error of the store, or an unreadable manifest.
+pub async fn is_complete(store: &Store, manifest: BlobId) -> Result<bool, StoreError> {
+    let blobs = content(store, manifest).await?;
+    let look =
+        |id: BlobId| async move { Ok::<_, StoreError>(store.reuse(id).await? || store.exists(id).await?) };
+    let looks: Vec<_> = blobs.into_iter().map(look).collect();
+    let mut looks = futures::stream::iter(looks).buffer_unordered(AT_ONCE);
+    while let Some(found) = looks.next().await {
+        if !found? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Renews all blobs of a tree, also in a bucket, where old ones are written again. False if one is missing.
+///
+/// # Errors
+/// An error of the store, or an unreadable manifest.
+pub async fn renew(store: &Store, manifest: BlobId) -> Result<bool, StoreError> {
+    let one = |id: BlobId| async move {
+        if store.reuse(id).await? {
+            return Ok(true);
+        }
+        let Some(bytes) = unless_lost(store.get(id).await)? else { return Ok(false) };
+        store.put_at(&id.store_key(), bytes).await.map(|()| true)
+    };
+    let all: Vec<_> = content(store, manifest).await?.into_iter().map(one).collect();
+    let mut all = futures::stream::iter(all).buffer_unordered(AT_ONCE);
+    while let Some(found) = all.next().await {
+        if !found? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+fn unless_lost<T>(read: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
+    match read {
+        Ok(read) => Ok(Some(read)),
+        Err(error) if error.is_lost() => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+    use muster_model::artifacts::tree::{Entry, EntryKind};
+    use muster_model::ids::JobId;
+    use muster_model::jobs::job::JobState;
+    use muster_model::row_key::Key;
+    use muster_model::time::{Stamp, Tick, Wall};
+    use muster_state::Row;
+    use muster_state::jobs::archived_job::ArchivedJob;
+    use std::collections::BTreeMap;
+    use std::fs::File;
+
+    const DAY: Duration = Duration::from_secs(24 * 3_600);
+
+    struct Rig {
+        dir: tempfile::TempDir,
+        store: Store,
+    }
+
+    impl Rig {
+        fn new() -> Self {
+            let dir = tempfile::tempdir().expect("dir");
+            let store = Store::open(&format!("file://{}", dir.path().display())).expect("open");
+            Self { dir, store }
+        }
+
+        async fn put(&self, key: &str, text: &str, days: u32) {
+            self.store.put_at(key, Bytes::copy_from_slice(text.as_bytes())).await.expect("put");
+            let file = File::open(self.dir.path().join(key)).expect("open");
+            file.set_modified(SystemTime::now() - DAY * days).expect("age");
+        }
+
+        async fn blob(&self, text: &str, days: u32) -> BlobId {
+            let id = BlobId::of(text.as_bytes());
+            self.put(&id.store_key(), text, days).await;
+            id
+        }
+
+        /// Stores the manifest of a directory with one file.
+        async fn tree(&self, file: BlobId, size: u64, days: u32) -> BlobId {
+            let kind = EntryKind::File { size, chunks: vec![file] };
+            let entries = vec![Entry { path: "f".to_owned(), mode: 0o644, kind }];
+            let bytes = Tree { single: false, entries }.encode().expect("a tree");
+            let id = BlobId::of(&bytes);
+            self.store.put_at(&id.store_key(), bytes.into()).await.expect("put");
+            let file = File::open(self.dir.path().join(id.store_key())).expect("open");
+            file.set_modified(SystemTime::now() - DAY * days).expect("age");
+            id
+        }
+
+        async fn has(&self, id: BlobId) -> bool {
+            self.store.exists(id).await.expect("read")
+        }
+    }
+
+    #[tokio::test]
+    async fn retention_deletes_old_blobs_that_no_job_needs() {
+        let rig = Rig::new();
+        let (shared, alone) = (rig.blob("shared", 100).await, rig.blob("alone", 100).await);
+        let (needed, forgotten) = (rig.tree(shared, 6, 100).await, rig.tree(alone, 5, 100).await);
+        let young = rig.blob("young", 80).await;
+        let look = |_| Needed { manifests: BTreeSet::from([needed]), ..Needed::default() };
+        let dry = prune(&rig.store, Pruner::Setting, DAY * 90, true, look).await.expect("dry run");
+        assert!(rig.has(alone).await && rig.has(forgotten).await);
+        let done = prune(&rig.store, Pruner::Setting, DAY * 90, false, look).await.expect("pruned");
+        assert_eq!((dry.kinds[0].objects, &dry.kinds), (2, &done.kinds));
+        for (id, stays) in [(shared, true), (needed, true), (young, true), (alone, false), (forgotten, false)]
+        {
+            assert_eq!(rig.has(id).await, stays, "{id}");
+        }
+    }
+
+    #[tokio::test]
+    async fn retention_spares_blobs_that_a_writer_uses_again() {
+        let rig = Rig::new();
+        let (renewed, old) = (rig.blob("renewed", 100).await, rig.blob("old", 100).await);
+        assert!(rig.store.reuse(renewed).await.expect("read"));
+        // An attempt that began 95 days ago may have stored blobs since then.
+        let placed = Some(SystemTime::now() - DAY * 95);
+        let storing = |_| Needed { unlisted_since: placed, ..Needed::default() };
+        prune(&rig.store, Pruner::Setting, DAY * 90, false, storing).await.expect("pruned");
+        assert!(rig.has(renewed).await && rig.has(old).await);
+        let outdated = |_| Needed { outdated: Some("worker w1".to_owned()), ..Needed::default() };
+        let kept =
+            prune(&rig.store, Pruner::Setting, DAY * 90, false, outdated).await.expect("pruned").blobs_kept;
+        assert_eq!((kept.as_deref(), rig.has(old).await), (Some("worker w1"), true));
+        prune(&rig.store, Pruner::Setting, DAY * 90, false, |_| Needed::default()).await.expect("pruned");
+        assert!(rig.has(renewed).await && !rig.has(old).await);
+    }
+
+    #[test]
+    fn retention_spares_archived_jobs_that_ended_lately() {
+        let day = |day: i64| Stamp { wall: Wall(day * 86_400_000), tick: Tick(0) };
+        let archived = |id: u64, submitted: i64, ended: i64| {
+            let job = ArchivedJob {
+                name: "fit".to_owned(),
+                queue: "default".to_owned(),
+                user: "ann".to_owned(),
+                priority: 50,
+                labels: BTreeMap::new(),
+                submitted: day(submitted),
+                started: None,
+                ended: day(ended),
+                state: JobState::Succeeded,
+                exit_code: 0,
+                failure: None,
+                total: 1,
+                failed: 0,
+                skipped: 0,
+                cancelled: 0,
+            };
+            (Key::Archived(JobId(id)), Row::Archived(Box::new(job)))
+        };
+        let rows = [archived(1, 90, 99), archived(2, 95, 101)];
+        let state = State::restore(rows.into_iter()).expect("valid rows");
+        let needed = Needed::of(&state, time(day(100).wall.0));
+        assert_eq!(needed.jobs, BTreeSet::from([2]));
+        assert_eq!(needed.unlisted_since, Some(time(day(95).wall.0)), "its blobs stay");
+    }
+
+    #[test]
+    fn retention_spares_the_workdir_of_a_revision_without_jobs() {
+        use muster_job_file::{Format, load};
+        use muster_model::jobs::spec_bytes::SpecBytes;
+        use muster_model::services::service::ServiceId;
+        use muster_model::services::service_rows::ServiceKey;
+        let mut spec =
+            load(b"tasks: {s: {run: x}}", Format::Yaml, "x.yaml", &[] as &[&str]).expect("valid").1.spec;
+        spec.workdir = Some(BlobId::of(b"files"));
+        let id = ServiceId { namespace: "default".to_owned(), name: "x".to_owned() };
+        let row = (Key::Service(Box::new(ServiceKey::Template(id, 1))), Row::Spec(SpecBytes::encode(&spec)));
+        let state = State::restore([row].into_iter()).expect("valid rows");
+        assert_eq!(Needed::of(&state, time(0)).manifests, BTreeSet::from([BlobId::of(b"files")]));
+    }
+
+    #[tokio::test]
+    async fn retention_tells_whether_a_job_directory_is_complete() {
+        let rig = Rig::new();
+        let file = rig.blob("file", 100).await;
+        let workdir = rig.tree(file, 4, 100).await;
+        assert!(is_complete(&rig.store, workdir).await.expect("read"));
+        // The look has renewed both blobs.
+        prune(&rig.store, Pruner::Setting, DAY * 90, false, |_| Needed::default()).await.expect("pruned");
+        assert!(rig.has(file).await && rig.has(workdir).await);
+        // A run that was interrupted leaves a manifest without its files.
+        rig.store.delete([file.store_key()]).await.expect("deleted");
+        assert!(!is_complete(&rig.store, workdir).await.expect("read"));
+    }
+
+    #[tokio::test]
+    async fn retention_deletes_old_output_of_ended_jobs() {
+        let rig = Rig::new();
+        for (key, days) in [("1/0/0/1.stdout", 100), ("1/0/0/2.stdout", 1), ("2/0/0/1.stdout", 100)] {
+            rig.put(&format!("logs/{key}"), "text", days).await;
+        }
+        rig.put("logs/9/0/0/1.stdout", "of a job that this member does not know yet", 100).await;
+        let look = |_| Needed { last_job: 8, jobs: BTreeSet::from([2]), ..Needed::default() };
+        let done = prune(&rig.store, Pruner::Setting, DAY * 90, false, look).await.expect("pruned");
+        assert_eq!((done.kinds[1].objects, done.kinds[1].size), (1, 4));
+        let left: Vec<String> =
+            rig.store.list("logs").await.expect("list").into_iter().map(|(key, _)| key).collect();
+        assert_eq!(
+            left,
+            ["logs/1/0/0/2.stdout", "logs/2/0/0/1.stdout", "logs/9/0/0/1.stdout", "logs/pruned/1"]
+        );
+        let pruned = PrunedLogs::read(&rig.store, 1).await.expect("read").expect("a record");
+        assert!(pruned.note(1).contains("store.keep"), "{pruned:?}");
+        assert_eq!(PrunedLogs::read(&rig.store, 2).await.expect("read"), None);
+    }
+}

@@ -1,0 +1,176 @@
+//! The form of a rule, and how the rule of a call is found.
+
+use super::table::RULES;
+use muster_model::access::grants::{Grant, Role};
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+/// Package of the services for users. Their calls are named without it.
+const API_PACKAGE: &str = "muster.api.v1.";
+
+/// What the caller needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Needs {
+    /// No credential.
+    Nothing,
+    /// Any valid token of a user.
+    Login,
+    /// What an identity provider says about the user. The use case verifies it.
+    Provider,
+    /// A signature with a secret of a namespace. The use case verifies it.
+    Signature,
+    /// One of these roles, or one that includes it, in a namespace. The use case checks that of the
+    /// object.
+    InNamespace(&'static [Role]),
+    /// One of these roles in the whole cluster, because the object belongs to no namespace.
+    InCluster(&'static [Role]),
+    /// The credential of a member.
+    Member,
+    /// The credential of a worker.
+    Worker,
+    /// A join token.
+    JoinToken,
+}
+
+/// What the call changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effect {
+    Read,
+    /// Files that a later submission uses. Only the submission is in the audit log.
+    Upload,
+    Change,
+}
+
+/// The rule for calls that need the same role.
+#[derive(Debug, Clone, Copy)]
+pub struct Rule {
+    /// Verbs of `muster` that make these calls.
+    pub verbs: &'static [&'static str],
+    pub needs: Needs,
+    pub effect: Effect,
+    /// Calls of gRPC, such as `Api/Submit`, and of REST, such as `POST /v1/jobs`. Services of other
+    /// packages have their whole name.
+    pub calls: &'static [&'static str],
+}
+
+impl Rule {
+    /// The roles of which one is needed. Empty if no role is.
+    #[must_use]
+    pub fn roles(&self) -> &'static [Role] {
+        match self.needs {
+            Needs::InNamespace(roles) | Needs::InCluster(roles) => roles,
+            _ => &[],
+        }
+    }
+
+    /// Whether a user with these grants may make the call. `namespace` is that of the object, if it is
+    /// known.
+    #[must_use]
+    pub fn allows(&self, grants: &[Grant], namespace: Option<&str>) -> bool {
+        match (self.needs, namespace) {
+            (Needs::Nothing | Needs::Login, _) => true,
+            (Needs::InNamespace(_), None) => self.any(grants, |grant, role| grant.role.includes(role)),
+            (Needs::InNamespace(_), _) => self.any(grants, |grant, role| grant.covers(role, namespace)),
+            (Needs::InCluster(_), _) => self.any(grants, |grant, role| grant.covers(role, None)),
+            (Needs::Provider | Needs::Signature | Needs::Member | Needs::Worker | Needs::JoinToken, _) => {
+                false
+            }
+        }
+    }
+
+    /// Whether one of the grants is enough for one of the roles.
+    fn any(&self, grants: &[Grant], is_enough: impl Fn(&Grant, Role) -> bool) -> bool {
+        grants.iter().any(|grant| self.roles().iter().any(|role| is_enough(grant, *role)))
+    }
+
+    /// What is needed, as the end of a sentence.
+    #[must_use]
+    pub fn needed(&self) -> String {
+        let roles: Vec<&str> = self.roles().iter().map(|role| role.as_str()).collect();
+        let roles = roles.join(" or ");
+        match self.needs {
+            Needs::Nothing => "nothing".to_owned(),
+            Needs::Login => "a valid token".to_owned(),
+            Needs::Provider => "a login with an identity provider".to_owned(),
+            Needs::Signature => "a valid signature".to_owned(),
+            Needs::InNamespace(_) => format!("the role {roles}"),
+            Needs::InCluster(_) => format!("the role {roles} in the whole cluster"),
+            Needs::Member => "the credential of a member".to_owned(),
+            Needs::Worker => "the credential of a worker".to_owned(),
+            Needs::JoinToken => "a join token".to_owned(),
+        }
+    }
+}
+
+/// The rule for calls that do not exist. Only users learn that.
+pub static UNKNOWN: Rule = Rule { verbs: &[], needs: Needs::Login, effect: Effect::Read, calls: &[] };
+
+/// The rules by call, and the names of the calls.
+static BY_CALL: LazyLock<HashMap<&'static str, &'static Rule>> = LazyLock::new(|| {
+    RULES.iter().flat_map(|rule| rule.calls.iter().map(move |call| (*call, rule))).collect()
+});
+
+/// The name of a call in the table and its rule. `path`: as gRPC sends it, or method and route of REST,
+/// such as `GET /v1/jobs/{id}`. `None` if there is no such call.
+#[must_use]
+pub fn rule_of(path: &str) -> Option<(&'static str, &'static Rule)> {
+    let path = path.strip_prefix('/').unwrap_or(path);
+    let path = path.strip_prefix(API_PACKAGE).unwrap_or(path);
+    BY_CALL.get_key_value(path).map(|(name, rule)| (*name, *rule))
+}
+
+/// The rule for a verb of `muster`, such as `worker drain`.
+#[must_use]
+pub fn rule_of_verb(verb: &str) -> Option<&'static Rule> {
+    RULES.iter().find(|rule| rule.verbs.contains(&verb))
+}
+
+/// All verbs with a rule.
+pub fn verbs() -> impl Iterator<Item = &'static str> {
+    RULES.iter().flat_map(|rule| rule.verbs.iter().copied())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const VIEW: Rule = Rule {
+        verbs: &[],
+        needs: Needs::InNamespace(&[Role::Viewer, Role::Autoscaler]),
+        effect: Effect::Read,
+        calls: &[],
+    };
+
+    fn grant(role: Role, namespace: &str) -> Grant {
+        Grant { role, namespace: Some(namespace.to_owned()) }
+    }
+
+    #[test]
+    fn rule_of_a_namespace_allows_the_call_first_and_then_the_object() {
+        let grants = [grant(Role::Submitter, "vision")];
+        let allowed = [None, Some("vision"), Some("speech")].map(|namespace| VIEW.allows(&grants, namespace));
+        assert_eq!(allowed, [true, true, false]);
+        assert!(!VIEW.allows(&[grant(Role::Metrics, "vision")], None) && !VIEW.allows(&[], None));
+        assert!(VIEW.allows(&[Grant::everywhere(Role::Autoscaler)], Some("speech")));
+        assert_eq!(VIEW.needed(), "the role viewer or autoscaler");
+    }
+
+    #[test]
+    fn rule_of_the_cluster_needs_a_role_in_all_namespaces() {
+        let rule = Rule { needs: Needs::InCluster(&[Role::Operator]), ..VIEW };
+        assert!(!rule.allows(&[grant(Role::Admin, "vision")], None));
+        assert!(!rule.allows(&[Grant::everywhere(Role::Viewer)], None));
+        assert!(rule.allows(&[Grant::everywhere(Role::Admin)], None));
+        assert_eq!(rule.needed(), "the role operator in the whole cluster");
+    }
+
+    #[test]
+    fn rule_is_found_by_path_route_and_verb() {
+        let name = |path| rule_of(path).map(|(name, _)| name);
+        assert_eq!(name("/muster.api.v1.Api/Submit"), Some("Api/Submit"));
+        assert_eq!(name("POST /v1/jobs"), Some("POST /v1/jobs"));
+        assert_eq!(name("/muster.raft.v1.Raft/Vote"), Some("muster.raft.v1.Raft/Vote"));
+        assert_eq!([name("/muster.api.v1.Api/Rob"), name("PATCH /v1/jobs"), name("")], [None; 3]);
+        assert!(rule_of_verb("worker drain").is_some() && rule_of_verb("fly").is_none());
+    }
+}

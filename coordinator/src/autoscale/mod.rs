@@ -1,7 +1,0 @@
-//! Pools: configuration, prices and calls to providers.
-
-mod group_report;
-pub mod pool_config;
-mod price;
-pub(crate) mod provider_loop;
-mod waiting_orders;

@@ -1,7 +1,0 @@
-//! Clocks, threads and archives.
-
-pub mod abort_on_panic;
-pub mod background;
-pub mod clock;
-pub(crate) mod tar;
-pub(crate) mod tar_head;

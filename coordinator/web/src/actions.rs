@@ -1,0 +1,336 @@
+//! Changes from a page. A button leads to a confirmation that names the effect, and its form makes the
+//! change. The form has the proof of the session, and a request ID, so that sending it twice has one effect.
+
+use crate::frame;
+use crate::parts::{job_link, state};
+use crate::visit::{self, ANY_USER, Fields, Visit, link};
+use crate::words::{count, counts};
+use axum::Extension;
+use axum::extract::Request;
+use axum::http::header::LOCATION;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use maud::{Markup, html};
+use muster_api::change::Wanted;
+use muster_api::jobs::job_change::Settings;
+use muster_api::service::{Verb, request};
+use muster_documents::{JobDoc, WorkerDoc};
+use muster_http::rest::{self, Problem};
+use muster_model::values::duration::Millis;
+use muster_model::workers::worker::DRAIN_REASON_DEFAULT;
+
+/// Maximum number of jobs in one confirmation. A page of the list has fewer.
+const TARGETS_MAX: usize = 200;
+
+/// A change that a page offers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    Job(Verb),
+    Priority,
+    Drain,
+    Undrain,
+    Approve,
+    Reject,
+}
+
+impl Action {
+    const ALL: [Self; 9] = [
+        Self::Job(Verb::Cancel),
+        Self::Job(Verb::Hold),
+        Self::Job(Verb::Release),
+        Self::Job(Verb::Rerun),
+        Self::Priority,
+        Self::Drain,
+        Self::Undrain,
+        Self::Approve,
+        Self::Reject,
+    ];
+
+    /// Its name in addresses, its label, and the REST call with the same effect.
+    fn row(self) -> (&'static str, &'static str, &'static str) {
+        match self {
+            Self::Job(Verb::Cancel) => ("cancel", "Cancel", "POST /v1/jobs/cancel"),
+            Self::Job(Verb::Hold) => ("hold", "Hold", "POST /v1/jobs/hold"),
+            Self::Job(Verb::Release) => ("release", "Release", "POST /v1/jobs/release"),
+            Self::Job(Verb::Rerun) => ("rerun", "Rerun", "POST /v1/jobs/rerun"),
+            Self::Priority => ("priority", "Change priority", "POST /v1/jobs/{id}/update"),
+            Self::Drain => ("drain", "Drain", "POST /v1/workers/{id}/drain"),
+            Self::Undrain => ("undrain", "Undrain", "POST /v1/workers/{id}/undrain"),
+            Self::Approve => ("approve", "Approve", "POST /v1/jobs/{id}/approve"),
+            Self::Reject => ("reject", "Reject", "POST /v1/jobs/{id}/reject"),
+        }
+    }
+
+    fn named(name: &str) -> Result<Self, Problem> {
+        let unknown =
+            || Problem::new(StatusCode::NOT_FOUND, "PATH_NOT_FOUND", format!("no such action: {name}"));
+        Self::ALL.into_iter().find(|action| action.row().0 == name).ok_or_else(unknown)
+    }
+
+    pub fn call(self) -> &'static str {
+        self.row().2
+    }
+
+    /// The button that leads to the confirmation for one object.
+    pub fn button(self, visit: &Visit, id: &str) -> Markup {
+        let (name, label, _) = self.row();
+        let back = visit.with(&[]);
+        html! {
+            a.button href=(link(&format!("actions/{name}"),
+                &[("id", id), ("back", back.as_str())])) { (label) }
+        }
+    }
+
+    fn effect(self) -> &'static str {
+        match self {
+            Self::Job(Verb::Cancel) => {
+                "Running attempts are stopped, and waiting tasks never start. Work since the last checkpoint \
+                is lost. Tasks that have ended keep their results."
+            }
+            Self::Job(Verb::Hold) => {
+                "No further task starts until you release it. Running attempts continue."
+            }
+            Self::Job(Verb::Release) => "Held tasks return to the queue and can start.",
+            Self::Job(Verb::Rerun) => {
+                "Failed, skipped and cancelled tasks run again, and so do the tasks that depend on them. \
+                Other tasks that succeeded keep their results."
+            }
+            Self::Priority => {
+                "Waiting tasks with a higher priority start first. If the queue allows preemption, they can \
+                evict running tasks with a lower one."
+            }
+            Self::Drain => {
+                "The worker gets no new tasks. Running attempts continue. With a deadline, those that still \
+                run then are evicted and wait for another worker."
+            }
+            Self::Undrain => "The worker takes tasks again.",
+            Self::Approve => "The job continues with this task. Your name and your comment are recorded.",
+            Self::Reject => {
+                "The task fails, and tasks that need it do not run. Your name and your comment are recorded."
+            }
+        }
+    }
+}
+
+/// The REST call as which a form is admitted.
+pub fn call_of(path: &str) -> &'static str {
+    match path.strip_prefix("/actions/") {
+        Some(name) => Action::named(name).map_or(ANY_USER, Action::call),
+        None => "DELETE /v1/session",
+    }
+}
+
+/// Sends the browser to a path of this host. Behind the guard, the status has to be one of success.
+pub fn go_to(status: StatusCode, path: &str) -> Response {
+    let location = HeaderValue::try_from(path).unwrap_or(HeaderValue::from_static("/"));
+    (status, [(LOCATION, location)]).into_response()
+}
+
+/// The fields of a form that a page of this cluster has sent.
+///
+/// # Errors
+/// Another origin sent it, or it lacks the proof of the session.
+pub async fn checked_form(visit: &Visit, request: Request) -> Result<Fields, Problem> {
+    rest::check_origin(&request)?;
+    let fields = Fields::parse(&rest::read_body(request, &()).await?);
+    // `blake3::Hash` compares in constant time.
+    if blake3::hash(fields.text("csrf").as_bytes()) != blake3::hash(visit.csrf().as_bytes()) {
+        let problem = Problem::new(StatusCode::FORBIDDEN, "CSRF", "the form does not belong to this session");
+        return Err(problem.hint("load the page again, and repeat the action"));
+    }
+    Ok(fields)
+}
+
+/// The page from which an action began, as a path of this host.
+fn back(fields: &Fields) -> String {
+    let path = format!("/{}", fields.text("back").trim_start_matches("./"));
+    if rest::is_local(&path) { path } else { "/".to_owned() }
+}
+
+/// # Errors
+/// There is no object, or there are more than the action takes.
+fn targets(action: Action, fields: &Fields) -> Result<Vec<String>, Problem> {
+    let (ids, max) = (fields.all("id"), if matches!(action, Action::Job(_)) { TARGETS_MAX } else { 1 });
+    match ids.len() {
+        0 => Err(Problem::bad_request("nothing is selected").hint("go back, and select at least one job")),
+        many if many > max => Err(Problem::bad_request(format!("{many} are selected; the maximum is {max}"))),
+        _ => Ok(ids),
+    }
+}
+
+fn jobs_table(ids: &[String], jobs: &[JobDoc]) -> Markup {
+    html! {
+        ul.rows {
+            @for (id, job) in ids.iter().zip(jobs) {
+                li {
+                    (job_link(job.id, &job.name)) " "
+                    @if *id == job.id.to_string() {
+                        (state(&job.state))
+                        span.sub { "Of " (job.user) ". Tasks: " (counts(&job.counts)) "." }
+                    } @else {
+                        span.sub { "Only " code { (id) } }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn worker_facts(worker: &WorkerDoc) -> Markup {
+    html! {
+        p {
+            strong { (worker.name) } " " (state(&worker.state))
+            span.sub { "It runs " (count(worker.leases.len() as u64, "attempt")) "." }
+        }
+    }
+}
+
+async fn confirmation(visit: &Visit, action: Action) -> Result<(String, Markup), Problem> {
+    let (service, ids) = (&visit.service, targets(action, &visit.fields)?);
+    let (name, label, call) = action.row();
+    // A user without the role gets the error now, not after the confirmation.
+    visit.read(call, std::future::ready(Ok(()))).await?;
+    let mut jobs = Vec::new();
+    let (what, facts) = if matches!(action, Action::Drain | Action::Undrain) {
+        let worker = visit.read("GET /v1/workers/{id}", service.get_worker(&ids[0])).await?;
+        (format!("worker {}", worker.name), worker_facts(&worker))
+    } else {
+        for id in &ids {
+            jobs.push(visit.read("GET /v1/jobs/{id}", service.get_job_summary(id)).await?);
+        }
+        let what = match ids.as_slice() {
+            [id] => format!("{} {id}", if id.contains('.') { "task" } else { "job" }),
+            _ => count(ids.len() as u64, "job"),
+        };
+        (what, jobs_table(&ids, &jobs))
+    };
+    let title = format!("{label} {}{what}", if action == Action::Priority { "of " } else { "" });
+    let back = back(&visit.fields);
+    let is_harmful = matches!(action, Action::Job(Verb::Cancel) | Action::Drain | Action::Reject);
+    let request_id = format!("page-{:032x}", rand::random::<u128>());
+    let content = html! {
+        form.dialog.stack method="post" action={ "actions/" (name) } {
+            h1 { (title) "?" }
+            p { (action.effect()) }
+            (facts)
+            @if action == Action::Priority {
+                label for="priority" { "Priority, from 0 to 100" }
+                input id="priority" type="number" name="priority" min="0" max="100"
+                    value=[jobs.first().map(|job| job.priority)] required;
+            }
+            @if action == Action::Drain {
+                label for="deadline" { "Deadline, such as 10m. Empty for none." }
+                input id="deadline" name="deadline";
+                label for="reason" { "Reason" }
+                input id="reason" name="reason" maxlength="200";
+            }
+            @if matches!(action, Action::Approve | Action::Reject) {
+                label for="comment" { "Comment" }
+                input id="comment" name="comment" maxlength="200";
+            }
+            @for id in &ids { input type="hidden" name="id" value=(id); }
+            input type="hidden" name="back" value=(back.trim_start_matches('/'));
+            input type="hidden" name="request" value=(request_id);
+            input type="hidden" name="csrf" value=(visit.csrf());
+            div.actions {
+                button class=(if is_harmful { "danger" } else { "primary" }) { (title) }
+                a.button href={ "." (back) } { "Go back" }
+            }
+        }
+    };
+    Ok((title, content))
+}
+
+/// The action of a request. Its name is not decoded, so it is the one that [`call_of`] has admitted.
+fn asked(visit: &Visit) -> Result<Action, Problem> {
+    Action::named(visit.path().strip_prefix("actions/").unwrap_or_default())
+}
+
+pub async fn confirm(Extension(visit): Extension<Visit>) -> Response {
+    let page = async { confirmation(&visit, asked(&visit)?).await };
+    match page.await {
+        Ok((title, content)) => frame::still_page(&visit, StatusCode::OK, &title, &content),
+        Err(problem) => frame::failed(&visit, &problem),
+    }
+}
+
+/// Makes the change. Returns the targets that were not changed, each with the reason.
+async fn change(visit: &Visit, action: Action, fields: &Fields) -> Result<Vec<(String, String)>, Problem> {
+    let (service, ids) = (&visit.service, targets(action, fields)?);
+    let by = request(fields.text("request").to_owned(), visit.user().to_owned())?;
+    let done = match action {
+        Action::Job(verb) if ids.len() == 1 => service.mutate(verb, by, &ids[0]).await,
+        Action::Job(verb) => {
+            let outcomes = service.change(verb, &by, Wanted::Targets(ids)).await.map_err(visit::problem)?;
+            let failed =
+                outcomes.into_iter().filter_map(|one| Some((one.target, one.indices.err()?.to_string())));
+            return Ok(failed.collect());
+        }
+        Action::Priority => {
+            let change = Settings { priority: fields.number("priority")?, ..Settings::default() }.change()?;
+            service.change_job(by, &ids[0], change).await
+        }
+        Action::Drain => {
+            let deadline = Some(fields.text("deadline")).filter(|text| !text.is_empty()).map(Millis::parse);
+            let deadline =
+                deadline.transpose().map_err(|error| Problem::bad_request(format!("deadline: {error}")))?;
+            let reason =
+                Some(fields.text("reason")).filter(|text| !text.is_empty()).unwrap_or(DRAIN_REASON_DEFAULT);
+            service.drain(by, &ids[0], deadline.map(|time| time.0), reason.to_owned()).await
+        }
+        Action::Undrain => service.undrain(by, &ids[0]).await,
+        Action::Approve | Action::Reject => service
+            .answer_approval(by, &ids[0], action == Action::Approve, fields.text("comment"))
+            .await
+            .map(|_| 1),
+    };
+    done.map(|_| Vec::new()).map_err(visit::problem)
+}
+
+pub async fn perform(Extension(visit): Extension<Visit>, request: Request) -> Response {
+    let done = async {
+        let (action, fields) = (asked(&visit)?, checked_form(&visit, request).await?);
+        let failed = Box::pin(change(&visit, action, &fields)).await?;
+        Ok::<_, Problem>((failed, fields))
+    };
+    match done.await {
+        Ok((failed, fields)) if failed.is_empty() => go_to(StatusCode::OK, &back(&fields)),
+        Ok((failed, fields)) => {
+            let title = format!("{} of {} jobs were not changed", failed.len(), fields.all("id").len());
+            let content = html! {
+                div.dialog {
+                    h1 { (title) }
+                    ul.rows {
+                        @for (id, reason) in &failed { li { strong { "Job " (id) } span.sub { (reason) } } }
+                    }
+                    p { a.button href={ "." (back(&fields)) } { "Continue" } }
+                }
+            };
+            frame::still_page(&visit, StatusCode::OK, &title, &content)
+        }
+        Err(problem) => frame::failed(&visit, &problem),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_security::access::{Effect, rule_of};
+
+    #[test]
+    fn dashboard_actions_are_admitted_as_changes() {
+        for action in Action::ALL {
+            let call = call_of(&format!("/actions/{}", action.row().0));
+            assert_eq!(rule_of(call).map(|(_, rule)| rule.effect), Some(Effect::Change), "{action:?}");
+        }
+    }
+
+    #[test]
+    fn dashboard_action_returns_only_to_this_host() {
+        let after = |query: &str| back(&Fields::parse(query.as_bytes()));
+        assert_eq!(after("back=jobs%3Fstate%3Dfailed"), "/jobs?state=failed");
+        for other in ["back=./", "back=/other.example", "back=%5Cother.example", "back=.//other.example"] {
+            assert_eq!(after(other), "/", "{other}");
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Bars that show the parts of a whole.
+
+use super::percent;
+use crate::words;
+use maud::{Markup, html};
+use muster_documents::{ClassesDoc, CountsDoc};
+
+/// The smallest width of a part that is not empty. One failure among 100,000 tasks stays visible.
+const PART_MIN: f64 = 0.012;
+
+/// Begin and width of each part, from 0 to 1. `whole` can be more than their sum.
+fn spans(values: &[f64], whole: f64) -> Vec<(f64, f64)> {
+    let widths: Vec<f64> =
+        values.iter().map(|value| if *value > 0.0 { (value / whole).max(PART_MIN) } else { 0.0 }).collect();
+    let scale = widths.iter().sum::<f64>().max(1.0);
+    let mut begin = 0.0;
+    let span = |width: &f64| {
+        begin += width / scale;
+        (begin - width / scale, width / scale)
+    };
+    widths.iter().map(span).collect()
+}
+
+/// The rectangles of parts with a class and a value, for a place inside another chart.
+pub fn rectangles(parts: &[(&str, f64)], whole: f64) -> Markup {
+    let values: Vec<f64> = parts.iter().map(|(_, value)| *value).collect();
+    html! {
+        @for ((class, _), (begin, width)) in parts.iter().zip(spans(&values, whole)) {
+            @if width > 0.0 { rect class=(class) x=(percent(begin)) width=(percent(width)) height="100%" {} }
+        }
+    }
+}
+
+pub fn bar(label: &str, parts: &[(&str, f64)], whole: f64) -> Markup {
+    html! { svg.bar role="img" aria-label=(label) { (rectangles(parts, whole)) } }
+}
+
+pub fn parts_of(counts: &CountsDoc) -> [(&'static str, f64); 4] {
+    let parts = [
+        ("good", counts.succeeded),
+        ("bad", counts.failed),
+        ("calm", counts.skipped + counts.cancelled),
+        ("busy", counts.live()),
+    ];
+    parts.map(|(class, count)| (class, count as f64))
+}
+
+/// The progress of a job or a task.
+pub fn progress(counts: &CountsDoc) -> Markup {
+    html! {
+        div.progress title=(words::counts(counts)) {
+            (bar(&words::counts(counts), &parts_of(counts), counts.total as f64))
+            span {
+                (words::number(counts.succeeded)) "/" (words::number(counts.total))
+                @if counts.live() > 0 { ", " (words::number(counts.live())) " running" }
+            }
+        }
+    }
+}
+
+/// What the colours of a chart mean: a class and a text for each.
+pub fn legend<T: AsRef<str>>(entries: &[(&str, T)]) -> Markup {
+    html! { ul.legend { @for (class, text) in entries { li class=(class) { (text.as_ref()) } } } }
+}
+
+/// The classes of GPU time, each with its colour and its name.
+pub fn classes(doc: &ClassesDoc) -> [(&'static str, &'static str, f64); 7] {
+    [
+        ("good", "useful", doc.useful),
+        ("warn", "allocated but unused", doc.held_empty),
+        ("busy", "starting", doc.starting + doc.restarting),
+        ("violet", "waiting for peers", doc.waiting_for_peers),
+        ("bad", "lost work", doc.lost),
+        ("dark", "unhealthy", doc.unhealthy),
+        ("calm", "free", doc.idle),
+    ]
+}
+
+/// GPU time by class, as a part of `whole` seconds.
+pub fn classes_bar(seconds: &ClassesDoc, whole: f64) -> Markup {
+    let named = classes(seconds).into_iter().filter(|(_, _, value)| *value > 0.0);
+    let label: Vec<String> =
+        named.map(|(_, name, value)| format!("{} h {name}", words::hours(value))).collect();
+    let label = if label.is_empty() { "no GPU time".to_owned() } else { label.join(", ") };
+    bar(&label, &classes(seconds).map(|(class, _, value)| (class, value)), whole)
+}
+
+pub fn classes_legend(seconds: &ClassesDoc) -> Markup {
+    let named = classes(seconds).into_iter().filter(|(_, _, value)| *value > 0.0);
+    let entry = |(class, name, value): (&'static str, &str, f64)| {
+        (class, format!("{name} {} h ({:.0} %)", words::hours(value), value / seconds.total * 100.0))
+    };
+    legend(&named.map(entry).collect::<Vec<_>>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dashboard_bar_shows_one_failure_among_many_tasks() {
+        let found = spans(&[99_999.0, 1.0, 0.0], 100_000.0);
+        assert!(found[1].1 > 0.01 && found[2].1 <= 0.0, "{found:?}");
+        assert!((found[1].0 + found[1].1 - 1.0).abs() < 1e-9, "{found:?}");
+    }
+}

@@ -1,0 +1,169 @@
+//! The first page: what runs, waits and fails, the GPUs, the members, and what needs attention.
+
+use super::attention::Findings;
+use super::gpu_state::{GpuState, Tally};
+use super::{Page, service_levels};
+use crate::charts::bars;
+use crate::parts::{card, card_with, empty, expected_start, job_link, state, tile, time};
+use crate::visit::Visit;
+use crate::words::{self, count, number};
+use maud::{Markup, html};
+use muster_api::cluster::events::EventFilter;
+use muster_api::views::JobFilter;
+use muster_documents::{ClusterDoc, EventsDoc, ExplainDoc, JobSummary, JobsDoc};
+use muster_http::rest::Problem;
+use muster_model::values::rfc3339::rfc3339;
+use muster_storage::util::clock::wall_ms;
+use serde_json::json;
+use std::time::Duration;
+
+/// Number of jobs in each list, and of events.
+const LISTED: u32 = 6;
+/// Number of waiting jobs with an estimate. Each one costs an explanation.
+const ESTIMATED: usize = 3;
+const FINDINGS_MAX: usize = 10;
+const DAY_MS: u64 = 86_400_000;
+
+async fn jobs(visit: &Visit, states: &[&str], since_ago_ms: Option<u64>) -> Result<JobsDoc, Problem> {
+    let states = states.iter().map(|state| (*state).to_owned()).collect();
+    let filter = JobFilter { states, since_ago_ms, limit: LISTED, count: true, ..JobFilter::default() };
+    Ok(visit.read_if_allowed("GET /v1/jobs", visit.service.list_jobs(&filter)).await?.unwrap_or_default())
+}
+
+fn total(doc: &JobsDoc) -> u64 {
+    doc.jobs.len() as u64 + doc.omitted.unwrap_or(0)
+}
+
+fn list(
+    title: &str,
+    address: &str,
+    doc: &JobsDoc,
+    none: &str,
+    detail: impl Fn(&JobSummary) -> Markup,
+) -> Markup {
+    let all =
+        html! { @if total(doc) > doc.jobs.len() as u64 { a href=(address) { "All " (number(total(doc))) } } };
+    let content = html! {
+        @if doc.jobs.is_empty() { (empty(none)) } @else {
+            ul.rows { @for job in &doc.jobs {
+                li id={ "job-" (job.id) } {
+                    div.spread { (job_link(job.id, &job.name)) span.muted { (job.user) } }
+                    (detail(job))
+                }
+            } }
+        }
+    };
+    card_with(title, all, content)
+}
+
+fn members(cluster: &ClusterDoc) -> Markup {
+    html! {
+        ul.rows { @for member in &cluster.members {
+            li.spread {
+                span { "Member " (member.id) " " span.muted { (member.address) } } (state(&member.role))
+            }
+        } }
+        p.muted { "Term " (cluster.term) ", version " (cluster.version) "." }
+    }
+}
+
+fn events(doc: &EventsDoc) -> Markup {
+    html! {
+        ul.events {
+            @for event in doc.events.iter().rev() { li { (time(&event.time)) span { (event.text) } } }
+        }
+    }
+}
+
+pub async fn page(visit: Visit) -> Result<Page, Problem> {
+    let (service, now) = (&visit.service, wall_ms());
+    let workers = visit.read("GET /v1/workers", service.list_workers()).await?;
+    let cluster = visit.read("GET /v1/cluster", async { Ok(service.cluster().await) }).await?;
+    let pools = visit.read("GET /v1/pools", service.list_pools()).await?;
+    let budgets = visit.read_if_allowed("GET /v1/budgets", service.budgets()).await?.unwrap_or_default();
+    let approvals = visit.read_if_allowed("GET /v1/approvals", service.list_approvals()).await?;
+    let approvals = approvals.map(|doc| doc.approvals).unwrap_or_default();
+    let objectives = service_levels::read(&visit).await?;
+    let running = jobs(&visit, &["running"], None).await?;
+    let waiting = jobs(&visit, &["pending", "held"], None).await?;
+    let failed = jobs(&visit, &["failed"], Some(7 * DAY_MS)).await?;
+    let month = rfc3339(now).get(..7).unwrap_or_default().to_owned();
+    let cost =
+        visit.read_if_allowed("GET /v1/cost", service.cost("pool", None, Some(&month), Some(&month))).await?;
+    let newest = EventFilter { limit: LISTED as usize, ..EventFilter::default() };
+    let happened = visit.read_if_allowed("Api/ListEvents", service.events(newest, Duration::ZERO)).await?;
+    let pending: Vec<u64> =
+        waiting.jobs.iter().filter(|job| job.state == "pending").map(|job| job.id).collect();
+    let mut explained: Vec<ExplainDoc> = Vec::new();
+    for id in pending.into_iter().take(ESTIMATED) {
+        let id = id.to_string();
+        explained.extend(
+            visit.read("GET /v1/jobs/{id}/explain", service.explain_with(&id, visit.patience)).await.ok(),
+        );
+    }
+
+    let mut findings = Findings::default();
+    findings.of_members(&cluster);
+    findings.of_workers(&workers.workers);
+    findings.of_approvals(&approvals);
+    findings.of_objectives(&objectives);
+    findings.of_pools(&pools.pools);
+    findings.of_budgets(&budgets.budgets);
+    let gpus = Tally::of(&workers.workers);
+    let ready = workers.workers.iter().filter(|worker| worker.state == "ready").count();
+    let reason = |job: &JobSummary| {
+        html! {
+            @if let Some(reason) = &job.reason { span.sub { (words::shortened(reason, 300)) } }
+        }
+    };
+    let progress = |job: &JobSummary| bars::progress(&job.tasks);
+    let estimate = |job: &JobSummary| {
+        let found = explained.iter().find(|doc| doc.id == job.id.to_string());
+        html! { (reason(job)) @if let Some(doc) = found { span.sub { (expected_start(doc, now)) } } }
+    };
+    let body = html! {
+        div.title {
+            h1 { "Cluster" }
+            p.muted {
+                @if let Some(leader) = cluster.leader { "Member " (leader) " leads" } @else { "No leader" }
+                " · " (cluster.answering) " of " (count(u64::from(cluster.voters), "member")) " up · "
+                (ready) " of " (count(workers.workers.len() as u64, "worker")) " ready"
+            }
+        }
+        div.tiles id="tiles" {
+            (tile("Running jobs", &number(total(&running)), "now", Some("jobs?state=running")))
+            (tile("Waiting jobs", &number(total(&waiting)), "now", Some("jobs?state=waiting")))
+            (tile("Failed jobs", &number(total(&failed)), "submitted within 7 days",
+                Some("jobs?state=failed&since=7d")))
+            (tile("Free GPUs", &number(gpus.count(GpuState::Free)),
+                &format!("of {}; {} allocated", number(gpus.total()), number(gpus.allocated())),
+                Some("gpus")))
+            @if let Some(cost) = &cost {
+                @let (money, seconds) = (&cost.total.usd, &cost.total.gpu_seconds);
+                @let has_unused = money.idle + money.unhealthy + seconds.idle + seconds.unhealthy > 0.0;
+                @let of = if has_unused { "jobs and unused capacity" } else { "jobs" };
+                (tile("Cost this month", &words::usd(money.total),
+                    &format!("{of} so far; {} GPU-hours", words::hours(seconds.total)), Some("cost")))
+            }
+        }
+        @if !findings.is_empty() { (card("Needs attention", findings.list(FINDINGS_MAX))) }
+        @if gpus.total() > 0 { (card_with("GPUs", html! { a href="gpus" { "Heat map" } }, gpus.chart())) }
+        div.columns id="jobs" {
+            (list("Running", "jobs?state=running", &running, "No job runs.", progress))
+            (list("Waiting", "jobs?state=waiting", &waiting, "No job waits.", estimate))
+            (list("Failed", "jobs?state=failed&since=7d", &failed, "No job of the last 7 days failed.",
+                reason))
+        }
+        div.columns id="more" {
+            (card("Members", members(&cluster)))
+            @if let Some(doc) = &happened { (card("Recent events", events(doc))) }
+        }
+    };
+    Ok(Page::new("Cluster", body, move || {
+        json!({
+            "cluster": cluster, "workers": workers.workers, "pools": pools.pools, "budgets": budgets.budgets,
+            "running": running, "waiting": waiting, "failed": failed, "explanations": explained, "cost": cost,
+            "events": happened, "approvals": approvals, "objectives": objectives,
+        })
+    }))
+}

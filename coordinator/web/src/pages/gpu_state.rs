@@ -1,0 +1,127 @@
+//! What a GPU does now, and the numbers of GPUs by that state.
+
+use crate::charts::bars;
+use crate::words::number;
+use maud::{Markup, html};
+use muster_documents::{GpuDoc, WorkerDoc};
+
+/// Below this utilization in thousandths, an allocated GPU counts as idle.
+const IDLE_BELOW: u32 = 50;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GpuState {
+    InUse,
+    /// Allocated, and the last measurement shows almost no load.
+    Idle,
+    /// Allocated, without a measurement, as a simulated GPU is.
+    Unmeasured,
+    Free,
+    /// Healthy and not allocated, but its worker takes no tasks.
+    Closed,
+    Broken,
+}
+
+impl GpuState {
+    const ALL: [Self; 6] =
+        [Self::InUse, Self::Unmeasured, Self::Idle, Self::Free, Self::Closed, Self::Broken];
+
+    pub fn of(worker: &WorkerDoc, gpu: &GpuDoc) -> Self {
+        if gpu.health != "healthy" || worker.state == "lost" {
+            return Self::Broken;
+        }
+        let is_open = worker.state == "ready"
+            && worker.breaker.is_none()
+            && worker.notice.as_ref().is_none_or(|notice| notice.kind != "preemption")
+            && !worker.disk_full
+            && !worker.shim_hangs;
+        match (&gpu.held_by, gpu.sample.as_ref().and_then(|sample| sample.utilization_permille)) {
+            (Some(_), Some(load)) if load < IDLE_BELOW => Self::Idle,
+            (Some(_), Some(_)) => Self::InUse,
+            (Some(_), None) => Self::Unmeasured,
+            (None, _) if is_open => Self::Free,
+            (None, _) => Self::Closed,
+        }
+    }
+
+    pub fn class(self) -> &'static str {
+        match self {
+            Self::InUse => "busy",
+            Self::Idle => "warn",
+            Self::Unmeasured => "teal",
+            Self::Free => "free",
+            Self::Closed => "calm",
+            Self::Broken => "bad",
+        }
+    }
+
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::InUse => "in use",
+            Self::Idle => "allocated but idle",
+            Self::Unmeasured => "allocated, not measured",
+            Self::Free => "free",
+            Self::Closed => "on a worker that takes no tasks",
+            Self::Broken => "broken or lost",
+        }
+    }
+}
+
+/// The states of all GPUs of some workers.
+pub struct Tally(Vec<GpuState>);
+
+impl Tally {
+    pub fn of<'a>(workers: impl IntoIterator<Item = &'a WorkerDoc>) -> Self {
+        let states = |worker: &'a WorkerDoc| worker.gpus.iter().map(move |gpu| GpuState::of(worker, gpu));
+        Self(workers.into_iter().flat_map(states).collect())
+    }
+
+    pub fn total(&self) -> u64 {
+        self.0.len() as u64
+    }
+
+    pub fn count(&self, state: GpuState) -> u64 {
+        self.0.iter().filter(|found| **found == state).count() as u64
+    }
+
+    pub fn allocated(&self) -> u64 {
+        self.count(GpuState::InUse) + self.count(GpuState::Idle) + self.count(GpuState::Unmeasured)
+    }
+
+    /// A bar of all GPUs, and their numbers.
+    pub fn chart(&self) -> Markup {
+        let parts = GpuState::ALL.map(|state| (state.class(), self.count(state) as f64));
+        let shown =
+            GpuState::ALL.into_iter().filter(|state| self.count(*state) > 0 || *state == GpuState::Free);
+        let entries: Vec<(&str, String)> = shown
+            .map(|state| (state.class(), format!("{} {}", number(self.count(state)), state.text())))
+            .collect();
+        html! {
+            div.thick { (bars::bar("GPUs by state", &parts, self.total() as f64)) } (bars::legend(&entries))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_documents::GpuSampleDoc;
+
+    #[test]
+    fn dashboard_calls_a_gpu_idle_only_after_a_measurement() {
+        let state = |worker: &str, is_held: bool, load: Option<u32>| {
+            let gpu = GpuDoc {
+                health: "healthy".to_owned(),
+                held_by: is_held.then(|| "1.a#1".to_owned()),
+                sample: Some(GpuSampleDoc { utilization_permille: load, ..GpuSampleDoc::default() }),
+                ..GpuDoc::default()
+            };
+            GpuState::of(&WorkerDoc { state: worker.to_owned(), ..WorkerDoc::default() }, &gpu)
+        };
+        assert_eq!(state("ready", true, Some(10)), GpuState::Idle);
+        assert_eq!(state("ready", true, Some(900)), GpuState::InUse);
+        assert_eq!(state("ready", true, None), GpuState::Unmeasured);
+        assert_eq!(state("ready", false, Some(0)), GpuState::Free);
+        assert_eq!(state("draining", false, Some(0)), GpuState::Closed);
+        assert_eq!(state("lost", true, Some(900)), GpuState::Broken);
+    }
+}

@@ -1,0 +1,195 @@
+//! One job: why it failed or waits, its graph, its timeline, its tasks and its cost.
+
+use super::{Pace, Page, job_cards, job_id};
+use crate::actions::Action;
+use crate::charts::{bars, graph, timeline};
+use crate::parts::{card, card_with, empty, pairs, state, table, tabs, task_address, tile, time};
+use crate::visit::{Visit, link};
+use crate::words::{self, number};
+use maud::{Markup, html};
+use muster_api::service::Verb;
+use muster_api::views::{OutputPage, TaskPage};
+use muster_documents::{CostRowDoc, CountsDoc, JobDoc};
+use muster_http::rest::Problem;
+use muster_storage::util::clock::wall_ms;
+use serde_json::json;
+
+const GET: &str = "GET /v1/jobs/{id}";
+/// Number of tasks in the table, and of outputs.
+const LISTED: u32 = 50;
+/// Maximum number of tasks that are read for the graph. An array is one task.
+const GRAPH_MAX: u64 = 10_000;
+const STATES: [(&str, &str); 5] = [
+    ("", "All"),
+    ("failed", "Failed"),
+    ("running", "Running"),
+    ("ready", "Ready"),
+    ("succeeded", "Succeeded"),
+];
+
+/// The buttons for a job, a task or an index with these counts.
+pub fn buttons(visit: &Visit, id: &str, counts: &CountsDoc, is_held: bool) -> Markup {
+    let is_open = counts.finished() < counts.total;
+    let offered = [
+        (Action::Job(Verb::Rerun), counts.failed + counts.cancelled > 0),
+        (Action::Job(Verb::Release), is_open && (is_held || counts.held > 0)),
+        (Action::Job(Verb::Hold), is_open && !is_held),
+        (Action::Priority, is_open && !id.contains('.')),
+        (Action::Job(Verb::Cancel), is_open),
+    ];
+    html! {
+        div.actions { @for (action, is_offered) in offered { @if is_offered { (action.button(visit, id)) } } }
+    }
+}
+
+fn tiles(job: &JobDoc, cost: Option<&CostRowDoc>, now: i64) -> Markup {
+    let done = format!("{}/{}", number(job.counts.succeeded), number(job.counts.total));
+    let waited = words::took(Some(&job.submitted), job.started.as_deref().or(job.ended.as_deref()), now);
+    let ran = words::took(job.started.as_deref(), job.ended.as_deref(), now);
+    html! {
+        div.tiles id="tiles" {
+            (tile("Tasks succeeded", &done, &words::counts(&job.counts), None))
+            (tile("Waited", &waited,
+                if job.started.is_some() { "until the first start" } else { "since the submission" }, None))
+            (tile("Run time", if ran.is_empty() { "–" } else { ran.as_str() },
+                if job.ended.is_some() { "from the first start to the end" } else { "so far" }, None))
+            @if let Some(cost) = cost {
+                (tile("Cost", &words::usd(cost.usd.total),
+                    &format!("{} GPU-hours", words::hours(cost.gpu_seconds.total)), None))
+            }
+        }
+    }
+}
+
+fn tasks(visit: &Visit, job: &JobDoc, chosen: &str, next: Option<u32>) -> Markup {
+    let rows = html! {
+        @for task in &job.tasks {
+            @let failure = task.attempts.iter().rev().find(|attempt| attempt.state == "failed");
+            @let cause = failure.filter(|_| task.counts.failed > 0).and_then(|last| last.cause_text.as_ref());
+            @let remark = cause.or(task.blocker.as_ref()).or(task.reason.as_ref());
+            tr id={ "task-" (task.name) } {
+                td { a href=(task_address(job.id, &task.name, None)) { (task.name) } }
+                td { (state(&task.state)) }
+                td { (bars::progress(&task.counts)) }
+                td.wide {
+                    @if let Some(remark) = remark { (words::shortened(remark, 300)) }
+                    @if task.reused > 0 { span.sub { (job_cards::reused(task)) } }
+                    @if let Some(requests) = &task.requests { span.sub { (requests) } }
+                }
+            }
+        }
+    };
+    let is_long = job.tasks_omitted > 0 || !chosen.is_empty() || !visit.fields.text("from").is_empty();
+    // The first page has the failed tasks first, so the pages in the order of the file begin at 0.
+    let next = next.or((job.tasks_omitted > 0).then_some(0)).map(|from| from.to_string());
+    let content = html! {
+        @if job.tasks.is_empty() { (empty("No task has this state.")) } @else {
+            (table("Tasks", &["Task", "State", "Progress", "Details"], rows))
+        }
+        @if let Some(from) = &next {
+            div.spread.foot {
+                span.muted { (number(job.tasks_omitted)) " more" }
+                a.button href={ (visit.with(&[("from", from.as_str())])) "#tasks" } {
+                    @if from == "0" { "List all" } @else { "Next" }
+                }
+            }
+        }
+    };
+    card_with(
+        "Tasks",
+        html! { @if is_long { (tabs(visit, "State of the tasks", "state", chosen, &STATES)) } },
+        content,
+    )
+}
+
+pub async fn page(visit: Visit) -> Result<Page, Problem> {
+    let (service, now, number) = (&visit.service, wall_ms(), job_id(&visit)?);
+    let id = number.to_string();
+    let chosen = visit.fields.choice("state", &STATES.map(|(word, _)| word))?;
+    let wanted = TaskPage {
+        states: [chosen].into_iter().filter(|state| !state.is_empty()).map(str::to_owned).collect(),
+        limit: LISTED,
+        from: visit.fields.number("from")?,
+        ..TaskPage::default()
+    };
+    let (job, next) = visit.read(GET, service.get_job_page(&id, &wanted)).await?;
+    let is_filtered = !chosen.is_empty() || wanted.from.is_some();
+    let is_whole = job.tasks_omitted == 0 && !is_filtered;
+    let total = if is_filtered {
+        // A summary counts all tasks as omitted.
+        visit.read(GET, service.get_job_summary(&id)).await?.tasks_omitted
+    } else {
+        job.tasks.len() as u64 + job.tasks_omitted
+    };
+    let is_drawn = total <= GRAPH_MAX;
+    let brief = TaskPage { brief: true, from: Some(0), ..TaskPage::default() };
+    let all = if is_drawn && !is_whole {
+        Some(visit.read(GET, service.get_job_page(&id, &brief)).await?.0)
+    } else {
+        None
+    };
+    let counts = &job.counts;
+    let has_question =
+        counts.failed + counts.ready + counts.held > 0 || (job.ended.is_none() && counts.live() == 0);
+    let explained = if has_question {
+        visit.read("GET /v1/jobs/{id}/explain", service.explain_with(&id, visit.patience)).await.ok()
+    } else {
+        None
+    };
+    let last_lines = job_cards::last_lines(&visit, explained.as_ref()).await;
+    let cost = visit.read("GET /v1/cost", async { Ok(service.cost_of_jobs(&[number]).pop()) }).await?;
+    let first = OutputPage { task: None, after: None, limit: LISTED as usize };
+    let outputs = visit.read("GET /v1/jobs/{id}/outputs", service.list_outputs(number, &first)).await.ok();
+    let mut approvals = Vec::new();
+    if job.ended.is_none() {
+        approvals = visit.read("GET /v1/approvals", service.list_approvals()).await?.approvals;
+        approvals.retain(|approval| approval.job == number);
+    }
+    let may_change = visit.changeable(Action::Job(Verb::Cancel).call()).await.has(&job.queue);
+
+    let nodes = all.as_ref().map_or(&job.tasks, |all| &all.tasks);
+    let picture = if is_drawn { graph::of_tasks(number, nodes) } else { None };
+    let body = html! {
+        div.title {
+            div {
+                h1 { span.id { (job.id) } " " (job.name) " " (state(&job.state)) }
+                p.muted {
+                    "Submitted by " a href=(link("jobs", &[("user", job.user.as_str())])) { (job.user) }
+                    " to queue " a href=(link("jobs", &[("queue", job.queue.as_str())])) { (job.queue) }
+                    " at " (time(&job.submitted)) ", priority " (job.priority) " " (pairs(&job.labels))
+                }
+            }
+            @if may_change { (buttons(&visit, &id, &job.counts, job.state == "held")) }
+        }
+        (job_cards::approvals(&visit, &approvals))
+        @if let Some(doc) = &explained {
+            (job_cards::failures(doc, last_lines.as_ref()))
+            @if approvals.is_empty() || job.counts.ready > 0 { (job_cards::waits(doc, &job, now)) }
+        }
+        (tiles(&job, cost.as_ref(), now))
+        @if let Some(picture) = &picture {
+            @if nodes.len() > 1 { (card("Graph", picture.clone())) }
+        } @else {
+            (card("Graph", empty("This job has too many different tasks for a picture.")))
+        }
+        @if let Some(chart) = timeline::draw(&job, now) { (card("Timeline", chart)) }
+        (tasks(&visit, &job, chosen, next))
+        div.columns id="more" {
+            @if let Some(cost) = cost.as_ref().filter(|cost| cost.gpu_seconds.total > 0.0) {
+                (job_cards::gpu_time(cost))
+            }
+            @if !job.params.is_empty() { (card("Parameters", job_cards::parameters(&job.params))) }
+            @if let Some((doc, has_more)) = &outputs { (job_cards::outputs(job.id, doc, *has_more)) }
+        }
+        (job_cards::events(&job))
+    };
+    let (title, pace) =
+        (format!("{} {}", job.id, job.name), if job.ended.is_some() { Pace::Slow } else { Pace::Changes });
+    let data = move || {
+        json!({
+            "job": job, "explanation": explained, "cost": cost, "approvals": approvals,
+            "outputs": outputs.map(|found| found.0.outputs)
+        })
+    };
+    Ok(Page::new(title, body, data).at(pace))
+}

@@ -1,0 +1,217 @@
+//! The sections that the pages of a job and of a task share, and the smaller ones of a job.
+
+use super::log::{self, Log};
+use crate::actions::Action;
+use crate::charts::bars;
+use crate::parts::{artifact_address, attempt_link, badge, card, card_with, expected_start, time};
+use crate::visit::Visit;
+use crate::words::{self, AttemptId, count};
+use maud::{Markup, html};
+use muster_api::jobs::logs::LogQuery;
+use muster_documents::{ApprovalDoc, CostRowDoc, ExplainDoc, JobDoc, OutputsDoc, TaskDoc, TimelineDoc};
+use muster_model::ids::JobId;
+use std::collections::BTreeMap;
+
+/// Number of failures, waiting tasks and reasons that are described.
+const DESCRIBED: usize = 5;
+/// Number of lines of stderr below a failure.
+const LAST_LINES: u64 = 6;
+/// Number of events that are always visible, and of all listed ones.
+const EVENTS_OPEN: usize = 8;
+const EVENTS_MAX: usize = 100;
+
+/// The end of the stderr of the first failure. `None` if it cannot be read.
+pub async fn last_lines(visit: &Visit, explained: Option<&ExplainDoc>) -> Option<Log> {
+    let id = AttemptId::parse(&explained?.ends.first()?.attempt)?;
+    let query = LogQuery {
+        job: JobId(id.job),
+        task: Some(id.task.to_owned()),
+        index: id.index.parse().ok(),
+        attempt: id.number.parse().ok(),
+        stderr: true,
+        tail: Some(LAST_LINES),
+        ..LogQuery::default()
+    };
+    log::read(visit, query, "").await.ok().filter(|log| !log.lines.is_empty())
+}
+
+/// What failed, and why.
+pub fn failures(doc: &ExplainDoc, last_lines: Option<&Log>) -> Markup {
+    html! {
+        @if !doc.ends.is_empty() {
+            section.callout.bad id="failures" {
+                h2 { "What failed" }
+                @for (position, end) in doc.ends.iter().take(DESCRIBED).enumerate() {
+                    p {
+                        (attempt_link(&end.attempt)) " " strong { (end.text) } "."
+                        @if end.indices.len() > 1 {
+                            " " (count(end.indices.len() as u64 - 1, "other task"))
+                            " of the array ended in the same way."
+                        }
+                        @if let Some(step) = end.checkpoint_step {
+                            " A rerun continues from step " (step) "."
+                        }
+                    }
+                    @if let Some(log) = last_lines.filter(|_| position == 0) {
+                        pre { @for line in &log.lines { (line.text) "\n" } }
+                    }
+                }
+                @if doc.ends.len() > DESCRIBED { p { "The table of tasks has more failures." } }
+            }
+        }
+    }
+}
+
+/// The number of GPUs in the requests of a task, if it needs several whole ones.
+fn several_gpus(requests: &str) -> Option<u32> {
+    let amount = requests.strip_prefix("GPUs ")?.split([',', '(']).next()?;
+    amount.trim().parse::<u32>().ok().filter(|gpus| *gpus > 1)
+}
+
+/// Why tasks wait, and when they start.
+pub fn waits(doc: &ExplainDoc, job: &JobDoc, now: i64) -> Markup {
+    // A task that waits only for its parents needs no explanation while others are ready.
+    let has_ready = doc.tasks.iter().any(|task| task.state != "waiting" && !task.blockers.is_empty());
+    let shown: Vec<_> = doc
+        .tasks
+        .iter()
+        .filter(|task| !task.blockers.is_empty() && (task.state != "waiting" || !has_ready))
+        .take(DESCRIBED)
+        .collect();
+    html! {
+        @if !shown.is_empty() {
+            section.callout.warn id="waits" {
+                h2 { "Why it waits" }
+                p { (expected_start(doc, now)) }
+                @for task in shown.iter().filter(|task| task.state == "ready") {
+                    @let own = job.tasks.iter().find(|own| own.name == task.task);
+                    @if let Some(gpus) = own.and_then(|own| own.requests.as_deref()).and_then(several_gpus) {
+                        p {
+                            code { (task.task) } " needs " strong { (gpus) " GPUs on one worker" }
+                            ". Free GPUs of different workers do not add up to that."
+                        }
+                    }
+                }
+                ul { @for task in &shown { @for blocker in task.blockers.iter().take(DESCRIBED) {
+                    li {
+                        code { (task.task) } ": "
+                        @if task.state == "ready" && blocker.count > 0 {
+                            "on " (blocker.count) " of " (count(task.workers, "worker")) ", "
+                        }
+                        (blocker.reason)
+                        @if !blocker.holders.is_empty() {
+                            span.muted {
+                                " · used by " @if blocker.holders.len() == 1 { "job" } @else { "jobs" }
+                                @for job in blocker.holders.iter().take(10) {
+                                    " " a href={ "jobs/" (job) } { (job) }
+                                }
+                            }
+                        }
+                    }
+                } } }
+                @if let Some(position) = doc.position { p { "Position in the queue: " (position) "." } }
+                @if let Some(change) = &doc.smallest_change { p { "To start it now: " (change) } }
+            }
+        }
+    }
+}
+
+pub fn gpu_time(cost: &CostRowDoc) -> Markup {
+    let seconds = &cost.gpu_seconds;
+    card(
+        "GPU time",
+        html! { div.thick { (bars::classes_bar(seconds, seconds.total)) } (bars::classes_legend(seconds)) },
+    )
+}
+
+pub fn parameters(params: &BTreeMap<String, String>) -> Markup {
+    html! {
+        dl {
+            @for (name, value) in params.iter().take(100) {
+                dt { (name) } dd { code { (words::shortened(value, 500)) } }
+            }
+        }
+    }
+}
+
+pub fn outputs(job: u64, doc: &OutputsDoc, has_more: bool) -> Markup {
+    let list = html! {
+        ul.rows { @for output in &doc.outputs {
+            li.spread {
+                span {
+                    a href=(artifact_address(&format!("{job}.{}", output.id), "")) { (output.id) }
+                    @if output.rejected { " " (badge("bad", "violates a contract")) }
+                }
+                a href={ "." (output.url) } download { "Download " (words::bytes(output.size)) }
+            }
+        } }
+        @if has_more { p.muted { "These are the first " (doc.outputs.len()) "." } }
+    };
+    let lineage = html! { a href=(artifact_address(&job.to_string(), "")) { "Lineage" } };
+    html! { @if !doc.outputs.is_empty() { (card_with("Artifacts", lineage, list)) } }
+}
+
+/// Which results a task has from earlier jobs.
+pub fn reused(task: &TaskDoc) -> Markup {
+    html! {
+        "Reused " (count(task.reused, "result")) " of job"
+        @for job in &task.reused_from { " " a href={ "jobs/" (job) } { (job) } }
+    }
+}
+
+/// The tasks that wait for approval, with the buttons for a user who may answer.
+pub fn approvals(visit: &Visit, all: &[ApprovalDoc]) -> Markup {
+    html! {
+        @for approval in all.iter().take(DESCRIBED) {
+            @let id = format!("{}.{}", approval.job, approval.task);
+            section.callout.busy.title id={ "approval-" (approval.task) } {
+                div {
+                    h2 { (approval.task) " waits for approval" }
+                    p { (approval.message) }
+                    p.muted {
+                        "Since " (time(&approval.since)) ". Roles that may answer: " (approval.by.join(", "))
+                        ". Answer on this page, or with " code { "muster approve " (id) } "."
+                    }
+                }
+                @if approval.may_answer && visit.may(Action::Approve.call()) {
+                    div.actions { (Action::Approve.button(visit, &id)) (Action::Reject.button(visit, &id)) }
+                }
+            }
+        }
+    }
+}
+
+/// The newest events, newest first.
+pub fn events(job: &JobDoc) -> Markup {
+    let newest: Vec<&TimelineDoc> = job.timeline.iter().rev().take(EVENTS_MAX).collect();
+    let (open, folded) = newest.split_at(newest.len().min(EVENTS_OPEN));
+    let list = |events: &[&TimelineDoc]| {
+        html! {
+            ul.events { @for event in events { li { (time(&event.time)) span { (event.text) } } } }
+        }
+    };
+    card(
+        "Events",
+        html! {
+            (list(open))
+            @if !folded.is_empty() {
+                details { summary { (count(folded.len() as u64, "earlier event")) } (list(folded)) }
+            }
+        },
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dashboard_finds_a_request_for_several_gpus() {
+        for requests in ["GPUs 8", "GPUs 8, time limit 1h", "GPUs 8 (H100), time limit 1h"] {
+            assert_eq!(several_gpus(requests), Some(8), "{requests}");
+        }
+        for requests in ["GPUs 1", "GPUs 0.500", "GPUs 2 of 1g.10gb", "time limit 1h"] {
+            assert_eq!(several_gpus(requests), None, "{requests}");
+        }
+    }
+}

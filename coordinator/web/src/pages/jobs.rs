@@ -1,0 +1,177 @@
+//! The list of jobs, with filters, and with cancel and rerun of several.
+
+use super::Page;
+use crate::actions::Action;
+use crate::charts::bars;
+use crate::parts::{empty, job_link, state, tabs, time};
+use crate::visit::{Changeable, Visit};
+use crate::words::{self, count};
+use maud::{Markup, html};
+use muster_api::service::Verb;
+use muster_api::views::JobFilter;
+use muster_documents::{CostRowDoc, JobSummary};
+use muster_http::rest::Problem;
+use muster_model::values::duration::Millis;
+use muster_storage::util::clock::wall_ms;
+use serde_json::json;
+
+/// Number of jobs on a page.
+const LISTED: u32 = 50;
+const NO_JOB: &str = "There is no job yet. Start one with: muster run -- echo hello";
+const STATES: [(&str, &str); 6] = [
+    ("", "All"),
+    ("running", "Running"),
+    ("waiting", "Waiting"),
+    ("failed", "Failed"),
+    ("succeeded", "Succeeded"),
+    ("cancelled", "Cancelled"),
+];
+
+fn filter(visit: &Visit, state: &str) -> Result<JobFilter, Problem> {
+    let fields = &visit.fields;
+    let states = match state {
+        "" => Vec::new(),
+        "waiting" => vec!["pending".to_owned(), "held".to_owned()],
+        state => vec![state.to_owned()],
+    };
+    let since = Some(fields.text("since")).filter(|text| !text.is_empty()).map(Millis::parse).transpose();
+    let since = since
+        .map_err(|error| Problem::bad_request(format!("since: {error}")).hint("write 30m, 12h or 7d"))?;
+    let user = if fields.text("mine").is_empty() { fields.text("user") } else { visit.user() };
+    Ok(JobFilter {
+        states,
+        queue: fields.text("queue").to_owned(),
+        user: user.to_owned(),
+        labels: fields.all("label"),
+        since_ago_ms: since.map(|time| time.0),
+        name: fields.text("name").to_owned(),
+        limit: LISTED,
+        before: fields.number("before")?.unwrap_or(0),
+        count: true,
+        ..JobFilter::default()
+    })
+}
+
+fn form(visit: &Visit, state: &str) -> Markup {
+    let fields = &visit.fields;
+    let inputs = [
+        ("name", "Name", "exact name"),
+        ("user", "User", ""),
+        ("queue", "Queue", ""),
+        ("label", "Label", "key=value"),
+        ("since", "Submitted within", "12h"),
+    ];
+    html! {
+        form.filters id="filters" action="jobs" role="search" {
+            @if !state.is_empty() { input type="hidden" name="state" value=(state); }
+            @for (name, label, example) in inputs {
+                label { (label) input name=(name) value=(fields.text(name)) placeholder=(example); }
+            }
+            button { "Filter" }
+        }
+    }
+}
+
+fn row(
+    visit: &Visit,
+    job: &JobSummary,
+    cost: Option<&CostRowDoc>,
+    changeable: Option<&Changeable>,
+    now: i64,
+) -> Markup {
+    let only = |field: &str, value: &str| visit.with(&[(field, value), ("before", "")]);
+    html! {
+        tr id={ "job-" (job.id) } {
+            @if let Some(changeable) = changeable {
+                td.pick { @if changeable.has(&job.queue) {
+                    input type="checkbox" name="id" value=(job.id) aria-label={ "Select job " (job.id) };
+                } }
+            }
+            td.wide {
+                (job_link(job.id, &job.name)) " "
+                @for (key, value) in job.labels.iter().take(4) {
+                    @let label = format!("{key}={value}");
+                    a.chip href=(only("label", &label)) { (words::shortened(&label, 40)) } " "
+                }
+                @if let Some(reason) = &job.reason { span.sub { (words::shortened(reason, 200)) } }
+            }
+            td { (state(&job.state)) }
+            td.minor { (bars::progress(&job.tasks)) }
+            td.minor { a.plain href=(only("user", &job.user)) { (job.user) } }
+            td.minor { a.plain href=(only("queue", &job.queue)) { (job.queue) } }
+            td.minor { (time(&job.submitted)) }
+            td.num.minor { (words::took(job.started.as_deref(), job.ended.as_deref(), now)) }
+            td.num.minor { @if let Some(cost) = cost { (words::hours(cost.gpu_seconds.total)) } }
+            td.num { @if let Some(cost) = cost { (words::usd(cost.usd.total)) } }
+        }
+    }
+}
+
+pub async fn page(visit: Visit) -> Result<Page, Problem> {
+    let (service, now) = (&visit.service, wall_ms());
+    let chosen = visit.fields.choice("state", &STATES.map(|(word, _)| word))?;
+    let filter = filter(&visit, chosen)?;
+    let doc = visit.read("GET /v1/jobs", service.list_jobs(&filter)).await?;
+    let ids: Vec<u64> = doc.jobs.iter().map(|job| job.id).collect();
+    let costs = visit.read("GET /v1/cost", async { Ok(service.cost_of_jobs(&ids)) }).await?;
+    let changeable = visit.changeable(Action::Job(Verb::Cancel).call()).await;
+
+    let changeable = doc.jobs.iter().any(|job| changeable.has(&job.queue)).then_some(&changeable);
+    let older = doc.omitted.unwrap_or(0);
+    let whose = if visit.fields.text("mine").is_empty() { "" } else { "1" };
+    let body = html! {
+        div.title {
+            h1 { "Jobs" }
+            p.muted {
+                (count(doc.jobs.len() as u64 + older, "job")) @if filter.before > 0 {
+                    " before job " (filter.before)
+                }
+            }
+        }
+        div.toolbar {
+            (tabs(&visit, "State", "state", chosen, &STATES))
+            (tabs(&visit, "Owner", "mine", whose, &[("", "All users"), ("1", "Mine")]))
+        }
+        (form(&visit, chosen))
+        form.card id="list" action="actions/cancel" {
+            @if doc.jobs.is_empty() {
+                (empty(if visit.query().is_empty() { NO_JOB } else { "No job matches." }))
+            } @else {
+                div.scroll role="group" aria-label="Jobs" tabindex="0" { table {
+                    thead { tr {
+                        @if changeable.is_some() {
+                            th.pick scope="col" {
+                                span.unseen { "Select" }
+                                input.scripted type="checkbox"
+                                    data-all aria-label="Select all jobs on this page";
+                            }
+                        }
+                        th scope="col" { "Job" } th scope="col" { "State" } th.minor scope="col" { "Tasks" }
+                        th.minor scope="col" { "User" }
+                        th.minor scope="col" { "Queue" } th.minor scope="col" { "Submitted" }
+                        th.num.minor scope="col" { "Run time" }
+                        th.num.minor scope="col" { "GPU-hours" } th.num scope="col" { "Cost" }
+                    } }
+                    tbody { @for job in &doc.jobs {
+                        @let cost = costs.iter().find(|cost| cost.key == job.id.to_string());
+                        (row(&visit, job, cost, changeable, now))
+                    } }
+                } }
+                div.spread.foot {
+                    div.actions { @if changeable.is_some() {
+                        input type="hidden" name="back" value=(visit.with(&[]));
+                        button { "Cancel selected" }
+                        button formaction="actions/rerun" { "Rerun selected" }
+                    } }
+                    div.actions {
+                        @if filter.before > 0 { a.button href=(visit.with(&[("before", "")])) { "Newest" } }
+                        @if let Some(last) = ids.last().filter(|_| older > 0) {
+                            a.button href=(visit.with(&[("before", last.to_string().as_str())])) { "Older" }
+                        }
+                    }
+                }
+            }
+        }
+    };
+    Ok(Page::new("Jobs", body, move || json!({ "jobs": doc.jobs, "omitted": doc.omitted, "cost": costs })))
+}

@@ -1,0 +1,104 @@
+//! The pages. Each one reads its documents, and returns its content and these documents.
+
+mod artifacts;
+mod attention;
+mod cluster;
+mod cost;
+mod gpu_state;
+mod gpus;
+mod job;
+mod job_cards;
+mod jobs;
+mod log;
+mod queues;
+mod schedules;
+mod service_levels;
+mod task;
+mod usage;
+mod worker;
+
+use crate::visit::Visit;
+use axum::http::StatusCode;
+use futures::future::BoxFuture;
+use maud::Markup;
+use muster_http::rest::Problem;
+use serde_json::Value;
+
+/// The entries of the navigation, each with the first parts of the paths that belong to it.
+pub const SECTIONS: &[(&str, &[&str])] = &[
+    ("Cluster", &[""]),
+    ("Jobs", &["jobs"]),
+    ("GPUs", &["gpus", "workers"]),
+    ("Queues", &["queues"]),
+    ("Cost", &["cost"]),
+    ("Artifacts", &["artifacts", "lineage"]),
+    ("Schedules", &["schedules"]),
+];
+
+/// How often an open page is rendered again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pace {
+    /// It changes without entries in the log, as the output of a task does.
+    Always,
+    /// After entries in the log.
+    Changes,
+    /// It shows something that has ended.
+    Slow,
+    /// It is the result of a search.
+    Never,
+}
+
+pub struct Page {
+    pub title: String,
+    pub body: Markup,
+    /// The documents of the page, as a JSON object.
+    pub data: Box<dyn FnOnce() -> Value + Send>,
+    pub pace: Pace,
+}
+
+impl Page {
+    fn new(title: impl Into<String>, body: Markup, data: impl FnOnce() -> Value + Send + 'static) -> Self {
+        Self { title: title.into(), body, data: Box::new(data), pace: Pace::Changes }
+    }
+
+    fn at(self, pace: Pace) -> Self {
+        Self { pace, ..self }
+    }
+}
+
+pub type Render = fn(Visit) -> BoxFuture<'static, Result<Page, Problem>>;
+
+/// The path and the function of each page.
+pub fn all() -> Vec<(&'static str, Render)> {
+    let page = |path: &'static str, render: Render| (path, render);
+    vec![
+        page("/", |visit| Box::pin(cluster::page(visit))),
+        page("/jobs", |visit| Box::pin(jobs::page(visit))),
+        page("/jobs/{id}", |visit| Box::pin(job::page(visit))),
+        page("/jobs/{id}/tasks/{task}", |visit| Box::pin(task::page(visit))),
+        page("/gpus", |visit| Box::pin(gpus::page(visit))),
+        page("/workers/{name}", |visit| Box::pin(worker::page(visit))),
+        page("/queues", |visit| Box::pin(queues::page(visit))),
+        page("/cost", |visit| Box::pin(cost::page(visit))),
+        page("/artifacts", |visit| Box::pin(artifacts::collections(visit))),
+        page("/lineage", |visit| Box::pin(artifacts::one(visit))),
+        page("/schedules", |visit| Box::pin(schedules::list(visit))),
+        page("/schedules/{name}", |visit| Box::pin(schedules::one(visit))),
+    ]
+}
+
+/// Whether users with the same roles cannot share the page: it lists the jobs of its user, or it has output,
+/// whose readers are in the audit log.
+pub fn is_personal(visit: &Visit) -> bool {
+    let can_have_output = visit.path().starts_with("jobs/") && visit.service.guard.reads().is_on();
+    can_have_output || !visit.fields.text("mine").is_empty()
+}
+
+/// The job that the path names.
+fn job_id(visit: &Visit) -> Result<u64, Problem> {
+    visit.name(0).parse().map_err(|_| {
+        let detail = format!("{:?} is not the ID of a job", visit.name(0));
+        Problem::new(StatusCode::NOT_FOUND, "JOB_NOT_FOUND", detail)
+            .hint("the page Jobs finds a job by its name")
+    })
+}

@@ -1,0 +1,355 @@
+//! One task or index: its attempts side by side, their output, its checkpoints and its environment. For an
+//! array without an index, the list of its indices.
+
+use super::log::{self, LINES_MAX, Log};
+use super::{Pace, Page, job, job_cards, job_id, usage};
+use crate::actions::Action;
+use crate::charts::bars;
+use crate::parts::{
+    axes, card, card_with, empty, job_link, matrix_cells, pairs, state, table, tabs, task_address, time,
+    tone, worker_link,
+};
+use crate::visit::{Visit, link};
+use crate::words::{self, count, ms};
+use maud::{Markup, html};
+use muster_api::jobs::logs::LogQuery;
+use muster_api::service::Verb;
+use muster_api::views::{IndexPage, TaskPage};
+use muster_documents::{AttemptDoc, CheckpointDoc, CountsDoc, IndicesDoc, JobDoc, TaskDoc};
+use muster_http::rest::Problem;
+use muster_model::ids::JobId;
+use muster_storage::util::clock::wall_ms;
+use serde_json::json;
+
+const INDICES: &str = "GET /v1/jobs/{id}/tasks/{task}/indices";
+/// Number of indices on a page, and of attempts and checkpoints.
+const INDICES_LISTED: usize = 100;
+const LISTED: usize = 12;
+const STREAMS: [(&str, &str); 3] = [("", "Both"), ("stdout", "stdout"), ("stderr", "stderr")];
+const STATES: [(&str, &str); 5] = [
+    ("", "All"),
+    ("failed", "Failed"),
+    ("running", "Running"),
+    ("ready", "Ready"),
+    ("succeeded", "Succeeded"),
+];
+
+/// How an attempt ended, or where it runs.
+fn sentence(attempt: &AttemptDoc) -> Markup {
+    html! {
+        "Attempt " (attempt.number) " on " (worker_link(attempt.failed_on().unwrap_or(&attempt.worker)))
+        @if let Some(cause) = &attempt.cause_text { ": " strong { (cause) } } @else {
+            " is " strong { (attempt.shown_state()) }
+        }
+        "."
+    }
+}
+
+fn attempts(visit: &Visit, all: &[AttemptDoc], shown: u32, now: i64) -> Markup {
+    let step = |step: Option<u64>| step.map_or_else(|| "–".to_owned(), |step| format!("step {step}"));
+    html! {
+        div.attempts { @for attempt in &all[all.len().saturating_sub(LISTED)..] {
+            @let number = attempt.number.to_string();
+            @let start = attempt.placed.as_deref().and_then(ms).zip(attempt.started.as_deref().and_then(ms));
+            div.attempt.chosen[attempt.number == shown] id={ "attempt-" (number) } {
+                div.spread {
+                    h3 { a href=(visit.with(&[("attempt", number.as_str())])) { "Attempt " (number) } }
+                    (state(attempt.shown_state()))
+                }
+                dl {
+                    dt { "Worker" }
+                    dd {
+                        (worker_link(&attempt.worker)) @if attempt.ranks.len() > 1 {
+                            " and " (count(attempt.ranks.len() as u64 - 1, "other rank"))
+                        }
+                    }
+                    @if !attempt.devices.is_empty() {
+                        dt { "GPUs" } dd title=(attempt.devices.join(" ")) { (attempt.devices.len()) }
+                    }
+                    @if let Some(started) = &attempt.started {
+                        dt { "Started" }
+                        dd {
+                            (time(started)) @if let Some((placed, started)) = start {
+                                span.muted { " after " (words::duration(started - placed)) }
+                            }
+                        }
+                        dt { "Ran" } dd { (words::took(Some(started), attempt.ended.as_deref(), now)) }
+                    }
+                    @if attempt.resumed_step.or(attempt.checkpoint_step).is_some() {
+                        dt { "Resumed" } dd { (step(attempt.resumed_step)) }
+                        dt { "Saved" } dd { (step(attempt.checkpoint_step)) }
+                    }
+                    @if let Some(cause) = &attempt.cause_text { dt { "End" } dd { (cause) } }
+                }
+            }
+        } }
+        @if all.len() > LISTED { p.muted { "These are the last " (LISTED) " of " (all.len()) " attempts." } }
+    }
+}
+
+fn output(visit: &Visit, job: u64, attempt: &AttemptDoc, stream: &str, log: &Log) -> Markup {
+    let (fields, number) = (&visit.fields, attempt.number.to_string());
+    let wanted = fields.text("q");
+    let which = [
+        ("task", visit.name(1)),
+        ("index", fields.text("index")),
+        ("attempt", number.as_str()),
+        ("stream", stream),
+    ];
+    let controls = html! {
+        div.toolbar {
+            (tabs(visit, "Stream", "stream", stream, &STREAMS))
+            form.actions action=(visit.path()) role="search" {
+                @for name in ["index", "attempt", "stream"] {
+                    @if !fields.text(name).is_empty() {
+                        input type="hidden" name=(name) value=(fields.text(name));
+                    }
+                }
+                input type="search" name="q" value=(wanted) aria-label="Search the output"
+                    placeholder="Search the output";
+                button { "Search" }
+            }
+            a href=(link(&format!("v1/jobs/{job}/logs"), &which)) download { "Download" }
+        }
+    };
+    let content = html! {
+        @for note in log.notes.iter().take(5) { p.muted { (note) } }
+        @if log.lines.is_empty() {
+            (empty(if wanted.is_empty() { "There is no output." } else { "No line contains this text." }))
+        } @else {
+            pre.log id="lines" role="group" aria-label={ "Output of attempt " (number) }
+                tabindex="0" { (log.markup(wanted)) }
+        }
+        p.muted {
+            "Attempt " (number) ". "
+            @if !wanted.is_empty() { (count(log.matches, "matching line")) ". " }
+            @if log.lines.len() == LINES_MAX { "These are the last " (LINES_MAX) " lines. " }
+            @if stream.is_empty() { "Lines of stderr have a mark at the left." }
+        }
+    };
+    card_with("Output", controls, content)
+}
+
+fn checkpoints(all: &[CheckpointDoc]) -> Markup {
+    let rows = html! {
+        @for one in all.iter().rev().take(LISTED) {
+            tr {
+                td.num { (one.step) } td.num { (one.attempt) } td { (time(&one.committed)) }
+                td.num { (words::bytes(one.size)) }
+                td.num { (words::duration((one.took_seconds * 1_000.0) as i64)) }
+            }
+        }
+    };
+    let headings = [">Step", ">Attempt", "Committed", ">Size", ">Upload"];
+    html! { @if !all.is_empty() { (card("Checkpoints", table("Checkpoints", &headings, rows))) } }
+}
+
+fn environment(job: &JobDoc, task: &TaskDoc, attempt: Option<&AttemptDoc>) -> Markup {
+    let run = task.selected.as_ref().map_or(&task.run, |index| &index.run);
+    card(
+        "Environment",
+        html! {
+            pre { (words::shortened(run, 4_000)) }
+            dl {
+                @if let Some(requests) = &task.requests { dt { "Requests" } dd { (requests) } }
+                @if let Some(image) = &task.image {
+                    dt { "Image" }
+                    dd {
+                        code { (image) } @if let Some(digest) = &task.image_digest { span.sub { (digest) } }
+                    }
+                }
+                @if let Some(index) = task.selected.as_ref().filter(|index| !index.matrix.is_empty()) {
+                    dt { "Matrix" } dd { (pairs(&index.matrix)) }
+                }
+                @if !job.params.is_empty() { dt { "Parameters" } dd { (pairs(&job.params)) } }
+                @if !task.variables.is_empty() {
+                    dt { "Variables" } dd { @for name in &task.variables { code.chip { (name) } " " } }
+                }
+                @if !task.needs.is_empty() {
+                    dt { "Needs" }
+                    dd {
+                        @for need in task.needs.iter().take(50) {
+                            a href=(task_address(job.id, &need.task, None)) { (need.task) } " "
+                        }
+                    }
+                }
+                @if let Some(attempt) = attempt.filter(|attempt| !attempt.devices.is_empty()) {
+                    dt { "GPUs" }
+                    dd { @for uuid in attempt.devices.iter().take(64) { code.chip { (uuid) } " " } }
+                }
+                @for note in &task.notes { dt { "Note" } dd { (note) } }
+            }
+        },
+    )
+}
+
+fn indices(
+    visit: &Visit,
+    job: u64,
+    task: &TaskDoc,
+    (doc, has_more): (&IndicesDoc, bool),
+    chosen: &str,
+    now: i64,
+) -> Markup {
+    let names = axes(doc.indices.first().map(|one| &one.matrix));
+    let headings =
+        [&["Index", "State"][..], &names[..], &[">Attempts", "Worker", ">Run time", "End"][..]].concat();
+    let rows = html! {
+        @for one in &doc.indices {
+            @let last = one.attempts.last();
+            tr id={ "index-" (one.index.unwrap_or(0)) } {
+                td {
+                    a href=(task_address(job, &task.name, one.index)) {
+                        (task.name) "[" (one.index.unwrap_or(0)) "]"
+                    }
+                }
+                td { (state(&one.state)) }
+                (matrix_cells(&names, &one.matrix))
+                td.num { (one.attempts.len()) }
+                td { @if let Some(last) = last { (worker_link(&last.worker)) } }
+                td.num {
+                    @if let Some(last) = last {
+                        (words::took(last.started.as_deref(), last.ended.as_deref(), now))
+                    }
+                }
+                td.wide {
+                    @let unusual = last.filter(|last| last.state != "succeeded");
+                    @if let Some(cause) = unusual.and_then(|last| last.cause_text.as_ref()) { (cause) }
+                }
+            }
+        }
+    };
+    let after =
+        doc.indices.last().and_then(|last| last.index).filter(|_| has_more).map(|last| last.to_string());
+    let content = html! {
+        (bars::progress(&task.counts))
+        @if doc.indices.is_empty() { (empty("No index has this state.")) } @else {
+            (table("Indices", &headings, rows))
+        }
+        @if let Some(after) = &after {
+            div.foot { a.button href=(visit.with(&[("after", after.as_str())])) { "Next" } }
+        }
+    };
+    card_with("Indices", tabs(visit, "State of the indices", "state", chosen, &STATES), content)
+}
+
+/// The counts of one index in this state, as far as they decide about buttons.
+fn counts_of(state: &str) -> CountsDoc {
+    let one = |word: &str| u64::from(state == word);
+    CountsDoc {
+        total: 1,
+        held: one("held"),
+        succeeded: one("succeeded"),
+        failed: one("failed"),
+        skipped: one("skipped"),
+        cancelled: one("cancelled"),
+        ..CountsDoc::default()
+    }
+}
+
+pub async fn page(visit: Visit) -> Result<Page, Problem> {
+    let (service, fields, now, number) = (&visit.service, &visit.fields, wall_ms(), job_id(&visit)?);
+    let (name, index) = (visit.name(1), fields.number::<u32>("index")?);
+    let (stream, chosen) = (
+        fields.choice("stream", &STREAMS.map(|(word, _)| word))?,
+        fields.choice("state", &STATES.map(|(word, _)| word))?,
+    );
+    let label = index.map_or_else(|| name.to_owned(), |index| format!("{name}[{index}]"));
+    let id = format!("{number}.{label}");
+    let states = [chosen].into_iter().filter(|state| !state.is_empty()).collect();
+    let wanted = IndexPage { states, index, after: fields.number("after")?, limit: INDICES_LISTED };
+    let (listed, has_more) = visit.read(INDICES, service.list_indices(number, name, &wanted)).await?;
+    let (job, _) = visit.read("GET /v1/jobs/{id}", service.get_job_page(&id, &TaskPage::default())).await?;
+    let task = job
+        .tasks
+        .first()
+        .ok_or_else(|| Problem::bad_request(format!("job {number} has no task {name:?}")))?;
+    let one = listed.indices.first().filter(|_| !task.array || index.is_some());
+    let word = one.map_or(task.state.as_str(), |one| one.state.as_str());
+    let all: &[AttemptDoc] = one.map_or(&[][..], |one| one.attempts.as_slice());
+    let attempt = match fields.number::<u32>("attempt")? {
+        None => all.last(),
+        Some(asked) => Some(all.iter().find(|attempt| attempt.number == asked).ok_or_else(|| {
+            Problem::bad_request(format!("{id} has no attempt {asked}"))
+                .hint("remove `attempt` from the address")
+        })?),
+    };
+    let is_waiting = ["waiting", "ready", "held"].contains(&word);
+    let explained = if is_waiting {
+        visit.read("GET /v1/jobs/{id}/explain", service.explain_with(&id, visit.patience)).await.ok()
+    } else {
+        None
+    };
+    let (mut log, mut saved, mut used) = (None, Vec::new(), None);
+    if one.is_none() {
+        used = Some(usage::of_array(&visit, id.clone()).await?);
+    }
+    if let Some(attempt) = attempt {
+        let query = LogQuery {
+            job: JobId(number),
+            task: Some(name.to_owned()),
+            index,
+            attempt: Some(attempt.number),
+            stdout: stream != "stderr",
+            stderr: stream != "stdout",
+            tail: fields.text("q").is_empty().then_some(LINES_MAX as u64),
+            ..LogQuery::default()
+        };
+        used = usage::of_attempt(&visit, format!("{id}#{}", attempt.number)).await;
+        log = Some(log::read(&visit, query, fields.text("q")).await?);
+        saved = visit
+            .read("GET /v1/checkpoints", service.list_checkpoints(&id))
+            .await
+            .map(|doc| doc.checkpoints)
+            .unwrap_or_default();
+    }
+    let may_change = visit.changeable(Action::Job(Verb::Cancel).call()).await.has(&job.queue);
+
+    let counts = if one.is_some() { counts_of(word) } else { task.counts };
+    let body = html! {
+        div.title {
+            div {
+                p.muted {
+                    "Job " (job_link(job.id, &job.name)) @if index.is_some() {
+                        " / " a href=(task_address(number, name, None)) { (name) }
+                    }
+                }
+                h1 { (label) " " (state(word)) }
+            }
+            @if may_change { (job::buttons(&visit, &id, &counts, word == "held")) }
+        }
+        @if let Some(attempt) = attempt {
+            p class={ "callout " (tone(attempt.shown_state())) } id="outcome" { (sentence(attempt)) }
+        }
+        @else if let Some(reason) = task.reason.as_ref().or(task.blocker.as_ref()).filter(|_| !is_waiting) {
+            p.callout.calm id="outcome" { (reason) }
+        }
+        @if let Some(doc) = used.as_ref().filter(|_| attempt.is_some()) { (usage::diverged(doc)) }
+        @if let Some(doc) = &explained { (job_cards::waits(doc, &job, now)) }
+        @if task.reused > 0 { p.callout.good id="reused" { (job_cards::reused(task)) } }
+        @if one.is_none() {
+            @if let Some(doc) = &used { (usage::results(&visit, number, doc)) }
+            (indices(&visit, number, task, (&listed, has_more), chosen, now))
+        }
+        @if let (Some(attempt), Some(log)) = (attempt, &log) {
+            (output(&visit, number, attempt, stream, log))
+            @if let Some(doc) = &used { (usage::curves(doc)) }
+            (card("Attempts", attempts(&visit, all, attempt.number, now)))
+        }
+        div.columns id="more" { (environment(&job, task, attempt)) (checkpoints(&saved)) }
+    };
+    let pace = match attempt {
+        _ if !fields.text("q").is_empty() || !fields.text("sort").is_empty() => Pace::Never,
+        Some(attempt) if attempt.ended.is_none() => Pace::Always,
+        // The results of an array come from the object store.
+        _ if one.is_none() || counts.finished() == counts.total => Pace::Slow,
+        _ => Pace::Changes,
+    };
+    let data = move || {
+        json!({
+            "job": job, "indices": listed.indices, "explanation": explained, "output": log, "usage": used,
+            "checkpoints": saved
+        })
+    };
+    Ok(Page::new(id, body, data).at(pace))
+}

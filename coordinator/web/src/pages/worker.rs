@@ -1,0 +1,106 @@
+//! One worker: its GPUs, its attempts, and its drain.
+
+use super::attention::Findings;
+use super::gpu_state::GpuState;
+use super::gpus::measured;
+use super::{Page, usage};
+use crate::actions::Action;
+use crate::parts::{attempt_link, badge, card, empty, pairs, state, table, tile, time, worker_state};
+use crate::visit::Visit;
+use crate::words::{self, bytes, figure};
+use maud::{Markup, html};
+use muster_documents::WorkerDoc;
+use muster_http::rest::Problem;
+use serde_json::json;
+
+const ATTEMPTS_LISTED: usize = 200;
+
+fn gpus(worker: &WorkerDoc) -> Markup {
+    let shown = |value: Option<u64>, unit: &str| {
+        value.map_or_else(|| "–".to_owned(), |value| format!("{value} {unit}"))
+    };
+    let rows = html! {
+        @for (position, gpu) in worker.gpus.iter().enumerate() {
+            @let values = measured(gpu);
+            @let found = GpuState::of(worker, gpu);
+            @let power = gpu.sample.as_ref().and_then(|sample| sample.power_milliwatts);
+            @let watts = power.map(|milli| u64::from(milli) / 1_000);
+            tr {
+                td.num { (position) }
+                td title=(gpu.uuid) { (gpu.model) @if gpu.simulated { span.muted { " simulated" } } }
+                td { (badge(if found == GpuState::Free { "calm" } else { found.class() }, found.text())) }
+                td.num { (shown(values[0], "%")) } td.num { (shown(values[1], "%")) }
+                td.num { (shown(values[2], "°C")) } td.num { (shown(watts, "W")) }
+                td.wide {
+                    @if let Some(holder) = &gpu.held_by { (attempt_link(holder)) }
+                    @if let Some(reason) = &gpu.reason { span.sub { (reason) } }
+                }
+            }
+        }
+    };
+    table("GPUs", &[">GPU", "Model", "State", ">Use", ">Memory", ">Temperature", ">Power", "Held by"], rows)
+}
+
+fn facts(worker: &WorkerDoc) -> Markup {
+    html! {
+        dl {
+            dt { "Host" } dd { (worker.host) }
+            dt { "Pool" } dd { (worker.pool) @if worker.spot { " (spot)" } }
+            @if !worker.labels.is_empty() { dt { "Labels" } dd { (pairs(&worker.labels)) } }
+            @if let Some(reason) = &worker.drain_reason {
+                dt { "Drain" }
+                dd {
+                    (reason) @if let Some(deadline) = &worker.drain_deadline { ", until " (time(deadline)) }
+                }
+            }
+            dt { "Isolation" } dd { (worker.task_isolation) }
+            dt { "Version" } dd { (worker.version) }
+            dt { "Joined" } dd { (time(&worker.joined)) }
+        }
+    }
+}
+
+pub async fn page(visit: Visit) -> Result<Page, Problem> {
+    let worker = visit.read("GET /v1/workers/{id}", visit.service.get_worker(visit.name(0))).await?;
+    let samples =
+        visit.read("GET /v1/workers/{id}/samples", visit.service.worker_samples(visit.name(0))).await?;
+
+    let action = if ["draining", "drained"].contains(&worker.state.as_str()) {
+        Action::Undrain
+    } else {
+        Action::Drain
+    };
+    let mut findings = Findings::default();
+    findings.of_workers(std::slice::from_ref(&worker));
+    let cpus = |milli: u64| figure(milli as f64 / 1_000.0);
+    let attempts = html! {
+        @if worker.leases.is_empty() { (empty("Nothing runs here.")) } @else {
+            ul.rows { @for lease in worker.leases.iter().take(ATTEMPTS_LISTED) {
+                li.spread { (attempt_link(&lease.attempt)) (state(lease.shown_state())) }
+            } }
+        }
+    };
+    let body = html! {
+        div.title {
+            div { p.muted { "Worker" } h1 { (worker.name) " " (worker_state(&worker.state)) } }
+            @if visit.may(action.call()) { div.actions { (action.button(&visit, &worker.name)) } }
+        }
+        div.tiles id="tiles" {
+            (tile("GPUs allocated", &words::number(worker.used_gpus), &format!("of {}", worker.gpus.len()),
+                None))
+            (tile("CPUs allocated", &cpus(worker.used_cpu_milli), &format!("of {}", cpus(worker.cpu_milli)),
+                None))
+            (tile("Memory allocated", &bytes(worker.used_memory), &format!("of {}", bytes(worker.memory)),
+                None))
+            @if let Some(machine) = &worker.machine {
+                (tile("Free disk", &bytes(machine.disk_free), &format!("of {}", bytes(machine.disk_total)),
+                    None))
+            }
+        }
+        @if !findings.is_empty() { (card("Needs attention", findings.list(usize::MAX))) }
+        @if !worker.gpus.is_empty() { (card("GPUs", gpus(&worker))) }
+        (usage::of_worker(&samples))
+        div.columns id="more" { (card("Attempts", attempts)) (card("Machine", facts(&worker))) }
+    };
+    Ok(Page::new(worker.name.clone(), body, move || json!({ "worker": worker, "samples": samples })))
+}

@@ -1,0 +1,185 @@
+//! The pieces that several pages have: links, states, cards and tables.
+
+use crate::visit::{Visit, link};
+use crate::words::{self, AttemptId, segment};
+use maud::{Markup, html};
+use muster_documents::ExplainDoc;
+use muster_model::values::rfc3339::rfc3339;
+use std::collections::BTreeMap;
+
+/// Maximum number of axes of a matrix that have a column.
+const AXES_MAX: usize = 8;
+
+/// The colour of a state, as a class of the style sheet.
+pub fn tone(state: &str) -> &'static str {
+    match state {
+        "succeeded" | "reused" | "healthy" | "leader" | "met" => "good",
+        "running" | "starting" | "stopping" | "storing" | "joining" | "submitted" => "busy",
+        "failed" | "lost" | "unreachable" | "quarantined" | "unknown" | "refused" | "breached" => "bad",
+        "pending" | "ready" | "held" | "evicted" | "draining" | "drained" => "warn",
+        _ => "calm",
+    }
+}
+
+pub fn badge(tone: &str, text: &str) -> Markup {
+    html! { span class={ "badge " (tone) } { (text) } }
+}
+
+pub fn state(state: &str) -> Markup {
+    // As in `muster ps`.
+    badge(tone(state), if state == "pending" { "waiting" } else { state })
+}
+
+/// A worker that is `ready` works, but a task that is `ready` waits.
+pub fn worker_state(word: &str) -> Markup {
+    badge(if word == "ready" { "good" } else { tone(word) }, word)
+}
+
+/// A time in UTC. The script changes it to the time zone of the browser.
+pub fn time(text: &str) -> Markup {
+    // Dates of schedules have the offset of their time zone.
+    let utc = words::ms(text).map_or_else(|| text.to_owned(), rfc3339);
+    html! { time datetime=(utc) { (utc.get(..19).unwrap_or(&utc).replace('T', " ")) " UTC" } }
+}
+
+pub fn job_link(id: u64, name: &str) -> Markup {
+    html! { a href={ "jobs/" (id) } { span.id { (id) } " " (name) } }
+}
+
+pub fn worker_link(name: &str) -> Markup {
+    html! {
+        @if name.ends_with("(removed)") { (name) } @else { a href={ "workers/" (segment(name)) } { (name) } }
+    }
+}
+
+pub fn task_address(job: u64, task: &str, index: Option<u32>) -> String {
+    let index = index.map(|index| index.to_string()).unwrap_or_default();
+    link(&format!("jobs/{job}/tasks/{}", segment(task)), &[("index", index.as_str())])
+}
+
+/// The page of an artifact, or the lineage of a job.
+pub fn artifact_address(name: &str, namespace: &str) -> String {
+    link("lineage", &[("name", name), ("namespace", namespace)])
+}
+
+/// A link to an attempt, such as `42.train[7]#2`. Text for one of another namespace.
+pub fn attempt_link(id: &str) -> Markup {
+    let address = AttemptId::parse(id).map(|found| {
+        let path = format!("jobs/{}/tasks/{}", found.job, segment(found.task));
+        link(&path, &[("index", found.index), ("attempt", found.number)])
+    });
+    html! { @if let Some(address) = address { a href=(address) { (id) } } @else { (id) } }
+}
+
+fn slug(title: &str) -> String {
+    title.to_lowercase().replace(|letter: char| !letter.is_ascii_alphanumeric(), "-")
+}
+
+/// A section with a heading. Its ID lets an update find it again.
+pub fn card(title: &str, content: Markup) -> Markup {
+    card_with(title, html! {}, content)
+}
+
+/// A section with links or controls beside its heading.
+pub fn card_with(title: &str, beside: Markup, content: Markup) -> Markup {
+    html! { section.card id=(slug(title)) { div.card-head { h2 { (title) } (beside) } (content) } }
+}
+
+/// A table that scrolls sideways on a phone. A heading that begins with `>` is that of numbers.
+pub fn table(name: &str, headings: &[&str], rows: Markup) -> Markup {
+    html! {
+        div.scroll role="group" aria-label=(name) tabindex="0" {
+            table {
+                thead { tr { @for heading in headings {
+                    th class=[heading.starts_with('>').then_some("num")] scope="col" {
+                        (heading.trim_start_matches('>'))
+                    }
+                } } }
+                tbody { (rows) }
+            }
+        }
+    }
+}
+
+pub fn empty(text: &str) -> Markup {
+    html! { p.empty { (text) } }
+}
+
+/// A large number with its name and a remark.
+pub fn tile(name: &str, value: &str, remark: &str, address: Option<&str>) -> Markup {
+    let content = html! { span.name { (name) } " " strong { (value) } " " span.sub { (remark) } };
+    html! {
+        @if let Some(address) = address {
+            a.tile href=(address) { (content) }
+        } @else { div.tile { (content) } }
+    }
+}
+
+/// Links that set one field of the page. Each option has a value and a label. Lists begin again.
+pub fn tabs(visit: &Visit, name: &str, field: &str, chosen: &str, options: &[(&str, &str)]) -> Markup {
+    html! {
+        div.tabs role="group" aria-label=(name) {
+            @for (value, label) in options {
+                @let address = visit.with(&[(field, *value), ("after", ""), ("before", ""), ("from", "")]);
+                a href=(address) aria-current=[(*value == chosen).then_some("true")] { (label) }
+            }
+        }
+    }
+}
+
+/// Names with values, such as labels or parameters.
+pub fn pairs(pairs: &BTreeMap<String, String>) -> Markup {
+    html! { @for (name, value) in pairs { code.chip { (name) "=" (words::shortened(value, 200)) } " " } }
+}
+
+/// The names of the axes of a matrix for the columns of a table, from the values of one of its indices.
+pub fn axes(first: Option<&BTreeMap<String, String>>) -> Vec<&str> {
+    first.into_iter().flat_map(BTreeMap::keys).map(String::as_str).take(AXES_MAX).collect()
+}
+
+/// The cells of one index in these columns.
+pub fn matrix_cells(axes: &[&str], matrix: &BTreeMap<String, String>) -> Markup {
+    html! {
+        @for axis in axes { td { @if let Some(value) = matrix.get(*axis) { (words::shortened(value, 60)) } } }
+    }
+}
+
+/// When a waiting job or task is expected to start, or why that is unknown.
+pub fn expected_start(doc: &ExplainDoc, now: i64) -> Markup {
+    html! {
+        @if let Some(start) = &doc.estimated_start {
+            @let wait = words::ms(start).map_or(0, |start| start - now);
+            strong {
+                "Expected to start "
+                @if wait < 1_000 { "now" } @else {
+                    // An estimate is not exact to the second.
+                    @let rounded = if wait < 120_000 { wait } else { (wait + 30_000) / 60_000 * 60_000 };
+                    "in " (words::duration(rounded)) ", at " (time(start))
+                }
+            }
+            @if let (Some(earliest), Some(latest)) = (&doc.earliest_start, &doc.latest_start) {
+                @if earliest != latest { " (between " (time(earliest)) " and " (time(latest)) ")" }
+            }
+            "."
+        } @else if let Some(note) = &doc.estimate_note {
+            "No estimate of the start: " (note) "."
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dashboard_parts_keep_markup_as_text() {
+        let text = "\"><b x='";
+        let labels = BTreeMap::from([(text.to_owned(), text.to_owned())]);
+        let id = format!("1.{text}[{text}]#{text}");
+        for part in
+            [job_link(1, text), worker_link(text), attempt_link(&id), state(text), time(text), pairs(&labels)]
+        {
+            assert!(!part.0.contains("<b"), "{}", part.0);
+        }
+    }
+}

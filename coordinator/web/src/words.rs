@@ -1,0 +1,158 @@
+//! Numbers, times and names as text for people.
+
+use muster_documents::CountsDoc;
+use muster_model::values::rfc3339::parse_rfc3339;
+
+/// A number with separators, as in `100,000`.
+pub fn number(value: u64) -> String {
+    let digits = value.to_string();
+    let mut text = String::new();
+    for (position, digit) in digits.chars().enumerate() {
+        if position > 0 && (digits.len() - position).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
+/// A number of things, as in `2 jobs`.
+pub fn count(value: u64, thing: &str) -> String {
+    format!("{} {thing}{}", number(value), if value == 1 { "" } else { "s" })
+}
+
+/// The states that have tasks, as in `3 running, 1 failed`.
+pub fn counts(doc: &CountsDoc) -> String {
+    let all = [
+        (doc.failed, "failed"),
+        (doc.live(), "running"),
+        (doc.waiting + doc.ready, "waiting"),
+        (doc.held, "held"),
+        (doc.succeeded, "succeeded"),
+        (doc.skipped, "skipped"),
+        (doc.cancelled, "cancelled"),
+    ];
+    let found = all.into_iter().filter(|(value, _)| *value > 0);
+    found.map(|(value, state)| format!("{} {state}", number(value))).collect::<Vec<_>>().join(", ")
+}
+
+/// A time of a document in ms since 1970.
+pub fn ms(time: &str) -> Option<i64> {
+    parse_rfc3339(time).ok()
+}
+
+/// A duration with at most two units, as in `3 min 20 s`.
+pub fn duration(ms: i64) -> String {
+    let seconds = ms.max(0) / 1_000;
+    let two = |large: i64, unit: &str, small: i64, small_unit: &str| match small {
+        0 => format!("{large} {unit}"),
+        _ => format!("{large} {unit} {small} {small_unit}"),
+    };
+    match seconds {
+        0 => format!("{} ms", ms.max(0)),
+        1..60 => format!("{seconds} s"),
+        60..3_600 => two(seconds / 60, "min", seconds % 60, "s"),
+        3_600..86_400 => two(seconds / 3_600, "h", seconds / 60 % 60, "min"),
+        _ => two(seconds / 86_400, "d", seconds / 3_600 % 24, "h"),
+    }
+}
+
+/// The time from a start to an end, or until `now`. Empty without a start.
+pub fn took(started: Option<&str>, ended: Option<&str>, now: i64) -> String {
+    let end = ended.and_then(ms).unwrap_or(now);
+    started.and_then(ms).map_or_else(String::new, |started| duration(end - started))
+}
+
+pub fn usd(value: f64) -> String {
+    let cents = (value * 100.0).round() as u64;
+    if cents == 0 && value > 0.0 {
+        "< $0.01".to_owned()
+    } else {
+        format!("${}.{:02}", number(cents / 100), cents % 100)
+    }
+}
+
+/// Seconds as hours, with fewer decimals for larger values.
+pub fn hours(seconds: f64) -> String {
+    match seconds / 3_600.0 {
+        hours if hours <= 0.0 => "0".to_owned(),
+        hours if hours < 0.005 => "< 0.01".to_owned(),
+        hours if hours < 100.0 => format!("{hours:.2}"),
+        hours => number(hours.round() as u64),
+    }
+}
+
+/// A value with about four significant digits.
+pub fn figure(value: f64) -> String {
+    let size = value.abs();
+    if value != 0.0 && !(1e-3..1e9).contains(&size) {
+        return format!("{value:.2e}");
+    }
+    let decimals = [1_000.0, 100.0, 10.0, 1.0, 0.1].into_iter().filter(|limit| size < *limit).count();
+    let text = format!("{value:.decimals$}");
+    if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text }
+}
+
+pub fn bytes(value: u64) -> String {
+    let units = [(1_u64 << 40, "TiB"), (1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
+    match units.into_iter().find(|(size, _)| value >= *size) {
+        Some((size, unit)) => {
+            format!("{} {unit}", format!("{:.1}", value as f64 / size as f64).trim_end_matches(".0"))
+        }
+        None => format!("{value} B"),
+    }
+}
+
+/// The text with at most `max` characters.
+pub fn shortened(text: &str, max: usize) -> String {
+    if text.chars().count() <= max {
+        return text.to_owned();
+    }
+    text.chars().take(max.saturating_sub(1)).chain(['…']).collect()
+}
+
+/// A name as one part of a path.
+pub fn segment(name: &str) -> String {
+    form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>().replace('+', "%20")
+}
+
+/// The parts of the ID of an attempt, such as `42.train[7]#2`.
+#[derive(Debug, PartialEq, Eq)]
+pub struct AttemptId<'a> {
+    pub job: u64,
+    pub task: &'a str,
+    /// Empty without an array.
+    pub index: &'a str,
+    pub number: &'a str,
+}
+
+impl<'a> AttemptId<'a> {
+    /// `None` for an attempt of a namespace that the user may not see.
+    pub fn parse(id: &'a str) -> Option<Self> {
+        let (job, rest) = id.split_once('.')?;
+        let (rest, number) = rest.split_once('#').unwrap_or((rest, ""));
+        let (task, index) = rest.split_once('[').unwrap_or((rest, ""));
+        Some(Self { job: job.parse().ok()?, task, index: index.trim_end_matches(']'), number })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dashboard_numbers_are_readable() {
+        assert_eq!([number(999), number(100_000), count(1, "job")], ["999", "100,000", "1 job"]);
+        assert_eq!([usd(0.0), usd(0.001), usd(1_234.5)], ["$0.00", "< $0.01", "$1,234.50"]);
+        assert_eq!([duration(40), duration(200_000), duration(7_200_000)], ["40 ms", "3 min 20 s", "2 h"]);
+        assert_eq!([bytes(80 << 30), bytes(1_536), hours(5_400.0)], ["80 GiB", "1.5 KiB", "1.50"]);
+        assert_eq!([figure(0.912_34), figure(1_200.0), figure(0.000_01)], ["0.9123", "1200", "1.00e-5"]);
+    }
+
+    #[test]
+    fn dashboard_reads_the_id_of_an_attempt() {
+        let id = AttemptId { job: 42, task: "train", index: "7", number: "2" };
+        assert_eq!(AttemptId::parse("42.train[7]#2"), Some(id));
+        assert_eq!(AttemptId::parse("(other namespace)"), None);
+    }
+}

@@ -1,0 +1,314 @@
+//! The end of an attempt as a sentence. All views use this text; the field `cause` stays for
+//! programs.
+
+use muster_model::ids::TaskNo;
+use muster_model::jobs::attempt::{Cause, EXIT_SAVED, StopReason};
+use muster_model::jobs::job_change::{JobNote, UpdatedLimits, signal_name};
+use muster_model::jobs::job_spec::{FOREVER, JobSpec, OutputSpec};
+use muster_model::time::Tick;
+use muster_model::values::size::Size;
+use muster_model::workers::device_event::Fault;
+
+/// Precedes the current limit in the sentence about an attempt that had another one. Clients choose their
+/// hint by it.
+pub const LIMIT_IS_NOW: &str = "; the limit is now ";
+
+/// What a sentence names in addition to the cause. A value that is missing is left out.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct EndFacts<'a> {
+    /// Name of the worker. For a gang, the worker of the failed rank.
+    pub worker: Option<&'a str>,
+    /// The rank of a gang that determined the cause.
+    pub rank: Option<u32>,
+    /// Requested memory in bytes. 0 without a limit.
+    pub memory: u64,
+    pub timeout_ms: Option<u64>,
+    /// Which of these two limits were set after the attempt.
+    pub updated: UpdatedLimits,
+    /// How long the attempt ran until it was asked to stop.
+    pub ran_ms: Option<u64>,
+    pub outputs: &'a [OutputSpec],
+}
+
+impl<'a> EndFacts<'a> {
+    /// The facts about a task. Only the worker if the job has no such task. `notes` are those of the job,
+    /// and `ended` is not after the end of the attempt.
+    #[must_use]
+    pub fn of(
+        spec: &'a JobSpec,
+        task: TaskNo,
+        worker: Option<&'a str>,
+        notes: &[JobNote],
+        ended: Tick,
+    ) -> Self {
+        let worker = worker.filter(|name| !name.is_empty());
+        let Some(task) = spec.task(task) else { return Self { worker, ..Self::default() } };
+        let common = spec.common(task);
+        Self {
+            worker,
+            rank: None,
+            memory: common.resources.memory,
+            timeout_ms: common.timeout_ms,
+            updated: UpdatedLimits::of(notes, &task.name, |at| at.tick >= ended),
+            ran_ms: None,
+            outputs: task.outputs(),
+        }
+    }
+
+    /// Why the attempt ended, without a final full stop, as in `exited with code 3`. With a rank, the
+    /// subject is the rank, as in `rank 1 on w2 exited with code 3`.
+    #[must_use]
+    pub fn text(&self, cause: &Cause) -> String {
+        let text = self.predicate(cause);
+        match (self.rank, self.worker) {
+            (Some(rank), Some(worker)) if !names_worker(cause) => format!("rank {rank} on {worker} {text}"),
+            _ => text,
+        }
+    }
+
+    fn predicate(&self, cause: &Cause) -> String {
+        let worker = self.worker.unwrap_or("its worker");
+        match cause {
+            // With one, the cause is `Saved`.
+            Cause::Exit(EXIT_SAVED) => {
+                format!("exited with code {EXIT_SAVED} without a new checkpoint, so it counts as a failure")
+            }
+            Cause::Exit(code) => format!("exited with code {code}"),
+            Cause::Signal(number) => match signal_name(*number) {
+                Some(name) => format!("ended by signal {number} ({name})"),
+                None => format!("ended by signal {number}"),
+            },
+            Cause::Oom if self.updated.memory => {
+                let limit = if self.memory == 0 { "none".to_owned() } else { size(self.memory) };
+                format!("ran out of memory{LIMIT_IS_NOW}{limit}")
+            }
+            Cause::Oom if self.memory == 0 => "ran out of memory".to_owned(),
+            Cause::Oom => format!("ran out of memory (limit {})", size(self.memory)),
+            Cause::Timeout if self.updated.time => {
+                let ran = self.ran_ms.map(|ms| ms - ms % 1_000).filter(|ms| *ms > 0);
+                let ran = ran.map_or_else(String::new, |ms| format!(" after {}", duration(ms)));
+                let limit = self.timeout_ms.map_or_else(|| FOREVER.to_owned(), duration);
+                format!("stopped at its time limit{ran}{LIMIT_IS_NOW}{limit}")
+            }
+            Cause::Timeout => match self.timeout_ms {
+                Some(ms) => format!("stopped after its time limit of {}", duration(ms)),
+                None => "stopped after its time limit".to_owned(),
+            },
+            Cause::Idle => "its GPUs were idle for too long".to_owned(),
+            Cause::Evicted(StopReason::Drain) => format!("{worker} was being drained"),
+            Cause::Evicted(StopReason::Notice) => format!("{worker} got a preemption notice"),
+            Cause::Evicted(StopReason::Budget) => "its budget was spent".to_owned(),
+            Cause::Evicted(StopReason::Idle) => "its GPUs were idle".to_owned(),
+            Cause::Evicted(StopReason::Rerun) => "a rerun changed its inputs".to_owned(),
+            Cause::Evicted(StopReason::Preemption(job)) => format!("preempted by job {job}"),
+            Cause::Evicted(StopReason::Slice) => "its time slice ended".to_owned(),
+            Cause::Evicted(StopReason::Move) => "stopped to move to a faster GPU model".to_owned(),
+            Cause::Evicted(_) => "stopped at the request of a user".to_owned(),
+            Cause::Lost => format!("{worker} stopped responding"),
+            Cause::NoLeader => "its lease ended because no renewal reached the worker".to_owned(),
+            Cause::ShimEnded => format!("the shim of {worker} ended"),
+            Cause::ConfirmedLost(by) => {
+                let by = if by.is_empty() { "an operator" } else { by.as_str() };
+                format!("{worker} was lost, and {by} confirmed that its machine was off")
+            }
+            Cause::Launch(reason) => self.launch(reason),
+            Cause::Contract(output) => self.contract(output),
+            Cause::Cancelled => "cancelled by a user".to_owned(),
+            Cause::Device(fault) => format!("a GPU of {worker} was taken out of service: {}", device(*fault)),
+            Cause::Saved => format!("saved its progress and asked to run again (exit code {EXIT_SAVED})"),
+            Cause::BadCheckpoint { step, reason } => {
+                format!("could not resume from the checkpoint of step {step}: {reason}")
+            }
+        }
+    }
+
+    fn launch(&self, reason: &str) -> String {
+        let place = self.worker.map_or_else(String::new, |worker| format!(" on {worker}"));
+        if reason.starts_with(muster_model::services::service_rows::NOT_DEPLOYED) {
+            reason.to_owned()
+        } else if reason.starts_with("program ") && reason.ends_with(" not found") {
+            format!("{reason}{place}")
+        } else {
+            format!("could not start{place}: {reason}")
+        }
+    }
+
+    /// `what` is the name of an output that is missing, or `name: reason` if it could not be stored.
+    fn contract(&self, what: &str) -> String {
+        if let Some(output) = self.outputs.iter().find(|output| &*output.name == what) {
+            let path = &output.path;
+            return format!(
+                "exited with 0 but did not write its output \"{what}\" ($MUSTER_OUTPUT_DIR/{path})"
+            );
+        }
+        if let Some((name, violation)) = muster_model::artifacts::contract::violation_of(what) {
+            return format!("its output \"{name}\" violates its contract: {violation}");
+        }
+        match what.split_once(": ") {
+            Some((name, reason)) => {
+                format!("exited with 0, but its output \"{name}\" could not be stored: {reason}")
+            }
+            None => format!("exited with 0 but did not write its output \"{what}\""),
+        }
+    }
+}
+
+/// Whether the sentence about this cause names the worker, or is about no single one.
+fn names_worker(cause: &Cause) -> bool {
+    matches!(
+        cause,
+        Cause::Lost
+            | Cause::NoLeader
+            | Cause::ConfirmedLost(_)
+            | Cause::Launch(_)
+            | Cause::Evicted(_)
+            | Cause::Device(_)
+    )
+}
+
+fn device(fault: Fault) -> String {
+    match fault {
+        Fault::Xid(code) => format!("XID {code}"),
+        Fault::EccUncorrected => "uncorrected memory error".to_owned(),
+        Fault::LostFromBus => "it is no longer on the bus".to_owned(),
+        Fault::Thermal => "it is too hot".to_owned(),
+        Fault::DriverHung => "its driver does not respond".to_owned(),
+        Fault::Operator => "by an operator".to_owned(),
+        Fault::NotClean => "its memory is still in use".to_owned(),
+    }
+}
+
+/// `100 MiB`.
+fn size(bytes: u64) -> String {
+    let text = Size(bytes).to_string();
+    let digits = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
+    format!("{} {}", &text[..digits], &text[digits..])
+}
+
+/// `2 s` or `90 min`: a whole number of the largest possible unit.
+fn duration(ms: u64) -> String {
+    let units = [(3_600_000, "h"), (60_000, "min"), (1_000, "s")];
+    match units.into_iter().find(|(scale, _)| ms >= *scale && ms.is_multiple_of(*scale)) {
+        Some((scale, unit)) => format!("{} {unit}", ms / scale),
+        None => format!("{ms} ms"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::ids::JobId;
+    use muster_model::time::Stamp;
+
+    #[test]
+    fn end_of_an_attempt_is_a_sentence() {
+        let outputs = [OutputSpec { name: "model".into(), path: "model.pt".into() }];
+        let facts = EndFacts {
+            worker: Some("w1"),
+            rank: None,
+            memory: 100 << 20,
+            timeout_ms: Some(2_000),
+            outputs: &outputs,
+            ..EndFacts::default()
+        };
+        for (cause, expected) in [
+            (Cause::Exit(3), "exited with code 3"),
+            (Cause::Exit(85), "exited with code 85 without a new checkpoint, so it counts as a failure"),
+            (Cause::Signal(11), "ended by signal 11 (SIGSEGV)"),
+            (Cause::Signal(40), "ended by signal 40"),
+            (Cause::Oom, "ran out of memory (limit 100 MiB)"),
+            (Cause::Timeout, "stopped after its time limit of 2 s"),
+            (Cause::Idle, "its GPUs were idle for too long"),
+            (Cause::Evicted(StopReason::Drain), "w1 was being drained"),
+            (Cause::Evicted(StopReason::Notice), "w1 got a preemption notice"),
+            (Cause::Evicted(StopReason::Budget), "its budget was spent"),
+            (Cause::Evicted(StopReason::Hold), "stopped at the request of a user"),
+            (Cause::Evicted(StopReason::Rerun), "a rerun changed its inputs"),
+            (Cause::Evicted(StopReason::Preemption(JobId(7))), "preempted by job 7"),
+            (Cause::Evicted(StopReason::Slice), "its time slice ended"),
+            (Cause::Evicted(StopReason::Move), "stopped to move to a faster GPU model"),
+            (Cause::Lost, "w1 stopped responding"),
+            (Cause::NoLeader, "its lease ended because no renewal reached the worker"),
+            (Cause::ShimEnded, "the shim of w1 ended"),
+            (
+                Cause::ConfirmedLost("ada".to_owned()),
+                "w1 was lost, and ada confirmed that its machine was off",
+            ),
+            (Cause::Launch("program \"x\" not found".into()), "program \"x\" not found on w1"),
+            (Cause::Launch("port 9 is in use".into()), "could not start on w1: port 9 is in use"),
+            (
+                Cause::Contract("model".into()),
+                "exited with 0 but did not write its output \"model\" ($MUSTER_OUTPUT_DIR/model.pt)",
+            ),
+            (
+                Cause::Contract("model: the disk is full".into()),
+                "exited with 0, but its output \"model\" could not be stored: the disk is full",
+            ),
+            (Cause::Cancelled, "cancelled by a user"),
+            (Cause::Device(Fault::Xid(79)), "a GPU of w1 was taken out of service: XID 79"),
+            (Cause::Saved, "saved its progress and asked to run again (exit code 85)"),
+        ] {
+            assert_eq!(facts.text(&cause), expected);
+        }
+    }
+
+    #[test]
+    fn end_of_a_gang_names_the_failed_rank_and_its_worker() {
+        let facts = EndFacts { worker: Some("w2"), rank: Some(1), ..EndFacts::default() };
+        for (cause, expected) in [
+            (Cause::Exit(3), "rank 1 on w2 exited with code 3"),
+            (Cause::Oom, "rank 1 on w2 ran out of memory"),
+            (Cause::Lost, "w2 stopped responding"),
+            (Cause::Launch("program \"x\" not found".into()), "program \"x\" not found on w2"),
+        ] {
+            assert_eq!(facts.text(&cause), expected);
+        }
+    }
+
+    #[test]
+    fn end_of_an_attempt_leaves_out_unknown_facts() {
+        for (cause, expected) in [
+            (Cause::Oom, "ran out of memory"),
+            (Cause::Timeout, "stopped after its time limit"),
+            (Cause::Lost, "its worker stopped responding"),
+            (Cause::Launch("program \"x\" not found".into()), "program \"x\" not found"),
+            (Cause::Contract("model".into()), "exited with 0 but did not write its output \"model\""),
+        ] {
+            assert_eq!(EndFacts::default().text(&cause), expected);
+        }
+    }
+
+    #[test]
+    fn time_limit_has_the_largest_whole_unit() {
+        for (ms, text) in [(500, "500 ms"), (90_000, "90 s"), (5_400_000, "90 min"), (7_200_000, "2 h")] {
+            assert_eq!(duration(ms), text);
+        }
+    }
+
+    #[test]
+    fn end_of_an_attempt_does_not_claim_a_limit_that_was_set_later() {
+        let texts = |number: u64, tick: u64, text: &str| {
+            let at = Stamp { tick: Tick(tick), ..Stamp::default() };
+            let notes = [JobNote { number, at, verb: "update".to_owned(), text: text.to_owned() }];
+            let facts = EndFacts {
+                memory: 8 << 30,
+                timeout_ms: Some(7_200_000),
+                updated: UpdatedLimits::of(&notes, "fit", |at| at.tick >= Tick(50)),
+                ran_ms: Some(40_020),
+                ..EndFacts::default()
+            };
+            [facts.text(&Cause::Timeout), facts.text(&Cause::Oom)]
+        };
+        let same = ["stopped after its time limit of 2 h", "ran out of memory (limit 8 GiB)"];
+        let other = [
+            "stopped at its time limit after 40 s; the limit is now 2 h",
+            "ran out of memory; the limit is now 8 GiB",
+        ];
+        assert_eq!(texts(1, 60, "ann updated job 1: time 2h, memory 8GiB"), other);
+        assert_eq!(texts(1, 60, "a.b updated task 1.fit: time 2h"), [other[0], same[1]]);
+        assert_eq!(texts(1, 60, "ann updated task 1.prepare: time 2h"), same);
+        assert_eq!(texts(1, 60, "ann updated job 1: priority 70"), same);
+        assert_eq!(texts(1, 40, "ann updated job 1: time 2h, memory 8GiB"), same);
+        assert_eq!(texts(2, 60, "ann updated job 1: priority 70"), other, "a note is missing");
+    }
+}

@@ -1,0 +1,164 @@
+//! API document that explains why a job waits.
+
+use super::past::PastDoc;
+use crate::artifacts::cache::ReuseDoc;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Output of `muster explain ID`. The fields at the top describe the first waiting task; `tasks`
+/// has all of them.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ExplainDoc {
+    /// The requested ID: `42`, `42.train` or `42.train[7]`.
+    pub id: String,
+    /// Only in the explanation of a past time. A task is then `waiting`, `running`, `ended`, `skipped` or
+    /// `unknown`, and has no position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub past: Option<PastDoc>,
+    /// State of the job.
+    pub state: String,
+    /// State of the requested task or index. Absent for a job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub part_state: Option<String>,
+    /// Attempts of the requested object that run now, at most 20.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub running: Vec<RunningDoc>,
+    pub blockers: Vec<BlockerDoc>,
+    /// Position among the ready tasks, from 1. `null` if the task is not ready.
+    #[serde(default)]
+    pub position: Option<u64>,
+    /// When the task is expected to start. RFC 3339, UTC. `null` without an estimate.
+    #[schemars(extend("format" = "date-time"))]
+    pub estimated_start: Option<String>,
+    /// The range in which the task probably starts. RFC 3339, UTC. Absent without an estimate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "date-time"))]
+    pub earliest_start: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "date-time"))]
+    pub latest_start: Option<String>,
+    /// Why there is no estimate, or why its range begins early.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub estimate_note: Option<String>,
+    /// Absent if no task has started for which this member gave an estimate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub past_estimates: Option<PastEstimatesDoc>,
+    /// The tasks that have to end before the requested one, at most 50, the most distant first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub chain: Vec<ChainDoc>,
+    /// The smallest change by a user or an operator that would start the task now.
+    pub smallest_change: Option<String>,
+    #[serde(default)]
+    pub tasks: Vec<TaskExplainDoc>,
+    /// How the failed tasks ended, at most 20 of them, with one entry for each cause.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ends: Vec<EndDoc>,
+    /// Why tasks have reused results, or why not. At most 100 reasons.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reuse: Vec<ReuseDoc>,
+}
+
+/// How good the estimates of the answering member were.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct PastEstimatesDoc {
+    /// Number of the newest starts of tasks that had an estimate, at most 200.
+    pub starts: u64,
+    /// Number of those within the first range that was stated.
+    pub within_range: u64,
+}
+
+/// A task that has to end before another one.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ChainDoc {
+    pub task: String,
+    pub state: String,
+    /// The tasks that it still needs.
+    pub needs: Vec<String>,
+    /// RFC 3339, UTC. `null` if it has started or has no estimate.
+    #[schemars(extend("format" = "date-time"))]
+    pub estimated_start: Option<String>,
+}
+
+/// An attempt that runs now.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct RunningDoc {
+    /// ID of the attempt, such as `42.train[7]#2`.
+    pub attempt: String,
+    /// `starting`, `running`, `stopping` or `storing`; `unreachable` if its worker cannot report on it.
+    pub state: String,
+    /// Name of the worker. For a gang, the worker of rank 0.
+    pub worker: String,
+    /// The workers of a gang, by rank.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub workers: Vec<String>,
+    /// When the attempt started, or was placed if it has not. RFC 3339, UTC.
+    #[schemars(extend("format" = "date-time"))]
+    pub since: String,
+}
+
+/// The last attempt of a task that failed, or of the first failed index with this cause.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct EndDoc {
+    /// ID of the attempt, such as `42.train[7]#2`.
+    pub attempt: String,
+    /// Why the attempt ended, such as `exit(7)`.
+    pub cause: String,
+    /// The cause as a sentence, such as `exited with code 7`.
+    pub text: String,
+    /// Step of the newest checkpoint, from which `muster rerun` continues. Absent without one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint_step: Option<u64>,
+    /// Failed indices of an array with this cause, at most 1,000. Absent without an array.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub indices: Vec<u32>,
+}
+
+/// A waiting task, or a task with notes about its checkpoints.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct TaskExplainDoc {
+    pub task: String,
+    /// `waiting`, `ready` or `held`.
+    pub state: String,
+    pub blockers: Vec<BlockerDoc>,
+    #[serde(default)]
+    pub position: Option<u64>,
+    /// Whether its queue has time slices. `position` is that by age, so it is then not the order of starts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_time_slices: bool,
+    /// Number of workers that could take an index now, and number of all workers.
+    #[serde(default)]
+    pub fitting_workers: u64,
+    #[serde(default)]
+    pub workers: u64,
+    pub smallest_change: Option<String>,
+    /// The part of the cluster that the task's queue uses now, for the resource with the largest part.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue_share_percent: Option<u64>,
+    /// When the task, or its next index, is expected to start. RFC 3339, UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "date-time"))]
+    pub estimated_start: Option<String>,
+    /// The range in which the task probably starts. RFC 3339, UTC. Absent without an estimate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "date-time"))]
+    pub earliest_start: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "date-time"))]
+    pub latest_start: Option<String>,
+    /// Why there is no estimate, or why its range begins early.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub estimate_note: Option<String>,
+    /// Findings about the task's checkpoints, also while it runs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
+
+/// A reason why a task waits.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct BlockerDoc {
+    pub reason: String,
+    /// Number of workers, parents or indices with this reason; 0 if it concerns the whole task.
+    pub count: u64,
+    /// IDs of jobs that hold the missing resources.
+    pub holders: Vec<u64>,
+}

@@ -1,0 +1,28 @@
+//! API documents for the indices of one task.
+
+use super::states::TASK_STATES;
+use crate::AttemptDoc;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Indices of one task, in the order of the array.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct IndicesDoc {
+    pub indices: Vec<IndexAttemptsDoc>,
+}
+
+/// One index with all its attempts.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct IndexAttemptsDoc {
+    /// Index of the array. `null` for a task without an array.
+    pub index: Option<u32>,
+    /// The values of the index in the matrix. Empty without a matrix.
+    #[serde(default)]
+    pub matrix: BTreeMap<String, String>,
+    /// State of the index.
+    #[schemars(extend("enum" = TASK_STATES))]
+    pub state: String,
+    /// All attempts, oldest first.
+    pub attempts: Vec<AttemptDoc>,
+}

@@ -1,0 +1,310 @@
+//! API documents for jobs, tasks and attempts.
+
+use super::states::{JobStateWord, TASK_STATES};
+use crate::{BatchDoc, CountsDoc};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Maximum number of attempts and of failed indices of a task, and of events of a job, in a document.
+pub const LISTED_MAX: usize = 1_000;
+
+/// Output of `muster ps`: newest job first.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct JobsDoc {
+    pub jobs: Vec<JobSummary>,
+    /// Number of older jobs that match and are not listed. `null` if they were not counted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub omitted: Option<u64>,
+}
+
+/// A row of `muster ps`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct JobSummary {
+    pub id: u64,
+    pub name: String,
+    #[schemars(with = "JobStateWord")]
+    pub state: String,
+    pub queue: String,
+    pub user: String,
+    /// RFC 3339, UTC.
+    #[schemars(extend("format" = "date-time"))]
+    pub submitted: String,
+    /// When the first attempt started. RFC 3339, UTC.
+    #[serde(default)]
+    #[schemars(extend("format" = "date-time"))]
+    pub started: Option<String>,
+    /// When the job ended. RFC 3339, UTC.
+    #[serde(default)]
+    #[schemars(extend("format" = "date-time"))]
+    pub ended: Option<String>,
+    #[serde(default)]
+    pub priority: u32,
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+    /// Number of indices of all tasks by state.
+    pub tasks: CountsDoc,
+    /// Why nothing of the job runs, why it failed, or that it is on hold. `null` otherwise.
+    #[serde(default)]
+    pub reason: Option<String>,
+    /// The settings of a script for Slurm. Absent for other jobs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slurm: Option<Box<BatchDoc>>,
+}
+
+/// Output of `muster show 42`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct JobDoc {
+    pub id: u64,
+    pub name: String,
+    #[schemars(with = "JobStateWord")]
+    pub state: String,
+    pub queue: String,
+    pub user: String,
+    /// RFC 3339, UTC, like `started` and `ended`.
+    #[schemars(extend("format" = "date-time"))]
+    pub submitted: String,
+    #[serde(default)]
+    #[schemars(extend("format" = "date-time"))]
+    pub started: Option<String>,
+    #[serde(default)]
+    #[schemars(extend("format" = "date-time"))]
+    pub ended: Option<String>,
+    #[serde(default)]
+    pub priority: u32,
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+    /// Number of indices of all tasks by state. `muster ps` calls this field `tasks`.
+    #[serde(default)]
+    pub counts: CountsDoc,
+    /// Tasks in the order of the job file. If some are left out, those that failed come first.
+    pub tasks: Vec<TaskDoc>,
+    /// Number of further tasks that are not listed.
+    #[serde(default)]
+    pub tasks_omitted: u64,
+    /// Events, oldest first.
+    #[serde(default)]
+    pub timeline: Vec<TimelineDoc>,
+    /// Exit code of the job for `muster run` and `muster wait`. `null` until it has ended.
+    #[serde(default)]
+    pub exit_code: Option<i32>,
+    /// Whether files were shipped with the job. Every attempt uses them as they were submitted.
+    #[serde(default)]
+    pub has_workdir: bool,
+    /// Parameters of the job, as templates insert them. Absent in a summary, and in `muster show`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub params: BTreeMap<String, String>,
+    /// The shared directory in which its tasks start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory: Option<String>,
+    /// The settings of a script for Slurm. Absent for other jobs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slurm: Option<Box<BatchDoc>>,
+}
+
+/// One task of a job.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct TaskDoc {
+    pub name: String,
+    /// State of the task.
+    #[schemars(extend("enum" = TASK_STATES))]
+    pub state: String,
+    /// Reason for the state, if there is one.
+    #[serde(default)]
+    pub reason: Option<String>,
+    /// Why nothing of the task runs, or that it is on hold. `null` otherwise, and after its end.
+    #[serde(default)]
+    pub blocker: Option<String>,
+    #[serde(default)]
+    pub needs: Vec<NeedDoc>,
+    /// The trigger rule, such as `all_success`.
+    #[serde(default)]
+    pub rule: String,
+    /// The command as in the job file.
+    #[serde(default)]
+    pub run: String,
+    /// The image of its container, as in the job file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+    /// The version of the image that the attempts use: its digest, or its ID if no registry has it.
+    /// Absent until an attempt has the image, and if the name is a template or a file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_digest: Option<String>,
+    /// The requested GPUs and the time limit for people, as in `GPUs 2 (H100), time limit 1h`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requests: Option<String>,
+    /// Names of the variables that the job file sets, if the ID names the task. Values can be credentials, so
+    /// they are not shown.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub variables: Vec<String>,
+    /// Whether the task is an array. Its attempts have an index.
+    #[serde(default)]
+    pub array: bool,
+    #[serde(default)]
+    pub counts: CountsDoc,
+    /// The indices that failed, at most the first 1,000. Empty for a task without an array.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed: Vec<u32>,
+    /// Number of indices that have the result of an earlier job, so that no attempt ran.
+    #[serde(default)]
+    pub reused: u64,
+    /// The jobs from which these results come, at most the newest 10.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reused_from: Vec<u64>,
+    /// The requested index, if the ID names one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selected: Option<IndexDoc>,
+    /// Ended and live attempts by index and number. For a large array only 1,000: those of failures
+    /// before others, and the newest.
+    pub attempts: Vec<AttemptDoc>,
+    /// Number of further attempts that are not listed.
+    #[serde(default)]
+    pub attempts_omitted: u64,
+    /// Findings about the task's checkpoints: one that takes longer than the notice time, or one
+    /// that should be more frequent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
+
+/// One index of an array with its own command.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct IndexDoc {
+    pub index: u32,
+    /// The command with the parameters of this index.
+    pub run: String,
+    /// Values of the matrix for this index, as templates insert them.
+    pub matrix: BTreeMap<String, String>,
+    /// Parameters of the job, as templates insert them.
+    pub params: BTreeMap<String, String>,
+}
+
+/// An edge of the DAG.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct NeedDoc {
+    pub task: String,
+    /// `succeeded`, `failed`, `finished` or `skipped`.
+    pub when: String,
+}
+
+/// One attempt.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct AttemptDoc {
+    /// Number of the attempt, from 1.
+    pub number: u32,
+    /// Index of the array. `null` for a task without an array.
+    #[serde(default)]
+    pub index: Option<u32>,
+    /// `starting`, `running`, `stopping`, `succeeded`, `failed`, `evicted`, `lost` or `cancelled`.
+    pub state: String,
+    /// Why the attempt ended, such as `exit(7)`. `null` while it is live.
+    pub cause: Option<String>,
+    /// The cause as a sentence, such as `exited with code 7`. `null` while the attempt is live.
+    #[serde(default)]
+    pub cause_text: Option<String>,
+    /// Name of the worker. For a gang, the worker of rank 0.
+    pub worker: String,
+    /// UUIDs of the attempt's devices on all its workers.
+    pub devices: Vec<String>,
+    /// Ranks of a gang in order. Empty without a gang.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ranks: Vec<RankDoc>,
+    /// The rank of a gang that failed first and determined the cause. `null` if none did, or if it is
+    /// not known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_rank: Option<u32>,
+    /// When the attempt got its workers. RFC 3339, UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("format" = "date-time"))]
+    pub placed: Option<String>,
+    /// RFC 3339, UTC.
+    #[schemars(extend("format" = "date-time"))]
+    pub started: Option<String>,
+    /// RFC 3339, UTC.
+    #[schemars(extend("format" = "date-time"))]
+    pub ended: Option<String>,
+    #[serde(default)]
+    pub token: u64,
+    /// Step of the checkpoint that the attempt resumed from.
+    #[serde(default)]
+    pub resumed_step: Option<u64>,
+    /// The newest step that the attempt committed.
+    #[serde(default)]
+    pub checkpoint_step: Option<u64>,
+    /// When the attempt was asked to stop. RFC 3339, UTC.
+    #[serde(default)]
+    #[schemars(extend("format" = "date-time"))]
+    pub asked_to_stop: Option<String>,
+    /// A worker of the live attempt is lost, or has registered again without it. The attempt may still
+    /// run until its lease is over, and continues if a lost worker returns before.
+    #[serde(default)]
+    pub unreachable: bool,
+}
+
+impl AttemptDoc {
+    /// The state for display.
+    #[must_use]
+    pub fn shown_state(&self) -> &str {
+        if self.unreachable { "unreachable" } else { &self.state }
+    }
+
+    /// Name of the worker on which the attempt failed. `None` for a gang without a known failed rank.
+    #[must_use]
+    pub fn failed_on(&self) -> Option<&str> {
+        let worker = match self.failed_rank {
+            Some(rank) => &self.ranks.iter().find(|found| found.rank == rank)?.worker,
+            None if self.ranks.len() > 1 => return None,
+            None => &self.worker,
+        };
+        Some(worker.as_str()).filter(|name| !name.is_empty())
+    }
+}
+
+/// One rank of a gang's attempt.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct RankDoc {
+    pub rank: u32,
+    /// Name of the worker.
+    pub worker: String,
+    /// UUIDs of the devices.
+    pub devices: Vec<String>,
+    /// `starting`, `running` or `ended`.
+    pub state: String,
+}
+
+/// An event of a job.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct TimelineDoc {
+    /// RFC 3339, UTC.
+    #[schemars(extend("format" = "date-time"))]
+    pub time: String,
+    /// Machine-readable name of the event, such as `attempt_ended`.
+    pub event: String,
+    /// Description of the event.
+    pub text: String,
+}
+
+impl TimelineDoc {
+    /// At most `limit` of these events. Starts and successes of attempts are left out first, so that the
+    /// failures of a large array stay, then the oldest events.
+    #[must_use]
+    pub fn most_important(events: &[Self], limit: usize) -> Vec<&Self> {
+        let mut excess = events.len().saturating_sub(limit);
+        let mut kept = Vec::new();
+        for event in events {
+            if excess > 0 && event.is_routine() {
+                excess -= 1;
+            } else {
+                kept.push(event);
+            }
+        }
+        kept.split_off(excess)
+    }
+
+    fn is_routine(&self) -> bool {
+        match self.event.as_str() {
+            "attempt_started" => true,
+            "attempt_ended" => self.text.split([' ', ':']).nth(1) == Some("succeeded"),
+            _ => false,
+        }
+    }
+}

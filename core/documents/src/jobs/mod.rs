@@ -1,0 +1,14 @@
+//! The documents about jobs, their tasks and their attempts.
+
+pub(crate) mod batch;
+pub(crate) mod checkpoint;
+pub(crate) mod counts;
+pub(crate) mod end;
+pub(crate) mod explain;
+pub(crate) mod index;
+pub(crate) mod job;
+pub(crate) mod past;
+pub(crate) mod plan;
+pub(crate) mod slurm;
+pub(crate) mod states;
+pub(crate) mod usage;

@@ -1,0 +1,63 @@
+//! API documents for `squeue`, `sacct` and `scontrol`: jobs with the states and reasons of Slurm.
+
+use crate::BatchDoc;
+use serde::{Deserialize, Serialize};
+
+/// One page of jobs, newest first. A large array continues on the next page.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SlurmJobsDoc {
+    pub jobs: Vec<SlurmJobDoc>,
+    /// The job and the position in its array with which the next page starts.
+    pub next: Option<(u64, u32)>,
+}
+
+/// A job.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SlurmJobDoc {
+    pub id: u64,
+    pub user: String,
+    pub queue: String,
+    pub priority: u32,
+    /// Milliseconds since 1970.
+    pub submitted_ms: i64,
+    /// The name of its first task.
+    pub task: String,
+    /// The most indices of its array that may run at once.
+    pub max_running: Option<u32>,
+    /// Its settings. For a job file, they are those of the first task.
+    pub batch: BatchDoc,
+    /// One for the job, or several for an array. Empty if none is in a requested state.
+    pub rows: Vec<SlurmRowDoc>,
+}
+
+/// A job, an index that has started, or indices that have not.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SlurmRowDoc {
+    /// The first and the last index of each range. Empty without an array.
+    pub indices: Vec<(u32, u32)>,
+    /// As in `PENDING` or `OUT_OF_MEMORY`.
+    pub state: String,
+    /// As in `Resources`, `Dependency` or `None`.
+    pub reason: String,
+    pub exit_code: i32,
+    /// The signal that has ended it, or 0.
+    pub signal: i32,
+    pub started_ms: Option<i64>,
+    pub ended_ms: Option<i64>,
+    /// The workers of its last attempt that still exist.
+    pub nodes: Vec<String>,
+    /// The pool of the first of them.
+    pub pool: Option<String>,
+    /// Number of attempts before the last one.
+    pub restarts: u32,
+}
+
+impl SlurmRowDoc {
+    #[must_use]
+    pub fn has_ended(&self) -> bool {
+        !matches!(self.state.as_str(), "PENDING" | "RUNNING" | "COMPLETING")
+    }
+}

@@ -1,0 +1,252 @@
+//! API documents for measurements over time: what attempts and workers have used, and the metrics that
+//! tasks report. A value that was not measured is `null`, never zero.
+//!
+//! Workers write [`MeasuredDoc`] to the object store and send [`WorkerSamplesDoc`] to members, both as
+//! JSON. Neither enters the log.
+
+use crate::CostRowDoc;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Words in the name of a metric whose best value is the lowest one.
+const LOWER_IS_BETTER: [&str; 11] =
+    ["loss", "error", "err", "perplexity", "ppl", "mse", "rmse", "mae", "wer", "cer", "nll"];
+
+/// The mean and the highest value of the samples of one quantity.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct MeanPeakDoc {
+    pub mean: u64,
+    pub peak: u64,
+}
+
+/// What one rank of an attempt has used.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct UsageSummaryDoc {
+    /// Number of samples. A worker takes one every 5 seconds.
+    pub samples: u64,
+    /// Utilization in thousandths, as the mean of its GPUs. `null` for simulated and shared GPUs, and for
+    /// MIG instances.
+    pub gpu_permille: Option<MeanPeakDoc>,
+    /// Bytes on all of its GPUs.
+    pub gpu_memory: Option<MeanPeakDoc>,
+    /// Of all of its GPUs.
+    pub power_milliwatts: Option<MeanPeakDoc>,
+    /// Thousandths of a CPU.
+    pub cpu_milli: Option<MeanPeakDoc>,
+    /// Bytes.
+    pub memory: Option<MeanPeakDoc>,
+    /// Each of its GPUs, except simulated ones.
+    pub gpus: Vec<GpuUsageDoc>,
+}
+
+/// What an attempt has used of one GPU.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct GpuUsageDoc {
+    pub uuid: String,
+    /// Utilization in thousandths.
+    pub permille: Option<MeanPeakDoc>,
+    /// Bytes.
+    pub memory: Option<MeanPeakDoc>,
+    /// The memory that the GPU has, in bytes.
+    pub memory_total: u64,
+}
+
+/// One point of the curves of an attempt, with the quantities of its summary. In a long attempt it stands
+/// for several samples, and has their mean, or for memory their highest value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct UsagePointDoc {
+    /// Milliseconds since 1970, on the worker's clock.
+    pub unix_ms: i64,
+    pub gpu_permille: Option<u64>,
+    pub gpu_memory: Option<u64>,
+    pub power_milliwatts: Option<u64>,
+    pub cpu_milli: Option<u64>,
+    pub memory: Option<u64>,
+}
+
+/// One metric that a task has written to `$MUSTER_METRICS_FILE`.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct TaskMetricDoc {
+    pub name: String,
+    /// Number of reported values.
+    pub count: u64,
+    /// The step of the last value. For a line without `step`, it is the number of the line.
+    pub step: f64,
+    /// The last value. `null` if it is NaN or infinite.
+    pub last: Option<f64>,
+    /// The lowest finite value.
+    pub min: Option<f64>,
+    /// The highest finite value.
+    pub max: Option<f64>,
+    /// The thinned curve of the finite values. Empty unless curves were requested.
+    pub points: Vec<MetricPointDoc>,
+}
+
+/// One value of a metric.
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct MetricPointDoc {
+    pub step: f64,
+    pub value: f64,
+}
+
+/// Everything that a worker has measured of one rank of an attempt.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct MeasuredDoc {
+    pub summary: UsageSummaryDoc,
+    /// The thinned curves, oldest point first. Empty unless curves were requested.
+    pub points: Vec<UsagePointDoc>,
+    /// The metrics of the task, in the order of their first appearance.
+    pub metrics: Vec<TaskMetricDoc>,
+    /// What was left out of the file of metrics, and why.
+    pub notes: Vec<String>,
+}
+
+impl TaskMetricDoc {
+    /// The words by which a client knows the error for sorting by a metric that no attempt has.
+    pub const NOT_REPORTED: &str = "has not reported the metric";
+
+    /// Whether the best value of the metric with this name is the lowest one.
+    #[must_use]
+    pub fn is_lower_better(metric: &str) -> bool {
+        let name = metric.to_lowercase();
+        name.ends_with("loss")
+            || name.split(|c: char| !c.is_alphabetic()).any(|word| LOWER_IS_BETTER.contains(&word))
+    }
+}
+
+impl MeasuredDoc {
+    /// The metric with this name.
+    #[must_use]
+    pub fn metric(&self, name: &str) -> Option<&TaskMetricDoc> {
+        self.metrics.iter().find(|metric| metric.name == name)
+    }
+}
+
+/// The measurements of one rank of an attempt.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct AttemptUsageDoc {
+    /// The name of the attempt, as in `42.train[7]#2`.
+    pub attempt: String,
+    pub task: String,
+    /// `null` if the task is not an array.
+    pub index: Option<u32>,
+    /// The values of the index in the matrix. Empty without a matrix.
+    #[serde(default)]
+    pub matrix: BTreeMap<String, String>,
+    /// The number of the attempt, from 1.
+    pub number: u32,
+    /// `null` if the task is not a gang.
+    pub rank: Option<u32>,
+    /// The state of the attempt.
+    pub state: String,
+    pub measured: MeasuredDoc,
+}
+
+/// The measurements of the attempts of a job, a task or an index.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct UsageDoc {
+    /// The attempts with measurements. One that ran for less than 10 seconds and reported no metric has
+    /// none.
+    pub attempts: Vec<AttemptUsageDoc>,
+    /// The names of their metrics, in the order of their first appearance.
+    pub metrics: Vec<String>,
+    /// Whether the limit has left attempts out.
+    pub more: bool,
+    /// The GPU time and the cost of all attempts. `null` for a part of a job, and for an archived job.
+    #[serde(default)]
+    pub cost: Option<CostRowDoc>,
+}
+
+/// The samples of a worker in the last 30 minutes, oldest first.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct WorkerSamplesDoc {
+    pub worker: String,
+    /// Empty if the worker is not connected.
+    pub machine: Vec<MachinePointDoc>,
+    /// Its GPUs, except simulated ones.
+    pub gpus: Vec<GpuSamplesDoc>,
+}
+
+/// One sample of a machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct MachinePointDoc {
+    /// Milliseconds since 1970, on the worker's clock.
+    pub unix_ms: i64,
+    /// Utilization of all cores in thousandths.
+    pub cpu_permille: u32,
+    /// Used bytes.
+    pub memory: u64,
+}
+
+/// The samples of one GPU.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct GpuSamplesDoc {
+    pub uuid: String,
+    pub points: Vec<GpuPointDoc>,
+}
+
+/// One sample of a GPU.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct GpuPointDoc {
+    /// Milliseconds since 1970, on the worker's clock.
+    pub unix_ms: i64,
+    /// Utilization in thousandths.
+    pub permille: Option<u32>,
+    /// Used bytes.
+    pub memory: Option<u64>,
+    pub power_milliwatts: Option<u32>,
+    /// Degrees Celsius.
+    pub temperature: Option<u32>,
+}
+
+/// Tasks that have used little of their GPUs or their memory.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct UnusedDoc {
+    /// The task with the most unused GPU time is first.
+    pub tasks: Vec<UnusedTaskDoc>,
+    /// Number of jobs that were examined, from the newest one.
+    pub jobs_examined: u64,
+    /// Whether there are older jobs that were not examined.
+    pub more: bool,
+}
+
+/// A task with a larger request than it needed. Requests are those of one worker.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct UnusedTaskDoc {
+    pub job: u64,
+    /// The name of the job.
+    pub name: String,
+    pub user: String,
+    pub queue: String,
+    pub task: String,
+    /// Whether an attempt still runs, and may need more later.
+    pub running: bool,
+    /// Number of attempts and ranks from which the figures are taken.
+    pub attempts: u64,
+    /// Requested whole GPUs.
+    pub gpus: u32,
+    /// Their mean utilization in thousandths.
+    pub gpu_permille: Option<u64>,
+    /// The most GPU memory that an attempt has used, in bytes.
+    pub gpu_memory_peak: Option<u64>,
+    /// The value of `gpus` that would have been enough. `null` if the request fits.
+    pub enough_gpus: Option<f64>,
+    /// GPU time of these attempts beyond `enough_gpus`.
+    pub unused_gpu_seconds: f64,
+    /// Requested bytes. 0 without a request.
+    pub memory: u64,
+    /// The most memory that an attempt has used, in bytes.
+    pub memory_peak: Option<u64>,
+    /// The value of `memory` that would have been enough, in bytes. `null` if the request fits.
+    pub enough_memory: Option<u64>,
+}

@@ -1,0 +1,72 @@
+//! API documents: the output of `--output json`, the responses of the REST API, and the data of the
+//! CLI's tables.
+//!
+//! These are plain serde structs. The coordinator fills them from state and history, and the CLI
+//! prints them. Field names are a contract: fields are added, never renamed. Unknown fields are
+//! ignored on reading, so an older CLI can read documents of a newer member. Out of scope: how
+//! documents are filled, and the texts of tables.
+
+mod access;
+mod artifacts;
+mod automation;
+mod cluster;
+mod cost;
+mod event;
+mod jobs;
+mod queues;
+pub mod services;
+mod workers;
+
+pub use access::join_token::JoinTokenDoc;
+pub use access::secret::{SecretDoc, SecretsDoc};
+pub use access::security::{SecurityDoc, SecuritySettingDoc, SecurityStepDoc};
+pub use access::users::{
+    AuditDoc, AuditEntryDoc, AuditHeadDoc, AuditVerifiedDoc, CanIDoc, DashboardLinkDoc, GrantDoc, SessionDoc,
+    TokenDoc, TokensDoc, UserDoc, UsersDoc,
+};
+pub use artifacts::artifact::{
+    ArtifactChangeDoc, ArtifactDoc, ArtifactInputDoc, ArtifactOriginDoc, ArtifactsDoc, CollectionDoc,
+    LineageDoc, LineageEdgeDoc, LineageNodeDoc,
+};
+pub use artifacts::cache::{AffectedDoc, RerunDoc, ReuseDoc};
+pub use artifacts::output::{OutputDoc, OutputsDoc};
+pub use artifacts::store::{StoreJobDoc, StoreKindDoc, StorePruneDoc, StoreUsageDoc};
+pub use automation::definition::{
+    BackfillDateDoc, BackfillDoc, DefinitionChangedDoc, DefinitionDetailsDoc, DefinitionDoc,
+    DefinitionRunDoc, DefinitionScheduleDoc, DefinitionVersionDoc, DefinitionsDoc,
+};
+pub use automation::notify::{
+    AnswerDoc, ApprovalDoc, ApprovalsDoc, DeliveriesDoc, DeliveryDoc, JobEventDoc, SubscriptionDoc,
+    SubscriptionsDoc, WebhookSecretDoc,
+};
+pub use automation::slo::{SloDoc, SlosDoc};
+pub use cluster::{ClusterDoc, MemberDoc, NoMajority};
+pub use cost::{BudgetDoc, BudgetsDoc, ClassesDoc, CostDoc, CostRowDoc};
+pub use event::{EventDoc, EventsDoc};
+pub use jobs::batch::BatchDoc;
+pub use jobs::checkpoint::{CheckpointDoc, CheckpointsDoc};
+pub use jobs::counts::CountsDoc;
+pub use jobs::end::{EndFacts, LIMIT_IS_NOW};
+pub use jobs::explain::{
+    BlockerDoc, ChainDoc, EndDoc, ExplainDoc, PastEstimatesDoc, RunningDoc, TaskExplainDoc,
+};
+pub use jobs::index::{IndexAttemptsDoc, IndicesDoc};
+pub use jobs::job::{
+    AttemptDoc, IndexDoc, JobDoc, JobSummary, JobsDoc, LISTED_MAX, NeedDoc, RankDoc, TaskDoc, TimelineDoc,
+};
+pub use jobs::past::{PastDoc, PastHolderDoc};
+pub use jobs::plan::{PlanDoc, PlannedTaskDoc};
+pub use jobs::slurm::{SlurmJobDoc, SlurmJobsDoc, SlurmRowDoc};
+pub use jobs::states::{JobStateWord, TASK_STATES};
+pub use jobs::usage::{
+    AttemptUsageDoc, GpuPointDoc, GpuSamplesDoc, GpuUsageDoc, MachinePointDoc, MeanPeakDoc, MeasuredDoc,
+    MetricPointDoc, TaskMetricDoc, UnusedDoc, UnusedTaskDoc, UsageDoc, UsagePointDoc, UsageSummaryDoc,
+    WorkerSamplesDoc,
+};
+pub use queues::queue::{BorrowedDoc, QueueChangeDoc, QueueDoc, QueueLimitDoc, QueuesDoc};
+pub use queues::reservation::{ReservationDoc, ReservationsDoc};
+pub use workers::device::{BreakerDoc, DeviceDoc, DeviceNoteDoc, DevicesDoc, HolderDoc};
+pub use workers::pool::{PoolDoc, PoolsDoc};
+pub use workers::sample::{GpuProcessDoc, GpuSampleDoc, MachineDoc};
+pub use workers::signal::{PoolSignalDoc, SignalsDoc, UnmetDoc, UseDoc};
+pub use workers::worker::{GpuDoc, LeaseDoc, LinkDoc, NoticeDoc, WorkerDoc, WorkersDoc};

@@ -1,0 +1,7 @@
+//! The documents about workers, their devices and their pools.
+
+pub(crate) mod device;
+pub(crate) mod pool;
+pub(crate) mod sample;
+pub(crate) mod signal;
+pub(crate) mod worker;

@@ -1,0 +1,223 @@
+//! API documents for workers and their devices.
+
+use crate::{GpuSampleDoc, MachineDoc};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Output of `muster workers`.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct WorkersDoc {
+    pub workers: Vec<WorkerDoc>,
+}
+
+/// Output of `muster worker show ID`.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct WorkerDoc {
+    pub id: u64,
+    pub name: String,
+    /// `joining`, `ready`, `draining`, `drained` or `lost`.
+    pub state: String,
+    pub pool: String,
+    #[serde(default)]
+    pub spot: bool,
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+    /// Thousandths of a CPU.
+    #[serde(default)]
+    pub cpu_milli: u64,
+    /// Whole CPUs, rounded down.
+    pub cpus: u64,
+    /// Bytes, like `disk`.
+    pub memory: u64,
+    pub disk: u64,
+    pub gpus: Vec<GpuDoc>,
+    /// How the processes of a task are grouped and limited: `cgroup2`, `cgroup1` or `none`.
+    pub isolation: String,
+    /// How tasks are separated from the machine and from each other: `none`, `user` or `sandbox`.
+    #[serde(default)]
+    pub task_isolation: String,
+    /// Why `task_isolation` is not higher. Empty for `sandbox`.
+    #[serde(default)]
+    pub task_isolation_reason: String,
+    /// Programs with which the worker runs tasks in containers: `podman`, `docker`, `apptainer`.
+    #[serde(default)]
+    pub containers: Vec<String>,
+    /// Attempts that hold resources of the worker.
+    pub leases: Vec<LeaseDoc>,
+    /// Resources in use: thousandths of CPUs, bytes of memory, bytes of disk, and devices.
+    #[serde(default)]
+    pub used_cpu_milli: u64,
+    #[serde(default)]
+    pub used_memory: u64,
+    #[serde(default)]
+    pub used_disk: u64,
+    #[serde(default)]
+    pub used_gpus: u64,
+    pub version: String,
+    #[serde(default)]
+    pub host: String,
+    /// Why the worker is draining.
+    #[serde(default)]
+    pub drain_reason: Option<String>,
+    /// When the tasks of a draining worker have ended at the latest. RFC 3339, UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain_deadline: Option<String>,
+    /// Current preemption notice.
+    #[serde(default)]
+    pub notice: Option<NoticeDoc>,
+    /// Sources of preemption notices that the worker watches: `aws`, `gcp`, `azure`, `systemd`,
+    /// `file`, `sigterm`.
+    #[serde(default)]
+    pub notice_sources: Vec<String>,
+    /// Minimum time between a notice and the end of the instance, in seconds. `null` if unknown, or
+    /// if there are no notices.
+    #[serde(default)]
+    pub notice_seconds: Option<f64>,
+    /// The worker's circuit breaker. `null` if it is closed.
+    #[serde(default)]
+    pub breaker: Option<crate::BreakerDoc>,
+    /// Description of a drill in progress on the worker.
+    #[serde(default)]
+    pub drill: Option<String>,
+    /// Time since the leader received the last heartbeat of the worker, in seconds. `null` if unknown.
+    #[serde(default)]
+    pub heartbeat_seconds: Option<f64>,
+    /// RFC 3339, UTC.
+    #[serde(default)]
+    #[schemars(extend("format" = "date-time"))]
+    pub joined: String,
+    /// Last change of the state. RFC 3339, UTC.
+    #[serde(default)]
+    #[schemars(extend("format" = "date-time"))]
+    pub changed: String,
+    /// When the leader received the last heartbeat. RFC 3339, UTC. `null` if it has received none
+    /// since its election.
+    #[serde(default)]
+    #[schemars(extend("format" = "date-time"))]
+    pub last_heartbeat: Option<String>,
+    /// Since when the worker is lost. RFC 3339, UTC. `null` if it is not.
+    #[serde(default)]
+    #[schemars(extend("format" = "date-time"))]
+    pub lost_since: Option<String>,
+    /// When the certificate of the worker expires; one of the cluster: when it can no longer be renewed.
+    /// RFC 3339, UTC. `null` without TLS, if the worker was not heard yet, and for 0.1.0.
+    #[serde(default)]
+    #[schemars(extend("format" = "date-time"))]
+    pub certificate_ends: Option<String>,
+    /// Whether the certificate should be renewed now: less than 30 days and less than a third of its
+    /// lifetime are left.
+    #[serde(default)]
+    pub certificate_ends_soon: bool,
+    /// Last measurement. `null` until there is one.
+    #[serde(default)]
+    pub machine: Option<MachineDoc>,
+    /// Whether the disk of the worker is full, so that it gets no tasks.
+    #[serde(default)]
+    pub disk_full: bool,
+    /// Whether the shim of the worker does not answer, so that it gets no tasks. The shim runs the
+    /// tasks, so the worker cannot stop any either.
+    #[serde(default)]
+    pub shim_hangs: bool,
+    /// Since when a drained worker no longer answers, because its machine was switched off. RFC
+    /// 3339, UTC. `null` if it answers. The worker returns when it is started again.
+    #[serde(default)]
+    #[schemars(extend("format" = "date-time"))]
+    pub off_since: Option<String>,
+    /// Whether an operator has revoked the credentials of a lost worker, so that it does not return.
+    #[serde(default)]
+    pub revoked: bool,
+}
+
+/// The current preemption notice of a worker.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct NoticeDoc {
+    /// `preemption` if the instance will be reclaimed, `advice` if it may be.
+    pub kind: String,
+    /// Source of the notice: `aws`, `gcp`, `azure`, `systemd`, `file`, `sigterm` or `operator`.
+    pub source: String,
+    /// Message of the source.
+    pub detail: String,
+    /// Whether this is a drill: the instance is not reclaimed.
+    pub drill: bool,
+    /// When the notice was recorded. RFC 3339, UTC.
+    #[schemars(extend("format" = "date-time"))]
+    pub since: String,
+    /// When the instance is reclaimed. RFC 3339, UTC. `null` if unknown.
+    #[schemars(extend("format" = "date-time"))]
+    pub deadline: Option<String>,
+}
+
+/// One GPU of a worker.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct GpuDoc {
+    pub uuid: String,
+    pub model: String,
+    /// Memory in bytes.
+    pub memory: u64,
+    /// Compute capability, such as `9.0`. Empty if unknown.
+    #[serde(default)]
+    pub compute_capability: String,
+    /// Whether the device is simulated (`--gpus`).
+    pub simulated: bool,
+    /// The nearest NUMA node.
+    #[serde(default)]
+    pub numa: Option<u32>,
+    /// Links to other devices of the worker. Links that are not listed are unknown.
+    #[serde(default)]
+    pub links: Vec<LinkDoc>,
+    /// Profile of a MIG instance.
+    #[serde(default)]
+    pub mig: Option<String>,
+    /// `healthy`, `quarantined`, or `unknown` while the driver of the GPU does not answer.
+    #[serde(default)]
+    pub health: String,
+    /// Why the device is out of service.
+    #[serde(default)]
+    pub reason: Option<String>,
+    /// The attempt that holds the device, such as `42.train[7]#2`.
+    #[serde(default)]
+    pub held_by: Option<String>,
+    /// Last measurement. `null` until there is one.
+    #[serde(default)]
+    pub sample: Option<GpuSampleDoc>,
+}
+
+/// The connection from one GPU of a worker to another.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct LinkDoc {
+    /// Number of the other device.
+    pub peer: u32,
+    /// `nvlink`, `board`, `switch`, `switches`, `host_bridge`, `node` or `system`, the fastest
+    /// first.
+    pub class: String,
+    /// Number of `NVLinks` between the devices.
+    pub lanes: u32,
+}
+
+/// A live attempt on a worker.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct LeaseDoc {
+    /// ID of the attempt, such as `42.train[7]#2`.
+    pub attempt: String,
+    pub job: u64,
+    /// Fencing token.
+    pub token: u64,
+    pub state: String,
+    /// UUIDs of the devices.
+    pub devices: Vec<String>,
+    /// The worker is lost, or has registered again without the attempt, which may still run.
+    #[serde(default)]
+    pub unreachable: bool,
+    /// How long the attempt continues without a connection to the coordinators, s.
+    #[serde(default)]
+    pub lease_seconds: u64,
+}
+
+impl LeaseDoc {
+    /// The state for display.
+    #[must_use]
+    pub fn shown_state(&self) -> &str {
+        if self.unreachable { "unreachable" } else { &self.state }
+    }
+}

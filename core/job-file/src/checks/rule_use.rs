@@ -1,0 +1,53 @@
+//! Warnings about a `rule` that waits for a result on a task without dependencies, which starts at once.
+//! Released versions accept such a job, so this is no error.
+
+use crate::file::JobFile;
+use muster_model::jobs::job_spec::{JobSpec, TriggerRule};
+use muster_model::jobs::limits;
+use muster_model::jobs::warning::SpecWarning;
+
+/// Whether the rule is meant to keep a task from running until another one has failed or succeeded.
+fn awaits_result(rule: TriggerRule) -> bool {
+    use TriggerRule::{AllFailed, NoneFailedMinOneSuccess, OneFailed, OneSuccess};
+    matches!(rule, AllFailed | OneFailed | OneSuccess | NoneFailedMinOneSuccess)
+}
+
+/// The warnings about a job, at most as many as there can be errors. A rule in `defaults` gets none, because
+/// every job has a first task.
+pub(crate) fn warnings(file: &JobFile, spec: &JobSpec) -> Vec<SpecWarning> {
+    let tasks = file.tasks.0.iter().zip(&spec.tasks);
+    let found = tasks.filter_map(|((name, written), task)| {
+        let rule = TriggerRule::from(written.rule?);
+        (task.needs.is_empty() && awaits_result(rule)).then(|| SpecWarning {
+            field: format!("tasks.{name}.rule"),
+            message: format!(
+                "`{}` has no effect without `needs`, so the task starts at once; list the tasks that it \
+                 waits for in `needs`",
+                rule.name()
+            ),
+        })
+    });
+    found.take(limits::ERRORS).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Format, load};
+
+    fn fields(defaults: &str, task: &str) -> Vec<String> {
+        let text = format!("{defaults}tasks:\n  a: {{run: x}}\n  b: {{run: x, {task}}}\n");
+        let none: [&str; 0] = [];
+        let (_, checked) = load(text.as_bytes(), Format::Yaml, "x.yaml", &none).expect(&text);
+        checked.warnings.into_iter().map(|warning| warning.field).collect()
+    }
+
+    #[test]
+    fn rule_without_needs_gets_a_warning() {
+        for rule in ["one_failed", "all_failed", "one_success", "none_failed_min_one_success"] {
+            assert_eq!(fields("", &format!("rule: {rule}")), ["tasks.b.rule"]);
+            assert_eq!(fields("", &format!("rule: {rule}, needs: [a]")), [""; 0]);
+        }
+        assert_eq!(fields("", "rule: always"), [""; 0]);
+        assert_eq!(fields("defaults: {rule: one_failed}\n", "needs: [a]"), [""; 0]);
+    }
+}

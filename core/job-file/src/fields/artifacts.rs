@@ -1,0 +1,117 @@
+//! Inputs and outputs of a task. Checks that names exist, that paths stay below the output
+//! directory, and adds the tasks that produce the inputs to `needs`.
+
+use std::collections::BTreeMap;
+
+use super::catalog;
+use crate::checks::names;
+use crate::error::{SpecCode, SpecError};
+use crate::file::TaskFile;
+use crate::resolve::Resolver;
+use muster_model::artifacts::task_artifacts;
+use muster_model::ids::TaskNo;
+use muster_model::jobs::job_spec::{InputSpec, Need, NeedWhen, OutputSpec};
+
+impl Resolver<'_> {
+    /// Resolves the inputs. A task that produces one of them is added to `needs`.
+    pub(crate) fn inputs(
+        &mut self,
+        number: u32,
+        name: &str,
+        task: &TaskFile,
+        needs: &mut Vec<Need>,
+    ) -> Vec<InputSpec> {
+        let mut inputs = Vec::new();
+        let mut variables = BTreeMap::new();
+        for (input, source) in &task.inputs {
+            let path = || format!("tasks.{name}.inputs.{input}");
+            if let Some(message) = names::artifact_fault("input", input) {
+                self.faults.push(SpecError::at(SpecCode::InvalidName, path(), message));
+            }
+            if let Some(other) = variables.insert(task_artifacts::variable(input), input) {
+                let message = format!(
+                    "inputs \"{other}\" and \"{input}\" would both set $MUSTER_INPUT_{}",
+                    task_artifacts::variable(input)
+                );
+                self.faults.push(SpecError::at(SpecCode::Duplicate, path(), message));
+            }
+            if catalog::is_external(source) {
+                continue;
+            }
+            let Some((producer, output)) = source.split_once('.') else {
+                let error = SpecError::at(
+                    SpecCode::InvalidValue,
+                    path(),
+                    format!("\"{source}\" does not name an output of a task"),
+                );
+                self.faults.push(error.hint("write TASK.OUTPUT, as in prepare.data, or COLLECTION@latest"));
+                continue;
+            };
+            let Some(&found) = self.numbers.get(producer) else {
+                let error = SpecError::at(
+                    SpecCode::UnknownTask,
+                    path(),
+                    format!("input \"{input}\" refers to task \"{producer}\", which does not exist"),
+                );
+                let hint = self.other_tasks(name, producer);
+                self.faults.push(error.hint(hint));
+                continue;
+            };
+            let outputs = &self.file.tasks.0[found as usize].1.outputs;
+            if !outputs.contains_key(output) {
+                let mut error = SpecError::at(
+                    SpecCode::UnknownOutput,
+                    path(),
+                    format!("task \"{producer}\" has no output \"{output}\""),
+                );
+                let known: Vec<&str> = outputs.keys().map(String::as_str).collect();
+                error.hint = Some(match known.as_slice() {
+                    [] => format!("declare it: outputs: {{{output}: {{path: …}}}} in task \"{producer}\""),
+                    known => format!("its outputs are: {}", known.join(", ")),
+                });
+                self.faults.push(error.nearest(output, known));
+                continue;
+            }
+            if found == number {
+                self.faults.push(SpecError::at(
+                    SpecCode::Cycle,
+                    path(),
+                    format!("task \"{name}\" reads its own output"),
+                ));
+                continue;
+            }
+            if !needs.iter().any(|n| n.task.0 == found) {
+                needs.push(Need { task: TaskNo(found), when: NeedWhen::Unsaid });
+            }
+            inputs.push(InputSpec {
+                name: input.as_str().into(),
+                task: TaskNo(found),
+                output: output.into(),
+            });
+        }
+        inputs
+    }
+
+    /// Checks and converts the outputs.
+    pub(crate) fn outputs(&mut self, name: &str, task: &TaskFile) -> Vec<OutputSpec> {
+        let mut outputs = Vec::new();
+        for (output, file) in &task.outputs {
+            let path = || format!("tasks.{name}.outputs.{output}");
+            if let Some(message) = names::artifact_fault("output", output) {
+                self.faults.push(SpecError::at(SpecCode::InvalidName, path(), message));
+            }
+            let written = names::below_output_dir(&file.path);
+            if let Some(message) = names::path_fault(written) {
+                let error = SpecError::at(SpecCode::InvalidValue, format!("{}.path", path()), message);
+                let hint = if written.contains(['*', '?']) || written == "." {
+                    "write the files into a directory below $MUSTER_OUTPUT_DIR, and name the directory here"
+                } else {
+                    "use a relative path: `path: data.npz` means $MUSTER_OUTPUT_DIR/data.npz"
+                };
+                self.faults.push(error.hint(hint));
+            }
+            outputs.push(OutputSpec { name: output.as_str().into(), path: written.into() });
+        }
+        outputs
+    }
+}

@@ -1,0 +1,144 @@
+//! The fields `cache` and `code`. Whether the workdir has the paths of `code` is checked by the member that
+//! accepts the job.
+
+use super::faults::Faults;
+use crate::error::{SpecCode, SpecError};
+use crate::file::{DefaultsFile, TaskFile};
+use muster_model::artifacts::cache::RESULTS_MAX;
+use muster_model::artifacts::cache_key::is_pinned;
+use muster_model::artifacts::contract::SchemaSource;
+use muster_model::artifacts::reuse::{CACHE_VARIABLE, CODE_VARIABLE, READ_VARIABLE, USE};
+use muster_model::ids::TaskNo;
+use muster_model::jobs::container::{CONTAINER_VARIABLE, Container};
+use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
+use muster_model::values::plain_text::is_template;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of paths in `code`.
+const PATHS_MAX: usize = 1_000;
+
+/// Adds the variables for `cache` and `code` to `env`, which has that of the container already.
+pub(crate) fn resolve(
+    task: &TaskFile,
+    defaults: &DefaultsFile,
+    env: &mut BTreeMap<String, String>,
+    faults: &mut Faults,
+) {
+    if task.cache.or(defaults.cache) == Some(true) {
+        let image = env.get(CONTAINER_VARIABLE).and_then(|text| Container::image_of(text));
+        if let Some(image) = image.filter(|image| !is_template(image) && !is_pinned(image)) {
+            let message =
+                format!("a cached task needs an image with a digest, because \"{image}\" can change");
+            let hint = "write the image as NAME@sha256:DIGEST, which `muster show` prints for a job that has \
+                        used it, or set cache: false";
+            faults.push_with(SpecCode::InvalidValue, "cache", message, hint);
+        }
+        env.insert(CACHE_VARIABLE.to_owned(), USE.to_owned());
+    }
+    let Some(written) = &task.code else { return };
+    if written.0.len() > PATHS_MAX {
+        let message = format!("`code` has {} paths; the maximum is {PATHS_MAX}", written.0.len());
+        faults.push_with(SpecCode::TooLarge, "code", message, "name their directories");
+    }
+    let mut paths = BTreeSet::new();
+    let schemas = task.outputs.values().filter_map(|output| match output.contract()?.schema? {
+        SchemaSource::File(path) => Some(path),
+        SchemaSource::Inline(_) => None,
+    });
+    for text in written.0.iter().take(PATHS_MAX).cloned().chain(schemas) {
+        let names: Vec<&str> = text.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
+        let why = if text.starts_with('/') || names.contains(&"..") {
+            "it is outside the workdir"
+        } else if names.is_empty() {
+            "it is the whole workdir, which a task without `code` gets"
+        } else if text.contains(['*', '?', '\n', '\r', '\0']) || text.contains("{{") {
+            "patterns, templates and line breaks are not supported"
+        } else {
+            paths.insert(names.join("/"));
+            continue;
+        };
+        let hint = "name files and directories relative to the workdir, as in code: [train.py, lib/]";
+        faults.push_with(SpecCode::InvalidValue, "code", format!("invalid path {text:?}: {why}"), hint);
+    }
+    env.insert(CODE_VARIABLE.to_owned(), Vec::from_iter(paths).join("\n"));
+}
+
+/// Marks the outputs that cached tasks read.
+///
+/// # Errors
+/// The job has more cached indices than the cache has room for.
+pub(crate) fn complete(spec: &mut JobSpec) -> Result<(), SpecError> {
+    if !spec.commons.iter().any(TaskCommon::is_cached) {
+        return Ok(());
+    }
+    let (mut read, mut indices) = (BTreeMap::<TaskNo, BTreeSet<String>>::new(), 0);
+    for task in spec.tasks.iter().filter(|task| spec.common(task).is_cached()) {
+        indices += task.count() as usize;
+        for input in task.inputs() {
+            read.entry(input.task).or_default().insert(input.output.to_string());
+        }
+    }
+    if indices > RESULTS_MAX {
+        let message =
+            format!("the job has {indices} cached task indices; the cache holds {RESULTS_MAX} results");
+        let error = SpecError::at(SpecCode::TooLarge, "tasks", message);
+        return Err(error.hint("combine several indices into one, or set cache: false"));
+    }
+    let mark = |no: TaskNo| read.get(&no).map(|names| Vec::from_iter(names.iter().cloned()).join(","));
+    spec.edit_tasks(mark, |names, common| {
+        common.env.insert(READ_VARIABLE.to_owned(), names.clone());
+    });
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Format, load};
+    use muster_model::jobs::job_spec::JobSpec;
+
+    fn spec(text: &str) -> Result<JobSpec, String> {
+        let loaded = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]);
+        loaded.map(|(_, checked)| checked.spec).map_err(|errors| errors.first().message.clone())
+    }
+
+    #[test]
+    fn cache_default_applies_to_tasks_without_their_own_value() {
+        let spec = spec("defaults: {cache: true}\ntasks: {a: {run: x}, b: {run: x, cache: false}}").unwrap();
+        let cached: Vec<bool> = spec.tasks.iter().map(|task| spec.common(task).is_cached()).collect();
+        assert_eq!(cached, [true, false]);
+    }
+
+    #[test]
+    fn cache_rejects_an_image_that_can_change_and_too_many_indices() {
+        let with = |field: &str| spec(&format!("tasks: {{a: {{run: x, cache: true, {field}}}}}"));
+        assert!(with("container: {image: 'python:3.12'}").unwrap_err().contains("with a digest"));
+        assert!(with(&format!("container: {{image: 'python@sha256:{}'}}", "0".repeat(64))).is_ok());
+        assert!(with("array: 0-100000").unwrap_err().contains("100001 cached task indices"));
+    }
+
+    #[test]
+    fn cache_is_rejected_in_a_shared_directory() {
+        for text in ["defaults: {cache: true}\ntasks: {a: {run: x}}", "tasks: {a: {run: x, cache: true}}"] {
+            assert!(spec(&format!("directory: /shared\n{text}")).unwrap_err().contains("cache"), "{text}");
+        }
+    }
+
+    #[test]
+    fn code_paths_are_normalized_and_stay_in_the_workdir() {
+        let with = |paths: &str| spec(&format!("tasks: {{a: {{run: x, code: {paths}}}}}"));
+        assert_eq!(with("[./b.py, lib/, b.py]").unwrap().commons[0].code(), Some(vec!["b.py", "lib"]));
+        assert_eq!(with("[]").unwrap().commons[0].code(), Some(Vec::new()));
+        for bad in ["[/etc]", "[a/../../b]", "[.]", "['*.py']", "['{{ index }}']"] {
+            assert!(with(bad).unwrap_err().starts_with("invalid path"), "{bad}");
+        }
+    }
+
+    #[test]
+    fn cache_marks_the_outputs_that_cached_tasks_read() {
+        let text = "tasks: {a: {run: x, outputs: {o: {path: o}, p: {path: p}}}, \
+                    b: {run: x, cache: true, inputs: {i: a.o}}}";
+        let spec = spec(text).unwrap();
+        let producer = spec.common(&spec.tasks[0]);
+        assert_eq!([producer.ordered_path("o", "o"), producer.ordered_path("p", "p")], [".//o", "p"]);
+    }
+}

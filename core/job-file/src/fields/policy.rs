@@ -1,0 +1,259 @@
+//! Trigger rules, retries and checkpoints in a job file, and their combination with the defaults.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use muster_model::jobs::job_spec::TriggerRule;
+use muster_model::values::duration::Millis;
+
+/// How the results of the needed tasks decide whether a task runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RuleFile {
+    /// All succeeded.
+    AllSuccess,
+    /// All ended.
+    AllDone,
+    /// All failed.
+    AllFailed,
+    /// At least one succeeded.
+    OneSuccess,
+    /// At least one failed.
+    OneFailed,
+    /// All ended, and none failed.
+    NoneFailed,
+    /// All ended, none failed, and at least one succeeded.
+    NoneFailedMinOneSuccess,
+    /// All ended, with any result.
+    Always,
+}
+
+impl From<RuleFile> for TriggerRule {
+    fn from(rule: RuleFile) -> Self {
+        match rule {
+            RuleFile::AllSuccess => Self::AllSuccess,
+            RuleFile::AllDone => Self::AllDone,
+            RuleFile::AllFailed => Self::AllFailed,
+            RuleFile::OneSuccess => Self::OneSuccess,
+            RuleFile::OneFailed => Self::OneFailed,
+            RuleFile::NoneFailed => Self::NoneFailed,
+            RuleFile::NoneFailedMinOneSuccess => Self::NoneFailedMinOneSuccess,
+            RuleFile::Always => Self::Always,
+        }
+    }
+}
+
+/// Whether a task may run on spot workers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum SpotFile {
+    /// All workers.
+    #[default]
+    Allow,
+    /// Only spot workers.
+    Require,
+    /// No spot workers.
+    Avoid,
+}
+
+/// When a failed task is tried again.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RetryFile {
+    /// Maximum number of attempts that may end through the task's own fault. Default: 1, without a
+    /// retry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attempts: Option<u32>,
+    /// Delay before the next attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backoff: Option<BackoffFile>,
+    /// Failures that are tried again. Default: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on: Option<RetryOnFile>,
+    /// Actions for matching log lines. Not supported yet: they have no effect, and the submission
+    /// returns a warning.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_rules: Option<Vec<LogRuleFile>>,
+}
+
+/// Delay before the next attempt.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BackoffFile {
+    /// Delay before the second attempt. Default: 1s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub initial: Option<Millis>,
+    /// Growth factor of the delay, 1 to 100. Default: 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub factor: Option<f64>,
+    /// Maximum delay. Default: 5m.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max: Option<Millis>,
+    /// Random variation of the delay in both directions, 0 to 1. Default: 0.2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub jitter: Option<f64>,
+}
+
+/// Failures that are tried again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RetryOnFile {
+    /// Exit codes. Signal n counts as 128 + n. Default: all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exit_codes: Option<Vec<i32>>,
+    /// Attempts that were killed for lack of memory. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oom: Option<bool>,
+    /// Attempts that timed out. Default: true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<bool>,
+}
+
+/// An action for log lines that match an expression.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LogRuleFile {
+    /// A regular expression.
+    #[serde(rename = "match")]
+    pub matches: String,
+    pub action: LogActionFile,
+}
+
+/// Action for a matching log line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum LogActionFile {
+    /// No further attempt.
+    Fail,
+    /// Another attempt.
+    Retry,
+    /// Another attempt on another worker. Not charged.
+    ExcludeWorker,
+}
+
+/// How a task saves progress, and how it is asked to stop.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CheckpointFile {
+    /// Interval at which the task is asked to save, by `signal` unless that is SIGTERM. Default:
+    /// the task decides when to save.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub every: Option<Millis>,
+    /// Time between the first signal and SIGTERM. Default: 10s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace: Option<Millis>,
+    /// The first signal. Default: SIGTERM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signal: Option<String>,
+    /// Glob for directories or files that are committed automatically.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watch: Option<String>,
+    /// Time without a change after which a watched directory or file is committed. Default: 5s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settle: Option<Millis>,
+    /// Number of committed checkpoints to keep, 1 to 100. Default: 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep: Option<u32>,
+    /// Meaning of exit code 0 after an eviction. Default: `evicted`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exit_zero: Option<ExitZeroFile>,
+}
+
+/// Meaning of exit code 0 of an evicted attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ExitZeroFile {
+    /// The program has finished its work.
+    Done,
+    /// The program has stopped, and is started again.
+    Evicted,
+}
+
+impl ExitZeroFile {
+    pub(crate) const ALL: [Self; 2] = [Self::Done, Self::Evicted];
+
+    /// The name in a job file.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Done => "done",
+            Self::Evicted => "evicted",
+        }
+    }
+}
+
+/// The task's settings, with missing fields from the defaults.
+#[must_use]
+pub(crate) fn merge_retry(own: Option<&RetryFile>, defaults: Option<&RetryFile>) -> RetryFile {
+    let (Some(own), Some(defaults)) = (own, defaults) else {
+        return own.or(defaults).cloned().unwrap_or_default();
+    };
+    let backoff = match (own.backoff, defaults.backoff) {
+        (Some(a), Some(b)) => Some(BackoffFile {
+            initial: a.initial.or(b.initial),
+            factor: a.factor.or(b.factor),
+            max: a.max.or(b.max),
+            jitter: a.jitter.or(b.jitter),
+        }),
+        (a, b) => a.or(b),
+    };
+    let on = match (&own.on, &defaults.on) {
+        (Some(a), Some(b)) => Some(RetryOnFile {
+            exit_codes: a.exit_codes.as_ref().or(b.exit_codes.as_ref()).cloned(),
+            oom: a.oom.or(b.oom),
+            timeout: a.timeout.or(b.timeout),
+        }),
+        (a, b) => a.as_ref().or(b.as_ref()).cloned(),
+    };
+    RetryFile {
+        attempts: own.attempts.or(defaults.attempts),
+        backoff,
+        on,
+        log_rules: own.log_rules.as_ref().or(defaults.log_rules.as_ref()).cloned(),
+    }
+}
+
+/// The task's settings, with missing fields from the defaults.
+#[must_use]
+pub(crate) fn merge_checkpoint(
+    own: Option<&CheckpointFile>,
+    defaults: Option<&CheckpointFile>,
+) -> CheckpointFile {
+    let (Some(own), Some(defaults)) = (own, defaults) else {
+        return own.or(defaults).cloned().unwrap_or_default();
+    };
+    CheckpointFile {
+        every: own.every.or(defaults.every),
+        grace: own.grace.or(defaults.grace),
+        signal: own.signal.as_ref().or(defaults.signal.as_ref()).cloned(),
+        watch: own.watch.as_ref().or(defaults.watch.as_ref()).cloned(),
+        settle: own.settle.or(defaults.settle),
+        keep: own.keep.or(defaults.keep),
+        exit_zero: own.exit_zero.or(defaults.exit_zero),
+    }
+}
+
+/// The number of a signal on Linux, from its name with or without `SIG`, or from its number.
+#[must_use]
+pub fn signal_number(name: &str) -> Option<i32> {
+    const NAMES: [(&str, i32); 14] = [
+        ("HUP", 1),
+        ("INT", 2),
+        ("QUIT", 3),
+        ("ABRT", 6),
+        ("KILL", 9),
+        ("USR1", 10),
+        ("SEGV", 11),
+        ("USR2", 12),
+        ("PIPE", 13),
+        ("ALRM", 14),
+        ("TERM", 15),
+        ("CONT", 18),
+        ("TSTP", 20),
+        ("WINCH", 28),
+    ];
+    let upper = name.trim().to_ascii_uppercase();
+    let short = upper.strip_prefix("SIG").unwrap_or(&upper);
+    let by_name = NAMES.iter().find(|(n, _)| *n == short).map(|&(_, number)| number);
+    by_name.or_else(|| short.parse().ok().filter(|n| (1..=64).contains(n)))
+}

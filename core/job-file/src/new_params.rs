@@ -1,0 +1,87 @@
+//! Other parameters for a job that was submitted before. Only its specification is left, so the axes of
+//! matrices that came from parameters are noted in it.
+
+use crate::checks::when_trial;
+use crate::error::{SpecCode, SpecError, SpecErrors};
+use crate::fields::array_file::{ArrayFile, AxisFile, MatrixFile};
+use crate::fields::param_file::ParamFile;
+use crate::fields::{array, cache, params};
+use crate::file::JobFile;
+use crate::value::Ordered;
+use muster_model::artifacts::reuse::AXES_VARIABLE;
+use muster_model::jobs::job_spec::{ArraySpec, Axis, Indices, JobSpec};
+use muster_model::jobs::limits;
+use std::collections::BTreeMap;
+
+/// Notes which axes of `spec` come from parameters.
+pub(crate) fn note_axes(file: &JobFile, spec: &mut JobSpec) {
+    let mut lines = Vec::new();
+    for (task, written) in &file.tasks.0 {
+        let Some(ArrayFile::Matrix(matrix)) = written.array.as_deref() else { continue };
+        for (axis, values) in &matrix.matrix.0 {
+            if let AxisFile::Template(text) = values {
+                lines.push(format!("{task} {axis} {}", text.trim().trim_matches(['{', '}']).trim()));
+            }
+        }
+    }
+    if !lines.is_empty() {
+        spec.env.insert(AXES_VARIABLE.to_owned(), lines.join("\n"));
+    }
+}
+
+/// The job with these parameters, each as `NAME=VALUE`. Its templates are not checked.
+///
+/// # Errors
+/// A parameter does not exist, or its value does not suit a matrix or a condition.
+pub fn with_params(old: &JobSpec, texts: &[String]) -> Result<JobSpec, SpecErrors> {
+    let declared = old.params.iter().map(|(name, value)| (name.clone(), ParamFile(value.clone())));
+    let mut file = JobFile { params: declared.collect(), ..JobFile::default() };
+    file.set_params(texts)?;
+    let mut faults = params::faults(&file);
+    let mut spec = old.clone();
+    spec.params = file.params.iter().map(|(name, value)| (name.clone(), value.0.clone())).collect();
+    let noted = old.env.get(AXES_VARIABLE).into_iter().flat_map(|lines| lines.lines());
+    let noted: BTreeMap<&str, &str> = noted.filter_map(|line| line.rsplit_once(' ')).collect();
+    for task in &mut spec.tasks {
+        let Some(resolved) = task.extra.as_mut().and_then(|extra| extra.array.as_mut()) else { continue };
+        let ArraySpec { indices: Indices::Matrix(axes), max_running, .. } = &*resolved else { continue };
+        let name = &task.name;
+        let written = |axis: &Axis| match noted.get(format!("{name} {}", axis.name).as_str()) {
+            Some(param) => AxisFile::Template(format!("{{{{ {param} }}}}")),
+            None => AxisFile::Values(axis.values.iter().cloned().map(ParamFile).collect()),
+        };
+        let matrix = Ordered(axes.iter().map(|axis| (axis.name.clone(), written(axis))).collect());
+        let matrix = ArrayFile::Matrix(MatrixFile { matrix, max_running: *max_running });
+        match array::resolve(&matrix, &file.params, &format!("tasks.{name}.array")) {
+            Ok(new) => *resolved = new,
+            Err(error) => faults.push(error),
+        }
+    }
+    if spec.index_total() > limits::INDICES {
+        let message =
+            format!("the job has {} task indices; a job has at most {}", spec.index_total(), limits::INDICES);
+        faults.push(SpecError::at(SpecCode::TooLarge, "tasks", message));
+    }
+    faults.extend(cache::complete(&mut spec).err());
+    faults.extend(crate::fields::service::set_names(&mut spec).err().map(|error| *error));
+    faults.extend(when_trial::faults(&spec));
+    if faults.is_empty() { Ok(spec) } else { Err(SpecErrors(faults)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Format, load};
+
+    #[test]
+    fn rerun_parameter_changes_only_the_axes_that_come_from_it() {
+        let text = "params: {seeds: [1, 2]}\n\
+                    tasks: {a: {run: x, array: {matrix: {seed: '{{ params.seeds }}', fold: [1, 2]}}}}";
+        let old = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).unwrap().1.spec;
+        let with = |text: &str| with_params(&old, &[text.to_owned()]);
+        assert_eq!(with("seeds=[1, 2]").unwrap(), old);
+        assert_eq!(with("seeds=[4, 5, 6]").unwrap().index_total(), 6);
+        assert!(with("seeds=4").unwrap_err().first().message.contains("not a list"));
+        assert!(with("seed=[4]").unwrap_err().first().message.contains("no parameter"));
+    }
+}

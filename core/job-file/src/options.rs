@@ -1,0 +1,360 @@
+//! Options of `muster run`, which scripts can also set in `#MUSTER` lines. Both use the same
+//! struct, names and conversion to a job file.
+
+use crate::error::{SpecCode, SpecError, SpecErrors, nearest_field};
+use crate::fields::array_file::ArrayFile;
+use crate::fields::container::ContainerFile;
+use crate::fields::policy::{CheckpointFile, RetryFile, SpotFile};
+use crate::fields::request::{GpusFile, ResourcesFile};
+use crate::fields::secrets::SecretsFile;
+use crate::fields::timeout::TimeoutFile;
+use crate::file::{CompatFile, JobFile, TaskFile};
+use crate::value::{Cpus, Ordered, RunFile, Texts, WorkdirFile, duration};
+use muster_model::values::plain_text::escape;
+use muster_model::values::size::Size;
+
+/// Name of the only task of a job that is created from options.
+pub const TASK: &str = "main";
+
+/// Options of a job with one task, as text. They are parsed and checked here, for flags and scripts
+/// in the same way.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RunOptions {
+    /// `--name`.
+    pub name: Option<String>,
+    /// `--queue`.
+    pub queue: Option<String>,
+    /// `--priority`, 0 to 100.
+    pub priority: Option<String>,
+    /// `--cpus`.
+    pub cpus: Option<String>,
+    /// `--memory`.
+    pub memory: Option<String>,
+    /// `--disk`.
+    pub disk: Option<String>,
+    /// `--gpus`, such as `2` or `2xH100`.
+    pub gpus: Option<String>,
+    /// `--array`.
+    pub array: Option<String>,
+    /// `--workers`.
+    pub workers: Option<String>,
+    /// `--time`: maximum run time of an attempt.
+    pub time: Option<String>,
+    /// `--lease`: how long an attempt continues without the coordinators.
+    pub lease: Option<String>,
+    /// `--attempts`: maximum number of attempts.
+    pub attempts: Option<String>,
+    /// `--checkpoint PATTERN`: the files to commit as checkpoints, as in `checkpoint.watch`.
+    pub checkpoint: Option<String>,
+    /// `--container IMAGE`.
+    pub container: Option<String>,
+    /// `--workdir`.
+    pub workdir: Option<String>,
+    /// `--spot`: `allow`, `require` or `avoid`.
+    pub spot: Option<String>,
+    /// `--compat`: `slurm`.
+    pub compat: Option<String>,
+    /// `--env NAME=VALUE`. Can be repeated.
+    pub env: Vec<String>,
+    /// `--secret NAME` for a file, or `--secret NAME=env` for a variable. Can be repeated.
+    pub secret: Vec<String>,
+    /// `--label NAME=VALUE`. Can be repeated.
+    pub label: Vec<String>,
+    /// `--constraint CEL`. Can be repeated.
+    pub constraint: Vec<String>,
+    /// `--ignore PATTERN`. Can be repeated.
+    pub ignore: Vec<String>,
+    /// `--gitignore`, without a value.
+    pub gitignore: bool,
+    /// Arguments of a script. They have no option: on the command line, they follow its name.
+    pub arguments: Vec<String>,
+    /// `--templates`: the command and its environment may have templates. Otherwise they are
+    /// executed as they are.
+    pub templates: bool,
+}
+
+/// The names of all options.
+pub(crate) const NAMES: [&str; 24] = [
+    "name",
+    "queue",
+    "priority",
+    "cpus",
+    "memory",
+    "disk",
+    "gpus",
+    "array",
+    "workers",
+    "time",
+    "lease",
+    "attempts",
+    "checkpoint",
+    "container",
+    "workdir",
+    "spot",
+    "compat",
+    "env",
+    "secret",
+    "label",
+    "constraint",
+    "ignore",
+    "gitignore",
+    "templates",
+];
+
+impl RunOptions {
+    /// Whether the option `name` has no value.
+    pub(crate) fn is_flag(name: &str) -> bool {
+        name == "gitignore"
+    }
+
+    /// Sets the option `name`, without dashes. Lists are extended, and single values are replaced.
+    ///
+    /// # Errors
+    /// The name is unknown. The error contains the most similar one.
+    pub fn set(&mut self, name: &str, value: &str) -> Result<(), SpecError> {
+        let single = match name {
+            "name" => &mut self.name,
+            "queue" => &mut self.queue,
+            "priority" => &mut self.priority,
+            "cpus" => &mut self.cpus,
+            "memory" => &mut self.memory,
+            "disk" => &mut self.disk,
+            "gpus" => &mut self.gpus,
+            "array" => &mut self.array,
+            "workers" => &mut self.workers,
+            "time" => &mut self.time,
+            "lease" => &mut self.lease,
+            "attempts" => &mut self.attempts,
+            "checkpoint" => &mut self.checkpoint,
+            "container" => &mut self.container,
+            "workdir" => &mut self.workdir,
+            "spot" => &mut self.spot,
+            "compat" => &mut self.compat,
+            "gitignore" => {
+                self.gitignore = true;
+                return Ok(());
+            }
+            "templates" => {
+                self.templates = true;
+                return Ok(());
+            }
+            "env" | "secret" | "label" | "constraint" | "ignore" => {
+                let list = match name {
+                    "env" => &mut self.env,
+                    "secret" => &mut self.secret,
+                    "label" => &mut self.label,
+                    "constraint" => &mut self.constraint,
+                    _ => &mut self.ignore,
+                };
+                list.push(value.to_owned());
+                return Ok(());
+            }
+            _ => {
+                let error =
+                    SpecError::new(SpecCode::InvalidDirective, format!("unknown option \"--{name}\""));
+                return Err(error.hint(match nearest_field(name, &NAMES) {
+                    Some(near) => format!("did you mean \"--{near}\"?"),
+                    None => format!("known options: --{}", NAMES.join(" --")),
+                }));
+            }
+        };
+        *single = Some(value.to_owned());
+        Ok(())
+    }
+
+    /// Creates a job with one task, `main`, that runs `run` with these options. The job is not
+    /// checked yet.
+    ///
+    /// # Errors
+    /// All invalid options, with the option as the field.
+    pub fn job(&self, run: RunFile) -> Result<JobFile, SpecErrors> {
+        let mut faults = Vec::new();
+        let mut fault = |option: &str, message: String| {
+            faults.push(SpecError::at(SpecCode::InvalidValue, format!("--{option}"), message))
+        };
+
+        if self.gitignore && self.workdir.is_none() {
+            fault("gitignore", "it has no effect without --workdir".to_owned());
+        }
+        let mut read = Reader { fault: &mut fault };
+        let resources = ResourcesFile {
+            cpus: read.option("cpus", self.cpus.as_deref(), Cpus::parse),
+            memory: read
+                .option("memory", self.memory.as_deref(), |t| Size::parse(t).map_err(|e| e.to_string())),
+            disk: read.option("disk", self.disk.as_deref(), |t| Size::parse(t).map_err(|e| e.to_string())),
+            gpus: read.option("gpus", self.gpus.as_deref(), GpusFile::parse),
+        };
+        let plain = |text: &str| if self.templates { text.to_owned() } else { escape(text) };
+        let run = match run {
+            RunFile::Shell(text) => RunFile::Shell(plain(&text)),
+            RunFile::Exec(words) => RunFile::Exec(words.iter().map(|word| plain(word)).collect()),
+        };
+        let attempts = read.option("attempts", self.attempts.as_deref(), number);
+        let task = TaskFile {
+            run: Some(run),
+            array: self.array.clone().map(|text| Box::new(ArrayFile::Range(text))),
+            env: read.pairs("env", &self.env).into_iter().map(|(k, v)| (k, plain(&v))).collect(),
+            secrets: (!self.secret.is_empty()).then(|| SecretsFile::of_options(&self.secret)),
+            resources: (resources != ResourcesFile::default()).then(|| Box::new(resources)),
+            constraints: (!self.constraint.is_empty()).then(|| Texts(self.constraint.clone())),
+            retry: attempts
+                .map(|attempts| Box::new(RetryFile { attempts: Some(attempts), ..RetryFile::default() })),
+            timeout: read.option("time", self.time.as_deref(), TimeoutFile::parse),
+            lease: read.option("lease", self.lease.as_deref(), duration),
+            spot: read.option("spot", self.spot.as_deref(), spot),
+            workers: read.option("workers", self.workers.as_deref(), number),
+            checkpoint: self
+                .checkpoint
+                .clone()
+                .map(|watch| Box::new(CheckpointFile { watch: Some(watch), ..CheckpointFile::default() })),
+            container: self
+                .container
+                .as_deref()
+                .map(|image| Box::new(ContainerFile { image: plain(image), ..ContainerFile::default() })),
+            ..TaskFile::default()
+        };
+        let job = JobFile {
+            name: self.name.clone(),
+            queue: self.queue.clone(),
+            priority: read.option("priority", self.priority.as_deref(), priority),
+            labels: read.pairs("label", &self.label).into_iter().collect(),
+            workdir: self.workdir.clone().map(|path| {
+                let gitignore = self.gitignore;
+                WorkdirFile { path, ignore: Vec::new(), gitignore }
+            }),
+            ignore: self.ignore.clone(),
+            compat: read.option("compat", self.compat.as_deref(), compat),
+            tasks: Ordered(vec![(TASK.to_owned(), task)]),
+            ..JobFile::default()
+        };
+        if faults.is_empty() { Ok(job) } else { Err(SpecErrors(faults)) }
+    }
+}
+
+/// Parses options and collects their errors.
+struct Reader<'a> {
+    fault: &'a mut dyn FnMut(&str, String),
+}
+
+impl Reader<'_> {
+    fn option<T>(
+        &mut self,
+        name: &str,
+        text: Option<&str>,
+        read: impl Fn(&str) -> Result<T, String>,
+    ) -> Option<T> {
+        read(text?).map_err(|message| (self.fault)(name, message)).ok()
+    }
+
+    fn pairs(&mut self, name: &str, texts: &[String]) -> Vec<(String, String)> {
+        let mut pairs = Vec::new();
+        for text in texts {
+            match text.split_once('=') {
+                Some((key, value)) => pairs.push((key.to_owned(), value.to_owned())),
+                None => (self.fault)(name, format!("\"{text}\" has no value: write --{name} {text}=VALUE")),
+            }
+        }
+        pairs
+    }
+}
+
+fn number<T: std::str::FromStr>(text: &str) -> Result<T, String> {
+    text.trim().parse().map_err(|_| format!("invalid number \"{text}\": write a whole number, as in `2`"))
+}
+
+/// Only the notation is checked here; the range is checked as in a job file.
+fn priority<T: std::str::FromStr>(text: &str) -> Result<T, String> {
+    text.trim().parse().map_err(|_| format!("invalid priority \"{text}\": write a number from 0 to 100"))
+}
+
+fn spot(text: &str) -> Result<SpotFile, String> {
+    match text {
+        "allow" => Ok(SpotFile::Allow),
+        "require" => Ok(SpotFile::Require),
+        "avoid" => Ok(SpotFile::Avoid),
+        _ => Err(format!("\"{text}\" is not one of allow, require, avoid")),
+    }
+}
+
+fn compat(text: &str) -> Result<CompatFile, String> {
+    match text {
+        "slurm" => Ok(CompatFile::Slurm),
+        _ => Err(format!("\"{text}\" is not one of slurm")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_expr::template::Renderer;
+    use muster_model::ids::{JobId, TaskNo};
+
+    #[test]
+    fn run_options_create_a_job_with_one_task() {
+        let options = RunOptions {
+            name: Some("eval".into()),
+            cpus: Some("2".into()),
+            gpus: Some("1xH100".into()),
+            array: Some("0-9%2".into()),
+            time: Some("30m".into()),
+            checkpoint: Some("*.pt".into()),
+            env: vec!["A=b=c".into()],
+            ..RunOptions::default()
+        };
+        let job = options.job(RunFile::Exec(vec!["true".into()])).expect("job");
+        let checked = crate::check(&job, None).expect("checked");
+        let task = &checked.spec.tasks[0];
+        let common = checked.spec.common(task);
+        assert_eq!(
+            (checked.spec.name.as_str(), &*task.name, task.count(), task.max_running()),
+            ("eval", "main", 10, Some(2))
+        );
+        assert_eq!(
+            (common.resources.cpu_milli, common.resources.gpu_count(), common.timeout_ms),
+            (2_000, 1, Some(1_800_000))
+        );
+        assert_eq!(common.env["A"], "b=c");
+        assert_eq!(common.checkpoint.as_ref().and_then(|spec| spec.watch.as_deref()), Some("*.pt"));
+    }
+
+    #[test]
+    fn run_options_keep_braces_without_templates() {
+        let job = |templates| {
+            let options =
+                RunOptions { env: vec!["A={{ job.id }}".into()], templates, ..RunOptions::default() };
+            let job = options.job(RunFile::Exec(vec!["echo".into(), "{{ job.id }}".into()])).expect("job");
+            let spec = crate::check(&job, None).expect("checked").spec;
+            let rendered = Renderer::new().render(&spec, JobId(7), TaskNo(0), 0).expect("rendered");
+            (rendered.run.typed(), rendered.env["A"].clone())
+        };
+        assert_eq!(job(false), ("echo {{ job.id }}".to_owned(), "{{ job.id }}".to_owned()));
+        assert_eq!(job(true), ("echo 7".to_owned(), "7".to_owned()));
+    }
+
+    #[test]
+    fn run_options_report_all_invalid_options() {
+        let options = RunOptions {
+            cpus: Some("two".into()),
+            memory: Some("4G".into()),
+            time: Some("30".into()),
+            env: vec!["A".into()],
+            priority: Some("high".into()),
+            ..RunOptions::default()
+        };
+        let errors = options.job(RunFile::Shell("true".into())).expect_err("wrong");
+        let fields: Vec<&str> = errors.0.iter().filter_map(|e| e.field.as_deref()).collect();
+        assert_eq!(fields, ["--cpus", "--memory", "--env", "--time", "--priority"]);
+        assert_eq!(errors.0[4].message, "invalid priority \"high\": write a number from 0 to 100");
+    }
+
+    #[test]
+    fn run_options_can_set_all_names() {
+        let mut options = RunOptions::default();
+        for name in NAMES {
+            options.set(name, "1").expect(name);
+        }
+        for (name, hint) in [("gpu", "did you mean \"--gpus\"?"), ("mem", "did you mean \"--memory\"?")] {
+            assert_eq!(options.set(name, "1").expect_err(name).hint.as_deref(), Some(hint));
+        }
+    }
+}

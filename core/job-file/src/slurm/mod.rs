@@ -1,0 +1,13 @@
+//! The options of `sbatch` and `srun`, and their conversion to a job.
+
+mod batch;
+mod commands;
+pub(crate) mod directives;
+pub(crate) mod options;
+pub mod srun;
+mod start;
+pub mod tools;
+pub(crate) mod usage;
+pub(crate) mod values;
+#[cfg(test)]
+mod variables_test;

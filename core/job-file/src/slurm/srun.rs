@@ -1,0 +1,419 @@
+//! The options of `srun` in a job for Slurm. Names, short forms and values are those of the manual page srun(1).
+//! Options that only matter on the machines of Slurm have no effect. Out of scope: starting the processes, which
+//! `srun` on the worker does.
+
+use super::options::Argument::{No, Optional, Required};
+use super::options::Handling::{self, Refused, Served, Silent};
+use super::options::{Program, SlurmOption, option};
+use super::values::{self, fault};
+use crate::error::SpecError;
+
+const NO_HOOKS: Handling = Refused("Muster runs no other program for it", "call it in the script");
+const NO_PARTS: Handling =
+    Refused("a job has one kind of worker", "write the parts of the job as tasks of a job file");
+
+/// The options that `sbatch` does not have, or that mean something else there.
+static OWN: [SlurmOption; 33] = [
+    option("accel-bind", "", Required, Silent),
+    option("bcast", "", Optional, Silent),
+    option("compress", "", Optional, Silent),
+    option("cpu-bind", "", Required, Served),
+    option("disable-status", "X", No, Silent),
+    option("epilog", "", Required, NO_HOOKS),
+    option("exact", "", No, Silent),
+    option("external-launcher", "", No, Served),
+    option("het-group", "", Required, NO_PARTS),
+    option("immediate", "I", Optional, Silent),
+    option("interactive", "", No, Silent),
+    option("jobid", "", Required, Silent),
+    option("kill-on-bad-exit", "K", Optional, Served),
+    option("label", "l", No, Served),
+    option("mpi", "", Required, Served),
+    option("msg-timeout", "", Required, Silent),
+    option(
+        "multi-prog",
+        "",
+        No,
+        Refused(
+            "Muster does not read its file",
+            "start each program with `srun -n N PROGRAM &`, and write `wait` after them",
+        ),
+    ),
+    option("overlap", "", No, Served),
+    option("pack-group", "", Required, NO_PARTS),
+    option("preserve-env", "E", No, Silent),
+    option("prolog", "", Required, NO_HOOKS),
+    option("pty", "", Optional, Served),
+    option("quit-on-interrupt", "", No, Silent),
+    option("relative", "r", Required, Served),
+    option("resv-ports", "", Optional, Silent),
+    option("send-libs", "", Optional, Silent),
+    option("slurmd-debug", "", Required, Silent),
+    option("task-epilog", "", Required, NO_HOOKS),
+    option("task-prolog", "", Required, NO_HOOKS),
+    option("threads", "T", Required, Silent),
+    option("unbuffered", "u", No, Served),
+    option("wait", "W", Required, Served),
+    option("x11", "", Optional, Silent),
+];
+
+pub(crate) static SRUN: Program = Program {
+    name: "srun",
+    own: &OWN,
+    aliases: &[("share", "oversubscribe"), ("tasks-per-node", "ntasks-per-node")],
+    runs_command: true,
+};
+
+/// Options that would change how the processes run, and have no effect.
+const WITHOUT_EFFECT: &str = "accel-bind bcast constraint cores-per-socket cpu-freq cpus-per-gpu distribution gpu-freq \
+    immediate mem-bind ntasks-per-core ntasks-per-socket propagate signal sockets-per-node tres-bind";
+
+/// Maximum number of names in a list of workers.
+const HOSTS_MAX: usize = 100_000;
+
+/// The value of `--mpi`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mpi {
+    None,
+    Pmi2,
+    Pmix,
+}
+
+/// The CPUs to which each process is bound.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum CpuBind {
+    /// All CPUs of the job on its worker.
+    #[default]
+    None,
+    /// Its own ones.
+    Cores,
+    /// For each process on a worker, positions among the CPUs of the job there.
+    Lists(Vec<Vec<u32>>),
+}
+
+/// The GPUs that each process sees, among those of the step on its worker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GpuBind {
+    All,
+    /// So many processes share one.
+    Single(u32),
+    /// Each process has so many.
+    PerTask(u32),
+    /// Their positions for each process on a worker.
+    Lists(Vec<Vec<u32>>),
+}
+
+impl GpuBind {
+    /// The positions for the process with this local rank, if the step has `count` GPUs on its worker.
+    #[must_use]
+    pub fn positions(&self, local: u32, count: u32) -> Vec<u32> {
+        let all: Vec<u32> = match self {
+            Self::All => (0..count).collect(),
+            Self::Single(tasks) => vec![local / (*tasks).max(1)],
+            Self::PerTask(each) => (0..count.min(*each)).map(|at| local * count.min(*each) + at).collect(),
+            Self::Lists(lists) => lists.iter().cycle().nth(local as usize).cloned().unwrap_or_default(),
+        };
+        all.into_iter().filter_map(|at| at.checked_rem(count)).collect()
+    }
+}
+
+/// What a call of `srun` requests.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StepOptions {
+    /// Number of processes.
+    pub tasks: Option<u32>,
+    pub tasks_per_node: Option<u32>,
+    /// Number of workers.
+    pub nodes: Option<u32>,
+    pub cpus_per_task: Option<u32>,
+    /// GPUs on each worker.
+    pub gpus: Option<u32>,
+    pub gpus_per_task: Option<u32>,
+    /// GPUs on all workers together.
+    pub all_gpus: Option<u32>,
+    /// Lists of workers that the step must use, and must not use. [`hosts`] reads them.
+    pub nodelist: Option<String>,
+    pub exclude: Option<String>,
+    /// The first worker of the job that it may use.
+    pub relative: Option<u32>,
+    /// Seconds that the other processes may run after the end of the first.
+    pub wait_s: Option<u32>,
+    pub cpu_bind: CpuBind,
+    pub gpu_bind: Option<GpuBind>,
+    pub tasks_per_gpu: Option<u32>,
+    /// Whether the first process gets the terminal of the caller.
+    pub has_terminal: bool,
+    /// Whether output is written before its line is complete.
+    pub is_unbuffered: bool,
+    /// Time limit in milliseconds.
+    pub time_ms: Option<u64>,
+    /// How the processes of MPI find each other. `None` if the program decides.
+    pub mpi: Option<Mpi>,
+    /// Whether the other processes are stopped when one fails.
+    pub stops_all: Option<bool>,
+    /// Whether output lines begin with the rank.
+    pub labels: bool,
+    /// Whether the processes use the CPUs of other steps.
+    pub overlaps: bool,
+    /// Files for input, output and errors.
+    pub input: Option<String>,
+    pub output: Option<String>,
+    pub error: Option<String>,
+    /// Whether output files are extended.
+    pub appends: bool,
+    pub directory: Option<String>,
+    /// Variables to set.
+    pub env: Vec<(String, String)>,
+    /// The only variables of the user that the processes get. `None` for all.
+    pub exported: Option<Vec<String>>,
+    /// The options without an effect, about which `srun` warns.
+    pub ignored: Vec<String>,
+    pub is_quiet: bool,
+    /// The program and its arguments.
+    pub command: Vec<String>,
+}
+
+impl StepOptions {
+    /// Reads the words after `srun`.
+    ///
+    /// # Errors
+    /// An option is unknown, invalid or not supported, or there is no command.
+    pub fn read(words: &[String]) -> Result<Self, SpecError> {
+        let mut found = Self::default();
+        let end = SRUN.read(words, |option, value| {
+            refuse(option)?;
+            found.take(option.name, &value)
+        })?;
+        found.command = words.get(end..).unwrap_or_default().to_vec();
+        if found.command.is_empty() {
+            return Err(fault("there is no command").hint("write srun -n 4 COMMAND"));
+        }
+        Ok(found)
+    }
+
+    fn take(&mut self, name: &str, value: &str) -> Result<(), SpecError> {
+        let text = || Some(value.to_owned());
+        match name {
+            "ntasks" => self.tasks = Some(values::count(value)?),
+            "ntasks-per-node" => self.tasks_per_node = Some(values::count(value)?),
+            "nodes" => self.nodes = Some(values::nodes(value)?.0),
+            "cpus-per-task" => self.cpus_per_task = Some(values::count(value)?),
+            "gpus" => self.all_gpus = Some(values::gpus(value)?.count),
+            "gpus-per-node" => self.gpus = Some(values::gpus(value)?.count),
+            "gres" => {
+                let none = value.eq_ignore_ascii_case("none").then_some(0);
+                self.gpus = values::gres(value)?.0.map(|gpus| gpus.count).or(none);
+            }
+            "gpus-per-task" => self.gpus_per_task = Some(values::gpus(value)?.count),
+            "time" => self.time_ms = values::time(value)?.map(|time| time.get()),
+            "nodelist" => self.nodelist = text(),
+            "exclude" => self.exclude = text().filter(|list| !list.is_empty()),
+            "relative" => self.relative = Some(from_zero(value)?),
+            "wait" => self.wait_s = Some(from_zero(value)?).filter(|seconds| *seconds > 0),
+            "mpi" => self.mpi = Some(mpi(value)?),
+            "cpu-bind" => self.cpu_bind = cpu_bind(value)?,
+            "gpu-bind" => {
+                self.gpu_bind = gpu_bind(value)?;
+                self.ignored.extend(self.gpu_bind.is_none().then(|| format!("--gpu-bind={value}")));
+            }
+            "ntasks-per-gpu" => self.tasks_per_gpu = Some(values::count(value)?),
+            "distribution" if matches!(value.split([':', ',']).next(), Some("block" | "*")) => {}
+            "quiet" => self.is_quiet = true,
+            "pty" => self.has_terminal = true,
+            "unbuffered" => self.is_unbuffered = true,
+            "kill-on-bad-exit" => self.stops_all = Some(value != "0"),
+            "label" => self.labels = true,
+            "overlap" | "external-launcher" => self.overlaps = true,
+            "input" => self.input = text(),
+            "output" => self.output = text(),
+            "error" => self.error = text(),
+            "open-mode" => self.appends = value.starts_with('a'),
+            "chdir" => self.directory = text(),
+            "export" => {
+                let has_all = value.split(',').any(|part| part.eq_ignore_ascii_case("all"));
+                self.exported = (!has_all).then(|| value.split(',').map(str::to_owned).collect());
+                let pairs = value.split(',').filter_map(|part| part.split_once('='));
+                self.env.extend(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            }
+            _ if WITHOUT_EFFECT.split(' ').any(|known| known == name) => {
+                self.ignored.push(format!("--{name}"))
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+fn from_zero(text: &str) -> Result<u32, SpecError> {
+    if text == "0" { Ok(0) } else { values::count(text) }
+}
+
+fn mpi(text: &str) -> Result<Mpi, SpecError> {
+    match text {
+        "none" => Ok(Mpi::None),
+        "pmi2" => Ok(Mpi::Pmi2),
+        _ if text == "pmix" || text.starts_with("pmix_v") => Ok(Mpi::Pmix),
+        _ => Err(fault(format!("unknown kind of MPI \"{text}\"")).hint("write none, pmi2 or pmix")),
+    }
+}
+
+fn cpu_bind(text: &str) -> Result<CpuBind, SpecError> {
+    let refused = || {
+        fault(format!("invalid binding \"{text}\""))
+            .hint("write none, cores, map_cpu:0,2 or mask_cpu:0x3,0xc")
+    };
+    let rest = without_verbosity(text);
+    let (kind, list) = rest.split_once(':').unwrap_or((rest.as_str(), ""));
+    match kind {
+        // A job has CPUs, and no sockets.
+        "" | "no" | "none" | "socket" | "sockets" | "ldom" | "ldoms" | "boards" => Ok(CpuBind::None),
+        "core" | "cores" | "thread" | "threads" | "rank" => Ok(CpuBind::Cores),
+        "map_cpu" | "mask_cpu" => lists(kind, list).map(CpuBind::Lists).ok_or_else(refused),
+        _ => Err(refused()),
+    }
+}
+
+/// `None` for a binding by the distance to the CPUs, which Muster does not have.
+fn gpu_bind(text: &str) -> Result<Option<GpuBind>, SpecError> {
+    let refused = || {
+        fault(format!("invalid binding \"{text}\"")).hint("write none, single:1, per_task:2 or map_gpu:0,1")
+    };
+    let rest = without_verbosity(text);
+    let (kind, list) = rest.split_once(':').unwrap_or((rest.as_str(), ""));
+    Ok(Some(match kind {
+        "" | "closest" => return Ok(None),
+        "none" => GpuBind::All,
+        "single" => GpuBind::Single(values::count(list)?),
+        "per_task" => GpuBind::PerTask(values::count(list)?),
+        "map_gpu" | "mask_gpu" => GpuBind::Lists(lists(kind, list).ok_or_else(refused)?),
+        _ => return Err(refused()),
+    }))
+}
+
+fn without_verbosity(binding: &str) -> String {
+    let is_about_output = |word: &&str| matches!(*word, "v" | "verbose" | "q" | "quiet");
+    binding.split(',').filter(|word| !is_about_output(word)).collect::<Vec<_>>().join(",")
+}
+
+/// The positions of each process in a map such as `0,2*3`, or in masks such as `0x3,0xc`.
+fn lists(kind: &str, list: &str) -> Option<Vec<Vec<u32>>> {
+    let read = |item: &str| -> Option<Vec<Vec<u32>>> {
+        let (item, times) = item.split_once('*').unwrap_or((item, "1"));
+        let positions = if kind.starts_with("map") {
+            vec![item.parse().ok()?]
+        } else {
+            let digits = item.trim_start_matches("0x").chars().rev().map(|digit| digit.to_digit(16));
+            let digits: Vec<u32> = digits.collect::<Option<_>>()?;
+            let bits = digits.into_iter().flat_map(|digit| (0..4).map(move |bit| (digit >> bit) & 1 == 1));
+            (0..).zip(bits).filter(|(_, is_set)| *is_set).map(|(at, _)| at).collect()
+        };
+        Some(vec![positions; times.parse::<u8>().ok()?.into()])
+    };
+    Some(list.split(',').map(read).collect::<Option<Vec<_>>>()?.concat())
+}
+
+/// The names in a list such as `node[01-04],gpu-1`.
+///
+/// # Errors
+/// The list is invalid.
+pub fn hosts(text: &str) -> Result<Vec<String>, SpecError> {
+    values::hosts_up_to(text, HOSTS_MAX)
+}
+
+/// Why `srun` will reject these words, which can contain variables of a shell.
+pub(crate) fn refusal(words: &[String]) -> Option<SpecError> {
+    SRUN.read(words, |option, _| refuse(option)).err()
+}
+
+fn refuse(option: &SlurmOption) -> Result<(), SpecError> {
+    let Refused(why, hint) = option.handling else { return Ok(()) };
+    Err(fault(format!("`--{}` is not supported: {why}", option.name)).hint(hint))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(line: &str) -> Result<StepOptions, SpecError> {
+        StepOptions::read(&line.split(' ').map(str::to_owned).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn srun_options_are_those_before_the_command() {
+        let found =
+            read("-n 8 -N2 --cpu_bind=no --exclusive -lu -c 4 --gres=gpu:2 -- ./sim -n 3").expect("a step");
+        assert_eq!((found.tasks, found.nodes, found.cpus_per_task), (Some(8), Some(2), Some(4)));
+        assert_eq!((found.gpus, found.labels, found.mpi), (Some(2), true, None));
+        assert_eq!(found.command, ["./sim", "-n", "3"]);
+        let found =
+            read("--mpi=pmix --kill-on-bad-exit=1 --export=ALL,A=1 -W 60 -t 1 hostname").expect("a step");
+        assert_eq!(
+            (found.mpi, found.stops_all, found.time_ms, found.wait_s),
+            (Some(Mpi::Pmix), Some(true), Some(60_000), Some(60))
+        );
+        assert_eq!((found.env, found.command), (vec![("A".into(), "1".into())], vec!["hostname".to_owned()]));
+    }
+
+    #[test]
+    fn srun_option_that_would_change_the_run_is_rejected() {
+        for (line, message) in [
+            ("--multi-prog run.conf", "`--multi-prog` is not supported: Muster does not read its file"),
+            ("--het-group=0 a", "`--het-group` is not supported"),
+            ("--mpi=cray a", "unknown kind of MPI"),
+            ("--cpu-bind=mask_cpu:xyz a", "invalid binding"),
+            ("-n four a", "invalid number \"four\""),
+            ("-n 4", "there is no command"),
+            ("--ntask-count=4 a", "\"--ntask-count\" is not an option of srun"),
+        ] {
+            let error = read(line).expect_err(line);
+            assert!(error.message.starts_with(message) && error.hint.is_some(), "{line}: {error}");
+        }
+    }
+
+    #[test]
+    fn srun_line_of_a_script_is_checked_without_its_variables() {
+        let refused = |line: &str| {
+            let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            refusal(&words).map(|error| error.message)
+        };
+        assert_eq!(refused("-n $SLURM_NTASKS --mpi=pmix -w $head ./x"), None);
+        assert_eq!(refused("$OPTIONS --multi-prog ./x"), None);
+        assert!(refused("-N $N --task-prolog=a.sh ./x").is_some());
+    }
+
+    #[test]
+    fn srun_binding_lists_the_cpus_of_each_process() {
+        assert_eq!(cpu_bind("v,cores").ok(), Some(CpuBind::Cores));
+        assert_eq!(cpu_bind("map_cpu:3,0*2").ok(), Some(CpuBind::Lists(vec![vec![3], vec![0], vec![0]])));
+        assert_eq!(cpu_bind("mask_cpu:0x3,30").ok(), Some(CpuBind::Lists(vec![vec![0, 1], vec![4, 5]])));
+    }
+
+    #[test]
+    fn srun_binding_lists_the_gpus_of_each_process() {
+        for (text, expected) in [
+            ("none", "[[0, 1, 2, 3], [0, 1, 2, 3], [0, 1, 2, 3]]"),
+            ("verbose,single:2", "[[0], [0], [1]]"),
+            ("per_task:2", "[[0, 1], [2, 3], [0, 1]]"),
+            ("map_gpu:3,1", "[[3], [1], [3]]"),
+        ] {
+            let bind = gpu_bind(text).expect(text).expect(text);
+            assert_eq!(format!("{:?}", [0, 1, 2].map(|local| bind.positions(local, 4))), expected);
+            assert!(bind.positions(0, 0).is_empty());
+        }
+    }
+
+    #[test]
+    fn srun_names_its_options_without_an_effect() {
+        let found = read("-m block:block --gpu-bind=closest -m cyclic --mem=1G a").expect("a step");
+        assert_eq!(found.ignored, ["--gpu-bind=closest", "--distribution"]);
+    }
+
+    #[test]
+    fn srun_options_have_unique_letters() {
+        assert!(OWN.is_sorted_by(|one, next| one.name < next.name));
+        let mut letters: Vec<&str> = OWN.iter().map(|option| option.short).collect();
+        letters.retain(|letter| !letter.is_empty());
+        letters.sort_unstable();
+        assert!(letters.is_sorted_by(|one, next| one < next), "{letters:?}");
+    }
+}

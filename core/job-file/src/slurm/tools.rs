@@ -1,0 +1,96 @@
+//! What the look-alikes of Slurm's programs need of the syntax of its options.
+
+use super::srun::SRUN;
+use super::values;
+use crate::error::SpecError;
+
+/// Options that `sbatch` has too, but that concern the step.
+const OF_STEP: [&str; 6] = ["output", "error", "input", "open-mode", "distribution", "gpu-bind"];
+
+/// The names in a list such as `gpu[01-04],login`.
+///
+/// # Errors
+/// The list is invalid.
+pub fn host_names(text: &str) -> Result<Vec<String>, SpecError> {
+    values::hosts(text)
+}
+
+/// The seconds of a time limit in one of Slurm's forms. `None` for no limit.
+///
+/// # Errors
+/// The text is no time.
+pub fn limit_seconds(text: &str) -> Result<Option<u64>, SpecError> {
+    Ok(values::time(text)?.map(|time| time.0 / 1_000))
+}
+
+/// A call of `srun` or `salloc` outside of a job.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Allocation {
+    /// The options for `sbatch`.
+    pub job: Vec<String>,
+    /// The options for `srun` in that job.
+    pub step: Vec<String>,
+    /// The options for `srun` in a job that exists.
+    pub all: Vec<String>,
+    pub job_id: Option<String>,
+    pub has_terminal: bool,
+    pub is_quiet: bool,
+    /// The seconds of `--immediate`: how long the job may wait for resources.
+    pub patience_s: Option<u32>,
+    pub command: Vec<String>,
+}
+
+impl Allocation {
+    /// Reads the words after the name of the program. The values are checked by `sbatch` and by the step.
+    ///
+    /// # Errors
+    /// An option is unknown or lacks its value.
+    pub fn read(words: &[String]) -> Result<Self, SpecError> {
+        let mut found = Self::default();
+        let end = SRUN.read(words, |option, value| {
+            let name = option.name;
+            let has_value = option.needs_value() || !value.is_empty();
+            let text = if has_value { format!("--{name}={value}") } else { format!("--{name}") };
+            match name {
+                "jobid" => found.job_id = Some(value),
+                "pty" => found.has_terminal = true,
+                "quiet" => found.is_quiet = true,
+                "immediate" => {
+                    let seconds = if value.is_empty() { Ok(1) } else { value.parse::<u32>() };
+                    let invalid = |_| {
+                        values::fault(format!("invalid number of seconds \"{value}\""))
+                            .hint("write --immediate=60")
+                    };
+                    found.patience_s = Some(seconds.map_err(invalid)?.max(1));
+                    found.all.push(text);
+                }
+                _ => {
+                    let is_of_step = OF_STEP.contains(&name) || SRUN.own.iter().any(|own| own.name == name);
+                    found.all.push(text.clone());
+                    if is_of_step { &mut found.step } else { &mut found.job }.push(text);
+                }
+            }
+            Ok(())
+        })?;
+        found.command = words.get(end..).unwrap_or_default().to_vec();
+        Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn srun_outside_of_a_job_divides_its_options() {
+        let words: Vec<String> =
+            "-n2 -l --mem 1G -o %t.out --pty ls -l".split(' ').map(str::to_owned).collect();
+        let found = Allocation::read(&words).unwrap();
+        assert_eq!(found.job, ["--ntasks=2", "--mem=1G"]);
+        assert_eq!(found.step, ["--label", "--output=%t.out"]);
+        assert_eq!(
+            (found.all.len(), found.has_terminal, found.command.join(" ")),
+            (4, true, "ls -l".to_owned())
+        );
+    }
+}

@@ -1,0 +1,114 @@
+//! Parses bytes to a `JobFile`, for the CLI and the members. A valid file is parsed directly into
+//! the structs. An invalid one is parsed again as a tree, to report every error with its line.
+
+use super::text::{correct_line_ends, read_text};
+use super::{self as syntax, diagnose, tables, tree};
+use crate::error::{SpecCode, SpecError, SpecErrors};
+use crate::fields::param_file;
+use crate::file::JobFile;
+use crate::syntax::format::{Format, yaml_options};
+use muster_model::jobs::limits;
+use serde::de::IgnoredAny;
+
+/// Parses the structure of a job file. A job without a name gets the name of the file. Checks that
+/// concern several fields come later.
+///
+/// # Errors
+/// All errors in the structure with their lines: not UTF-8, over 64 MiB, invalid YAML, TOML or
+/// JSON, unknown keys, and wrong types.
+pub fn parse(bytes: &[u8], format: Format, file: &str) -> Result<JobFile, SpecErrors> {
+    let text = read_text(bytes, file)?;
+    let text = &*text;
+    let parsed = match format {
+        Format::Yaml => serde_saphyr::from_str_with_options::<JobFile>(text, yaml_options(text.len()))
+            .map_err(|e| {
+                let error = e.without_snippet();
+                (error.to_string(), error.location().map(|l| (l.line(), l.column())))
+            }),
+        Format::Json if !text.trim_start().starts_with('{') => {
+            Err(("expected a table in braces".to_owned(), None))
+        }
+        Format::Json => json(text).or_else(|e| {
+            json_with_numbers_as_text(text).ok_or_else(|| {
+                (syntax::without_json_place(&e.to_string()), Some((e.line() as u64, e.column() as u64)))
+            })
+        }),
+        Format::Toml => toml::Deserializer::parse(text).and_then(tables::read::<JobFile, _>).map_err(|e| {
+            (e.message().to_owned(), e.span().map(|s| (u64::from(tree::Lines::of(text).at(s.start)), 0)))
+        }),
+    };
+    match parsed {
+        Ok(mut job) => {
+            if format == Format::Yaml
+                && let Some(error) =
+                    super::joined_lines::dropped_interpreter(text).or_else(|| empty_service(text))
+            {
+                return Err(SpecErrors::from(error).in_file(file));
+            }
+            if job.name.is_none() {
+                job.name = Some(name_of_file(file));
+            }
+            param_file::restore(&mut job, text, format);
+            correct_line_ends(&mut job);
+            Ok(job)
+        }
+        Err((message, place)) => Err(syntax::faults(text, format, &message, place).in_file(file)),
+    }
+}
+
+/// Finds a `service:`, `canary:` or `shadow:` in YAML that lacks its value. It would count as absent, like the
+/// `null` that programs write.
+fn empty_service(text: &str) -> Option<SpecError> {
+    let keys = ["service", "deploy.canary", "deploy.shadow"];
+    if !["service:", "canary:", "shadow:"].iter().any(|key| text.contains(key)) {
+        return None;
+    }
+    let root = tree::read(text, Format::Yaml)?;
+    let tree::Kind::Table(tasks) = &root.get("tasks")?.kind else { return None };
+    tasks.iter().find_map(|task| {
+        let is_null = |key: &&str| task.value.get(key).is_some_and(|it| matches!(it.kind, tree::Kind::Null));
+        let key = keys.into_iter().find(is_null)?;
+        let (path, name) = (format!("tasks.{}.{key}", task.key), key.trim_start_matches("deploy."));
+        let line = Some(root.line_of(&path));
+        let error = SpecError::at(SpecCode::InvalidValue, path, format!("`{name}` is empty"));
+        let hint = format!("write {name}: {{}} for the defaults, indent its fields, or remove it");
+        Some(SpecError { line, ..error.hint(hint) })
+    })
+}
+
+pub(super) fn json(text: &str) -> serde_json::Result<JobFile> {
+    let mut parser = serde_json::Deserializer::from_str(text);
+    let job = tables::read(&mut parser)?;
+    parser.end()?;
+    Ok(job)
+}
+
+/// Parses JSON in which a number or truth value stands for a text, as in `"env": {"A": 1.50}`. The
+/// YAML parser reads it as the text `1.50`; the JSON parser would reject it. `None` if the file has
+/// another error.
+fn json_with_numbers_as_text(text: &str) -> Option<JobFile> {
+    // The YAML parser accepts more than JSON.
+    serde_json::from_str::<IgnoredAny>(text).ok()?;
+    let root = tree::read(text, Format::Yaml)?;
+    if !diagnose::faults(&root).is_empty() {
+        return None;
+    }
+    serde_saphyr::from_str_with_options(text, yaml_options(text.len())).ok()
+}
+
+/// Converts a file name to a job name: `jobs/My Job.yaml` → `my-job`.
+pub(crate) fn name_of_file(file: &str) -> String {
+    let base = file.rsplit(['/', '\\']).next().unwrap_or(file);
+    let stem = base.split_once('.').map_or(base, |(stem, _)| stem);
+    let mut name = String::new();
+    for c in stem.chars().take(limits::JOB_NAME) {
+        let c = c.to_ascii_lowercase();
+        if c.is_ascii_lowercase() || c.is_ascii_digit() {
+            name.push(c);
+        } else if !name.ends_with('-') {
+            name.push('-');
+        }
+    }
+    let name = name.trim_matches('-');
+    if name.is_empty() { "job".to_owned() } else { name.to_owned() }
+}

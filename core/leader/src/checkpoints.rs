@@ -1,0 +1,122 @@
+//! Checkpoints on the leader. Reports of stored checkpoints are proposed, and answered from the view. A new
+//! leader can therefore answer, too, and a report that is repeated after its commit is not proposed again.
+
+use crate::io::SessionId;
+use crate::step::Leader;
+use muster_model::command::{Report, ReportKind};
+use muster_model::ids::{Token, WorkerId};
+use muster_model::jobs::attempt::Attempt;
+use muster_model::jobs::checkpoint::{Checkpoint, Saved, Verdict};
+use muster_model::jobs::saving::known;
+use muster_model::workers::instruction::{Instruction, ResumeOrder};
+use muster_state::LiveDelta;
+
+impl Leader {
+    /// A worker reports that a rank has stored a checkpoint.
+    pub(crate) fn on_checkpoint_stored(
+        &mut self,
+        session: SessionId,
+        worker: WorkerId,
+        report: Report,
+        saved: &Saved,
+    ) {
+        let token = report.token;
+        let live = self.view.live.get(&token).filter(|live| live.attempt.lives_on(worker));
+        let Some(live) = live else {
+            let why = format!(
+                "the attempt of token {token} has ended; the next attempt resumes from the last committed \
+                 checkpoint"
+            );
+            let verdict = Verdict::Refused(why);
+            self.sessions.send(session, Instruction::Checkpoint { token, step: saved.step, verdict });
+            self.sessions.send(session, Instruction::Kill { token });
+            return;
+        };
+        match answer(&live.attempt, &live.kept, report.rank, saved) {
+            Some(verdict) => {
+                let instruction = Instruction::Checkpoint { token, step: saved.step, verdict };
+                self.sessions.send(session, instruction);
+            }
+            None => self.reports.add(&self.view, worker, report),
+        }
+    }
+
+    /// The attempt has committed a checkpoint: tells the workers of all ranks that still run.
+    pub(crate) fn on_checkpoint_committed(&mut self, token: Token) {
+        let Some(LiveDelta { attempt, kept, .. }) = self.view.live.get(&token) else { return };
+        let Some(step) = attempt.progress.committed else { return };
+        let seats = (0..).zip(&attempt.seats).filter(|(rank, _)| !attempt.has_ended(*rank));
+        for (_, seat) in seats {
+            let Some(session) = self.sessions.of_worker(seat.worker) else { continue };
+            let verdict = Verdict::Committed { kept: kept.clone() };
+            let instruction = Instruction::Checkpoint { token, step, verdict };
+            self.sessions.send(session, instruction);
+        }
+    }
+
+    /// The report of a checkpoint was applied: tells the worker if the checkpoint was rejected or waits for
+    /// other ranks. A commit is announced by [`Leader::on_checkpoint_committed`].
+    pub(crate) fn on_checkpoint_applied(&mut self, worker: WorkerId, report: &Report) {
+        let ReportKind::Saved(saved) = &report.kind else { return };
+        let (token, rank, step) = (report.token, report.rank, saved.step);
+        let Some(live) = self.view.live.get(&token) else { return };
+        let Some(session) = self.sessions.of_worker(worker) else { return };
+        if let Some(verdict @ (Verdict::Waits | Verdict::Refused(_))) =
+            answer(&live.attempt, &live.kept, rank, saved)
+        {
+            let instruction = Instruction::Checkpoint { token, step, verdict };
+            self.sessions.send(session, instruction);
+        }
+        self.refuse_hopeless(token, rank);
+    }
+
+    /// Tells the ranks of a gang, except `cause`, whose stored step can no longer become a checkpoint, so
+    /// that they do not wait for it. If this message is lost, they get the same answer when they repeat their
+    /// report.
+    pub(crate) fn refuse_hopeless(&mut self, token: Token, cause: u32) {
+        let Some(live) = self.view.live.get(&token) else { return };
+        for (rank, saved) in &live.attempt.progress.offers {
+            let Some(seat) = live.attempt.seats.get(*rank as usize) else { continue };
+            if *rank == cause || live.attempt.has_ended(*rank) {
+                continue;
+            }
+            if let Some(verdict @ Verdict::Refused(_)) = answer(&live.attempt, &live.kept, *rank, saved) {
+                let instruction = Instruction::Checkpoint { token, step: saved.step, verdict };
+                self.sessions.send_to(seat.worker, instruction);
+            }
+        }
+    }
+}
+
+/// The answer to a rank's report, if it is known. Also refuses a step that another rank of the gang has
+/// passed: the steps of a rank only grow, so that rank never stores this one, and waiting for it would keep
+/// an ended gang from its next attempt. The log does not need this rule, and members of all versions have to
+/// apply its entries in the same way.
+fn answer(attempt: &Attempt, kept: &[Checkpoint], rank: u32, saved: &Saved) -> Option<Verdict> {
+    let verdict = known(attempt, kept, rank, saved)?;
+    let passed =
+        attempt.progress.offers.iter().find(|(other, offer)| *other != rank && offer.step > saved.step);
+    match (verdict, passed) {
+        (Verdict::Waits, Some((other, offer))) => Some(Verdict::Refused(format!(
+            "step {} is incomplete, because rank {other} has already stored step {}: commit the same steps \
+             from all ranks",
+            saved.step, offer.step
+        ))),
+        (verdict, _) => Some(verdict),
+    }
+}
+
+/// The checkpoint that a rank resumes from: the newest one when the attempt was placed. `None` if there was
+/// none.
+///
+/// # Errors
+/// The checkpoint was deleted.
+pub(crate) fn resume(live: &LiveDelta, rank: u32) -> Result<Option<ResumeOrder>, String> {
+    let Some(step) = live.attempt.progress.resumed else { return Ok(None) };
+    let checkpoint = live.kept.iter().find(|kept| kept.step == step);
+    let found = checkpoint.and_then(|c| Some((c.token, c.part_of(rank)?)));
+    let (token, (rank, part)) = found.ok_or_else(|| {
+        format!("the checkpoint of step {step}, from which the attempt resumes, was deleted")
+    })?;
+    Ok(Some(ResumeOrder { step, token, rank, part: *part }))
+}

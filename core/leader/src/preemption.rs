@@ -1,0 +1,138 @@
+//! Preemption notices. Those of workers are proposed, and those of operators are sent to the workers.
+//! Instructions to stop an attempt contain the remaining time.
+
+use crate::io::SessionId;
+use crate::proposals::{Pending, Proposals};
+use crate::sessions::{Sessions, is_current};
+use muster_model::command::Command;
+use muster_model::ids::WorkerId;
+use muster_model::jobs::attempt::{Attempt, StopReason};
+use muster_model::time::Tick;
+use muster_model::workers::instruction::Instruction;
+use muster_model::workers::notice::{Notice, NoticeKind, NoticeSource, Noticed};
+use muster_scheduler::View;
+use std::collections::BTreeMap;
+
+/// Notices of workers that are not in the log yet.
+#[derive(Debug, Default)]
+pub(crate) struct Preemption {
+    /// Notices that are not proposed yet.
+    waiting: BTreeMap<WorkerId, Notice>,
+    /// Workers with a proposed notice. Until it is applied, the view does not show the worker's last notice.
+    proposed: Pending<WorkerId>,
+}
+
+impl Preemption {
+    /// A worker reported a notice or its withdrawal. One that is in the log is acknowledged; the worker
+    /// repeats the others.
+    pub fn on_notice(
+        &mut self,
+        view: &View,
+        sessions: &mut Sessions,
+        session: SessionId,
+        notice: Notice,
+        tick: Tick,
+    ) {
+        let Some(from) = sessions.get(session) else { return };
+        let worker = from.worker;
+        if !is_current(view, worker, &from.incarnation) {
+            return;
+        }
+        let row = view.workers.get(&worker).and_then(|w| w.worker.notice.as_ref());
+        // A notice on its way into the log may be older than this one, and the last one in the log counts.
+        let is_settled = !self.proposed.contains(&worker) && !self.waiting.contains_key(&worker);
+        let known =
+            is_settled && row.map_or(notice.kind == NoticeKind::Withdrawn, |row| row.covers(&notice, tick));
+        if known {
+            sessions.send(session, Instruction::NoticeHeard);
+        } else {
+            self.waiting.insert(worker, notice);
+        }
+    }
+
+    /// The commands that record the waiting notices. If the proposal is lost, the workers repeat them.
+    pub fn take_commands(&mut self, view: &View) -> Vec<Command> {
+        let waiting = std::mem::take(&mut self.waiting);
+        let command = |(worker, notice)| {
+            let incarnation = view.workers.get(&worker)?.worker.incarnation.clone();
+            Some(Command::Notice { request: None, worker, incarnation: Some(incarnation), notice })
+        };
+        waiting.into_iter().filter_map(command).collect()
+    }
+
+    /// These commands were proposed.
+    pub fn on_proposed(&mut self, proposal: u64, commands: &[Command]) {
+        for command in commands {
+            if let Command::Notice { worker, .. } = command {
+                self.proposed.add(*worker, proposal);
+            }
+        }
+    }
+
+    /// A proposal was rejected and will not commit.
+    pub fn on_rejected(&mut self, proposal: u64) {
+        self.proposed.on_rejected(proposal);
+    }
+
+    /// A proposal was applied.
+    pub fn on_applied(&mut self, proposals: &Proposals) {
+        self.proposed.on_applied(proposals);
+    }
+}
+
+/// The notice in the worker's row changed: tells the worker, unless it reported the notice itself.
+pub(crate) fn send_changed(view: &View, sessions: &mut Sessions, worker: WorkerId, tick: Tick) {
+    let row = view.workers.get(&worker).map(|w| w.worker.notice.clone());
+    let Some(notice) = row else { return };
+    let notice = match notice {
+        None => withdrawn(),
+        Some(row) if row.notice.source == NoticeSource::Operator => with_time_left(row, tick),
+        Some(_) => return,
+    };
+    sessions.send_to(worker, Instruction::Notice(notice));
+}
+
+/// The first heartbeat of a session was acknowledged: repeats an operator's notice, which the worker may have
+/// missed.
+pub(crate) fn send_current(
+    view: &View,
+    sessions: &mut Sessions,
+    session: SessionId,
+    worker: WorkerId,
+    tick: Tick,
+) {
+    let row = view.workers.get(&worker).and_then(|w| w.worker.notice.clone());
+    if let Some(row) = row.filter(|row| row.notice.source == NoticeSource::Operator) {
+        sessions.send(session, Instruction::Notice(with_time_left(row, tick)));
+    }
+}
+
+/// How long the attempt may take to save and stop, ms. `None` if nothing limits it. In a gang the first
+/// deadline of a worker counts for all ranks.
+pub(crate) fn time_left(view: &View, attempt: &Attempt, tick: Tick) -> Option<u64> {
+    if attempt.is_kept() {
+        // Its outputs are stored nevertheless, but no attempt resumes from its last checkpoint.
+        return Some(0);
+    }
+    let workers = attempt.seats.iter().filter_map(|seat| view.workers.get(&seat.worker));
+    let deadlines = workers.flat_map(|view| {
+        let is_drained = matches!(attempt.stop, Some(StopReason::Drain | StopReason::Rerun));
+        let drain = view.worker.drain.as_ref().filter(|_| is_drained);
+        [view.worker.goes_at(), drain.and_then(|drain| drain.deadline)]
+    });
+    deadlines.flatten().min().map(|deadline| deadline.since(tick))
+}
+
+fn with_time_left(row: Noticed, tick: Tick) -> Notice {
+    Notice { in_ms: row.deadline.map(|deadline| deadline.since(tick)), ..row.notice }
+}
+
+fn withdrawn() -> Notice {
+    Notice {
+        source: NoticeSource::Operator,
+        kind: NoticeKind::Withdrawn,
+        in_ms: None,
+        detail: String::new(),
+        drill: false,
+    }
+}

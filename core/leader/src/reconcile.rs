@@ -1,0 +1,226 @@
+//! Reconciliation: compares the attempts that a worker has with those that the state wants there, and sends
+//! what is missing.
+
+use crate::attempts::{is_former, lives_on, must_stop, state_of};
+use crate::io::SessionId;
+use crate::preemption;
+use crate::step::Leader;
+use muster_model::command::{Report, ReportKind};
+use muster_model::ids::{Token, WorkerId};
+use muster_model::jobs::attempt::{Attempt, AttemptState, Outcome, RankState, StopReason, TERM_TO_KILL_MS};
+use muster_model::version::{SAVES_ARE_AWAITED, STORING_ATTEMPTS, understood_by};
+use muster_model::workers::instruction::Instruction;
+use muster_model::workers::lease::RENEW_MS;
+
+/// Maximum grace period of a rank when another rank of its gang has failed, ms, so that all ranks end within
+/// 5 s.
+const PEER_GRACE_MS: u64 = 3_000;
+/// Time in which the other ranks of a replica end when one has failed, ms.
+const BROKEN_REPLICA_MS: u64 = 6_000;
+
+impl Leader {
+    /// A heartbeat was acknowledged: starts attempts that the worker lacks, and stops or kills those that it
+    /// should not have.
+    pub(crate) fn reconcile(&mut self, now: u64, session: SessionId, worker: WorkerId, held: &[Token]) {
+        let mut held = held.to_vec();
+        held.sort_unstable();
+        held.dedup();
+        let desired: Vec<Token> =
+            self.view.tokens_of(worker).filter(|t| lives_on(&self.view, *t, worker)).collect();
+        for token in &desired {
+            let Some((rank, _)) = self.view.live.get(token).and_then(|l| l.attempt.seat_on(worker)) else {
+                continue;
+            };
+            if held.binary_search(token).is_ok() {
+                self.missing.on_found(*token, worker);
+                if self.view.live.get(token).is_some_and(|l| must_stop(&l.attempt)) {
+                    self.instruct_on(*token, worker);
+                }
+            } else if !self.reports.is_ending(*token, rank) {
+                // An attempt of the previous incarnation has had no renewal since that one was last heard.
+                let is_former = is_former(&self.view, *token, worker);
+                let since = self.leases.former(worker).filter(|_| is_former);
+                let live = self.view.live.get(token).map(|live| &live.attempt);
+                if is_former || live.is_some_and(|live| state_of(live, rank) != AttemptState::Starting) {
+                    self.missing.on_missing(*token, worker, since.unwrap_or(now), session);
+                }
+                self.instruct_on(*token, worker);
+            }
+        }
+        let unknown = |t: &&Token| desired.binary_search(t).is_err();
+        for token in held.iter().filter(unknown) {
+            self.sessions.send(session, Instruction::Kill { token: *token });
+        }
+    }
+
+    /// Sends the workers of a live attempt the instruction that its state requires now.
+    pub(crate) fn instruct(&mut self, token: Token) {
+        let Some(live) = self.view.live.get(&token) else { return };
+        let workers: Vec<WorkerId> = live.attempt.seats.iter().map(|s| s.worker).collect();
+        workers.into_iter().for_each(|worker| self.instruct_on(token, worker));
+    }
+
+    /// Sends one worker the instruction for its rank.
+    fn instruct_on(&mut self, token: Token, worker: WorkerId) {
+        let Some(attempt) = self.view.live.get(&token).map(|l| &l.attempt) else { return };
+        let Some((rank, _)) = attempt.seat_on(worker).filter(|(rank, _)| !attempt.has_ended(*rank)) else {
+            return;
+        };
+        let Some(session) = self.sessions.of_worker(worker) else { return };
+        let Some(acked) = self.sessions.get(session).and_then(|s| s.acked) else { return };
+        let instruction = match state_of(attempt, rank) {
+            AttemptState::Starting if is_former(&self.view, token, worker) => return,
+            AttemptState::Starting => match self.start_instruction(token, rank, acked) {
+                Ok(order) => Instruction::Start(Box::new(order)),
+                Err(reason) => {
+                    let kind = ReportKind::Ended {
+                        outcome: Outcome::Launch(reason),
+                        artifacts: Vec::new(),
+                        ran_ms: 0,
+                    };
+                    let report = Report { token, rank, at: attempt.at, kind };
+                    self.reports.add(&self.view, worker, report);
+                    return;
+                }
+            },
+            AttemptState::Running => return,
+            AttemptState::Storing if attempt.stop.is_none() => return,
+            AttemptState::Stopping | AttemptState::Storing => {
+                let Some(job) = self.view.job(attempt.at.job) else { return };
+                let common = job.spec.common(&job.spec.tasks[attempt.at.task.0 as usize]);
+                let within_ms = preemption::time_left(&self.view, attempt, self.tick(self.clock));
+                let is_replica = job.spec.replica().is_some();
+                if is_replica && awaits_drain(attempt, rank, within_ms) {
+                    return;
+                }
+                // A replica without one of its ranks answers no request, so its drain is short.
+                let broken = (is_replica && attempt.stop.is_none()).then_some(BROKEN_REPLICA_MS);
+                let within_ms = within_ms.into_iter().chain(broken).min();
+                let (signal, grace_ms) = match attempt.stop {
+                    // Another rank of its gang has failed, and a checkpoint without that rank is useless.
+                    None => (15, common.stop.grace_ms.min(PEER_GRACE_MS)),
+                    Some(_) => (common.stop.signal, common.stop.grace_ms),
+                };
+                let is_watched = common.checkpoint.as_deref().is_some_and(|spec| spec.watch.is_some());
+                let is_useless = attempt.stop.is_none_or(|reason| reason == StopReason::Cancel)
+                    || attempt.is_outdated()
+                    || lacks_part(attempt);
+                if is_watched && is_useless && self.awaits_saves(worker) {
+                    Instruction::StopNow { token, signal, grace_ms, within_ms }
+                } else {
+                    Instruction::Stop { token, signal, grace_ms, within_ms }
+                }
+            }
+        };
+        self.sessions.send(session, instruction);
+    }
+
+    /// Whether the worker can wait for a save, and knows the instruction not to.
+    fn awaits_saves(&self, worker: WorkerId) -> bool {
+        let row = self.view.workers.get(&worker);
+        row.is_some_and(|row| understood_by(&row.worker.spec.version) >= SAVES_ARE_AWAITED)
+    }
+
+    /// Whether an old worker reports a success although the program was stopped. Newer ones tell this
+    /// apart from a program that ended by itself just before the stop.
+    fn hides_a_stop(&self, worker: WorkerId, report: &Report) -> bool {
+        let ReportKind::Ended { outcome: Outcome::Exit(0), .. } = report.kind else { return false };
+        let Some(attempt) = self.view.live.get(&report.token).map(|live| &live.attempt) else { return false };
+        let is_stopped = attempt.stop.is_some_and(|reason| reason != StopReason::Cancel);
+        let is_old = || {
+            let row = self.view.workers.get(&worker);
+            row.is_some_and(|row| understood_by(&row.worker.spec.version) < STORING_ATTEMPTS)
+        };
+        let is_success = || {
+            let spec = self.view.job(attempt.at.job).map(|job| &job.spec);
+            spec.and_then(|spec| Some(spec.common(spec.task(attempt.at.task)?).exit_zero_is_done()))
+                .unwrap_or(false)
+        };
+        is_stopped && is_old() && !is_success()
+    }
+
+    /// A worker sent reports. They are proposed, unless the log has them or they are on their way. Only what
+    /// is in the log is acknowledged, and the worker repeats the rest. A start is acknowledged when it is
+    /// repeated, because most attempts end before that.
+    pub(crate) fn on_reports(&mut self, session: SessionId, reports: Vec<Report>) {
+        let Some((worker, is_confirmed)) = self.sessions.get(session).map(|s| (s.worker, s.acked.is_some()))
+        else {
+            return;
+        };
+        if self.term.is_none() {
+            return;
+        }
+        let (mut settled, mut heard) = (Vec::new(), Vec::new());
+        for mut report in reports {
+            if self.hides_a_stop(worker, &report) {
+                // The reason of the stop replaces this outcome.
+                report.kind =
+                    ReportKind::Ended { outcome: Outcome::Evicted, artifacts: Vec::new(), ran_ms: 0 };
+            }
+            let live = lives_on(&self.view, report.token, worker);
+            if !live && !is_confirmed {
+                // Another member may lead already and have granted this attempt, and the worker would
+                // forget its result. The first acknowledged heartbeat settles what has really ended.
+                continue;
+            }
+            let attempt = self.view.live.get(&report.token).map(|l| &l.attempt);
+            let runs = live && attempt.is_some_and(|attempt| attempt.has_started(report.rank));
+            if let (true, Some(attempt)) = (live, attempt) {
+                self.scaling.on_report(&self.view, attempt.at, &report.kind);
+            }
+            match report.kind {
+                ReportKind::Saved(saved) => self.on_checkpoint_stored(session, worker, report, &saved),
+                ReportKind::Running if runs => heard.push(report.token),
+                // Workers repeat this until the attempt has ended. It counts once the other ranks have ended.
+                ReportKind::Storing if live && !attempt.is_some_and(|a| a.may_store(report.rank)) => {}
+                _ if live => {
+                    self.timeouts.on_end_reported(&self.view, &report);
+                    self.on_possible_failure(worker, &report);
+                    self.reports.add(&self.view, worker, report);
+                }
+                ReportKind::Ended { .. } => settled.push(report.token),
+                ReportKind::Running | ReportKind::Storing | ReportKind::Health(_) => {
+                    self.sessions.send(session, Instruction::Kill { token: report.token });
+                }
+            }
+        }
+        if !settled.is_empty() {
+            self.sessions.send(session, Instruction::Settled { tokens: settled });
+        }
+        if !heard.is_empty() {
+            self.sessions.send(session, Instruction::Heard { tokens: heard });
+        }
+    }
+
+    /// A rank ended in the state. Its worker may forget it if it reported the end, and must kill it
+    /// otherwise.
+    pub(crate) fn on_rank_ended(&mut self, token: Token, rank: u32, worker: WorkerId) {
+        self.missing.on_found(token, worker);
+        // The other ranks may wait for a step that this one never stores.
+        self.refuse_hopeless(token, rank);
+        let reported = self.reports.on_ended(token, rank);
+        let Some(session) = self.sessions.of_worker(worker) else { return };
+        if reported {
+            self.sessions.send_settled(session, token);
+        } else {
+            self.sessions.send(session, Instruction::Kill { token });
+        }
+    }
+}
+
+/// Whether this rank of a replica has to run on, because rank 0 still drains and stops. The instruction
+/// follows with a heartbeat, and early enough for the deadline.
+fn awaits_drain(attempt: &Attempt, rank: u32, within_ms: Option<u64>) -> bool {
+    rank > 0
+        && attempt.stop.is_some()
+        && attempt.failed.is_none()
+        && attempt.ranks.first() == Some(&RankState::Running)
+        && within_ms.is_none_or(|ms| ms > TERM_TO_KILL_MS + RENEW_MS)
+}
+
+/// Whether a rank of a gang has ended, and has stored no part that waits for those of the other
+/// ranks. The gang can then commit no further checkpoint.
+fn lacks_part(attempt: &Attempt) -> bool {
+    let has_part = |rank: u32| attempt.progress.offers.iter().any(|(of, _)| *of == rank);
+    (0..).zip(&attempt.ranks).any(|(rank, state)| state.has_ended() && !has_part(rank))
+}

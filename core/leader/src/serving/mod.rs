@@ -1,0 +1,23 @@
+//! The decisions about services: how many replicas the load needs, which of them start and stop, how a
+//! rollout goes on, and which replicas get requests. Out of scope: applying the steps (`state`), placement
+//! (`scheduler`), and when the leader decides (`leader/services.rs`).
+
+pub mod load;
+mod replicas;
+mod rollout;
+#[cfg(test)]
+mod rollout_test;
+pub mod route_docs;
+pub mod routes;
+#[cfg(test)]
+mod routes_test;
+mod scaling;
+#[cfg(test)]
+mod service_test;
+mod situation;
+pub mod table;
+pub mod verdict;
+
+pub(crate) use rollout::{Judge, decide};
+pub(crate) use scaling::{Autoscaler, Signals};
+pub(crate) use situation::{Condition, ReplicaView, Situation};

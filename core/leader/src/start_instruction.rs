@@ -1,0 +1,148 @@
+//! The start instruction of an attempt, with rendered templates. Templates are rendered nowhere else.
+
+use crate::checkpoints::resume;
+use crate::step::Leader;
+use muster_model::artifacts::reuse::WITHOUT_TIMES;
+use muster_model::artifacts::task_artifacts::ARTIFACTS_VARIABLE;
+use muster_model::ids::Token;
+use muster_model::jobs::attempt::Attempt;
+use muster_model::jobs::job_spec::{CheckpointSpec, OutputSpec, Run, SUBMITTER_VARIABLE, TaskCommon};
+use muster_model::jobs::placement::Share;
+use muster_model::jobs::slurm::SlurmProcess;
+use muster_model::services::service_rows::SERVICE_JOB_VARIABLE;
+use muster_model::workers::instruction::{DeviceOrder, GangHost, GangOrder, LaunchOrder, StartOrder};
+use muster_model::workers::spot::effective_every;
+use muster_model::workers::terms;
+use muster_state::LiveDelta;
+
+impl Leader {
+    /// The start instruction for a rank. An error is the reason why it cannot be built, and ends the attempt.
+    pub(crate) fn start_instruction(
+        &self,
+        token: Token,
+        rank: u32,
+        heartbeat: u64,
+    ) -> Result<StartOrder, String> {
+        let live = self.view.live.get(&token).ok_or("the attempt has ended")?;
+        let attempt = &live.attempt;
+        let at = attempt.at;
+        let seat = attempt.seats.get(rank as usize).ok_or("the attempt has no such rank")?;
+        let job = self.view.job(at.job).ok_or("the job does not exist any more")?;
+        let spec = &job.spec;
+        let task = spec.task(at.task).ok_or("the task does not exist any more")?;
+        let common = spec.common(task);
+        let named = self.view.workers.get(&seat.worker).map_or(&[][..], |w| &w.worker.spec.devices);
+        let device = |share: &Share| {
+            let uuid = named.get(usize::from(share.device)).map(|device| device.uuid.clone());
+            let uuid = uuid.ok_or_else(|| format!("the worker has no device {}", share.device))?;
+            Ok::<_, String>(DeviceOrder { uuid, milli: share.milli, memory: share.memory })
+        };
+        let devices = seat.devices.iter().map(device).collect::<Result<_, _>>()?;
+        let rendered = self.renderer.render(spec, at.job, at.task, at.index).map_err(|e| e.to_string())?;
+        let (shell, argv) = match rendered.run {
+            Run::Shell(text) => (Some(text.into_string()), Vec::new()),
+            Run::Exec(words) => (None, words.iter().map(str::to_owned).collect()),
+        };
+        let mut env = rendered.env;
+        // The worker needs the variable only for objects in buckets.
+        let artifacts = common.artifacts().unwrap_or_default();
+        if artifacts.inputs.iter().all(|input| input.manifest().is_some()) {
+            env.remove(ARTIFACTS_VARIABLE);
+        }
+        // Without the times of its files, equal content is recognised and adds no version.
+        let path = |output: &OutputSpec| {
+            let is_published = artifacts.outputs.iter().any(|published| *published.output == *output.name);
+            if is_published {
+                format!("{WITHOUT_TIMES}{}", output.path)
+            } else {
+                common.ordered_path(&output.name, &output.path)
+            }
+        };
+        if spec.compat_slurm {
+            let (job, position, workers) = (at.job, at.index, attempt.seats.len());
+            let restarts = attempt.number - 1;
+            let worker = self.view.workers.get(&seat.worker);
+            let pool = worker.map_or("", |worker| worker.worker.spec.pool.as_str());
+            let seated = attempt.seats.iter().filter_map(|seat| self.view.workers.get(&seat.worker));
+            let hosts: Vec<&str> = seated.map(|one| one.worker.spec.name.as_str()).collect();
+            let process =
+                SlurmProcess { job, spec, task, position, rank, workers, restarts, pool, hosts: &hosts };
+            // The user's own values come first.
+            for (name, value) in process.variables() {
+                env.entry(name.to_owned()).or_insert(value);
+            }
+        }
+        // The time of a gang counts from the start of its last rank, which its workers do not know.
+        let timeout_ms = common.timeout_ms.filter(|_| common.gang.is_none());
+        let mut env = terms::with_terms(env, attempt.lease_ms, timeout_ms);
+        env.push((SUBMITTER_VARIABLE.to_owned(), job.user.clone()));
+        if let Some(of) = spec.replica() {
+            env.push(terms::listening_variable(&of.listening));
+            env.push(("MUSTER_SERVICE".to_owned(), of.service.name.clone()));
+            env.push(("MUSTER_REVISION".to_owned(), of.revision.to_string()));
+            env.extend(spec.deployed_by().map(|(id, _)| (SERVICE_JOB_VARIABLE.to_owned(), id.0.to_string())));
+        }
+        let launch = LaunchOrder {
+            job_name: spec.name.clone(),
+            task_name: task.name.to_string(),
+            queue: spec.queue.clone(),
+            index: task.array().and_then(|a| a.index(at.index)),
+            shell,
+            argv,
+            env,
+            cpu_milli: common.resources.cpu_milli,
+            memory: common.resources.memory,
+            disk: common.resources.disk,
+            workdir: common.code_tree().or(spec.workdir),
+            inputs: live.inputs.clone(),
+            // Only rank 0 of a gang has outputs.
+            outputs: task
+                .outputs()
+                .iter()
+                .filter(|_| rank == 0)
+                .map(|o| (o.name.to_string(), path(o)))
+                .collect(),
+            restart_count: attempt.number - 1,
+            resume: resume(live, rank)?,
+            checkpoint: self.checkpoint_spec(live, common),
+            signal: common.stop.signal,
+            grace_ms: common.stop.grace_ms,
+            gang: common.gang.is_some().then(|| self.gang_order(attempt, common.resources.cpu_milli)),
+        };
+        Ok(StartOrder {
+            at,
+            number: attempt.number,
+            token,
+            term: self.term.unwrap_or(0),
+            heartbeat,
+            rank,
+            devices,
+            launch,
+        })
+    }
+
+    /// The attempt's checkpoint settings. Where workers are lost often, it saves more often than the user
+    /// asked for.
+    fn checkpoint_spec(&self, live: &LiveDelta, common: &TaskCommon) -> CheckpointSpec {
+        let spec = common.checkpoint.as_deref().cloned().unwrap_or_default();
+        let seats = &live.attempt.seats;
+        let save_ms = live.kept.last().map(|checkpoint| checkpoint.took_ms);
+        let mtbf_ms = self.view.mtbf_ms(seats.iter().map(|seat| seat.worker));
+        let ranks = u32::try_from(seats.len()).unwrap_or(u32::MAX);
+        CheckpointSpec { every_ms: effective_every(spec.every_ms, save_ms, mtbf_ms, ranks), ..spec }
+    }
+
+    /// The hosts of a gang. A host has one slot for each GPU, or for each whole CPU if it has no GPUs.
+    fn gang_order(&self, attempt: &Attempt, cpu_milli: u64) -> GangOrder {
+        let cpus = u32::try_from(cpu_milli / 1000).unwrap_or(u32::MAX);
+        let hosts = attempt.seats.iter().map(|seat| {
+            let spec = self.view.workers.get(&seat.worker).map(|w| &w.worker.spec);
+            let address = spec.map(|s| if s.address.is_empty() { &s.host } else { &s.address });
+            GangHost {
+                address: address.cloned().unwrap_or_default(),
+                slots: if seat.devices.is_empty() { cpus.max(1) } else { seat.devices.len() as u32 },
+            }
+        });
+        GangOrder { hosts: hosts.collect(), port: attempt.port }
+    }
+}

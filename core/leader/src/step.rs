@@ -1,0 +1,228 @@
+//! The leader: its parts, the dispatch of inputs, and the end of a burst, where everything that waits is
+//! proposed and sent at once.
+
+use crate::autoscale::{Cycle, Scaling};
+use crate::conditions::Conditions;
+use crate::gpu::{ForeignProcesses, GpuHealth, IdleGpus};
+use crate::io::{Input, Output};
+use crate::leases::{Heartbeat, Leases};
+use crate::lookups::Lookups;
+use crate::missing_attempts::MissingAttempts;
+use crate::preemption::Preemption;
+use crate::proposals::Proposals;
+use crate::replacements::Replacements;
+use crate::reports::Reports;
+use crate::services::Services;
+use crate::sessions::Sessions;
+use crate::silences::Silences;
+use crate::timeouts::Timeouts;
+use crate::timers::{KeepJobs, Timers};
+use muster_expr::template::Renderer;
+use muster_model::time::Tick;
+use muster_model::workers::health::XidPolicy;
+use muster_model::workers::idle::IdlePolicy;
+use muster_model::workers::instruction::Instruction;
+use muster_scheduler::{KeptReservation, Policy, View};
+use muster_state::Delta;
+
+/// The rules of the leading member. Each part has its own state and changes only through its methods.
+/// Handlers that need several parts are methods of this type, in the file that is named after their subject.
+///
+/// On a follower the view is empty, and nothing is proposed.
+#[derive(Default)]
+pub struct Leader {
+    /// `None` if this member does not lead.
+    pub(crate) term: Option<u64>,
+    pub(crate) view: View,
+    /// Time of the last input (boot-time, ms).
+    pub(crate) clock: u64,
+    /// When the view learned its tick (boot-time, ms).
+    pub(crate) tick_at: u64,
+    pub(crate) sessions: Sessions,
+    pub(crate) leases: Leases,
+    pub(crate) replacements: Replacements,
+    pub(crate) silences: Silences,
+    pub(crate) reports: Reports,
+    pub(crate) conditions: Conditions,
+    pub(crate) lookups: Lookups,
+    pub(crate) timeouts: Timeouts,
+    pub(crate) missing: MissingAttempts,
+    pub(crate) proposals: Proposals,
+    /// Something has changed since the last plan.
+    pub(crate) must_plan: bool,
+    /// No majority answers. All timers stand still, because the silence of workers has another cause.
+    pub(crate) lacks_majority: bool,
+    pub(crate) policy: Policy,
+    pub(crate) timers: Timers,
+    pub(crate) keep_jobs: KeepJobs,
+    pub(crate) gpu_health: GpuHealth,
+    pub(crate) preemption: Preemption,
+    pub(crate) foreign_processes: ForeignProcesses,
+    pub(crate) idle_gpus: IdleGpus,
+    pub(crate) scaling: Scaling,
+    pub(crate) services: Services,
+    pub(crate) renderer: Renderer,
+}
+
+impl Leader {
+    /// Creates the rules of a member that does not lead yet.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Creates the rules with this policy for device events.
+    #[must_use]
+    pub fn with_health(health: XidPolicy) -> Self {
+        Self { gpu_health: GpuHealth::new(health), ..Self::default() }
+    }
+
+    /// Sets the policy for attempts whose GPUs are idle.
+    #[must_use]
+    pub fn with_idle(self, idle: Option<IdlePolicy>) -> Self {
+        Self { idle_gpus: IdleGpus::new(idle), ..self }
+    }
+
+    /// Sets how long finished jobs are kept, ms.
+    #[must_use]
+    pub fn with_kept_jobs(self, keep_ms: u64) -> Self {
+        Self { keep_jobs: KeepJobs(keep_ms), ..self }
+    }
+
+    /// Whether this member leads.
+    #[must_use]
+    pub fn leads(&self) -> bool {
+        self.term.is_some()
+    }
+
+    /// What the time of a tick depends on: the number of workers, and that of live attempts and classes of
+    /// waiting tasks.
+    #[must_use]
+    pub fn size(&self) -> (usize, usize) {
+        (self.view.workers.len(), self.view.live.len() + self.view.waiting_classes())
+    }
+
+    /// The reservations of waiting tasks in the last plan. Empty if this member does not lead.
+    #[must_use]
+    pub fn task_reservations(&self) -> Vec<KeptReservation> {
+        self.view.kept_reservations()
+    }
+
+    /// Handles one input. `now` is the boot-time clock in milliseconds.
+    pub fn step(&mut self, now: u64, input: Input) -> Vec<Output> {
+        self.clock = now;
+        let tick = self.tick(now);
+        match input {
+            Input::Elected { term, state } => self.on_elected(now, term, *state),
+            Input::Deposed => *self = self.next_term(),
+            Input::Delta(delta) => self.on_delta(now, *delta),
+            Input::SessionOpened { session, worker, incarnation, held: _ } => {
+                self.sessions.on_opened(&mut self.view, self.term.is_some(), session, worker, incarnation);
+            }
+            Input::SessionClosed { session } => self.sessions.on_closed(&mut self.view, session),
+            Input::Heartbeat { session, seq, held } => {
+                self.leases.on_heartbeat(Heartbeat { session, seq, received: now, held });
+            }
+            Input::Reports { session, reports } => self.on_reports(session, reports),
+            Input::DeviceEvents { session, events } => {
+                self.gpu_health.on_events(&self.view, &mut self.sessions, session, events);
+            }
+            Input::Notice { session, notice } => {
+                self.preemption.on_notice(&self.view, &mut self.sessions, session, notice, tick);
+            }
+            Input::Measured { worker, computing, empty } => {
+                self.must_plan |= self.foreign_processes.on_measured(&mut self.view, worker, &computing);
+                self.idle_gpus.on_measured(&self.view, tick, worker, &empty);
+            }
+            Input::Drill { worker, event } => self.sessions.send_to(worker, Instruction::Drill(event)),
+            Input::Fleet(fleet) => self.scaling.on_configured(*fleet),
+            Input::Group { pool, report } => self.scaling.on_group(tick, pool, report),
+            Input::Unseen { pool, orders_fail } => {
+                self.scaling.on_unseen_group(&self.view, tick, pool, orders_fail);
+            }
+            Input::Trouble { pool, request } => self.scaling.on_trouble(now, tick, pool, request),
+            Input::NotTerminated { pool, instance, reason } => {
+                self.scaling.on_not_terminated(now, pool, instance, reason);
+            }
+            Input::TerminationAccepted { pool, instance } => {
+                self.scaling.on_termination_accepted(now, pool, instance);
+            }
+            Input::PriceFaults(faults) => self.scaling.on_price_faults(faults),
+            Input::Gateway(report) => self.services.on_report(now, *report),
+            Input::Sampled { wall, gpu_permille } => self.services.on_sampled(now, wall, gpu_permille),
+            Input::Confirmed { batch, ok } => self.on_confirmed(now, batch, ok),
+            Input::Proposed { id, replies } => self.on_proposed(id, replies),
+            Input::Refused { id } => self.on_rejected(id),
+            Input::Resumed { away_ms } => self.on_resumed(now, away_ms),
+            Input::MajorityLost => self.lacks_majority = self.term.is_some(),
+            Input::MajorityReturned { away_ms } => {
+                self.lacks_majority = false;
+                self.on_resumed(now, away_ms);
+            }
+            Input::Tick => return self.on_tick(now),
+        }
+        Vec::new()
+    }
+
+    /// The initial value for the next term. Keeps the policies, and the last numbers of proposals
+    /// and leadership checks, so that a late answer never matches a request of another term.
+    fn next_term(&self) -> Self {
+        Self {
+            clock: self.clock,
+            leases: self.leases.next_term(),
+            proposals: self.proposals.next_term(),
+            gpu_health: self.gpu_health.next_term(),
+            idle_gpus: self.idle_gpus.next_term(),
+            scaling: self.scaling.next_term(),
+            keep_jobs: self.keep_jobs,
+            ..Self::new()
+        }
+    }
+
+    /// The tick that a log entry would get now.
+    pub(crate) fn tick(&self, now: u64) -> Tick {
+        self.view.tick.plus(now.saturating_sub(self.tick_at))
+    }
+
+    /// This member was elected, and the first entry of its term is applied.
+    fn on_elected(&mut self, now: u64, term: u64, mut state: Delta) {
+        let sessions = std::mem::take(&mut self.sessions).next_term();
+        *self = Self { term: Some(term), sessions, timers: Timers::new(now), ..self.next_term() };
+        self.services.on_listening(now);
+        let known = std::mem::take(&mut state.unrenewed);
+        self.on_delta(now, state);
+        let tick = self.tick(now);
+        self.leases.on_elected(&self.view, now, tick, &known);
+    }
+
+    /// This member still leads after it was suspended, or after it had no majority. Workers could not renew
+    /// their leases meanwhile.
+    fn on_resumed(&mut self, now: u64, away_ms: u64) {
+        if self.term.is_some() {
+            self.tick_at = now.min(self.tick_at + away_ms);
+            self.leases.on_resumed(&self.view, now);
+            self.services.on_listening(now);
+        }
+    }
+
+    /// The end of a burst of inputs: timers, decisions, proposals, instructions.
+    fn on_tick(&mut self, now: u64) -> Vec<Output> {
+        let mut outputs = Vec::new();
+        let Some(term) = self.term else {
+            self.leases.drop_heartbeats();
+            return outputs;
+        };
+        self.check_leadership(&mut outputs);
+        let tick = self.tick(now);
+        let mut commands = if self.lacks_majority { Vec::new() } else { self.due(now, tick) };
+        commands.extend(self.conditions.resolve(&self.view));
+        commands.extend(self.lookups.take_commands(&self.view, &self.renderer));
+        let waits_for_plan = self.must_plan && self.view.has_ready();
+        let cycle = Cycle { now, tick, term, view: &self.view, waits_for_plan };
+        self.scaling.run(cycle, &mut commands, &mut outputs);
+        self.must_plan |= self.view.spare(self.scaling.spared());
+        self.propose_all(tick, commands, &mut outputs);
+        self.sessions.flush(&mut self.view, &mut outputs);
+        outputs
+    }
+}

@@ -1,0 +1,87 @@
+//! Periodic work, done at the end of a burst.
+
+use crate::step::Leader;
+use muster_model::command::Command;
+use muster_model::time::Tick;
+use muster_model::workers::spot::LOOK_MS;
+
+/// Time between two retirements of finished jobs, ms.
+const RETIRE_EVERY_MS: u64 = 60_000;
+/// Finished jobs are kept for this long by default, ms: a week.
+pub const KEEP_JOBS_MS: u64 = 7 * 24 * 3600 * 1000;
+
+/// How long finished jobs are kept, ms.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct KeepJobs(pub u64);
+
+impl Default for KeepJobs {
+    fn default() -> Self {
+        Self(KEEP_JOBS_MS)
+    }
+}
+
+/// Periodic work of the leader.
+#[derive(Debug, Default)]
+pub(crate) struct Timers {
+    next_retirement: u64,
+    /// When the scheduler evaluates the spot workers again.
+    next_spot_check: u64,
+    /// When the state needs an entry, so that a job starts at its time.
+    pub wake: Option<Tick>,
+}
+
+impl Timers {
+    /// The timers after an election. Workers have one period to connect before the spot workers are
+    /// evaluated.
+    pub fn new(now: u64) -> Self {
+        Self { next_retirement: now + RETIRE_EVERY_MS, next_spot_check: now + LOOK_MS, wake: None }
+    }
+
+    /// Retires finished jobs.
+    fn retire(&mut self, now: u64, tick: Tick, keep: KeepJobs) -> Vec<Command> {
+        if now < self.next_retirement {
+            return Vec::new();
+        }
+        self.next_retirement = now + RETIRE_EVERY_MS;
+        let before = Tick(tick.0.saturating_sub(keep.0));
+        vec![Command::Retire { before }, Command::Settle]
+    }
+
+    fn is_spot_check_due(&mut self, now: u64) -> bool {
+        let is_due = now >= self.next_spot_check;
+        if is_due {
+            self.next_spot_check = now + LOOK_MS;
+        }
+        is_due
+    }
+}
+
+impl Leader {
+    /// Runs the work that is due now, and returns the commands to propose.
+    pub(crate) fn due(&mut self, now: u64, tick: Tick) -> Vec<Command> {
+        self.silences.check(&mut self.view, now);
+        let mut commands = self.leases.expired(&self.view, now, tick);
+        commands.extend(self.replacements.due(&self.view, now));
+        for (worker, report) in self.missing.expired(&self.view, now) {
+            self.reports.add(&self.view, worker, report);
+        }
+        commands.extend(self.timeouts.expired(&self.view, tick));
+        commands.extend(self.timers.retire(now, tick, self.keep_jobs));
+        if self.timers.wake.is_some_and(|wake| wake <= tick) {
+            // The proposal may be lost.
+            self.timers.wake = Some(tick.plus(1_000));
+            commands.push(Command::Settle);
+        }
+        commands.extend(self.idle_gpus.due(&self.view, now, tick));
+        commands.extend(self.services.due(&self.view, now, tick));
+        if self.timers.is_spot_check_due(now) {
+            self.view.look_at_spot();
+            // An attempt that waited for a spot worker may have to take another one now.
+            self.must_plan = true;
+        }
+        // The view learns the tick now, so the time that has passed must not count again.
+        self.tick_at = now;
+        self.must_plan |= self.view.wake(tick);
+        commands
+    }
+}

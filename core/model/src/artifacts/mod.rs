@@ -1,0 +1,13 @@
+//! The data types of artifacts, outputs and cached results.
+
+pub mod artifact;
+pub mod artifact_fault;
+pub mod artifact_name;
+pub mod blob;
+pub mod cache;
+pub mod cache_key;
+pub mod catalog;
+pub mod contract;
+pub mod reuse;
+pub mod task_artifacts;
+pub mod tree;

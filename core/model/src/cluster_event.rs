@@ -1,0 +1,284 @@
+//! What happened to the cluster: elections, members, workers, drains, GPUs, pools. One numbered
+//! list, as the log stores it. Out of scope: events of jobs, which are in their history, and
+//! [`crate::event`], which is never stored.
+
+use crate::time::Stamp;
+use serde::{Deserialize, Serialize};
+
+/// Number of events that are kept. The oldest ones are removed.
+pub const EVENTS_MAX: u64 = 10_000;
+
+/// Begin of the detail of [`ClusterEventKind::MemberStarted`] if it is known how the last process
+/// of the member ended.
+pub const STARTED_AFTER: &str = "after ";
+
+/// What happened. New kinds are added at the end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ClusterEventKind {
+    LeaderElected,
+    LeaderTransferred,
+    MemberAdded,
+    MemberRemoved,
+    WorkerJoined,
+    WorkerLost,
+    WorkerReturned,
+    /// The machine was rebooted, but the worker was not lost.
+    WorkerRestarted,
+    WorkerRemoved,
+    DrainStarted,
+    DrainEnded,
+    PreemptionAnnounced,
+    PreemptionWithdrawn,
+    GpuQuarantined,
+    GpuReturned,
+    PoolsChanged,
+    BreakerOpened,
+    BreakerClosed,
+    VersionRaised,
+    ClusterRestored,
+    /// The cluster had no leader with a majority for a while. The subject is the begin of that time and
+    /// the detail its end, both RFC 3339, so that a client can show them in its time zone.
+    NoMajority,
+    StoreFailed,
+    StoreReturned,
+    /// Workers gave up checkpoints or logs because of the store. Once for each outage.
+    ResultsGivenUp,
+    /// A member has not answered the leader for 10 s.
+    MemberSilent,
+    /// A member that was silent answers again.
+    MemberAnswers,
+    /// The provider's group has a setting with which it may disturb the pool, or the provider creates no
+    /// machines.
+    PoolWarning,
+    /// A worker continues with another data directory, or on another machine.
+    WorkerReplaced,
+    WorkerDiskFull,
+    WorkerDiskFree,
+    /// A shim ended, and the attempts that it ran with it.
+    ShimEnded,
+    /// The agent of a registered worker started again.
+    AgentStarted,
+    /// A second machine tried to use the name of a worker.
+    WorkerRejected,
+    MemberStarted,
+    /// The leader asks another member to take over.
+    LeaderLeaves,
+    MemberDiskFull,
+    MemberDiskFree,
+    /// A shim of a worker does not answer.
+    ShimHangs,
+    /// A shim that did not answer does so again, or has ended.
+    ShimAnswers,
+    /// A user confirmed that the machine of a worker was off, which ended its unreachable attempts.
+    /// The worker stays, because it has registered again.
+    LossConfirmed,
+    /// A client has written a backup to a file and checked it.
+    BackupWritten,
+    /// A drained worker no longer answers. Its machine was switched off as planned, so this is no
+    /// loss.
+    WorkerOff,
+    /// The provider of a pool answers again, after a warning that it does not.
+    PoolAnswers,
+    /// A budget is spent. The subject is its scope, such as `queue:research`.
+    BudgetSpent,
+    /// An operator revoked the credentials of a worker, so it cannot connect again.
+    WorkerRevoked,
+    /// The leader has ordered the termination of a machine of a pool.
+    MachineTerminated,
+}
+
+impl ClusterEventKind {
+    /// The name for programs.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::LeaderElected => "leader_elected",
+            Self::LeaderTransferred => "leader_transferred",
+            Self::MemberAdded => "member_added",
+            Self::MemberRemoved => "member_removed",
+            Self::WorkerJoined => "worker_joined",
+            Self::WorkerLost => "worker_lost",
+            Self::WorkerReturned => "worker_returned",
+            Self::WorkerRestarted => "worker_restarted",
+            Self::WorkerRemoved => "worker_removed",
+            Self::DrainStarted => "drain_started",
+            Self::DrainEnded => "drain_ended",
+            Self::PreemptionAnnounced => "preemption_announced",
+            Self::PreemptionWithdrawn => "preemption_withdrawn",
+            Self::GpuQuarantined => "gpu_quarantined",
+            Self::GpuReturned => "gpu_returned",
+            Self::PoolsChanged => "pools_changed",
+            Self::BreakerOpened => "breaker_opened",
+            Self::BreakerClosed => "breaker_closed",
+            Self::VersionRaised => "version_raised",
+            Self::ClusterRestored => "cluster_restored",
+            Self::NoMajority => "no_majority",
+            Self::StoreFailed => "store_failed",
+            Self::StoreReturned => "store_returned",
+            Self::ResultsGivenUp => "results_given_up",
+            Self::MemberSilent => "member_silent",
+            Self::MemberAnswers => "member_answers",
+            Self::PoolWarning => "pool_warning",
+            Self::WorkerReplaced => "worker_replaced",
+            Self::WorkerDiskFull => "worker_disk_full",
+            Self::WorkerDiskFree => "worker_disk_free",
+            Self::ShimEnded => "shim_ended",
+            Self::AgentStarted => "agent_started",
+            Self::WorkerRejected => "worker_rejected",
+            Self::MemberStarted => "member_started",
+            Self::LeaderLeaves => "leader_leaves",
+            Self::MemberDiskFull => "member_disk_full",
+            Self::MemberDiskFree => "member_disk_free",
+            Self::ShimHangs => "shim_hangs",
+            Self::ShimAnswers => "shim_answers",
+            Self::LossConfirmed => "loss_confirmed",
+            Self::BackupWritten => "backup_written",
+            Self::WorkerOff => "worker_off",
+            Self::PoolAnswers => "pool_answers",
+            Self::BudgetSpent => "budget_spent",
+            Self::WorkerRevoked => "worker_revoked",
+            Self::MachineTerminated => "machine_terminated",
+        }
+    }
+}
+
+/// An event that is not numbered yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Happened {
+    pub kind: ClusterEventKind,
+    /// What it happened to: the ID of a member, the name of a worker, the UUID of a GPU, the task
+    /// of a circuit breaker, a cluster version, the name of a pool, the scope of a budget, the last
+    /// log entry of a backup, or the begin of an outage. Empty for the whole cluster.
+    pub subject: String,
+    /// For people, such as the reason of a drain.
+    pub detail: String,
+}
+
+impl Happened {
+    #[must_use]
+    pub fn new(kind: ClusterEventKind, subject: impl Into<String>, detail: impl Into<String>) -> Self {
+        Self { kind, subject: subject.into(), detail: detail.into() }
+    }
+}
+
+/// An event in the list.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterEvent {
+    /// Consecutive, from 1.
+    pub number: u64,
+    pub at: Stamp,
+    /// Who asked for it. Empty if no user did.
+    pub user: String,
+    pub what: Happened,
+}
+
+impl ClusterEvent {
+    /// The event as a sentence.
+    #[must_use]
+    pub fn text(&self) -> String {
+        use ClusterEventKind as Kind;
+        let Happened { kind, subject, detail } = &self.what;
+        let text = match kind {
+            Kind::NoMajority => return no_majority(subject, detail),
+            Kind::LeaderElected => format!("member {subject} became the leader"),
+            Kind::LeaderTransferred => format!("the leadership was transferred to member {subject}"),
+            Kind::MemberAdded => format!("member {subject} joined"),
+            Kind::MemberRemoved => format!("member {subject} was removed"),
+            Kind::WorkerJoined => format!("worker {subject} joined"),
+            Kind::WorkerLost => format!("worker {subject} was lost"),
+            Kind::WorkerReturned => format!("worker {subject} returned"),
+            Kind::WorkerRestarted => format!("worker {subject} restarted"),
+            Kind::WorkerRemoved => format!("worker {subject} was removed"),
+            Kind::DrainStarted => format!("worker {subject} is being drained"),
+            Kind::DrainEnded => format!("the drain of worker {subject} ended"),
+            Kind::PreemptionAnnounced => format!("worker {subject} received a preemption notice"),
+            Kind::PreemptionWithdrawn => format!("the preemption notice of worker {subject} was withdrawn"),
+            Kind::GpuQuarantined => format!("GPU {subject} was quarantined"),
+            Kind::GpuReturned => format!("GPU {subject} returned to service"),
+            Kind::PoolsChanged => "the configuration of the pools changed".to_owned(),
+            Kind::BreakerOpened => format!("{subject} is paused"),
+            Kind::BreakerClosed => format!("the pause of {subject} ended"),
+            Kind::VersionRaised => format!("the cluster version is now {subject}"),
+            Kind::ClusterRestored => "the cluster was restored from a backup".to_owned(),
+            Kind::StoreFailed => "the object store cannot be used".to_owned(),
+            Kind::StoreReturned => "the object store can be used again".to_owned(),
+            Kind::ResultsGivenUp => {
+                "checkpoints or logs were lost, because a worker could not use the store".to_owned()
+            }
+            Kind::MemberSilent => format!("member {subject} stopped answering"),
+            Kind::MemberAnswers => format!("member {subject} answers again"),
+            Kind::PoolWarning => format!("warning for pool {subject}"),
+            Kind::WorkerReplaced => format!("worker {subject} was replaced"),
+            Kind::WorkerDiskFull => format!("the disk of worker {subject} is full, so it gets no tasks"),
+            Kind::WorkerDiskFree => format!("worker {subject} has disk space again"),
+            Kind::ShimEnded => format!("the shim of worker {subject} ended"),
+            Kind::AgentStarted => format!("the agent of worker {subject} started"),
+            Kind::WorkerRejected => format!("a second worker with the name {subject} was rejected"),
+            Kind::MemberStarted if detail.starts_with(STARTED_AFTER) => {
+                return format!("member {subject} started {detail}");
+            }
+            Kind::MemberStarted => format!("member {subject} started"),
+            Kind::LeaderLeaves => format!("member {subject} hands the leadership over"),
+            Kind::MemberDiskFull => format!("the disk of member {subject} is full"),
+            Kind::MemberDiskFree => format!("member {subject} has disk space again"),
+            Kind::ShimHangs => {
+                format!("the shim of worker {subject} does not answer, so the worker gets no tasks")
+            }
+            Kind::ShimAnswers => format!("the shim of worker {subject} answers again"),
+            Kind::LossConfirmed => format!("the machine of worker {subject} was off, as a user confirmed"),
+            Kind::BackupWritten => format!("a backup up to log entry {subject} was written"),
+            Kind::WorkerOff => format!("the drained worker {subject} is off"),
+            Kind::PoolAnswers => format!("the provider of pool {subject} answers again"),
+            Kind::BudgetSpent => format!("the budget of {subject} is spent"),
+            Kind::WorkerRevoked => format!("the credentials of worker {subject} were revoked"),
+            Kind::MachineTerminated => format!("pool {subject} ordered the termination of a machine"),
+        };
+        if detail.is_empty() { text } else { format!("{text}: {detail}") }
+    }
+}
+
+/// The text of [`ClusterEventKind::NoMajority`] with these times.
+#[must_use]
+pub fn no_majority(from: &str, to: &str) -> String {
+    format!("no majority from {from} to {to}; leases were not renewed meanwhile")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn termination_event_reports_an_order_that_the_provider_can_refuse() {
+        let what = Happened::new(ClusterEventKind::MachineTerminated, "gpu", "i-1");
+        let event = ClusterEvent { number: 1, at: Stamp::default(), user: String::new(), what };
+        assert_eq!(event.text(), "pool gpu ordered the termination of a machine: i-1");
+    }
+
+    #[test]
+    fn cluster_event_text_is_a_sentence_with_its_detail() {
+        let text = |detail: &str| {
+            let what = Happened::new(ClusterEventKind::DrainStarted, "w1", detail);
+            ClusterEvent { number: 1, at: Stamp::default(), user: String::new(), what }.text()
+        };
+        assert_eq!(text(""), "worker w1 is being drained");
+        assert_eq!(text("new disk"), "worker w1 is being drained: new disk");
+    }
+
+    #[test]
+    fn cluster_event_of_a_started_member_tells_how_it_ended_before() {
+        let text = |detail: &str| {
+            let what = Happened::new(ClusterEventKind::MemberStarted, "1", detail);
+            ClusterEvent { number: 1, at: Stamp::default(), user: String::new(), what }.text()
+        };
+        assert_eq!(text("version 0.2.0"), "member 1 started: version 0.2.0");
+        assert_eq!(text("after a crash, version 0.2.0"), "member 1 started after a crash, version 0.2.0");
+    }
+
+    #[test]
+    fn cluster_event_of_a_missing_majority_has_both_times() {
+        let what = Happened::new(ClusterEventKind::NoMajority, "03:12:05", "03:14:40");
+        let event = ClusterEvent { number: 1, at: Stamp::default(), user: String::new(), what };
+        let expected = "no majority from 03:12:05 to 03:14:40; leases were not renewed meanwhile";
+        assert_eq!(event.text(), expected);
+    }
+}

@@ -1,0 +1,351 @@
+//! The ledger: booked amounts by owner, and the capacity to compare them with.
+
+use super::account::{ACCOUNTS_MAX, Account, AccountKey, MONTHS_MAX, OTHER, bounded};
+use super::amount::{Amount, Amounts};
+use super::class::Class;
+use super::meter::{Meter, Tab};
+use super::month::split;
+use super::price::rate;
+use crate::change_tracking::{Single, Table};
+use crate::cost::budget::{BudgetRow, Scope};
+use crate::cost::month::Month;
+use crate::ids::{JobId, Token, WorkerId};
+use crate::time::{Stamp, Tick};
+use crate::version::{ACCOUNTS_KEEP_OWNERS, ClusterVersion};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Totals of the ledger. Capacity is counted when workers join, leave or change, and classes when
+/// time is booked. Neither is derived from the other, so they can be checked against each other.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Totals {
+    /// Time up to which `capacity` is counted.
+    pub at: Tick,
+    /// Current capacity in thousandths of GPUs.
+    pub units: u64,
+    /// Cost of all workers per millisecond in attoUSD.
+    pub rate: u128,
+    /// Capacity until `at`.
+    pub capacity: Amount,
+    /// All booked amounts.
+    pub booked: Amounts,
+    /// The part of `booked` that was removed with old months.
+    pub dropped: Amounts,
+    /// The last assigned account number.
+    pub last_account: u64,
+}
+
+impl Totals {
+    /// The capacity until `now`.
+    #[must_use]
+    pub fn capacity_at(&self, now: Tick) -> Amount {
+        let ms = u128::from(now.since(self.at));
+        let mut capacity = self.capacity;
+        capacity += Amount { time: ms * u128::from(self.units), money: ms * self.rate };
+        capacity
+    }
+
+    /// Replaces the meter `old` of a worker by `new` in the current capacity.
+    pub fn change(&mut self, old: Option<&Meter>, new: Option<&Meter>, now: Tick) {
+        (self.capacity, self.at) = (self.capacity_at(now), now.max(self.at));
+        let units = |meter: Option<&Meter>| meter.filter(|m| m.gpus).map_or(0, |m| m.units);
+        let rate = |meter: Option<&Meter>| meter.map_or(0, |m| u128::from(m.units) * m.rate);
+        self.units = (self.units + units(new)).saturating_sub(units(old));
+        self.rate = (self.rate + rate(new)).saturating_sub(rate(old));
+    }
+}
+
+/// The owner of booked time.
+#[derive(Debug, Clone, Copy)]
+pub struct Owner<'a> {
+    pub job: Option<JobId>,
+    pub pool: &'a str,
+    pub queue: &'a str,
+    pub user: &'a str,
+    /// Labels of the job. `None` without a job.
+    pub labels: Option<&'a BTreeMap<String, String>>,
+}
+
+impl<'a> Owner<'a> {
+    /// The owner of idle and unhealthy time in a pool: no job.
+    #[must_use]
+    pub fn unassigned(pool: &'a str) -> Self {
+        Self { job: None, pool, queue: "", user: "", labels: None }
+    }
+
+    /// The key of the owner's account in a month.
+    #[must_use]
+    pub fn key(&self, month: Month) -> AccountKey {
+        AccountKey {
+            month,
+            pool: self.pool.to_owned(),
+            queue: self.queue.to_owned(),
+            user: self.user.to_owned(),
+            labels: self.labels.map(bounded).unwrap_or_default(),
+        }
+    }
+}
+
+/// Amounts booked for a job, and its forecast cost at submission in millionths of a USD.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct JobBooks {
+    pub amounts: Amounts,
+    pub forecast: Option<u64>,
+}
+
+/// The ledger. It is part of the replicated state, and only apply changes it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Ledger {
+    pub totals: Single<Totals>,
+    pub accounts: Table<u64, Account>,
+    pub meters: Table<WorkerId, Meter>,
+    pub tabs: Table<Token, Tab>,
+    /// Only for jobs in memory.
+    pub jobs: Table<JobId, JobBooks>,
+    pub budgets: Table<Scope, BudgetRow>,
+    // Derived, never stored.
+    numbers: BTreeMap<AccountKey, u64>,
+    /// Number of accounts of each month.
+    counts: BTreeMap<Month, usize>,
+    /// From cluster version 2 on, an account beyond the limit loses its labels before its owner.
+    keeps_owners: bool,
+}
+
+impl Ledger {
+    #[must_use]
+    pub fn totals(&self) -> &Totals {
+        &self.totals
+    }
+
+    /// All accounts in the order of their creation.
+    pub fn accounts(&self) -> impl Iterator<Item = &Account> {
+        self.accounts.values()
+    }
+
+    /// Budgets and their current state.
+    #[must_use]
+    pub fn budgets(&self) -> &BTreeMap<Scope, BudgetRow> {
+        &self.budgets
+    }
+
+    /// The budgets of queues, by name.
+    pub fn queue_budgets(&self) -> impl Iterator<Item = (&str, &BudgetRow)> {
+        // Queues are before jobs in the order of scopes.
+        let queues = self.budgets.range(..Scope::Job(JobId(0)));
+        queues.filter_map(|(scope, row)| match scope {
+            Scope::Queue(name) => Some((name.as_str(), row)),
+            Scope::Job(_) => None,
+        })
+    }
+
+    /// When a live attempt was last reported as idle for too long.
+    #[must_use]
+    pub fn idle(&self, token: Token) -> Option<Stamp> {
+        self.tabs.get(&token)?.idle
+    }
+
+    /// Amounts booked for a job in memory.
+    #[must_use]
+    pub fn job(&self, id: JobId) -> Amounts {
+        self.jobs.get(&id).map(|books| books.amounts).unwrap_or_default()
+    }
+
+    /// The cluster has this version from now on.
+    pub fn set_version(&mut self, version: ClusterVersion) {
+        self.keeps_owners = version >= ACCOUNTS_KEEP_OWNERS;
+    }
+
+    /// Books an amount that accumulated over the last `ms`.
+    pub fn book(&mut self, owner: &Owner<'_>, class: Class, (ms, amount): (u64, Amount), now: Stamp) {
+        if !amount.is_none() {
+            split(ms, amount, now.wall, |month, part| self.post(owner, class, month, part));
+        }
+    }
+
+    /// Books the cost of a machine without a worker. It has no GPU time, because no worker offered
+    /// its GPUs.
+    pub fn charge(&mut self, pool: &str, micro_usd_per_hour: u64, ms: u64, now: Stamp) {
+        let amount = Amount { time: 0, money: rate(micro_usd_per_hour, 1) * u128::from(ms) };
+        if !amount.is_none() {
+            self.totals.edit().capacity += amount;
+            self.book(&Owner::unassigned(pool), Class::Unhealthy, (ms, amount), now);
+        }
+    }
+
+    /// Books an amount in a month.
+    pub fn post(&mut self, owner: &Owner<'_>, class: Class, month: Month, amount: Amount) {
+        if amount.is_none() {
+            return;
+        }
+        self.totals.edit().booked.add(class, amount);
+        if let Some(job) = owner.job {
+            self.jobs.entry(job).or_default().amounts.add(class, amount);
+        }
+        let number = self.number(owner.key(month));
+        if let Some(account) = self.accounts.get_mut(&number) {
+            account.amounts.add(class, amount);
+        }
+    }
+
+    /// The number of the account with this key. Creates the account, or uses the one for [`OTHER`]
+    /// if there are too many.
+    fn number(&mut self, key: AccountKey) -> u64 {
+        if let Some(number) = self.numbers.get(&key) {
+            return *number;
+        }
+        let of_month = self.counts.get(&key.month).copied().unwrap_or(0);
+        let other = || AccountKey {
+            month: key.month,
+            pool: OTHER.to_owned(),
+            queue: OTHER.to_owned(),
+            user: OTHER.to_owned(),
+            labels: BTreeMap::new(),
+        };
+        // Users write what they like into labels. Budgets of queues depend on the owner.
+        if self.keeps_owners && of_month >= ACCOUNTS_MAX && !key.labels.is_empty() {
+            return self.number(AccountKey { labels: BTreeMap::new(), ..key });
+        }
+        let limit = if self.keeps_owners { 2 * ACCOUNTS_MAX } else { ACCOUNTS_MAX };
+        if of_month >= limit && key != other() {
+            return self.number(other());
+        }
+        let totals = self.totals.edit();
+        totals.last_account += 1;
+        let number = totals.last_account;
+        self.restore_account(number, Account { key, amounts: Amounts::default() });
+        number
+    }
+
+    pub fn restore_account(&mut self, number: u64, account: Account) {
+        if self.numbers.insert(account.key.clone(), number).is_none() {
+            *self.counts.entry(account.key.month).or_default() += 1;
+        }
+        self.accounts.insert(number, account);
+    }
+
+    /// Books the unused time of a worker up to now.
+    pub fn settle(&mut self, id: WorkerId, now: Stamp) {
+        let Some(meter) = self.meters.get(&id) else { return };
+        let ms = now.tick.since(meter.at);
+        if ms == 0 {
+            return;
+        }
+        let rest: Vec<(Class, Amount)> =
+            meter.rest().into_iter().map(|(class, units)| (class, meter.amount(units, now.tick))).collect();
+        let pool = meter.pool.clone();
+        for (class, amount) in rest {
+            self.book(&Owner::unassigned(&pool), class, (ms, amount), now);
+        }
+        if let Some(meter) = self.meters.get_mut(&id) {
+            (meter.spent, meter.at) = (meter.spent_at(now.tick), now.tick);
+        }
+    }
+
+    /// Removes the oldest months above [`MONTHS_MAX`]. It compares months with each other and not
+    /// with the wall clock, because one wrong time would delete two years.
+    pub fn drop_old(&mut self) {
+        let months: BTreeSet<Month> = self.accounts.values().map(|account| account.key.month).collect();
+        let Some(first) = months.iter().rev().nth(MONTHS_MAX - 1).copied() else { return };
+        let old: Vec<u64> =
+            self.accounts.iter().filter(|(_, a)| a.key.month < first).map(|(number, _)| *number).collect();
+        for number in old {
+            let Some(account) = self.accounts.remove(&number) else { continue };
+            self.numbers.remove(&account.key);
+            self.counts.remove(&account.key.month);
+            self.totals.edit().dropped.add_all(&account.amounts);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::time::Wall;
+
+    fn amount(time: u128) -> Amount {
+        Amount { time, money: 1 }
+    }
+
+    #[test]
+    fn ledger_books_surplus_accounts_as_other() {
+        let mut ledger = Ledger::default();
+        let month = Month(202_611);
+        for n in 0..ACCOUNTS_MAX + 3 {
+            let user = format!("u{n}");
+            let owner = Owner { user: &user, ..Owner::unassigned("p") };
+            ledger.post(&owner, Class::Useful, month, amount(2));
+        }
+        assert_eq!(ledger.accounts.len(), ACCOUNTS_MAX + 1);
+        let other = ledger.accounts().find(|a| a.key.user == OTHER).expect("there");
+        assert_eq!(other.amounts.of(Class::Useful), Amount { time: 6, money: 3 });
+        ledger.post(&Owner::unassigned("p"), Class::Idle, Month(202_612), amount(1));
+        assert_eq!(ledger.accounts().filter(|a| a.key.month == Month(202_612)).count(), 1);
+    }
+
+    #[test]
+    fn accounts_beyond_the_limit_lose_labels_before_their_owner() {
+        let mut ledger = Ledger::default();
+        ledger.set_version(ACCOUNTS_KEEP_OWNERS);
+        let month = Month(202_611);
+        let mut post = |user: &str, run: &str| {
+            let labels = BTreeMap::from([("run".to_owned(), run.to_owned())]);
+            let owner = Owner { user, labels: Some(&labels), ..Owner::unassigned("p") };
+            ledger.post(&owner, Class::Useful, month, amount(2));
+        };
+        (0..ACCOUNTS_MAX + 3).for_each(|run| post("ann", &run.to_string()));
+        (0..ACCOUNTS_MAX + 2).for_each(|n| post(&format!("u{n}"), "x"));
+        // One of Ann's without labels, and one of all others.
+        assert_eq!(ledger.accounts.len(), 2 * ACCOUNTS_MAX + 1);
+        let of = |user: &str, bare: bool| {
+            let mine = ledger.accounts().filter(|a| a.key.user == user && a.key.labels.is_empty() == bare);
+            mine.map(|a| a.amounts.of(Class::Useful).time).sum::<u128>()
+        };
+        assert_eq!((of("ann", true), of("ann", false)), (6, 2 * ACCOUNTS_MAX as u128));
+        assert_eq!(of(OTHER, true), 6);
+    }
+
+    #[test]
+    fn ledger_keeps_two_years_and_the_total_sum() {
+        let mut ledger = Ledger::default();
+        let mut month = Month(202_612);
+        for _ in 0..MONTHS_MAX + 2 {
+            ledger.post(&Owner::unassigned("p"), Class::Idle, month, amount(1));
+            month = month.before();
+        }
+        ledger.accounts.take_changed().for_each(drop);
+        ledger.drop_old();
+        assert_eq!(ledger.accounts.len(), MONTHS_MAX);
+        assert_eq!(ledger.accounts().map(|a| a.key.month).min(), Some(Month(202_501)));
+        assert_eq!(ledger.totals.dropped.of(Class::Idle).time, 2);
+        assert_eq!(ledger.totals.booked.of(Class::Idle).time, MONTHS_MAX as u128 + 2);
+        assert_eq!(ledger.accounts.take_changed().count(), 2);
+        ledger.drop_old();
+        assert_eq!(ledger.accounts.take_changed().count(), 0, "nothing more to drop");
+    }
+
+    #[test]
+    fn ledger_books_unused_time_of_a_worker() {
+        let mut ledger = Ledger::default();
+        let meter = Meter {
+            at: Tick(0),
+            pool: "p".to_owned(),
+            gpus: true,
+            units: 3_000,
+            held: 1_000,
+            sick: 500,
+            ill: Vec::new(),
+            rate: 2,
+            spent: 0,
+        };
+        ledger.meters.insert(WorkerId(1), meter);
+        let now = Stamp { wall: Wall(0), tick: Tick(10) };
+        ledger.settle(WorkerId(1), now);
+        ledger.meters.take_changed().for_each(drop);
+        ledger.settle(WorkerId(1), now);
+        assert_eq!(ledger.meters.take_changed().count(), 0, "no time has passed");
+        let booked = &ledger.totals.booked;
+        assert_eq!(booked.of(Class::Idle), Amount { time: 15_000, money: 30_000 });
+        assert_eq!(booked.of(Class::Unhealthy), Amount { time: 5_000, money: 10_000 });
+        assert_eq!((ledger.meters[&WorkerId(1)].spent, ledger.meters[&WorkerId(1)].at), (20, Tick(10)));
+    }
+}

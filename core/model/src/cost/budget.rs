@@ -1,0 +1,187 @@
+//! Budgets: the maximum cost of a job, or of a queue in a month, and what is already spent.
+
+use super::month::Month;
+use crate::ids::JobId;
+use crate::time::Stamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// Percentages of a budget that trigger an alert, once each.
+pub const ALERTS: [u8; 3] = [50, 80, 100];
+
+/// Action when a budget is spent.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum OnExceed {
+    /// Hold the job. Its running attempts are evicted, with their grace period to save.
+    #[default]
+    Hold,
+    /// Cancel the job.
+    Cancel,
+    /// Only send the alert; the job continues.
+    Warn,
+}
+
+impl OnExceed {
+    /// The name in job files and API documents.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Hold => "hold",
+            Self::Cancel => "cancel",
+            Self::Warn => "warn",
+        }
+    }
+
+    /// The action with this name.
+    #[must_use]
+    pub fn parse(word: &str) -> Option<Self> {
+        [Self::Hold, Self::Cancel, Self::Warn].into_iter().find(|which| which.as_str() == word)
+    }
+}
+
+/// A maximum cost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Budget {
+    /// Amount in millionths of a USD.
+    pub micro_usd: u64,
+    pub on_exceed: OnExceed,
+}
+
+/// The largest budget in USD. A larger number is a mistake.
+pub const USD_MAX: f64 = 1e9;
+
+impl Budget {
+    /// A budget from an amount in USD. `None` unless the amount is above 0 and at most [`USD_MAX`].
+    #[must_use]
+    pub fn of_usd(usd: f64, on_exceed: OnExceed) -> Option<Self> {
+        let is_amount = usd.is_finite() && usd > 0.0 && usd <= USD_MAX;
+        let micro_usd = (usd * 1e6).round() as u64;
+        (is_amount && micro_usd > 0).then_some(Self { micro_usd, on_exceed })
+    }
+}
+
+/// What a budget applies to.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Scope {
+    /// All jobs of the queue with this name, by calendar month (UTC).
+    Queue(String),
+    /// One job, over its whole life.
+    Job(JobId),
+}
+
+impl Scope {
+    /// Parses `queue:research` or `job:42`.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        match text.split_once(':')? {
+            ("queue", name) if !name.is_empty() => Some(Self::Queue(name.to_owned())),
+            ("job", id) => id.parse().ok().map(|id| Self::Job(JobId(id))),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Scope {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Queue(name) => write!(f, "queue:{name}"),
+            Self::Job(id) => write!(f, "job:{id}"),
+        }
+    }
+}
+
+/// State of a budget. Updated once a minute.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BudgetRow {
+    pub budget: Budget,
+    /// The month that a queue's budget counts. `None` for a job.
+    pub month: Option<Month>,
+    /// Cost so far in millionths of a USD, including running attempts.
+    pub spent: u64,
+    /// Forecast cost of admitted jobs that is not spent yet, in millionths of a USD.
+    pub reserved: u64,
+    /// The thresholds of [`ALERTS`] that were reached, and when.
+    pub alerts: Vec<(u8, Stamp)>,
+    /// Whether `on_exceed` was carried out. Jobs that an operator releases after that are not
+    /// stopped again.
+    pub acted: bool,
+}
+
+impl BudgetRow {
+    /// A budget with nothing spent.
+    #[must_use]
+    pub fn new(budget: Budget, month: Option<Month>) -> Self {
+        Self { budget, month, spent: 0, reserved: 0, alerts: Vec::new(), acted: false }
+    }
+
+    /// Whether the forecast fits in addition to the spent and reserved amounts.
+    #[must_use]
+    pub fn admits(&self, forecast: u64) -> bool {
+        let limit = self.budget.micro_usd;
+        let all = self.spent.saturating_add(self.reserved).saturating_add(forecast);
+        self.budget.on_exceed == OnExceed::Warn || (self.spent < limit && all <= limit)
+    }
+
+    /// Thresholds that are reached and have no alert yet.
+    #[must_use]
+    pub fn due(&self) -> Vec<u8> {
+        let (spent, limit) = (u128::from(self.spent), u128::from(self.budget.micro_usd));
+        let passed = |percent: &u8| spent > 0 && spent * 100 >= limit * u128::from(*percent);
+        let given = |percent: &u8| self.alerts.iter().any(|(given, _)| given == percent);
+        ALERTS.into_iter().filter(|percent| passed(percent) && !given(percent)).collect()
+    }
+}
+
+/// An amount in USD with two decimals, rounded down. Amounts below a cent have more, so that they
+/// do not look like zero.
+#[must_use]
+pub fn usd(micro: u64) -> String {
+    if (1..10_000).contains(&micro) {
+        return format!("0.{micro:06}").trim_end_matches('0').to_owned();
+    }
+    let cents = micro / 10_000;
+    format!("{}.{:02}", cents / 100, cents % 100)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn budget_admits_forecast_within_the_remaining_amount() {
+        let budget = Budget { micro_usd: 100, on_exceed: OnExceed::Hold };
+        let row = BudgetRow { spent: 30, reserved: 20, ..BudgetRow::new(budget, None) };
+        assert!(row.admits(50) && !row.admits(51));
+        let spent = BudgetRow { spent: 100, ..BudgetRow::new(budget, None) };
+        assert!(!spent.admits(0), "what has no forecast neither");
+        let warns = Budget { on_exceed: OnExceed::Warn, ..budget };
+        assert!(BudgetRow { budget: warns, ..spent }.admits(1_000));
+    }
+
+    #[test]
+    fn budget_alerts_are_sent_once() {
+        let mut row = BudgetRow::new(Budget { micro_usd: 10, on_exceed: OnExceed::Hold }, None);
+        assert!(row.due().is_empty());
+        row.spent = 8;
+        assert_eq!(row.due(), [50, 80]);
+        row.alerts.push((50, Stamp::default()));
+        row.spent = 12;
+        assert_eq!(row.due(), [80, 100]);
+    }
+
+    #[test]
+    fn budget_scope_parses_its_own_display_text() {
+        for text in ["queue:research", "job:42"] {
+            assert_eq!(Scope::parse(text).map(|scope| scope.to_string()), Some(text.to_owned()));
+        }
+        for bad in ["", "queue", "queue:", "job:x", "user:ann"] {
+            assert_eq!(Scope::parse(bad), None, "{bad}");
+        }
+        assert_eq!((usd(19_999_999), usd(1_005_000)), ("19.99".to_owned(), "1.00".to_owned()));
+        assert_eq!([usd(0), usd(1_000), usd(42), usd(10_000)], ["0.00", "0.001", "0.000042", "0.01"]);
+    }
+}

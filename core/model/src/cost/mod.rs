@@ -1,0 +1,5 @@
+//! The data types of cost and budgets.
+
+pub mod accounting;
+pub mod budget;
+pub mod month;

@@ -1,0 +1,177 @@
+//! Checkpoints: committed progress of an index, from which its next attempt resumes. An attempt
+//! resumes from the newest committed checkpoint (I7), and a partial checkpoint or one of another
+//! token is never committed (I8).
+//!
+//! The bytes are in the object store, but only the log decides which checkpoints exist. A rank
+//! stores files and a manifest and then reports them ([`Saved`]). One log entry, checked against
+//! the fencing token, turns the report into a [`Checkpoint`].
+//!
+//! All keys are below the prefix of the index. `checkpoints/JOB/TASK/INDEX/TOKEN/STEP/rank-R.json`
+//! is a manifest, with its files beside it. A manifest may reference unchanged files of an older
+//! checkpoint, but only of the newest one that was kept when the manifest was written. So a file
+//! that no kept manifest references, and that is older than the newest kept checkpoint, is never
+//! referenced again and may be removed at any time. This needs three rules:
+//!
+//! - A rank writes no manifest while an earlier one of its attempt is unanswered.
+//! - A rank never overwrites a manifest, because the log holds the digest of the first one.
+//! - A process that removes files stops if it cannot read a manifest that its list shows as kept,
+//!   because then its list is outdated.
+
+use super::attempt::{Attempt, Cause};
+use crate::ids::{IndexRef, Token};
+use crate::time::{Stamp, Tick};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// A SHA-256 digest. Displayed as 64 hexadecimal digits.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+pub struct Sha256(pub [u8; 32]);
+
+impl fmt::Display for Sha256 {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|b| write!(f, "{b:02x}"))
+    }
+}
+
+impl fmt::Debug for Sha256 {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}…", &self.to_string()[..12])
+    }
+}
+
+/// The part of a checkpoint that one rank stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Part {
+    /// Digest of the manifest.
+    pub manifest: Sha256,
+    /// Total size of the files in bytes.
+    pub size: u64,
+    pub files: u32,
+}
+
+/// A rank's report of a stored checkpoint: durable in the object store, not committed yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Saved {
+    /// The task's own progress counter.
+    pub step: u64,
+    pub part: Part,
+    /// In a gang: this rank's part is the checkpoint of all ranks (`--single`).
+    pub single: bool,
+    /// Duration of the upload, ms.
+    pub took_ms: u64,
+}
+
+/// A committed checkpoint of an index.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checkpoint {
+    pub step: u64,
+    /// Token of the attempt that made the checkpoint. Together with the step it determines the key
+    /// in the object store.
+    pub token: Token,
+    /// Number of that attempt.
+    pub attempt: u32,
+    /// The parts by rank. Only one if there is a single rank, or if rank 0 committed for all.
+    pub parts: Vec<Part>,
+    pub committed: Stamp,
+    /// Longest upload of all ranks, ms.
+    pub took_ms: u64,
+    /// Run time that the checkpoint preserves, of this attempt and earlier ones, ms.
+    pub worked_ms: u64,
+}
+
+impl Checkpoint {
+    /// The run time that a checkpoint of this attempt preserves if it is committed now: that of the
+    /// newest kept checkpoint, plus the attempt's run time since then.
+    #[must_use]
+    pub fn worked(newest: Option<&Self>, attempt: &Attempt, now: Tick) -> u64 {
+        let own = newest.filter(|checkpoint| checkpoint.token == attempt.token);
+        let since = own.map(|checkpoint| checkpoint.committed).or(attempt.started);
+        newest.map_or(0, |checkpoint| checkpoint.worked_ms) + since.map_or(0, |since| now.since(since.tick))
+    }
+
+    /// The part that a rank resumes from, and the rank that stored it: its own part, or that of
+    /// rank 0 if it has none.
+    #[must_use]
+    pub fn part_of(&self, rank: u32) -> Option<(u32, &Part)> {
+        let own = self.parts.get(rank as usize).map(|part| (rank, part));
+        own.or_else(|| Some((0, self.parts.first()?)))
+    }
+
+    /// Total size of all parts in bytes.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        self.parts.iter().map(|part| part.size).sum()
+    }
+}
+
+/// An attempt that fails within this time after its start may have been unable to load its
+/// checkpoint, ms. Large models take minutes to load.
+pub const LOADED_MS: u64 = 300_000;
+/// If no checkpoint works, the task starts from the beginning only if that repeats less than this
+/// run time, ms. Otherwise a mistake in the code that loads checkpoints would cost days of work.
+const REPEATED_MAX_MS: u64 = 3_600_000;
+/// The reason of a bad checkpoint if the program fails without any checkpoint too.
+pub const FAILS_WITHOUT: &str = "the program also fails without it";
+
+/// The checkpoint from which the next attempt resumes, out of the kept ones (oldest first). It is
+/// the newest one, unless `cause`, why the last attempt ended, names a checkpoint that is still
+/// kept. Then this one and all newer ones have failed, and it is the one before that.
+#[must_use]
+pub fn next_resume<'a>(kept: &'a [Checkpoint], cause: Option<&Cause>) -> Option<&'a Checkpoint> {
+    let newest = kept.last()?;
+    let Some(Cause::BadCheckpoint { step, reason }) = cause else { return Some(newest) };
+    match kept.iter().position(|checkpoint| checkpoint.step == *step) {
+        Some(0) if reason != FAILS_WITHOUT && newest.worked_ms < REPEATED_MAX_MS => None,
+        None | Some(0) => Some(newest),
+        Some(at) => kept.get(at - 1),
+    }
+}
+
+/// Progress of a live attempt.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Progress {
+    /// The step that the attempt resumed from. `None` if it started without a checkpoint.
+    pub resumed: Option<u64>,
+    /// The newest step that the attempt committed itself.
+    pub committed: Option<u64>,
+    /// In a gang: reports of ranks, by rank, for a step that other ranks have not stored yet.
+    pub offers: Vec<(u32, Saved)>,
+}
+
+impl Progress {
+    /// The step that a new checkpoint has to exceed.
+    #[must_use]
+    pub fn step(&self) -> Option<u64> {
+        self.committed.max(self.resumed)
+    }
+}
+
+/// The answer to a [`Saved`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Verdict {
+    /// The checkpoint is in the log. `kept` lists all kept checkpoints of the index, oldest first.
+    /// Files that only older checkpoints reference may be removed.
+    Committed { kept: Vec<Checkpoint> },
+    /// The part is stored. Other ranks of the gang still have to report the same step.
+    Waits,
+    /// The checkpoint will never be committed. The text states why, and what to do.
+    Refused(String),
+}
+
+/// Prefix of all checkpoint keys of an index in the object store.
+#[must_use]
+pub fn prefix(at: IndexRef) -> String {
+    format!("checkpoints/{}/{}/{}", at.job, at.task, at.index)
+}
+
+/// Prefix of the files that belong to one checkpoint and not to an older one.
+#[must_use]
+pub fn step_prefix(at: IndexRef, token: Token, step: u64) -> String {
+    format!("{}/{token}/{step}", prefix(at))
+}
+
+/// Key of a rank's manifest.
+#[must_use]
+pub fn manifest_key(at: IndexRef, token: Token, step: u64, rank: u32) -> String {
+    format!("{}/rank-{rank}.json", step_prefix(at, token, step))
+}

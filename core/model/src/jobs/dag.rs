@@ -1,0 +1,130 @@
+//! The DAG: whether a task may run, from its trigger rule and the results of its parents. This
+//! module only counts results; the job stores the edges.
+
+use crate::jobs::job::TaskOutcome;
+use crate::jobs::job_spec::{Need, NeedWhen, TriggerRule};
+use serde::{Deserialize, Serialize};
+
+/// Results of a task's parents. These are counters, so that n parents take n steps in total. Edges
+/// with `when:` are evaluated individually, all others together by the task's trigger rule.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Parents {
+    /// Results of parents on edges without `when:`.
+    pub finished: u32,
+    pub succeeded: u32,
+    pub failed: u32,
+    pub cancelled: u32,
+    /// Edges with `when:` whose parent ended with the required result, and with another one.
+    pub satisfied: u32,
+    pub broken: u32,
+}
+
+impl Parents {
+    /// Adds the result of a parent.
+    pub fn count(&mut self, outcome: TaskOutcome, when: NeedWhen) {
+        let satisfied = match when {
+            NeedWhen::Unsaid => {
+                self.finished += 1;
+                self.succeeded += u32::from(outcome == TaskOutcome::Succeeded);
+                self.failed += u32::from(outcome == TaskOutcome::Failed);
+                self.cancelled += u32::from(outcome == TaskOutcome::Cancelled);
+                return;
+            }
+            NeedWhen::Succeeded => outcome == TaskOutcome::Succeeded,
+            NeedWhen::Failed => matches!(outcome, TaskOutcome::Failed | TaskOutcome::Cancelled),
+            NeedWhen::Skipped => outcome == TaskOutcome::Skipped,
+            NeedWhen::Finished => true,
+        };
+        self.satisfied += u32::from(satisfied);
+        self.broken += u32::from(!satisfied);
+    }
+}
+
+/// Result of a trigger rule for a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    Wait,
+    Run,
+    Skip,
+}
+
+/// The verdict for a task with these `needs`. It is made as early as possible, even if some parents
+/// have not ended.
+#[must_use]
+pub fn verdict(rule: TriggerRule, needs: &[Need], parents: &Parents) -> Verdict {
+    let conditional = needs.iter().filter(|n| n.when != NeedWhen::Unsaid).count() as u32;
+    let all = needs.len() as u32 - conditional;
+    let done = parents.finished == all;
+    let bad = parents.failed + parents.cancelled;
+    let (run, skip) = match rule {
+        TriggerRule::AllSuccess => (parents.succeeded == all, parents.finished > parents.succeeded),
+        TriggerRule::AllDone | TriggerRule::Always => (done, false),
+        TriggerRule::AllFailed => (parents.failed == all, parents.finished > parents.failed),
+        TriggerRule::OneSuccess => (parents.succeeded > 0, done),
+        TriggerRule::OneFailed => (parents.failed > 0, done),
+        TriggerRule::NoneFailed => (done && bad == 0, bad > 0),
+        TriggerRule::NoneFailedMinOneSuccess => (done && bad == 0 && parents.succeeded > 0, bad > 0 || done),
+    };
+    let (run, skip) = if all == 0 { (true, false) } else { (run, skip && !run) };
+    if parents.broken > 0 || skip {
+        Verdict::Skip
+    } else if run && parents.satisfied == conditional {
+        Verdict::Run
+    } else {
+        Verdict::Wait
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::TaskNo;
+    use TaskOutcome::{Cancelled, Failed, Skipped, Succeeded};
+    use Verdict::{Run, Skip, Wait};
+
+    fn judge(rule: TriggerRule, when: NeedWhen, outcomes: &[TaskOutcome]) -> Verdict {
+        let needs = [0, 1].map(|n| Need { task: TaskNo(n), when });
+        let mut parents = Parents::default();
+        outcomes.iter().for_each(|o| parents.count(*o, when));
+        verdict(rule, &needs, &parents)
+    }
+
+    #[test]
+    fn trigger_rules_decide_on_the_results_of_two_parents() {
+        use TriggerRule::*;
+        let table: &[(TriggerRule, &[TaskOutcome], Verdict)] = &[
+            (AllSuccess, &[], Wait),
+            (AllSuccess, &[Succeeded], Wait),
+            (AllSuccess, &[Succeeded, Succeeded], Run),
+            (AllSuccess, &[Failed], Skip),
+            (AllSuccess, &[Skipped], Skip),
+            (AllDone, &[Failed], Wait),
+            (AllDone, &[Failed, Skipped], Run),
+            (AllFailed, &[Failed, Failed], Run),
+            (AllFailed, &[Failed, Succeeded], Skip),
+            (OneSuccess, &[Succeeded], Run),
+            (OneSuccess, &[Failed, Failed], Skip),
+            (OneFailed, &[Failed], Run),
+            (OneFailed, &[Succeeded, Succeeded], Skip),
+            (NoneFailed, &[Succeeded, Skipped], Run),
+            (NoneFailed, &[Cancelled], Skip),
+            (NoneFailedMinOneSuccess, &[Skipped, Skipped], Skip),
+            (NoneFailedMinOneSuccess, &[Skipped, Succeeded], Run),
+            (Always, &[Failed], Wait),
+            (Always, &[Failed, Cancelled], Run),
+        ];
+        for (rule, outcomes, expected) in table {
+            assert_eq!(judge(*rule, NeedWhen::Unsaid, outcomes), *expected, "{rule:?} {outcomes:?}");
+        }
+    }
+
+    #[test]
+    fn edge_with_when_is_evaluated_individually() {
+        let rule = TriggerRule::AllSuccess;
+        assert_eq!(judge(rule, NeedWhen::Finished, &[Failed]), Wait);
+        assert_eq!(judge(rule, NeedWhen::Finished, &[Failed, Skipped]), Run);
+        assert_eq!(judge(rule, NeedWhen::Failed, &[Failed, Cancelled]), Run);
+        assert_eq!(judge(rule, NeedWhen::Failed, &[Succeeded]), Skip);
+        assert_eq!(judge(rule, NeedWhen::Skipped, &[Skipped, Skipped]), Run);
+    }
+}

@@ -1,0 +1,115 @@
+//! The settings of all queues by name. A queue without a setting has that of the nearest queue above it, and
+//! those at the top have that of all queues.
+
+use super::in_use::InUse;
+use super::slicing::Slicing;
+use crate::jobs::job_spec::JobSpec;
+use crate::queues::queue::{ALL_QUEUES, Counted, DEPTH_MAX, HALF_LIFE_MS, MIN_RUN_MS, QueueFault, QueueSpec};
+use crate::queues::queue_order::{QueueOrder, SLICE_MS};
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::sync::Arc;
+
+/// The settings of all queues. Those without any have no entry.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Specs(BTreeMap<String, Arc<QueueSpec>>);
+
+impl Deref for Specs {
+    type Target = BTreeMap<String, Arc<QueueSpec>>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl Specs {
+    /// Sets or removes the settings of a queue.
+    pub fn put(&mut self, queue: String, spec: Option<Arc<QueueSpec>>) {
+        match spec {
+            Some(spec) => self.0.insert(queue, spec),
+            None => self.0.remove(&queue),
+        };
+    }
+
+    /// A queue and those above it, from the bottom to the top. Queues without settings are left out.
+    pub fn above<'a>(&'a self, queue: &str) -> impl Iterator<Item = (&'a str, &'a QueueSpec)> + use<'a> {
+        let find = |name: &str| self.0.get_key_value(name).filter(|_| name != ALL_QUEUES);
+        let up = std::iter::successors(find(queue), move |(_, spec)| find(&spec.parent));
+        up.take(DEPTH_MAX + 1).map(|(name, spec)| (name.as_str(), &**spec))
+    }
+
+    /// A setting of the queue, of the nearest one above it, or of all queues.
+    pub fn inherited<T>(&self, queue: &str, of: impl Fn(&QueueSpec) -> Option<T>) -> Option<T> {
+        let own = self.above(queue).find_map(|(_, spec)| of(spec));
+        own.or_else(|| of(self.0.get(ALL_QUEUES)?))
+    }
+
+    /// Whether tasks of the queue can be preempted. Not without the setting, which a new cluster gets at its
+    /// start: the tasks of an upgraded one may have no checkpoints.
+    #[must_use]
+    pub fn is_preemptible(&self, queue: &str) -> bool {
+        self.inherited(queue, |spec| spec.preemption).unwrap_or(false)
+    }
+
+    /// Whether tasks of any queue can be preempted.
+    #[must_use]
+    pub fn has_preemption(&self) -> bool {
+        self.0.values().any(|spec| spec.preemption == Some(true))
+    }
+
+    /// How long a task of the queue runs before it can be preempted, ms.
+    #[must_use]
+    pub fn min_run_ms(&self, queue: &str) -> u64 {
+        self.inherited(queue, |spec| spec.min_run_ms).unwrap_or(MIN_RUN_MS)
+    }
+
+    /// The time slices of the queue. `None` if its tasks are in the order of their age.
+    #[must_use]
+    pub fn slicing(&self, queue: &str) -> Option<Slicing> {
+        let order = self.inherited(queue, |spec| spec.order).filter(|order| *order != QueueOrder::Age)?;
+        Some(Slicing { order, slice_ms: self.inherited(queue, |spec| spec.slice_ms).unwrap_or(SLICE_MS) })
+    }
+
+    /// Whether any queue has time slices.
+    #[must_use]
+    pub fn has_slices(&self) -> bool {
+        self.0.values().any(|spec| spec.order.is_some_and(|order| order != QueueOrder::Age))
+    }
+
+    /// Time after which past use counts half, ms.
+    #[must_use]
+    pub fn half_life_ms(&self) -> u64 {
+        self.0.get(ALL_QUEUES).and_then(|spec| spec.half_life_ms).unwrap_or(HALF_LIFE_MS)
+    }
+
+    /// A task that the limits of its queue would never let start. `is_checked` selects positions in
+    /// `job.commons`.
+    #[must_use]
+    pub fn too_large(&self, job: &JobSpec, is_checked: impl Fn(usize) -> bool) -> Option<QueueFault> {
+        for (queue, spec) in self.above(&job.queue) {
+            let of_queue = spec.quota.iter().map(|(counted, quota)| (counted, quota.limit(), ""));
+            let of_user = spec.user_limits.iter().map(|(counted, limit)| (counted, *limit, " of each user"));
+            let limits: Vec<(&Counted, u64, &str)> = of_queue.chain(of_user).collect();
+            for (number, common) in job.commons.iter().enumerate() {
+                let workers = common.gang.as_ref().map_or(1, |gang| u64::from(gang.min));
+                let asked = InUse::asked(&common.resources, workers);
+                let exceeded = limits.iter().find(|(counted, limit, _)| asked.of(counted) > *limit);
+                let Some((counted, limit, whose)) = exceeded.filter(|_| is_checked(number)) else { continue };
+                let task = job.tasks.iter().find(|task| task.common as usize == number);
+                return Some(QueueFault::TooLarge {
+                    queue: queue.to_owned(),
+                    task: task.map_or_else(String::new, |task| task.name.to_string()),
+                    asked: counted.text(asked.of(counted)),
+                    limit: format!("at most {}{whose}", counted.text(*limit)),
+                });
+            }
+        }
+        None
+    }
+
+    /// Whether a queue limits what it or its users use.
+    #[must_use]
+    pub fn has_limits(&self) -> bool {
+        self.0.values().any(|spec| !spec.quota.is_empty() || !spec.user_limits.is_empty())
+    }
+}

@@ -1,0 +1,6 @@
+//! The data types of services and their routes.
+
+pub mod replica_stop;
+pub mod route;
+pub mod service;
+pub mod service_rows;

@@ -1,0 +1,315 @@
+//! Services: revisions, their replicas and rollouts. Each replica is a job with one task. The decisions
+//! are in `serving/`, and what gateways get and report is in `api_types/gateway.rs`.
+
+use crate::ids::{JobId, TaskNo};
+use crate::time::{Stamp, Tick};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::ops::RangeInclusive;
+
+/// Maximum number of services in a cluster.
+pub const SERVICES_MAX: usize = 1_000;
+/// Maximum of `replicas.max`.
+pub const REPLICAS_MAX: u32 = 1_000;
+/// Default of `min_requests`.
+pub const MIN_REQUESTS: u64 = 20;
+/// Number of revisions that a service keeps.
+pub const REVISIONS_KEPT: usize = 10;
+/// What `gateway_port` may be, unless the settings of a gateway say otherwise.
+pub const GATEWAY_PORTS: RangeInclusive<u16> = 9_000..=9_999;
+
+/// The name of a service.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ServiceId {
+    pub namespace: String,
+    pub name: String,
+}
+
+/// What the replicas speak.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(rename = "ServiceProtocol")]
+#[schemars(extend("x-enum-varnames" = ["PROTOCOL_HTTP", "PROTOCOL_GRPC", "PROTOCOL_TCP"]))]
+pub enum Protocol {
+    /// HTTP/1.1, with streams and upgrades.
+    #[default]
+    Http,
+    /// HTTP/2 without TLS.
+    Grpc,
+    /// Any bytes.
+    Tcp,
+}
+
+/// How a worker finds out that a replica can take requests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthCheck {
+    /// For HTTP a path that must answer with 2xx, for gRPC the name for its health service. Without it,
+    /// the port must accept connections.
+    pub path: Option<String>,
+    pub every_ms: u64,
+    /// Longest time from the start of the process to its first good answer.
+    pub start_ms: u64,
+    /// Longest time for one answer.
+    pub timeout_ms: u64,
+    /// Number of bad answers in a row after which the replica gets no requests.
+    pub failures: u32,
+}
+
+/// What the worker of a replica has to know.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listening {
+    /// `None` if the worker chooses a free port.
+    pub port: Option<u16>,
+    pub protocol: Protocol,
+    pub health: HealthCheck,
+    /// Longest wait for open connections before the process is asked to stop.
+    pub drain_ms: u64,
+}
+
+/// How the number of replicas follows the load. The largest result of the rules counts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scaling {
+    pub min: u32,
+    pub max: u32,
+    /// Aim for the requests in flight for each replica, in thousandths.
+    pub in_flight_milli: Option<u64>,
+    /// A replica is added while requests wait longer than this in a gateway.
+    pub queue_time_ms: Option<u64>,
+    /// Aim for the mean use of the GPUs.
+    pub gpu_percent: Option<u32>,
+    pub schedule: Vec<ScheduledMinimum>,
+    /// How long the load must be lower before replicas are removed.
+    pub down_after_ms: u64,
+}
+
+/// A higher minimum for some time after each date of a cron expression.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScheduledMinimum {
+    pub cron: String,
+    pub timezone: String,
+    pub for_ms: u64,
+    pub min: u32,
+}
+
+/// How gateways pass on the requests of a service.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ServiceTraffic")]
+pub struct Traffic {
+    /// Longest wait for the head of an answer, and for each further part of a body.
+    pub timeout_ms: u64,
+    /// Longest time that a request waits for a replica, as in a start from zero.
+    pub hold_ms: u64,
+    /// Most requests that one gateway sends to one replica at once. Others wait. 0 is no limit.
+    pub concurrency: u32,
+    /// Whether every request may be repeated on another replica, also a POST.
+    pub idempotent: bool,
+    /// Longest body of a request, bytes.
+    pub body_bytes_max: u64,
+    /// Whether a request needs a key.
+    pub needs_key: bool,
+    /// Values of the header `Host` that also mean this service.
+    pub hosts: Vec<String>,
+    /// A port of each gateway only for this service. TCP needs one.
+    pub gateway_port: Option<u16>,
+}
+
+/// A time in which a new revision is compared with the stable one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Canary {
+    /// Percent of the requests.
+    pub weight: u32,
+    pub for_ms: u64,
+    /// Number of requests without which there is no verdict.
+    pub min_requests: u64,
+    /// The new revision gets copies of the requests, and its answers are dropped.
+    pub is_shadow: bool,
+}
+
+/// How the replicas of the stable revision are replaced.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Strategy {
+    /// A few at a time, with at most `surge` more replicas than wanted and `unavailable` fewer.
+    Rolling { surge: u32, unavailable: u32 },
+    /// All new replicas start, and then get all requests at once.
+    BlueGreen,
+}
+
+/// `deploy` of a task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RolloutPlan {
+    pub canary: Option<Canary>,
+    pub strategy: Strategy,
+    /// Longest time without progress, for example because no replica can be placed.
+    pub deadline_ms: u64,
+    /// How long a new replica has to be ready before it replaces an old one.
+    pub settle_ms: u64,
+    /// CEL expression. The revision is rolled back if it is true.
+    pub stop_if: Option<String>,
+}
+
+/// `service` and `deploy` of a task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceSpec {
+    pub name: String,
+    pub listening: Listening,
+    pub scaling: Scaling,
+    pub traffic: Traffic,
+    pub rollout: RolloutPlan,
+}
+
+/// Marks the job of a replica.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaOf {
+    pub service: ServiceId,
+    pub revision: u32,
+    pub listening: Listening,
+}
+
+/// What the worker of a replica reports when it changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Health {
+    /// It has given no good answer yet. `detail` says what the last check found.
+    Starting { detail: String },
+    /// It answers at this `host:port`.
+    Ready { address: String },
+    /// It has answered before, and does not now.
+    Unhealthy { detail: String },
+    /// The worker waits for its connections to close, and then stops it.
+    Draining,
+    /// It did not answer within `start_ms`, or has stayed unhealthy. It has to be replaced.
+    Failed { detail: String },
+}
+
+/// A replica whose job has not ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replica {
+    pub revision: u32,
+    pub created: Stamp,
+    /// The last report of its live attempt. It is cleared when that attempt ends.
+    pub health: Option<Health>,
+    /// When it was ready for the first time.
+    pub first_ready: Option<Stamp>,
+    /// When `health` last changed.
+    pub since: Tick,
+}
+
+/// The state of a revision.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Verdict {
+    RollingOut,
+    /// It became the stable revision, and may have been replaced since.
+    Promoted,
+    RolledBack {
+        reason: String,
+    },
+}
+
+/// A version of a service. The job from which its replicas are made is in a row of its own.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revision {
+    pub spec: ServiceSpec,
+    /// The task that has deployed it.
+    pub job: JobId,
+    pub task: TaskNo,
+    pub user: String,
+    pub created: Stamp,
+    pub verdict: Verdict,
+    /// Whether it has had more than the requests of a canary. Its replicas then serve until they are replaced.
+    pub has_served: bool,
+    /// Number of its replicas that have failed since one of them ran well, with the last time and cause.
+    pub failures: u32,
+    pub last_failure: Option<(Stamp, String)>,
+    /// Time from the creation of its newest ready replica until it was ready.
+    pub start_ms: Option<u64>,
+}
+
+/// The part of a rollout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    /// The first new replicas start, and get no requests.
+    Starting,
+    /// They get the requests of the canary, or copies.
+    Canary,
+    /// All ready replicas of both revisions get requests, while the old ones are replaced.
+    Rolling,
+}
+
+/// The change from the stable revision to another one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rollout {
+    /// Number among the rollouts of the service, from 1. Gateways count requests for each number.
+    pub number: u32,
+    pub to: u32,
+    /// That of the revision. A return to an older revision has no canary and no `stop_if`.
+    pub plan: RolloutPlan,
+    pub phase: Phase,
+    /// When the phase began, or a new replica last became ready outside of the canary.
+    pub since: Tick,
+    /// The task that ends with the rollout.
+    pub waiting: Option<(JobId, TaskNo)>,
+}
+
+/// A service without its revisions and replicas.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Service {
+    /// Log position of the last change of the service, its revisions or its replicas.
+    pub generation: u64,
+    /// The revision that gets the requests outside of a rollout. `None` until one is promoted.
+    pub stable: Option<u32>,
+    pub rollout: Option<Rollout>,
+    /// Number of rollouts so far.
+    pub rollouts: u32,
+    /// Number of replicas that the load needs, and why.
+    pub wanted: u32,
+    pub wanted_because: String,
+    /// `min` and `max` of `muster service scale`. They hold until the next deployment.
+    pub range: Option<(u32, u32)>,
+}
+
+/// A decision of the leader.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Step {
+    Want {
+        replicas: u32,
+        because: String,
+    },
+    /// Submits the jobs of new replicas.
+    Start {
+        revision: u32,
+        count: u32,
+    },
+    /// Cancels the job of a replica. A `failure` counts against its revision.
+    Stop {
+        replica: JobId,
+        failure: Option<String>,
+    },
+    Enter(Phase),
+    /// The new revision becomes the stable one, and the waiting task succeeds.
+    Promote,
+    /// The rollout ends, and the waiting task fails. Later steps stop the new replicas.
+    RollBack {
+        reason: String,
+    },
+    /// A replica of this revision has run well, so its failures no longer count.
+    Forgive {
+        revision: u32,
+    },
+}
+
+/// A change of a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ServiceChange {
+    /// Decisions of the leader. They are rejected unless `based_on` is the generation of the service.
+    Steps { based_on: u64, steps: Vec<Step> },
+    /// Sets the range of replicas. `None` returns to that of the revision.
+    Scale { range: Option<(u32, u32)> },
+    /// Ends the canary of the current rollout as passed.
+    PassCanary,
+    /// Starts a rollout to a kept revision, by default the newest one.
+    RollOut { revision: Option<u32> },
+    /// Ends the current rollout. Without one, returns to this revision, by default the one that was
+    /// stable before.
+    RollBack { revision: Option<u32>, reason: String },
+    /// Stops all replicas and removes the service.
+    Delete,
+}

@@ -1,0 +1,12 @@
+//! Values that all subjects use, and their notations.
+
+pub mod duration;
+pub mod json_text;
+pub mod name;
+pub mod nearest;
+pub mod plain_text;
+pub mod ranges;
+pub mod rfc3339;
+mod schema;
+pub mod size;
+pub mod string_list;

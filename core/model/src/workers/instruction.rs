@@ -1,0 +1,140 @@
+//! Instructions to workers. They come from comparing the state with the worker's last report, so any of them
+//! may arrive twice or never, and each is safe to repeat.
+
+use crate::artifacts::artifact::InputOrder;
+use crate::artifacts::blob::BlobId;
+use crate::ids::{IndexRef, Token};
+use crate::jobs::checkpoint::{Part, Verdict};
+use crate::jobs::job_spec::CheckpointSpec;
+use crate::workers::device_event::DeviceEvent;
+use crate::workers::notice::Notice;
+use serde::{Deserialize, Serialize};
+
+/// An instruction to a worker.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Instruction {
+    /// Start this attempt under this token.
+    Start(Box<StartOrder>),
+    /// Stop the attempt: send the signal, wait `grace_ms`, send SIGTERM, wait 2 s, send SIGKILL. A
+    /// repeated instruction changes nothing. `within_ms` limits the total time after the receipt
+    /// and shortens the grace period if necessary.
+    Stop { token: Token, signal: i32, grace_ms: u64, within_ms: Option<u64> },
+    /// Kill an attempt whose token the state does not contain, without a report.
+    Kill { token: Token },
+    /// The ends of these attempts are durable on a majority. The worker can delete them.
+    Settled { tokens: Vec<Token> },
+    /// The log contains the starts of these attempts. The worker stops repeating them.
+    Heard { tokens: Vec<Token> },
+    /// Device events up to this number are durable on a majority. The worker can delete them.
+    EventsSettled { seq: u64 },
+    /// The result of the checkpoint that the worker reported as stored.
+    Checkpoint { token: Token, step: u64, verdict: Verdict },
+    /// The worker's preemption notice is durable on a majority. The worker stops repeating it.
+    NoticeHeard,
+    /// An operator sent or withdrew a preemption notice for the worker's machine.
+    Notice(Notice),
+    /// Check these quarantined devices and report which of them are healthy.
+    Probe { uuids: Vec<String> },
+    /// Heartbeat `seq` was received, and a quorum confirmed the leadership at or after its receipt. `term` is
+    /// the term of the leader.
+    Renewed { seq: u64, term: u64 },
+    /// A drill: report this device event as if it had happened.
+    Drill(DeviceEvent),
+    /// Like `Stop`, for an attempt from which no other one resumes: the worker does not wait until
+    /// its last save is committed. Workers before [`crate::version::SAVES_ARE_AWAITED`] never wait,
+    /// and get `Stop`.
+    StopNow { token: Token, signal: i32, grace_ms: u64, within_ms: Option<u64> },
+    /// Send a user's signal to the processes of the attempt. The leader never repeats it, and the worker
+    /// ignores a `number` that is not higher than the last one. Only for workers from
+    /// [`crate::version::JOB_CHANGES`] on.
+    Signal { token: Token, signal: i32, number: u64 },
+}
+
+/// Everything that an attempt needs, with rendered templates.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartOrder {
+    pub at: IndexRef,
+    pub number: u32,
+    pub token: Token,
+    pub term: u64,
+    /// The `seq` of a heartbeat of the worker. The first deadline counts from the time when it was sent.
+    pub heartbeat: u64,
+    /// The rank that this worker runs. 0 without a gang.
+    pub rank: u32,
+    /// The devices by UUID, because their numbers can change when the agent restarts.
+    pub devices: Vec<DeviceOrder>,
+    /// Data for the executor. The agent's rules do not use it.
+    pub launch: LaunchOrder,
+}
+
+/// A device of the worker, or a part of one.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct DeviceOrder {
+    pub uuid: String,
+    /// Thousandths of the device, from 1 to 1000.
+    pub milli: u16,
+    /// Device memory in bytes. 0 for a part in proportion to `milli`.
+    pub memory: u64,
+}
+
+/// The part of a start order for the executor: names, command, environment, resources, inputs and outputs.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct LaunchOrder {
+    pub job_name: String,
+    pub task_name: String,
+    pub queue: String,
+    /// The index in the job file (`MUSTER_INDEX`). `None` for a task without an array. `at.index` is its
+    /// position.
+    pub index: Option<u32>,
+    /// `/bin/sh -c` script.
+    pub shell: Option<String>,
+    /// Program and arguments, executed without a shell if `shell` is `None`.
+    pub argv: Vec<String>,
+    pub env: Vec<(String, String)>,
+    pub cpu_milli: u64,
+    pub memory: u64,
+    pub disk: u64,
+    /// The manifest of the working directory.
+    pub workdir: Option<BlobId>,
+    pub inputs: Vec<InputOrder>,
+    /// Name of each output, and its path below the output directory.
+    pub outputs: Vec<(String, String)>,
+    pub restart_count: u32,
+    /// The newest committed checkpoint, from which the attempt resumes.
+    pub resume: Option<ResumeOrder>,
+    pub checkpoint: CheckpointSpec,
+    /// The signal that asks the task to save, and the grace period. Used when the machine is reclaimed.
+    pub signal: i32,
+    pub grace_ms: u64,
+    /// The workers of all ranks of a gang.
+    pub gang: Option<GangOrder>,
+}
+
+/// A committed checkpoint from which an attempt resumes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ResumeOrder {
+    pub step: u64,
+    /// Token of the attempt that created the checkpoint.
+    pub token: Token,
+    /// The rank that stored `part`.
+    pub rank: u32,
+    pub part: Part,
+}
+
+/// The connection data of a gang.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct GangOrder {
+    /// The hosts in the order of the ranks.
+    pub hosts: Vec<GangHost>,
+    /// The port on the first host where the ranks connect.
+    pub port: u16,
+}
+
+/// The host of a rank.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct GangHost {
+    /// Name or address at which the other ranks reach the host.
+    pub address: String,
+    /// Number of processes on the host: one for each GPU, and at least 1.
+    pub slots: u32,
+}

@@ -1,0 +1,21 @@
+//! The data types of workers, their devices and their pools.
+
+pub mod breaker;
+pub mod device_event;
+pub mod device_record;
+pub mod earlier_incarnations;
+pub mod fleet;
+pub mod gpu_spec;
+pub mod health;
+pub mod idle;
+pub mod instruction;
+pub mod lease;
+pub mod notice;
+pub mod offer;
+pub mod pool;
+pub mod resources;
+pub mod spot;
+pub mod telemetry;
+pub mod terms;
+pub mod used_resources;
+pub mod worker;

@@ -1,0 +1,100 @@
+//! Resources in use on a worker.
+
+use super::resources::Resources;
+use crate::jobs::attempt::Attempt;
+use crate::jobs::placement::{DeviceUse, Seat, Share, WHOLE};
+use serde::{Deserialize, Serialize};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Resources that the live attempts of a worker use.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Used {
+    pub cpu_milli: u64,
+    pub memory: u64,
+    pub disk: u64,
+    /// Devices that are at least partly in use.
+    pub devices: BTreeMap<u16, DeviceUse>,
+    /// Devices with processes that do not belong to Muster. Only the leader's view has them, from
+    /// the workers' telemetry.
+    pub foreign: BTreeSet<u16>,
+    /// Whether attempts recently failed on the worker within seconds and none succeeded. Only the
+    /// leader's view has it, from the circuit breakers.
+    pub suspect: bool,
+    /// Whether the worker has missed heartbeats. Only the leader's view has it.
+    pub late: bool,
+}
+
+impl Used {
+    /// Adds the resources of an attempt. Its shares have their memory in bytes.
+    pub fn take(&mut self, resources: &Resources, shares: &[Share]) {
+        self.cpu_milli += resources.cpu_milli;
+        self.memory += resources.memory;
+        self.disk += resources.disk;
+        for share in shares {
+            let taken = self.devices.entry(share.device).or_default();
+            taken.milli += share.milli;
+            taken.memory += share.memory;
+        }
+    }
+
+    /// Removes the resources of an attempt that has ended.
+    pub fn give_back(&mut self, resources: &Resources, shares: &[Share]) {
+        self.cpu_milli = self.cpu_milli.saturating_sub(resources.cpu_milli);
+        self.memory = self.memory.saturating_sub(resources.memory);
+        self.disk = self.disk.saturating_sub(resources.disk);
+        for share in shares {
+            if let Entry::Occupied(mut taken) = self.devices.entry(share.device) {
+                let use_ = taken.get_mut();
+                use_.milli = use_.milli.saturating_sub(share.milli);
+                use_.memory = use_.memory.saturating_sub(share.memory);
+                if use_.milli == 0 {
+                    taken.remove();
+                }
+            }
+        }
+    }
+
+    /// Adds what a live attempt uses on the worker of `seat`. `resources` are those of its task.
+    pub fn take_seat(&mut self, attempt: &Attempt, resources: &Resources, seat: &Seat) {
+        if attempt.is_storing() {
+            self.disk += resources.disk;
+        } else {
+            self.take(resources, &seat.devices);
+        }
+    }
+
+    /// Removes what [`Self::take_seat`] has added for an attempt in the same state.
+    pub fn give_back_seat(&mut self, attempt: &Attempt, resources: &Resources, seat: &Seat) {
+        if attempt.is_storing() {
+            self.disk = self.disk.saturating_sub(resources.disk);
+        } else {
+            self.give_back(resources, &seat.devices);
+        }
+    }
+
+    /// Raises each amount to at least that of `other`.
+    pub fn cover(&mut self, other: &Self) {
+        self.cpu_milli = self.cpu_milli.max(other.cpu_milli);
+        self.memory = self.memory.max(other.memory);
+        self.disk = self.disk.max(other.disk);
+        for (device, taken) in &other.devices {
+            let own = self.devices.entry(*device).or_default();
+            own.milli = own.milli.max(taken.milli);
+            own.memory = own.memory.max(taken.memory);
+        }
+    }
+
+    /// The used part of a device.
+    #[must_use]
+    pub fn device(&self, number: u16) -> DeviceUse {
+        self.devices.get(&number).copied().unwrap_or_default()
+    }
+
+    /// Whether the share fits on a device with `total` bytes in addition to the existing use.
+    #[must_use]
+    pub fn has_room(&self, share: &Share, total: u64) -> bool {
+        let taken = self.device(share.device);
+        taken.milli + share.milli <= WHOLE && taken.memory.saturating_add(share.bytes(total)) <= total
+    }
+}

@@ -1,0 +1,596 @@
+//! Packs waiting tasks onto instances: first onto idle and booting ones, and busy ones that are
+//! free before a new instance would be ready; then onto new instances of the pool with the lowest
+//! cost per task.
+//!
+//! Tasks with equal requests are packed together, so the run time depends on the number of
+//! different requests and instance types, not on the number of tasks. If the run time of a task is
+//! known, an instance gets as many consecutive tasks as it can finish before another instance would
+//! be ready. Tasks that finish sooner than an instance boots do not justify a new one.
+//!
+//! Instances that have waited long in a provider's queue are the last choice. So other pools take
+//! their work if they can, and otherwise the instances keep their place in the queue. The same
+//! applies to tasks without GPUs and instances that are spared (`spare.rs`).
+//!
+//! Out of scope: fragmentation and links, which are the scheduler's task. If the packing here is
+//! too dense, the next decision adds the missing instances.
+
+mod headroom;
+mod kept;
+mod moves;
+
+use super::pools::{Left, Pool};
+use super::situation::{Ability, Machine, MachineState, Situation, Unmet};
+use super::{ROUNDS_MAX, TASKS_PER_MACHINE_MAX};
+use crate::{Ask, Facts, ReservationSet, Waiting, fit, fits_empty, has_room};
+use kept::Lent;
+use muster_model::ids::{JobId, TaskNo};
+use muster_model::jobs::gang::Gang;
+use muster_model::time::Tick;
+use muster_model::workers::resources::Resources;
+use muster_model::workers::used_resources::Used;
+use muster_model::workers::worker::WorkerSpec;
+use std::collections::BTreeMap;
+
+/// The ability of instances that have not joined. They are only distinguished by their pool.
+const NEW: Ability<'static> = (0, &[], 0);
+
+/// Equal instances with the same assigned tasks.
+struct Bin<'a> {
+    pool: usize,
+    ability: Ability<'a>,
+    spec: &'a WorkerSpec,
+    /// What the assigned tasks use, and the quarantined GPUs.
+    used: Used,
+    count: u32,
+    source: Source,
+    /// Whether no task is assigned yet.
+    fresh: bool,
+    /// Whether tasks without GPUs should use a cheaper pool.
+    is_spared: bool,
+}
+
+impl<'a> Bin<'a> {
+    /// Instances that have not joined.
+    fn new(pool: usize, spec: &'a WorkerSpec, count: u32, source: Source) -> Self {
+        let used = Used::default();
+        Self { pool, ability: NEW, spec, used, count, source, fresh: true, is_spared: false }
+    }
+
+    /// Whether the reservations of operators let the tasks use these instances.
+    fn admits(&self, demand: &Demand<'_>) -> bool {
+        (self.ability.2 & demand.refused_by) == 0
+    }
+
+    /// Whether each of these instances can take one more task or rank.
+    fn has_seat(&self, demand: &Demand<'_>) -> bool {
+        self.admits(demand) && fit(&demand.ask.resources, self.spec, &self.used).is_some()
+    }
+}
+
+/// Origin of the instances of a bin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Idle,
+    /// Busy, but free before a new instance would be ready.
+    Later,
+    Booting,
+    /// In the provider's queue for longer than an instance may take to boot.
+    Queued,
+    New,
+}
+
+/// Waiting tasks of all jobs with the same request.
+struct Demand<'a> {
+    ask: Ask,
+    gang: Option<&'a Gang>,
+    count: u64,
+    /// Longest run time of the tasks. `None` if one of them is unknown.
+    run_ms: Option<u64>,
+    since: Tick,
+    refused_by: ReservationSet,
+    /// All counts are 0 for resources that only stay free.
+    jobs: Vec<(JobId, TaskNo, u64)>,
+}
+
+/// Result of the packing.
+pub(super) struct Packed<'a> {
+    pub unmet: Vec<Unmet>,
+    /// Number of idle workers that are needed, by pool and ability.
+    pub idle_needed: BTreeMap<(usize, Ability<'a>), u32>,
+}
+
+/// Packs all waiting tasks, and records in `pools` the new instances and the jobs that need them.
+pub(super) fn pack<'a>(
+    situation: &'a Situation<'a>,
+    pools: &mut [Pool<'a>],
+    left: &mut Left<'a>,
+) -> Packed<'a> {
+    let mut packer = Packer {
+        facts: Facts::default(),
+        holds: BTreeMap::new(),
+        bins: bins(situation, pools),
+        packed: Packed { unmet: Vec::new(), idle_needed: BTreeMap::new() },
+    };
+    let lent = packer.lent(situation, pools, left);
+    for demand in demands(&situation.waiting, &lent) {
+        match demand.gang {
+            Some(gang) => packer.gangs(&demand, gang, pools, left),
+            None => packer.singles(&demand, pools, left),
+        }
+    }
+    if lent.is_empty() {
+        packer.keep(situation, pools, left);
+    }
+    packer.moves(situation, pools, left);
+    packer.headroom(&situation.savings, pools, left);
+    packer.packed
+}
+
+/// Groups waiting tasks by their request, in the order of the first task of each group.
+fn demands<'a>(waiting: &'a [Waiting<'a>], lent: &Lent) -> Vec<Demand<'a>> {
+    let mut all: Vec<Demand<'a>> = Vec::new();
+    let mut by_ask: BTreeMap<(Ask, Option<&Gang>, ReservationSet), usize> = BTreeMap::new();
+    let count_of = |w: &Waiting<'_>| lent.get(&(w.job, w.task)).map_or(w.count, |lent| w.count.min(*lent));
+    for (w, count) in waiting.iter().map(|w| (w, count_of(w))).filter(|(_, count)| *count > 0) {
+        let ask = Ask { resources: w.resources.clone(), constraints: w.constraints.to_vec() };
+        let at = *by_ask.entry((ask.clone(), w.gang, w.refused_by)).or_insert(all.len());
+        if at == all.len() {
+            all.push(Demand {
+                ask,
+                gang: w.gang,
+                count: 0,
+                run_ms: w.run_ms,
+                since: w.since,
+                refused_by: w.refused_by,
+                jobs: Vec::new(),
+            });
+        }
+        let demand = &mut all[at];
+        demand.count += count;
+        demand.since = demand.since.min(w.since);
+        demand.run_ms = demand.run_ms.zip(w.run_ms).map(|(a, b)| a.max(b));
+        demand.jobs.push((w.job, w.task, count));
+    }
+    all
+}
+
+fn bins<'a>(situation: &'a Situation<'a>, pools: &[Pool<'a>]) -> Vec<Bin<'a>> {
+    let mut bins: Vec<Bin<'a>> = Vec::new();
+    let mut known: BTreeMap<(usize, Ability<'a>, bool, bool), usize> = BTreeMap::new();
+    let number: BTreeMap<&str, usize> = pools.iter().enumerate().map(|(n, pool)| (pool.name, n)).collect();
+    // Workers above a pool's maximum will be removed, idle ones first, so no tasks are assigned to
+    // them.
+    let mut excess: Vec<u32> = pools.iter().map(|p| p.current.saturating_sub(p.max)).collect();
+    let counts = |m: &&Machine<'_>| matches!(m.state, MachineState::Ready | MachineState::Unheard);
+    for machine in situation.machines.iter().filter(counts) {
+        let Some(pool) = number.get(machine.spec.pool.as_str()).copied() else { continue };
+        let is_idle = machine.idle_since.is_some();
+        let soon = situation.now.plus(pools[pool].horizon_ms());
+        if !is_idle && machine.free_at.is_none_or(|free| free > soon) {
+            continue;
+        }
+        if is_idle && excess[pool] > 0 {
+            excess[pool] -= 1;
+            continue;
+        }
+        let ability = machine.ability();
+        let is_spared = pools[pool].spared.contains(&machine.id);
+        let at = *known.entry((pool, ability, is_idle, is_spared)).or_insert(bins.len());
+        if at == bins.len() {
+            let source = if is_idle { Source::Idle } else { Source::Later };
+            let (spec, used) = (machine.spec, machine.out_of_service());
+            bins.push(Bin { pool, ability, spec, used, count: 0, source, fresh: true, is_spared });
+        }
+        bins[at].count += 1;
+    }
+    // A fixed order, so that the next decision needs the same workers. Of each kind, those without
+    // quarantined GPUs come first.
+    bins.sort_by_key(|bin| (bin.source == Source::Later, bin.pool, bin.ability, bin.is_spared));
+    for (pool, p) in pools.iter().enumerate() {
+        let queued = p.queued_long.min(p.booting);
+        let booting = p.booting.saturating_sub(queued + p.doubtful);
+        let counts = [(booting, Source::Booting), (queued, Source::Queued), (p.topped, Source::New)];
+        for (count, source) in counts {
+            if let Some(spec) = p.like.filter(|_| count > 0) {
+                bins.push(Bin::new(pool, spec, count, source));
+            }
+        }
+    }
+    bins
+}
+
+struct Packer<'a> {
+    facts: Facts,
+    /// Whether the workers of a pool can take a request, as far as it was checked.
+    holds: BTreeMap<(usize, Ask), bool>,
+    bins: Vec<Bin<'a>>,
+    packed: Packed<'a>,
+}
+
+impl<'a> Packer<'a> {
+    /// Whether the next worker of the pool could take the request.
+    fn suits(&mut self, pool: usize, like: &WorkerSpec, ask: &Ask) -> bool {
+        if let Some(known) = self.holds.get(&(pool, ask.clone())) {
+            return *known;
+        }
+        let suits = fits_empty(&ask.resources, like) && self.facts.hold_of_kind(ask, like);
+        self.holds.insert((pool, ask.clone()), suits);
+        suits
+    }
+
+    /// The pools whose next worker could take the request. Each pool records the waiting tasks.
+    fn suitable(&mut self, pools: &mut [Pool<'a>], demand: &Demand<'a>) -> Vec<usize> {
+        let (ask, ranks) = (&demand.ask, demand.gang.map_or(1, |gang| u64::from(gang.min)));
+        let is_waiting = demand.jobs.iter().any(|(_, _, count)| *count > 0);
+        let mut suitable = Vec::new();
+        for (n, pool) in pools.iter_mut().enumerate() {
+            let Some(like) = pool.like.filter(|like| self.suits(n, like, ask)) else { continue };
+            suitable.push(n);
+            if !is_waiting {
+                continue;
+            }
+            pool.waiting += demand.count;
+            pool.oldest = Some(pool.oldest.map_or(demand.since, |oldest| oldest.min(demand.since)));
+            let one = match &ask.resources.gpus {
+                Some(gpus) => u64::from(gpus.amount.devices()) * u64::from(gpus.amount.milli()),
+                None if like.devices.is_empty() => ask.resources.cpu_milli,
+                None => 0,
+            };
+            pool.asked_milli = pool.asked_milli.saturating_add(one * ranks * demand.count);
+        }
+        suitable
+    }
+
+    fn singles(&mut self, demand: &Demand<'a>, pools: &mut [Pool<'a>], left: &mut Left<'a>) {
+        let resources = &demand.ask.resources;
+        let suitable = self.suitable(pools, demand);
+        let cheaper = suitable.iter().filter(|n| resources.gpus.is_none() && pools[**n].is_cheaper);
+        let cheaper = cheaper.map(|n| pools[*n].price()).min();
+        let is_spared = |bin: &Bin<'a>, pools: &[Pool<'a>]| {
+            bin.is_spared && cheaper.is_some_and(|price| price < pools[bin.pool].price())
+        };
+        let mut count = demand.count;
+        // First without pools whose instances wait long in a queue, then with these.
+        for is_queued in [false, true] {
+            // 1. Existing and booting instances.
+            let is_due = |bin: &Bin<'a>, pools: &[Pool<'a>]| {
+                (bin.source == Source::Queued) == is_queued && !is_spared(bin, pools)
+            };
+            count = self.fill_existing(demand, &suitable, count, pools, is_due);
+            // 2. New instances in the pool with the lowest cost per task.
+            while count > 0 {
+                let offers = suitable.iter().filter_map(|n| {
+                    let pool = &pools[*n];
+                    let room = pool.room.min(left.room(pool).0);
+                    let like = pool.like.filter(|_| room > 0 && (pool.queued_long > 0) == is_queued)?;
+                    // 0 if the only known worker of the pool has lost the GPUs that the task needs.
+                    let per = Some(capacity(resources, like, &Used::default()) * rounds(demand, pool))
+                        .filter(|n| *n > 0)?;
+                    // The last instance may be partly empty. Then the price of the instance
+                    // matters, and not the price per task.
+                    let cost = u128::from(pool.price()) * 1_000 / u128::from(per.min(count).max(1));
+                    Some((cost, pool.boot_ms(), *n, per, room, like))
+                });
+                let Some((_, _, n, per, room, like)) = offers.min_by_key(|o| (o.0, o.1, o.2)) else { break };
+                let machines = u32::try_from((count / per).max(1)).unwrap_or(u32::MAX).min(room);
+                self.buy(n, like, machines, demand, pools, left);
+                let at = self.bins.len() - 1;
+                let rest = self.fill(at, resources, count, rounds(demand, &pools[n]), pools);
+                if rest == count {
+                    break;
+                }
+                count = rest;
+            }
+        }
+        count = self.fill_existing(demand, &suitable, count, pools, is_spared);
+        if count > 0 {
+            let reason = self.why(&suitable, demand, pools, left, 1);
+            self.unmet(demand, count, &reason);
+        }
+    }
+
+    /// Assigns up to `count` tasks to existing and booting instances for which `is_due` is true. Returns
+    /// the number of remaining tasks.
+    fn fill_existing(
+        &mut self,
+        demand: &Demand<'a>,
+        suitable: &[usize],
+        mut count: u64,
+        pools: &mut [Pool<'a>],
+        is_due: impl Fn(&Bin<'a>, &[Pool<'a>]) -> bool,
+    ) -> u64 {
+        for at in self.in_order() {
+            if count == 0 {
+                break;
+            }
+            let Bin { pool, spec, .. } = self.bins[at];
+            if is_due(&self.bins[at], pools)
+                && self.bins[at].admits(demand)
+                && (suitable.contains(&pool) || self.suits_as_it_is(spec, &demand.ask))
+            {
+                let rounds = rounds(demand, &pools[pool]);
+                count = self.fill(at, &demand.ask.resources, count, rounds, pools);
+            }
+        }
+        count
+    }
+
+    /// Bins in the order in which they are filled: partly used ones first, because their remaining
+    /// space is useless for larger requests.
+    fn in_order(&self) -> Vec<usize> {
+        let some = |fresh: bool| move |(_, bin): &(usize, &Bin<'_>)| bin.count > 0 && bin.fresh == fresh;
+        let bins = || self.bins.iter().enumerate();
+        bins().filter(some(false)).chain(bins().filter(some(true))).map(|(at, _)| at).collect()
+    }
+
+    /// Whether an existing worker can take the request. It may have labels or resources that are
+    /// missing in the template.
+    fn suits_as_it_is(&mut self, spec: &WorkerSpec, ask: &Ask) -> bool {
+        fits_empty(&ask.resources, spec) && self.facts.hold_of_kind(ask, spec)
+    }
+
+    /// Assigns up to `count` tasks to the instances of a bin. Returns the number of remaining
+    /// tasks.
+    fn fill(
+        &mut self,
+        at: usize,
+        resources: &Resources,
+        count: u64,
+        rounds: u64,
+        pools: &mut [Pool<'a>],
+    ) -> u64 {
+        let bin = &self.bins[at];
+        if bin.count == 0 || !has_room(resources, bin.spec, &bin.used) {
+            return count;
+        }
+        let places = capacity(resources, bin.spec, &bin.used);
+        let per = places * rounds;
+        if per == 0 {
+            return count;
+        }
+        let full = u32::try_from(count / per).unwrap_or(u32::MAX).min(bin.count);
+        let rest = count - u64::from(full) * per;
+        if full > 0 {
+            self.split(at, full, resources, places, pools);
+        }
+        // One more instance is partly filled, if there is one left.
+        if rest > 0 && self.bins[at].count > 0 {
+            self.split(at, 1, resources, rest.div_ceil(rounds), pools);
+            return 0;
+        }
+        rest
+    }
+
+    /// Assigns `times` more tasks to each of `machines` instances, and moves these into a bin of
+    /// their own.
+    fn split(&mut self, at: usize, machines: u32, resources: &Resources, times: u64, pools: &mut [Pool<'a>]) {
+        let bin = &mut self.bins[at];
+        bin.count -= machines;
+        let Bin { pool, ability, spec, source, fresh, is_spared, .. } = *bin;
+        let mut used = bin.used.clone();
+        for _ in 0..times {
+            let Some(devices) = fit(resources, spec, &used) else { break };
+            used.take(resources, &devices);
+        }
+        if fresh {
+            match source {
+                Source::Idle => {
+                    *self.packed.idle_needed.entry((pool, ability)).or_default() += machines;
+                }
+                Source::Booting | Source::Queued => pools[pool].booting_needed += machines,
+                Source::Later | Source::New => {}
+            }
+        }
+        let is_full = used.cpu_milli >= spec.cpu_milli
+            || (!spec.devices.is_empty()
+                && used.devices.values().filter(|d| d.milli >= 1_000).count() >= spec.devices.len());
+        if !is_full {
+            let (count, fresh) = (machines, false);
+            self.bins.push(Bin { pool, ability, spec, used, count, source, fresh, is_spared });
+        }
+    }
+
+    fn buy(
+        &mut self,
+        n: usize,
+        like: &'a WorkerSpec,
+        machines: u32,
+        demand: &Demand<'a>,
+        pools: &mut [Pool<'a>],
+        left: &mut Left<'a>,
+    ) {
+        left.take(&pools[n], machines);
+        let pool = &mut pools[n];
+        pool.room -= machines.min(pool.room);
+        pool.bought += machines;
+        pool.gang_bought += if demand.gang.is_some() { machines } else { 0 };
+        pool.jobs.extend(demand.jobs.iter().map(|(job, _, _)| *job));
+        match demand.run_ms {
+            Some(ms) => pool.for_ms = pool.for_ms.max(ms),
+            None => pool.unknown_ms = true,
+        }
+        self.bins.push(Bin::new(n, like, machines, Source::New));
+    }
+
+    /// Packs gangs one after the other. Each gets all its seats in one pool, or no instance is
+    /// added for it.
+    fn gangs(&mut self, demand: &Demand<'a>, gang: &Gang, pools: &mut [Pool<'a>], left: &mut Left<'a>) {
+        let suitable = self.suitable(pools, demand);
+        let mut count = demand.count;
+        while count > 0 {
+            if !self.one_gang(demand, gang, &suitable, pools, left) {
+                break;
+            }
+            count -= 1;
+        }
+        if count > 0 {
+            let reason = self.why(&suitable, demand, pools, left, gang.min);
+            self.unmet(demand, count, &reason);
+        }
+    }
+
+    fn one_gang(
+        &mut self,
+        demand: &Demand<'a>,
+        gang: &Gang,
+        suitable: &[usize],
+        pools: &mut [Pool<'a>],
+        left: &mut Left<'a>,
+    ) -> bool {
+        // Each rank of a gang needs its own instance.
+        let offers = suitable.iter().filter_map(|n| {
+            let pool = &pools[*n];
+            let like = pool.like?;
+            let shares = |spec: &WorkerSpec| match &gang.require {
+                // New instances have the labels of the template. Existing instances with another
+                // value cannot be combined with them.
+                Some(label) => spec.labels.get(label).is_some_and(|v| like.labels.get(label) == Some(v)),
+                None => true,
+            };
+            if !shares(like) {
+                return None;
+            }
+            let fitting = |bin: &&Bin<'_>| bin.pool == *n && shares(bin.spec) && bin.has_seat(demand);
+            let seats: u32 = self.bins.iter().filter(fitting).map(|bin| bin.count).sum();
+            let queued = self.bins.iter().filter(fitting).filter(|bin| bin.source == Source::Queued);
+            let queued: u32 = queued.map(|bin| bin.count).sum();
+            let is_queued = pool.queued_long > 0 && seats - queued < gang.min;
+            let there = self.bins.iter().filter(fitting).filter(|bin| bin.source == Source::Idle);
+            let later = gang.min.saturating_sub(there.map(|bin| bin.count).sum());
+            let new = gang.min.saturating_sub(seats);
+            let room = pool.room.min(left.room(pool).0);
+            let cost = u128::from(pool.price()) * u128::from(new);
+            let order = (is_queued, cost, later, pool.price(), pool.boot_ms(), *n);
+            (new <= room).then_some((order, new, like))
+        });
+        // Among the pools with the lowest additional cost, the one where most ranks have an idle
+        // worker. A pool with a long queue is the last choice.
+        let Some(((_, _, _, _, _, n), new, like)) = offers.min_by_key(|offer| offer.0) else { return false };
+        if new > 0 {
+            self.buy(n, like, new, demand, pools, left);
+        } else if pools[n].unconfirmed == 0 {
+            suitable.iter().filter(|other| **other != n).for_each(|other| pools[*other].passed_over = true);
+        }
+        let mut ranks = gang.min;
+        for at in self.in_order() {
+            let bin = &self.bins[at];
+            let is_near = gang.require.as_ref().is_none_or(|l| bin.spec.labels.get(l) == like.labels.get(l));
+            if bin.pool == n && bin.count > 0 && is_near && bin.has_seat(demand) {
+                let machines = bin.count.min(ranks);
+                // The gang uses instances that were added for other tasks.
+                if bin.source == Source::New && !bin.fresh {
+                    pools[n].gang_bought += machines;
+                }
+                self.split(at, machines, &demand.ask.resources, 1, pools);
+                ranks -= machines;
+            }
+            if ranks == 0 {
+                break;
+            }
+        }
+        true
+    }
+
+    /// Why no further instances are added for the demand.
+    fn why(
+        &mut self,
+        suitable: &[usize],
+        demand: &Demand<'a>,
+        pools: &mut [Pool<'a>],
+        left: &Left<'a>,
+        machines: u32,
+    ) -> String {
+        if suitable.is_empty() {
+            return self
+                .too_small(demand, pools)
+                .unwrap_or_else(|| "no pool has suitable workers".to_owned());
+        }
+        let whys: Vec<String> = suitable
+            .iter()
+            .map(|n| {
+                let pool = &mut pools[*n];
+                pool.jobs.extend(demand.jobs.iter().map(|(job, _, _)| *job));
+                let leaving = if pool.spec.driven { pool.leaving } else { 0 };
+                let total = pool.current + pool.booting + pool.bought + leaving;
+                let (shared, limit) = left.room(pool);
+                let why = if let Some(hold) = pool.hold.clone() {
+                    hold
+                } else if pool.is_trial {
+                    "one machine shows first whether the template is right".to_owned()
+                } else if let Some(limit) = limit.filter(|_| shared < machines.min(pool.room.max(1))) {
+                    pool.hold = Some(limit.clone());
+                    limit
+                } else {
+                    let (room, max) = (pool.room, pool.spec.max);
+                    let full = match machines {
+                        1 => format!("max of {max} reached"),
+                        _ if machines > max => {
+                            format!("a gang needs {machines} workers, but the pool's `max` is {max}")
+                        }
+                        _ => format!("can add {room} of {machines} machines (max {max}, current {total})"),
+                    };
+                    pool.full.get_or_insert_with(|| full.clone());
+                    full
+                };
+                format!("pool {:?}: {why}", pool.name)
+            })
+            .collect();
+        whys.join("; ")
+    }
+
+    /// The pools whose template could take the request, but whose machines have less. `None` without
+    /// any.
+    fn too_small(&mut self, demand: &Demand<'a>, pools: &[Pool<'a>]) -> Option<String> {
+        let less = pools.iter().filter(|pool| !pool.shortfalls.is_empty());
+        let reasons: Vec<String> = less
+            .filter_map(|pool| {
+                let template = pool.spec.template.as_deref()?;
+                let text =
+                    || format!("pool {:?}: its machines have {}", pool.name, pool.shortfalls.join(", "));
+                self.suits_as_it_is(template, &demand.ask).then(text)
+            })
+            .collect();
+        (!reasons.is_empty()).then(|| reasons.join("; "))
+    }
+
+    fn unmet(&mut self, demand: &Demand<'a>, count: u64, reason: &str) {
+        // The last tasks in the queue are the unmet ones.
+        let mut left = count;
+        for (job, task, n) in demand.jobs.iter().rev().filter(|(_, _, n)| *n > 0) {
+            if left == 0 {
+                break;
+            }
+            let count = left.min(*n);
+            left -= count;
+            let (job, task, name) = (*job, *task, String::new());
+            self.packed.unmet.push(Unmet { job, task, name, count, reason: reason.to_owned() });
+        }
+    }
+}
+
+/// How many of the tasks an instance of the pool can run one after the other before another instance
+/// would be ready.
+fn rounds(demand: &Demand<'_>, pool: &Pool<'_>) -> u64 {
+    let run_ms = demand.run_ms.filter(|ms| *ms > 0);
+    run_ms.map_or(1, |ms| (pool.horizon_ms() / ms).clamp(1, ROUNDS_MAX))
+}
+
+/// How many tasks with these resources run on a worker at the same time, in addition to `used`.
+fn capacity(resources: &Resources, spec: &WorkerSpec, used: &Used) -> u64 {
+    if resources.gpus.is_none() {
+        let by =
+            |has: u64, used: u64, asks: u64| has.saturating_sub(used).checked_div(asks).unwrap_or(u64::MAX);
+        return by(spec.cpu_milli, used.cpu_milli, resources.cpu_milli)
+            .min(by(spec.memory, used.memory, resources.memory))
+            .min(by(spec.disk, used.disk, resources.disk))
+            .min(TASKS_PER_MACHINE_MAX);
+    }
+    let mut used = used.clone();
+    let mut count = 0;
+    while count < TASKS_PER_MACHINE_MAX {
+        let Some(devices) = fit(resources, spec, &used) else { break };
+        used.take(resources, &devices);
+        count += 1;
+    }
+    count
+}

@@ -1,0 +1,136 @@
+//! Tests of headroom and consolidation.
+
+use super::decide_test::{MIN, NOW, Scene, gpus, pairs};
+use super::provider_test::instance;
+use super::*;
+use crate::Movable;
+use muster_model::ids::WorkerId;
+use muster_model::time::Tick;
+use muster_model::workers::fleet::{PoolSavings, PoolScale, PoolSpec};
+
+/// The pools `large` with 8 GPUs and `small` with one, at the same price for each GPU.
+fn scene(savings: PoolSavings) -> Scene {
+    let group = GroupSeen { at: NOW, max: 99, ..GroupSeen::default() };
+    let mut scene = Scene::default().pool("large", 8, (0, 9), 24).pool("small", 1, (0, 9), 3);
+    scene.savings.pools = ["large", "small"].map(|pool| (pool.to_owned(), savings)).into();
+    scene.driven("large", group.clone()).driven("small", group)
+}
+
+fn join(mut scene: Scene, pool: &str, idle_since: Option<Tick>) -> Scene {
+    let id = scene.workers.len() as u64 + 1;
+    let group = scene.groups.get_mut(pool).expect("a pool");
+    group.instances.push(instance(&format!("i-{id}"), Some(id), Tick(0)));
+    scene.worker(pool, if pool == "large" { 8 } else { 1 }, idle_since)
+}
+
+fn spec<'a>(scene: &'a mut Scene, pool: &str) -> &'a mut PoolSpec {
+    scene.fleet.pools.get_mut(pool).expect("a pool")
+}
+
+/// A large machine with this number of tasks, each with one GPU, that have run for five minutes.
+fn busy(tasks: usize) -> Scene {
+    let savings = PoolSavings { consolidate_after_ms: Some(5 * MIN), ..PoolSavings::default() };
+    let mut scene = join(scene(savings), "large", None);
+    let requests = vec![(&*Box::leak(Box::new(gpus(1))), &[][..]); tasks];
+    scene.savings.movable.insert(WorkerId(1), Ok(Movable { since: Tick(NOW.0 - 5 * MIN), requests }));
+    scene.workers[0].0.name = "a".to_owned();
+    scene
+}
+
+#[test]
+fn machine_is_drained_when_cheaper_ones_for_all_its_tasks_have_joined() {
+    let scene = busy(2);
+    let decision = scene.decide();
+    assert_eq!(decision.pools[1].reason, "2 x 1xH100: to replace machines that cost more");
+    assert_eq!(scene.wanted(), pairs(&[("large", 1), ("small", 2)]));
+    assert_eq!(decision.pools[0].not_consolidated, ["a: the cheaper machines are not ready yet"]);
+    let scene = join(scene, "small", Some(Tick(0)));
+    assert_eq!(scene.wanted(), pairs(&[("large", 1), ("small", 2)]), "the idle machine stays");
+    assert!(scene.decide().pools[1].reason.ends_with("; machines for tasks that move here: 1"));
+    let scene = join(scene, "small", Some(Tick(0)));
+    let large = &scene.decide().pools[0];
+    assert_eq!((&large.chosen[..], &large.moved[..]), (&[WorkerId(1)][..], &[WorkerId(1)][..]));
+    assert!(large.not_consolidated.is_empty());
+    assert_eq!(scene.wanted(), pairs(&[("large", 0), ("small", 2)]));
+}
+
+#[test]
+fn tasks_stay_if_a_setting_or_a_limit_forbids_the_move() {
+    type Change = fn(&mut Scene);
+    let changes: [(Change, &str); 10] = [
+        (|scene| scene.savings.pools.clear(), ""),
+        (|scene| scene.now = Some(Tick(NOW.0 - 1)), "`consolidate_after`"),
+        (|scene| spec(scene, "large").min = 1, "`min`"),
+        (|scene| spec(scene, "large").micro_usd_per_hour = None, "no price"),
+        (|scene| spec(scene, "small").max = 1, "cannot add"),
+        (|scene| spec(scene, "small").micro_usd_per_hour = None, "cost at least 10 % less"),
+        (|scene| spec(scene, "small").micro_usd_per_hour = Some(11_000_000), "would not save"),
+        (|scene| spec(scene, "small").template.as_mut().expect("given").devices.clear(), "do not fit"),
+        (|scene| scene.fleet.limits.micro_usd_per_hour = Some(27_000_000), "cannot add"),
+        (|scene| scene.savings.movable = [(WorkerId(1), Err("a gang"))].into(), "a: a gang"),
+    ];
+    for (n, (change, why)) in changes.into_iter().enumerate() {
+        let mut scene = busy(2);
+        change(&mut scene);
+        assert_eq!(scene.wanted(), pairs(&[("large", 1), ("small", 0)]), "change {n}");
+        let said = scene.decide().pools[0].not_consolidated.concat();
+        assert!(said.contains(why) && said.is_empty() == why.is_empty(), "change {n}: {said}");
+    }
+    assert_eq!(busy(8).wanted(), pairs(&[("large", 1), ("small", 0)]), "a full machine");
+}
+
+#[test]
+fn workers_that_stay_for_the_same_reason_share_a_line() {
+    let mut scene = busy(8);
+    for (id, name) in (2..).zip(["b", "c", "d", "e", "f"]) {
+        scene = join(scene, "large", None);
+        scene.workers.last_mut().expect("it has joined").0.name = name.to_owned();
+        scene.savings.movable.insert(WorkerId(id), Err("a task is a gang"));
+    }
+    let expected =
+        ["b, c, d and 2 more: a task is a gang", "a: cheaper machines for all tasks would not save 10 %"];
+    assert_eq!(scene.decide().pools[0].not_consolidated, expected);
+}
+
+#[test]
+fn tasks_do_not_move_within_the_cooldown_after_a_scale_out() {
+    let mut scene = join(busy(1), "small", Some(Tick(0)));
+    let grown = Some(Tick(NOW.0 - MIN));
+    scene
+        .scales
+        .insert("large".into(), PoolScale { desired: 1, generation: 1, grown, ..PoolScale::default() });
+    assert_eq!(scene.wanted(), pairs(&[("large", 1), ("small", 1)]));
+    let expected = ["a: the last scale-out was within `scale_in_cooldown`"];
+    assert_eq!(scene.decide().pools[0].not_consolidated, expected);
+}
+
+#[test]
+fn headroom_follows_the_recent_starts_in_the_smallest_machines() {
+    let mut scene = scene(PoolSavings { headroom_milli: 1_000, ..PoolSavings::default() });
+    assert_eq!(scene.wanted(), pairs(&[("large", 0), ("small", 0)]));
+    // 40 starts in half an hour are 4 during a boot: two GPUs are ordered, and up to four stay.
+    let like = spec(&mut scene, "large").template.clone().expect("a template");
+    scene.savings.starts.advance(NOW);
+    (0..40).for_each(|_| scene.savings.starts.add(&like));
+    assert_eq!(scene.decide().pools[1].reason, "2 x 1xH100: headroom");
+    for pool in ["large", "small", "small", "small", "small", "small"] {
+        scene = join(scene, pool, Some(Tick(0)));
+    }
+    assert_eq!(scene.wanted(), pairs(&[("large", 0), ("small", 4)]));
+    let small = &scene.decide().pools[1];
+    assert_eq!(small.reason, "scale-in after 300 s of idle time; machines for headroom: 4");
+    assert_eq!(small.headroom, 4);
+    scene.savings.starts.advance(NOW.plus(180 * MIN));
+    assert_eq!(scene.wanted(), pairs(&[("large", 0), ("small", 0)]));
+}
+
+#[test]
+fn headroom_is_named_beside_the_jobs_as_far_as_it_is_ordered() {
+    let savings = PoolSavings { headroom_milli: 1_000, ..PoolSavings::default() };
+    let mut scene = scene(savings).waits(gpus(1), 1, None);
+    let like = spec(&mut scene, "small").template.clone().expect("a template");
+    (0..40).for_each(|_| scene.savings.starts.add(&like));
+    assert_eq!(scene.decide().pools[1].reason, "3 x 1xH100: 1 job; machines for headroom: 2");
+    spec(&mut scene, "small").timing.step_max = 2;
+    assert_eq!(scene.decide().pools[1].reason, "2 x 1xH100: 1 job; machines for headroom: 1");
+}

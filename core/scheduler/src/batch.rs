@@ -1,0 +1,214 @@
+//! The settings of a batch job that depend on the cluster: its partition, its queue, whole workers, and the
+//! number of workers for its tasks. The member that takes the submission resolves them once.
+
+use crate::explain::blocker::broken_constraints;
+use crate::workers::feasible::{Shortfall, fits_empty};
+use muster_expr::expr::Expressions;
+use muster_model::jobs::batch::Batch;
+use muster_model::jobs::directory::{ACCOUNTS_LABEL, IN_PARTITION, SHARES};
+use muster_model::jobs::gang::{Gang, RANKS_MAX};
+use muster_model::jobs::job_spec::{CPUS_VARIABLE, JobSpec, TaskCommon};
+use muster_model::jobs::warning::SpecWarning;
+use muster_model::workers::resources::{GpuAmount, GpuRequest, Resources, model_matches};
+use muster_model::workers::worker::WorkerSpec;
+use muster_state::State;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// Workers whose memory differs by less than this part count as equal.
+const MEMORY_PART: u64 = 20;
+
+/// The workers, and the machines that pools can add.
+fn machines(state: &State) -> impl Iterator<Item = &WorkerSpec> {
+    let pools = state.fleet().pools.values().filter(|pool| pool.max > 0);
+    state.workers().map(|worker| &worker.spec).chain(pools.filter_map(|pool| pool.template.as_deref()))
+}
+
+/// The machines that satisfy one constraint, or all of a task.
+fn allowed(state: &State, constraints: Vec<String>) -> impl Iterator<Item = &WorkerSpec> {
+    let (common, mut expressions) = (TaskCommon { constraints, ..TaskCommon::default() }, Expressions::new());
+    machines(state).filter(move |machine| broken_constraints(machine, &common, &mut expressions).is_empty())
+}
+
+/// Whether workers may join of which nothing is known yet.
+fn may_grow(state: &State) -> bool {
+    state.workers().next().is_none() || state.fleet().pools.values().any(|pool| pool.max > 0)
+}
+
+/// Checks that a worker shares the directory of a job.
+///
+/// # Errors
+/// None does, and no pool can add one. Never without workers, because some may join later.
+pub fn check_directory(state: &State, spec: &JobSpec) -> Result<(), Shortfall> {
+    let Some(directory) = spec.directory() else { return Ok(()) };
+    if may_grow(state) || allowed(state, vec![format!("{SHARES}{directory}")]).next().is_some() {
+        return Ok(());
+    }
+    let ship = if spec.is_batch() {
+        "run `muster submit --compat slurm --workdir . SCRIPT`"
+    } else {
+        "use `workdir`"
+    };
+    Err(Shortfall {
+        message: format!("the job starts in {directory}, but no worker shares this directory"),
+        hint: format!(
+            "use a directory on a shared file system, list it in `worker.shared`, or {ship} to ship a copy"
+        ),
+    })
+}
+
+/// Checks that a worker with the directory of a batch job may have a Unix account for `user`. Only that worker knows
+/// whether the account exists.
+fn check_account(state: &State, spec: &JobSpec, user: &str) -> Result<(), Shortfall> {
+    let Some(directory) = spec.directory().filter(|_| !may_grow(state)) else { return Ok(()) };
+    let may_have = |worker: &WorkerSpec| {
+        let users = worker.labels.get(ACCOUNTS_LABEL);
+        users.is_none_or(|users| users.lines().any(|own| own == user || own == "*"))
+    };
+    let mut sharing = allowed(state, vec![format!("{SHARES}{directory}")]).peekable();
+    if sharing.peek().is_none() || sharing.any(may_have) {
+        return Ok(());
+    }
+    Err(Shortfall {
+        message: format!(
+            "the script starts in {directory} as the Unix account of user {user:?}, but no worker has one for this user"
+        ),
+        hint: "add the user to `isolation.accounts` of the workers and restart them, or ship a copy with \
+               `muster submit --compat slurm --workdir . SCRIPT`"
+            .to_owned(),
+    })
+}
+
+/// Puts a job without a queue into the first one that its partitions, its QOS or its account name. Returns a
+/// warning for each of these options that names only other queues.
+fn select_queue(state: &State, batch: &Batch, spec: &mut JobSpec) -> Vec<SpecWarning> {
+    let mut warnings = Vec::new();
+    let mut is_selected = spec.queue != "default";
+    for (option, names) in [("partition", &batch.partition), ("qos", &batch.qos), ("account", &batch.account)]
+    {
+        let Some(names) = names.as_deref() else { continue };
+        let Some(queue) = names.split(',').find(|name| is_queue(state, name)) else { continue };
+        if !is_selected {
+            queue.clone_into(&mut spec.queue);
+            is_selected = spec.queue != "default";
+        } else if !names.split(',').any(|name| name == spec.queue || name == "default") {
+            let message = format!(
+                "--{option}={names} does not select the queue {queue}, because the job already has the queue {}",
+                spec.queue
+            );
+            warnings.push(SpecWarning { field: format!("slurm.{option}"), message });
+        }
+    }
+    warnings
+}
+
+fn is_queue(state: &State, name: &str) -> bool {
+    state.queue_settings().specs().get(name).is_some()
+}
+
+/// Completes a batch job of `user`, and returns warnings. Other jobs stay as they are.
+///
+/// # Errors
+/// The job asks for whole workers, and there is none that could run it, or no worker has a Unix account for `user`.
+pub fn resolve_batch(state: &State, spec: &mut JobSpec, user: &str) -> Result<Vec<SpecWarning>, Shortfall> {
+    let Some(mut batch) = Batch::of(spec) else { return Ok(Vec::new()) };
+    batch.owner = Some(user.to_owned());
+    batch.write(spec);
+    check_account(state, spec, user)?;
+    let mut warnings = select_queue(state, &batch, spec);
+    let Some(common) = spec.commons.first_mut() else { return Ok(warnings) };
+    if let Some(names) = &batch.partition {
+        let constraint = format!("{IN_PARTITION}{names}");
+        let is_pool = names.split(',').any(|name| state.fleet().pools.contains_key(name));
+        if is_pool || allowed(state, vec![constraint.clone()]).next().is_some() {
+            common.constraints.push(constraint);
+        } else if !names.split(',').any(|name| name == spec.queue || is_queue(state, name)) {
+            let message = format!(
+                "--partition={names} is ignored: no pool and no queue has this name, and no worker has it in its \
+                 label `partition`"
+            );
+            warnings.push(SpecWarning { field: "slurm.partition".to_owned(), message });
+        }
+    }
+    if batch.spreads || batch.exclusive || batch.all_memory {
+        let workers: Vec<&WorkerSpec> = allowed(state, common.constraints.clone()).collect();
+        if batch.spreads && common.gang.is_none() {
+            spread(&batch, common, &workers);
+        }
+        if batch.exclusive || batch.all_memory {
+            take_whole(&batch, common, &workers)?;
+        }
+    }
+    Ok(warnings)
+}
+
+/// Uses the smallest number of workers that have room for the tasks.
+fn spread(batch: &Batch, common: &mut TaskCommon, workers: &[&WorkerSpec]) {
+    let tasks = u64::from(batch.tasks(1)).max(1);
+    let part = |count: u32| {
+        let of = |all: u64| all.div_ceil(tasks).saturating_mul(tasks.div_ceil(count.into()));
+        let mut resources =
+            Resources { cpu_milli: of(common.resources.cpu_milli), ..common.resources.clone() };
+        if batch.spreads_memory {
+            resources.memory = of(resources.memory);
+        }
+        if let Some(GpuRequest { amount: GpuAmount::Whole(gpus), .. }) = &mut resources.gpus
+            && batch.spreads_gpus
+        {
+            *gpus = gpus
+                .div_ceil(count)
+                .max(u32::try_from(tasks.div_ceil(count.into()) * (u64::from(*gpus) / tasks)).unwrap_or(0));
+        }
+        (count, if count == 1 { common.resources.clone() } else { resources })
+    };
+    let fits = |(_, resources): &(u32, Resources)| workers.iter().any(|worker| fits_empty(resources, worker));
+    if let Some((count @ 2.., resources)) = (1..=batch.tasks(1).min(RANKS_MAX)).map(part).find(fits) {
+        common.resources = resources;
+        common.gang = Some(Box::new(Gang { min: count, max: count, require: None, prefer: Vec::new() }));
+    }
+}
+
+/// Requests all of a worker of the most frequent size, and excludes larger ones.
+fn take_whole(batch: &Batch, common: &mut TaskCommon, workers: &[&WorkerSpec]) -> Result<(), Shortfall> {
+    let mut sizes: BTreeMap<(usize, u64), Vec<&WorkerSpec>> = BTreeMap::new();
+    for worker in workers.iter().filter(|worker| fits_empty(&common.resources, worker)) {
+        sizes.entry((worker.devices.len(), worker.cpu_milli)).or_default().push(worker);
+    }
+    // A job without GPUs does not block any if other workers exist.
+    let best = sizes.into_iter().max_by_key(|(size, all)| (size.0 == 0, all.len(), Reverse(*size)));
+    let Some(((devices, cpu_milli), mut all)) = best else {
+        return Err(Shortfall {
+            message: "the job asks for whole workers, but the cluster has none that could run it".to_owned(),
+            hint: "ask for less, or write --cpus-per-task and --mem instead of --exclusive and --mem=0"
+                .to_owned(),
+        });
+    };
+    let resources = &mut common.resources;
+    if batch.exclusive {
+        resources.cpu_milli = cpu_milli;
+        common.env.insert(CPUS_VARIABLE.to_owned(), "1".to_owned());
+        common.constraints.push(format!("worker.cpus <= {}", cpu_milli.div_ceil(1_000)));
+        // As on Slurm, the job also gets GPUs that it has not asked for.
+        if devices > 0 && all.iter().flat_map(|worker| &worker.devices).all(|one| one.mig.is_none()) {
+            resources.gpus.get_or_insert_with(GpuRequest::default);
+        }
+        if let Some(GpuRequest { amount: GpuAmount::Whole(count), model, .. }) = &mut resources.gpus {
+            let is_wanted =
+                |own: &str| model.is_empty() || model.iter().any(|wanted| model_matches(wanted, own));
+            let is_uniform = |worker: &&WorkerSpec| {
+                worker.devices.iter().all(|one| one.mig.is_none() && is_wanted(&one.model))
+            };
+            if all.iter().all(is_uniform) {
+                *count = u32::try_from(devices).unwrap_or(*count);
+            }
+        }
+    }
+    if batch.all_memory {
+        all.sort_by_key(|worker| worker.memory);
+        let usual = all.get(all.len() / 2).map_or(0, |worker| worker.memory);
+        let least = all.iter().map(|worker| worker.memory).find(|own| *own >= usual - usual / MEMORY_PART);
+        resources.memory = least.unwrap_or(usual);
+        common.constraints.push(format!("worker.memory <= {}", usual + usual / MEMORY_PART));
+    }
+    Ok(())
+}

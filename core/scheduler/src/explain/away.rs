@@ -1,0 +1,56 @@
+//! Workers that fit a task, but are lost, draining or about to be reclaimed. If no other worker
+//! fits, the task waits for them, and not for a change of its constraints.
+
+use super::blocker::broken_constraints;
+use crate::workers::feasible::fits_empty;
+use muster_expr::expr::Expressions;
+use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::workers::worker::{INSTANCE_LABEL, Worker, WorkerState};
+use muster_state::State;
+
+/// Maximum number of workers that the reason names.
+const NAMED_MAX: usize = 5;
+
+/// Whether the worker could take the task if it were ready and empty.
+pub(super) fn fits(worker: &Worker, common: &TaskCommon, expressions: &mut Expressions) -> bool {
+    fits_empty(&common.resources, &worker.spec)
+        && broken_constraints(&worker.spec, common, expressions).is_empty()
+}
+
+/// Whether the driver of the worker's pool replaces or terminates its machine, so that an operator has
+/// nothing to do.
+pub(super) fn is_replaced(state: &State, worker: &Worker) -> bool {
+    let is_driven = || state.fleet().pools.get(&worker.spec.pool).is_some_and(|pool| pool.driven);
+    let is_machine = worker.spec.labels.contains_key(INSTANCE_LABEL);
+    worker.leaves() || (worker.state == WorkerState::Lost && is_machine && is_driven())
+}
+
+/// The reason if only these workers fit. `None` without any.
+pub(super) fn reason(state: &State, away: &[&Worker]) -> Option<String> {
+    if let [worker] = away {
+        return Some(format!("{}, the only worker that fits, is {}", worker.spec.name, word(state, worker)));
+    }
+    let text = |worker: &&Worker| format!("{} is {}", worker.spec.name, word(state, worker));
+    let named: Vec<String> = away.iter().take(NAMED_MAX).map(text).collect();
+    let more = if away.len() > NAMED_MAX { ", …" } else { "" };
+    (!away.is_empty()).then(|| format!("no worker that fits is ready: {}{more}", named.join(", ")))
+}
+
+/// What has to happen for the return of a lost worker.
+pub(super) fn hint(state: &State, worker: &Worker) -> String {
+    let name = &worker.spec.name;
+    if state.is_off(worker) {
+        return format!("start worker {name} again, then run `muster worker undrain {name}`");
+    }
+    format!("start worker {name} again, or check its machine and its network")
+}
+
+fn word(state: &State, worker: &Worker) -> &'static str {
+    match worker.state {
+        WorkerState::Lost if state.is_off(worker) => "off",
+        WorkerState::Draining | WorkerState::Drained if worker.notice.is_some() => {
+            "under a preemption notice"
+        }
+        other => other.as_str(),
+    }
+}

@@ -1,0 +1,220 @@
+//! What happens to the attempts that hold the resources of a waiting task: the task preempts them later, or
+//! they never end.
+
+use super::blocker::{Obstacle, masked, obstacle};
+use super::{NAMED_MAX, needed};
+use crate::workers::feasible::fit;
+use muster_expr::expr::Expressions;
+use muster_model::ids::{JobId, TaskNo};
+use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
+use muster_model::jobs::job::IndexState;
+use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::queues::{Claim, Holder, InUse};
+use muster_model::sort::Order;
+use muster_model::time::Tick;
+use muster_model::workers::worker::Worker;
+use muster_state::{Job, State};
+use std::collections::BTreeSet;
+
+/// Number of the workers that could take the task now, and the workers where only other attempts are in the
+/// way.
+fn free_and_busy<'a>(state: &'a State, common: &TaskCommon, now: Tick) -> (usize, Vec<&'a Worker>) {
+    let mut expressions = Expressions::new();
+    let (mut free, mut busy) = (0, Vec::new());
+    for worker in state.workers() {
+        match obstacle(state, worker, common, now, &mut expressions) {
+            None => free += 1,
+            Some(Obstacle::Busy) => busy.push(worker),
+            Some(_) => {}
+        }
+    }
+    (free, busy)
+}
+
+fn attempts_on<'a>(state: &'a State, worker: &Worker) -> Vec<(&'a Attempt, &'a Job)> {
+    let tokens = state.tokens_of(worker.id);
+    let attempts = tokens.iter().filter_map(|token| state.attempt(*token));
+    attempts.filter_map(|attempt| Some((attempt, state.job(attempt.at.job)?))).collect()
+}
+
+/// How many of these attempts, from the first, have to end before the task fits on the worker. `None` if all
+/// are not enough.
+fn ends_needed(
+    state: &State,
+    worker: &Worker,
+    common: &TaskCommon,
+    all: &[(&Attempt, &Job)],
+) -> Option<usize> {
+    let mut used = state.used(worker.id);
+    for (number, (attempt, job)) in all.iter().enumerate() {
+        let (_, seat) = attempt.seat_on(worker.id)?;
+        used.give_back_seat(attempt, &job.common(attempt.at.task).resources, seat);
+        if fit(&common.resources, &worker.spec, &masked(state, &worker.spec, used.clone())).is_some() {
+            return Some(number + 1);
+        }
+    }
+    None
+}
+
+fn named(state: &State, jobs: &BTreeSet<JobId>, sees: &dyn Fn(&Job) -> bool) -> String {
+    if !jobs.iter().all(|id| state.job(*id).is_some_and(sees)) {
+        return "work of another namespace".to_owned();
+    }
+    let ids: Vec<String> = jobs.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+    format!("{} {}", if ids.len() == 1 { "job" } else { "jobs" }, ids.join(", "))
+}
+
+/// Whether the task could get the resources of an attempt whose time slice ends at a checkpoint. Only an
+/// attempt that has a checkpoint shows that its program saves.
+pub(crate) fn awaits_slice(state: &State, job: &Job, no: TaskNo, now: Tick) -> bool {
+    if state.queue_settings().specs().slicing(&job.spec.queue).is_none() {
+        return false;
+    }
+    let (common, mut expressions) = (job.common(no), Expressions::new());
+    let takes_turns = |(attempt, other): (&Attempt, &Job)| {
+        other.spec.queue == job.spec.queue
+            && other.spec.priority <= job.spec.priority
+            && (common.resources.gpus.is_none() || other.common(attempt.at.task).resources.gpus.is_some())
+            && !state.checkpoints(attempt.at).is_empty()
+    };
+    state.workers().any(|worker| {
+        attempts_on(state, worker).into_iter().any(takes_turns)
+            && matches!(obstacle(state, worker, common, now, &mut expressions), None | Some(Obstacle::Busy))
+    })
+}
+
+/// The preemption for which the task at most awaits the minimal run time of other attempts: the seconds
+/// until then, and the names of the victims.
+pub(super) fn later_preemption(
+    state: &State,
+    job: &Job,
+    no: TaskNo,
+    now: Tick,
+    sees: &dyn Fn(&Job) -> bool,
+) -> Option<(u64, String)> {
+    possible_preemption(state, job, no, now, sees, false)
+}
+
+/// The note for a task within its quota that would preempt others if preemption were on. Only valid if there
+/// is no [`later_preemption`].
+pub(super) fn preemption_off(
+    state: &State,
+    job: &Job,
+    no: TaskNo,
+    now: Tick,
+    sees: &dyn Fn(&Job) -> bool,
+) -> Option<String> {
+    let (_, jobs) = possible_preemption(state, job, no, now, sees, true)?;
+    Some(format!("the task fits in the quota of its queue, but cannot preempt {jobs}: preemption is off"))
+}
+
+/// As [`later_preemption`]. `as_if_on`: for a task within its quota, as if all queues had preemption.
+fn possible_preemption(
+    state: &State,
+    job: &Job,
+    no: TaskNo,
+    now: Tick,
+    sees: &dyn Fn(&Job) -> bool,
+    as_if_on: bool,
+) -> Option<(u64, String)> {
+    let (common, specs) = (job.common(no), state.queue_settings().specs());
+    let is_possible = if as_if_on { specs.has_limits() } else { specs.has_preemption() };
+    if !is_possible || common.deadline.is_some() {
+        return None;
+    }
+    let mut tree = state.queue_tree();
+    let queue = tree.number(&job.spec.queue);
+    let claim = Claim::new(&tree, queue, job.spec.priority, InUse::asked(&common.resources, needed(common)));
+    // A task outside the quota of its queue can only preempt lower priorities.
+    let has_lower = || state.jobs().any(|other| other.live > 0 && other.spec.priority < claim.priority);
+    if !claim.is_owed() && (as_if_on || !has_lower()) {
+        return None;
+    }
+    let due = |attempt: &Attempt, other: &Job| {
+        attempt.started.map_or(now, |started| started.tick).plus(specs.min_run_ms(&other.spec.queue))
+    };
+    let (free, busy) = free_and_busy(state, common, now);
+    let mut found: Vec<(Tick, Vec<JobId>)> = Vec::new();
+    for worker in busy {
+        let mut victims = attempts_on(state, worker);
+        victims.retain(|(attempt, other)| {
+            let resources = &other.common(attempt.at.task).resources;
+            let in_use = InUse::of_attempt(attempt, resources, |id| state.worker(id).map(|w| &w.spec));
+            let (queue, asked) = (tree.number(&other.spec.queue), InUse::asked(resources, 1));
+            let holder = Holder { queue, priority: other.spec.priority, asked: &asked, in_use: &in_use };
+            attempt.stop.is_none()
+                && !attempt.is_storing()
+                && (as_if_on || specs.is_preemptible(&other.spec.queue))
+                && claim.may_take(&tree, holder)
+        });
+        victims.order_by_key(|&(attempt, other)| due(attempt, other));
+        if let Some(count) = ends_needed(state, worker, common, &victims) {
+            let (last, other) = victims[count - 1];
+            found.push((due(last, other), victims[..count].iter().map(|(_, other)| other.id).collect()));
+        }
+    }
+    found.sort();
+    let chosen = found.get(..(needed(common) as usize).saturating_sub(free))?;
+    let wait_s = chosen.last()?.0.since(now).div_ceil(1000);
+    let jobs: BTreeSet<JobId> = chosen.iter().flat_map(|(_, jobs)| jobs.iter().copied()).collect();
+    Some((wait_s, named(state, &jobs, sees)))
+}
+
+/// The advice for a task that cannot start while tasks without an end run.
+pub(super) fn endless(
+    state: &State,
+    common: &TaskCommon,
+    now: Tick,
+    sees: &dyn Fn(&Job) -> bool,
+) -> Option<String> {
+    // This saves a look at every attempt.
+    if !state.jobs().any(|job| job.live > 0 && job.spec.commons.iter().any(TaskCommon::has_no_end)) {
+        return None;
+    }
+    let (mut able, busy) = free_and_busy(state, common, now);
+    let mut blocked: Vec<Vec<JobId>> = Vec::new();
+    for worker in busy {
+        let stays =
+            |attempt: &Attempt, job: &Job| attempt.stop.is_none() && job.common(attempt.at.task).has_no_end();
+        let mut all = attempts_on(state, worker);
+        all.order_by_key(|&(attempt, job)| stays(attempt, job));
+        let Some(count) = ends_needed(state, worker, common, &all) else { continue };
+        let staying = all[..count].iter().filter(|&&(attempt, job)| stays(attempt, job));
+        let jobs: Vec<JobId> = staying.map(|(_, job)| job.id).collect();
+        if jobs.is_empty() {
+            able += 1;
+        } else {
+            blocked.push(jobs);
+        }
+    }
+    blocked.order_by_key(Vec::len);
+    let chosen = blocked.get(..(needed(common) as usize).saturating_sub(able))?;
+    let jobs: BTreeSet<JobId> = chosen.iter().flatten().copied().collect();
+    (!jobs.is_empty())
+        .then(|| format!("stop {}: tasks without an end hold the resources", named(state, &jobs, sees)))
+}
+
+/// Why attempts of the task stop, if another job preempts them.
+pub(super) fn own_preemption(state: &State, job: &Job, no: TaskNo, index: Option<u32>) -> Option<String> {
+    let mut live =
+        state.live_of_task(job.id, no).filter(|attempt| index.is_none_or(|index| attempt.at.index == index));
+    live.find_map(|attempt| match attempt.stop {
+        Some(StopReason::Preemption(by)) => {
+            Some(format!("preempted by job {by}: the task stops, and then waits in its queue again"))
+        }
+        _ => None,
+    })
+}
+
+/// The job that preempted the last attempt of a waiting index.
+pub(super) fn past_preemption(job: &Job, no: TaskNo, index: Option<u32>) -> Option<String> {
+    let indices = &job.task(no).indices;
+    let waits =
+        |i: u32| index.is_none_or(|index| index == i) && indices.state(i) == Some(IndexState::Pending);
+    indices.memories().find_map(|(i, memory)| match memory.cause {
+        Some(Cause::Evicted(StopReason::Preemption(by))) if waits(i) => {
+            Some(format!("preempted by job {by}: the task waits in its queue again"))
+        }
+        _ => None,
+    })
+}

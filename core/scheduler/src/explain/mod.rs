@@ -1,0 +1,500 @@
+//! Explains why a task waits: all blockers with their counts and the jobs that hold the resources,
+//! the position in the queue, and the smallest change that would start the task now. Based on the
+//! state, so that every member can answer. Out of scope: the start time (`forecast`).
+
+mod avoided_worker;
+mod away;
+pub(crate) mod blocker;
+pub(crate) mod checkpoint;
+#[cfg(test)]
+mod checkpoint_test;
+#[cfg(test)]
+mod explain_test;
+pub(crate) mod holders;
+pub(crate) mod pool_order;
+mod queue;
+pub(crate) mod reason;
+pub(crate) mod request;
+pub(crate) mod reserved;
+pub(crate) mod rollout;
+pub(crate) mod suggestion;
+#[cfg(test)]
+mod suggestion_test;
+
+use crate::reserving::kept_reservations::KeptReservation;
+use crate::workers::avoided::WORKERS_MAX;
+use crate::workers::spot::{standing, would_wait};
+use avoided_worker::{has_failed, is_avoided};
+use blocker::{Obstacle, obstacle, taken_port};
+use checkpoint::advice;
+use holders::{awaits_slice, endless, later_preemption, own_preemption, past_preemption, preemption_off};
+use muster_expr::expr::Expressions;
+use muster_model::cost::accounting::price::micro_usd_per_hour;
+use muster_model::cost::budget::{BudgetRow, OnExceed, Scope};
+use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
+use muster_model::jobs::gang::Gang;
+use muster_model::jobs::job::IndexState;
+use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::sort::Order;
+use muster_model::time::Tick;
+use muster_model::workers::breaker::Gate;
+use muster_model::workers::health::store_outage;
+use muster_model::workers::worker::Worker;
+use muster_state::{Job, Phase, State, command_key};
+use queue::{FullModels, lacks_model, models, of_queue, preempted};
+use reserved::Reserved;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use suggestion::{WAIT_FOR, smallest};
+
+/// Maximum number of jobs or parents that a blocker names.
+const NAMED_MAX: usize = 20;
+/// State of a parent of which only results are missing.
+const STORING: &str = "storing";
+
+/// A reason why a task waits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Blocker {
+    pub reason: String,
+    /// Number of workers, parents or indices with this reason; 0 if it concerns the whole task.
+    pub count: u64,
+    /// Jobs that hold the missing resources.
+    pub holders: Vec<JobId>,
+}
+
+impl Blocker {
+    fn new(reason: impl Into<String>, count: u64) -> Self {
+        Self { reason: reason.into(), count, holders: Vec::new() }
+    }
+}
+
+/// Why a task or one of its indices does not run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Explanation {
+    /// Blockers, most frequent first. Those of workers that could run the task later come before
+    /// others, and constraints last if some worker satisfies all of them.
+    pub blockers: Vec<Blocker>,
+    /// Position among the ready tasks, by priority and age, from 1. `None` if the task is not
+    /// ready.
+    pub position: Option<u64>,
+    /// Number of workers that could take an index now, and number of all workers.
+    pub fitting: u64,
+    pub workers: u64,
+    pub smallest_change: Option<String>,
+    /// Advice about the task's checkpoints, see [`crate::advice()`], and why its pool does not grow.
+    pub notes: Vec<String>,
+}
+
+/// Explains why a task or one of its indices waits at `now`. Running and ended ones have no
+/// blockers.
+#[must_use]
+pub fn explain(state: &State, job: &Job, no: TaskNo, index: Option<u32>, now: Tick) -> Explanation {
+    explain_to(state, job, no, index, now, &[], &|_| true)
+}
+
+/// As [`explain`], for a user who may not see all jobs. `sees`: whether the names of a job's tasks may be
+/// shown. `kept`: the reservations of the leader.
+#[must_use]
+pub fn explain_to(
+    state: &State,
+    job: &Job,
+    no: TaskNo,
+    index: Option<u32>,
+    now: Tick,
+    kept: &[KeptReservation],
+    sees: &dyn Fn(&Job) -> bool,
+) -> Explanation {
+    let mut notes = advice(state, job, no, now);
+    notes.extend(own_preemption(state, job, no, index).or_else(|| past_preemption(job, no, index)));
+    // 1. Blockers in the job itself.
+    if let Some((blockers, smallest_change)) = of_job(state, job, no, index, now) {
+        return Explanation { blockers, position: None, fitting: 0, workers: 0, smallest_change, notes };
+    }
+    // 2. Circuit breaker of the command, then the workers.
+    let common = job.common(no);
+    let mut blockers: Vec<Blocker> = of_command(state, job, no, now).into_iter().collect();
+    let mut full = FullModels::default();
+    let mut exceeds_quota = false;
+    if state.queue_settings().specs().has_limits() {
+        let mut tree = state.queue_tree();
+        match of_queue(&mut tree, job, no) {
+            Some(blocker) => {
+                exceeds_quota = true;
+                blockers.push(blocker);
+            }
+            None => full = FullModels::new(&mut tree, &models(state), job, no),
+        }
+    }
+    blockers.extend(preempted(state, job));
+    let reserved = Reserved::new(state, now, kept);
+    let found = of_cluster(state, job, no, index, now, &reserved, &full);
+    let only_lacks_room = blockers.is_empty() && full.is_empty();
+    blockers.extend(found.blockers);
+    notes.extend(found.note);
+    let is_short = found.fitting < needed(common);
+    let suggested =
+        || smallest(state, common, now, sees, &|ends| reserved.decisive_end(job, no, index, ends));
+    // More room on the workers starts no task that its quota blocks.
+    // The suggestions know nothing about ports.
+    let lacks_port = || state.workers().any(|worker| taken_port(state, worker, job).is_some());
+    let smallest_change = if !is_short || exceeds_quota || lacks_port() {
+        None
+    } else if found.may_end && reserved.restricts(job, no) {
+        found.shorter
+    } else if found.may_end && only_lacks_room {
+        let preemption = later_preemption(state, job, no, now, sees);
+        if preemption.is_none() {
+            notes.extend(preemption_off(state, job, no, now, sees));
+        }
+        // To wait for the end of an attempt is bad advice if it is preempted before, or has no end.
+        let change = match suggested() {
+            Some(change) if !change.starts_with(WAIT_FOR) => Some(change),
+            _ if preemption.is_some() || awaits_slice(state, job, no, now) => None,
+            wait => endless(state, common, now, sees).or(wait),
+        };
+        if let Some((wait_s, jobs)) = preemption.filter(|(wait_s, _)| *wait_s > 0) {
+            notes.push(format!(
+                "the task can preempt {jobs} in {wait_s} s, after the minimal run time (`min-run`)"
+            ));
+        }
+        change
+    } else {
+        // The end of an attempt may not lift a quota, and is not needed while victims are stopping.
+        suggested().filter(|change| only_lacks_room || !change.starts_with(WAIT_FOR))
+    };
+    if is_short && found.may_end {
+        notes.extend(lacks_model(state, job, no));
+        notes.extend(reserved.own(job, no));
+    }
+    Explanation {
+        blockers,
+        // 3. Position in the queue.
+        position: Some(position(state, job, no)),
+        fitting: found.fitting,
+        workers: found.workers,
+        smallest_change,
+        notes,
+    }
+}
+
+/// Number of workers that an index needs at the same time.
+fn needed(common: &TaskCommon) -> u64 {
+    common.gang.as_ref().map_or(1, |gang| u64::from(gang.min))
+}
+
+/// The circuit breaker of the task's command, if it is not closed.
+fn of_command(state: &State, job: &Job, no: TaskNo, now: Tick) -> Option<Blocker> {
+    let breaker = state.breakers().get(&command_key(&job.spec, no))?;
+    let next = match breaker.gate(now) {
+        Gate::Open(until) => format!("next probe in {} s", until.since(now).div_ceil(1000)),
+        Gate::Probing(_) => "a probe is running".to_owned(),
+        Gate::Closed | Gate::HalfOpen => return None,
+    };
+    let reason = format!("the command's circuit breaker is open: {}; {next}", breaker.reason);
+    Some(Blocker::new(reason, 0))
+}
+
+/// What the workers lack for a task.
+struct Found {
+    blockers: Vec<Blocker>,
+    /// Why a pool that could run the task does not grow.
+    note: Option<String>,
+    /// Whether a worker could take the task later, and the time limit that would open a reserved one now.
+    may_end: bool,
+    shorter: Option<String>,
+    /// What keeps the task from workers that have enough room for it.
+    withheld: Option<String>,
+    /// Number of workers that could take an index now, and number of all workers.
+    fitting: u64,
+    workers: u64,
+}
+
+fn of_cluster(
+    state: &State,
+    job: &Job,
+    no: TaskNo,
+    index: Option<u32>,
+    now: Tick,
+    reserved: &Reserved<'_>,
+    full: &FullModels,
+) -> Found {
+    let common = job.common(no);
+    let mut expressions = Expressions::new();
+    let mut found: BTreeMap<Obstacle, Vec<WorkerId>> = BTreeMap::new();
+    let (mut blockers, mut workers, mut fitting) = (Vec::new(), 0, 0);
+    let (mut any_spot, mut spot_fits) = (false, false);
+    let has_failed = common.gang.is_none() && has_failed(job, no, index);
+    let mut avoided: Vec<&str> = Vec::new();
+    let mut away: Vec<&Worker> = Vec::new();
+    let mut with_room: Vec<&Worker> = Vec::new();
+    let mut withheld = None;
+    // The lowest price of the workers that could take the task, if all of them have GPUs.
+    let mut gpu_price = (common.resources.gpus.is_none() && common.gang.is_none()).then_some(u64::MAX);
+    for worker in state.workers() {
+        workers += 1;
+        any_spot |= worker.spec.spot;
+        let unreserved = obstacle(state, worker, common, now, &mut expressions);
+        let could_fit = unreserved.as_ref().is_none_or(Obstacle::may_end);
+        let unreserved = taken_port(state, worker, job).filter(|_| could_fit).or(unreserved);
+        let has_room = unreserved.is_none();
+        let quota = full.on(worker, common).filter(|_| has_room || unreserved == Some(Obstacle::Busy));
+        with_room.extend((has_room && quota.is_none()).then_some(worker));
+        let first = quota.map(Obstacle::Reserved).or_else(|| reserved.obstacle(job, no, worker, unreserved));
+        if has_room && withheld.is_none() {
+            withheld = first.as_ref().map(Obstacle::text);
+        }
+        match first {
+            // Each constraint has its own number of workers.
+            Some(Obstacle::Constraints(broken)) => {
+                for text in broken {
+                    found.entry(Obstacle::Constraints(vec![text])).or_default().push(worker.id);
+                }
+            }
+            Some(obstacle) => {
+                // A worker that leaves does not return, so the task does not wait for it.
+                let may_return = obstacle.is_away() && obstacle != Obstacle::Leaves;
+                if may_return && away::fits(worker, common, &mut expressions) {
+                    away.push(worker);
+                }
+                found.entry(obstacle).or_default().push(worker.id);
+            }
+            None => {
+                fitting += 1;
+                spot_fits |= worker.spec.spot;
+                let price = micro_usd_per_hour(&worker.spec, state.fleet());
+                gpu_price = gpu_price.filter(|_| !worker.spec.devices.is_empty()).map(|low| low.min(price));
+                if has_failed && is_avoided(state, job, no, worker.id, now) {
+                    avoided.push(&worker.spec.name);
+                }
+            }
+        }
+    }
+    // If an existing worker can take the task later, the task does not wait for a machine that is not
+    // ordered.
+    let may_end = found.keys().any(Obstacle::may_end);
+    let lacks_room = fitting < needed(common);
+    let candidate = if lacks_room { pool_order::candidate(state, common) } else { None };
+    let too_small =
+        if lacks_room && candidate.is_none() { pool_order::too_small(state, common) } else { None };
+    let needs_machine = !may_end && away.is_empty();
+    let mut note = None;
+    match (candidate, too_small) {
+        (Some(candidate), _) if candidate.is_ordered || needs_machine || candidate.is_limited_by_others() => {
+            blockers.push(Blocker::new(candidate.reason(), 0));
+        }
+        (None, Some(reason)) if needs_machine => blockers.push(Blocker::new(reason, 0)),
+        _ if workers == 0 => blockers.push(Blocker::new("the cluster has no workers", 1)),
+        (Some(candidate), _) => note = candidate.limit(),
+        (None, reason) => note = reason,
+    }
+    // Idle machines with GPUs are left to a cheaper pool, see `scheduler/spared.rs`.
+    if let Some(gpu_price) = gpu_price.filter(|_| fitting > 0) {
+        let cheaper = pool_order::candidate(state, common)
+            .filter(|pool| pool.is_ordered && pool.price.is_some_and(|price| price < gpu_price));
+        blockers.extend(cheaper.map(|pool| Blocker::new(pool.reason(), 0)));
+    }
+    // If all workers are away, the count of each state is reason enough.
+    let is_waited_for = fitting == 0 && !may_end && workers > away.len() as u64;
+    if is_waited_for && common.gang.is_none() {
+        blockers.extend(away::reason(state, &away).map(|reason| Blocker::new(reason, 0)));
+    }
+    // Without another worker that could run it, the task would use one of these again.
+    if (1..=WORKERS_MAX).contains(&avoided.len())
+        && avoided.len() as u64 == fitting
+        && found.contains_key(&Obstacle::Busy)
+    {
+        let reason = format!("it failed on {} and waits for another worker", avoided.join(" and "));
+        blockers.push(Blocker::new(reason, 0));
+    }
+    if let Some(deadline) = common.deadline.as_deref().filter(|_| any_spot && !spot_fits) {
+        let newest = state.checkpoints(IndexRef::new(job.id, no, index.unwrap_or(0))).last();
+        let worked = newest.map_or(0, |checkpoint| checkpoint.worked_ms);
+        if would_wait(&standing(deadline, job.submitted.tick, worked, now)) {
+            let reason = "no spot worker has room, and the deadline leaves time to wait for one";
+            blockers.push(Blocker::new(reason, 0));
+        }
+    }
+    let gang = common.gang.as_deref().filter(|_| workers > 0);
+    let reason = gang.and_then(|gang| of_gang(state, gang, workers, fitting));
+    blockers.extend(reason.map(|reason| Blocker::new(reason, 0)));
+    if fitting == 0 && found.keys().any(|obstacle| matches!(obstacle, Obstacle::Breaker(_))) {
+        blockers.push(Blocker::new("every worker with room is paused by its circuit breaker", 0));
+    }
+    if fitting < needed(common) {
+        // If a worker could take the task later, the task waits for that one. What keeps it from the
+        // others is no reason then, however many they are. The same applies to constraints if a worker
+        // satisfies all of them.
+        let has_candidate = found.keys().any(Obstacle::is_of_candidate);
+        let rank = |obstacle: &Obstacle| match obstacle {
+            Obstacle::Constraints(_) if has_candidate => 3,
+            Obstacle::Reserved(_) => 0,
+            obstacle if obstacle.may_end() => 1,
+            _ => 2,
+        };
+        let mut of_each: Vec<(u8, Blocker)> = found
+            .into_iter()
+            .map(|(obstacle, ids)| (rank(&obstacle), of_workers(state, &obstacle, &ids)))
+            .collect();
+        of_each.order_by_key(|(rank, blocker)| (*rank, Reverse(blocker.count)));
+        blockers.extend(of_each.into_iter().map(|(_, blocker)| blocker));
+    }
+    let shorter = if fitting == 0 { reserved.change(job, no, &with_room) } else { None };
+    Found { blockers, note, may_end, shorter, withheld, fitting, workers }
+}
+
+/// What a gang lacks on all workers together, apart from the obstacles of each worker.
+fn of_gang(state: &State, gang: &Gang, workers: u64, fitting: u64) -> Option<String> {
+    let needed = u64::from(gang.min);
+    if let Some(label) = &gang.require
+        && !state.workers().any(|worker| worker.spec.labels.contains_key(label))
+    {
+        return Some(format!("no worker has the label `{label}`, which `topology` requires"));
+    }
+    let needs = format!("the task needs {needed} workers at the same time");
+    if workers < needed {
+        return Some(format!("{needs}; the cluster has {workers}"));
+    }
+    (1..needed).contains(&fitting).then(|| format!("{needs}; {fitting} of {workers} can take it now"))
+}
+
+fn of_workers(state: &State, obstacle: &Obstacle, ids: &[WorkerId]) -> Blocker {
+    let mut holders: BTreeSet<JobId> = BTreeSet::new();
+    if *obstacle == Obstacle::Busy {
+        let tokens = ids.iter().flat_map(|id| state.tokens_of(*id));
+        holders.extend(tokens.filter_map(|token| state.attempt(token).map(|a| a.at.job)));
+    }
+    Blocker {
+        holders: holders.into_iter().take(NAMED_MAX).collect(),
+        ..Blocker::new(obstacle.text(), ids.len() as u64)
+    }
+}
+
+/// Blockers that do not depend on workers, and the suggested change. `None` if the task is ready.
+fn of_job(
+    cluster: &State,
+    job: &Job,
+    no: TaskNo,
+    index: Option<u32>,
+    now: Tick,
+) -> Option<(Vec<Blocker>, Option<String>)> {
+    let (run, spec) = (job.task(no), &job.spec.tasks[no.0 as usize]);
+    let one = |reason: String| Some((vec![Blocker::new(reason, 1)], None));
+    let release = |name: String| Some(format!("muster release {name}"));
+    let state = index.and_then(|i| run.indices.state(i));
+    if matches!(run.phase, Phase::Done(_)) || state.is_some_and(|s| s.is_terminal() || s == IndexState::Live)
+    {
+        return Some((Vec::new(), None));
+    }
+    if job.held {
+        let runs = if job.live > 0 { "; tasks that already run continue" } else { "" };
+        let reason = match spent_budget(cluster, job) {
+            Some(scope) => format!("held: the budget of {scope} is spent"),
+            None => format!("the job is on hold{runs}"),
+        };
+        return Some((vec![Blocker::new(reason, 1)], release(job.id.to_string())));
+    }
+    if run.held || state == Some(IndexState::Held) {
+        let why = run.reason.as_deref().map_or_else(String::new, |reason| format!(": {reason}"));
+        let name = format!("{}.{}", job.id, spec.name);
+        return Some((vec![Blocker::new(format!("the task is on hold{why}"), 1)], release(name)));
+    }
+    match run.phase {
+        Phase::Waiting if spec.needs.is_empty() && job.spec.has_after() => return one(cluster.awaited(job)?),
+        Phase::Waiting => return Some((parents(cluster, job, no), None)),
+        Phase::Asking => return one("the `when:` condition is being evaluated".to_owned()),
+        Phase::Looking(_) => return one("earlier results are being looked up".to_owned()),
+        Phase::Gated => {
+            let blocker = Blocker::new(job.common(no).approval()?.reason(), 1);
+            return Some((vec![blocker], Some(format!("muster approve {}.{}", job.id, spec.name))));
+        }
+        Phase::Deploying => return Some(rollout::blockers(cluster, job, no, now)),
+        Phase::Open | Phase::Done(_) => {}
+    }
+    let count = |state| run.indices.count(state);
+    if count(IndexState::Pending) == 0 {
+        let held = count(IndexState::Held);
+        if held == 0 {
+            return Some((Vec::new(), None));
+        }
+        let why = run.reason.as_deref().map_or_else(String::new, |reason| format!(": {reason}"));
+        let blocker = Blocker::new(format!("indices are on hold{why}"), u64::from(held));
+        return Some((vec![blocker], release(format!("{}.{}", job.id, spec.name))));
+    }
+    let live = count(IndexState::Live);
+    if let Some(max) = spec.max_running().filter(|max| live >= *max) {
+        let reason = format!("{live} indices are running, and max_running is {max}");
+        return Some((vec![Blocker::new(reason, 1)], Some(format!("raise max_running above {max}"))));
+    }
+    let late = run.indices.memories().filter(|(i, memory)| {
+        memory.not_before > now
+            && run.indices.state(*i) == Some(IndexState::Pending)
+            && index.is_none_or(|wanted| wanted == *i)
+    });
+    let late: Vec<_> =
+        late.map(|(_, memory)| (memory.not_before.since(now), memory.cause.as_ref())).collect();
+    let is_all = index.is_some() || late.len() as u32 == count(IndexState::Pending);
+    if let Some((ms, cause)) = late.iter().min_by_key(|(ms, _)| *ms).filter(|_| is_all) {
+        let least = ms.div_ceil(1000);
+        let reason = match cause.and_then(store_outage) {
+            Some(why) => format!("{why}; the next attempt starts in {least} s"),
+            None => format!("the next attempt after a failure starts in {least} s"),
+        };
+        return Some((vec![Blocker::new(reason, late.len() as u64)], None));
+    }
+    None
+}
+
+/// The spent budget that holds the job. `None` if a user does.
+fn spent_budget(state: &State, job: &Job) -> Option<Scope> {
+    let scopes = [Scope::Job(job.id), Scope::Queue(job.spec.queue.clone())];
+    let holds = |row: &BudgetRow| row.acted && row.budget.on_exceed == OnExceed::Hold;
+    scopes.into_iter().find(|scope| state.ledger().budgets().get(scope).is_some_and(holds))
+}
+
+/// The parents that have not ended, grouped by state.
+fn parents(cluster: &State, job: &Job, no: TaskNo) -> Vec<Blocker> {
+    let needs = job.spec.tasks[no.0 as usize].needs.iter();
+    let open = needs.filter(|need| job.task(need.task).outcome().is_none());
+    let mut by_state: BTreeMap<&'static str, (u64, Vec<&str>)> = BTreeMap::new();
+    for need in open {
+        let (count, names) = by_state.entry(parent_state(cluster, job, need.task)).or_default();
+        *count += 1;
+        if names.len() < NAMED_MAX {
+            names.push(&job.spec.tasks[need.task.0 as usize].name);
+        }
+    }
+    let blocker = |(state, (count, names)): (&str, (u64, Vec<&str>))| {
+        let names = names.join(", ");
+        let reason = match (state, count) {
+            (STORING, _) => format!("the task needs {names}, whose results are being stored"),
+            (_, 1) => format!("the task needs {names}, which is {state}"),
+            _ => format!("the task needs {names}, which are {state}"),
+        };
+        Blocker::new(reason, count)
+    };
+    by_state.into_iter().map(blocker).collect()
+}
+
+/// The state of a parent. A task whose programs have all finished counts as running until its results
+/// are stored, which would suggest that its program still runs.
+fn parent_state(cluster: &State, job: &Job, no: TaskNo) -> &'static str {
+    let count = |state| job.task(no).indices.count(state);
+    let has_live = count(IndexState::Live) > 0;
+    let only_stores = has_live
+        && count(IndexState::Pending) + count(IndexState::Held) == 0
+        && cluster.live_of_task(job.id, no).all(|attempt| attempt.is_storing() && !attempt.is_cut());
+    if only_stores { STORING } else { job.task_state(no) }
+}
+
+/// Position of the task among the ready tasks of its queue, from 1.
+fn position(state: &State, job: &Job, no: TaskNo) -> u64 {
+    let mine = (Reverse(job.spec.priority), job.id);
+    let is_ready = |job: &Job, no: TaskNo| {
+        let run = job.task(no);
+        run.phase == Phase::Open && !run.held && run.indices.count(IndexState::Pending) > 0
+    };
+    let ready = |job: &Job, below: u32| (0..below).filter(|n| is_ready(job, TaskNo(*n))).count() as u64;
+    let others = state.jobs().filter(|j| !j.held && j.spec.queue == job.spec.queue);
+    let before = others.filter(|j| (Reverse(j.spec.priority), j.id) < mine);
+    before.map(|j| ready(j, j.tasks().len() as u32)).sum::<u64>() + ready(job, no.0) + 1
+}

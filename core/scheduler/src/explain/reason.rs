@@ -1,0 +1,347 @@
+//! The reason why nothing of a job or task runs, in a few words for lists. It is the most important
+//! blocker of [`super::explain`].
+
+use super::avoided_worker::has_failed;
+use super::blocker::Obstacle;
+use super::queue::{FullModels, models, of_queue};
+use super::reserved::Reserved;
+use super::{Blocker, of_cluster, of_command, of_job};
+use crate::reserving::kept_reservations::KeptReservation;
+use muster_documents::EndFacts;
+use muster_model::ids::{IndexRef, TaskNo};
+use muster_model::jobs::attempt::{Attempt, AttemptState, StopReason};
+use muster_model::jobs::job::{IndexState, TaskOutcome};
+use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::jobs::placement::Seat;
+use muster_model::queues::QueueTree;
+use muster_model::time::Tick;
+use muster_model::values::rfc3339::rfc3339;
+use muster_state::{Job, Phase, State};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of workers that are checked for one list. A list of 1,000 different jobs in a
+/// cluster of 10,000 workers would otherwise take seconds.
+const CHECKS_MAX: usize = 100_000;
+
+/// Finds reasons for one list. Tasks with equal settings wait for the same reason, which is
+/// determined only once.
+pub struct Reasons<'a> {
+    state: &'a State,
+    now: Tick,
+    /// Reasons by the settings of the task and the holders of the reservations that restrict it.
+    known: BTreeMap<(&'a TaskCommon, Vec<IndexRef>), Option<String>>,
+    /// Number of workers that may still be checked.
+    checks: usize,
+    /// What the queues use, if they have limits.
+    queues: Option<QueueTree>,
+    /// The GPU models of the cluster, if the queues have limits.
+    models: BTreeSet<&'a str>,
+    reserved: Reserved<'a>,
+}
+
+impl<'a> Reasons<'a> {
+    #[must_use]
+    pub fn new(state: &'a State, now: Tick) -> Self {
+        let queues = state.queue_settings().specs().has_limits().then(|| state.queue_tree());
+        Self {
+            state,
+            now,
+            known: BTreeMap::new(),
+            checks: CHECKS_MAX,
+            models: if queues.is_some() { models(state) } else { BTreeSet::new() },
+            queues,
+            reserved: Reserved::new(state, now, &[]),
+        }
+    }
+
+    /// Uses the reservations of the leader.
+    #[must_use]
+    pub fn with_reservations(self, kept: &'a [KeptReservation]) -> Self {
+        Self { reserved: Reserved::new(self.state, self.now, kept), ..self }
+    }
+
+    /// Why nothing of the job runs or responds, or why it failed. `None` if nothing failed, or if
+    /// something runs and nothing is on hold.
+    pub fn of_job(&mut self, job: &'a Job) -> Option<String> {
+        if job.open == 0 {
+            return failure(job);
+        }
+        let all = || (0..).map(TaskNo).take(job.tasks().len());
+        if job.live > 0 {
+            return standstill(self.state, self.state.live_of_job(job.id))
+                .or_else(|| all().find_map(|no| self.hold(job, no)));
+        }
+        let is_ready = |no: &TaskNo| {
+            let run = job.task(*no);
+            run.phase == Phase::Open && !run.held && run.indices.count(IndexState::Pending) > 0
+        };
+        // A task that can run next is more informative than tasks that depend on it.
+        let next = all()
+            .find(is_ready)
+            .or_else(|| all().find(|no| matches!(job.task(*no).phase, Phase::Gated | Phase::Deploying)))
+            .or_else(|| all().find(|no| job.task(*no).outcome().is_none()))?;
+        self.of_task(job, next)
+    }
+
+    /// Why nothing of the task runs or responds. `None` if it has ended, or if something runs
+    /// and it is not on hold.
+    pub fn of_task(&mut self, job: &'a Job, no: TaskNo) -> Option<String> {
+        let run = job.task(no);
+        if run.outcome().is_some() {
+            return None;
+        }
+        if run.indices.count(IndexState::Live) > 0 {
+            return standstill(self.state, self.state.live_of_task(job.id, no))
+                .or_else(|| self.hold(job, no));
+        }
+        if let Some((blockers, _)) = of_job(self.state, job, no, None, self.now) {
+            return most_important(blockers);
+        }
+        if let Some(blocker) = of_command(self.state, job, no, self.now) {
+            return Some(blocker.reason);
+        }
+        if let Some(blocker) = self.queues.as_mut().and_then(|queues| of_queue(queues, job, no)) {
+            return Some(blocker.reason);
+        }
+        let common = job.common(no);
+        let full = match &mut self.queues {
+            Some(queues) => FullModels::new(queues, &self.models, job, no),
+            None => FullModels::default(),
+        };
+        // With a deadline, the reason also depends on the progress of the job, and after a failure
+        // on the worker where it happened.
+        let is_shared = common.deadline.is_none() && full.is_empty() && !has_failed(job, no, None)
+            // A reservation may admit only one queue.
+            && self.state.reservations().values().all(|reservation| reservation.queue.is_none());
+        if is_shared && let Some(known) = self.known.get(&(common, self.reserved.known_holders(job, no))) {
+            return known.clone();
+        }
+        let workers = self.state.workers().count();
+        if workers > self.checks {
+            return Some("waits for resources".to_owned());
+        }
+        self.checks -= workers;
+        let found = of_cluster(self.state, job, no, None, self.now, &self.reserved, &full);
+        // Busy workers are not the reason if another one has room.
+        let reason = match most_important(found.blockers) {
+            Some(busy) if busy == Obstacle::Busy.text() => found.withheld.or(Some(busy)),
+            other => other,
+        };
+        if is_shared {
+            self.known.insert((common, self.reserved.known_holders(job, no)), reason.clone());
+        }
+        reason
+    }
+
+    /// The hold of an unfinished task or of its job. The state `running` does not show it.
+    fn hold(&self, job: &Job, no: TaskNo) -> Option<String> {
+        if !job.held && !job.task(no).held {
+            return None;
+        }
+        most_important(of_job(self.state, job, no, None, self.now)?.0)
+    }
+}
+
+/// Why a live attempt does not run, the most important reason last.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Standstill {
+    /// A user has cancelled it, and its program may still save.
+    IsCancelled,
+    /// Its program has ended.
+    Stores,
+    /// It has to start or stop, and the shim of its worker does not answer.
+    ShimHangs,
+    /// It was granted before a restore, and may still run on its old worker.
+    IsFromBackup,
+    /// It may still run, until its lease is over.
+    IsUnreachable,
+    /// The same, because another incarnation of its worker has registered. The latest end of the lease, ms
+    /// since 1970.
+    IsReplaced(i64),
+}
+
+impl Standstill {
+    fn of(state: &State, attempt: &Attempt) -> Option<Self> {
+        match (state.is_unreachable(attempt), attempt.is_storing()) {
+            (true, _) if state.is_from_backup(attempt.token) => Some(Self::IsFromBackup),
+            (true, _) => Some(state.replaced_until(attempt).map_or(Self::IsUnreachable, Self::IsReplaced)),
+            (false, true) => Some(Self::Stores),
+            (false, false) if waits_for_shim(state, attempt) => Some(Self::ShimHangs),
+            (false, false) => (attempt.stop == Some(StopReason::Cancel)).then_some(Self::IsCancelled),
+        }
+    }
+
+    fn text(self) -> String {
+        match self {
+            Self::IsCancelled => "cancelled; its programs are ending".to_owned(),
+            Self::Stores => "results are being stored".to_owned(),
+            Self::ShimHangs => "the shim of its worker does not answer".to_owned(),
+            Self::IsFromBackup => "waits until the lease on the old worker is over".to_owned(),
+            Self::IsUnreachable => "its worker stopped responding".to_owned(),
+            Self::IsReplaced(until) => {
+                format!("unreachable: its machine was replaced; starts again at {}", rfc3339(until))
+            }
+        }
+    }
+}
+
+/// Whether a worker can neither start nor stop this attempt, because its shim hangs.
+fn waits_for_shim(state: &State, attempt: &Attempt) -> bool {
+    let hangs = |seat: &Seat| state.worker(seat.worker).is_some_and(|worker| worker.shim_hangs);
+    matches!(attempt.state, AttemptState::Starting | AttemptState::Stopping)
+        && attempt.seats.iter().any(hangs)
+}
+
+/// The reason for live attempts of which none runs. `None` if one runs.
+fn standstill<'a>(state: &State, live: impl Iterator<Item = &'a Attempt>) -> Option<String> {
+    let mut most: Option<Standstill> = None;
+    for attempt in live {
+        most = most.max(Some(Standstill::of(state, attempt)?));
+    }
+    most.map(Standstill::text)
+}
+
+/// The first blocker that concerns the whole task or will end by itself, else the most frequent one.
+fn most_important(blockers: Vec<Blocker>) -> Option<String> {
+    let at = blockers.iter().position(|b| b.count == 0 || !b.holders.is_empty()).unwrap_or(0);
+    blockers.into_iter().nth(at).map(|blocker| blocker.reason)
+}
+
+/// Why the job failed. Names the task if only one failed; the limits of another one could be wrong.
+fn failure(job: &Job) -> Option<String> {
+    let cause = job.first_failure.as_ref().filter(|_| !job.cancelled)?;
+    let is_failed = |no: &TaskNo| job.task(*no).outcome() == Some(TaskOutcome::Failed);
+    let mut failed = (0..).map(TaskNo).take(job.tasks().len()).filter(is_failed);
+    let (Some(no), None) = (failed.next(), failed.next()) else {
+        return Some(EndFacts::default().text(cause));
+    };
+    // Only a job with a single index is known to have ended with the failed attempt.
+    let ended = job.ended.filter(|_| job.counts().total == 1).or(job.started).unwrap_or(job.submitted);
+    let text = EndFacts::of(&job.spec, no, None, &job.notes, ended.tick).text(cause);
+    let name = job.spec.task(no).map_or("", |task| &task.name);
+    Some(if job.tasks().len() == 1 { text } else { format!("{name}: {text}") })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::command::{Command, Report, ReportKind};
+    use muster_model::ids::{JobId, Token};
+    use muster_model::version::CURRENT;
+    use muster_state::test_state::{TestJob, TestState, at, whole};
+
+    fn reason(test: &TestState, job: u64) -> Option<String> {
+        Reasons::new(&test.state, Tick(test.tick)).of_job(test.state.job(JobId(job)).expect("there"))
+    }
+
+    #[test]
+    fn reason_names_what_a_waiting_job_lacks() {
+        let mut test = TestState::with_worker(1);
+        let holder = test.submit(&TestJob::new().task(&[]).gpus(1));
+        test.place(at(holder, 0, 0), &[0]).expect("placed");
+        assert_eq!(reason(&test, holder), None);
+
+        let waiting = test.submit(&TestJob::new().task(&[]).gpus(1));
+        assert_eq!(reason(&test, waiting).as_deref(), Some("other tasks use the resources"));
+        let gang = test.submit(&TestJob::new().task(&[]).workers(4, 4));
+        let lacks = "the task needs 4 workers at the same time; the cluster has 1";
+        assert_eq!(reason(&test, gang).as_deref(), Some(lacks));
+        let request = test.request();
+        test.apply(Command::Hold { request, target: whole(gang) });
+        assert_eq!(reason(&test, gang).as_deref(), Some("the job is on hold"));
+    }
+
+    #[test]
+    fn hold_is_the_reason_while_all_tasks_run() {
+        let mut test = TestState::with_worker(1);
+        let job = test.submit(&TestJob::new().task(&[]).gpus(1));
+        test.place(at(job, 0, 0), &[0]).expect("placed");
+        let mut task = whole(job);
+        task.task = Some(TaskNo(0));
+        for (target, expected) in [
+            (task, "the task is on hold"),
+            (whole(job), "the job is on hold; tasks that already run continue"),
+        ] {
+            let request = test.request();
+            test.apply(Command::Hold { request, target });
+            assert_eq!(reason(&test, job).as_deref(), Some(expected));
+            let mut reasons = Reasons::new(&test.state, Tick(test.tick));
+            let of_task = reasons.of_task(test.state.job(JobId(job)).expect("there"), TaskNo(0));
+            assert_eq!(of_task.as_deref(), Some(expected));
+        }
+        let request = test.request();
+        test.apply(Command::Release { request, target: whole(job) });
+        assert_eq!(reason(&test, job), None);
+    }
+
+    #[test]
+    fn reason_of_a_running_job_is_that_no_worker_responds() {
+        let mut test = TestState::with_worker(0);
+        test.apply(Command::SetVersion { version: CURRENT });
+        let job = test.submit(&TestJob::new().task(&[]).lease(600_000));
+        let index = at(job, 0, 0);
+        let token = test.place(index, &[]).expect("placed");
+        test.start(1, token, index);
+        assert_eq!(reason(&test, job), None);
+
+        test.lose("a");
+        let expected = Some("its worker stopped responding");
+        assert_eq!(reason(&test, job).as_deref(), expected);
+        let mut reasons = Reasons::new(&test.state, Tick(test.tick));
+        let of_task = reasons.of_task(test.state.job(JobId(job)).expect("there"), TaskNo(0));
+        assert_eq!(of_task.as_deref(), expected);
+
+        test.apply(Command::Restored);
+        let expected = Some("waits until the lease on the old worker is over");
+        assert_eq!(reason(&test, job).as_deref(), expected);
+    }
+
+    #[test]
+    fn reason_of_an_attempt_on_a_replaced_machine_names_the_end_of_its_lease() {
+        let mut test = TestState::with_worker(0);
+        test.apply(Command::SetVersion { version: CURRENT });
+        let job = test.submit(&TestJob::new().task(&[]).lease(600_000));
+        let token = test.place(at(job, 0, 0), &[]).expect("placed");
+        test.start(1, token, at(job, 0, 0));
+        test.register("w1", 0, "b", &[]);
+        let expected =
+            "unreachable: its machine was replaced; starts again at 1970-01-01T00:10:06.500Z".to_owned();
+        assert_eq!(reason(&test, job), Some(expected));
+    }
+
+    #[test]
+    fn reason_of_a_job_whose_programs_have_ended_is_that_results_are_stored() {
+        let mut test = TestState::with_worker(0);
+        test.apply(Command::SetVersion { version: CURRENT });
+        let job = test.submit(&TestJob::new().task(&[]));
+        let index = at(job, 0, 0);
+        let token = test.place(index, &[]).expect("placed");
+        test.start(1, token, index);
+        let report = Report { token: Token(token), rank: 0, at: index, kind: ReportKind::Storing };
+        test.report(1, report);
+        assert_eq!(reason(&test, job).as_deref(), Some("results are being stored"));
+    }
+
+    #[test]
+    fn reason_of_a_cancelled_job_is_that_its_programs_are_ending() {
+        let mut test = TestState::with_worker(0);
+        let job = test.submit(&TestJob::new().task(&[]));
+        let token = test.place(at(job, 0, 0), &[]).expect("placed");
+        test.start(1, token, at(job, 0, 0));
+        let request = test.request();
+        test.apply(Command::Cancel { request, target: whole(job) });
+        assert_eq!(reason(&test, job).as_deref(), Some("cancelled; its programs are ending"));
+    }
+
+    #[test]
+    fn reason_is_determined_once_for_equal_tasks() {
+        let mut test = TestState::with_worker(0);
+        let job = TestJob::new().task(&[]).constraint("worker.pool == 'x'");
+        let (first, second) = (test.submit(&job), test.submit(&job));
+        let mut reasons = Reasons::new(&test.state, Tick(test.tick));
+        let mut of = |job: u64| reasons.of_job(test.state.job(JobId(job)).expect("there"));
+        let expected = Some("the constraint `worker.pool == 'x'` is not satisfied".to_owned());
+        assert_eq!((of(first), of(second)), (expected.clone(), expected));
+        assert_eq!((reasons.known.len(), reasons.checks), (1, CHECKS_MAX - 1));
+    }
+}

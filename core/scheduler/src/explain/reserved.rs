@@ -1,0 +1,215 @@
+//! Which reservation keeps a task from a worker. Reservations of waiting tasks are not in the state, so they
+//! come from the leader.
+
+use super::NAMED_MAX;
+use super::blocker::{Obstacle, masked};
+use super::suggestion::End;
+use crate::forecast::{RunTimes, Snapshot};
+use crate::plan::{Policy, plan};
+use crate::reserving::kept_reservations::KeptReservation;
+use crate::reserving::reservations::{Asker, TaskReservation};
+use crate::view::View;
+use crate::workers::feasible::{fit, fits_empty};
+use muster_model::ids::{IndexRef, TaskNo};
+use muster_model::jobs::job::IndexState;
+use muster_model::sort::Order;
+use muster_model::time::Tick;
+use muster_model::values::duration::Millis;
+use muster_model::values::rfc3339::rfc3339;
+use muster_model::version::RESERVATIONS;
+use muster_model::workers::worker::Worker;
+use muster_state::{Job, Phase, State};
+use std::cell::OnceCell;
+use std::cmp::Reverse;
+
+/// Maximum number of workers, attempts and tasks for which an explanation makes a plan.
+const PLANNED_MAX: usize = 5_000;
+/// Maximum number of attempts for whose end an explanation makes a plan.
+const ENDS_MAX: usize = 3;
+
+/// Whether an explanation has the time for a plan.
+fn is_small(state: &State) -> bool {
+    let tasks: usize = state.jobs().filter(|job| job.open > 0).map(|job| job.tasks().len()).sum();
+    tasks + state.workers().count() + state.live().count() <= PLANNED_MAX
+}
+
+/// The reservations of waiting tasks. `kept` are those of the last cycle of the leader. In a small cluster, a
+/// plan adds what the leader has not planned yet.
+#[must_use]
+pub fn task_reservations(state: &State, now: Tick, kept: &[KeptReservation]) -> Vec<TaskReservation> {
+    let waits = |job: &Job| {
+        job.tasks().iter().any(|run| run.phase == Phase::Open && run.indices.count(IndexState::Pending) > 0)
+    };
+    if state.version() < RESERVATIONS || !state.jobs().filter(|job| job.open > 0).any(waits) {
+        return Vec::new();
+    }
+    if !is_small(state) {
+        let restored = |kept: &KeptReservation| {
+            let job = state.job(kept.at.job).filter(|job| !job.held)?;
+            let run = job.tasks().get(kept.at.task.0 as usize)?;
+            kept.restored(&job.spec).filter(|_| !run.held && run.indices.count(IndexState::Pending) > 0)
+        };
+        return kept.iter().filter_map(restored).collect();
+    }
+    let mut view = View::default();
+    view.learn(state.full_delta());
+    state.workers().for_each(|worker| view.set_connected(worker.id, true));
+    view.seed_reservations(kept);
+    view.wake(now);
+    let _ = plan(&mut view, now, &Policy::default());
+    let before_its_turn = |held: &TaskReservation| TaskReservation { is_renewed: false, ..held.clone() };
+    view.task_reservations().iter().map(before_its_turn).collect()
+}
+
+/// The reservations of a state. Those of tasks are only calculated if they are needed.
+pub(super) struct Reserved<'a> {
+    state: &'a State,
+    now: Tick,
+    kept: &'a [KeptReservation],
+    of_tasks: OnceCell<Vec<TaskReservation>>,
+}
+
+impl<'a> Reserved<'a> {
+    pub fn new(state: &'a State, now: Tick, kept: &'a [KeptReservation]) -> Self {
+        Self { state, now, kept, of_tasks: OnceCell::new() }
+    }
+
+    /// The holders of the reservations that restrict the task. Empty as long as no answer has needed them.
+    pub fn known_holders(&self, job: &Job, no: TaskNo) -> Vec<IndexRef> {
+        if self.of_tasks.get().is_none() {
+            return Vec::new();
+        }
+        self.before(job, no).map(TaskReservation::at).collect()
+    }
+
+    /// The workers that the task itself has reserved, and its reserved start. That is no promise: the
+    /// forecast also knows the tasks that come first.
+    pub fn own(&self, job: &Job, no: TaskNo) -> Option<String> {
+        let held = self.of_tasks().iter().find(|held| held.at().job == job.id && held.at().task == no)?;
+        let workers = held.workers().filter_map(|id| self.state.worker(id));
+        let mut names: Vec<&str> = workers.take(NAMED_MAX).map(|worker| worker.spec.name.as_str()).collect();
+        names.sort_unstable();
+        let more = if held.later.len() > NAMED_MAX { ", …" } else { "" };
+        let start = match held.start() {
+            Some(start) => {
+                let wall = job.submitted.wall.0.saturating_add_unsigned(start.since(job.submitted.tick));
+                format!("by {}", rfc3339(wall))
+            }
+            None => "when running tasks make room".to_owned(),
+        };
+        let names = names.join(", ");
+        Some(format!(
+            "the task has reserved {names}{more} to start {start}; tasks that come first can delay it"
+        ))
+    }
+
+    /// The first of these attempts after whose end the scheduler starts the task, or this index of it. Those
+    /// on workers that the task has reserved come first. `None` also if the cluster is too large for a plan.
+    pub fn decisive_end<'e>(
+        &self,
+        job: &Job,
+        no: TaskNo,
+        index: Option<u32>,
+        mut ends: Vec<End<'e>>,
+    ) -> Option<End<'e>> {
+        if !is_small(self.state) {
+            return None;
+        }
+        let is_own = |at: IndexRef| at.job == job.id && at.task == no;
+        let own = self.of_tasks().iter().find(|held| is_own(held.at()));
+        ends.order_by_key(|(_, worker)| !own.is_some_and(|held| held.keeps(worker.id)));
+        let mut snapshot =
+            Snapshot::of(self.state, &RunTimes::default(), self.now).with_reservations(self.kept.to_vec());
+        if self.state.job(job.id).is_none() {
+            snapshot = snapshot.with_job(job);
+        }
+        let is_asked = |at: IndexRef| is_own(at) && index.is_none_or(|index| index == at.index);
+        ends.into_iter().take(ENDS_MAX).find(|(attempt, _)| {
+            snapshot.placed_after(attempt).iter().any(|placement| is_asked(placement.at))
+        })
+    }
+
+    /// The obstacle of the worker with its reservations. `other` is the one without them.
+    pub fn obstacle(
+        &self,
+        job: &Job,
+        no: TaskNo,
+        worker: &Worker,
+        other: Option<Obstacle>,
+    ) -> Option<Obstacle> {
+        match other {
+            None => self.of_operator(job, no, worker).or_else(|| self.of_task(job, no, worker)),
+            Some(Obstacle::Busy) => self.of_operator(job, no, worker).or(other),
+            Some(_) => other,
+        }
+    }
+
+    /// Whether a reservation could keep the task from resources that become free, or that a smaller request
+    /// would get.
+    pub fn restricts(&self, job: &Job, no: TaskNo) -> bool {
+        let is_large = |worker: &Worker| fits_empty(&job.common(no).resources, &worker.spec);
+        let mut of_tasks =
+            self.before(job, no).flat_map(|held| held.workers().filter(move |id| held.keeps(*id)));
+        self.state.workers().any(|worker| self.of_operator(job, no, worker).is_some() && is_large(worker))
+            || of_tasks.any(|id| self.state.worker(id).is_some_and(is_large))
+    }
+
+    /// A time limit with which the task could use a reserved worker now.
+    pub fn change(&self, job: &Job, no: TaskNo, free: &[&Worker]) -> Option<String> {
+        let common = job.common(no);
+        let gap_ms = |worker: &Worker| {
+            let refusing = self.state.reservations().values().filter(|reservation| {
+                reservation.workers.contains(&worker.spec.name)
+                    && !reservation.admits(&job.spec.queue, None, self.now)
+            });
+            let asker = asker(job, no);
+            let held = self.of_tasks().iter().filter(|held| held.keeps(worker.id));
+            let held = held.filter(|held| held.binds(&asker)).map(|held| held.until);
+            let start = refusing.map(|reservation| reservation.start.tick).chain(held).min()?;
+            Some(start.since(self.now).saturating_sub(common.stop.grace_ms))
+        };
+        // One minute is left for the user to make the change.
+        let minutes = (free.iter().copied().filter_map(gap_ms).max()? / 60_000).saturating_sub(1);
+        let time = Millis(minutes * 60_000);
+        (minutes > 0 && common.gang.is_none()).then(|| {
+            format!("set a time limit of at most {time} (`--time`): it then ends before the reservation")
+        })
+    }
+
+    fn of_tasks(&self) -> &[TaskReservation] {
+        self.of_tasks.get_or_init(|| task_reservations(self.state, self.now, self.kept))
+    }
+
+    /// The reservations of tasks that restrict this one.
+    fn before(&self, job: &Job, no: TaskNo) -> impl Iterator<Item = &TaskReservation> {
+        let (asker, now) = (asker(job, no), self.now);
+        self.of_tasks().iter().filter(move |held| held.restricts(&asker, now))
+    }
+
+    fn of_operator(&self, job: &Job, no: TaskNo, worker: &Worker) -> Option<Obstacle> {
+        let longest_ms = job.common(no).longest_ms();
+        let (name, reservation) = self.state.reservations().iter().find(|(_, reservation)| {
+            reservation.workers.contains(&worker.spec.name)
+                && !reservation.admits(&job.spec.queue, longest_ms, self.now)
+        })?;
+        let purpose = if reservation.queue.is_some() { "another queue" } else { "maintenance" };
+        let (start, end) = (rfc3339(reservation.start.wall.0), rfc3339(reservation.end.wall.0));
+        let text = format!("reservation {name} keeps the worker for {purpose} from {start} until {end}");
+        Some(Obstacle::Reserved(text))
+    }
+
+    fn of_task(&self, job: &Job, no: TaskNo, worker: &Worker) -> Option<Obstacle> {
+        let mut keeping = self.before(job, no).filter(|held| held.keeps(worker.id));
+        let (resources, spec) = (&job.common(no).resources, &worker.spec);
+        let devices = fit(resources, spec, &masked(self.state, spec, self.state.used(worker.id)))?;
+        let held = keeping.find(|held| !held.leaves((worker.id, spec), (resources, devices.as_slice())))?;
+        let text = format!("the free resources are reserved for job {}", held.at().job);
+        Some(Obstacle::Reserved(text))
+    }
+}
+
+/// The task as if it borrowed. One that comes first by its quota starts in the next cycle anyway.
+fn asker(job: &Job, no: TaskNo) -> Asker {
+    let class = (Reverse(job.spec.priority), job.id, job.spec.tasks[no.0 as usize].common);
+    Asker { class, spec: job.spec.clone(), borrows: true }
+}

@@ -1,0 +1,120 @@
+//! Placement of gangs in one scheduling cycle: workers for the ranks, the port, and the devices.
+
+use super::topology::{Candidate, labels, seats};
+use crate::view::View;
+use crate::workers::feasible::fit;
+use muster_model::command::Placement;
+use muster_model::ids::{IndexRef, WorkerId};
+use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::jobs::placement::{GANG_PORTS, Seat};
+use muster_model::jobs::retry::mix;
+use muster_model::jobs::slurm::host_order;
+use muster_model::time::Tick;
+use muster_model::workers::resources::Resources;
+use muster_model::workers::used_resources::Used;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Ports that gangs have taken in this cycle.
+pub(crate) struct Gangs {
+    now: Tick,
+    /// Ports by the worker of rank 0.
+    ports: BTreeMap<WorkerId, BTreeSet<u16>>,
+}
+
+impl Gangs {
+    pub(crate) fn new(now: Tick) -> Self {
+        Self { now, ports: BTreeMap::new() }
+    }
+
+    /// Places all ranks of the index, and adds their resources to `used`. `None` if the gang does
+    /// not fit now. `usable` are the workers for which its constraints hold.
+    pub(crate) fn place(
+        &mut self,
+        view: &View,
+        used: &mut BTreeMap<WorkerId, Used>,
+        usable: &[WorkerId],
+        common: &TaskCommon,
+        at: IndexRef,
+    ) -> Option<Placement> {
+        let gang = common.gang.as_deref()?;
+        let labels = labels(gang);
+        // 1. Choose the workers. One model for all ranks, in the order of preference, is better
+        //    than a mixture.
+        let (resources, mut workers) = choices(&common.resources).into_iter().find_map(|resources| {
+            let candidates = candidates(view, used, usable, &resources, &labels);
+            Some((resources, seats(gang, &candidates)?))
+        })?;
+        // Slurm lists nodes by name, and runs the script on the first. A topology has its own order.
+        if labels.is_empty() && view.jobs.get(&at.job).is_some_and(|job| job.spec.is_batch()) {
+            workers
+                .sort_by_key(|worker| view.workers.get(worker).map(|one| host_order(&one.worker.spec.name)));
+        }
+        // 2. Choose a free port on the worker of rank 0.
+        let port = self.port(view, *workers.first()?, at)?;
+        // 3. Choose the devices.
+        let mut taken = Vec::with_capacity(workers.len());
+        for worker in workers {
+            let view = view.workers.get(&worker)?;
+            let used = used.entry(worker).or_insert_with(|| view.used.clone());
+            let devices = fit(&resources, &view.worker.spec, used)?;
+            used.take(&resources, &devices);
+            taken.push(Seat { worker, devices });
+        }
+        Some(Placement { at, seats: taken, port })
+    }
+
+    /// A port of the worker that no live attempt uses. The search starts at a position that depends
+    /// on the index and the time, so that a port that another program uses is not tried twice in a
+    /// row.
+    fn port(&mut self, view: &View, worker: WorkerId, at: IndexRef) -> Option<u16> {
+        let taken = self.ports.entry(worker).or_insert_with(|| {
+            let live = view.tokens_of(worker).filter_map(|t| view.live.get(&t)).map(|l| &l.attempt);
+            live.filter(|a| a.port > 0 && a.first_worker() == worker).map(|a| a.port).collect()
+        });
+        let place = mix(at.job.0) ^ mix(u64::from(at.task.0) << 32 | u64::from(at.index)).rotate_left(7);
+        let seed = mix(place ^ mix(worker.0).rotate_left(13) ^ self.now.0);
+        let count = u64::from(GANG_PORTS.end - GANG_PORTS.start);
+        let port = |n: u64| GANG_PORTS.start + u16::try_from((seed % count + n) % count).unwrap_or(0);
+        let free = (0..count).map(port).find(|p| !taken.contains(p))?;
+        taken.insert(free);
+        Some(free)
+    }
+}
+
+/// The same request for each accepted model alone, then for all of them.
+fn choices(resources: &Resources) -> Vec<Resources> {
+    let Some(gpus) = resources.gpus.as_ref().filter(|g| g.model.len() > 1) else {
+        return vec![resources.clone()];
+    };
+    let only = |model: &String| {
+        let gpus =
+            Some(muster_model::workers::resources::GpuRequest { model: vec![model.clone()], ..gpus.clone() });
+        Resources { gpus, ..resources.clone() }
+    };
+    gpus.model.iter().map(only).chain([resources.clone()]).collect()
+}
+
+/// Workers with enough resources for one rank, fullest first. Those that have missed heartbeats are last.
+fn candidates(
+    view: &View,
+    used: &BTreeMap<WorkerId, Used>,
+    usable: &[WorkerId],
+    resources: &Resources,
+    labels: &[&str],
+) -> Vec<Candidate> {
+    let mut ranked: Vec<((bool, u32, u64), Candidate)> = Vec::new();
+    for worker in usable {
+        let Some(view) = view.workers.get(worker) else { continue };
+        let (spec, used) = (&view.worker.spec, used.get(worker).unwrap_or(&view.used));
+        let Some(devices) = fit(resources, spec, used) else { continue };
+        let asked: u32 = devices.iter().map(|share| u32::from(share.milli)).sum();
+        let taken: u32 = used.devices.values().map(|taken| u32::from(taken.milli)).sum();
+        let gpus_left = (spec.devices.len() as u32 * 1_000).saturating_sub(taken + asked);
+        let cpu_left = spec.cpu_milli - used.cpu_milli - resources.cpu_milli;
+        let place = labels.iter().map(|label| spec.labels.get(*label).cloned().unwrap_or_default());
+        let candidate = Candidate { worker: *worker, place: place.collect() };
+        ranked.push(((used.late, gpus_left, cpu_left), candidate));
+    }
+    ranked.sort_by_key(|(rank, candidate)| (*rank, candidate.worker));
+    ranked.into_iter().map(|(_, candidate)| candidate).collect()
+}

@@ -1,0 +1,112 @@
+//! A class whose indices are being placed. Its queue may have to wait for the turns of others in between,
+//! so everything that is calculated once for a class is kept here.
+
+use crate::queues::lanes::Walk;
+use crate::view::{Class, JobView, View};
+use crate::workers::ranking::Ask;
+use crate::workers::spot_pools::Outlook;
+use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
+use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::queues::InUse;
+use muster_model::values::ranges::Ranges;
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+/// The class at the head of a queue.
+pub(crate) struct Opened<'a> {
+    pub class: Class,
+    /// Number of its request, which is equal for equal requests.
+    pub request: u64,
+    pub job: &'a JobView,
+    pub common: &'a TaskCommon,
+    /// What one index asks for.
+    pub asked: InUse,
+    /// The indices that are not placed yet.
+    pub indices: Box<dyn Iterator<Item = IndexRef> + 'a>,
+    /// Number of indices of the current task that wait for another worker. They do not count towards its
+    /// limits.
+    pub passed: Rc<Cell<u32>>,
+    /// Avoided workers without which an index did not fit.
+    pub full_without: BTreeSet<&'a [WorkerId]>,
+    /// Calculated with the first index.
+    pub facts: Option<ClassFacts>,
+}
+
+/// What is equal for all indices of a class.
+pub(crate) struct ClassFacts {
+    pub ask: Ask,
+    /// Workers for which the constraints of a gang hold.
+    pub candidates: Option<Vec<WorkerId>>,
+    /// Machines that leave such tasks to a cheaper pool.
+    pub spared: Vec<WorkerId>,
+    /// Workers on which another replica has the fixed port of this one, sorted.
+    pub barred: Vec<WorkerId>,
+    /// Set for a class with a deadline.
+    pub outlook: Option<Outlook>,
+    /// Number of workers that are checked individually for each index.
+    pub looks: usize,
+}
+
+impl<'a> Opened<'a> {
+    /// The next class of a queue. Leaves out requests in `full`.
+    pub fn next(view: &'a View, walk: &mut Walk<'a>, full: &BTreeSet<u64>) -> Option<Self> {
+        if let Some(listed) = &mut walk.listed {
+            return Self::next_listed(view, listed, full);
+        }
+        loop {
+            let (class, lane) = walk.next(full)?;
+            if let Some(opened) = Self::open(view, class, lane.0) {
+                return Some(opened);
+            }
+        }
+    }
+
+    /// A class with the number of its request. `None` if it does not wait.
+    pub fn open(view: &'a View, class: Class, request: u64) -> Option<Self> {
+        let (_, id, common) = class;
+        let (job, tasks) = (view.jobs.get(&id)?, view.queue.get(&class)?);
+        let common = &job.spec.commons[common as usize];
+        let workers = common.gang.as_ref().map_or(1, |gang| u64::from(gang.min));
+        let passed = Rc::new(Cell::new(0));
+        Some(Self {
+            class,
+            request,
+            job,
+            common,
+            asked: InUse::asked(&common.resources, workers),
+            indices: Box::new(waiting(view, id, tasks, job, passed.clone())),
+            passed,
+            full_without: BTreeSet::new(),
+            facts: None,
+        })
+    }
+
+    /// Counts an index that waits for another worker.
+    pub fn pass(&self) {
+        self.passed.set(self.passed.get() + 1);
+    }
+}
+
+/// The indices of these tasks of a job that may be placed now.
+fn waiting<'a>(
+    view: &'a View,
+    id: JobId,
+    tasks: &'a Ranges,
+    job: &'a JobView,
+    passed: Rc<Cell<u32>>,
+) -> impl Iterator<Item = IndexRef> + 'a {
+    tasks.iter().map(TaskNo).flat_map(move |no| {
+        let task = &job.spec.tasks[no.0 as usize];
+        let array = task.array().map(|_| view.arrays.get(&(id, no)).into_iter().flat_map(Ranges::iter));
+        let one = array.is_none().then_some(0);
+        let running = view.running.get(&(id, no)).copied().unwrap_or(0);
+        let room = task.max_running().map_or(u32::MAX, |max| max.saturating_sub(running));
+        let room = room.min(view.command_room(id, no));
+        let indices = one.into_iter().chain(array.into_iter().flatten());
+        let passed = passed.clone();
+        passed.set(0);
+        let within = move |(n, _): &(u32, u32)| *n < room.saturating_add(passed.get());
+        (0..).zip(indices).take_while(within).map(move |(_, index)| IndexRef::new(id, no, index))
+    })
+}

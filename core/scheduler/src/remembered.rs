@@ -1,0 +1,46 @@
+//! What the steps of a plan keep in the view from one cycle to the next.
+
+use crate::reserving::reservations::TaskReservation;
+use crate::view::Class;
+use muster_model::ids::{IndexRef, Token, WorkerId};
+use muster_model::services::service::ServiceId;
+use muster_model::time::Tick;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What the view keeps from one cycle to the next.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Backfill {
+    pub(crate) held: Vec<TaskReservation>,
+    pub(crate) searches_from: Tick,
+    /// Classes for which no workers or no better ones were found, and when they are searched again.
+    pub(crate) in_vain: BTreeMap<Class, Tick>,
+}
+
+/// A waiting index for which attempts stop or have stopped.
+#[derive(Debug, Clone)]
+pub(crate) struct Preemptor {
+    pub at: IndexRef,
+    /// Where it will start.
+    pub(crate) workers: Vec<WorkerId>,
+}
+
+/// A revision of a service.
+pub(crate) type Key = (ServiceId, u32);
+
+/// What the view knows about replicas.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct KnownReplicas {
+    /// The attempts whose processes may run.
+    pub live: BTreeSet<Token>,
+    /// Until when a revision avoids a worker. Each replica is a job of its own, so `avoided` does not do this.
+    pub(crate) failed: BTreeMap<(Key, WorkerId), Tick>,
+}
+
+/// The machines, and the pools that can start others for such tasks.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Spared {
+    /// With the price of each machine in millionths of a USD per hour.
+    pub workers: Vec<(WorkerId, u64)>,
+    /// With the price of a machine.
+    pub pools: Vec<(String, u64)>,
+}

@@ -1,0 +1,455 @@
+//! Reservations of waiting tasks. A task that does not fit reserves what it needs on the workers that become
+//! free first, so that smaller tasks cannot pass it forever. Out of scope: which tasks may use a reserved
+//! worker in the meantime (`reservations`).
+//!
+//! A worker that an earlier task has reserved becomes free when that task reaches its time limit.
+//!
+//! Each cycle calculates the reservations again, but starts from the workers of the last one. A reservation
+//! therefore only moves to workers that are free earlier, and a large cluster is rarely searched.
+
+use super::first_free::{Free, first_free};
+use super::reservations::{Asker, Need, TaskReservation, is_large};
+use crate::plan::Cycle;
+use crate::view::{Class, View};
+use crate::workers::capacity_index::CapacityIndex;
+use crate::workers::feasible::{fit, fits_empty};
+use muster_model::command::Placement;
+use muster_model::ids::{IndexRef, Token, WorkerId};
+use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::jobs::placement::Share;
+use muster_model::queues::{InUse, QueueTree};
+use muster_model::time::Tick;
+use muster_model::version::RESERVATIONS;
+use muster_model::workers::resources::Resources;
+use muster_model::workers::used_resources::Used;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of waiting tasks with a reservation.
+pub(crate) const HOLDERS_MAX: usize = 8;
+/// Age of a job from which its tasks with at most one GPU reserve too, ms. Others rarely pass them.
+pub(crate) const PATIENCE_MS: u64 = 60_000;
+/// A search chooses among this many suitable workers more than it needs.
+const CHOICES: usize = 256;
+/// Number of workers and attempts after which a cycle begins no new search. The next searches then wait a
+/// millisecond for each [`LOOKS_PER_MS`] of them.
+const LOOKS_MAX: usize = 1_024;
+const LOOKS_PER_MS: usize = 4;
+/// Time for which a search in vain is not repeated if there are too many, ms.
+const IN_VAIN_MS: u64 = 60_000;
+/// Up to this number of workers and attempts, each cycle looks for better workers for a reservation.
+const SMALL_CLUSTER: usize = 256;
+/// Maximum number of waiting requests that a new reservation is compared with.
+const AHEAD_MAX: usize = 64;
+
+/// The searches of one cycle.
+#[derive(Debug, Default)]
+pub(crate) struct Searches {
+    looks: usize,
+    /// Numbers of the requests that have had their chance.
+    tried: BTreeSet<u64>,
+    /// Requests that wait for room and have had their turn.
+    ahead: Vec<Resources>,
+    in_vain: Vec<Class>,
+}
+
+impl Searches {
+    /// Records a request that waits for room.
+    fn wait(&mut self, resources: &Resources) {
+        if self.ahead.len() < AHEAD_MAX {
+            self.ahead.push(resources.clone());
+        }
+    }
+}
+
+/// When an attempt frees its resources.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum End {
+    At(Tick),
+    Unknown,
+}
+
+/// What an attempt with an end uses on one worker.
+#[derive(Clone, Copy)]
+pub(crate) struct Holding<'a> {
+    end: End,
+    resources: &'a Resources,
+    devices: &'a [Share],
+}
+
+impl View {
+    /// The reservations of waiting tasks in the last plan.
+    #[must_use]
+    pub fn task_reservations(&self) -> &[TaskReservation] {
+        &self.backfill.held
+    }
+
+    fn common_at(&self, at: IndexRef) -> Option<&TaskCommon> {
+        let spec = &self.jobs.get(&at.job)?.spec;
+        Some(spec.common(spec.task(at.task)?))
+    }
+
+    /// The live attempts of a worker that will end.
+    fn holdings(&self, worker: WorkerId) -> Vec<Holding<'_>> {
+        self.holdings_among(worker, self.tokens_of(worker))
+    }
+
+    /// The same among these attempts.
+    fn holdings_among(&self, worker: WorkerId, tokens: impl Iterator<Item = Token>) -> Vec<Holding<'_>> {
+        let all = tokens.filter_map(|token| {
+            let attempt = &self.live.get(&token).filter(|live| !live.attempt.is_storing())?.attempt;
+            let common = self.common_at(attempt.at)?;
+            let end = match attempt.asked {
+                Some(asked) => End::At(asked.tick.plus(common.stop.grace_ms)),
+                None => end_of(common, attempt.started.unwrap_or(attempt.placed).tick)?,
+            };
+            Some(Holding { end, resources: &common.resources, devices: &attempt.seat_on(worker)?.1.devices })
+        });
+        all.collect()
+    }
+}
+
+/// The end of an attempt that began at this time. `None` for a task without an end.
+fn end_of(common: &TaskCommon, began: Tick) -> Option<End> {
+    let end = common.longest_ms().map_or(End::Unknown, |ms| End::At(began.plus(ms)));
+    (!common.has_no_end()).then_some(end)
+}
+
+pub(crate) fn ranks(common: &TaskCommon) -> u32 {
+    common.gang.as_ref().map_or(1, |gang| gang.min)
+}
+
+impl Cycle {
+    /// Sets the firm reservations of the last cycle before any task has its turn.
+    pub(crate) fn restore_reservations(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        tree: &mut QueueTree,
+    ) {
+        for old in view.backfill.held.iter().filter(|held| held.is_firm) {
+            let Asker { class, spec, .. } = &old.need.asker;
+            let waits = view.queue.contains_key(class);
+            let Some(job) = view.jobs.get(&class.1).filter(|job| waits && !job.held) else { continue };
+            let queue = tree.number(&job.spec.queue);
+            let asked = InUse::asked(&old.need.ask.resources, ranks(old.need.asker.common()).into());
+            // A changed job asks again in its turn.
+            let is_same = std::sync::Arc::ptr_eq(spec, &job.spec);
+            if is_same
+                && tree.room(queue, &job.user, &asked, 1) > 0
+                && let (Some(held), _) = self.search(view, &old.need, old.workers(), &[])
+            {
+                self.reservations.add(board, TaskReservation { is_firm: true, ..held });
+            }
+        }
+    }
+
+    /// The index does not fit, though its quotas allow it: reserves workers for it. `request` is the number
+    /// of its request, and `placements` are those of this cycle.
+    pub(crate) fn reserve_ahead(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        (need, request): (&Need, u64),
+        placements: &[Placement],
+    ) {
+        let (asker, resources) = (&need.asker, &need.ask.resources);
+        let was_firm = self.release(view, board, asker.class).is_some();
+        let is_first = self.searches.tried.insert(request);
+        let before = self.reservations.of_tasks.iter().filter(|held| held.binds(asker)).count();
+        if view.version < RESERVATIONS || !(is_first || was_firm) || before >= HOLDERS_MAX {
+            return;
+        }
+        let is_old =
+            view.jobs.get(&need.at.job).is_some_and(|job| self.now.since(job.submitted) >= PATIENCE_MS);
+        if is_large(asker.common()) || is_old {
+            let Some(held) = self.find(view, need, placements).filter(|held| held.awaited > 0) else {
+                // Reservations of later tasks may be in the way. Their successors must not become firm.
+                if self.reservations.of_tasks.iter().any(|other| !other.is_renewed && other.binds(asker)) {
+                    self.searches.wait(resources);
+                }
+                return;
+            };
+            let spec = held.workers().next().map(|id| &view.workers[&id].worker.spec);
+            let competes = |other: &Resources| {
+                other.gpus.is_some() == resources.gpus.is_some()
+                    && spec.is_some_and(|spec| fits_empty(other, spec))
+            };
+            // The next cycle must restore the tasks that this one follows before it.
+            let is_settled =
+                |other: &TaskReservation| other.is_firm || !held.follows.contains(&other.need.asker.class);
+            let is_firm = was_firm
+                || (!self.searches.ahead.iter().any(competes)
+                    && self.reservations.of_tasks.iter().all(is_settled));
+            let held = TaskReservation { is_firm, is_renewed: true, ..held };
+            self.add_before_later_tasks(view, board, (held, before), placements);
+        }
+        self.searches.wait(resources);
+    }
+
+    /// Adds a reservation that has `before` others ahead of it. Later tasks on its workers move behind it, and
+    /// those beyond [`HOLDERS_MAX`] lose their reservations.
+    fn add_before_later_tasks(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        (held, before): (TaskReservation, usize),
+        placements: &[Placement],
+    ) {
+        let behind = self.reservations.of_tasks.iter().filter(|other| !other.binds(&held.need.asker));
+        let losers: Vec<(Class, bool)> = (before + 1..)
+            .zip(behind)
+            .filter(|(count, other)| {
+                let is_wanted =
+                    |id: WorkerId| held.later.contains_key(&id) && held.keeps(id) == other.keeps(id);
+                *count >= HOLDERS_MAX || other.workers().any(is_wanted)
+            })
+            .map(|(count, other)| (other.need.asker.class, count < HOLDERS_MAX))
+            .collect();
+        let mut moved: Vec<TaskReservation> = Vec::new();
+        for (class, stays) in losers {
+            moved.extend(self.release(view, board, class).filter(|_| stays));
+        }
+        self.reservations.add(board, held);
+        moved.sort_by_key(|old| old.follows.len());
+        for old in moved {
+            if let (Some(new), _) = self.search(view, &old.need, old.workers(), placements) {
+                let new = TaskReservation { is_firm: old.is_firm, is_renewed: old.is_renewed, ..new };
+                self.reservations.add(board, new);
+            }
+        }
+    }
+
+    /// The reservation on the workers of the last cycle, or on better ones if there is time to search.
+    fn find(&mut self, view: &View, need: &Need, placements: &[Placement]) -> Option<TaskReservation> {
+        let (memory, class) = (&view.backfill, need.asker.class);
+        let old = memory.held.iter().find(|held| held.need.asker.class == class);
+        let all = view.workers.keys().copied();
+        let mut same = None;
+        if let Some(old) = old {
+            if view.workers.len() + view.live.len() <= SMALL_CLUSTER {
+                return self.search(view, need, all, placements).0;
+            }
+            same = self.search(view, need, old.workers(), placements).0;
+            // Other workers may be free long before the reservation of an operator or an earlier task ends.
+            let is_open = |id: WorkerId| self.reservations.admits(&need.asker, id, self.now);
+            if same.as_ref().is_some_and(|held| held.follows.is_empty() && held.workers().all(is_open)) {
+                return same;
+            }
+        }
+        if self.now < memory.searches_from
+            || self.searches.looks >= LOOKS_MAX
+            || memory.in_vain.get(&class).is_some_and(|until| self.now < *until)
+        {
+            return same;
+        }
+        let (held, looks) = self.search(view, need, all, placements);
+        self.searches.looks += looks;
+        let rank = |held: &TaskReservation| (held.until, held.follows.len());
+        let better = held.filter(|held| same.as_ref().is_none_or(|same| rank(held) < rank(same)));
+        if better.is_none() {
+            self.searches.in_vain.push(class);
+        }
+        better.or(same)
+    }
+
+    /// The reservation on those of the workers that become free first, and the number of workers and attempts
+    /// that were looked at.
+    fn search(
+        &mut self,
+        view: &View,
+        need: &Need,
+        workers: impl Iterator<Item = WorkerId>,
+        placements: &[Placement],
+    ) -> (Option<TaskReservation>, usize) {
+        let common = need.asker.common();
+        let mut planned = planned(view, placements, self.now);
+        let mut looks = 1 + placements.len();
+        let mut found: Vec<Free<'_>> = Vec::new();
+        let mut enough = CHOICES + ranks(common) as usize;
+        // Workers that an operator or an earlier task keeps from the task do not end the search.
+        let mut open = 0;
+        for worker in workers {
+            looks += 1;
+            if !self.may_reserve(view, need, worker) {
+                continue;
+            }
+            let mut holdings = view.holdings(worker);
+            holdings.extend(planned.remove(&worker).unwrap_or_default());
+            looks += holdings.len();
+            let free = self.free_on(view, &need.ask.resources, worker, holdings);
+            let Some(free) = free.and_then(|free| self.after_earlier_tasks(&need.asker, free)) else {
+                continue;
+            };
+            let is_admitted = self.reservations.admits(&need.asker, worker, free.end.max(self.now));
+            open += usize::from(is_admitted && !free.is_shared);
+            found.push(free);
+            if open >= enough {
+                if first_free(view, &self.reservations, &need.asker, &found, self.now).is_some() {
+                    break;
+                }
+                enough *= 2;
+            }
+        }
+        let Some(start) = first_free(view, &self.reservations, &need.asker, &found, self.now) else {
+            return (None, looks);
+        };
+        let (chosen, until) = (start.workers, start.at);
+        let is_yielded = |id: &WorkerId| self.reservations.is_for_others(&need.asker, *id, self.now);
+        let later = chosen.iter().map(|free| {
+            let mut used = free.used.clone();
+            for other in free.others.iter().filter(|other| other.end <= End::At(until)) {
+                used.give_back(other.resources, other.devices);
+            }
+            (free.worker, used)
+        });
+        let mut follows = BTreeSet::new();
+        for free in chosen.iter().filter(|free| free.is_shared) {
+            for earlier in self.reservations.ahead_on(&need.asker, free.worker, self.now) {
+                follows.insert(earlier.need.asker.class);
+                follows.extend(earlier.follows.iter().copied());
+            }
+        }
+        let held = TaskReservation {
+            need: need.clone(),
+            follows,
+            later: later.collect(),
+            yielded: chosen.iter().map(|free| free.worker).filter(is_yielded).collect(),
+            until,
+            awaited: start.postponed + chosen.iter().map(|free| free.awaited).sum::<usize>(),
+            unlimited: chosen.iter().map(|free| free.unlimited).sum(),
+            is_firm: false,
+            is_renewed: false,
+        };
+        (Some(held), looks)
+    }
+
+    /// Whether the task could run on the worker.
+    fn may_reserve(&mut self, view: &View, need: &Need, id: WorkerId) -> bool {
+        let Some(worker) = view.workers.get(&id).filter(|worker| View::is_usable(worker)) else {
+            return false;
+        };
+        fit(&need.ask.resources, &worker.worker.spec, &Used::default()).is_some()
+            && self.facts.hold(&need.ask, id, &worker.worker.spec)
+    }
+
+    /// Also waits for the tasks that have reserved the worker before the asker. `None` if one has no end.
+    fn after_earlier_tasks<'a>(&self, asker: &Asker, mut free: Free<'a>) -> Option<Free<'a>> {
+        for earlier in self.reservations.ahead_on(asker, free.worker, self.now) {
+            let (end, is_known) = match end_of(earlier.need.asker.common(), earlier.until)? {
+                End::At(end) => (end, earlier.start().is_some()),
+                End::Unknown => (earlier.until, false),
+            };
+            free.end = free.end.max(end);
+            free.awaited += 1;
+            free.unlimited += usize::from(!is_known);
+            free.is_shared = true;
+        }
+        Some(free)
+    }
+
+    /// The attempts that have to end before the request fits on the worker. `None` if that is not enough.
+    fn free_on<'a>(
+        &self,
+        view: &View,
+        resources: &Resources,
+        worker: WorkerId,
+        holdings: Vec<Holding<'a>>,
+    ) -> Option<Free<'a>> {
+        Self::free_from(view, resources, (worker, self.used_now(view, worker).clone()), holdings)
+    }
+
+    /// What other tasks use on a reserved worker at the reserved start, as the next cycles will calculate it
+    /// if only the attempts in `staying` continue. `used` is without the others.
+    pub(crate) fn used_at_start(
+        &self,
+        view: &View,
+        held: &TaskReservation,
+        (worker, used): (WorkerId, Used),
+        staying: impl Iterator<Item = Token>,
+    ) -> Option<Used> {
+        let holdings = view.holdings_among(worker, staying);
+        let Free { mut used, others, end, .. } =
+            Self::free_from(view, &held.need.ask.resources, (worker, used), holdings)?;
+        // The start may move forward if this worker is the last to become free.
+        let is_last = view.holdings(worker).iter().any(|holding| holding.end == End::At(held.until));
+        let until = if is_last { end.max(self.now) } else { held.until };
+        for other in others.iter().filter(|other| other.end <= End::At(until)) {
+            used.give_back(other.resources, other.devices);
+        }
+        Some(used)
+    }
+
+    /// Like [`Self::free_on`], with these resources in use.
+    fn free_from<'a>(
+        view: &View,
+        resources: &Resources,
+        (worker, mut used): (WorkerId, Used),
+        mut holdings: Vec<Holding<'a>>,
+    ) -> Option<Free<'a>> {
+        let spec = &view.workers.get(&worker)?.worker.spec;
+        holdings.iter().for_each(|holding| used.give_back(holding.resources, holding.devices));
+        fit(resources, spec, &used)?;
+        // Those that end last may stay, as long as the request fits.
+        let mut free = Free {
+            worker,
+            awaited: 0,
+            unlimited: 0,
+            end: Tick(0),
+            is_shared: false,
+            used,
+            others: Vec::new(),
+        };
+        holdings.sort_by_key(|holding| holding.end);
+        for holding in holdings.into_iter().rev() {
+            free.used.take(holding.resources, holding.devices);
+            if fit(resources, spec, &free.used).is_some() {
+                free.others.push(holding);
+                continue;
+            }
+            free.used.give_back(holding.resources, holding.devices);
+            free.awaited += 1;
+            match holding.end {
+                End::At(end) => free.end = free.end.max(end),
+                End::Unknown => free.unlimited += 1,
+            }
+        }
+        Some(free)
+    }
+
+    /// Keeps the reservations for the next cycle. `is_cut`: not all tasks have had their turn.
+    pub(crate) fn keep_reservations(&mut self, view: &mut View, is_cut: bool) {
+        let (now, memory) = (self.now, &mut view.backfill);
+        memory.held = std::mem::take(&mut self.reservations.of_tasks);
+        // The next cycle restores each reservation after those that it follows.
+        memory.held.sort_by_key(|held| held.follows.len());
+        // A task that has not taken its free workers waits for something else.
+        let count = memory.held.len();
+        memory.held.retain(|held| is_cut || held.is_renewed || held.awaited > 0);
+        let again = (memory.held.len() < count).then_some(now);
+        memory.in_vain.retain(|_, until| now < *until);
+        if self.searches.looks >= LOOKS_MAX {
+            memory.searches_from = now.plus((self.searches.looks / LOOKS_PER_MS) as u64);
+            memory.in_vain.extend(self.searches.in_vain.iter().map(|class| (*class, now.plus(IN_VAIN_MS))));
+        }
+        let ends = view.reservations.values().map(|reservation| reservation.end.tick);
+        self.look_at = ends.filter(|end| *end > now).chain(again).chain(self.look_at).min();
+    }
+}
+
+/// What the placements of this cycle use, by worker.
+fn planned<'a>(
+    view: &'a View,
+    placements: &'a [Placement],
+    now: Tick,
+) -> BTreeMap<WorkerId, Vec<Holding<'a>>> {
+    let mut all: BTreeMap<WorkerId, Vec<Holding<'a>>> = BTreeMap::new();
+    for placement in placements {
+        let Some(common) = view.common_at(placement.at) else { continue };
+        let Some(end) = end_of(common, now) else { continue };
+        for seat in &placement.seats {
+            let holding = Holding { end, resources: &common.resources, devices: &seat.devices };
+            all.entry(seat.worker).or_default().push(holding);
+        }
+    }
+    all
+}

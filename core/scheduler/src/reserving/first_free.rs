@@ -1,0 +1,116 @@
+//! Chooses the workers on which a waiting task can start first. All ranks start together, so the reservations
+//! of operators must admit the task on all of its workers at the same time. Out of scope: when the attempts on
+//! a worker end (`backfill`).
+
+use super::backfill::{Holding, ranks};
+use super::reservations::{Asker, Reservations};
+use crate::view::View;
+use muster_model::ids::WorkerId;
+use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::time::Tick;
+use muster_model::workers::used_resources::Used;
+use std::collections::BTreeMap;
+
+/// A task holds workers for at most this long while it waits for the reservation of an operator, ms. Otherwise
+/// maintenance in three weeks would keep them from all tasks without a time limit until then.
+const HORIZON_MS: u64 = 24 * 3_600_000;
+
+/// How a worker becomes free for a request.
+pub(crate) struct Free<'a> {
+    pub worker: WorkerId,
+    /// Number of awaited tasks, of those whose end is unknown, and the last end of the others.
+    pub awaited: usize,
+    pub unlimited: usize,
+    pub end: Tick,
+    /// Whether a waiting task has the worker first.
+    pub is_shared: bool,
+    /// What is in use without the awaited attempts, and the other attempts.
+    pub used: Used,
+    pub others: Vec<Holding<'a>>,
+}
+
+/// The workers for all ranks, and the earliest time that suits all of them.
+pub(crate) struct Start<'a> {
+    pub workers: Vec<&'a Free<'a>>,
+    pub at: Tick,
+    /// Number of these workers on which the reservation of an operator has to end first.
+    pub postponed: usize,
+}
+
+/// A worker, and the time from which the task can have it.
+#[derive(Clone, Copy)]
+struct Offer<'a> {
+    free: &'a Free<'a>,
+    from: Tick,
+}
+
+impl Offer<'_> {
+    fn is_postponed(&self) -> bool {
+        self.from > self.free.end
+    }
+}
+
+/// The first start on the workers in `found`. `None` if they are too few, or an operator keeps them too long.
+pub(crate) fn first_free<'a>(
+    view: &View,
+    reservations: &Reservations,
+    asker: &Asker,
+    found: &'a [Free<'a>],
+    now: Tick,
+) -> Option<Start<'a>> {
+    let start = |may_wait: bool| {
+        let mut offers: Vec<Offer<'a>> = found.iter().map(|free| Offer { free, from: free.end }).collect();
+        let mut at = now;
+        // Each further round passes at least one reservation of an operator.
+        loop {
+            for offer in &mut offers {
+                let wanted = offer.from.max(at);
+                let admitted = reservations.admits_from(asker, offer.free.worker, wanted);
+                if admitted > wanted {
+                    offer.from = admitted;
+                }
+            }
+            offers.retain(|offer| may_wait || !offer.is_postponed());
+            let chosen = first_offers(view, asker.common(), &mut offers)?;
+            at = chosen.iter().map(|offer| offer.from).fold(at, Tick::max);
+            if chosen.iter().all(|offer| reservations.admits(asker, offer.free.worker, at)) {
+                let postponed = chosen.iter().filter(|offer| offer.is_postponed()).count();
+                let workers = chosen.iter().map(|offer| offer.free).collect();
+                return Some(Start { workers, at, postponed });
+            }
+        }
+    };
+    let first = start(true)?;
+    if first.postponed == 0 {
+        return Some(first);
+    }
+    if first.at > now.plus(HORIZON_MS) {
+        return start(false);
+    }
+    // Attempts without a time limit probably end before the reservation does.
+    Some(start(false).filter(|other| other.at < first.at).unwrap_or(first))
+}
+
+/// The offers for all ranks that are free first. Those with a known time come before others. Among
+/// equal times, and among unknown ones, workers that no earlier task has reserved come first.
+fn first_offers<'a>(view: &View, common: &TaskCommon, offers: &mut [Offer<'a>]) -> Option<Vec<Offer<'a>>> {
+    offers.sort_by_key(|offer| {
+        let Free { unlimited, is_shared, worker, .. } = *offer.free;
+        (is_shared && unlimited > 0, unlimited, offer.from, is_shared, worker)
+    });
+    let label = common.gang.as_ref().and_then(|gang| gang.require.as_ref());
+    let mut domains: BTreeMap<Option<&String>, Vec<Offer<'a>>> = BTreeMap::new();
+    for offer in offers.iter().copied() {
+        let labels = &view.workers[&offer.free.worker].worker.spec.labels;
+        let value = label.and_then(|label| labels.get(label)).filter(|value| !value.is_empty());
+        if label.is_some() && value.is_none() {
+            continue;
+        }
+        let domain = domains.entry(value).or_default();
+        domain.push(offer);
+        if domain.len() >= ranks(common) as usize {
+            return Some(std::mem::take(domain));
+        }
+    }
+    None
+}

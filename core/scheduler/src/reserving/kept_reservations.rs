@@ -1,0 +1,72 @@
+//! The reservations of waiting tasks as the leader passes them to other members. They depend on earlier
+//! cycles and are not in the state, so a view of the state alone would plan differently from the leader.
+
+use super::reservations::{Asker, Need, TaskReservation};
+use crate::view::View;
+use crate::workers::ranking::Ask;
+use muster_model::ids::{IndexRef, WorkerId};
+use muster_model::jobs::job_spec::JobSpec;
+use muster_model::time::Tick;
+use muster_model::workers::used_resources::Used;
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// A [`TaskReservation`] without the parts that the state has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptReservation {
+    pub(crate) at: IndexRef,
+    borrows: bool,
+    later: BTreeMap<WorkerId, Used>,
+    until: Tick,
+    awaited: usize,
+    unlimited: usize,
+    is_firm: bool,
+}
+
+impl KeptReservation {
+    /// The reservation before the turn of its task. `spec` is that of its job.
+    pub(crate) fn restored(&self, spec: &Arc<JobSpec>) -> Option<TaskReservation> {
+        let task = spec.task(self.at.task)?;
+        let common = spec.common(task);
+        let ask = Ask { resources: common.resources.clone(), constraints: common.constraints.clone() };
+        let class = (Reverse(spec.priority), self.at.job, task.common);
+        let asker = Asker { class, spec: Arc::clone(spec), borrows: self.borrows };
+        Some(TaskReservation {
+            need: Need { at: self.at, asker, ask },
+            later: self.later.clone(),
+            // The next plan calculates these again.
+            yielded: BTreeSet::new(),
+            follows: BTreeSet::new(),
+            until: self.until,
+            awaited: self.awaited,
+            unlimited: self.unlimited,
+            is_firm: self.is_firm,
+            is_renewed: false,
+        })
+    }
+}
+
+impl View {
+    /// The reservations of the last plan, for other views.
+    #[must_use]
+    pub fn kept_reservations(&self) -> Vec<KeptReservation> {
+        let kept = |held: &TaskReservation| KeptReservation {
+            at: held.at(),
+            borrows: held.need.asker.borrows,
+            later: held.later.clone(),
+            until: held.until,
+            awaited: held.awaited,
+            unlimited: held.unlimited,
+            is_firm: held.is_firm,
+        };
+        self.task_reservations().iter().map(kept).collect()
+    }
+
+    /// Lets the next plan continue from the reservations of the leader.
+    pub(crate) fn seed_reservations(&mut self, kept: &[KeptReservation]) {
+        let held = kept.iter().filter_map(|kept| kept.restored(&self.jobs.get(&kept.at.job)?.spec)).collect();
+        self.backfill.held = held;
+    }
+}

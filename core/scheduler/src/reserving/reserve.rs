@@ -1,0 +1,84 @@
+//! Reserves capacity for attempts that are being evicted. Their indices return to their old
+//! position in the queue shortly, and tasks behind them must not use the capacity in the meantime.
+//!
+//! The next attempt is placed in this cycle as if its index were already waiting, before all tasks
+//! of the same or a lower class, but it is not proposed. The capacity counts as used until the
+//! cycle ends. The index is only granted again when its old process has certainly ended.
+
+use crate::plan::{Cycle, LOOKS_MAX};
+use crate::view::{Class, View};
+use crate::workers::capacity_index::CapacityIndex;
+use crate::workers::ranking::Ask;
+use muster_model::ids::{Token, WorkerId};
+use muster_model::jobs::attempt::Attempt;
+use muster_model::jobs::job_spec::TaskCommon;
+use std::collections::BTreeSet;
+use std::collections::btree_map::Range;
+use std::iter::Peekable;
+
+/// Maximum number of attempts for which a cycle reserves capacity. More are only evicted at once if
+/// almost the whole cluster is.
+pub const RESERVED_MAX: usize = 512;
+
+/// Evicted attempts in the order of the queue.
+pub(crate) type Evicting<'a> = Peekable<Range<'a, Class, BTreeSet<Token>>>;
+
+impl Cycle {
+    /// Reserves capacity for all evicted attempts that are before the rest of this class in the
+    /// queue.
+    pub(crate) fn reserve(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        evicting: &mut Evicting<'_>,
+        class: &Class,
+    ) {
+        while let Some(((_, id, common), tokens)) = evicting.next_if(|(evicted, _)| *evicted <= class) {
+            let Some(job) = view.jobs.get(id).filter(|job| !job.held) else { continue };
+            let common = &job.spec.commons[*common as usize];
+            let ask = Ask { resources: common.resources.clone(), constraints: common.constraints.clone() };
+            for attempt in tokens.iter().filter_map(|token| Some(&view.live.get(token)?.attempt)) {
+                if self.reserved >= RESERVED_MAX || self.looks > LOOKS_MAX {
+                    return;
+                }
+                self.reserved += 1;
+                let found = match common.gang {
+                    Some(_) => self.reserve_gang(view, board, &ask, common, attempt),
+                    None => self.place(view, board, &ask, attempt.at).is_some(),
+                };
+                if !found {
+                    // A request that does not fit now will not fit later in this cycle, nor will
+                    // the next one of the same class.
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Reserves workers for the next attempt of a gang. The resources that the gang holds on the
+    /// remaining workers count as free for it, but for no other task.
+    fn reserve_gang(
+        &mut self,
+        view: &View,
+        board: &mut CapacityIndex,
+        ask: &Ask,
+        common: &TaskCommon,
+        attempt: &Attempt,
+    ) -> bool {
+        let candidates = self.candidates(view, ask);
+        self.looks += candidates.len();
+        let stays = |worker: &WorkerId| view.workers.get(worker).is_some_and(View::is_usable);
+        let seats: Vec<_> = attempt.seats.iter().filter(|seat| stays(&seat.worker)).collect();
+        for seat in &seats {
+            let used = self.used_of(view, seat.worker);
+            used.give_back_seat(attempt, &common.resources, seat);
+        }
+        let found = self.place_gang(view, board, &candidates, common, attempt.at).is_some();
+        for seat in seats {
+            let used = self.used_of(view, seat.worker);
+            used.take_seat(attempt, &common.resources, seat);
+            board.update(seat.worker, used);
+        }
+        found
+    }
+}

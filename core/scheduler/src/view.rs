@@ -1,0 +1,574 @@
+//! The leader's view of the state: its own copy for planning and instructions. Deltas update it, so
+//! planning needs no lock that would block apply.
+
+mod updated_job;
+
+use crate::queues::lanes::Lanes;
+use crate::remembered::Spared;
+use crate::remembered::{Backfill, KnownReplicas, Preemptor};
+use crate::slices::Slices;
+use crate::workers::avoided::Avoided;
+use crate::workers::capacity_index::CapacityIndex;
+use crate::workers::spot_pools::SpotPools;
+use muster_model::command::Placement;
+use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
+use muster_model::jobs::attempt::StopReason;
+use muster_model::jobs::job_spec::JobSpec;
+use muster_model::jobs::placement::Share;
+use muster_model::queues::reservation::Reservation;
+use muster_model::queues::{InUse, PastUse, Specs, Uses};
+use muster_model::time::Tick;
+use muster_model::values::ranges::Ranges;
+use muster_model::version::ClusterVersion;
+use muster_model::workers::breaker::{Breaker, BreakerKey};
+use muster_model::workers::device_record::Quarantine;
+use muster_model::workers::fleet::{Fleet, PoolScale, REMOVED};
+use muster_model::workers::pool::PoolRecord;
+use muster_model::workers::used_resources::Used;
+use muster_model::workers::worker::Worker;
+use muster_state::{Delta, JobDelta, LiveDelta, TaskDelta};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+/// A job with unfinished tasks.
+#[derive(Debug, Clone)]
+pub struct JobView {
+    pub spec: Arc<JobSpec>,
+    pub held: bool,
+    pub submitted: Tick,
+    /// The user who submitted the job.
+    pub user: String,
+}
+
+impl JobView {
+    fn class(&self, id: JobId, no: TaskNo) -> Class {
+        (Reverse(self.spec.priority), id, self.spec.tasks[no.0 as usize].common)
+    }
+
+    fn is_array(&self, no: TaskNo) -> bool {
+        self.spec.tasks[no.0 as usize].array().is_some()
+    }
+}
+
+/// A worker, and the resources that its live attempts use.
+#[derive(Debug, Clone)]
+pub struct WorkerView {
+    pub worker: Worker,
+    pub used: Used,
+    /// Whether this leader has acknowledged a heartbeat of the worker.
+    pub connected: bool,
+    /// Whether the worker has missed too many heartbeats for new work.
+    pub silent: bool,
+    /// Whether the worker's circuit breaker is open, or its probe is running.
+    pub tripped: bool,
+    /// Parts of quarantined devices that count as used.
+    pub(crate) masked: Vec<Share>,
+}
+
+/// Key of equal tasks of one job in the queue: by priority, then by age.
+pub(crate) type Class = (Reverse<u8>, JobId, u32);
+
+/// The leader's view.
+#[derive(Debug, Clone, Default)]
+pub struct View {
+    pub tick: Tick,
+    pub(crate) jobs: BTreeMap<JobId, JobView>,
+    /// Tasks with indices that may be placed.
+    pub(crate) queue: BTreeMap<Class, Ranges>,
+    /// The classes in `queue` whose jobs are not held, by queue and request.
+    pub(crate) lanes: Lanes,
+    /// Indices of arrays in `queue` that may be placed. A task without an array only has index 0.
+    pub(crate) arrays: BTreeMap<(JobId, TaskNo), Ranges>,
+    /// Delayed indices by the tick at which they are due, and the same by index.
+    delayed: BTreeSet<(Tick, IndexRef)>,
+    due: BTreeMap<IndexRef, Tick>,
+    /// Number of live indices of arrays with `max_running`.
+    pub(crate) running: BTreeMap<(JobId, TaskNo), u32>,
+    pub live: BTreeMap<Token, LiveDelta>,
+    /// Live attempts that are being evicted from workers with a preemption notice or a drain. Their
+    /// indices will wait again shortly.
+    pub(crate) evicting: BTreeMap<Class, BTreeSet<Token>>,
+    pub workers: BTreeMap<WorkerId, WorkerView>,
+    by_worker: BTreeMap<WorkerId, BTreeSet<Token>>,
+    pub(crate) board: CapacityIndex,
+    /// Workers that have to be added to the capacity index again.
+    pub(crate) altered: BTreeSet<WorkerId>,
+    /// Workers of which only the used resources have changed.
+    pub(crate) touched: BTreeSet<WorkerId>,
+    /// Quarantined devices by UUID.
+    pub(crate) sick: BTreeMap<String, Quarantine>,
+    pub(crate) breakers: BTreeMap<BreakerKey, Breaker>,
+    /// Observations of pools by name.
+    pools: BTreeMap<String, PoolRecord>,
+    /// Configuration of the pools, and the progress of their scaling.
+    pub fleet: Fleet,
+    pub scales: BTreeMap<String, PoolScale>,
+    pub version: ClusterVersion,
+    /// Machines that take no more tasks without GPUs.
+    pub(crate) spared: Spared,
+    /// Observed availability of pools with spot workers.
+    pub(crate) spot: SpotPools,
+    /// Saved run time of indices with a deadline or with time slices, ms.
+    pub(crate) worked: BTreeMap<IndexRef, u64>,
+    /// Breakers that block placements at `tick`.
+    pub(crate) tripped: BTreeSet<BreakerKey>,
+    /// Workers on which waiting indices have just failed.
+    pub(crate) avoided: Avoided,
+    /// Settings of queues, their past use, and what live attempts use.
+    pub(crate) specs: Specs,
+    pub(crate) past_use: BTreeMap<String, PastUse>,
+    pub(crate) uses: Uses,
+    /// Live attempts that run or start, by the priority of their job.
+    pub(crate) levels: BTreeMap<u8, BTreeSet<Token>>,
+    /// Live attempts that are stopping.
+    pub(crate) stopping: BTreeSet<Token>,
+    /// Attempts whose preemption was planned, and when. The log may not have the request to stop yet.
+    pub(crate) asked: BTreeMap<Token, Tick>,
+    /// Waiting indices that have the first turn, the oldest preemption first.
+    pub(crate) preemptors: Vec<Preemptor>,
+    /// When a task that has just started can be preempted for a waiting one.
+    pub(crate) look_at: Option<Tick>,
+    /// Resources of all workers, and the models of their GPUs.
+    pub(crate) capacity: InUse,
+    /// Reservations of operators by name, and those of waiting tasks.
+    pub(crate) reservations: BTreeMap<String, Arc<Reservation>>,
+    pub(crate) backfill: Backfill,
+    /// The order in queues with time slices.
+    pub(crate) slices: Slices,
+    pub(crate) replicas: KnownReplicas,
+}
+
+impl View {
+    /// Applies a delta. A full delta initializes an empty view.
+    pub fn learn(&mut self, delta: Delta) {
+        self.tick = delta.tick;
+        for (id, worker) in delta.workers {
+            self.learn_worker(id, worker);
+        }
+        for job in &delta.jobs {
+            if let Some(spec) = &job.spec {
+                self.learn_update(job.id, spec);
+                if !self.jobs.contains_key(&job.id) {
+                    self.board.mix().observe_job(spec);
+                }
+                let (spec, submitted, user) = (spec.clone(), job.submitted, job.user.clone());
+                let old = self.jobs.insert(job.id, JobView { spec, held: job.held, submitted, user });
+                if old.is_some_and(|old| old.held != job.held) {
+                    self.change_lanes(job.id);
+                }
+            }
+        }
+        for task in delta.tasks {
+            self.learn_task(&task);
+        }
+        for (at, not_before) in delta.returned {
+            self.put_back(at, not_before);
+        }
+        self.worked.extend(delta.worked);
+        for (token, live) in delta.live {
+            self.learn_live(token, live);
+        }
+        for job in delta.jobs {
+            self.forget_job(&job);
+        }
+        let has_new_settings = !delta.queues.is_empty();
+        for (queue, spec) in delta.queues {
+            self.specs.put(queue, spec);
+        }
+        if has_new_settings {
+            self.slices.is_on = self.specs.has_slices();
+        }
+        for (queue, past) in delta.past_use {
+            match past {
+                Some(past) => self.past_use.insert(queue, past),
+                None => self.past_use.remove(&queue),
+            };
+        }
+        for (name, reservation) in delta.reservations {
+            match reservation {
+                Some(reservation) => self.reservations.insert(name, Arc::new(reservation)),
+                None => self.reservations.remove(&name),
+            };
+        }
+        self.learn_devices(delta.devices);
+        self.learn_breakers(delta.breakers);
+        self.pools.extend(delta.pools);
+        if let Some(fleet) = delta.fleet {
+            self.scales.retain(|name, _| fleet.pools.get(name).is_some_and(|pool| pool.driver != REMOVED));
+            self.fleet = fleet;
+        }
+        self.scales.extend(delta.scales);
+        self.version = delta.version.unwrap_or(self.version);
+    }
+
+    fn learn_worker(&mut self, id: WorkerId, worker: Option<Worker>) {
+        self.altered.insert(id);
+        if let Some(worker) = &worker {
+            self.spot.know(&worker.spec);
+        }
+        let old = self.workers.get(&id).map(|view| &view.worker.spec);
+        // The same seats may have GPUs of other models now, which the use of queues counts.
+        let new = worker.as_ref().map(|worker| &worker.spec);
+        let has_new_gpus = old.map(|spec| &spec.devices) != new.map(|spec| &spec.devices);
+        let (old, new) = (old.map(InUse::capacity), new.map(InUse::capacity));
+        self.capacity.remove(&old.unwrap_or_default());
+        self.capacity.add(&new.unwrap_or_default());
+        let tokens: Vec<Token> = if has_new_gpus { self.tokens_of(id).collect() } else { Vec::new() };
+        tokens.iter().for_each(|token| self.count_use(*token, false));
+        match (self.workers.get_mut(&id), worker) {
+            (Some(view), Some(worker)) => view.worker = worker,
+            (None, Some(worker)) => {
+                self.workers.insert(
+                    id,
+                    WorkerView {
+                        worker,
+                        used: Used::default(),
+                        connected: false,
+                        silent: false,
+                        tripped: false,
+                        masked: Vec::new(),
+                    },
+                );
+            }
+            (_, None) => {
+                self.workers.remove(&id);
+            }
+        }
+        tokens.iter().for_each(|token| self.count_use(*token, true));
+        self.mask(id);
+    }
+
+    /// Adds what a live attempt uses to its queue, or removes it.
+    fn count_use(&mut self, token: Token, add: bool) {
+        let Some(attempt) = self.live.get(&token).map(|live| &live.attempt) else { return };
+        let Some(job) = self.jobs.get(&attempt.at.job) else { return };
+        let resources = &job.spec.common(&job.spec.tasks[attempt.at.task.0 as usize]).resources;
+        let workers = &self.workers;
+        let in_use =
+            InUse::of_attempt(attempt, resources, |id| workers.get(&id).map(|view| &view.worker.spec));
+        if add {
+            self.uses.add(&job.spec.queue, &job.user, &in_use);
+        } else {
+            self.uses.remove(&job.spec.queue, &job.user, &in_use);
+        }
+    }
+
+    fn learn_task(&mut self, delta: &TaskDelta) {
+        for no in (delta.first.0..=delta.last.0).map(TaskNo) {
+            self.forget_delayed(IndexRef::new(delta.job, no, 0)..=IndexRef::new(delta.job, no, u32::MAX));
+            let mut ranges = Ranges::new(delta.ranges.iter().copied());
+            for (index, tick) in &delta.delayed {
+                ranges.remove(*index);
+                self.delay(IndexRef::new(delta.job, no, *index), *tick);
+            }
+            self.set_ready(delta.job, no, ranges);
+        }
+    }
+
+    fn learn_live(&mut self, token: Token, live: Option<LiveDelta>) {
+        self.count_use(token, false);
+        if let Some(old) = self.live.remove(&token) {
+            self.count(&old, false);
+        }
+        let Some(live) = live else { return };
+        self.offer(live.attempt.at, false);
+        self.preemptors.retain(|preemptor| preemptor.at != live.attempt.at);
+        self.count(&live, true);
+        self.live.insert(token, live);
+        self.count_use(token, true);
+    }
+
+    fn count(&mut self, live: &LiveDelta, add: bool) {
+        let attempt = &live.attempt;
+        let at = attempt.at;
+        for seat in &attempt.seats {
+            let tokens = self.by_worker.entry(seat.worker).or_default();
+            if add {
+                tokens.insert(attempt.token);
+            } else {
+                tokens.remove(&attempt.token);
+            }
+        }
+        let Some(job) = self.jobs.get(&at.job) else { return };
+        let is_stopping = attempt.stop.is_some() || attempt.failed.is_some();
+        if !attempt.is_storing() {
+            let priority = job.spec.priority;
+            let all = if is_stopping { &mut self.stopping } else { self.levels.entry(priority).or_default() };
+            if add {
+                all.insert(attempt.token);
+            } else {
+                all.remove(&attempt.token);
+            }
+            if self.levels.get(&priority).is_some_and(BTreeSet::is_empty) {
+                self.levels.remove(&priority);
+            }
+        }
+        let task = &job.spec.tasks[at.task.0 as usize];
+        if task.max_running().is_some() {
+            let running = self.running.entry((at.job, at.task)).or_default();
+            *running = if add { *running + 1 } else { *running - 1 };
+            if *running == 0 {
+                self.running.remove(&(at.job, at.task));
+            }
+        }
+        if job.spec.replica().is_some() {
+            // An evicted replica needs no reserved capacity, because its replacement is another job.
+            if add && !attempt.is_storing() {
+                self.replicas.live.insert(attempt.token);
+            } else {
+                self.replicas.live.remove(&attempt.token);
+            }
+        } else if matches!(attempt.stop, Some(StopReason::Notice | StopReason::Drain)) {
+            let class = job.class(at.job, at.task);
+            let evicting = self.evicting.entry(class).or_default();
+            if add {
+                evicting.insert(attempt.token);
+            } else {
+                evicting.remove(&attempt.token);
+            }
+            if evicting.is_empty() {
+                self.evicting.remove(&class);
+            }
+        }
+        let resources = &job.spec.common(task).resources;
+        for seat in &attempt.seats {
+            let Some(worker) = self.workers.get_mut(&seat.worker) else { continue };
+            self.touched.insert(seat.worker);
+            worker.unmask();
+            if add {
+                worker.used.take_seat(attempt, resources, seat);
+            } else {
+                worker.used.give_back_seat(attempt, resources, seat);
+            }
+        }
+        attempt.seats.iter().for_each(|seat| self.mask(seat.worker));
+    }
+
+    fn forget_job(&mut self, delta: &JobDelta) {
+        let id = delta.id;
+        if delta.spec.is_some() {
+            return;
+        }
+        let Some(job) = self.jobs.remove(&id) else { return };
+        let priority = Reverse(job.spec.priority);
+        let classes = self.queue.range((priority, id, 0)..=(priority, id, u32::MAX));
+        let classes: Vec<Class> = classes.map(|(class, _)| *class).collect();
+        classes.iter().for_each(|class| {
+            self.queue.remove(class);
+            self.lanes.remove(&job, *class);
+        });
+        let arrays = self.arrays.range((id, TaskNo(0))..=(id, TaskNo(u32::MAX)));
+        let arrays: Vec<(JobId, TaskNo)> = arrays.map(|(key, _)| *key).collect();
+        arrays.iter().for_each(|key| {
+            self.arrays.remove(key);
+        });
+        let all = IndexRef::new(id, TaskNo(0), 0)..=IndexRef::new(id, TaskNo(u32::MAX), u32::MAX);
+        let worked: Vec<IndexRef> = self.worked.range(all.clone()).map(|(at, _)| *at).collect();
+        worked.iter().for_each(|at| {
+            self.worked.remove(at);
+        });
+        self.forget_delayed(all);
+    }
+
+    /// The job was held or released: its classes leave the lanes or return to them.
+    fn change_lanes(&mut self, id: JobId) {
+        let Some(job) = self.jobs.get(&id) else { return };
+        let priority = Reverse(job.spec.priority);
+        for class in self.queue.range((priority, id, 0)..=(priority, id, u32::MAX)).map(|(class, _)| *class) {
+            if job.held {
+                self.lanes.remove(job, class);
+            } else {
+                self.lanes.add(job, class);
+            }
+        }
+    }
+
+    /// Replaces the indices of the task that may be placed.
+    fn set_ready(&mut self, id: JobId, no: TaskNo, ranges: Ranges) {
+        let any = !ranges.is_empty();
+        if self.jobs.get(&id).is_some_and(|job| job.is_array(no)) {
+            self.arrays.insert((id, no), ranges);
+        }
+        self.set_queued(id, no, any);
+    }
+
+    /// Adds or removes one index that may be placed.
+    fn offer(&mut self, at: IndexRef, ready: bool) {
+        let mut any = ready;
+        if self.jobs.get(&at.job).is_some_and(|job| job.is_array(at.task)) {
+            let ranges = self.arrays.entry((at.job, at.task)).or_default();
+            if ready {
+                ranges.insert(at.index);
+            } else {
+                ranges.remove(at.index);
+            }
+            any = !ranges.is_empty();
+        }
+        self.set_queued(at.job, at.task, any);
+    }
+
+    /// Adds the task to the queue or removes it.
+    fn set_queued(&mut self, id: JobId, no: TaskNo, any: bool) {
+        let Some(job) = self.jobs.get(&id) else { return };
+        let class = job.class(id, no);
+        if any {
+            let tasks = self.queue.entry(class).or_default();
+            if tasks.is_empty() && !job.held {
+                self.lanes.add(job, class);
+            }
+            tasks.insert(no.0);
+            return;
+        }
+        self.arrays.remove(&(id, no));
+        if let Some(tasks) = self.queue.get_mut(&class) {
+            tasks.remove(no.0);
+            if tasks.is_empty() {
+                self.queue.remove(&class);
+                self.lanes.remove(job, class);
+            }
+        }
+    }
+
+    fn delay(&mut self, at: IndexRef, until: Tick) {
+        if let Some(old) = self.due.insert(at, until) {
+            self.delayed.remove(&(old, at));
+        }
+        self.delayed.insert((until, at));
+    }
+
+    fn forget_delayed(&mut self, range: RangeInclusive<IndexRef>) {
+        while let Some((at, until)) = self.due.range(range.clone()).next().map(|(at, until)| (*at, *until)) {
+            self.due.remove(&at);
+            self.delayed.remove(&(until, at));
+        }
+    }
+
+    fn put_back(&mut self, at: IndexRef, not_before: Tick) {
+        if not_before > self.tick {
+            self.delay(at, not_before);
+        } else {
+            self.offer(at, true);
+        }
+    }
+
+    /// Makes delayed indices ready that are due, and forgets old failures. Returns whether more can
+    /// be placed now.
+    pub fn wake(&mut self, tick: Tick) -> bool {
+        self.tick = self.tick.max(tick);
+        let mut any = false;
+        while let Some((due, at)) = self.delayed.first().copied() {
+            if due > self.tick {
+                break;
+            }
+            self.delayed.pop_first();
+            self.due.remove(&at);
+            self.offer(at, true);
+            any = true;
+        }
+        any |= self.avoided.expire(self.tick);
+        any |= self.look_at.take_if(|at| *at <= self.tick).is_some();
+        self.trip() || any
+    }
+
+    /// When the next delayed index is due.
+    #[must_use]
+    pub fn next_wake(&self) -> Option<Tick> {
+        self.delayed.first().map(|(t, _)| *t)
+    }
+
+    /// When [`Self::wake`] next leads to a cycle, if nothing else happens.
+    #[must_use]
+    pub fn next_look(&self) -> Option<Tick> {
+        self.next_wake().into_iter().chain(self.look_at).min()
+    }
+
+    /// These placements were proposed: removes their indices, so that they are not planned twice.
+    pub fn take(&mut self, placements: &[Placement]) {
+        for placement in placements {
+            self.offer(placement.at, false);
+        }
+    }
+
+    /// These placements were rejected: adds their indices again, except those with a live attempt.
+    pub fn give_back(&mut self, placements: &[Placement]) {
+        let mut back: BTreeSet<IndexRef> = placements.iter().map(|p| p.at).collect();
+        for live in self.live.values() {
+            back.remove(&live.attempt.at);
+        }
+        for at in back {
+            self.offer(at, true);
+        }
+    }
+
+    /// The lowest mean time between failures of the pools that these workers belong to, ms. `None`
+    /// if no losses were observed.
+    #[must_use]
+    pub fn mtbf_ms(&self, workers: impl Iterator<Item = WorkerId>) -> Option<u64> {
+        let pools = workers.filter_map(|id| self.pools.get(&self.workers.get(&id)?.worker.spec.pool));
+        pools.filter_map(|pool| pool.mtbf_ms(self.tick)).min()
+    }
+
+    /// The job. `None` if it has no unfinished tasks.
+    #[must_use]
+    pub fn job(&self, id: JobId) -> Option<&JobView> {
+        self.jobs.get(&id)
+    }
+
+    /// Tokens of the live attempts on a worker.
+    pub fn tokens_of(&self, worker: WorkerId) -> impl Iterator<Item = Token> {
+        self.by_worker.get(&worker).into_iter().flatten().copied()
+    }
+
+    /// Records whether this leader is connected to the worker.
+    pub fn set_connected(&mut self, id: WorkerId, connected: bool) {
+        if let Some(view) = self.workers.get_mut(&id) {
+            view.connected = connected;
+            self.altered.insert(id);
+        }
+    }
+
+    /// Sets the worker's devices with foreign processes.
+    pub fn set_foreign(&mut self, id: WorkerId, foreign: BTreeSet<u16>) {
+        if let Some(view) = self.workers.get_mut(&id)
+            && view.used.foreign != foreign
+        {
+            view.used.foreign = foreign;
+            self.touched.insert(id);
+        }
+    }
+
+    /// Updates the capacity index with the changes of this view.
+    pub(crate) fn set_board(&mut self) {
+        let altered = std::mem::take(&mut self.altered);
+        for id in std::mem::take(&mut self.touched).difference(&altered) {
+            if let Some(view) = self.workers.get(id) {
+                self.board.update(*id, &view.used);
+            }
+        }
+        for id in altered {
+            match self.workers.get(&id).filter(|view| Self::is_usable(view)) {
+                Some(view) => self.board.set(id, &view.worker.spec, &view.used),
+                None => self.board.remove(id),
+            }
+        }
+    }
+
+    /// Whether an index could be placed if there were enough resources, or could move in a time slice.
+    #[must_use]
+    pub fn has_ready(&self) -> bool {
+        !self.queue.is_empty() || (self.slices.is_on && !self.live.is_empty())
+    }
+
+    /// Number of classes with waiting tasks.
+    pub fn waiting_classes(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Whether the worker takes new work: apply accepts it, and the worker answers.
+    #[must_use]
+    pub fn is_usable(worker: &WorkerView) -> bool {
+        worker.connected && !worker.silent && worker.worker.takes_work() && !worker.tripped
+    }
+}

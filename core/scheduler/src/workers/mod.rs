@@ -1,0 +1,20 @@
+//! Which workers can run a task, and which of them is the best.
+
+pub(crate) mod avoided;
+mod avoiding;
+pub(crate) mod capacity_index;
+#[cfg(test)]
+mod capacity_index_test;
+pub(crate) mod demand_profile;
+pub(crate) mod feasible;
+mod links;
+mod out_of_service;
+pub(crate) mod ranking;
+mod scarcity;
+mod score;
+pub(crate) mod silence;
+pub(crate) mod spot;
+pub(crate) mod spot_pools;
+#[cfg(test)]
+mod spot_test;
+pub(crate) mod worker_group;

@@ -1,0 +1,108 @@
+//! Worker groups sorted by their score for one request. The order is updated with the changes since
+//! the last query.
+
+use super::feasible::{accepted, has_room, options};
+use super::score::{Lens, Score, score, with_foreign, with_suspicion};
+use super::worker_group::{Kind, Room};
+use muster_model::jobs::placement::Share;
+use muster_model::workers::resources::Resources;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A request: resources and constraints.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ask {
+    pub resources: Resources,
+    pub constraints: Vec<String>,
+}
+
+/// Device numbers that a request accepts on a kind of worker, as lists in the order of preference.
+/// `None` if the constraints exclude the kind.
+pub(crate) type Accepted = Option<Vec<Vec<u16>>>;
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Ranking {
+    /// The last change of the index that is included.
+    pub seen: u64,
+    /// Time of the last query, as the index's number of queries.
+    pub asked: u64,
+    kinds: BTreeMap<u32, Accepted>,
+    /// Groups that fit the request, best first, by device model.
+    by_model: BTreeMap<u32, BTreeSet<(Score, u32)>>,
+    /// Model and score of each group, by its number.
+    scores: Vec<Option<(u32, Score)>>,
+}
+
+/// Data that the score of a group depends on.
+pub(crate) struct Scale<'a> {
+    pub kinds: &'a [Kind],
+    pub lenses: &'a BTreeMap<u32, Lens>,
+    pub cpu_per_gpu: u64,
+}
+
+impl Ranking {
+    /// The devices that the request accepts on a kind of worker. `holds` returns whether the
+    /// constraints hold.
+    pub(crate) fn accepted(
+        &mut self,
+        number: u32,
+        ask: &Ask,
+        kind: &Kind,
+        holds: impl FnOnce() -> bool,
+    ) -> &Accepted {
+        self.kinds.entry(number).or_insert_with(|| {
+            let lists =
+                || ask.resources.gpus.as_ref().map_or_else(Vec::new, |g| accepted(g, &kind.spec.devices));
+            holds().then(lists)
+        })
+    }
+
+    /// Updates or removes a group.
+    pub(crate) fn set(&mut self, number: u32, place: Option<(u32, Score)>) {
+        let at = number as usize;
+        if self.scores.len() <= at {
+            self.scores.resize(at + 1, None);
+        }
+        let old = std::mem::replace(&mut self.scores[at], place);
+        if old == place {
+            return;
+        }
+        if let Some((model, score)) = old {
+            self.by_model.entry(model).or_default().remove(&(score, number));
+        }
+        if let Some((model, score)) = place {
+            self.by_model.entry(model).or_default().insert((score, number));
+        }
+    }
+
+    /// The best groups of each model, including all with an equal score.
+    pub(crate) fn best(&self) -> impl Iterator<Item = (u32, Score, impl Iterator<Item = u32> + '_)> {
+        self.by_model.iter().filter_map(|(model, rooms)| {
+            let (best, _) = *rooms.first()?;
+            let equal = rooms.iter().take_while(move |(score, _)| *score == best).map(|(_, room)| *room);
+            Some((*model, best, equal))
+        })
+    }
+}
+
+/// The best placement for the request in the group: its score and the device shares. `None` if the
+/// request does not fit.
+pub(crate) fn offer(
+    ask: &Ask,
+    accepted: &Accepted,
+    room: &Room,
+    scale: &Scale<'_>,
+) -> Option<(Score, Vec<Share>)> {
+    let lists = accepted.as_ref()?;
+    let kind = scale.kinds.get(room.kind as usize)?;
+    if !has_room(&ask.resources, &kind.spec, &room.used) {
+        return None;
+    }
+    let lens = scale.lenses.get(&kind.model)?;
+    let score = |shares: &[Share]| {
+        let score = score(lens, room.worth, &room.free, &ask.resources, shares, scale.cpu_per_gpu);
+        with_suspicion(with_foreign(score, shares, &room.used), &room.used)
+    };
+    let Some(request) = &ask.resources.gpus else { return Some((score(&[]), Vec::new())) };
+    let options = options(request, lists, &kind.spec.devices, &room.used);
+    options.into_iter().map(|shares| (score(&shares), shares)).min()
+}

@@ -1,0 +1,47 @@
+//! Workers that miss heartbeats, as the plan sees them: a late one is the last choice, and a silent
+//! one gets nothing.
+
+use crate::view::View;
+use muster_model::ids::WorkerId;
+use muster_model::workers::lease::RENEW_MS;
+
+/// Delay up to which a heartbeat does not count as missed, ms.
+const DELAY_MS: u64 = 500;
+
+/// How many heartbeats in a row a worker has missed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum Silence {
+    /// At most one, which a busy network can cause.
+    #[default]
+    Heard,
+    /// Two: any other worker with room is better.
+    Late,
+    /// Three or more: nothing is placed there.
+    Silent,
+}
+
+impl Silence {
+    /// The silence of a worker whose last heartbeat was received this long ago.
+    #[must_use]
+    pub fn after(age_ms: u64) -> Self {
+        match age_ms.saturating_sub(DELAY_MS) / RENEW_MS {
+            0 | 1 => Self::Heard,
+            2 => Self::Late,
+            _ => Self::Silent,
+        }
+    }
+}
+
+impl View {
+    /// Records how long the worker has been silent. Returns whether this is a change.
+    pub fn set_silence(&mut self, id: WorkerId, silence: Silence) -> bool {
+        let Some(view) = self.workers.get_mut(&id) else { return false };
+        let now = (silence >= Silence::Late, silence == Silence::Silent);
+        if (view.used.late, view.silent) == now {
+            return false;
+        }
+        (view.used.late, view.silent) = now;
+        self.altered.insert(id);
+        true
+    }
+}

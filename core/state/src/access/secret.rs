@@ -1,0 +1,63 @@
+//! The table of secrets with their key, and its queries. `apply/secret.rs` changes it.
+
+use crate::store::State;
+use muster_model::access::secret::{Secret, SecretId, SecretsKey};
+use muster_model::change_tracking::{Single, Table};
+use muster_model::jobs::job_spec::TaskCommon;
+use muster_model::row_key::Key;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// All secrets.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Secrets {
+    pub key: Single<SecretsKey>,
+    pub all: Table<SecretId, Secret>,
+}
+
+impl Secrets {
+    /// Keys of all rows.
+    pub fn keys(&self) -> impl Iterator<Item = Key> {
+        let key = (self.key.number > 0).then_some(Key::SecretsKey);
+        key.into_iter().chain(self.all.keys().cloned().map(Key::Secret))
+    }
+
+    /// Adds the rows that may have changed since the last call.
+    pub fn collect_changed(&mut self, keys: &mut Vec<Key>) {
+        self.key.collect_changed(keys, || Key::SecretsKey);
+        self.all.collect_changed(keys, Key::Secret);
+    }
+}
+
+impl State {
+    /// All secrets. Their values are encrypted.
+    #[must_use]
+    pub fn secrets(&self) -> &BTreeMap<SecretId, Secret> {
+        &self.secrets.all
+    }
+
+    /// The key of all secrets. Its number is 0 if there is none.
+    #[must_use]
+    pub fn secrets_key(&self) -> &SecretsKey {
+        &self.secrets.key
+    }
+
+    /// The secrets of a task. They are in the namespace that the queue had when the job was submitted, also
+    /// after it has moved to another one.
+    pub fn secrets_of(&self, queue: &str, task: &TaskCommon) -> impl Iterator<Item = SecretId> {
+        let namespace = task.secrets_namespace().unwrap_or_else(|| self.access().namespace_of(queue));
+        let namespace = namespace.to_owned();
+        task.secrets().map(move |(name, _)| SecretId { namespace: namespace.clone(), name: name.to_owned() })
+    }
+
+    /// The numbers of the unfinished jobs that use each secret.
+    #[must_use]
+    pub fn secret_users(&self) -> BTreeMap<SecretId, BTreeSet<u64>> {
+        let mut users: BTreeMap<SecretId, BTreeSet<u64>> = BTreeMap::new();
+        for job in self.jobs().filter(|job| !job.state().is_terminal()) {
+            for id in job.spec.commons.iter().flat_map(|common| self.secrets_of(&job.spec.queue, common)) {
+                users.entry(id).or_default().insert(job.id.0);
+            }
+        }
+        users
+    }
+}

@@ -1,0 +1,6 @@
+//! The commands that change users, tokens, secrets and the audit log.
+
+mod author;
+mod grants;
+mod identity;
+mod secret;

@@ -1,0 +1,200 @@
+//! Looks up results before a task becomes ready, and stores those of attempts that succeed. The leader only
+//! sends what needs templates. All other parts of a key are read here, so they cannot be outdated.
+
+use crate::State;
+use crate::apply::{Answer, Apply};
+use crate::artifacts::cache::inputs_digest;
+use crate::jobs::job::{Job, Phase};
+use muster_model::artifacts::artifact::Artifact;
+use muster_model::artifacts::cache::{CHUNK, CacheCommand, CachedResult, Found, LastKey, Lookup};
+use muster_model::artifacts::cache_key::{Own, Shared, differing};
+use muster_model::ids::{IndexRef, JobId, TaskNo};
+use muster_model::jobs::attempt::Attempt;
+use muster_model::jobs::job::{IndexState, TaskOutcome};
+use muster_model::reply::Reply;
+use muster_model::time::Wall;
+
+impl Apply<'_> {
+    pub(crate) fn change_cache(&mut self, command: &CacheCommand) -> Answer {
+        match command {
+            CacheCommand::LookUp { job, task, chunk, own } => self.look_up(*job, *task, *chunk, own),
+            CacheCommand::Forget { before } => self.forget_cached(*before),
+        }
+        Ok(Reply::Done)
+    }
+
+    pub(crate) fn forget_cached(&mut self, before: Wall) {
+        self.state.cache.results.forget(before);
+    }
+
+    /// Ends the indices of a chunk that have a result, and opens the task after the last chunk. A task on
+    /// hold is looked up after its release.
+    fn look_up(&mut self, id: JobId, no: TaskNo, chunk: u16, own: &[Option<Own>]) {
+        let Some(job) = self.state.job(id).filter(|job| !job.held) else { return };
+        let Some(run) = job.tasks().get(no.0 as usize) else { return };
+        if run.phase != Phase::Looking(chunk) || run.held {
+            return;
+        }
+        let first = u32::from(chunk) * CHUNK;
+        let is_last = first + CHUNK >= run.indices.len();
+        let search = Search::new(self.state, job, no);
+        let shared = search.shared;
+        let (mut indices, mut hits) = (Vec::new(), Vec::new());
+        for i in first..run.indices.len().min(first + CHUNK) {
+            let own = own.get((i - first) as usize).copied().flatten().filter(|_| search.obstacle.is_none());
+            let earlier = job.lookup(no, chunk).and_then(|lookup| lookup.indices.get((i - first) as usize));
+            indices.push(match run.indices.state(i) {
+                Some(IndexState::Pending) => {
+                    let (found, artifacts) = search.find(i, own);
+                    if found.origin().is_some() {
+                        hits.push((IndexRef::new(id, no, i), own, found, artifacts.to_vec()));
+                    }
+                    (own, found)
+                }
+                Some(IndexState::Live | IndexState::Held) => (own, Found::Unasked),
+                // After a rerun of other indices.
+                _ => (None, earlier.map_or(Found::Unasked, |(_, found)| *found)),
+            });
+        }
+        let job = self.job_mut(id);
+        job.set_lookup(no, chunk, Lookup { shared, indices });
+        job.task_mut(no).phase = Phase::Looking(chunk.saturating_add(1));
+        self.changes.reread(id, no);
+        for (at, own, found, artifacts) in hits {
+            if let (Some(own), Found::Reused(_)) = (own, found) {
+                self.use_key(at, shared, own, None);
+            }
+            self.reuse(at, found, artifacts);
+        }
+        if self.job_mut(id).task(no).indices.is_over() {
+            self.close_if_done(id, no);
+        } else if is_last {
+            self.make_ready(id, no);
+        }
+    }
+
+    /// Ends an index as succeeded, with the artifacts of an earlier attempt.
+    fn reuse(&mut self, at: IndexRef, found: Found, artifacts: Vec<Artifact>) {
+        let job = self.job_mut(at.job);
+        let attempts = job.task(at.task).indices.memory(at.index).map_or(0, |memory| memory.attempts);
+        job.set_index(at.task, at.index, IndexState::Succeeded);
+        job.forget(at.task, at.index);
+        if attempts > 0 {
+            job.remember(at.task, at.index).attempts = attempts;
+        }
+        if !artifacts.is_empty() {
+            job.set_artifacts(at.task, at.index, artifacts);
+            let kept_from = if let Found::Kept(old) = found { Some(old) } else { None };
+            self.publish_outputs(at, None, kept_from);
+        }
+    }
+
+    /// Stores the result of an attempt that has succeeded, if its key is still the one that was looked up. A
+    /// program that was asked to stop may have exited with 0 before its work was complete.
+    pub(crate) fn store_result(&mut self, attempt: &Attempt, artifacts: &[Artifact]) {
+        let at = attempt.at;
+        let Some(job) = self.state.job(at.job) else { return };
+        let lookup = u16::try_from(at.index / CHUNK).ok().and_then(|chunk| job.lookup(at.task, chunk));
+        let Some(Lookup { shared, indices }) = lookup else { return };
+        let Some((Some(own), _)) = indices.get((at.index % CHUNK) as usize) else { return };
+        if attempt.asked.is_some() || *shared != self.state.shared_parts(job, at.task) {
+            return;
+        }
+        let (shared, own, artifacts) = (*shared, *own, artifacts.to_vec());
+        let result = CachedResult { job: at.job, attempt: attempt.number, token: attempt.token, artifacts };
+        self.use_key(at, shared, own, Some(result));
+    }
+
+    /// Records that an index has stored a `new` result, or has reused the one with its key.
+    fn use_key(&mut self, at: IndexRef, shared: Shared, own: Own, new: Option<CachedResult>) {
+        let Some(job) = self.state.job(at.job) else { return };
+        let index = written_index(job, at.task, at.index);
+        let (key, name) = (shared.key(index, &own), shared.name(&job.spec.name, index));
+        let cache = &mut self.state.cache;
+        if let Some(result) = new.or_else(|| cache.results.get(&key).cloned()) {
+            cache.results.put(key, self.stamp.wall, result);
+            cache.last.put(name, self.stamp.wall, LastKey { job: at.job, shared, own });
+        }
+    }
+}
+
+/// The value of `MUSTER_INDEX` at a position.
+fn written_index(job: &Job, no: TaskNo, i: u32) -> Option<u32> {
+    job.spec.task(no)?.array()?.index(i)
+}
+
+/// What the lookups of all indices of a task have in common.
+struct Search<'a> {
+    state: &'a State,
+    job: &'a Job,
+    no: TaskNo,
+    shared: Shared,
+    /// Why the task has no key.
+    obstacle: Option<Found>,
+    /// The job whose results this rerun keeps.
+    source: Option<&'a Job>,
+}
+
+impl<'a> Search<'a> {
+    fn new(state: &'a State, job: &'a Job, no: TaskNo) -> Self {
+        let common = job.common(no);
+        let inputs = job.spec.tasks[no.0 as usize].inputs();
+        let obstacle = if inputs.iter().any(|input| job.task(input.task).outcome().is_none()) {
+            Some(Found::InputsOpen)
+        } else if state.secrets_of(&job.spec.queue, common).any(|id| !state.secrets().contains_key(&id)) {
+            Some(Found::ExternalSecret)
+        } else {
+            None
+        };
+        let source = common.kept_from().and_then(|id| state.job(id)).filter(|old| is_same(job, old, no));
+        Self { state, job, no, shared: state.shared_parts(job, no), obstacle, source }
+    }
+
+    /// What there is for an index, and the artifacts if that is a result.
+    fn find(&self, i: u32, own: Option<Own>) -> (Found, &'a [Artifact]) {
+        let (common, cache) = (self.job.common(self.no), &self.state.cache);
+        if let Some(old) = self.source
+            && old.task(self.no).indices.state(i) == Some(IndexState::Succeeded)
+        {
+            return (Found::Kept(old.id), old.task(self.no).indices.artifacts(i));
+        }
+        if !common.is_cached() {
+            return (common.kept_from().map_or(Found::Unasked, Found::NotKept), &[]);
+        }
+        let Some(own) = own else { return (self.obstacle.unwrap_or(Found::Unpinned), &[]) };
+        if common.refreshes_cache() {
+            return (Found::Forced, &[]);
+        }
+        let index = written_index(self.job, self.no, i);
+        if let Some(result) = cache.results.get(&self.shared.key(index, &own)) {
+            return (Found::Reused(result.job), &result.artifacts);
+        }
+        let Some(last) = cache.last.get(&self.shared.name(&self.job.spec.name, index)) else {
+            return (Found::New, &[]);
+        };
+        match differing((&self.shared, &own), (&last.shared, &last.own)) {
+            0 => (Found::Forgotten(last.job), &[]),
+            parts => (Found::Differs(last.job, parts), &[]),
+        }
+    }
+}
+
+/// Whether a task of a rerun follows the same results as in the old job. A parent that has run again may
+/// have changed files that are no inputs. The submission has compared everything else.
+fn is_same(job: &Job, old: &Job, no: TaskNo) -> bool {
+    let is_unchanged = |parent: TaskNo| {
+        let run = job.task(parent);
+        let kept = || job.found(parent).filter(|(_, found)| *found == Found::Kept(old.id)).count();
+        match run.outcome() {
+            Some(TaskOutcome::Succeeded) if job.spec.tasks[parent.0 as usize].is_only_a_gate() => true,
+            Some(TaskOutcome::Succeeded) => kept() == run.indices.len() as usize,
+            Some(TaskOutcome::Skipped) => old.task(parent).outcome() == Some(TaskOutcome::Skipped),
+            // The rule of the task does not wait for this parent.
+            None => job.common(parent).kept_from().is_some(),
+            Some(_) => false,
+        }
+    };
+    old.tasks().len() == job.tasks().len()
+        && job.spec.tasks[no.0 as usize].needs.iter().all(|need| is_unchanged(need.task))
+        && inputs_digest(job, no) == inputs_digest(old, no)
+}

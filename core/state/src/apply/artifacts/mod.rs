@@ -1,0 +1,4 @@
+//! The commands that change artifacts, outputs and cached results.
+
+mod cache;
+mod catalog;

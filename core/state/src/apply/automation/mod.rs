@@ -1,0 +1,8 @@
+//! The commands that change schedules, triggers, approvals and notifications.
+
+mod approval;
+mod definition;
+mod firing;
+mod notify;
+mod open_lineage;
+mod slo;

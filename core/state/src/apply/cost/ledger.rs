@@ -1,0 +1,232 @@
+//! Bookings of the ledger. Each change to the use of a worker calls one function here, after the
+//! change. The ledger itself stores the previous use, so no call is needed before the change.
+
+use crate::apply::{Answer, Apply};
+use crate::cost::accounting::owner;
+use muster_model::command::EmptyClaim;
+use muster_model::cost::accounting::{Class, Meter, Spell, Tab};
+use muster_model::ids::{Token, WorkerId};
+use muster_model::jobs::attempt::{Attempt, Cause};
+use muster_model::reply::Reply;
+use muster_model::workers::used_resources::Used;
+
+impl Apply<'_> {
+    /// An attempt was granted, or the class of one of its ranks has changed.
+    pub(crate) fn count_attempt(&mut self, token: Token) {
+        let Some(attempt) = self.state.live.get(&token) else { return };
+        let (meters, tabs) = (&self.state.ledger.meters, &self.state.ledger.tabs);
+        let known = tabs.contains_key(&token);
+        if !known && attempt.seats.iter().all(|seat| !meters.contains_key(&seat.worker)) {
+            return;
+        }
+        let is: Vec<(Class, u64)> =
+            (0..).zip(&attempt.seats).map(|(rank, _)| self.state.seat_now(attempt, rank)).collect();
+        if let Some(tab) = self.state.ledger.tabs.remove(&token) {
+            return self.turn(token, tab, &is);
+        }
+        if is.iter().all(|(_, units)| *units == 0) {
+            return;
+        }
+        let workers: Vec<WorkerId> = attempt.seats.iter().map(|seat| seat.worker).collect();
+        // Unused time is booked before the new spells begin.
+        workers.iter().for_each(|id| self.read_meter(*id));
+        let meters = &self.state.ledger.meters;
+        let begin = |(id, (class, units)): (&WorkerId, (Class, u64))| {
+            Spell::new(class, units, meters.get(id), self.stamp.tick)
+        };
+        let spells = workers.iter().zip(is).map(begin).collect();
+        self.state.ledger.tabs.insert(token, Tab { spells, idle: None });
+    }
+
+    /// Ends the spells whose class or units have changed, and begins new ones.
+    fn turn(&mut self, token: Token, mut tab: Tab, is: &[(Class, u64)]) {
+        let Self { state, stamp, .. } = self;
+        let Some(attempt) = state.live.get(&token) else { return };
+        let seats = attempt.seats.iter().zip(is);
+        for (spell, (seat, (class, units))) in tab.spells.iter_mut().zip(seats) {
+            if (spell.class, spell.units) == (*class, *units) {
+                continue;
+            }
+            let was = spell.class;
+            let (ms, amount) = spell.turn(*class, *units, state.ledger.meters.get(&seat.worker), stamp.tick);
+            if was == Class::Useful {
+                spell.keep_open(ms, amount, *stamp);
+            } else {
+                let owner = owner(&state.jobs, &state.workers, attempt.at.job, seat.worker);
+                state.ledger.book(&owner, was, (ms, amount), *stamp);
+            }
+        }
+        state.ledger.tabs.insert(token, tab);
+    }
+
+    /// A checkpoint was committed: the useful time until now stays useful, even if the attempt
+    /// fails later.
+    pub(crate) fn count_saved(&mut self, token: Token) {
+        let Some(mut tab) = self.state.ledger.tabs.remove(&token) else { return };
+        self.decide(token, &mut tab, Class::Useful);
+        self.state.ledger.tabs.insert(token, tab);
+    }
+
+    /// Books the attempt's open useful time as `class`.
+    fn decide(&mut self, token: Token, tab: &mut Tab, class: Class) {
+        let Self { state, stamp, .. } = self;
+        let Some(attempt) = state.live.get(&token) else { return };
+        for (spell, seat) in tab.spells.iter_mut().zip(&attempt.seats) {
+            let meter = state.ledger.meters.get(&seat.worker);
+            let (ms, amount) = match spell.class {
+                Class::Useful => spell.turn(spell.class, spell.units, meter, stamp.tick),
+                _ => Default::default(),
+            };
+            let owner = owner(&state.jobs, &state.workers, attempt.at.job, seat.worker);
+            for (month, amount) in std::mem::take(&mut spell.open) {
+                state.ledger.post(&owner, class, month, amount);
+            }
+            state.ledger.book(&owner, class, (ms, amount), *stamp);
+        }
+    }
+
+    /// Books parts of the useful time of these seats as held empty.
+    pub(crate) fn held_empty(&mut self, claims: &[EmptyClaim]) -> Answer {
+        let mut changed = 0;
+        for claim in claims {
+            changed += u64::from(self.seat_was_empty(claim));
+        }
+        Ok(Reply::Changed { indices: changed })
+    }
+
+    fn seat_was_empty(&mut self, claim: &EmptyClaim) -> bool {
+        let Self { state, stamp, .. } = self;
+        let Some(attempt) = state.live.get(&claim.token) else { return false };
+        let Some((rank, _)) = attempt.seat_on(claim.worker) else { return false };
+        let Some(mut tab) = state.ledger.tabs.remove(&claim.token) else { return false };
+        let mut taken = Vec::new();
+        if let Some(spell) = tab.spells.get_mut(rank as usize).filter(|s| s.class == Class::Useful) {
+            let (meter, looked) = (state.ledger.meters.get(&claim.worker), spell.looked);
+            let (ms, amount) = spell.turn(spell.class, spell.units, meter, stamp.tick);
+            spell.looked = looked;
+            spell.keep_open(ms, amount, *stamp);
+            taken = spell.take_empty(&claim.parts, stamp.tick);
+        }
+        let owner = owner(&state.jobs, &state.workers, attempt.at.job, claim.worker);
+        for (month, amount) in &taken {
+            state.ledger.post(&owner, Class::HeldEmpty, *month, *amount);
+        }
+        state.ledger.tabs.insert(claim.token, tab);
+        !taken.is_empty()
+    }
+
+    /// Books the time of an attempt that ends with this cause. The attempt is still live.
+    pub(crate) fn count_end_of(&mut self, token: Token, cause: &Cause) {
+        let Some(mut tab) = self.state.ledger.tabs.remove(&token) else { return };
+        let class = if *cause == Cause::Exit(0) { Class::Useful } else { Class::Lost };
+        self.decide(token, &mut tab, class);
+        let Self { state, stamp, .. } = self;
+        let Some(attempt) = state.live.get(&token) else { return };
+        for (spell, seat) in tab.spells.iter().zip(&attempt.seats) {
+            let came_to = spell.amount(state.ledger.meters.get(&seat.worker), stamp.tick);
+            let owner = owner(&state.jobs, &state.workers, attempt.at.job, seat.worker);
+            state.ledger.book(&owner, spell.class, came_to, *stamp);
+        }
+    }
+
+    /// An attempt has ended: its units are unused now.
+    pub(crate) fn count_ended(&mut self, attempt: &Attempt) {
+        attempt.seats.iter().for_each(|seat| self.read_meter(seat.worker));
+    }
+
+    /// Books the worker's unused time, and counts its unused units again.
+    fn read_meter(&mut self, id: WorkerId) {
+        let Self { state, stamp, .. } = self;
+        if !state.ledger.meters.contains_key(&id) {
+            return;
+        }
+        state.ledger.settle(id, *stamp);
+        let Some(worker) = state.workers.get(&id) else { return };
+        let own_cpu_milli = state.own_cpu_milli(worker);
+        let nothing = Used::default();
+        let used = state.loads.get(&id).map_or(&nothing, |load| &load.used);
+        if let Some(meter) = state.ledger.meters.get_mut(&id) {
+            meter.read(worker, used, own_cpu_milli);
+        }
+    }
+
+    /// A device of the worker was quarantined or returned to service.
+    pub(crate) fn count_devices(&mut self, id: WorkerId) {
+        let Some(ill) = self.state.workers.get(&id).map(|worker| self.state.out_of_service(worker)) else {
+            return;
+        };
+        // The first call books the time until now with the previous devices out of service.
+        self.read_meter(id);
+        if let Some(meter) = self.state.ledger.meters.get_mut(&id) {
+            meter.ill = ill;
+        }
+        self.read_meter(id);
+    }
+
+    /// The worker joined, left, returned or changed.
+    pub(crate) fn count_worker_as_it_is(&mut self, id: WorkerId) {
+        let stamp = self.stamp;
+        // 1. Book all time on the worker until now.
+        let tokens = self.state.tokens_of(id);
+        let tokens: Vec<Token> =
+            tokens.into_iter().filter(|t| self.state.ledger.tabs.contains_key(t)).collect();
+        self.read_meter_as_it_was(id);
+        tokens.iter().for_each(|token| self.leave(*token, id));
+        // 2. Replace the meter by one for the worker's current state.
+        let Self { state, .. } = self;
+        let new = state.workers.get(&id).and_then(|worker| {
+            let mut meter = state.new_meter(worker)?;
+            meter.read(worker, &state.used(id), state.own_cpu_milli(worker));
+            Some(meter)
+        });
+        let old = state.ledger.meters.remove(&id);
+        if old.is_none() && new.is_none() {
+            return;
+        }
+        state.ledger.totals.edit().change(old.as_ref(), new.as_ref(), stamp.tick);
+        if let Some(meter) = new {
+            state.ledger.meters.insert(id, meter);
+        }
+        // 3. Begin new spells for the attempts on the worker.
+        self.state.tokens_of(id).into_iter().for_each(|token| self.count_attempt(token));
+    }
+
+    fn read_meter_as_it_was(&mut self, id: WorkerId) {
+        let Self { state, stamp, .. } = self;
+        state.ledger.settle(id, *stamp);
+    }
+
+    /// Ends the spell of an attempt on this worker. Nothing is counted there until the attempt is
+    /// counted again.
+    fn leave(&mut self, token: Token, id: WorkerId) {
+        let Some(tab) = self.state.ledger.tabs.remove(&token) else { return };
+        let seats = self.state.live.get(&token).map(|attempt| &attempt.seats[..]).unwrap_or_default();
+        let is = seats.iter().zip(&tab.spells);
+        let is = is.map(|(seat, spell)| (spell.class, if seat.worker == id { 0 } else { spell.units }));
+        let is: Vec<(Class, u64)> = is.collect();
+        self.turn(token, tab, &is);
+    }
+
+    /// Updates the prices of all workers after a change of the pools.
+    pub(crate) fn count_prices(&mut self) {
+        let ids: Vec<WorkerId> = self.state.workers.keys().copied().collect();
+        for id in ids {
+            let new = self.state.workers.get(&id).and_then(|worker| self.state.new_meter(worker));
+            let old = self.state.ledger.meters.get(&id);
+            match (old.map(|meter| meter.rate), new.as_ref().map(|meter| meter.rate)) {
+                (old, new) if old == new => {}
+                (Some(_), Some(rate)) => self.change_rate(id, rate),
+                _ => self.count_worker_as_it_is(id),
+            }
+        }
+    }
+
+    /// Sets a new price for a worker that is otherwise unchanged.
+    fn change_rate(&mut self, id: WorkerId, rate: u128) {
+        self.read_meter_as_it_was(id);
+        let Some(old) = self.state.ledger.meters.get(&id).cloned() else { return };
+        let new = Meter { rate, ..old.clone() };
+        self.state.ledger.totals.edit().change(Some(&old), Some(&new), self.stamp.tick);
+        self.state.ledger.meters.insert(id, new);
+    }
+}

@@ -1,0 +1,4 @@
+//! The commands that change cost and budgets.
+
+mod budget;
+mod ledger;

@@ -1,0 +1,380 @@
+//! The end of an attempt: its cause, whether another attempt follows, and its history row.
+
+use super::untried::{is_untried, is_without_shim};
+use crate::apply::Apply;
+use crate::jobs::job::{Job, Phase};
+use crate::rows::History;
+use muster_model::artifacts::artifact::Artifact;
+use muster_model::event::Event;
+use muster_model::ids::{Token, WorkerId};
+use muster_model::jobs::attempt::{Attempt, Cause, EXIT_SAVED, Outcome, StopReason};
+use muster_model::jobs::batch::Batch;
+use muster_model::jobs::checkpoint::next_resume;
+use muster_model::jobs::job::IndexState;
+use muster_model::jobs::retry::ChargedEnd;
+use muster_model::time::Stamp;
+use muster_model::version::{
+    CANCELLED_ATTEMPTS_COUNT, ClusterVersion, RERUNS_INCLUDE_DEPENDENTS, STORE_OUTAGES_FAIL_NO_TASK,
+};
+use muster_model::workers::health::store_outage;
+use muster_model::workers::worker::WorkerState;
+
+/// Number of consecutive launch failures after which the index fails, because the user's command is
+/// the likely reason.
+pub const LAUNCHES_MAX: u8 = 3;
+/// Number of consecutive `lost` attempts without a committed checkpoint after which the index is
+/// held, because the task itself may crash its workers.
+pub const LOST_MAX: u8 = 3;
+/// Number of consecutive `device` attempts after which the index is held, because the task itself
+/// may cause the device faults.
+pub const DEVICE_FAULTS_MAX: u8 = 3;
+/// Delay before the next launch, ms. Doubled after each launch failure.
+const LAUNCH_BACKOFF_MS: u64 = 200;
+/// Delay before the next launch if the store could not be read, ms. Doubled for each further one,
+/// at most [`STORE_DOUBLINGS`] times: an attempt that waits for the store holds its GPUs.
+const STORE_BACKOFF_MS: u64 = 30_000;
+const STORE_DOUBLINGS: u8 = 4;
+/// How often the delay after a launch failure is doubled at most. Only launches without a shim are
+/// repeated that often.
+const LAUNCH_DOUBLINGS: u8 = 7;
+
+/// The next state of the index.
+struct Next {
+    state: IndexState,
+    wait_ms: u64,
+    reason: Option<String>,
+}
+
+impl Apply<'_> {
+    /// Ends a live attempt. `ran_ms` is the time that its program ran, if the worker has measured
+    /// it.
+    pub(crate) fn end(&mut self, token: Token, cause: Cause, artifacts: &[Artifact], ran_ms: Option<u64>) {
+        let cause = self.cause_after_rerun(token, cause);
+        let version = self.state.version();
+        let keeps_number = version >= RERUNS_INCLUDE_DEPENDENTS;
+        self.count_end_of(token, &cause);
+        if let Some(job) = self.state.live.get(&token).map(|attempt| attempt.at.job) {
+            self.book_queue(job);
+        }
+        let Some(attempt) = self.state.unlink(token) else { return };
+        self.count_ended(&attempt);
+        let at = attempt.at;
+        let counts_cancelled = version >= CANCELLED_ATTEMPTS_COUNT;
+        let has_saved = attempt.progress.committed.is_some();
+        let cause = if cause == Cause::Exit(EXIT_SAVED) && has_saved { Cause::Saved } else { cause };
+        let doubt = self.doubt(&attempt, &cause);
+        let remembered = doubt.as_ref().map_or(&cause, |doubt| &doubt.cause);
+        let resumes = next_resume(self.state.checkpoints(at), Some(remembered)).map(|c| c.step);
+        let by_cluster = self.state.is_from_backup(token) || cause == Cause::NoLeader;
+        let starts_elsewhere = self.is_startable_elsewhere(&attempt, &cause);
+        if attempt.is_outdated() {
+            self.state.checkpoints.remove(&at);
+        }
+        let Some(job) = self.state.jobs.get_mut(at.job) else { return };
+        let failed = doubt.as_ref().and_then(|doubt| doubt.failed).filter(|_| !job.cancelled);
+        let next = match failed {
+            Some(step) => try_other(job, &attempt, step, resumes),
+            None => next_of(job, &attempt, &cause, resumes, by_cluster, starts_elsewhere, version),
+        };
+        let retried = next.state == IndexState::Pending;
+        // The memory of a failed index names the failure.
+        if let Some(doubt) = doubt.filter(|_| next.state != IndexState::Failed) {
+            job.remember(at.task, at.index).cause = Some(doubt.cause);
+        }
+        if cause.is_lost() || retried {
+            let facts = job.facts_mut();
+            facts.lost += u64::from(cause.is_lost());
+            facts.retried += u64::from(retried);
+        }
+        job.set_index(at.task, at.index, next.state);
+        if let Some(reason) = &next.reason {
+            job.task_mut(at.task).reason = Some(reason.as_str().into());
+        }
+        if matches!(cause, Cause::Contract(_)) && artifacts.iter().any(Artifact::is_rejected) {
+            job.set_artifacts(
+                at.task,
+                at.index,
+                artifacts.iter().filter(|a| a.is_rejected()).cloned().collect(),
+            );
+        }
+        match next.state {
+            IndexState::Succeeded => {
+                job.forget(at.task, at.index);
+                if keeps_number && attempt.number > 1 {
+                    // A rerun of a parent may run the index again, with the next number.
+                    job.remember(at.task, at.index).attempts = attempt.number;
+                }
+                if !artifacts.is_empty() {
+                    job.set_artifacts(at.task, at.index, artifacts.to_vec());
+                }
+            }
+            IndexState::Pending => {
+                job.remember(at.task, at.index).not_before = self.stamp.tick.plus(next.wait_ms);
+                self.changes.returned.push(at);
+            }
+            // Logs and kept files have the number in their names, so a rerun must not use it again.
+            IndexState::Cancelled if counts_cancelled => {
+                job.remember(at.task, at.index).attempts = attempt.number;
+            }
+            _ => {}
+        }
+        let run = job.task(at.task);
+        let is_over = run.indices.is_over();
+        let waits = run.phase == Phase::Waiting;
+        if next.state == IndexState::Succeeded && !artifacts.is_empty() {
+            self.publish_outputs(at, Some((attempt.number, token)), None);
+        }
+        if next.state == IndexState::Succeeded {
+            self.store_result(&attempt, artifacts);
+        }
+        if next.state == IndexState::Failed {
+            self.note_failure(at.job, &cause);
+        }
+        let workers: Vec<WorkerId> = attempt.seats.iter().map(|s| s.worker).collect();
+        self.count_end(&attempt, &cause);
+        self.blame_end(&attempt, &cause, ran_ms);
+        self.note_refusal(&attempt, &cause);
+        let ended = self.history(attempt, cause, retried);
+        workers.into_iter().for_each(|worker| self.settle_drain(worker));
+        if waits {
+            // A rerun may have set the task back to waiting while the attempt ran, and its parents
+            // may have ended since.
+            self.consider(at.job, at.task);
+        }
+        if is_over {
+            self.close_if_done(at.job, at.task);
+            self.end_job_at(at.job, ended);
+        }
+    }
+
+    /// Returns when the attempt ended.
+    fn history(&mut self, attempt: Attempt, cause: Cause, retried: bool) -> Stamp {
+        let (started, ended) = self.span(&attempt);
+        // A later cancel or a device fault can have replaced the cause.
+        let failed_rank =
+            attempt.failed_rank().filter(|_| attempt.failed.as_ref() == Some(&cause) && cause.is_of_rank());
+        self.events.push(Event::AttemptEnded {
+            at: attempt.at,
+            number: attempt.number,
+            token: attempt.token,
+            workers: attempt.seats.iter().map(|s| s.worker).collect(),
+            cause: cause.clone(),
+            retried,
+        });
+        self.changes.history.push(History {
+            at: attempt.at,
+            number: attempt.number,
+            token: attempt.token,
+            seats: attempt.seats,
+            cause,
+            placed: attempt.placed,
+            started,
+            ended,
+            retried,
+            resumed: attempt.progress.resumed,
+            committed: attempt.progress.committed,
+            asked: attempt.asked,
+            failed_rank,
+        });
+        ended
+    }
+
+    /// Changes a draining worker to drained after its last attempt.
+    fn settle_drain(&mut self, id: WorkerId) {
+        let is_draining = self.state.workers.get(&id).is_some_and(|w| w.state == WorkerState::Draining);
+        if is_draining
+            && self.state.loads.get(&id).is_none_or(|load| load.tokens.is_empty())
+            && let Some(worker) = self.state.workers.get_mut(&id)
+        {
+            worker.state = WorkerState::Drained;
+            worker.changed = self.stamp;
+            self.events.push(Event::WorkerChanged { worker: id });
+        }
+    }
+}
+
+/// The next state of an index that has failed with the checkpoint of step `failed`, and resumes
+/// from another one. The failure is not charged, and the retry policy does not matter.
+fn try_other(job: &mut Job, attempt: &Attempt, failed: u64, resumes: Option<u64>) -> Next {
+    let memory = job.remember(attempt.at.task, attempt.at.index);
+    memory.attempts = attempt.number;
+    (memory.lost, memory.launch, memory.device) = (0, 0, 0);
+    let then = resumes
+        .map_or_else(|| "starts from the beginning".to_owned(), |older| format!("resumes from step {older}"));
+    let reason = format!(
+        "{}attempt {} failed soon after it had resumed from step {failed}, so the next one {then}; this \
+         does not count as a retry",
+        of_index(job, attempt),
+        attempt.number
+    );
+    Next { state: IndexState::Pending, wait_ms: 0, reason: Some(reason) }
+}
+
+/// The index of the attempt as the begin of a reason. Empty without an array.
+fn of_index(job: &Job, attempt: &Attempt) -> String {
+    let array = job.spec.task(attempt.at.task).and_then(|task| task.array());
+    let index = array.and_then(|array| array.index(attempt.at.index));
+    index.map_or_else(String::new, |index| format!("index {index}: "))
+}
+
+/// The next state of the index whose attempt ended. `resumes` is the step from which its next
+/// attempt resumes. A loss `by_cluster` does not count: a restore or an outage of the members caused it.
+/// With `starts_elsewhere`, a failed launch does not fail the index.
+fn next_of(
+    job: &mut Job,
+    attempt: &Attempt,
+    cause: &Cause,
+    resumes: Option<u64>,
+    by_cluster: bool,
+    starts_elsewhere: bool,
+    version: ClusterVersion,
+) -> Next {
+    let plain = |state| Next { state, wait_ms: 0, reason: None };
+    match cause {
+        Cause::Exit(0) => return plain(IndexState::Succeeded),
+        Cause::Cancelled => return plain(IndexState::Cancelled),
+        _ => {}
+    }
+    let at = attempt.at;
+    let task = at.task.0 as usize;
+    let memory = job.remember(at.task, at.index);
+    memory.attempts = attempt.number;
+    if is_untried(cause, version) {
+        // Nothing was tried, so this neither adds to earlier failures nor ends their series.
+        let state = if job.cancelled { IndexState::Cancelled } else { IndexState::Pending };
+        return Next { state, wait_ms: LAUNCH_BACKOFF_MS, reason: None };
+    }
+    memory.charged += u32::from(cause.is_charged());
+    let lacks_store = |cause: &Cause| version >= STORE_OUTAGES_FAIL_NO_TASK && store_outage(cause).is_some();
+    let waits_for_store = lacks_store(cause);
+    let got_on = attempt.progress.committed.is_some();
+    memory.lost = match cause {
+        cause if cause.is_lost() && !got_on => memory.lost + u8::from(!by_cluster),
+        _ => 0,
+    };
+    // Launches that lacked the store or the shim are counted apart from others, and never fail the
+    // index.
+    let lacked_shim = is_without_shim(cause, version);
+    let kind = |cause: &Cause| (lacks_store(cause), is_without_shim(cause, version));
+    let is_same_kind = memory.cause.as_ref().map(kind).unwrap_or_default() == (waits_for_store, lacked_shim);
+    memory.launch = match cause {
+        Cause::Launch(_) if is_same_kind => memory.launch.saturating_add(1),
+        Cause::Launch(_) => 1,
+        _ => 0,
+    };
+    memory.device = if matches!(cause, Cause::Device(_)) { memory.device + 1 } else { 0 };
+    memory.cause = Some(cause.clone());
+    let (charged, lost, launch, device) = (memory.charged, memory.lost, memory.launch, memory.device);
+    if job.cancelled {
+        return plain(IndexState::Cancelled);
+    }
+    let is_interrupted = cause.is_lost() || matches!(cause, Cause::Evicted(_) | Cause::Device(_));
+    if is_interrupted
+        && attempt.started.is_some()
+        && Batch::of(&job.spec).is_some_and(|batch| batch.no_requeue)
+    {
+        let reason = Some("the script has --no-requeue, so it does not start again".to_owned());
+        return Next { state: IndexState::Failed, wait_ms: 0, reason };
+    }
+    let retry = &job.spec.common(&job.spec.tasks[task]).retry;
+    let again = match cause {
+        Cause::Exit(code) => retry.tries_again(ChargedEnd::Exit(*code), charged),
+        Cause::Signal(n) => retry.tries_again(ChargedEnd::Signal(*n), charged),
+        Cause::Oom => retry.tries_again(ChargedEnd::Oom, charged),
+        Cause::Timeout | Cause::Idle => retry.tries_again(ChargedEnd::Timeout, charged),
+        Cause::Contract(_) => retry.tries_again(ChargedEnd::Contract, charged),
+        Cause::Launch(_) if waits_for_store => {
+            let doublings = launch.saturating_sub(1).min(STORE_DOUBLINGS);
+            return Next { state: IndexState::Pending, wait_ms: STORE_BACKOFF_MS << doublings, reason: None };
+        }
+        Cause::Launch(_) if launch >= LAUNCHES_MAX && !lacked_shim && !starts_elsewhere => false,
+        Cause::Launch(_) => {
+            return Next {
+                state: IndexState::Pending,
+                wait_ms: LAUNCH_BACKOFF_MS << (launch - 1).min(LAUNCH_DOUBLINGS),
+                reason: None,
+            };
+        }
+        cause if cause.is_lost() && lost >= LOST_MAX => {
+            let reason = format!(
+                "{LOST_MAX} consecutive attempts were lost without progress; fix the cause, then run `muster \
+                 release`"
+            );
+            return Next { state: IndexState::Held, wait_ms: 0, reason: Some(reason) };
+        }
+        Cause::Device(_) if device >= DEVICE_FAULTS_MAX => {
+            let reason = format!(
+                "{DEVICE_FAULTS_MAX} consecutive attempts ended with a device fault; fix the cause, then run \
+                 `muster release`"
+            );
+            return Next { state: IndexState::Held, wait_ms: 0, reason: Some(reason) };
+        }
+        Cause::BadCheckpoint { step, reason } => {
+            let of = of_index(job, attempt);
+            let then = resumes.map_or_else(
+                || "none is left, so the task restarts from the beginning".to_owned(),
+                |older| format!("it resumes from step {older}"),
+            );
+            let reason = format!("{of}the checkpoint of step {step} cannot be used ({reason}): {then}");
+            return Next { state: IndexState::Pending, wait_ms: 0, reason: Some(reason) };
+        }
+        Cause::Lost
+        | Cause::ShimEnded
+        | Cause::ConfirmedLost(_)
+        | Cause::NoLeader
+        | Cause::Evicted(_)
+        | Cause::Device(_)
+        | Cause::Saved => {
+            return plain(IndexState::Pending);
+        }
+        Cause::Cancelled => false,
+    };
+    if again {
+        Next {
+            state: IndexState::Pending,
+            wait_ms: retry.backoff.delay_ms(charged, attempt.token.0),
+            reason: None,
+        }
+    } else {
+        plain(IndexState::Failed)
+    }
+}
+
+/// The cause of an end, from the reported outcome and the requested stop. A cancel that was
+/// acknowledged while a process ran overrides any result (I10). A success overrides every other
+/// requested stop.
+pub(crate) fn cause_of(outcome: &Outcome, attempt: &Attempt) -> Cause {
+    match (attempt.stop, outcome) {
+        (Some(StopReason::Cancel), Outcome::Exit(0)) if attempt.is_kept() => Cause::Exit(0),
+        (Some(StopReason::Cancel), _) => Cause::Cancelled,
+        (_, Outcome::Exit(0)) => Cause::Exit(0),
+        (Some(StopReason::Device(fault)), _) => Cause::Device(fault),
+        (Some(StopReason::Timeout), _) => Cause::Timeout,
+        (Some(StopReason::IdleTooLong), _) => Cause::Idle,
+        (
+            Some(
+                reason @ (StopReason::Drain
+                | StopReason::Hold
+                | StopReason::Notice
+                | StopReason::Budget
+                | StopReason::Idle
+                | StopReason::Rerun
+                | StopReason::Preemption(_)
+                | StopReason::Slice
+                | StopReason::Move),
+            ),
+            _,
+        ) => Cause::Evicted(reason),
+        (None, Outcome::Exit(code)) => Cause::Exit(*code),
+        (None, Outcome::Signal(n)) => Cause::Signal(*n),
+        (None, Outcome::Oom) => Cause::Oom,
+        (None, Outcome::Launch(reason)) => Cause::Launch(reason.clone()),
+        (None, Outcome::ContractOutput(name)) => Cause::Contract(name.clone()),
+        (None, Outcome::Fenced) => Cause::Lost,
+        (None, Outcome::ShimEnded) => Cause::ShimEnded,
+        (None, Outcome::Evicted) => Cause::Evicted(StopReason::Notice),
+        (None, Outcome::BadCheckpoint { step, reason }) => {
+            Cause::Launch(format!("checkpoint of step {step}: {reason}"))
+        }
+    }
+}

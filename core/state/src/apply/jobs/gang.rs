@@ -1,0 +1,95 @@
+//! Ranks of an attempt: how each rank ends, and the effect on the others. An attempt that is not a
+//! gang has one rank and ends with it.
+//!
+//! A gang ends when its last rank has ended, by its worker's report or because the worker's lease
+//! has expired. Until then its index is live, so that the index is not granted again while a rank
+//! may still run (I9).
+
+use crate::apply::Apply;
+use muster_model::artifacts::artifact::Artifact;
+use muster_model::command::Placement;
+use muster_model::ids::{Token, WorkerId};
+use muster_model::jobs::attempt::{AttemptState, Cause, RankState, StopReason};
+use muster_model::jobs::placement::GANG_PORTS;
+use muster_model::version::FAILED_RANKS_ARE_RECORDED;
+use std::collections::BTreeSet;
+
+impl Apply<'_> {
+    /// Whether the ranks are on different workers, and their port is not in use by another gang.
+    pub(crate) fn may_meet(&self, placement: &Placement, gang: bool) -> bool {
+        if !gang {
+            return placement.port == 0;
+        }
+        let workers: BTreeSet<WorkerId> = placement.seats.iter().map(|s| s.worker).collect();
+        let Some(first) = placement.seats.first().map(|s| s.worker) else { return false };
+        let taken = self.state.tokens_of(first).into_iter().any(|token| {
+            let other = &self.state.live[&token];
+            other.port == placement.port && other.first_worker() == first
+        });
+        workers.len() == placement.seats.len() && GANG_PORTS.contains(&placement.port) && !taken
+    }
+
+    /// Records the end of a rank with its own cause. `ran_ms` is the time that its program ran, if
+    /// the worker has measured it.
+    pub(crate) fn rank_ends(
+        &mut self,
+        token: Token,
+        rank: u32,
+        cause: Cause,
+        artifacts: &[Artifact],
+        ran_ms: Option<u64>,
+    ) {
+        let records_rank = self.state.version() >= FAILED_RANKS_ARE_RECORDED;
+        let job = self.state.live.get(&token).and_then(|attempt| self.state.jobs.get(&attempt.at.job));
+        let is_batch = job.is_some_and(|job| job.spec.is_batch());
+        let Some(attempt) = self.state.live.get_mut(&token) else { return };
+        let Some(state) = attempt.ranks.get_mut(rank as usize) else {
+            return self.end(token, cause, artifacts, ran_ms);
+        };
+        let was_running = std::mem::replace(state, RankState::Ended) == RankState::Running;
+        if cause == Cause::Exit(0) {
+            if rank == 0 {
+                attempt.artifacts = artifacts.to_vec();
+            }
+            if rank == 0 && is_batch {
+                // The script has succeeded. The other ranks only waited for its steps, so their ends do not count.
+                attempt.failed.get_or_insert(cause);
+                if !attempt.is_storing() {
+                    attempt.state = AttemptState::Stopping;
+                }
+            }
+        } else {
+            if rank == 0 && artifacts.iter().any(Artifact::is_rejected) {
+                attempt.artifacts = artifacts.to_vec();
+            }
+            // The first rank that fails determines the cause. There is one exception: if a machine
+            // fails under a running rank, the other ranks notice it first and exit with an error,
+            // which is not the task's fault.
+            let excuses = cause.is_lost() && was_running;
+            if attempt.failed.as_ref().is_none_or(|first| excuses && first.is_charged()) {
+                attempt.failed = Some(cause);
+                // After a request to stop, the order in which the ranks end has no meaning.
+                if records_rank && attempt.stop.is_none() {
+                    attempt.set_failed_rank(rank);
+                }
+            }
+            // The resources of a storing attempt are free already.
+            if !attempt.is_storing() {
+                attempt.state = AttemptState::Stopping;
+            }
+        }
+        if attempt.ranks.iter().any(|r| !r.has_ended()) {
+            self.begin_if_all(token);
+            self.count_attempt(token);
+            self.free_if_storing(token);
+            return;
+        }
+        let artifacts = std::mem::take(&mut attempt.artifacts);
+        let cause = match (attempt.stop, attempt.failed.clone()) {
+            (Some(StopReason::Cancel), None) if attempt.is_kept() => Cause::Exit(0),
+            (Some(StopReason::Cancel), _) => Cause::Cancelled,
+            (_, failed) => failed.unwrap_or(Cause::Exit(0)),
+        };
+        self.end(token, cause, &artifacts, ran_ms);
+    }
+}

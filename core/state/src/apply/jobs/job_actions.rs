@@ -1,0 +1,161 @@
+//! Cancel, hold and release of a job, a task or an index.
+
+use crate::apply::{Answer, Apply};
+use crate::jobs::job::{Job, TaskRun};
+use muster_model::command::Target;
+use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
+use muster_model::jobs::attempt::StopReason;
+use muster_model::jobs::job::IndexState;
+use muster_model::reply::{Rejection, Reply};
+use muster_model::version::EXACT_HOLD_COUNTS;
+
+impl Apply<'_> {
+    /// The tasks that a target includes.
+    pub(crate) fn tasks_of(&self, target: &Target) -> Result<Vec<TaskNo>, Rejection> {
+        let job = self.state.jobs.get(&target.job).ok_or(Rejection::NoJob(target.job))?;
+        let Some(no) = target.task else { return Ok((0..job.tasks().len() as u32).map(TaskNo).collect()) };
+        let run = job.tasks().get(no.0 as usize).ok_or(Rejection::NoTask { job: job.id, task: no.0 })?;
+        match target.index {
+            Some(index) if index >= run.indices.len() => Err(Rejection::NoIndex {
+                job: job.id,
+                task: job.spec.tasks[no.0 as usize].name.to_string(),
+                index,
+                last: run.indices.len() - 1,
+            }),
+            _ => Ok(vec![no]),
+        }
+    }
+
+    fn live_of(&self, target: &Target) -> Vec<Token> {
+        self.state.live_of_job(target.job).filter(|a| covers(target, a.at)).map(|a| a.token).collect()
+    }
+
+    pub(crate) fn refuse_finished(&self, target: &Target, verb: &str) -> Result<(), Rejection> {
+        let job = &self.state.jobs[&target.job];
+        if !job.state().is_terminal() {
+            return Ok(());
+        }
+        Err(Rejection::WrongState {
+            job: job.id,
+            state: job.state().as_str().to_owned(),
+            verb: verb.to_owned(),
+        })
+    }
+
+    /// Cancels the target. The cancel is final once it is acknowledged: a result that is accepted
+    /// later does not override it (I10). Only what had finished before stays finished, although its
+    /// results may still be on their way to the store.
+    pub(crate) fn cancel(&mut self, target: &Target) -> Answer {
+        let tasks = self.tasks_of(target)?;
+        self.refuse_finished(target, "cancelled")?;
+        let mut indices = 0;
+        let live = self.live_of(target);
+        if target.task.is_none() && !self.has_finished(target.job, &live) {
+            self.job_mut(target.job).facts_mut().cancelled = true;
+        }
+        for token in live {
+            indices += u64::from(self.stop_attempt(token, StopReason::Cancel));
+        }
+        for no in tasks {
+            let job = self.job_mut(target.job);
+            let waits = |s| matches!(s, IndexState::Pending | IndexState::Held);
+            match target.index {
+                Some(i) if job.task(no).indices.state(i).is_some_and(waits) => {
+                    job.set_index(no, i, IndexState::Cancelled);
+                    indices += 1;
+                }
+                Some(_) => {}
+                None => indices += u64::from(job.set_indices(no, IndexState::Cancelled, waits)),
+            }
+            self.changes.reread(target.job, no);
+            self.close_if_done(target.job, no);
+        }
+        Ok(Reply::Changed { indices })
+    }
+
+    /// Whether nothing of the job is left to cancel, because its live attempts only store their
+    /// results.
+    fn has_finished(&self, id: JobId, live: &[Token]) -> bool {
+        let stores = |token: &Token| self.state.live.get(token).is_some_and(|a| self.outlives_cancel(a));
+        let waits = |run: &TaskRun| {
+            [IndexState::Pending, IndexState::Held].into_iter().any(|state| run.indices.count(state) > 0)
+        };
+        !live.is_empty() && live.iter().all(stores) && !self.state.jobs[&id].tasks().iter().any(waits)
+    }
+
+    /// Holds the target. Running attempts continue, but no further ones are placed.
+    pub(crate) fn hold(&mut self, target: &Target) -> Answer {
+        let tasks = self.tasks_of(target)?;
+        self.refuse_finished(target, "held")?;
+        let is_exact = self.state.version() >= EXACT_HOLD_COUNTS;
+        let mut indices = 0;
+        if target.task.is_none() {
+            self.job_mut(target.job).facts_mut().held = true;
+        }
+        for no in tasks {
+            let job = self.job_mut(target.job);
+            let run = job.task(no);
+            indices += match target.index.filter(|_| is_exact) {
+                Some(i) => u64::from(run.indices.state(i) == Some(IndexState::Pending)),
+                None => u64::from(run.indices.count(IndexState::Pending)),
+            };
+            match (target.task, target.index) {
+                (Some(_), Some(i)) if run.indices.state(i) == Some(IndexState::Pending) => {
+                    job.set_index(no, i, IndexState::Held);
+                }
+                (Some(_), None) => job.task_mut(no).held = true,
+                _ => {}
+            }
+            self.changes.reread(target.job, no);
+        }
+        Ok(Reply::Changed { indices })
+    }
+
+    pub(crate) fn release(&mut self, target: &Target) -> Answer {
+        let tasks = self.tasks_of(target)?;
+        self.refuse_finished(target, "released")?;
+        let is_exact = self.state.version() >= EXACT_HOLD_COUNTS;
+        let job_was_held = self.state.jobs[&target.job].held;
+        let mut indices = 0;
+        if target.task.is_none() {
+            self.job_mut(target.job).facts_mut().held = false;
+        }
+        for no in tasks {
+            let job = self.job_mut(target.job);
+            // The indices of a job or a task on hold stay pending, and only that hold ends.
+            let hold_ends = match target.task {
+                None => job_was_held || job.task(no).held,
+                Some(_) => !job_was_held && job.task(no).held && target.index.is_none(),
+            };
+            if is_exact && hold_ends {
+                indices += u64::from(job.task(no).indices.count(IndexState::Pending));
+            }
+            let ranges = job.task(no).indices.ranges(IndexState::Held);
+            for i in
+                ranges.into_iter().flat_map(|(a, b)| a..=b).filter(|i| target.index.is_none_or(|t| t == *i))
+            {
+                job.set_index(no, i, IndexState::Pending);
+                let memory = job.remember(no, i);
+                memory.lost = 0;
+                memory.launch = 0;
+                memory.device = 0;
+                indices += 1;
+            }
+            let run = job.task_mut(no);
+            run.held &= target.index.is_some();
+            run.reason = None;
+            self.changes.reread(target.job, no);
+        }
+        Ok(Reply::Changed { indices })
+    }
+
+    /// The job of a target that `tasks_of` accepted.
+    pub(crate) fn job_mut(&mut self, id: JobId) -> &mut Job {
+        self.state.jobs.get_mut(id).expect("tasks_of found it")
+    }
+}
+
+/// Whether the target includes this index.
+pub(crate) fn covers(target: &Target, at: IndexRef) -> bool {
+    target.task.is_none_or(|t| t == at.task) && target.index.is_none_or(|i| i == at.index)
+}

@@ -1,0 +1,234 @@
+//! Update, requeue and signal of a job, a task or an index.
+
+use super::job_actions::covers;
+use crate::apply::{Answer, Apply};
+use crate::jobs::job::Job;
+use crate::rows::SignalOrder;
+use muster_model::command::{Placement, Target};
+use muster_model::ids::{JobId, TaskNo, Token};
+use muster_model::jobs::attempt::{Attempt, AttemptState, StopReason};
+use muster_model::jobs::job_change::{JobChange, JobNote, JobUpdate, NOTES_MAX, signal_text};
+use muster_model::jobs::job_spec::JobSpec;
+use muster_model::queues::queue::QueueFault;
+use muster_model::reply::{Rejection, Reply};
+use muster_model::workers::resources::{Resources, model_matches};
+use muster_model::workers::worker::Device;
+use std::sync::Arc;
+
+impl Apply<'_> {
+    pub(crate) fn change_job(&mut self, target: &Target, change: &JobChange, user: &str) -> Answer {
+        let tasks = self.tasks_of(target)?;
+        let job = &self.state.jobs[&target.job];
+        // A job that has ended can get other time limits and resources for its rerun.
+        let suits_rerun = |update: &JobUpdate| update.changes_tasks() && update.queue.is_none();
+        let is_for_rerun = matches!(change, JobChange::Update(update) if suits_rerun(update))
+            && tasks.iter().any(|no| can_run_again(job, *no));
+        if !is_for_rerun {
+            self.refuse_finished(target, change.verb())?;
+        }
+        let (name, number) = (name_of(job, target), job.notes.last().map_or(1, |note| note.number + 1));
+        let (indices, text) = match change {
+            JobChange::Update(update) => (
+                self.update(target, tasks, update, user)?,
+                format!("{user} updated {name}: {}", update.text()),
+            ),
+            JobChange::Requeue => {
+                // Scripts requeue themselves when they get the signal of their time limit or of an eviction.
+                let can_stop = |attempt: &Attempt| {
+                    !matches!(attempt.stop, Some(StopReason::Cancel | StopReason::IdleTooLong))
+                        && !attempt.is_storing()
+                };
+                let tokens = self.running_tokens(target, change, can_stop)?;
+                for token in &tokens {
+                    self.stop_attempt(*token, StopReason::Hold);
+                    if let Some(attempt) = self.state.live.get_mut(token)
+                        && attempt.stop == Some(StopReason::Timeout)
+                    {
+                        attempt.stop = Some(StopReason::Hold);
+                    }
+                }
+                (tokens.len() as u64, format!("{user} requeued {name}"))
+            }
+            JobChange::Signal(signal) => {
+                let runs = |attempt: &Attempt| {
+                    attempt.started.is_some()
+                        && matches!(attempt.state, AttemptState::Running | AttemptState::Stopping)
+                };
+                let tokens = self.running_tokens(target, change, runs)?;
+                let orders =
+                    tokens.iter().map(|token| SignalOrder { token: *token, signal: *signal, number });
+                self.changes.signals.extend(orders);
+                (tokens.len() as u64, format!("{user} sent {} to {name}", signal_text(*signal)))
+            }
+        };
+        let note = JobNote { number, at: self.stamp, verb: change.verb().to_owned(), text };
+        let notes = &mut self.job_mut(target.job).facts_mut().notes;
+        if notes.len() >= NOTES_MAX {
+            notes.remove(0);
+        }
+        notes.push(note);
+        Ok(Reply::Changed { indices })
+    }
+
+    /// The live attempts of the target that `accepts` accepts. A change without any is rejected.
+    fn running_tokens(
+        &self,
+        target: &Target,
+        change: &JobChange,
+        accepts: impl Fn(&Attempt) -> bool,
+    ) -> Result<Vec<Token>, Rejection> {
+        let live = self.state.live_of_job(target.job).filter(|a| covers(target, a.at) && accepts(a));
+        let tokens: Vec<Token> = live.map(|attempt| attempt.token).collect();
+        if !tokens.is_empty() {
+            return Ok(tokens);
+        }
+        let name = name_of(&self.state.jobs[&target.job], target);
+        Err(Rejection::Unchangeable {
+            why: format!("{name} has no running attempt; nothing to {}", change.verb()),
+            hint: format!("`muster show {}` lists its attempts", target.job),
+        })
+    }
+
+    /// Replaces the specification of the job. Returns the number of indices that it affects.
+    fn update(
+        &mut self,
+        target: &Target,
+        mut tasks: Vec<TaskNo>,
+        update: &JobUpdate,
+        user: &str,
+    ) -> Result<u64, Rejection> {
+        let id = target.job;
+        let job = &self.state.jobs[&id];
+        crate::apply::services::replica::refuse_replica(&job.spec)?;
+        tasks.retain(|no| {
+            job.task(*no).outcome().is_none() || (update.changes_tasks() && can_run_again(job, *no))
+        });
+        let moves = update.queue.as_ref().is_some_and(|queue| *queue != job.spec.queue);
+        self.check_target(job, target, &tasks, update, moves)?;
+        let spec = update.applied_to(&job.spec, &tasks);
+        let counts = tasks.iter().map(|no| job.task_counts(*no));
+        let for_rerun = u64::from(update.changes_tasks());
+        let indices: u64 = counts
+            .map(|c| {
+                c.waiting + c.ready + c.held + c.running + for_rerun * (c.failed + c.skipped + c.cancelled)
+            })
+            .sum();
+        // The job must not count against the limit of its own user.
+        self.state.unfinished.forget(&self.state.jobs[&id]);
+        let checked = self.check_update(id, &spec, user, moves);
+        if checked.is_ok() {
+            self.state.jobs.set_spec(id, Arc::new(spec));
+        }
+        self.state.unfinished.learn(&self.state.jobs[&id]);
+        checked?;
+        if moves {
+            // The forecast cost is now reserved in the budget of the new queue.
+            self.look_at_budgets()?;
+        }
+        Ok(indices)
+    }
+
+    /// Checks that the update can apply to the target, whose affected `tasks` are in order. Capacity
+    /// and quotas count a live attempt by the specification, so its resources and its queue must stay.
+    fn check_target(
+        &self,
+        job: &Job,
+        target: &Target,
+        tasks: &[TaskNo],
+        update: &JobUpdate,
+        moves: bool,
+    ) -> Result<(), Rejection> {
+        let refuse = |why: String, hint: String| Err(Rejection::Unchangeable { why, hint });
+        let id = job.id;
+        if target.task.is_some() && (update.priority.is_some() || update.queue.is_some()) {
+            let why = "priority and queue belong to the whole job";
+            return refuse(why.to_owned(), format!("name the job: muster update {id}"));
+        }
+        if target.index.is_some() {
+            let task = name_of(job, &Target { index: None, ..target.clone() });
+            let why = "all indices of a task have the same time limit and resources";
+            return refuse(why.to_owned(), format!("update {task} without an index"));
+        }
+        if tasks.is_empty() {
+            let why = format!("{} has already ended; nothing to update", name_of(job, target));
+            return refuse(why, format!("`muster show {id}` lists the tasks"));
+        }
+        let is_affected = |attempt: &&Attempt| {
+            moves || (update.changes_tasks() && tasks.binary_search(&attempt.at.task).is_ok())
+        };
+        let Some(attempt) = self.state.live_of_job(id).find(is_affected) else { return Ok(()) };
+        let task = name_of(job, &Target { job: id, task: Some(attempt.at.task), index: None });
+        let kept = if moves { "queue" } else { "time limit and resources" };
+        refuse(
+            format!("{task} is running, and a running attempt keeps its {kept}"),
+            format!(
+                "1. stop it with `muster hold {id}` and `muster requeue {id}`; 2. repeat the update when it \
+                 has stopped; 3. run `muster release {id}`. The task resumes from its newest checkpoint"
+            ),
+        )
+    }
+
+    /// Checks that the queue and its budget take the job with this specification. `user` asks for it.
+    fn check_update(&self, id: JobId, spec: &JobSpec, user: &str, moves: bool) -> Result<(), Rejection> {
+        let job = &self.state.jobs[&id];
+        let access = &self.state.access;
+        let (from, to) = (access.namespace_of(&job.spec.queue), access.namespace_of(&spec.queue));
+        if from != to {
+            // Its secrets, logs and results would become visible to other users.
+            return Err(Rejection::Unchangeable {
+                why: format!("queue {:?} is in namespace {to}, and job {id} is in {from}", spec.queue),
+                hint: "a job stays in its namespace; submit a new job to that queue".to_owned(),
+            });
+        }
+        let fault = if moves {
+            self.queue_fault(spec, &job.user).or_else(|| {
+                self.queue_fault(spec, user).filter(|fault| matches!(fault, QueueFault::Submitter { .. }))
+            })
+        } else {
+            // A job that stays in its queue need not be admitted again, but its new values must be valid.
+            let is_resized = |common: usize| {
+                job.spec.tasks.iter().zip(&spec.tasks).any(|(old, new)| {
+                    new.common as usize == common
+                        && job.spec.common(old).resources != spec.common(new).resources
+                })
+            };
+            self.wrong_priority(spec).or_else(|| self.state.queues.specs().too_large(spec, is_resized))
+        };
+        if let Some(fault) = fault {
+            return Err(Rejection::Queue(fault));
+        }
+        if moves {
+            self.admit(spec, self.state.ledger.jobs.get(&id).and_then(|books| books.forecast))?;
+        }
+        Ok(())
+    }
+
+    /// Whether the devices of a placement match the request. A plan from before an update may have others.
+    pub(crate) fn has_wanted_gpus(&self, placement: &Placement, resources: &Resources) -> bool {
+        let Some(request) = &resources.gpus else { return true };
+        let is_wanted = |device: &Device| {
+            device.memory >= request.memory
+                && device.mig.as_deref() == request.amount.profile()
+                && (request.model.is_empty() || request.model.iter().any(|m| model_matches(m, &device.model)))
+        };
+        placement.seats.iter().all(|seat| {
+            let Some(worker) = self.state.workers.get(&seat.worker) else { return false };
+            let mut devices =
+                seat.devices.iter().map(|share| worker.spec.devices.get(usize::from(share.device)));
+            devices.all(|device| device.is_some_and(is_wanted))
+        })
+    }
+}
+
+/// Whether a rerun would repeat indices of the task.
+fn can_run_again(job: &Job, no: TaskNo) -> bool {
+    let counts = job.task_counts(no);
+    counts.failed + counts.skipped + counts.cancelled > 0
+}
+
+/// The target as in `job 42`, `task 42.train` or `task 42.train[7]`.
+fn name_of(job: &Job, target: &Target) -> String {
+    let Some(task) = target.task.and_then(|no| job.spec.task(no)) else { return format!("job {}", job.id) };
+    let index = target.index.and_then(|position| task.array()?.index(position));
+    format!("task {}.{}{}", job.id, task.name, index.map_or_else(String::new, |index| format!("[{index}]")))
+}

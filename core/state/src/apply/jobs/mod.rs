@@ -1,0 +1,17 @@
+//! The commands that change jobs, their tasks and their attempts.
+
+mod after;
+mod checkpoint;
+mod finish;
+mod gang;
+mod job_actions;
+mod job_change;
+mod place;
+mod preempt;
+mod report;
+mod rerun;
+mod retire;
+mod submit;
+mod task_transitions;
+pub(super) mod untried;
+mod when_condition;

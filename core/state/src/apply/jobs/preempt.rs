@@ -1,0 +1,73 @@
+//! Preemption: running tasks stop so that a waiting one can start.
+
+use crate::apply::{Answer, Apply};
+use crate::jobs::job::Phase;
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::attempt::StopReason;
+use muster_model::jobs::job::IndexState;
+use muster_model::queues::{Claim, Holder, InUse, QueueTree};
+use muster_model::reply::Reply;
+
+impl Apply<'_> {
+    /// Asks these attempts to stop for a waiting index. Attempts that it may not preempt continue, and so do
+    /// all of them if it does not wait any more.
+    pub(crate) fn preempt(&mut self, at: IndexRef, tokens: &[Token]) -> Answer {
+        let mut indices = self.end_slices(at, tokens);
+        let Some((mut tree, claim)) = self.claim_of(at) else { return Ok(Reply::Changed { indices }) };
+        for token in tokens {
+            let Some(attempt) = self.state.live.get(token) else { continue };
+            let Some(job) = self.state.jobs.get(&attempt.at.job) else { continue };
+            let queue = tree.number(&job.spec.queue);
+            let resources = &job.common(attempt.at.task).resources;
+            let workers = &self.state.workers;
+            let in_use = InUse::of_attempt(attempt, resources, |id| workers.get(&id).map(|w| &w.spec));
+            let asked = InUse::asked(resources, 1);
+            let holder = Holder { queue, priority: job.spec.priority, asked: &asked, in_use: &in_use };
+            let is_running = attempt.stop.is_none() && !attempt.is_storing() && attempt.at.job != at.job;
+            let may_stop = is_running
+                && self.state.queues.specs().is_preemptible(&job.spec.queue)
+                && claim.is_accepted(&tree, holder);
+            if !may_stop {
+                continue;
+            }
+            tree.give_back(queue, &job.user, &in_use);
+            indices += u64::from(self.stop_attempt(*token, StopReason::Preemption(at.job)));
+        }
+        Ok(Reply::Changed { indices })
+    }
+
+    /// Asks those attempts to stop whose time slice can end for this index of their queue. An attempt that
+    /// moves to other GPUs stops for its own index. Returns their number.
+    fn end_slices(&mut self, at: IndexRef, tokens: &[Token]) -> u64 {
+        let Some(spec) = self.state.jobs.get(&at.job).map(|job| job.spec.clone()) else { return 0 };
+        let Some(slicing) = self.state.queues.specs().slicing(&spec.queue) else { return 0 };
+        let waits = self.claim_of(at).is_some();
+        let mut indices = 0;
+        for token in tokens {
+            let Some(attempt) = self.state.live.get(token) else { continue };
+            let Some(job) = self.state.jobs.get(&attempt.at.job) else { continue };
+            let is_rival = waits && job.spec.queue == spec.queue && job.spec.priority <= spec.priority;
+            let (common, kept) = (job.common(attempt.at.task), self.state.checkpoints(attempt.at));
+            if (is_rival || attempt.at == at) && slicing.may_end(attempt, common, kept, self.stamp.tick) {
+                let reason = if attempt.at == at { StopReason::Move } else { StopReason::Slice };
+                indices += u64::from(self.stop_attempt(*token, reason));
+            }
+        }
+        indices
+    }
+
+    /// What the index asks for, if it still waits.
+    fn claim_of(&self, at: IndexRef) -> Option<(QueueTree, Claim)> {
+        let job = self.state.jobs.get(&at.job).filter(|job| !job.held && !job.cancelled)?;
+        let run = job.tasks().get(at.task.0 as usize).filter(|run| !run.held && run.phase == Phase::Open)?;
+        if run.indices.state(at.index) != Some(IndexState::Pending) {
+            return None;
+        }
+        let common = job.common(at.task);
+        let workers = common.gang.as_ref().map_or(1, |gang| u64::from(gang.min));
+        let mut tree = self.state.queue_tree();
+        let queue = tree.number(&job.spec.queue);
+        let claim = Claim::new(&tree, queue, job.spec.priority, InUse::asked(&common.resources, workers));
+        Some((tree, claim))
+    }
+}

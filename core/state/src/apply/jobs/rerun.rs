@@ -1,0 +1,242 @@
+//! Rerun: runs the indices without success again, and all tasks that depend on them.
+
+use super::job_actions::covers;
+use crate::apply::{Answer, Apply};
+use crate::jobs::job::{Job, Phase, TaskRun};
+use muster_model::command::Target;
+use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
+use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
+use muster_model::jobs::dag::Parents;
+use muster_model::jobs::job::{IndexState, TaskOutcome};
+use muster_model::reply::{Rejection, Reply};
+use muster_model::time::Tick;
+use muster_model::version::{RERUNS_INCLUDE_DEPENDENTS, RERUNS_INCLUDE_STOPPING, RERUNS_KEEP_FAILURES};
+
+impl Apply<'_> {
+    /// Runs failed, skipped and cancelled indices again. Each resumes from its newest kept
+    /// checkpoint, as after any other end. If processes of a cancelled attempt still stop, its index
+    /// runs again after their end.
+    ///
+    /// The results of successful indices stay, except in tasks that depend on an index that runs
+    /// again: their inputs change.
+    pub(crate) fn rerun(&mut self, target: &Target) -> Answer {
+        let tasks = self.tasks_of(target)?;
+        crate::apply::services::replica::refuse_replica(&self.state.jobs[&target.job].spec)?;
+        let includes_dependents = self.state.version() >= RERUNS_INCLUDE_DEPENDENTS;
+        let stopping = self.requeue_stopping(target);
+        let mut repeated: Vec<TaskNo> = stopping.iter().map(|at| at.task).collect();
+        let mut indices = stopping.len() as u64;
+        let job = self.job_mut(target.job);
+        let is_bad = |s| matches!(s, IndexState::Failed | IndexState::Skipped | IndexState::Cancelled);
+        for no in tasks {
+            let count = run_again(job, no, target.index, is_bad);
+            if count > 0 {
+                repeated.push(no);
+            }
+            indices += count;
+        }
+        if indices == 0 {
+            // The rerun of a parent may have included this part already.
+            let waits = |no| {
+                let indices = &job.task(no).indices;
+                match target.index {
+                    Some(i) => indices.state(i) == Some(IndexState::Pending),
+                    None => indices.count(IndexState::Pending) > 0,
+                }
+            };
+            if includes_dependents && target.task.is_some_and(waits) {
+                return Ok(Reply::Changed { indices: 0 });
+            }
+            let state = job.state();
+            let mut live = self.state.live_of_job(target.job).peekable();
+            let only_stores = live.peek().is_some() && live.all(Attempt::is_storing);
+            return Err(Rejection::WrongState {
+                job: target.job,
+                state: if only_stores { "storing its results" } else { state.as_str() }.to_owned(),
+                verb: "rerun: nothing in it failed".to_owned(),
+            });
+        }
+        // Before any attempt ends here: in a cancelled job, its index would not be queued again.
+        self.job_mut(target.job).facts_mut().cancelled = false;
+        if includes_dependents {
+            indices += self.rerun_dependents(target.job, &repeated, &stopping);
+        }
+        self.retry_kept(target);
+        let keeps_failures = self.state.version() >= RERUNS_KEEP_FAILURES;
+        let job = self.job_mut(target.job);
+        let failure = if keeps_failures { remaining_failure(job) } else { failure_of_ended_task(job) };
+        job.facts_mut().first_failure = failure;
+        reopen(job);
+        let all: Vec<TaskNo> = (0..job.tasks().len() as u32).map(TaskNo).collect();
+        for no in &all {
+            self.changes.reread(target.job, *no);
+        }
+        for no in all {
+            self.consider(target.job, no);
+        }
+        Ok(Reply::Changed { indices })
+    }
+
+    /// Replaces the cancel of attempts that still stop, so that their indices are queued again at the
+    /// end. Returns these indices, in order.
+    fn requeue_stopping(&mut self, target: &Target) -> Vec<IndexRef> {
+        if self.state.version() < RERUNS_INCLUDE_STOPPING {
+            return Vec::new();
+        }
+        let is_cancelled = |a: &&Attempt| a.stop == Some(StopReason::Cancel) && !a.is_kept();
+        let live = self.state.live_of_job(target.job).filter(|a| covers(target, a.at)).filter(is_cancelled);
+        let stopping: Vec<(Token, IndexRef)> = live.map(|a| (a.token, a.at)).collect();
+        for (token, at) in &stopping {
+            if let Some(attempt) = self.state.live.get_mut(token) {
+                let is_outdated = attempt.is_outdated();
+                attempt.stop = Some(if is_outdated { StopReason::Rerun } else { StopReason::Hold });
+            }
+            renew_retries(self.job_mut(target.job), at.task, at.index);
+        }
+        stopping.into_iter().map(|(_, at)| at).collect()
+    }
+
+    /// Ends the cancel of attempts that only store their results. If they did not succeed, they are
+    /// repeated as without it.
+    fn retry_kept(&mut self, target: &Target) {
+        let live = self.state.live_of_job(target.job).filter(|a| covers(target, a.at) && a.is_kept());
+        for token in live.map(|a| a.token).collect::<Vec<Token>>() {
+            if let Some(attempt) = self.state.live.get_mut(&token) {
+                attempt.stop = attempt.asked.map(|_| StopReason::Hold);
+            }
+        }
+    }
+
+    /// Runs everything again that depends on these tasks, directly or through others. Attempts that
+    /// are still running have the old inputs, so they are stopped. Returns the number of indices without
+    /// those in `counted`, which is in order.
+    fn rerun_dependents(&mut self, id: JobId, repeated: &[TaskNo], counted: &[IndexRef]) -> u64 {
+        let job = self.job_mut(id);
+        let dependents = dependents_of(job, repeated);
+        let mut indices: u64 =
+            dependents.iter().map(|no| run_again(job, *no, None, IndexState::is_terminal)).sum();
+        let live = self.state.live_of_job(id).filter(|a| dependents.binary_search(&a.at.task).is_ok());
+        let live: Vec<(Token, IndexRef)> = live.map(|a| (a.token, a.at)).collect();
+        for (token, at) in live {
+            if self.stop_attempt(token, StopReason::Rerun) {
+                renew_retries(self.job_mut(id), at.task, at.index);
+                indices += u64::from(counted.binary_search(&at).is_err());
+            }
+        }
+        // A checkpoint contains progress with the old inputs. Those of live attempts are removed at
+        // their end, because an attempt may commit more until then.
+        for no in dependents {
+            self.forget_gate(id, no);
+            if self.state.jobs[&id].task(no).phase == Phase::Deploying {
+                self.abandon_rollout(id, no, "makes its inputs again");
+                self.job_mut(id).task_mut(no).phase = Phase::Waiting;
+            }
+            let of_task = IndexRef::new(id, no, 0)..=IndexRef::new(id, no, u32::MAX);
+            let saved: Vec<IndexRef> = self.state.checkpoints.range(of_task).map(|(at, _)| *at).collect();
+            for at in saved {
+                if self.state.attempt_of(at).is_none() {
+                    self.state.checkpoints.remove(&at);
+                }
+            }
+        }
+        indices
+    }
+
+    /// The cause with which an attempt ends. If a rerun has changed its inputs, its own result does
+    /// not count, not even a success.
+    pub(crate) fn cause_after_rerun(&self, token: Token, cause: Cause) -> Cause {
+        let is_outdated = self.state.live.get(&token).is_some_and(|a| a.stop == Some(StopReason::Rerun));
+        if is_outdated && !cause.is_lost() { Cause::Evicted(StopReason::Rerun) } else { cause }
+    }
+}
+
+/// The tasks that depend on `tasks`, directly or through others, in order.
+fn dependents_of(job: &Job, tasks: &[TaskNo]) -> Vec<TaskNo> {
+    let mut depends = vec![false; job.tasks().len()];
+    let mut work = tasks.to_vec();
+    while let Some(no) = work.pop() {
+        for child in job.children(no) {
+            if !std::mem::replace(&mut depends[*child as usize], true) {
+                work.push(TaskNo(*child));
+            }
+        }
+    }
+    (0..).zip(depends).filter(|(_, depends)| *depends).map(|(no, _)| TaskNo(no)).collect()
+}
+
+/// Sets ended indices whose state `from` accepts back to waiting. `index` selects a single one.
+/// Returns their number.
+fn run_again(job: &mut Job, no: TaskNo, index: Option<u32>, from: impl Fn(IndexState) -> bool) -> u64 {
+    let runs = job.task(no).indices.runs().into_iter().filter(|run| from(run.2));
+    let picked: Vec<(u32, IndexState)> = runs
+        .flat_map(|(first, last, state)| (first..=last).map(move |i| (i, state)))
+        .filter(|(i, _)| index.is_none_or(|t| t == *i))
+        .collect();
+    for (i, state) in &picked {
+        job.set_index(no, *i, IndexState::Pending);
+        if *state == IndexState::Succeeded {
+            // Without a memory, the index succeeded at its first attempt. The next attempt needs
+            // another number, because history and logs are stored by number.
+            let memory = job.remember(no, *i);
+            memory.attempts = memory.attempts.max(1);
+            if !job.task(no).indices.artifacts(*i).is_empty() {
+                job.set_artifacts(no, *i, Vec::new());
+            }
+        }
+        renew_retries(job, no, *i);
+    }
+    picked.len() as u64
+}
+
+/// Earlier failures of the index no longer count.
+fn renew_retries(job: &mut Job, no: TaskNo, i: u32) {
+    if job.task(no).indices.memory(i).is_some() {
+        let memory = job.remember(no, i);
+        (memory.charged, memory.lost, memory.launch, memory.device) = (0, 0, 0, 0);
+        memory.not_before = Tick(0);
+    }
+}
+
+/// Sets all unfinished tasks back to waiting, and counts the results of their parents again.
+fn reopen(job: &mut Job) {
+    let spec = job.spec.clone();
+    for no in (0..job.tasks().len() as u32).map(TaskNo) {
+        let is_over = job.task(no).indices.is_over();
+        let run = job.task_mut(no);
+        run.parents = Parents::default();
+        if !is_over && run.phase != Phase::Deploying {
+            run.phase = Phase::Waiting;
+            run.reason = None;
+        }
+    }
+    let outcomes: Vec<_> = job.tasks().iter().map(TaskRun::outcome).collect();
+    for (no, task) in spec.tasks.iter().enumerate() {
+        for need in &*task.needs {
+            if let Some(outcome) = outcomes[need.task.0 as usize] {
+                job.task_mut(TaskNo(no as u32)).parents.count(outcome, need.when);
+            }
+        }
+    }
+    job.open = outcomes.iter().filter(|o| o.is_none()).count() as u32;
+    let facts = job.facts_mut();
+    facts.cancelled = false;
+    facts.ended = None;
+}
+
+/// The cause for which the job fails even if all repeated indices succeed.
+fn remaining_failure(job: &Job) -> Option<Cause> {
+    let mut failed = job.tasks().iter().filter(|task| task.indices.count(IndexState::Failed) > 0).peekable();
+    failed.peek()?;
+    // An index that failed without an attempt may remember no cause.
+    failed.find_map(first_cause).or_else(|| job.first_failure.clone())
+}
+
+/// As [`remaining_failure`] in version 0.1.0, which overlooks the tasks that have indices to run.
+fn failure_of_ended_task(job: &Job) -> Option<Cause> {
+    let has_failed = |task: &&TaskRun| task.indices.is_over() && task.outcome() == Some(TaskOutcome::Failed);
+    job.tasks().iter().filter(has_failed).find_map(first_cause)
+}
+
+fn first_cause(task: &TaskRun) -> Option<Cause> {
+    task.indices.memory(task.indices.ranges(IndexState::Failed).first()?.0)?.cause.clone()
+}

@@ -1,0 +1,192 @@
+//! Transitions of tasks: a task opens when its parents allow it, and ends when all its indices have
+//! ended. Its result then reaches its children.
+
+use crate::apply::Apply;
+use crate::jobs::job::Phase;
+use muster_model::event::Event;
+use muster_model::ids::{JobId, TaskNo};
+use muster_model::jobs::attempt::Cause;
+use muster_model::jobs::dag::{Verdict, verdict};
+use muster_model::jobs::job::{IndexState, TaskOutcome};
+
+impl Apply<'_> {
+    /// Checks whether a waiting task can open or has to be skipped.
+    pub(crate) fn consider(&mut self, id: JobId, no: TaskNo) {
+        let Some(job) = self.state.jobs.get(&id) else { return };
+        if job.spec.has_after() && job.spec.tasks[no.0 as usize].needs.is_empty() {
+            self.state.waiters.wake(id);
+        } else {
+            self.consider_now(id, no);
+        }
+    }
+
+    /// The same without the conditions of its job.
+    pub(crate) fn consider_now(&mut self, id: JobId, no: TaskNo) {
+        let Some(job) = self.state.jobs.get_mut(id) else { return };
+        let spec = job.spec.clone();
+        let task = &spec.tasks[no.0 as usize];
+        let run = job.task(no);
+        if run.phase != Phase::Waiting {
+            return;
+        }
+        match verdict(spec.common(task).rule, &task.needs, &run.parents) {
+            Verdict::Wait => self.forget_gate(id, no),
+            Verdict::Run if task.when().is_some() => {
+                job.task_mut(no).phase = Phase::Asking;
+                self.changes.reread(id, no);
+            }
+            Verdict::Run => self.open(id, no),
+            Verdict::Skip => self.skip(id, no, None),
+        }
+    }
+
+    /// Opens the task, after the lookup of earlier results if it can reuse any.
+    pub(crate) fn open(&mut self, id: JobId, no: TaskNo) {
+        if self.waits_at_gate(id, no) {
+            return;
+        }
+        let Some(job) = self.state.jobs.get_mut(id) else { return };
+        if job.common(no).looks_up() {
+            job.task_mut(no).phase = Phase::Looking(0);
+            self.changes.reread(id, no);
+        } else {
+            self.make_ready(id, no);
+        }
+    }
+
+    /// Lets the indices of the task be placed, or the task deploy its service.
+    pub(crate) fn make_ready(&mut self, id: JobId, no: TaskNo) {
+        let Some(job) = self.state.jobs.get_mut(id) else { return };
+        let deploys = job.common(no).deploys();
+        job.task_mut(no).phase = if deploys { Phase::Deploying } else { Phase::Open };
+        self.changes.reread(id, no);
+        if !deploys {
+            self.events.push(Event::TaskReady { job: id, task: no });
+        }
+    }
+
+    /// Skips all indices of the task that have not started.
+    pub(crate) fn skip(&mut self, id: JobId, no: TaskNo, reason: Option<&str>) {
+        self.end_waiting(id, no, IndexState::Skipped, reason);
+    }
+
+    /// Fails all indices of the task that have not started.
+    pub(crate) fn fail(&mut self, id: JobId, no: TaskNo, reason: &str) {
+        let Some(job) = self.state.jobs.get_mut(id) else { return };
+        let first = job.task(no).indices.runs().into_iter().find(|run| waits(run.2));
+        if let Some((first, ..)) = first {
+            let cause = Cause::Launch(reason.to_owned());
+            job.remember(no, first).cause = Some(cause.clone());
+            self.note_failure(id, &cause);
+        }
+        self.end_waiting(id, no, IndexState::Failed, Some(reason));
+    }
+
+    pub(crate) fn end_waiting(&mut self, id: JobId, no: TaskNo, state: IndexState, reason: Option<&str>) {
+        let Some(job) = self.state.jobs.get_mut(id) else { return };
+        job.set_indices(no, state, waits);
+        let is_live = job.task(no).indices.count(IndexState::Live) > 0;
+        let run = job.task_mut(no);
+        run.reason = reason.map(Into::into);
+        if is_live {
+            // An index is still running after a rerun. If it has to be tried again, the task's
+            // condition is evaluated again, because each answer is used only once.
+            run.phase = Phase::Waiting;
+        }
+        self.close_if_done(id, no);
+    }
+
+    /// Ends the task if all its indices have ended, updates its children, and ends the job with its
+    /// last task. This uses a work list instead of recursion, because a chain may have 100,000
+    /// tasks.
+    pub(crate) fn close_if_done(&mut self, id: JobId, no: TaskNo) {
+        let mut work = vec![no];
+        while let Some(no) = work.pop() {
+            let Some(job) = self.state.jobs.get_mut(id) else { return };
+            let run = job.task(no);
+            if !run.indices.is_over() || run.outcome().is_some() {
+                continue;
+            }
+            let outcome = outcome_of(run);
+            job.task_mut(no).phase = Phase::Done(outcome);
+            job.open -= 1;
+            let children: Vec<u32> = job.children(no).to_vec();
+            self.changes.reread(id, no);
+            self.events.push(Event::TaskFinished { job: id, task: no });
+            let mut last = None;
+            for child in children {
+                // A child with two edges to this task is listed twice in a row.
+                if last != Some(child) {
+                    self.tell_child(id, no, TaskNo(child), outcome, &mut work);
+                }
+                last = Some(child);
+            }
+        }
+        self.end_job_if_done(id);
+    }
+
+    fn tell_child(
+        &mut self,
+        id: JobId,
+        parent: TaskNo,
+        no: TaskNo,
+        outcome: TaskOutcome,
+        work: &mut Vec<TaskNo>,
+    ) {
+        let Some(job) = self.state.jobs.get_mut(id) else { return };
+        let spec = job.spec.clone();
+        let task = &spec.tasks[no.0 as usize];
+        let run = job.task_mut(no);
+        for need in task.needs.iter().filter(|n| n.task == parent) {
+            run.parents.count(outcome, need.when);
+        }
+        if self.state.jobs[&id].task(no).phase != Phase::Waiting {
+            return;
+        }
+        let parents = self.state.jobs[&id].task(no).parents;
+        if verdict(spec.common(task).rule, &task.needs, &parents) == Verdict::Skip {
+            let Some(job) = self.state.jobs.get_mut(id) else { return };
+            job.set_indices(no, IndexState::Skipped, waits);
+            work.push(no);
+        } else {
+            self.consider(id, no);
+        }
+    }
+
+    fn end_job_if_done(&mut self, id: JobId) {
+        let Some(job) = self.state.jobs.get_mut(id) else { return };
+        if job.open == 0 && job.ended.is_none() {
+            job.facts_mut().ended = Some(self.stamp);
+            self.events.push(Event::JobFinished { job: id });
+        }
+    }
+
+    /// Stores the cause of the first index that failed without a retry.
+    pub(crate) fn note_failure(&mut self, id: JobId, cause: &Cause) {
+        let Some(job) = self.state.jobs.get_mut(id) else { return };
+        if job.first_failure.is_none() {
+            job.facts_mut().first_failure = Some(cause.clone());
+        }
+    }
+}
+
+/// Whether an index has neither started nor ended.
+fn waits(state: IndexState) -> bool {
+    matches!(state, IndexState::Pending | IndexState::Held)
+}
+
+fn outcome_of(run: &crate::jobs::job::TaskRun) -> TaskOutcome {
+    let count = |state| run.indices.count(state);
+    if count(IndexState::Failed) > 0 {
+        TaskOutcome::Failed
+    } else if count(IndexState::Cancelled) > 0 {
+        TaskOutcome::Cancelled
+    } else if count(IndexState::Skipped) > 0 {
+        // After a rerun, some indices may have succeeded before the others were skipped.
+        // `all_success` and `one_success` apply to whole tasks. A task with indices that never ran
+        // did not succeed, and it did not fail either. Its counts show the details.
+        TaskOutcome::Skipped
+    } else {
+        TaskOutcome::Succeeded
+    }
+}

@@ -1,0 +1,4 @@
+//! The commands that change queues, quotas and reservations.
+
+mod queue;
+mod reservation;

@@ -1,0 +1,81 @@
+//! Restores a cluster from a backup of another one. Grants of the old cluster, from before or after
+//! the backup, must never be valid in the new one.
+
+use super::{Answer, Apply};
+use crate::State;
+use muster_model::event::Event;
+use muster_model::ids::{Token, WorkerId};
+use muster_model::jobs::attempt::Attempt;
+use muster_model::reply::Reply;
+use muster_model::time::Wall;
+use muster_model::version::LEASE_LENGTHS;
+use muster_model::workers::worker::{Incarnation, WorkerState};
+
+/// Number of tokens to skip: more than any cluster grants between two backups. At 10,000 grants per
+/// second, using them takes five days.
+pub const TOKENS_SKIPPED: u64 = 1 << 32;
+
+impl Apply<'_> {
+    /// Continues tokens far above the backup's last one, marks all workers as lost, and removes open
+    /// admissions.
+    ///
+    /// The processes of the old cluster run until their leases are over. So their attempts keep
+    /// their indices and resources until the new leader ends them, as on any lost worker. In the
+    /// first cluster version they end here.
+    pub(super) fn restored(&mut self) -> Answer {
+        // This comes before the leases end, because comparisons with the last token need the new
+        // range.
+        let last = self.state.meta.last_token.max(self.index);
+        self.state.meta.edit().last_token = last.saturating_add(TOKENS_SKIPPED);
+        let workers: Vec<(WorkerId, Incarnation)> =
+            self.state.workers.values().map(|worker| (worker.id, worker.incarnation.clone())).collect();
+        let keeps_leases = self.state.version() >= LEASE_LENGTHS;
+        for (id, incarnation) in &workers {
+            if keeps_leases {
+                self.leave_behind(*id);
+            } else {
+                self.lose_worker(*id, incarnation)?;
+            }
+        }
+        // Also end attempts on workers whose row is not in the backup: no lease of theirs is counted.
+        let seats =
+            |a: &Attempt| -> Vec<(Token, WorkerId)> { a.seats.iter().map(|s| (a.token, s.worker)).collect() };
+        let orphans: Vec<(Token, WorkerId)> = self.state.live.values().flat_map(seats).collect();
+        for (token, worker) in orphans {
+            if !keeps_leases || !self.state.workers.contains_key(&worker) {
+                self.lose(token, worker);
+            }
+        }
+        if !self.state.members.admissions.is_empty() {
+            self.state.members.edit().admissions.clear();
+        }
+        self.forget_identities();
+        // The old cluster may have deleted their files since the backup.
+        self.forget_cached(Wall(i64::MAX));
+        Ok(Reply::Done)
+    }
+
+    /// Marks a worker of the old cluster as lost. Its attempts continue, and neither its pool nor its
+    /// circuit breaker counts the loss, because the worker did not cause it.
+    fn leave_behind(&mut self, id: WorkerId) {
+        let Some(worker) = self.state.workers.get_mut(&id) else { return };
+        if worker.state == WorkerState::Lost {
+            return;
+        }
+        let pool = worker.spec.pool.clone();
+        worker.state = WorkerState::Lost;
+        worker.changed = self.stamp;
+        self.count_worker_as_it_is(id);
+        self.events.push(Event::WorkerChanged { worker: id });
+        self.went(&pool);
+    }
+}
+
+impl State {
+    /// Whether the attempt was granted before the cluster was restored from a backup. Only a restore
+    /// skips that many tokens.
+    #[must_use]
+    pub fn is_from_backup(&self, token: Token) -> bool {
+        self.version() >= LEASE_LENGTHS && self.last_token().0.saturating_sub(token.0) >= TOKENS_SKIPPED
+    }
+}

@@ -1,0 +1,229 @@
+//! Tasks that deploy a service: the revision that such a task makes, and its end with the rollout.
+
+use crate::apply::Apply;
+use crate::jobs::job::{Job, Phase};
+use muster_model::artifacts::reuse::{AXES_VARIABLE, KEEP_VARIABLE};
+use muster_model::artifacts::task_artifacts::{ARTIFACTS_VARIABLE, PinnedInput};
+use muster_model::automation::approval::APPROVE_VARIABLE;
+use muster_model::automation::notify::NOTIFY_VARIABLE;
+use muster_model::automation::slo::SLO_VARIABLE;
+use muster_model::ids::{JobId, TaskNo};
+use muster_model::jobs::after::AFTER_VARIABLE;
+use muster_model::jobs::job::IndexState;
+use muster_model::jobs::job_spec::{FOREVER, JobSpec, NO_END_VARIABLE, TaskCommon, TaskSpec, TriggerRule};
+use muster_model::reply::Rejection;
+use muster_model::services::service::{
+    REVISIONS_KEPT, ReplicaOf, Revision, SERVICES_MAX, Service, ServiceId, ServiceSpec, Verdict,
+};
+use muster_model::services::service_rows::{
+    DEPLOY_VARIABLE, DEPLOYED_BY_VARIABLE, NOT_DEPLOYED, OWN_PRIORITY_VARIABLE, ServiceFault,
+};
+use muster_model::values::name::NAME_MAX;
+use std::sync::Arc;
+
+/// Priority of replicas whose job sets none. It is above that of other jobs, so that replicas preempt them.
+const PRIORITY: u8 = 75;
+
+impl Apply<'_> {
+    /// Refuses a new job that pretends to be a replica, or whose services could not be deployed now.
+    pub(crate) fn check_services(&self, spec: &JobSpec) -> Result<(), Rejection> {
+        super::replica::refuse_replica(spec)?;
+        for service in spec.commons.iter().filter_map(TaskCommon::service) {
+            self.check_fit(&self.service_id(spec, &service), &service).map_err(Rejection::Service)?;
+        }
+        Ok(())
+    }
+
+    fn service_id(&self, job: &JobSpec, service: &ServiceSpec) -> ServiceId {
+        let namespace = self.state.access.namespace_of(&job.queue).to_owned();
+        ServiceId { namespace, name: service.name.clone() }
+    }
+
+    /// Checks that a revision with these settings can stand beside the stable one and other services.
+    pub(crate) fn check_fit(&self, id: &ServiceId, new: &ServiceSpec) -> Result<(), ServiceFault> {
+        let refuse = |why: String, hint: &str| Err(ServiceFault::Refused { why, hint: hint.to_owned() });
+        let (state, name) = (&*self.state, &id.name);
+        if state.service(id).is_none() && state.services.heads.len() >= SERVICES_MAX {
+            let why = format!("the cluster has {SERVICES_MAX} services, which is the maximum");
+            return refuse(why, "`muster service delete` deletes one");
+        }
+        let stable = state.service(id).and_then(|service| state.revision(id, service.stable?));
+        if stable.is_some_and(|stable| stable.spec.listening.protocol != new.listening.protocol) {
+            let why = format!("the stable revision of {name} has another `protocol`");
+            return refuse(why, &format!("use another name, or first run `muster service delete {name}`"));
+        }
+        if new.traffic.gateway_port.is_none() && new.traffic.hosts.is_empty() {
+            return Ok(());
+        }
+        for (other, service) in state.services().filter(|(other, _)| *other != id) {
+            let numbers =
+                service.stable.into_iter().chain(service.rollout.as_ref().map(|rollout| rollout.to));
+            for revision in numbers.filter_map(|number| state.revision(other, number)) {
+                let theirs = &revision.spec.traffic;
+                let port = new.traffic.gateway_port.filter(|port| theirs.gateway_port == Some(*port));
+                let host = new.traffic.hosts.iter().find(|host| theirs.hosts.contains(host));
+                let what = match (port, host) {
+                    (Some(port), _) => format!("gateway_port {port}"),
+                    (_, Some(host)) => format!("host {host}"),
+                    _ => continue,
+                };
+                let why = if other.namespace == id.namespace {
+                    format!("{what} belongs to service {}", other.name)
+                } else {
+                    format!("{what} belongs to a service of another namespace")
+                };
+                return refuse(why, "choose another one");
+            }
+        }
+        Ok(())
+    }
+
+    /// Deploys the tasks that this command has made ready or released. Returns whether there were any.
+    pub(crate) fn deploy_ready(&mut self) -> bool {
+        let mut ready = Vec::new();
+        for (id, tasks) in &self.changes.reread {
+            let Some(job) = self.state.jobs.get(id) else { continue };
+            ready.extend(tasks.iter().map(TaskNo).filter(|no| may_deploy(job, *no)).map(|no| (*id, no)));
+        }
+        ready.retain(|(job, no)| self.state.rollout_of(*job, *no).is_none());
+        for (job, no) in &ready {
+            if let Err(why) = self.deploy(*job, *no) {
+                self.fail(*job, *no, &why);
+            }
+        }
+        !ready.is_empty()
+    }
+
+    /// Makes a revision from the task and starts its rollout. An error is the reason why the task fails.
+    fn deploy(&mut self, job_id: JobId, no: TaskNo) -> Result<(), String> {
+        let Some(job) = self.state.jobs.get(&job_id).filter(|job| may_deploy(job, no)) else { return Ok(()) };
+        let spec = job.common(no).service().ok_or_else(|| format!("{NOT_DEPLOYED}cannot be read"))?;
+        let id = self.service_id(&job.spec, &spec);
+        let failed = |why: String| format!("{NOT_DEPLOYED}{} was not deployed: {why}", id.name);
+        self.check_fit(&id, &spec).map_err(|fault| failed(format!("{fault}; {}", fault.hint())))?;
+        let number = self.state.revisions(&id).next_back().map_or(1, |(last, _)| last.saturating_add(1));
+        let of = ReplicaOf { service: id.clone(), revision: number, listening: spec.listening.clone() };
+        let template = replica_job(job, no, of).map_err(failed)?;
+        let (user, is_first_start) = (job.user.clone(), job.started.is_none());
+        let services = &mut self.state.services;
+        services.heads.entry(id.clone()).or_insert_with(|| Service {
+            generation: 0,
+            stable: None,
+            rollout: None,
+            rollouts: 0,
+            wanted: spec.scaling.min,
+            wanted_because: "the minimum".to_owned(),
+            range: None,
+        });
+        let revision = Revision {
+            spec,
+            job: job_id,
+            task: no,
+            user,
+            created: self.stamp,
+            verdict: Verdict::RollingOut,
+            has_served: false,
+            failures: 0,
+            last_failure: None,
+            start_ms: None,
+        };
+        services.revisions.insert((id.clone(), number), revision);
+        services.templates.insert((id.clone(), number), Arc::new(template));
+        self.start_rollout(&id, number, Some((job_id, no)));
+        if is_first_start {
+            let now = self.stamp;
+            self.job_mut(job_id).facts_mut().started = Some(now);
+            self.started_jobs.push(job_id);
+        }
+        Ok(())
+    }
+
+    /// Rolls back what a task waits for, because the task has ended or its inputs change.
+    pub(crate) fn abandon_rollout(&mut self, job: JobId, no: TaskNo, why: &str) {
+        let Some(id) = self.state.rollout_of(job, no).map(|(id, _)| id.clone()) else { return };
+        if let Some(rollout) = self.touch(&id).and_then(|service| service.rollout.as_mut()) {
+            rollout.waiting = None;
+        }
+        self.roll_back(&id, &format!("job {job} {why}"));
+    }
+
+    /// Removes the oldest revisions above the limit that are not in use. The revision that a rollback would
+    /// return to stays.
+    pub(crate) fn trim_revisions(&mut self, id: &ServiceId) {
+        let state = &*self.state;
+        let Some(service) = state.service(id) else { return };
+        let rolls_to = service.rollout.as_ref().map(|rollout| rollout.to);
+        let newest = state.revisions(id).next_back().map(|(number, _)| number);
+        let needed = [service.stable, rolls_to, state.stable_before(id), newest];
+        let is_unused = |number: &u32| {
+            !needed.contains(&Some(*number)) && state.replicas(id).all(|(_, it)| it.revision != *number)
+        };
+        let surplus = state.revisions(id).count().saturating_sub(REVISIONS_KEPT);
+        let old: Vec<u32> =
+            state.revisions(id).map(|(number, _)| number).filter(is_unused).take(surplus).collect();
+        for number in old {
+            self.state.services.revisions.remove(&(id.clone(), number));
+            self.state.services.templates.remove(&(id.clone(), number));
+        }
+    }
+}
+
+fn may_deploy(job: &Job, no: TaskNo) -> bool {
+    let run = job.task(no);
+    run.phase == Phase::Deploying && !job.held && !run.held && run.indices.count(IndexState::Pending) > 0
+}
+
+/// The job of the replicas of a task. It needs nothing of the task's job, which ends long before them.
+fn replica_job(job: &Job, no: TaskNo, of: ReplicaOf) -> Result<JobSpec, String> {
+    let (spec, task) = (&job.spec, &job.spec.tasks[no.0 as usize]);
+    let mut common = TaskCommon { rule: TriggerRule::default(), timeout_ms: None, ..job.common(no).clone() };
+    let mut artifacts = common.artifacts().unwrap_or_default();
+    for input in task.inputs() {
+        let source = format!("{}.{}", spec.tasks[input.task.0 as usize].name, input.output);
+        let made = job.task(input.task).indices.artifacts(0).iter().find(|made| *made.name == *input.output);
+        let made = made.ok_or_else(|| format!("its input {source} does not exist"))?;
+        let (reference, digest) = (format!("{}.{source}", job.id), made.manifest.to_string());
+        let name = input.name.to_string();
+        artifacts.inputs.push(PinnedInput {
+            name,
+            written: reference.clone(),
+            source: reference.clone(),
+            reference,
+            digest,
+        });
+    }
+    if !artifacts.inputs.is_empty() {
+        if artifacts.namespace.is_empty() {
+            artifacts.namespace.clone_from(&of.service.namespace);
+        }
+        common.env.insert(ARTIFACTS_VARIABLE.to_owned(), artifacts.write());
+    }
+    let mut env = spec.env.clone();
+    let of_deployment =
+        [AFTER_VARIABLE, APPROVE_VARIABLE, AXES_VARIABLE, KEEP_VARIABLE, NOTIFY_VARIABLE, SLO_VARIABLE];
+    for env in [&mut env, &mut common.env] {
+        env.retain(|name, _| !name.starts_with(DEPLOY_VARIABLE) && !of_deployment.contains(&name.as_str()));
+    }
+    env.insert(DEPLOYED_BY_VARIABLE.to_owned(), format!("{} {}", job.id, spec.name));
+    common.env.insert(NO_END_VARIABLE.to_owned(), FOREVER.to_owned());
+    let mut labels = spec.labels.clone();
+    labels.insert("service".to_owned(), of.service.name.clone());
+    labels.insert("revision".to_owned(), of.revision.to_string());
+    // With the name of the deploying job, replicas would block its next run with `singleton`.
+    let suffix = format!("-r{}", of.revision);
+    let name: String = of.service.name.chars().take(NAME_MAX - suffix.len()).collect();
+    Ok(JobSpec {
+        name: name + &suffix,
+        queue: spec.queue.clone(),
+        priority: if spec.env.contains_key(OWN_PRIORITY_VARIABLE) { spec.priority } else { PRIORITY },
+        labels,
+        env,
+        workdir: spec.workdir,
+        params: spec.params.clone(),
+        compat_slurm: spec.compat_slurm,
+        budget: None,
+        commons: vec![common],
+        tasks: vec![TaskSpec { needs: Box::default(), common: 0, extra: None, ..task.clone() }],
+        replica: Some(Box::new(of)),
+    })
+}

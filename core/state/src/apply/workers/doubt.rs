@@ -1,0 +1,96 @@
+//! Doubtful checkpoints. An attempt that fails right after it has resumed from a checkpoint of
+//! `checkpoint.watch` may have been unable to load it, because the program ended while it was
+//! saving. The next attempt then uses the checkpoint before, and the failure is not charged.
+//!
+//! Each checkpoint is tried once, so a program that always fails costs a few attempts more. After
+//! that, the cause is another one: all attempts resume from the newest checkpoint, and their
+//! failures are charged. Nothing is removed until an attempt commits a new checkpoint, which also
+//! ends all doubts.
+
+use crate::apply::Apply;
+use crate::jobs::job::Job;
+use muster_model::ids::IndexRef;
+use muster_model::jobs::attempt::{Attempt, Cause, EXIT_SAVED};
+use muster_model::jobs::checkpoint::{FAILS_WITHOUT, LOADED_MS, next_resume};
+use muster_model::version::OLDER_CHECKPOINTS_ARE_TRIED;
+
+/// What an index remembers of the attempts that failed with its checkpoints.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Doubt {
+    /// Names the oldest checkpoint that has failed, see [`next_resume()`].
+    pub cause: Cause,
+    /// The step of the checkpoint that has just failed, if another one is left to try. Its failure
+    /// is not charged.
+    pub failed: Option<u64>,
+}
+
+impl Apply<'_> {
+    /// The doubt after the end of an attempt. `None` if its index has no reason to avoid its newest
+    /// checkpoint.
+    pub(crate) fn doubt(&self, attempt: &Attempt, cause: &Cause) -> Option<Doubt> {
+        let (at, resumed) = (attempt.at, attempt.progress.resumed);
+        if attempt.progress.committed.is_some() || self.state.version() < OLDER_CHECKPOINTS_ARE_TRIED {
+            return None;
+        }
+        let (job, kept) = (self.state.jobs.get(&at.job)?, self.state.checkpoints(at));
+        let is_kept = |step: u64| kept.iter().any(|checkpoint| checkpoint.step == step);
+        let memory = job.task(at.task).indices.memory(at.index);
+        let before = memory.and_then(|memory| memory.cause.as_ref());
+        // A program that asked for another run had finished its checkpoint. If this failure did not
+        // count either, an attempt that saves and one that fails could follow each other for ever.
+        if before == Some(&Cause::Saved) {
+            return None;
+        }
+        let tried = before.and_then(doubted).filter(|step| is_kept(*step));
+        let has_failed = self.has_failed_soon(job, attempt, cause);
+        let is_new = |step: u64| is_kept(step) && tried.is_none_or(|tried| step < tried);
+        let (step, reason) = match (resumed, tried) {
+            (Some(step), _) if has_failed && is_new(step) => (step, "the program failed after it"),
+            (None, Some(tried)) if has_failed => (tried, FAILS_WITHOUT),
+            // Any other end does not tell whether the older checkpoint works.
+            _ => {
+                return before
+                    .filter(|_| tried.is_some())
+                    .map(|cause| Doubt { cause: cause.clone(), failed: None });
+            }
+        };
+        let cause = Cause::BadCheckpoint { step, reason: reason.to_owned() };
+        let next = next_resume(kept, Some(&cause)).map(|checkpoint| checkpoint.step);
+        Some(Doubt { cause, failed: resumed.filter(|_| next < resumed) })
+    }
+
+    /// Whether the program may have been unable to load its checkpoint.
+    fn has_failed_soon(&self, job: &Job, attempt: &Attempt, cause: &Cause) -> bool {
+        let checkpoint = job.common(attempt.at.task).checkpoint.as_deref();
+        let is_watched = checkpoint.is_some_and(|spec| spec.watch.is_some());
+        let is_failure = match cause {
+            Cause::Exit(code) => !matches!(*code, 0 | EXIT_SAVED),
+            Cause::Signal(_) => true,
+            _ => false,
+        };
+        let ran_ms = attempt.started.map_or(0, |started| self.stamp.tick.since(started.tick));
+        is_watched && is_failure && ran_ms < LOADED_MS
+    }
+
+    /// The index has a new checkpoint. It may have the step of a doubtful one, which is not kept
+    /// any more.
+    pub(crate) fn forget_doubt(&mut self, at: IndexRef) {
+        let job = self.state.jobs.get(&at.job);
+        let memory = job.and_then(|job| job.task(at.task).indices.memory(at.index));
+        let is_doubtful = memory.and_then(|memory| memory.cause.as_ref()).and_then(doubted).is_some();
+        if is_doubtful
+            && self.state.version() >= OLDER_CHECKPOINTS_ARE_TRIED
+            && let Some(job) = self.state.jobs.get_mut(at.job)
+        {
+            job.remember(at.task, at.index).cause = None;
+        }
+    }
+}
+
+/// The step of the checkpoint that a cause names.
+fn doubted(cause: &Cause) -> Option<u64> {
+    match cause {
+        Cause::BadCheckpoint { step, .. } => Some(*step),
+        _ => None,
+    }
+}

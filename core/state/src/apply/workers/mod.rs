@@ -1,0 +1,17 @@
+//! The commands that change workers, their devices and their pools.
+
+mod breaker;
+mod device;
+mod doubt;
+pub(super) mod failure_evidence;
+mod fleet;
+mod idle;
+mod inventory;
+mod notice;
+mod pool;
+mod removed_worker;
+mod without_leader;
+mod worker;
+pub(super) mod worker_disk;
+mod worker_loss;
+mod worker_shim;

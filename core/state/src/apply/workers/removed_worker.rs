@@ -1,0 +1,122 @@
+//! Workers that an operator removed. Their agents may still run, or return after the machine was
+//! off. They must not take work again until the machine joins as a new worker.
+
+use crate::apply::{Answer, Apply};
+use muster_model::ids::WorkerId;
+use muster_model::reply::Rejection;
+use muster_model::version::REMOVED_WORKERS_STAY_REMOVED;
+use muster_model::workers::worker::{Incarnation, RemovedWorker, Worker};
+
+/// Maximum number of remembered removals. Above it, the oldest one is forgotten.
+const REMOVED_MAX: usize = 4_096;
+
+/// The key of a worker's data directory, which outlives reboots. A worker that joins again has a new
+/// directory. Names of workers contain no slash.
+fn key(name: &str, incarnation: &Incarnation) -> String {
+    format!("{name}/{}", incarnation.directory())
+}
+
+impl Apply<'_> {
+    /// Removes a worker because `user` requested it.
+    pub(crate) fn remove_worker(
+        &mut self,
+        id: WorkerId,
+        incarnation: Option<&Incarnation>,
+        user: &str,
+    ) -> Answer {
+        let worker = self.state.workers.get(&id).cloned();
+        let reply = self.forget(id, incarnation)?;
+        if let Some(worker) = worker {
+            self.remember_removal(&worker, user);
+        }
+        Ok(reply)
+    }
+
+    fn remember_removal(&mut self, worker: &Worker, user: &str) {
+        if self.state.version() < REMOVED_WORKERS_STAY_REMOVED {
+            return;
+        }
+        let removed = &mut self.state.removed_workers;
+        if removed.len() >= REMOVED_MAX {
+            let oldest = removed.iter().min_by_key(|(_, row)| row.at.tick).map(|(key, _)| key.clone());
+            if let Some(oldest) = oldest {
+                removed.remove(&oldest);
+            }
+        }
+        let row = RemovedWorker { at: self.stamp, by: user.to_owned() };
+        removed.insert(key(&worker.spec.name, &worker.incarnation), row);
+    }
+
+    /// Rejects the registration of a removed worker.
+    pub(crate) fn check_not_removed(&self, name: &str, incarnation: &Incarnation) -> Result<(), Rejection> {
+        match self.state.removed_workers.get(&key(name, incarnation)) {
+            Some(row) => Err(Rejection::WorkerRemoved { worker: name.to_owned(), by: row.by.clone() }),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_state::TestState;
+    use muster_model::command::Command;
+    use muster_model::reply::Reply;
+    use muster_model::version::{CURRENT, ClusterVersion, FIRST};
+
+    const BEFORE: &str = "boot1-00000001aaaaaaaa";
+    /// The same directory after a reboot.
+    const REBOOTED: &str = "boot2-00000001bbbbbbbb";
+    const OTHER_DIRECTORY: &str = "boot2-00000002aaaaaaaa";
+
+    /// Removes the lost worker w1.
+    fn removed(version: ClusterVersion, by_user: bool) -> TestState {
+        let mut test = TestState::new();
+        test.apply(Command::SetVersion { version });
+        test.register("w1", 0, BEFORE, &[]);
+        test.lose(BEFORE);
+        let request = by_user.then(|| test.request());
+        let forget = Command::Forget { request, worker: WorkerId(1), incarnation: None };
+        assert_eq!(test.apply(forget).reply, Reply::Done);
+        test
+    }
+
+    #[test]
+    fn removed_worker_is_rejected_until_it_joins_with_a_new_directory() {
+        let mut test = removed(CURRENT, true);
+        let rejected =
+            Reply::Rejected(Rejection::WorkerRemoved { worker: "w1".to_owned(), by: "ann".to_owned() });
+        for incarnation in [BEFORE, REBOOTED] {
+            assert_eq!(test.register("w1", 0, incarnation, &[]), rejected, "{incarnation}");
+        }
+        let joined = Reply::Registered { worker: WorkerId(2) };
+        assert_eq!(test.register("w1", 0, OTHER_DIRECTORY, &[]), joined);
+        assert_eq!(test.register("w1", 0, REBOOTED, &[]), rejected, "the old directory stays removed");
+    }
+
+    #[test]
+    fn removed_worker_may_return_if_its_instance_ended_or_in_the_first_cluster_version() {
+        for (version, by_user) in [(CURRENT, false), (FIRST, true)] {
+            let mut test = removed(version, by_user);
+            let joined = Reply::Registered { worker: WorkerId(2) };
+            assert_eq!(test.register("w1", 0, REBOOTED, &[]), joined);
+        }
+    }
+
+    #[test]
+    fn removed_workers_are_limited() {
+        let mut test = TestState::new();
+        test.apply(Command::SetVersion { version: CURRENT });
+        let row = RemovedWorker { at: muster_model::time::Stamp::default(), by: String::new() };
+        for number in 0..REMOVED_MAX {
+            test.state.removed_workers.insert(format!("old{number}/x"), row.clone());
+        }
+        test.tick = 5;
+        test.register("w1", 0, BEFORE, &[]);
+        test.lose(BEFORE);
+        let request = Some(test.request());
+        test.apply(Command::Forget { request, worker: WorkerId(1), incarnation: None });
+        assert_eq!(test.state.removed_workers.len(), REMOVED_MAX);
+        assert!(test.state.removed_workers.contains_key("w1/00000001"));
+    }
+}

@@ -1,0 +1,206 @@
+//! The tables of the cache and their queries. `apply/cache.rs` changes them.
+//!
+//! The store keeps the files of every result in these tables. Retention removes results from them first,
+//! through the log, so a lookup never finds one whose files are being deleted.
+
+use crate::jobs::job::Job;
+use crate::store::State;
+use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::cache::{CHUNK, CacheKey, CacheRow, CachedResult, Found, LastKey, RESULTS_MAX};
+use muster_model::artifacts::cache_key::{Digest, Shared};
+use muster_model::artifacts::contract::CONTRACTS_VARIABLE;
+use muster_model::artifacts::reuse::FILES_VARIABLE;
+use muster_model::change_tracking::Table;
+use muster_model::ids::{JobId, TaskNo};
+use muster_model::jobs::job::IndexState;
+use muster_model::row_key::Key;
+use muster_model::time::Wall;
+use std::collections::BTreeSet;
+
+/// At most [`RESULTS_MAX`] values, each with the time of its last use.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Recent<V> {
+    rows: Table<Digest, (Wall, V)>,
+    /// Derived, never stored.
+    by_use: BTreeSet<(Wall, Digest)>,
+}
+
+impl<V> Default for Recent<V> {
+    fn default() -> Self {
+        Self { rows: Table::default(), by_use: BTreeSet::new() }
+    }
+}
+
+impl<V> Recent<V> {
+    pub fn get(&self, key: &Digest) -> Option<&V> {
+        self.rows.get(key).map(|(_, value)| value)
+    }
+
+    /// Adds or replaces a value. Beyond the limit, the one with the oldest use is removed.
+    pub fn put(&mut self, key: Digest, used: Wall, value: V) {
+        if let Some((before, _)) = self.rows.insert(key, (used, value)) {
+            self.by_use.remove(&(before, key));
+        }
+        self.by_use.insert((used, key));
+        if self.by_use.len() > RESULTS_MAX {
+            self.remove_oldest();
+        }
+    }
+
+    /// Removes the values that were last used before this time.
+    pub fn forget(&mut self, before: Wall) {
+        while self.has_older(before) {
+            self.remove_oldest();
+        }
+    }
+
+    fn has_older(&self, before: Wall) -> bool {
+        self.by_use.first().is_some_and(|(used, _)| *used < before)
+    }
+
+    fn remove_oldest(&mut self) {
+        if let Some((_, key)) = self.by_use.pop_first() {
+            self.rows.remove(&key);
+        }
+    }
+}
+
+/// The cache of all namespaces. The namespace is a part of each key.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Cache {
+    pub results: Recent<CachedResult>,
+    pub last: Recent<LastKey>,
+}
+
+impl Cache {
+    /// Keys of all rows. Lookups belong to their jobs.
+    pub fn keys(&self) -> impl Iterator<Item = Key> {
+        let results = self.results.rows.keys().copied().map(CacheKey::Result);
+        results.chain(self.last.rows.keys().copied().map(CacheKey::Last)).map(Key::Cache)
+    }
+
+    /// Adds the rows that may have changed since the last call.
+    pub fn collect_changed(&mut self, keys: &mut Vec<Key>) {
+        self.results.rows.collect_changed(keys, |key| Key::Cache(CacheKey::Result(key)));
+        self.last.rows.collect_changed(keys, |name| Key::Cache(CacheKey::Last(name)));
+    }
+}
+
+impl State {
+    pub(crate) fn cache_row(&self, key: CacheKey) -> Option<CacheRow> {
+        Some(match key {
+            CacheKey::Result(key) => {
+                let (used, result) = self.cache.results.rows.get(&key)?;
+                CacheRow::Result(*used, result.clone())
+            }
+            CacheKey::Last(name) => {
+                let (used, last) = self.cache.last.rows.get(&name)?;
+                CacheRow::Last(*used, *last)
+            }
+            CacheKey::Lookup(job, no, chunk) => CacheRow::Lookup(self.job(job)?.lookup(no, chunk)?.clone()),
+        })
+    }
+
+    /// Restores a row. Returns whether it suits its key.
+    pub(crate) fn restore_cache(&mut self, key: CacheKey, row: CacheRow) -> bool {
+        match (key, row) {
+            (CacheKey::Result(key), CacheRow::Result(used, result)) => {
+                self.cache.results.put(key, used, result)
+            }
+            (CacheKey::Last(name), CacheRow::Last(used, last)) => self.cache.last.put(name, used, last),
+            (CacheKey::Lookup(job, no, chunk), CacheRow::Lookup(lookup)) => match self.jobs.get_mut(job) {
+                Some(job) => job.set_lookup(no, chunk, lookup),
+                None => return false,
+            },
+            _ => return false,
+        }
+        true
+    }
+
+    /// Whether the cache has a result that was last used before this time.
+    #[must_use]
+    pub fn has_cached_before(&self, before: Wall) -> bool {
+        self.cache.results.has_older(before)
+    }
+
+    /// The manifests of the results in the cache, each with the time of its last use.
+    pub fn cached_manifests(&self) -> impl Iterator<Item = (Wall, BlobId)> {
+        let results = self.cache.results.rows.values();
+        results.flat_map(|(used, result)| result.artifacts.iter().map(move |one| (*used, one.manifest)))
+    }
+
+    /// The parts of the key that all indices of a task have now.
+    pub(crate) fn shared_parts(&self, job: &Job, no: TaskNo) -> Shared {
+        let (spec, common) = (&job.spec, job.common(no));
+        let task = &spec.tasks[no.0 as usize];
+        let version = |id| self.secrets().get(&id).map(|secret| (secret.version, secret.changed));
+        let versions: Vec<_> = self.secrets_of(&spec.queue, common).map(version).collect();
+        let uses: Vec<(&str, u8)> = common.secrets().map(|(name, how)| (name, how as u8)).collect();
+        Shared {
+            owner: Digest::of(&(self.access().namespace_of(&spec.queue), &task.name)),
+            code: match common.env.get(FILES_VARIABLE) {
+                Some(files) => Digest::of(files),
+                None => Digest::of(&spec.workdir),
+            },
+            inputs: inputs_digest(job, no),
+            outputs: Digest::of(&(task.outputs(), common.env.get(CONTRACTS_VARIABLE))),
+            secrets: Digest::of(&(uses, common.secrets_namespace(), versions)),
+            hardware: Digest::of(&(&common.resources.gpus, &common.constraints, &common.gang)),
+        }
+    }
+}
+
+/// The digest of the inputs that an attempt of the task would get now, by name and content.
+pub(crate) fn inputs_digest(job: &Job, no: TaskNo) -> Digest {
+    let mut inputs = Vec::new();
+    for input in job.spec.tasks[no.0 as usize].inputs() {
+        let indices = &job.task(input.task).indices;
+        let array = job.spec.tasks[input.task.0 as usize].array();
+        let manifests = indices.with_artifacts().filter_map(|i| {
+            let found = indices.artifacts(i).iter().find(|artifact| *artifact.name == *input.output)?;
+            Some((array.and_then(|array| array.index(i)), found.manifest))
+        });
+        inputs.push((&input.name, array.is_some(), manifests.collect::<Vec<_>>()));
+    }
+    let pinned = job.common(no).pinned_inputs();
+    Digest::of(&(inputs, pinned.iter().map(|input| (&input.name, &input.digest)).collect::<Vec<_>>()))
+}
+
+impl Job {
+    /// What the lookup found for each index of a task that has had one, by position. A result that a rerun
+    /// has removed since is left out.
+    pub fn found(&self, no: TaskNo) -> impl Iterator<Item = (u32, Found)> {
+        let chunks = (0..=u16::MAX).map_while(move |chunk| self.lookup(no, chunk));
+        let all = (0..).zip(chunks.flat_map(|lookup| &lookup.indices).map(|(_, found)| *found));
+        all.filter(move |(i, found)| self.still_has(no, *i, *found))
+    }
+
+    /// The job from which an index has its result. `None` if it has not reused one.
+    #[must_use]
+    pub fn reused_from(&self, no: TaskNo, i: u32) -> Option<JobId> {
+        let lookup = self.lookup(no, u16::try_from(i / CHUNK).ok()?)?;
+        let (_, found) = lookup.indices.get((i % CHUNK) as usize)?;
+        found.origin().filter(|_| self.still_has(no, i, *found))
+    }
+
+    fn still_has(&self, no: TaskNo, i: u32, found: Found) -> bool {
+        found.origin().is_none() || self.task(no).indices.state(i) == Some(IndexState::Succeeded)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cache_forgets_the_result_with_the_oldest_use() {
+        let key = |n: usize| Digest((n as u128).to_be_bytes());
+        let mut recent = Recent::default();
+        (0..RESULTS_MAX).for_each(|n| recent.put(key(n), Wall(n as i64), ()));
+        recent.put(key(0), Wall(1 << 40), ());
+        recent.put(key(RESULTS_MAX), Wall(1 << 40), ());
+        assert_eq!([0, 1, 2].map(|n| recent.get(&key(n)).is_some()), [true, false, true]);
+        recent.forget(Wall(1 << 40));
+        assert_eq!((recent.rows.len(), recent.by_use.len()), (2, 2));
+    }
+}

@@ -1,0 +1,265 @@
+//! Tests of collections: publication, aliases, retention, pinned inputs and lineage.
+
+use crate::artifacts::lineage::{Root, Sources};
+use crate::test_state::{TestState, at, whole};
+use muster_job_file::{Format, load, render_artifacts};
+use muster_model::artifacts::artifact::Artifact;
+use muster_model::artifacts::artifact_name::{ArtifactName, Selector};
+use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::catalog::{CatalogChange, CollectionId, REPEATS_MAX, Retention};
+use muster_model::command::{Command, Report, ReportKind};
+use muster_model::event::Event;
+use muster_model::ids::{IndexRef, JobId, Token};
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::job_spec::JobSpec;
+use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_model::reply::Reply;
+use muster_model::time::Tick;
+
+const INGEST: &str = "params: {day: d1}
+tasks: {a: {run: x, retry: {attempts: 2}, outputs: {out: {path: o, publish: 'raw@{{ params.day }}'}}}}";
+const TRAIN: &str = "tasks:
+  clean: {run: x, inputs: {raw: raw@latest}, outputs: {out: {path: o}}}
+  fit: {run: x, inputs: {data: clean.out}, outputs: {out: {path: o, publish: model}}}";
+
+fn id(name: &str) -> CollectionId {
+    CollectionId::new("default", name)
+}
+
+/// The job as a member pins it.
+fn pinned(test: &TestState, file: &str, params: &[&str]) -> JobSpec {
+    let mut spec = load(file.as_bytes(), Format::Yaml, "x.yaml", params).expect("a job").1.spec;
+    let mut all = render_artifacts(&spec, "default").expect("valid names");
+    for input in all.values_mut().flat_map(|artifacts| &mut artifacts.inputs) {
+        let Ok(ArtifactName::Version { collection, selector: Some(selector) }) =
+            ArtifactName::parse(&input.source)
+        else {
+            panic!("{input:?}")
+        };
+        let (number, version) = test.state.catalog().select(&id(&collection), &selector).expect("a version");
+        (input.reference, input.digest) = (format!("{collection}@{number}"), version.manifest.to_string());
+    }
+    spec.set_artifacts(&all);
+    spec
+}
+
+fn submit_spec(test: &mut TestState, spec: &JobSpec) -> Reply {
+    let (request, spec) = (test.request(), SpecBytes::encode(spec));
+    test.apply(Command::Submit { request, spec, parts: 0, forecast_micro_usd: None }).reply
+}
+
+fn submit(test: &mut TestState, file: &str, params: &[&str]) -> u64 {
+    let spec = pinned(test, file, params);
+    let Reply::Submitted { job, .. } = submit_spec(test, &spec) else { panic!("refused") };
+    job.0
+}
+
+/// Reports a success with this content. Returns the new versions.
+fn succeed(test: &mut TestState, token: u64, at: IndexRef, content: u8) -> Vec<u64> {
+    let artifacts = vec![Artifact { name: "out".into(), manifest: BlobId([content; 32]), size: 10 }];
+    let kind = ReportKind::Ended { outcome: Outcome::Exit(0), artifacts, ran_ms: 5 };
+    let events = test.report(1, Report { token: Token(token), rank: 0, at, kind }).events;
+    let version = |event: Event| match event {
+        Event::ArtifactPublished { version, .. } => Some(version),
+        _ => None,
+    };
+    events.into_iter().filter_map(version).collect()
+}
+
+fn run(test: &mut TestState, at: IndexRef, content: u8) -> Vec<u64> {
+    let token = test.place(at, &[]).expect("placed");
+    succeed(test, token, at, content)
+}
+
+fn change(test: &mut TestState, change: CatalogChange) -> Reply {
+    let request = test.request();
+    test.apply(Command::ChangeCatalog { request, collection: id("raw"), change: Box::new(change) }).reply
+}
+
+fn put(test: &mut TestState, content: u8, alias: Option<&str>) -> Reply {
+    let alias = alias.map(str::to_owned);
+    change(test, CatalogChange::Put { manifest: BlobId([content; 32]), size: 10, alias })
+}
+
+fn numbers(test: &TestState) -> Vec<u64> {
+    test.state.catalog().versions_of(&id("raw")).map(|(number, _)| number).collect()
+}
+
+fn code(reply: &Reply) -> &'static str {
+    if let Reply::Rejected(rejection) = reply { rejection.code() } else { "" }
+}
+
+#[test]
+fn publication_for_the_same_date_moves_its_alias_and_adds_no_duplicate() {
+    let mut test = TestState::with_worker(0);
+    let mut ingest = |day: &str, content| {
+        let job = submit(&mut test, INGEST, &[day]);
+        run(&mut test, at(job, 0, 0), content)
+    };
+    let new = [ingest("day=d1", 1), ingest("day=d2", 1), ingest("day=d1", 1), ingest("day=d1", 2)];
+    assert_eq!(new, [vec![1], vec![2], vec![], vec![3]]);
+    let aliases: Vec<_> = test.state.catalog().aliases_of(&id("raw")).collect();
+    assert_eq!(aliases, [("d1", 3), ("d2", 2)]);
+}
+
+#[test]
+fn publication_of_an_older_job_leaves_the_alias_of_a_newer_one() {
+    let mut test = TestState::with_worker(0);
+    let file = format!("date: 2026-12-01\n{INGEST}");
+    let [first, wrong, equal, newest] = [(); 4].map(|()| submit(&mut test, &file, &["day=2026-12-01"]));
+    assert_eq!(run(&mut test, at(first, 0, 0), 1), [1]);
+    // The newest job adds no version, and still claims the alias.
+    for (job, content) in [(newest, 1), (wrong, 2), (equal, 1)] {
+        assert!(run(&mut test, at(job, 0, 0), content).is_empty());
+    }
+    assert_eq!(numbers(&test), [1]);
+    let job = |id: u64| test.state.job(JobId(id)).expect("a job");
+    let reason = "raw@2026-12-01 has the result of the newer job 4";
+    assert_eq!(job(wrong).notes[0].text, format!("2.a.out is not published: {reason}"));
+    assert_eq!(test.state.superseded(job(wrong)).as_deref(), Some(reason));
+    for id in [first, equal, newest] {
+        assert!(job(id).notes.is_empty() && test.state.superseded(job(id)).is_none());
+    }
+}
+
+#[test]
+fn pinned_input_whose_alias_has_moved_gets_a_warning() {
+    let mut test = TestState::new();
+    put(&mut test, 1, Some("prod"));
+    let spec = pinned(&test, "tasks: {a: {run: x, inputs: {a: raw@prod, b: raw@1}}}", &[]);
+    assert!(test.state.moved_inputs(&spec).is_empty());
+    put(&mut test, 2, Some("prod"));
+    let warnings = test.state.moved_inputs(&spec);
+    assert!(warnings.len() == 1 && warnings.iter().all(|text| text.contains("raw@prod is now raw@2")));
+}
+
+#[test]
+fn publication_needs_the_current_token_and_outlives_its_job() {
+    let mut test = TestState::with_worker(0);
+    let index = at(submit(&mut test, INGEST, &[]), 0, 0);
+    let stale = test.place(index, &[]).expect("placed");
+    test.end(stale, index, Outcome::Fenced);
+    let current = test.place(index, &[]).expect("placed again");
+    assert!(succeed(&mut test, stale, index, 1).is_empty() && numbers(&test).is_empty());
+    assert_eq!(succeed(&mut test, current, index, 2), [1]);
+    test.tick = 10;
+    test.apply(Command::Retire { before: Tick(10) });
+    assert!(test.state.job(JobId(1)).is_none());
+    let (_, version) = test.state.catalog().select(&id("raw"), &Selector::Latest).expect("a version");
+    let origin = version.origin.as_ref().expect("an origin");
+    assert_eq!((version.manifest, origin.attempt), (BlobId([2; 32]), Some((2, Token(current)))));
+    assert_eq!(origin.params["day"], "d1");
+}
+
+#[test]
+fn retention_spares_aliases_inputs_of_live_jobs_and_the_newest_version() {
+    let mut test = TestState::with_worker(0);
+    put(&mut test, 1, Some("prod"));
+    put(&mut test, 2, None);
+    let job = submit(&mut test, TRAIN, &[]);
+    put(&mut test, 3, None);
+    put(&mut test, 4, None);
+    let keep = CatalogChange::Keep(Retention { versions: Some(1), ..Retention::default() });
+    assert_eq!(change(&mut test, keep), Reply::Changed { indices: 1 });
+    for refused in [1, 2].map(|number| CatalogChange::DeleteVersion { number }) {
+        assert_eq!(code(&change(&mut test, refused)), "ARTIFACT_IN_USE");
+    }
+    assert_eq!(code(&change(&mut test, CatalogChange::DeleteAll)), "ARTIFACT_IN_USE");
+    assert_eq!(numbers(&test), [1, 2, 4]);
+    let request = test.request();
+    test.apply(Command::Cancel { request, target: whole(job) });
+    test.apply(Command::Retire { before: Tick(0) });
+    assert_eq!(numbers(&test), [1, 4]);
+    change(&mut test, CatalogChange::SetAlias { alias: "prod".into(), to: Selector::Latest });
+    assert_eq!(numbers(&test), [4]);
+}
+
+#[test]
+fn retention_by_size_and_age_deletes_the_oldest_versions() {
+    let mut test = TestState::new();
+    for content in 1..=4 {
+        test.tick = u64::from(content) * 100;
+        put(&mut test, content, None);
+    }
+    change(&mut test, CatalogChange::Keep(Retention { bytes: Some(30), age_ms: Some(250), versions: None }));
+    assert_eq!(numbers(&test), [2, 3, 4]);
+    test.tick = 500;
+    test.apply(Command::Retire { before: Tick(0) });
+    assert_eq!(numbers(&test), [3, 4]);
+}
+
+#[test]
+fn submission_is_refused_if_its_version_was_deleted_after_the_pinning() {
+    let mut test = TestState::new();
+    put(&mut test, 1, None);
+    let spec = pinned(&test, TRAIN, &[]);
+    change(&mut test, CatalogChange::DeleteAll);
+    assert_eq!(put(&mut test, 1, None), Reply::ArtifactVersion { number: 2, is_new: true });
+    assert_eq!(code(&submit_spec(&mut test, &spec)), "ARTIFACT_NOT_FOUND");
+}
+
+#[test]
+fn lineage_leads_through_jobs_that_are_forgotten() {
+    let mut test = TestState::with_worker(0);
+    let ingest = submit(&mut test, INGEST, &[]);
+    run(&mut test, at(ingest, 0, 0), 1);
+    let train = submit(&mut test, TRAIN, &[]);
+    run(&mut test, at(train, 0, 0), 2);
+    run(&mut test, at(train, 1, 0), 3);
+    let chain = ["1.a", "1.a.out", "raw@1", "2.clean", "2.clean.out", "2.fit", "2.fit.out", "model@1"];
+    for before in [0, 10] {
+        test.tick = before;
+        test.apply(Command::Retire { before: Tick(before) });
+        let doc = Sources::of(&test.state, "default").lineage(&Root::Version("raw@1".into()));
+        let nodes: Vec<(&str, i32)> = doc.nodes.iter().map(|node| (&*node.id, node.depth)).collect();
+        assert_eq!(nodes, chain.into_iter().zip(-2..).collect::<Vec<_>>());
+        assert_eq!((doc.edges.len(), doc.truncated), (7, false));
+    }
+    assert_eq!(test.state.jobs().count(), 0);
+    let elsewhere = Sources::of(&test.state, "vision").lineage(&Root::Version("raw@1".into()));
+    assert!(elsewhere.edges.is_empty());
+}
+
+#[test]
+fn lineage_of_a_version_has_the_readers_of_its_output() {
+    let file = "tasks:
+  clean: {run: x, outputs: {out: {path: o, publish: raw}}}
+  fit: {run: x, inputs: {data: clean.out}, outputs: {out: {path: o, publish: model}}}";
+    let mut test = TestState::with_worker(0);
+    let job = submit(&mut test, file, &[]);
+    run(&mut test, at(job, 0, 0), 1);
+    run(&mut test, at(job, 1, 0), 2);
+    for before in [0, 10] {
+        test.tick = before;
+        test.apply(Command::Retire { before: Tick(before) });
+        for (root, other, depth) in [("raw@1", "model@1", 3), ("model@1", "raw@1", -3)] {
+            let doc = Sources::of(&test.state, "default").lineage(&Root::Version(root.into()));
+            assert_eq!(doc.nodes.iter().find(|node| node.id == other).map(|node| node.depth), Some(depth));
+        }
+    }
+}
+
+#[test]
+fn lineage_links_an_output_to_the_version_that_it_repeats() {
+    let file = "tasks:
+  clean: {run: x, outputs: {out: {path: o, publish: raw}}}
+  fit: {run: x, inputs: {data: clean.out}, outputs: {out: {path: o, publish: model}}}";
+    let mut test = TestState::with_worker(0);
+    // More repeats of the data than it records, then other data that gives the last model again.
+    let last = REPEATS_MAX as u8 + 3;
+    for (data, model) in (1..=last).map(|model| (0, model)).chain([(1, last)]) {
+        let job = submit(&mut test, file, &[]);
+        run(&mut test, at(job, 0, 0), data);
+        run(&mut test, at(job, 1, 0), model);
+    }
+    for before in [0, 10] {
+        test.tick = before;
+        test.apply(Command::Retire { before: Tick(before) });
+        let found = |root: &str, prefix: &str| {
+            let doc = Sources::of(&test.state, "default").lineage(&Root::Version(root.into()));
+            doc.nodes.iter().filter(|node| node.id.starts_with(prefix)).count()
+        };
+        assert_eq!([found("raw@1", "model@"), found("raw@2", "model@")], [usize::from(last), 1]);
+        assert_eq!([found("model@2", "raw@1"), found(&format!("model@{last}"), "raw@")], [1, 2]);
+    }
+}

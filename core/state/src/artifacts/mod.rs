@@ -1,0 +1,7 @@
+//! The state of artifacts, outputs and cached results.
+
+pub(crate) mod cache;
+pub(crate) mod catalog;
+#[cfg(test)]
+mod catalog_test;
+pub mod lineage;

@@ -1,0 +1,8 @@
+//! The state of schedules, triggers, approvals and notifications.
+
+#[cfg(test)]
+mod definition_test;
+pub(crate) mod definitions;
+pub(crate) mod notify;
+#[cfg(test)]
+mod notify_test;

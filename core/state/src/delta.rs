@@ -1,0 +1,336 @@
+//! Changes that the leader's view gets after an apply: small copies of the affected rows, so that
+//! the state is locked only briefly.
+
+use crate::jobs::job::Phase;
+use crate::rows::{Changes, SignalOrder};
+use crate::store::State;
+use muster_model::artifacts::artifact::InputOrder;
+use muster_model::artifacts::task_artifacts::PinnedInput;
+use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
+use muster_model::jobs::attempt::Attempt;
+use muster_model::jobs::checkpoint::Checkpoint;
+use muster_model::jobs::job::IndexState;
+use muster_model::jobs::job_spec::JobSpec;
+use muster_model::jobs::when_facts::{TaskFacts, WhenFacts};
+use muster_model::queues::PastUse;
+use muster_model::queues::queue::QueueSpec;
+use muster_model::queues::reservation::Reservation;
+use muster_model::row_key::Key;
+use muster_model::services::service::{Replica, Revision, Service, ServiceId};
+use muster_model::services::service_rows::ServiceKey;
+use muster_model::time::Tick;
+use muster_model::version::ClusterVersion;
+use muster_model::workers::breaker::{Breaker, BreakerKey};
+use muster_model::workers::device_record::Quarantine;
+use muster_model::workers::fleet::{Fleet, PoolScale};
+use muster_model::workers::pool::PoolRecord;
+use muster_model::workers::worker::Worker;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// All changes for the view.
+#[derive(Debug, Clone, Default)]
+pub struct Delta {
+    pub tick: Tick,
+    /// When a job that waits for a time needs the next log entry.
+    pub wake: Option<Tick>,
+    pub jobs: Vec<JobDelta>,
+    pub tasks: Vec<TaskDelta>,
+    /// Single indices that may be placed again, and from which tick on.
+    pub returned: Vec<(IndexRef, Tick)>,
+    /// Live attempts. `None` if the attempt has ended.
+    pub live: Vec<(Token, Option<LiveDelta>)>,
+    pub workers: Vec<(WorkerId, Option<Worker>)>,
+    pub whens: Vec<WhenDelta>,
+    /// Chunks of the indices of tasks that have to be looked up in the cache.
+    pub lookups: Vec<(JobId, TaskNo, u16)>,
+    /// Signals to send now. The delta of the whole state has none.
+    pub signals: Vec<SignalOrder>,
+    /// Run time that the newest checkpoint preserves, ms. Only for indices with a deadline or with time
+    /// slices.
+    pub worked: Vec<(IndexRef, u64)>,
+    /// Devices by UUID that were quarantined or returned to service.
+    pub devices: Vec<(String, Option<Quarantine>)>,
+    /// `None` if the breaker was removed.
+    pub breakers: Vec<(BreakerKey, Option<Breaker>)>,
+    /// Changed observations of pools.
+    pub pools: Vec<(String, PoolRecord)>,
+    /// Configuration of the pools, if it changed.
+    pub fleet: Option<Fleet>,
+    pub scales: Vec<(String, PoolScale)>,
+    /// Settings of queues. `None` if a queue has none any more.
+    pub queues: Vec<(String, Option<Arc<QueueSpec>>)>,
+    /// Past use of queues.
+    pub past_use: Vec<(String, Option<PastUse>)>,
+    /// Reservations of operators by name. `None` if one was removed.
+    pub reservations: Vec<(String, Option<Reservation>)>,
+    /// `None` if the service was deleted.
+    pub services: Vec<(ServiceId, Option<ServiceDelta>)>,
+    /// The cluster version, if it changed.
+    pub version: Option<ClusterVersion>,
+    /// For how long at least a new leader has known that leases are not renewed any more, ms, see
+    /// [`Worker::unrenewed_since`]. The caller adds it to the delta of the whole state.
+    pub unrenewed: BTreeMap<WorkerId, u64>,
+}
+
+/// A new or changed job. `spec` is `None` if the view no longer needs the job.
+#[derive(Debug, Clone)]
+pub struct JobDelta {
+    pub id: JobId,
+    pub spec: Option<Arc<JobSpec>>,
+    pub held: bool,
+    pub submitted: Tick,
+    /// The user who submitted the job.
+    pub user: String,
+}
+
+/// All pending indices of one or more tasks; replaces the previous ones in the view. Consecutive
+/// tasks with equal values, such as those of a new job, share one entry.
+#[derive(Debug, Clone)]
+pub struct TaskDelta {
+    pub job: JobId,
+    pub first: TaskNo,
+    pub last: TaskNo,
+    /// Empty while the task is held or not open.
+    pub ranges: Vec<(u32, u32)>,
+    /// Indices among them that have to wait for a tick.
+    pub delayed: Vec<(u32, Tick)>,
+}
+
+/// A live attempt and the data for its start instruction.
+#[derive(Debug, Clone)]
+pub struct LiveDelta {
+    pub attempt: Attempt,
+    pub inputs: Vec<InputOrder>,
+    /// Kept checkpoints of its index, oldest first.
+    pub kept: Vec<Checkpoint>,
+}
+
+/// A service of which something has changed, with its revisions and replicas.
+#[derive(Debug, Clone)]
+pub struct ServiceDelta {
+    pub service: Service,
+    pub revisions: BTreeMap<u32, Revision>,
+    pub replicas: Vec<(JobId, Replica)>,
+}
+
+/// A task whose `when:` condition has to be evaluated.
+#[derive(Debug, Clone)]
+pub struct WhenDelta {
+    pub job: JobId,
+    pub task: TaskNo,
+    pub facts: WhenFacts,
+}
+
+impl State {
+    /// The delta for a view that has the state before `changes`. It reads the current state, which
+    /// may be newer: applying the same change to the view twice has no effect.
+    #[must_use]
+    pub fn delta(&self, changes: &Changes) -> Delta {
+        let mut delta = Delta {
+            tick: self.tick(),
+            wake: self.waiters.next(),
+            signals: changes.signals.clone(),
+            ..Delta::default()
+        };
+        // The elements are large, so the vector must not grow in steps.
+        delta.live.reserve_exact(changes.keys.iter().filter(|key| matches!(key, Key::Live(_))).count());
+        let mut services = BTreeSet::new();
+        for key in &changes.keys {
+            match key {
+                Key::Service(key) => {
+                    let (ServiceKey::Head(id)
+                    | ServiceKey::Revision(id, _)
+                    | ServiceKey::Template(id, _)
+                    | ServiceKey::Replica(id, _)) = &**key;
+                    services.insert(id);
+                }
+                Key::Job(id) | Key::Spec(id) if delta.jobs.last().is_none_or(|j| j.id != *id) => {
+                    delta.jobs.push(self.job_delta(*id));
+                }
+                Key::Checkpoints(at) => delta.worked.extend(self.worked(*at)),
+                Key::Worker(id) => delta.workers.push((*id, self.worker(*id).cloned())),
+                Key::Live(token) => {
+                    delta.live.push((*token, self.attempt(*token).map(|a| self.live_delta(a))))
+                }
+                Key::Device(uuid) => {
+                    let quarantine = self.devices().get(uuid).and_then(|d| d.quarantine().cloned());
+                    delta.devices.push((uuid.clone(), quarantine));
+                }
+                Key::Breaker(key) => delta.breakers.push((*key, self.breakers().get(key).cloned())),
+                Key::Pool(name) => {
+                    delta.pools.extend(self.pools().get(name).map(|record| (name.clone(), record.clone())));
+                }
+                Key::Fleet => delta.fleet = Some(self.fleet().clone()),
+                Key::Version => delta.version = Some(self.version()),
+                Key::Queue(name) => {
+                    delta.queues.push((name.clone(), self.queues.specs().get(name).cloned()));
+                }
+                Key::PastUse(name) => {
+                    delta.past_use.push((name.clone(), self.queues.past().get(name).copied()));
+                }
+                Key::Reservation(name) => {
+                    delta.reservations.push((name.clone(), self.reservations.get(name).cloned()));
+                }
+                Key::Scale(name) => {
+                    delta.scales.extend(self.scales().get(name).map(|scale| (name.clone(), scale.clone())));
+                }
+                _ => {}
+            }
+        }
+        delta.services = services.into_iter().map(|id| (id.clone(), self.service_delta(id))).collect();
+        // A queue may have time slices now.
+        if !delta.queues.is_empty() && self.queues.specs().has_slices() {
+            delta.worked.extend(self.checkpoints.keys().filter_map(|at| self.worked(*at)));
+        }
+        for (job, tasks) in &changes.reread {
+            tasks.iter().for_each(|no| self.task_delta(*job, TaskNo(no), &mut delta));
+        }
+        for at in &changes.returned {
+            let not_before = self
+                .job(at.job)
+                .filter(|j| j.task(at.task).phase == Phase::Open && !j.task(at.task).held)
+                .map(|j| &j.task(at.task).indices)
+                .filter(|i| i.state(at.index) == Some(IndexState::Pending))
+                .map(|i| i.memory(at.index).map_or(Tick(0), |m| m.not_before));
+            delta.returned.extend(not_before.map(|tick| (*at, tick)));
+        }
+        delta
+    }
+
+    /// The delta for an empty view: the whole state.
+    #[must_use]
+    pub fn full_delta(&self) -> Delta {
+        let mut delta = Delta { tick: self.tick(), wake: self.waiters.next(), ..Delta::default() };
+        for job in self.jobs().filter(|j| j.open > 0 || j.live > 0) {
+            delta.jobs.push(self.job_delta(job.id));
+            for no in 0..job.tasks().len() as u32 {
+                if matches!(job.task(TaskNo(no)).phase, Phase::Open | Phase::Asking | Phase::Looking(_)) {
+                    self.task_delta(job.id, TaskNo(no), &mut delta);
+                }
+            }
+        }
+        delta.worked = self.checkpoints.keys().filter_map(|at| self.worked(*at)).collect();
+        delta.live = self.live().map(|a| (a.token, Some(self.live_delta(a)))).collect();
+        delta.workers = self.workers().map(|w| (w.id, Some(w.clone()))).collect();
+        let sick =
+            self.devices().iter().filter_map(|(uuid, d)| Some((uuid.clone(), d.quarantine()?.clone())));
+        delta.devices = sick.map(|(uuid, quarantine)| (uuid, Some(quarantine))).collect();
+        delta.breakers = self.breakers().iter().map(|(key, b)| (*key, Some(b.clone()))).collect();
+        delta.pools = self.pools().iter().map(|(name, record)| (name.clone(), record.clone())).collect();
+        delta.fleet = Some(self.fleet().clone());
+        delta.version = Some(self.version());
+        let specs = self.queues.specs().iter();
+        delta.queues = specs.map(|(name, spec)| (name.clone(), Some(spec.clone()))).collect();
+        delta.past_use = self.queues.past().iter().map(|(name, past)| (name.clone(), Some(*past))).collect();
+        delta.reservations =
+            self.reservations.iter().map(|(name, r)| (name.clone(), Some(r.clone()))).collect();
+        delta.scales = self.scales().iter().map(|(name, scale)| (name.clone(), scale.clone())).collect();
+        delta.services = self.services().map(|(id, _)| (id.clone(), self.service_delta(id))).collect();
+        delta
+    }
+
+    fn service_delta(&self, id: &ServiceId) -> Option<ServiceDelta> {
+        Some(ServiceDelta {
+            service: self.service(id)?.clone(),
+            revisions: self.revisions(id).map(|(number, revision)| (number, revision.clone())).collect(),
+            replicas: self.replicas(id).map(|(job, replica)| (job, replica.clone())).collect(),
+        })
+    }
+
+    fn job_delta(&self, id: JobId) -> JobDelta {
+        let job = self.job(id).filter(|j| j.open > 0 || j.live > 0);
+        JobDelta {
+            id,
+            spec: job.map(|j| j.spec.clone()),
+            held: job.is_some_and(|j| j.held),
+            submitted: job.map(|j| j.submitted.tick).unwrap_or_default(),
+            user: job.map(|j| j.user.clone()).unwrap_or_default(),
+        }
+    }
+
+    /// Run time that the newest checkpoint preserves. `None` if the task has neither a deadline nor time
+    /// slices, or its job has ended.
+    fn worked(&self, at: IndexRef) -> Option<(IndexRef, u64)> {
+        let job = self.job(at.job).filter(|j| j.open > 0 || j.live > 0)?;
+        if job.common(at.task).deadline.is_none() {
+            self.queues.specs().slicing(&job.spec.queue)?;
+        }
+        Some((at, self.checkpoints(at).last().map_or(0, |checkpoint| checkpoint.worked_ms)))
+    }
+
+    fn task_delta(&self, id: JobId, no: TaskNo, delta: &mut Delta) {
+        let Some(job) = self.job(id) else { return };
+        let run = job.task(no);
+        let (mut ranges, mut delayed) = (Vec::new(), Vec::new());
+        if run.phase == Phase::Open && !run.held {
+            ranges = run.indices.ranges(IndexState::Pending);
+            let late = run.indices.memories().filter(|(i, m)| {
+                m.not_before > self.tick() && run.indices.state(*i) == Some(IndexState::Pending)
+            });
+            delayed = late.map(|(i, m)| (i, m.not_before)).collect();
+        }
+        if run.phase == Phase::Asking {
+            delta.whens.push(WhenDelta { job: id, task: no, facts: self.when_facts(id) });
+        }
+        if let Phase::Looking(chunk) = run.phase
+            && !job.held
+            && !run.held
+        {
+            delta.lookups.push((id, no, chunk));
+        }
+        match delta.tasks.last_mut() {
+            Some(before)
+                if before.job == id
+                    && before.last.0 + 1 == no.0
+                    && before.ranges == ranges
+                    && before.delayed == delayed =>
+            {
+                before.last = no;
+            }
+            _ => delta.tasks.push(TaskDelta { job: id, first: no, last: no, ranges, delayed }),
+        }
+    }
+
+    fn live_delta(&self, attempt: &Attempt) -> LiveDelta {
+        let mut inputs = Vec::new();
+        if let Some(job) = self.job(attempt.at.job) {
+            for input in job.spec.tasks[attempt.at.task.0 as usize].inputs() {
+                let indices = &job.task(input.task).indices;
+                let array = job.spec.tasks[input.task.0 as usize].array();
+                let manifests = indices.with_artifacts().filter_map(|i| {
+                    let found = indices.artifacts(i).iter().find(|a| *a.name == *input.output)?;
+                    Some((array.map_or(Some(0), |a| a.index(i))?, found.manifest))
+                });
+                inputs.push(InputOrder {
+                    name: input.name.to_string(),
+                    from_array: array.is_some(),
+                    manifests: manifests.collect(),
+                });
+            }
+            inputs.extend(job.common(attempt.at.task).pinned_inputs().iter().filter_map(PinnedInput::order));
+        }
+        LiveDelta { attempt: attempt.clone(), inputs, kept: self.checkpoints(attempt.at).to_vec() }
+    }
+
+    /// The data that a `when:` condition of this job can use.
+    #[must_use]
+    pub fn when_facts(&self, id: JobId) -> WhenFacts {
+        let Some(job) = self.job(id) else { return WhenFacts::default() };
+        let tasks: BTreeMap<String, TaskFacts> = (0..job.tasks().len() as u32)
+            .map(|no| {
+                let counts = job.task_counts(TaskNo(no));
+                let facts = TaskFacts {
+                    state: job.task_state(TaskNo(no)).to_owned(),
+                    total: counts.total,
+                    succeeded_count: counts.succeeded,
+                    failed_count: counts.failed,
+                    skipped_count: counts.skipped,
+                    cancelled_count: counts.cancelled,
+                };
+                (job.spec.tasks[no as usize].name.to_string(), facts)
+            })
+            .collect();
+        WhenFacts { job: id, name: job.spec.name.clone(), params: job.spec.params.clone(), tasks }
+    }
+}

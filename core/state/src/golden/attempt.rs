@@ -1,0 +1,163 @@
+//! Golden samples of attempts: states, causes, and the rows of live and ended attempts.
+
+use super::basic::{artifact, index_ref, seats, stamp};
+use super::checkpoint::progress;
+use crate::History;
+use muster_golden::variants;
+use muster_model::ids::{JobId, Token};
+use muster_model::jobs::attempt::{Attempt, AttemptState, Cause, Outcome, RankState, StopReason};
+use muster_model::workers::device_event::Fault;
+use muster_model::workers::lease::LEASE_MS;
+
+pub fn stop_reasons() -> Vec<(&'static str, StopReason)> {
+    let samples = [
+        StopReason::Cancel,
+        StopReason::Timeout,
+        StopReason::Drain,
+        StopReason::Hold,
+        StopReason::Notice,
+        StopReason::Device(Fault::Thermal),
+        StopReason::Budget,
+        StopReason::Idle,
+        StopReason::IdleTooLong,
+        StopReason::Rerun,
+        StopReason::Preemption(JobId(503)),
+        StopReason::Slice,
+        StopReason::Move,
+    ];
+    variants!(
+        StopReason {
+            Cancel,
+            Timeout,
+            Drain,
+            Hold,
+            Notice,
+            Device,
+            Budget,
+            Idle,
+            IdleTooLong,
+            Rerun,
+            Preemption,
+            Slice,
+            Move
+        },
+        samples
+    )
+}
+
+pub fn causes() -> Vec<(&'static str, Cause)> {
+    let samples = [
+        Cause::Exit(3),
+        Cause::Signal(9),
+        Cause::Oom,
+        Cause::Timeout,
+        Cause::Evicted(StopReason::Drain),
+        Cause::Lost,
+        Cause::Launch("no such image".to_owned()),
+        Cause::Contract("model".to_owned()),
+        Cause::Cancelled,
+        Cause::Device(Fault::Xid(79)),
+        Cause::Saved,
+        Cause::BadCheckpoint { step: 70, reason: "torn".to_owned() },
+        Cause::Idle,
+        Cause::ShimEnded,
+        Cause::ConfirmedLost("ada".to_owned()),
+        Cause::NoLeader,
+    ];
+    variants!(
+        Cause {
+            Exit,
+            Signal,
+            Oom,
+            Timeout,
+            Evicted,
+            Lost,
+            Launch,
+            Contract,
+            Cancelled,
+            Device,
+            Saved,
+            BadCheckpoint,
+            Idle,
+            ShimEnded,
+            ConfirmedLost,
+            NoLeader
+        },
+        samples
+    )
+}
+
+pub fn outcomes() -> Vec<(&'static str, Outcome)> {
+    let samples = [
+        Outcome::Exit(4),
+        Outcome::Signal(15),
+        Outcome::Oom,
+        Outcome::Launch("no such program".to_owned()),
+        Outcome::ContractOutput("report".to_owned()),
+        Outcome::Fenced,
+        Outcome::Evicted,
+        Outcome::BadCheckpoint { step: 71, reason: "gone".to_owned() },
+        Outcome::ShimEnded,
+    ];
+    variants!(
+        Outcome { Exit, Signal, Oom, Launch, ContractOutput, Fenced, Evicted, BadCheckpoint, ShimEnded },
+        samples
+    )
+}
+
+/// A gang of two that is stopping.
+pub fn attempt() -> Attempt {
+    Attempt {
+        at: index_ref(),
+        number: 4,
+        token: Token(501),
+        seats: seats(),
+        port: 20_001,
+        ranks: vec![RankState::Running, RankState::Ended],
+        failed: Some(Cause::Exit(5)),
+        artifacts: vec![artifact()],
+        state: AttemptState::Stopping,
+        stop: Some(StopReason::Timeout),
+        asked: Some(stamp(601)),
+        placed: stamp(602),
+        started: Some(stamp(603)),
+        progress: progress(),
+        lease_ms: LEASE_MS,
+    }
+}
+
+pub fn history() -> History {
+    History {
+        at: index_ref(),
+        number: 6,
+        token: Token(502),
+        seats: seats(),
+        cause: Cause::Signal(7),
+        placed: stamp(611),
+        started: Some(stamp(612)),
+        ended: stamp(613),
+        retried: true,
+        resumed: Some(72),
+        committed: Some(73),
+        asked: Some(stamp(614)),
+        failed_rank: None,
+    }
+}
+
+#[test]
+fn attempt_encoding_is_stable() {
+    let mut golden = super::open("attempt");
+    let states =
+        [AttemptState::Starting, AttemptState::Running, AttemptState::Stopping, AttemptState::Storing];
+    golden.variants("state", &variants!(AttemptState { Starting, Running, Stopping, Storing }, states));
+    let ranks =
+        [RankState::Starting, RankState::Running, RankState::Ended, RankState::Storing, RankState::Failed];
+    golden.variants("rank", &variants!(RankState { Starting, Running, Ended, Storing, Failed }, ranks));
+    golden.variants("stop_reason", &stop_reasons());
+    golden.variants("cause", &causes());
+    golden.variants("outcome", &outcomes());
+    golden.value("attempt", &attempt());
+    golden.value("history", &history());
+    golden.value("history_of_gang", &History { failed_rank: Some(1), ..history() });
+    golden.finish();
+}

@@ -1,0 +1,37 @@
+//! Golden samples of budgets and their scopes.
+
+use super::basic::stamp;
+use muster_golden::variants;
+use muster_model::cost::budget::{Budget, BudgetRow, OnExceed, Scope};
+use muster_model::cost::month::Month;
+use muster_model::ids::JobId;
+
+pub fn budget() -> Budget {
+    Budget { micro_usd: 401, on_exceed: OnExceed::Cancel }
+}
+
+pub fn scopes() -> Vec<(&'static str, Scope)> {
+    let samples = [Scope::Queue("research".to_owned()), Scope::Job(JobId(402))];
+    variants!(Scope { Queue, Job }, samples)
+}
+
+pub fn row() -> BudgetRow {
+    BudgetRow {
+        budget: budget(),
+        month: Some(Month(202_610)),
+        spent: 403,
+        reserved: 404,
+        alerts: vec![(50, stamp(405))],
+        acted: true,
+    }
+}
+
+#[test]
+fn budget_encoding_is_stable() {
+    let mut golden = super::open("budget");
+    let actions = [OnExceed::Hold, OnExceed::Cancel, OnExceed::Warn];
+    golden.variants("on_exceed", &variants!(OnExceed { Hold, Cancel, Warn }, actions));
+    golden.variants("scope", &scopes());
+    golden.value("row", &row());
+    golden.finish();
+}

@@ -1,0 +1,88 @@
+//! Golden samples of the cache.
+
+use muster_golden::variants;
+use muster_model::artifacts::artifact::Artifact;
+use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::cache::{
+    CacheCommand, CacheKey, CacheRow, CachedResult, Found, LastKey, Lookup,
+};
+use muster_model::artifacts::cache_key::{Digest, Own, Shared};
+use muster_model::command::Command;
+use muster_model::ids::{JobId, TaskNo, Token};
+use muster_model::time::Wall;
+
+const OWN: Own = Own { command: Digest([1; 16]), environment: Digest([2; 16]), image: Digest([3; 16]) };
+const SHARED: Shared = Shared {
+    owner: Digest([4; 16]),
+    code: Digest([5; 16]),
+    inputs: Digest([6; 16]),
+    outputs: Digest([7; 16]),
+    secrets: Digest([8; 16]),
+    hardware: Digest([9; 16]),
+};
+
+pub fn key() -> CacheKey {
+    CacheKey::Lookup(JobId(2_401), TaskNo(2_402), 2_403)
+}
+
+pub fn row() -> CacheRow {
+    CacheRow::Lookup(Lookup { shared: SHARED, indices: vec![(Some(OWN), Found::New)] })
+}
+
+fn look_up() -> CacheCommand {
+    CacheCommand::LookUp { job: JobId(2_404), task: TaskNo(2_405), chunk: 2_406, own: vec![Some(OWN), None] }
+}
+
+pub fn commands() -> Vec<Command> {
+    vec![Command::Cache(look_up())]
+}
+
+#[test]
+fn cache_encoding_is_stable() {
+    let mut golden = super::open("cache");
+    let commands = [look_up(), CacheCommand::Forget { before: Wall(2_407) }];
+    golden.variants("command", &variants!(CacheCommand { LookUp, Forget }, commands));
+    let keys = [CacheKey::Result(Digest([10; 16])), CacheKey::Last(Digest([11; 16])), key()];
+    golden.variants("key", &variants!(CacheKey { Result, Last, Lookup }, keys));
+    let job = JobId(2_408);
+    let artifacts = vec![Artifact { name: "model".to_owned(), manifest: BlobId([12; 32]), size: 2_409 }];
+    let rows = [
+        CacheRow::Result(Wall(2_410), CachedResult { job, attempt: 2_411, token: Token(2_412), artifacts }),
+        CacheRow::Last(Wall(2_413), LastKey { job, shared: SHARED, own: OWN }),
+        row(),
+    ];
+    golden.variants("row", &variants!(CacheRow { Result, Last, Lookup }, rows));
+    let found = [
+        Found::Reused(job),
+        Found::Kept(job),
+        Found::Differs(job, 13),
+        Found::Forgotten(job),
+        Found::New,
+        Found::Forced,
+        Found::Unpinned,
+        Found::InputsOpen,
+        Found::ExternalSecret,
+        Found::NotKept(job),
+        Found::Unasked,
+    ];
+    let found = variants!(
+        Found {
+            Reused,
+            Kept,
+            Differs,
+            Forgotten,
+            New,
+            Forced,
+            Unpinned,
+            InputsOpen,
+            ExternalSecret,
+            NotKept,
+            Unasked
+        },
+        found
+    );
+    golden.variants("found", &found);
+    // Another digest would make every stored result unreachable.
+    golden.bytes("digest", &SHARED.key(Some(14), &OWN).0);
+    golden.finish();
+}

@@ -1,0 +1,120 @@
+//! Golden samples of the cluster's events, which are rows of the history.
+
+use super::basic::stamp;
+use muster_golden::variants;
+use muster_model::cluster_event::{ClusterEvent, ClusterEventKind as Kind, Happened};
+
+pub fn happened() -> Happened {
+    Happened::new(Kind::DrainStarted, "w1", "new disk")
+}
+
+fn kinds() -> Vec<(&'static str, Kind)> {
+    let samples = [
+        Kind::LeaderElected,
+        Kind::LeaderTransferred,
+        Kind::MemberAdded,
+        Kind::MemberRemoved,
+        Kind::WorkerJoined,
+        Kind::WorkerLost,
+        Kind::WorkerReturned,
+        Kind::WorkerRestarted,
+        Kind::WorkerRemoved,
+        Kind::DrainStarted,
+        Kind::DrainEnded,
+        Kind::PreemptionAnnounced,
+        Kind::PreemptionWithdrawn,
+        Kind::GpuQuarantined,
+        Kind::GpuReturned,
+        Kind::PoolsChanged,
+        Kind::BreakerOpened,
+        Kind::BreakerClosed,
+        Kind::VersionRaised,
+        Kind::ClusterRestored,
+        Kind::NoMajority,
+        Kind::StoreFailed,
+        Kind::StoreReturned,
+        Kind::ResultsGivenUp,
+        Kind::MemberSilent,
+        Kind::MemberAnswers,
+        Kind::PoolWarning,
+        Kind::WorkerReplaced,
+        Kind::WorkerDiskFull,
+        Kind::WorkerDiskFree,
+        Kind::ShimEnded,
+        Kind::AgentStarted,
+        Kind::WorkerRejected,
+        Kind::MemberStarted,
+        Kind::LeaderLeaves,
+        Kind::MemberDiskFull,
+        Kind::MemberDiskFree,
+        Kind::ShimHangs,
+        Kind::ShimAnswers,
+        Kind::LossConfirmed,
+        Kind::BackupWritten,
+        Kind::WorkerOff,
+        Kind::PoolAnswers,
+        Kind::BudgetSpent,
+        Kind::WorkerRevoked,
+        Kind::MachineTerminated,
+    ];
+    variants!(
+        Kind {
+            LeaderElected,
+            LeaderTransferred,
+            MemberAdded,
+            MemberRemoved,
+            WorkerJoined,
+            WorkerLost,
+            WorkerReturned,
+            WorkerRestarted,
+            WorkerRemoved,
+            DrainStarted,
+            DrainEnded,
+            PreemptionAnnounced,
+            PreemptionWithdrawn,
+            GpuQuarantined,
+            GpuReturned,
+            PoolsChanged,
+            BreakerOpened,
+            BreakerClosed,
+            VersionRaised,
+            ClusterRestored,
+            NoMajority,
+            StoreFailed,
+            StoreReturned,
+            ResultsGivenUp,
+            MemberSilent,
+            MemberAnswers,
+            PoolWarning,
+            WorkerReplaced,
+            WorkerDiskFull,
+            WorkerDiskFree,
+            ShimEnded,
+            AgentStarted,
+            WorkerRejected,
+            MemberStarted,
+            LeaderLeaves,
+            MemberDiskFull,
+            MemberDiskFree,
+            ShimHangs,
+            ShimAnswers,
+            LossConfirmed,
+            BackupWritten,
+            WorkerOff,
+            PoolAnswers,
+            BudgetSpent,
+            WorkerRevoked,
+            MachineTerminated
+        },
+        samples
+    )
+}
+
+#[test]
+fn cluster_event_encoding_is_stable() {
+    let mut golden = super::open("cluster_event");
+    golden.variants("kind", &kinds());
+    let event = ClusterEvent { number: 1_101, at: stamp(1_102), user: "ada".to_owned(), what: happened() };
+    golden.value("event", &event);
+    golden.finish();
+}

@@ -1,0 +1,277 @@
+//! Golden samples of commands, which the log stores and members send to the leader.
+
+use super::basic::{artifact, index_ref, seats, stamp};
+use super::{
+    access, attempt, budget, checkpoint, cluster_event, device, identity, ledger, notice, pool, queue,
+    secret, worker,
+};
+use muster_golden::variants;
+use muster_model::command::{Batch, Command, EmptyClaim, Placement, Report, ReportKind, Request, Target};
+use muster_model::ids::{JobId, MemberId, TaskNo, Token, WorkerId};
+use muster_model::jobs::attempt::{Outcome, StopReason};
+use muster_model::jobs::job_change::{JobChange, JobUpdate};
+use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_model::time::Tick;
+use muster_model::workers::idle::IdleAction;
+use muster_model::workers::resources::GpuRequest;
+use muster_model::workers::worker::Incarnation;
+
+fn request() -> Request {
+    Request { id: "r1".to_owned(), user: "ada".to_owned() }
+}
+
+fn target() -> Target {
+    Target { job: JobId(1_001), task: Some(TaskNo(1_002)), index: Some(1_003) }
+}
+
+/// One report of each kind, and one of each outcome.
+fn reports() -> Vec<Report> {
+    let mut kinds = vec![ReportKind::Running, ReportKind::Saved(checkpoint::saved())];
+    kinds.extend(attempt::outcomes().into_iter().map(|(_, outcome)| ReportKind::Ended {
+        outcome,
+        artifacts: vec![artifact()],
+        ran_ms: 1_011,
+    }));
+    kinds.push(ReportKind::Storing);
+    kinds.push(ReportKind::Health(muster_model::services::service::Health::Draining));
+    let kinds = variants!(ReportKind { Running, Saved, Ended, Storing, Health }, kinds);
+    let report = |(_, kind)| Report { token: Token(1_012), rank: 1_013, at: index_ref(), kind };
+    kinds.into_iter().map(report).collect()
+}
+
+/// Whether the released versions do not have this kind. Their list of reports stays as it is.
+fn is_newer(report: &Report) -> bool {
+    matches!(
+        report.kind,
+        ReportKind::Storing | ReportKind::Health(_) | ReportKind::Ended { outcome: Outcome::ShimEnded, .. }
+    )
+}
+
+fn of_jobs() -> Vec<Command> {
+    vec![
+        Command::SubmitPart { request: request(), part: 1_021, bytes: vec![4, 5, 6] },
+        Command::Submit {
+            request: request(),
+            spec: SpecBytes(vec![1, 2, 3]),
+            parts: 1_022,
+            forecast_micro_usd: Some(1_023),
+        },
+        Command::Cancel { request: request(), target: target() },
+        Command::Hold { request: request(), target: target() },
+        Command::Release { request: request(), target: target() },
+        Command::Rerun { request: request(), target: target() },
+        Command::ChangeJob { request: request(), target: target(), change: Box::new(JobChange::Requeue) },
+        Command::ResolveWhen {
+            job: JobId(1_024),
+            task: TaskNo(1_025),
+            run: true,
+            reason: "lr is 0".to_owned(),
+        },
+        Command::ApplyPlan { placements: vec![Placement { at: index_ref(), seats: seats(), port: 20_002 }] },
+        Command::Stop { tokens: vec![Token(1_026)], reason: StopReason::Hold },
+        Command::Retire { before: Tick(1_027) },
+        Command::HeldEmpty {
+            claims: vec![EmptyClaim {
+                token: Token(1_028),
+                worker: WorkerId(1_029),
+                parts: vec![ledger::empty_part()],
+            }],
+        },
+        Command::SetBudget {
+            request: request(),
+            scope: muster_model::cost::budget::Scope::Job(JobId(1_030)),
+            budget: Some(budget::budget()),
+        },
+        Command::IdleAttempts { tokens: vec![Token(1_031)], action: IdleAction::Kill, after_ms: 1_032 },
+        Command::Settle,
+        Command::SetVersion { version: muster_model::version::ClusterVersion(1_033) },
+        Command::SubmitHeld {
+            request: request(),
+            spec: SpecBytes(vec![7, 8, 9]),
+            parts: 1_034,
+            forecast_micro_usd: Some(1_035),
+        },
+    ]
+}
+
+fn of_workers() -> Vec<Command> {
+    let (worker, incarnation) = (WorkerId(1_041), worker::incarnation());
+    let reports = reports().into_iter().filter(|report| !is_newer(report)).collect();
+    vec![
+        Command::Reports { worker, incarnation: incarnation.clone(), reports },
+        Command::Register {
+            spec: Box::new(worker::spec()),
+            incarnation: incarnation.clone(),
+            held: vec![Token(1_042)],
+        },
+        Command::LoseWorker { worker, incarnation: incarnation.clone() },
+        Command::Drain { request: request(), worker, deadline_ms: Some(1_043), reason: "upgrade".to_owned() },
+        Command::Undrain { request: request(), worker },
+        Command::Notice {
+            request: Some(request()),
+            worker,
+            incarnation: Some(incarnation.clone()),
+            notice: notice::notice(),
+        },
+        Command::DeviceEvents { worker, incarnation: incarnation.clone(), events: vec![device::judged()] },
+        Command::QuarantineDevice { request: request(), uuid: "GPU-1".to_owned(), reason: "slow".to_owned() },
+        Command::ReturnDevice { request: request(), uuid: "GPU-2".to_owned(), reason: "replaced".to_owned() },
+        Command::EndLeases { worker, incarnation: incarnation.clone(), tokens: vec![Token(1_044)] },
+        Command::RegisterAfterReboot {
+            spec: Box::new(worker::spec()),
+            incarnation: incarnation.clone(),
+            held: vec![Token(1_045)],
+            ended: vec![Incarnation("boot-0".to_owned())],
+        },
+        Command::ForgetLost { request: request(), worker },
+        Command::StopRenewals { worker, incarnation: incarnation.clone() },
+        Command::SetWorkerDisk { worker, incarnation: incarnation.clone(), full: true },
+        Command::SetWorkerShim { worker, incarnation: incarnation.clone(), hangs: true },
+        Command::Forget { request: Some(request()), worker, incarnation: Some(incarnation) },
+    ]
+}
+
+fn of_the_cluster() -> Vec<Command> {
+    vec![
+        Command::AdmitMember {
+            request: "join-1".to_owned(),
+            address: "10.0.0.2:7000".to_owned(),
+            replace: Some(MemberId(1_051)),
+            floor: MemberId(1_052),
+        },
+        Command::CloseAdmission { member: MemberId(1_053), floor: MemberId(1_054) },
+        Command::SetFleet { fleet: Box::new(pool::fleet()) },
+        Command::Scale { pool: "spot".to_owned(), based_on: 1_055, scale: pool::scale() },
+        Command::ScaleIn {
+            workers: vec![(WorkerId(1_056), worker::incarnation())],
+            deadline_ms: 1_057,
+            reason: "idle".to_owned(),
+        },
+        Command::Restored,
+        Command::SetPoolLeases { leases: pool::leases() },
+        Command::RecordEvent { request: request(), event: cluster_event::happened() },
+        Command::ChargeMachine {
+            request: request(),
+            event: cluster_event::happened(),
+            pool: "spot".to_owned(),
+            ms: 1_058,
+        },
+    ]
+}
+
+/// One sample for each command. The variants of their contents are tested in `access`.
+fn of_users() -> Vec<Command> {
+    let changes = access::changes().into_iter().take(1);
+    let changes = changes.map(|(_, c)| Command::ChangeAccess { request: request(), change: Box::new(c) });
+    let audit = access::audit_commands().into_iter().take(1).map(|(_, c)| Command::Audit(Box::new(c)));
+    changes.chain(audit).collect()
+}
+
+fn job_changes() -> Vec<(&'static str, JobChange)> {
+    let update = JobUpdate {
+        priority: Some(71),
+        queue: Some("night".to_owned()),
+        timeout_ms: Some(Some(1_071)),
+        memory: Some(1_072),
+        gpus: Some(Some(GpuRequest::default())),
+    };
+    let samples = [JobChange::Update(update), JobChange::Requeue, JobChange::Signal(10)];
+    variants!(JobChange { Update, Requeue, Signal }, samples)
+}
+
+fn commands() -> Vec<(&'static str, Command)> {
+    variants!(
+        Command {
+            SubmitPart,
+            Submit,
+            Cancel,
+            Hold,
+            Release,
+            Rerun,
+            ResolveWhen,
+            ApplyPlan,
+            Reports,
+            Register,
+            LoseWorker,
+            Stop,
+            Drain,
+            Undrain,
+            Retire,
+            AdmitMember,
+            CloseAdmission,
+            Notice,
+            DeviceEvents,
+            QuarantineDevice,
+            ReturnDevice,
+            SetFleet,
+            Scale,
+            ScaleIn,
+            Forget,
+            Restored,
+            HeldEmpty,
+            SetBudget,
+            IdleAttempts,
+            Settle,
+            SetVersion,
+            SubmitHeld,
+            EndLeases,
+            RegisterAfterReboot,
+            SetPoolLeases,
+            ForgetLost,
+            RecordEvent,
+            StopRenewals,
+            SetWorkerDisk,
+            SetWorkerShim,
+            ChangeIdentity,
+            UseJoinToken,
+            ChangeAccess,
+            Audit,
+            ChangeSecret,
+            ChangeQueue,
+            Preempt,
+            ChargeMachine,
+            ChangeJob,
+            ChangeReservation,
+            CountOutage,
+            ChangeCatalog,
+            Cache,
+            ChangeRouting,
+            ChangeService,
+            ChangeNotify,
+            ChangeDefinition,
+            Fire
+        },
+        [
+            of_jobs(),
+            of_workers(),
+            of_the_cluster(),
+            identity::commands(),
+            of_users(),
+            vec![super::catalog::command()],
+            super::cache::commands(),
+            vec![super::routing::command(), super::service::command()],
+            secret::commands(),
+            super::definition::commands(),
+            super::reservation::commands(),
+            vec![super::notify::command()],
+            queue::commands()
+        ]
+        .into_iter()
+        .flatten()
+    )
+}
+
+#[test]
+fn command_encoding_is_stable() {
+    let mut golden = super::open("command");
+    golden.variants("command", &commands());
+    golden.variants("job_change", &job_changes());
+    let actions = [IdleAction::Warn, IdleAction::Requeue, IdleAction::Kill];
+    golden.variants("idle_action", &variants!(IdleAction { Warn, Requeue, Kill }, actions));
+    golden.value("batch", &Batch { stamp: stamp(1_061), commands: vec![Command::Settle, Command::Restored] });
+    let newer = reports().into_iter().filter(is_newer);
+    let (health, others): (Vec<_>, Vec<_>) = newer.partition(|it| matches!(it.kind, ReportKind::Health(_)));
+    golden.value("newer_reports", &others);
+    golden.value("health_reports", &health);
+    golden.finish();
+}

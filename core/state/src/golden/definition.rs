@@ -1,0 +1,136 @@
+//! Golden samples of job definitions.
+
+use muster_golden::variants;
+use muster_model::artifacts::blob::BlobId;
+use muster_model::automation::definition::{
+    Automation, BackfillDate, CatchUp, Definition, DefinitionChange, DefinitionFault, DefinitionId,
+    DefinitionKey, DefinitionRow, DefinitionVersion, Firing, FiringState, FiringStep, Overlap, Owner, Reason,
+    Reprocess, Schedule, Trigger,
+};
+use muster_model::command::{Command, Request};
+use muster_model::ids::JobId;
+use muster_model::time::Wall;
+
+fn text(text: &str) -> String {
+    text.to_owned()
+}
+
+pub fn id() -> DefinitionId {
+    DefinitionId { namespace: text("vision"), name: text("nightly") }
+}
+
+fn owner() -> Owner {
+    Owner { user: text("ada"), account: text("admin"), has_role_of_login: true, token: Some(text("t1")) }
+}
+
+fn automation() -> Automation {
+    let schedule = Schedule {
+        cron: text("0 3 * * *"),
+        timezone: text("Europe/Madrid"),
+        overlap: Overlap::Queue,
+        catch_up: CatchUp::None,
+        backfill: text("2026-01-01/"),
+    };
+    let job = Trigger::Job { name: text("ingest"), succeeded: Some(false) };
+    let triggers = vec![Trigger::Artifact(text("raw")), job, Trigger::Webhook(text("hook"))];
+    Automation { schedule: Some(schedule), triggers, publishes: vec![text("model")], reads_previous: true }
+}
+
+pub fn head() -> DefinitionRow {
+    DefinitionRow::Head(Definition {
+        version: 2_601,
+        owner: owner(),
+        automation: automation(),
+        paused: true,
+        cursor: Wall(2_602),
+        last_firing: 2_603,
+        backfill: Some((owner(), 2_604)),
+    })
+}
+
+pub fn commands() -> Vec<Command> {
+    let request = Request { id: text("r1"), user: text("ada") };
+    let hook = FiringStep::Hook { namespace: text("vision"), name: text("hook"), call: text("msg_1") };
+    vec![
+        Command::ChangeDefinition { request, id: id(), change: Box::new(DefinitionChange::Pause) },
+        Command::Fire(Box::new(hook)),
+    ]
+}
+
+fn rows() -> Vec<(&'static str, DefinitionRow)> {
+    let (file, workdir) = (text("{}"), Some(BlobId([7; 32])));
+    let version = DefinitionVersion { file, workdir, user: text("ada"), created: Wall(2_605) };
+    let inherited = Some((text("2026-01-02T00:00:00Z"), text("2026-01-01T00:00:00Z")));
+    let firing =
+        Firing { event: text("7"), inherited, depth: 3, ..Firing::pending(Reason::Job, Wall(2_606)) };
+    let samples = [head(), DefinitionRow::Version(version), DefinitionRow::Firing(firing)];
+    variants!(DefinitionRow { Head, Version, Firing }, samples)
+}
+
+fn changes() -> Vec<(&'static str, DefinitionChange)> {
+    let day = Some((text("1970-01-01"), Wall(2_600), Wall(2_699)));
+    let (times, workdir) = (vec![BackfillDate { time: Wall(2_607), day }], Some(BlobId([8; 32])));
+    let (automation, backfill) = (automation(), times.clone());
+    let samples = [
+        DefinitionChange::Put { file: text("{}"), workdir, owner: owner(), automation, backfill },
+        DefinitionChange::Delete,
+        DefinitionChange::Pause,
+        DefinitionChange::Resume,
+        DefinitionChange::Backfill {
+            times,
+            reprocess: Reprocess::Failed,
+            max_running: 2_608,
+            owner: owner(),
+        },
+        DefinitionChange::CancelBackfill,
+    ];
+    variants!(DefinitionChange { Put, Delete, Pause, Resume, Backfill, CancelBackfill }, samples)
+}
+
+fn steps() -> Vec<(&'static str, FiringStep)> {
+    let (missed, times, spec) = (Some((Wall(2_610), Wall(2_611))), vec![Wall(2_612)], vec![1, 2]);
+    let samples = [
+        FiringStep::Due { id: id(), version: 4, after: Wall(2_609), missed, times },
+        FiringStep::Submit { id: id(), number: 2_613, user: text("ada"), spec, forecast_micro_usd: Some(5) },
+        FiringStep::Refuse { id: id(), number: 2_614, reason: text("no secret") },
+        FiringStep::Hook { namespace: text("vision"), name: text("hook"), call: text("msg_1") },
+    ];
+    variants!(FiringStep { Due, Submit, Refuse, Hook }, samples)
+}
+
+fn states() -> Vec<(&'static str, FiringState)> {
+    let samples = [
+        FiringState::Pending,
+        FiringState::Running(JobId(2_615)),
+        FiringState::Succeeded(JobId(2_616)),
+        FiringState::Failed(JobId(2_617)),
+        FiringState::Cancelled(JobId(2_618)),
+        FiringState::Skipped(text("paused")),
+        FiringState::Refused(text("no secret")),
+    ];
+    variants!(FiringState { Pending, Running, Succeeded, Failed, Cancelled, Skipped, Refused }, samples)
+}
+
+#[test]
+fn definition_encoding_is_stable() {
+    let mut golden = super::open("definition");
+    let keys = [DefinitionKey::Head(id()), DefinitionKey::Version(id(), 3), DefinitionKey::Firing(id(), 4)];
+    golden.variants("key", &variants!(DefinitionKey { Head, Version, Firing }, keys));
+    golden.variants("row", &rows());
+    golden.variants("change", &changes());
+    golden.variants("step", &steps());
+    golden.variants("state", &states());
+    let all =
+        [Reason::Manual, Reason::Schedule, Reason::Backfill, Reason::Artifact, Reason::Job, Reason::Webhook];
+    golden.variants("reason", &variants!(Reason { Manual, Schedule, Backfill, Artifact, Job, Webhook }, all));
+    let all = [Overlap::Skip, Overlap::Queue, Overlap::Allow, Overlap::Replace];
+    golden.variants("overlap", &variants!(Overlap { Skip, Queue, Allow, Replace }, all));
+    let all = [CatchUp::Last, CatchUp::All, CatchUp::None];
+    golden.variants("catch_up", &variants!(CatchUp { Last, All, None }, all));
+    let all = [Reprocess::None, Reprocess::Failed, Reprocess::All];
+    golden.variants("reprocess", &variants!(Reprocess { None, Failed, All }, all));
+    let all =
+        [DefinitionFault::Unknown(text("a")), DefinitionFault::invalid("b", "c"), DefinitionFault::Stale];
+    golden.variants("fault", &variants!(DefinitionFault { Unknown, Invalid, Stale }, all));
+    golden.finish();
+}

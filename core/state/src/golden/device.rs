@@ -1,0 +1,96 @@
+//! Golden samples of devices: events, verdicts and records.
+
+use super::basic::{index_ref, stamp};
+use muster_golden::variants;
+use muster_model::ids::WorkerId;
+use muster_model::workers::device_event::{DeviceEvent, DeviceEventKind, Fault, Judged, Returns, Verdict};
+use muster_model::workers::device_record::{DeviceHealth, DeviceNote, DeviceRecord, Quarantine};
+use std::collections::BTreeMap;
+
+pub fn event() -> DeviceEvent {
+    DeviceEvent {
+        seq: 91,
+        uuid: "GPU-1".to_owned(),
+        kind: DeviceEventKind::Xid(48),
+        at: 1_700_000_000_091,
+        detail: "double bit".to_owned(),
+    }
+}
+
+fn verdict() -> Verdict {
+    Verdict::Quarantine { fault: Fault::DriverHung, returns: Returns::Probe }
+}
+
+pub fn judged() -> Judged {
+    Judged { event: event(), verdict: verdict(), text: "out of service".to_owned() }
+}
+
+pub fn record() -> DeviceRecord {
+    let quarantine = Quarantine {
+        fault: Fault::NotClean,
+        reason: "memory in use".to_owned(),
+        since: stamp(641),
+        returns: Returns::Operator,
+    };
+    let note = DeviceNote {
+        at: stamp(642),
+        what: "xid".to_owned(),
+        text: "Xid 48".to_owned(),
+        held: vec![(index_ref(), 3)],
+    };
+    DeviceRecord {
+        worker: WorkerId(13),
+        model: "H100".to_owned(),
+        health: DeviceHealth::Quarantined(quarantine),
+        ends: BTreeMap::from([("succeeded".to_owned(), 14), ("failed".to_owned(), 15)]),
+        faults: 16,
+        notes: vec![note],
+    }
+}
+
+#[test]
+fn device_event_encoding_is_stable() {
+    let mut golden = super::open("device_event");
+    let kinds = [
+        DeviceEventKind::Xid(31),
+        DeviceEventKind::EccUncorrected,
+        DeviceEventKind::LostFromBus,
+        DeviceEventKind::Thermal,
+        DeviceEventKind::DriverHung,
+        DeviceEventKind::NotClean("4 GiB in use".to_owned()),
+        DeviceEventKind::Recovered,
+    ];
+    let kinds = variants!(
+        DeviceEventKind { Xid, EccUncorrected, LostFromBus, Thermal, DriverHung, NotClean, Recovered },
+        kinds
+    );
+    golden.variants("kind", &kinds);
+    let faults = [
+        Fault::Xid(32),
+        Fault::EccUncorrected,
+        Fault::LostFromBus,
+        Fault::Thermal,
+        Fault::DriverHung,
+        Fault::NotClean,
+        Fault::Operator,
+    ];
+    let faults = variants!(
+        Fault { Xid, EccUncorrected, LostFromBus, Thermal, DriverHung, NotClean, Operator },
+        faults
+    );
+    golden.variants("fault", &faults);
+    golden.variants("returns", &variants!(Returns { Operator, Probe }, [Returns::Operator, Returns::Probe]));
+    let verdicts = [Verdict::Note, verdict(), Verdict::Recover];
+    golden.variants("verdict", &variants!(Verdict { Note, Quarantine, Recover }, verdicts));
+    golden.value("judged", &judged());
+    golden.finish();
+}
+
+#[test]
+fn device_record_encoding_is_stable() {
+    let mut golden = super::open("device_record");
+    let health = [DeviceHealth::Healthy, record().health];
+    golden.variants("health", &variants!(DeviceHealth { Healthy, Quarantined }, health));
+    golden.value("record", &record());
+    golden.finish();
+}

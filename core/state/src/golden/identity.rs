@@ -1,0 +1,138 @@
+//! Golden samples of the identity of machines: the CA, join tokens, revoked workers and the shared secret.
+
+use super::basic::stamp;
+use muster_golden::variants;
+use muster_model::access::identity::{
+    Authority, IdentityChange, IdentityKey, IdentityRow, JoinRole, JoinToken, JoinTokenFault, SharedSecret,
+};
+use muster_model::command::{Command, Request};
+use muster_model::time::Wall;
+
+fn authority() -> Authority {
+    Authority {
+        certificate: vec![1, 2],
+        key: vec![3, 4],
+        by_secret: vec![5, 6],
+        by_recovery: vec![7, 8],
+        is_required: true,
+        isolates: true,
+    }
+}
+
+fn token() -> JoinToken {
+    JoinToken {
+        role: JoinRole::Worker,
+        pool: Some("spot".to_owned()),
+        uses_left: Some(1_101),
+        used: 1_102,
+        expires: stamp(1_103),
+        created: stamp(1_104),
+        by: "ada".to_owned(),
+        last_machines: vec!["w1/boot-1".to_owned()],
+    }
+}
+
+fn secret() -> SharedSecret {
+    SharedSecret { id: "5ec1".to_owned(), replaced: stamp(1_110), has_previous: true }
+}
+
+fn changes() -> Vec<(&'static str, IdentityChange)> {
+    let samples = [
+        IdentityChange::CreateAuthority(Box::new(authority())),
+        IdentityChange::RequireCertificates(true),
+        IdentityChange::CreateToken {
+            id: "7f3a".to_owned(),
+            role: JoinRole::Member,
+            pool: Some("spot".to_owned()),
+            uses: Some(1_105),
+            valid_ms: 1_106,
+        },
+        IdentityChange::RevokeToken { id: "7f3a".to_owned() },
+        IdentityChange::RevokeWorker { name: "w1".to_owned() },
+        IdentityChange::ReplaceRecoveryKey(vec![9, 10]),
+        IdentityChange::ReplaceDataKey { authority: Box::new(authority()), secrets: super::secret::key() },
+        IdentityChange::ReplaceSecret {
+            id: "5ec1".to_owned(),
+            authority: Box::new(authority()),
+            secrets: super::secret::key(),
+        },
+        IdentityChange::EndPreviousSecret,
+        IdentityChange::UseProof { id: "9b1d".to_owned(), expires: Wall(1_109) },
+    ];
+    variants!(
+        IdentityChange {
+            CreateAuthority,
+            RequireCertificates,
+            CreateToken,
+            RevokeToken,
+            RevokeWorker,
+            ReplaceRecoveryKey,
+            ReplaceDataKey,
+            ReplaceSecret,
+            EndPreviousSecret,
+            UseProof
+        },
+        samples
+    )
+}
+
+pub fn commands() -> Vec<Command> {
+    let request = Request { id: "r1".to_owned(), user: "ada".to_owned() };
+    vec![
+        Command::ChangeIdentity {
+            request: Some(request),
+            change: IdentityChange::RevokeToken { id: "7f3a".to_owned() },
+        },
+        Command::UseJoinToken {
+            id: "7f3a".to_owned(),
+            machine: "w1/boot-1".to_owned(),
+            role: JoinRole::Worker,
+            pool: Some("spot".to_owned()),
+        },
+    ]
+}
+
+fn keys() -> Vec<(&'static str, IdentityKey)> {
+    let samples = [
+        IdentityKey::Authority,
+        IdentityKey::RevokedWorker("w1".to_owned()),
+        IdentityKey::JoinToken("7f3a".to_owned()),
+        IdentityKey::Secret,
+        IdentityKey::UsedProof("9b1d".to_owned()),
+    ];
+    variants!(IdentityKey { Authority, RevokedWorker, JoinToken, Secret, UsedProof }, samples)
+}
+
+fn rows() -> Vec<(&'static str, IdentityRow)> {
+    let samples = [
+        IdentityRow::Authority(authority()),
+        IdentityRow::RevokedWorker(1_107),
+        IdentityRow::JoinToken(token()),
+        IdentityRow::Secret(secret()),
+        IdentityRow::UsedProof(Wall(1_111)),
+    ];
+    variants!(IdentityRow { Authority, RevokedWorker, JoinToken, Secret, UsedProof }, samples)
+}
+
+fn faults() -> Vec<(&'static str, JoinTokenFault)> {
+    let samples = [
+        JoinTokenFault::Unknown,
+        JoinTokenFault::Expired,
+        JoinTokenFault::Used,
+        JoinTokenFault::OtherRole { of: JoinRole::Worker, asked: JoinRole::Member },
+        JoinTokenFault::OtherPool { of: "spot".to_owned(), asked: "owned".to_owned() },
+        JoinTokenFault::TooMany { limit: 1_108 },
+        JoinTokenFault::ProofUsed,
+    ];
+    variants!(JoinTokenFault { Unknown, Expired, Used, OtherRole, OtherPool, TooMany, ProofUsed }, samples)
+}
+
+#[test]
+fn identity_encoding_is_stable() {
+    let mut golden = super::open("identity");
+    golden.variants("change", &changes());
+    golden.variants("key", &keys());
+    golden.variants("row", &rows());
+    golden.variants("fault", &faults());
+    golden.finish();
+}

@@ -1,0 +1,109 @@
+//! Golden samples of instructions to workers. They are sent, but never stored.
+
+use super::basic::{blob, index_ref};
+use super::{checkpoint, device, notice, task_common};
+use muster_golden::variants;
+use muster_model::artifacts::artifact::InputOrder;
+use muster_model::ids::Token;
+use muster_model::workers::instruction::{
+    DeviceOrder, GangHost, GangOrder, Instruction, LaunchOrder, ResumeOrder, StartOrder,
+};
+
+fn launch_order() -> LaunchOrder {
+    LaunchOrder {
+        job_name: "train".to_owned(),
+        task_name: "fit".to_owned(),
+        queue: "research".to_owned(),
+        index: Some(1_101),
+        shell: Some("python train.py".to_owned()),
+        argv: vec!["python".to_owned(), "eval.py".to_owned()],
+        env: vec![("LR".to_owned(), "0.1".to_owned())],
+        cpu_milli: 1_102,
+        memory: 1_103,
+        disk: 1_104,
+        workdir: Some(blob(5)),
+        inputs: vec![InputOrder {
+            name: "data".to_owned(),
+            from_array: true,
+            manifests: vec![(1_105, blob(6))],
+        }],
+        outputs: vec![("model".to_owned(), "out/model.bin".to_owned())],
+        restart_count: 1_106,
+        resume: Some(ResumeOrder {
+            step: 1_107,
+            token: Token(1_108),
+            rank: 1_109,
+            part: checkpoint::part(0xa4),
+        }),
+        checkpoint: task_common::checkpoint_spec(),
+        signal: 12,
+        grace_ms: 1_110,
+        gang: Some(GangOrder {
+            hosts: vec![GangHost { address: "10.0.0.1".to_owned(), slots: 1_111 }],
+            port: 20_003,
+        }),
+    }
+}
+
+fn start_order() -> StartOrder {
+    StartOrder {
+        at: index_ref(),
+        number: 1_121,
+        token: Token(1_122),
+        term: 1_123,
+        heartbeat: 1_124,
+        rank: 1_125,
+        devices: vec![DeviceOrder { uuid: "GPU-1".to_owned(), milli: 500, memory: 1_126 }],
+        launch: launch_order(),
+    }
+}
+
+fn instructions() -> Vec<(&'static str, Instruction)> {
+    let mut samples = vec![
+        Instruction::Start(Box::new(start_order())),
+        Instruction::Stop { token: Token(1_131), signal: 15, grace_ms: 1_132, within_ms: Some(1_133) },
+        Instruction::Kill { token: Token(1_134) },
+        Instruction::Settled { tokens: vec![Token(1_135)] },
+        Instruction::Heard { tokens: vec![Token(1_136)] },
+        Instruction::EventsSettled { seq: 1_137 },
+        Instruction::NoticeHeard,
+        Instruction::Notice(notice::notice()),
+        Instruction::Probe { uuids: vec!["GPU-2".to_owned()] },
+        Instruction::Renewed { seq: 1_138, term: 1_139 },
+        Instruction::Drill(device::event()),
+        Instruction::StopNow { token: Token(1_142), signal: 15, grace_ms: 1_143, within_ms: Some(1_144) },
+        Instruction::Signal { token: Token(1_145), signal: 10, number: 1_146 },
+    ];
+    let verdicts = checkpoint::verdicts().into_iter();
+    samples.extend(verdicts.map(|(_, verdict)| Instruction::Checkpoint {
+        token: Token(1_140),
+        step: 1_141,
+        verdict,
+    }));
+    variants!(
+        Instruction {
+            Start,
+            Stop,
+            Kill,
+            Settled,
+            Heard,
+            EventsSettled,
+            Checkpoint,
+            NoticeHeard,
+            Notice,
+            Probe,
+            Renewed,
+            Drill,
+            StopNow,
+            Signal
+        },
+        samples
+    )
+}
+
+#[test]
+fn instruction_encoding_is_stable() {
+    let mut golden = super::open("instruction");
+    golden.variants("instruction", &instructions());
+    golden.finish();
+}

@@ -1,0 +1,149 @@
+//! Golden samples of rows of jobs, their tasks, their indices and their requests.
+
+use super::attempt::causes;
+use super::basic::stamp;
+use crate::Phase;
+use crate::jobs::archived_job::ArchivedJob;
+use crate::jobs::job::indices::{BlockRow, Memory};
+use crate::rows::{Admission, JobRow, MembersRow, Meta, PartRow, RequestRow, TaskRow};
+use muster_golden::variants;
+use muster_model::ids::{JobId, MemberId};
+use muster_model::jobs::attempt::Cause;
+use muster_model::jobs::dag::Parents;
+use muster_model::jobs::job::{IndexState, JobState, TaskOutcome};
+use muster_model::reply::Reply;
+use muster_model::time::Tick;
+use std::collections::BTreeMap;
+
+pub fn meta() -> Meta {
+    Meta { tick: Tick(701), last_job: 702, last_worker: 703, last_token: 704 }
+}
+
+pub fn job_row() -> JobRow {
+    JobRow {
+        request: "ada/r1".to_owned(),
+        user: "ada".to_owned(),
+        submitted: stamp(711),
+        started: Some(stamp(712)),
+        ended: Some(stamp(713)),
+        held: true,
+        cancelled: false,
+        first_failure: Some(Cause::Exit(6)),
+        retried: 714,
+        lost: 715,
+    }
+}
+
+fn memory(cause: Cause) -> Memory {
+    Memory {
+        attempts: 721,
+        charged: 722,
+        lost: 1,
+        launch: 2,
+        device: 3,
+        not_before: Tick(723),
+        cause: Some(cause),
+    }
+}
+
+pub fn task_row() -> TaskRow {
+    TaskRow {
+        phase: Phase::Done(TaskOutcome::Failed),
+        held: true,
+        parents: Parents {
+            finished: 731,
+            succeeded: 732,
+            failed: 733,
+            cancelled: 734,
+            satisfied: 735,
+            broken: 736,
+        },
+        reason: Some("held by ada".to_owned()),
+        one: Some((IndexState::Failed, Some(memory(Cause::Oom)))),
+    }
+}
+
+/// A block with one memory for each cause that the released versions have.
+pub fn block_row() -> BlockRow {
+    let is_new =
+        |cause: &Cause| matches!(cause, Cause::ShimEnded | Cause::ConfirmedLost(_) | Cause::NoLeader);
+    let released = causes().into_iter().map(|(_, cause)| cause).filter(|cause| !is_new(cause));
+    let memories = (10..).zip(released).map(|(index, cause)| (index, memory(cause))).collect();
+    BlockRow { runs: vec![(741, 3), (742, 5)], memories }
+}
+
+pub fn request_row() -> RequestRow {
+    let reply = Reply::Submitted { job: JobId(751), tasks: 752, indices: 753 };
+    RequestRow { digest: [0xd1; 32], reply, tick: Tick(754), job: Some(JobId(755)) }
+}
+
+pub fn part_row() -> PartRow {
+    PartRow { bytes: vec![1, 2, 3], tick: Tick(756) }
+}
+
+pub fn archived_job() -> ArchivedJob {
+    ArchivedJob {
+        name: "fit".to_owned(),
+        queue: "research".to_owned(),
+        user: "ada".to_owned(),
+        priority: 50,
+        labels: BTreeMap::from([("team".to_owned(), "vision".to_owned())]),
+        submitted: stamp(771),
+        started: Some(stamp(772)),
+        ended: stamp(773),
+        state: JobState::Failed,
+        exit_code: 7,
+        failure: Some(Cause::Exit(7)),
+        total: 774,
+        failed: 775,
+        skipped: 776,
+        cancelled: 777,
+    }
+}
+
+pub fn members_row() -> MembersRow {
+    let admission = Admission {
+        request: "join-1".to_owned(),
+        address: "10.0.0.2:7000".to_owned(),
+        replace: Some(MemberId(761)),
+    };
+    MembersRow { last: MemberId(762), admissions: BTreeMap::from([(MemberId(763), admission)]) }
+}
+
+#[test]
+fn job_row_encoding_is_stable() {
+    let mut golden = super::open("job_row");
+    let outcomes =
+        [TaskOutcome::Succeeded, TaskOutcome::Failed, TaskOutcome::Skipped, TaskOutcome::Cancelled];
+    let outcomes = variants!(TaskOutcome { Succeeded, Failed, Skipped, Cancelled }, outcomes);
+    golden.variants("outcome", &outcomes);
+    let states = [
+        JobState::Pending,
+        JobState::Running,
+        JobState::Held,
+        JobState::Succeeded,
+        JobState::Failed,
+        JobState::Cancelled,
+    ];
+    let states = variants!(JobState { Pending, Running, Held, Succeeded, Failed, Cancelled }, states);
+    golden.variants("job_state", &states);
+    let phases = [
+        Phase::Waiting,
+        Phase::Asking,
+        Phase::Open,
+        Phase::Done(TaskOutcome::Skipped),
+        Phase::Looking(3),
+        Phase::Gated,
+        Phase::Deploying,
+    ];
+    golden.variants(
+        "phase",
+        &variants!(Phase { Waiting, Asking, Open, Done, Looking, Gated, Deploying }, phases),
+    );
+    let states =
+        variants!(IndexState { Pending, Live, Held, Succeeded, Failed, Skipped, Cancelled }, IndexState::ALL);
+    golden.variants("index_state", &states);
+    // Blocks store states as numbers.
+    golden.bytes("index_state_numbers", &IndexState::ALL.map(|state| state as u8));
+    golden.finish();
+}

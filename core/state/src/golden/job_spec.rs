@@ -1,0 +1,83 @@
+//! Golden samples of job specifications, in the log and on disk.
+
+use super::basic::blob;
+use super::budget::budget;
+use super::task_common::task_common;
+use muster_golden::{Codec, variants};
+use muster_model::ids::TaskNo;
+use muster_model::jobs::array_spec::{ArraySpec, Axis, IndexRange, Indices};
+use muster_model::jobs::job_spec::{
+    InputSpec, JobSpec, JsonText, Need, NeedWhen, OutputSpec, Run, TaskCommon, TaskExtra, TaskSpec,
+};
+use muster_model::jobs::spec_bytes::SpecBytes;
+use std::collections::BTreeMap;
+
+fn indices() -> Vec<(&'static str, Indices)> {
+    let axes = vec![Axis {
+        name: "lr".to_owned(),
+        values: vec![JsonText("0.1".into()), JsonText("\"auto\"".into())],
+    }];
+    let samples = [Indices::Ranges(vec![IndexRange { first: 10, count: 3, step: 2 }]), Indices::Matrix(axes)];
+    variants!(Indices { Ranges, Matrix }, samples)
+}
+
+fn runs() -> Vec<(&'static str, Run)> {
+    let samples =
+        [Run::Shell("python train.py".into()), Run::Exec(["python", "eval.py"].into_iter().collect())];
+    variants!(Run { Shell, Exec }, samples)
+}
+
+fn task(name: &str, run: Run, needs: Vec<Need>, common: u32, extra: Option<TaskExtra>) -> TaskSpec {
+    TaskSpec { name: name.into(), run, needs: needs.into(), common, extra: extra.map(Box::new) }
+}
+
+/// Two tasks: a simple one, and an array that needs it.
+pub fn job_spec() -> JobSpec {
+    let extra = TaskExtra {
+        array: Some(ArraySpec {
+            count: 3,
+            indices: Indices::Ranges(vec![IndexRange { first: 10, count: 3, step: 2 }]),
+            max_running: Some(2),
+        }),
+        inputs: vec![InputSpec { name: "data".into(), task: TaskNo(0), output: "train".into() }],
+        outputs: vec![OutputSpec { name: "model".into(), path: "out/model.bin".into() }],
+        when: Some("params.lr > 0".into()),
+    };
+    let need = Need { task: TaskNo(0), when: NeedWhen::Finished };
+    let [(_, shell), (_, exec)]: [_; 2] = runs().try_into().expect("two ways to run");
+    JobSpec {
+        name: "train".to_owned(),
+        queue: "research".to_owned(),
+        priority: 7,
+        labels: BTreeMap::from([("team".to_owned(), "vision".to_owned())]),
+        env: BTreeMap::from([("SEED".to_owned(), "1".to_owned())]),
+        workdir: Some(blob(4)),
+        params: BTreeMap::from([("lr".to_owned(), JsonText("0.5".into()))]),
+        compat_slurm: true,
+        replica: None,
+        budget: Some(budget()),
+        commons: vec![TaskCommon::default(), task_common()],
+        tasks: vec![
+            task("prepare", exec, Vec::new(), 0, None),
+            task("fit", shell, vec![need], 1, Some(extra)),
+        ],
+    }
+}
+
+#[test]
+fn job_spec_encoding_is_stable() {
+    let mut golden = super::open("job_spec");
+    golden.variants("indices", &indices());
+    golden.variants("run", &runs());
+    let whens =
+        [NeedWhen::Unsaid, NeedWhen::Succeeded, NeedWhen::Failed, NeedWhen::Finished, NeedWhen::Skipped];
+    golden.variants("when", &variants!(NeedWhen { Unsaid, Succeeded, Failed, Finished, Skipped }, whens));
+    golden.value("job_spec", &job_spec());
+    // With version byte and compression, as in the log.
+    let stored = Codec::<JobSpec> {
+        encode: |spec| SpecBytes::encode(spec).0,
+        decode: |bytes| SpecBytes(bytes.to_vec()).decode().map_err(|error| error.to_string()),
+    };
+    golden.readable("stored", &job_spec(), &stored);
+    golden.finish();
+}

@@ -1,0 +1,65 @@
+//! Golden samples of pools: configuration, scaling state and observations.
+
+use super::worker::spec;
+use muster_model::time::Tick;
+use muster_model::workers::fleet::{Fleet, Limits, PoolLease, PoolScale, PoolSpec, PoolTiming};
+use muster_model::workers::offer::Offer;
+use muster_model::workers::pool::PoolRecord;
+use std::collections::BTreeMap;
+
+pub fn fleet() -> Fleet {
+    let timing = PoolTiming {
+        scale_in_cooldown_ms: 201,
+        scale_out_cooldown_ms: 202,
+        step_max: 203,
+        drain_ms: 204,
+        boot_limit_ms: 205,
+        patience_ms: 206,
+    };
+    let pool = PoolSpec {
+        min: 1,
+        max: 9,
+        spot: true,
+        micro_usd_per_hour: Some(207),
+        template: Some(Box::new(spec())),
+        quota: Some("p5".to_owned()),
+        driven: false,
+        driver: "aws".to_owned(),
+        timing,
+    };
+    let limits = Limits { micro_usd_per_hour: Some(208), quotas: BTreeMap::from([("p5".to_owned(), 209)]) };
+    Fleet { pools: BTreeMap::from([("spot".to_owned(), pool)]), limits, ..Fleet::default() }
+}
+
+pub fn leases() -> BTreeMap<String, PoolLease> {
+    BTreeMap::from([("spot".to_owned(), PoolLease { default_ms: Some(231), max_ms: Some(232) })])
+}
+
+pub fn offers() -> BTreeMap<String, Offer> {
+    BTreeMap::from([("spot".to_owned(), Offer { machine: Box::new(spec()), joined: Tick(241) })])
+}
+
+pub fn scale() -> PoolScale {
+    PoolScale {
+        desired: 211,
+        generation: 212,
+        grown: Some(Tick(213)),
+        shrunk: Some(Tick(214)),
+        boot_ms: Some(215),
+        failures: 216,
+        retry_at: Tick(217),
+    }
+}
+
+pub fn record() -> PoolRecord {
+    PoolRecord { present: 221, at: Tick(222), worker_ms: 223, losses_milli: 224 }
+}
+
+#[test]
+fn pool_encoding_is_stable() {
+    let mut golden = super::open("pool");
+    golden.value("fleet", &fleet());
+    golden.value("scale", &scale());
+    golden.value("record", &record());
+    golden.finish();
+}

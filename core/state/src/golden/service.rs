@@ -1,0 +1,167 @@
+//! Golden samples of services.
+
+use super::basic::stamp;
+use muster_golden::variants;
+use muster_model::command::{Command, Request};
+use muster_model::ids::{JobId, TaskNo};
+use muster_model::services::service::{
+    Canary, Health, HealthCheck, Listening, Phase, Protocol, Replica, ReplicaOf, Revision, Rollout,
+    RolloutPlan, Scaling, ScheduledMinimum, Service, ServiceChange, ServiceId, ServiceSpec, Step, Strategy,
+    Traffic, Verdict,
+};
+use muster_model::services::service_rows::{ServiceFault, ServiceKey, ServiceRow};
+use muster_model::time::Tick;
+
+fn text(text: &str) -> String {
+    text.to_owned()
+}
+
+pub fn id() -> ServiceId {
+    ServiceId { namespace: text("vision"), name: text("digits") }
+}
+
+fn spec() -> ServiceSpec {
+    let path = Some(text("/health"));
+    let health = HealthCheck { path, every_ms: 3_101, start_ms: 3_102, timeout_ms: 3_103, failures: 3_104 };
+    let scheduled =
+        ScheduledMinimum { cron: text("0 8 * * *"), timezone: text("UTC"), for_ms: 3_105, min: 3_106 };
+    let stop_if = Some(text("errors > 0"));
+    let canary = Canary { weight: 3_107, for_ms: 3_108, min_requests: 3_109, is_shadow: true };
+    ServiceSpec {
+        name: text("digits"),
+        listening: Listening { port: Some(3_110), protocol: Protocol::Grpc, health, drain_ms: 3_111 },
+        scaling: Scaling {
+            min: 3_112,
+            max: 3_113,
+            in_flight_milli: Some(3_114),
+            queue_time_ms: Some(3_115),
+            gpu_percent: Some(3_116),
+            schedule: vec![scheduled],
+            down_after_ms: 3_117,
+        },
+        traffic: Traffic {
+            timeout_ms: 3_118,
+            hold_ms: 3_119,
+            concurrency: 3_120,
+            idempotent: true,
+            body_bytes_max: 3_121,
+            needs_key: false,
+            hosts: vec![text("api.example.com")],
+            gateway_port: Some(3_122),
+        },
+        rollout: RolloutPlan {
+            canary: Some(canary),
+            strategy: Strategy::BlueGreen,
+            deadline_ms: 3_123,
+            settle_ms: 3_124,
+            stop_if,
+        },
+    }
+}
+
+pub fn replica_row() -> ServiceRow {
+    let (health, first_ready) = (Some(Health::Draining), Some(stamp(3_130)));
+    ServiceRow::Replica(Replica {
+        revision: 3_132,
+        created: stamp(3_133),
+        health,
+        first_ready,
+        since: Tick(3_134),
+    })
+}
+
+fn rows() -> [ServiceRow; 3] {
+    let (plan, waiting) = (spec().rollout, Some((JobId(3_140), TaskNo(3_141))));
+    let head = Service {
+        generation: 3_142,
+        stable: Some(3_143),
+        rollout: Some(Rollout {
+            number: 3_144,
+            to: 3_145,
+            plan,
+            phase: Phase::Canary,
+            since: Tick(3_146),
+            waiting,
+        }),
+        rollouts: 3_147,
+        wanted: 3_148,
+        wanted_because: text("load"),
+        range: Some((3_149, 3_150)),
+    };
+    let revision = Revision {
+        spec: spec(),
+        job: JobId(3_151),
+        task: TaskNo(3_152),
+        user: text("ada"),
+        created: stamp(3_153),
+        verdict: Verdict::Promoted,
+        has_served: true,
+        failures: 3_155,
+        last_failure: Some((stamp(3_156), text("oom"))),
+        start_ms: Some(3_158),
+    };
+    [ServiceRow::Head(head), ServiceRow::Revision(Box::new(revision)), replica_row()]
+}
+
+pub fn command() -> Command {
+    let request = Some(Request { id: text("r1"), user: text("ada") });
+    Command::ChangeService { request, id: id(), change: Box::new(ServiceChange::Delete) }
+}
+
+#[test]
+fn service_encoding_is_stable() {
+    let mut golden = super::open("service");
+    golden.variants("row", &variants!(ServiceRow { Head, Revision, Replica }, rows()));
+    let all = [
+        ServiceKey::Head(id()),
+        ServiceKey::Revision(id(), 3_160),
+        ServiceKey::Template(id(), 3_161),
+        ServiceKey::Replica(id(), JobId(3_162)),
+    ];
+    golden.variants("key", &variants!(ServiceKey { Head, Revision, Template, Replica }, all));
+    let all = [
+        ServiceChange::Steps { based_on: 3_163, steps: vec![Step::Promote] },
+        ServiceChange::Scale { range: Some((3_164, 3_165)) },
+        ServiceChange::PassCanary,
+        ServiceChange::RollOut { revision: Some(3_166) },
+        ServiceChange::RollBack { revision: Some(3_167), reason: text("slow") },
+        ServiceChange::Delete,
+    ];
+    golden.variants(
+        "change",
+        &variants!(ServiceChange { Steps, Scale, PassCanary, RollOut, RollBack, Delete }, all),
+    );
+    let all = [
+        Step::Want { replicas: 3_168, because: text("load") },
+        Step::Start { revision: 3_169, count: 3_170 },
+        Step::Stop { replica: JobId(3_171), failure: Some(text("oom")) },
+        Step::Enter(Phase::Rolling),
+        Step::Promote,
+        Step::RollBack { reason: text("slow") },
+        Step::Forgive { revision: 3_172 },
+    ];
+    golden.variants("step", &variants!(Step { Want, Start, Stop, Enter, Promote, RollBack, Forgive }, all));
+    let all = [
+        Health::Starting { detail: text("refused") },
+        Health::Ready { address: text("w1:8000") },
+        Health::Unhealthy { detail: text("500") },
+        Health::Draining,
+        Health::Failed { detail: text("silent") },
+    ];
+    golden.variants("health", &variants!(Health { Starting, Ready, Unhealthy, Draining, Failed }, all));
+    let all = [Verdict::RollingOut, Verdict::Promoted, Verdict::RolledBack { reason: text("slow") }];
+    golden.variants("verdict", &variants!(Verdict { RollingOut, Promoted, RolledBack }, all));
+    let all = [Phase::Starting, Phase::Canary, Phase::Rolling];
+    golden.variants("phase", &variants!(Phase { Starting, Canary, Rolling }, all));
+    let all = [Protocol::Http, Protocol::Grpc, Protocol::Tcp];
+    golden.variants("protocol", &variants!(Protocol { Http, Grpc, Tcp }, all));
+    let all = [Strategy::Rolling { surge: 3_173, unavailable: 3_174 }, Strategy::BlueGreen];
+    golden.variants("strategy", &variants!(Strategy { Rolling, BlueGreen }, all));
+    let refused = ServiceFault::Refused { why: text("taken"), hint: text("choose") };
+    let all = [ServiceFault::Unknown(id()), ServiceFault::Stale, refused];
+    golden.variants("fault", &variants!(ServiceFault { Unknown, Stale, Refused }, all));
+    golden.value("replica_of", &ReplicaOf { service: id(), revision: 3_175, listening: spec().listening });
+    // Tasks store it as JSON, so the names of its fields must stay too.
+    golden.bytes("variable", spec().write().as_bytes());
+    golden.finish();
+}

@@ -1,0 +1,42 @@
+//! Golden samples of telemetry. It is sent, but never stored.
+
+use muster_model::workers::telemetry::{DeviceProcess, DeviceSample, MachineSample, RemappedRows, Telemetry};
+
+pub fn telemetry() -> Telemetry {
+    let machine = MachineSample {
+        cpu_permille: 101,
+        memory_used: 102,
+        memory_total: 103,
+        disk_free: 104,
+        disk_total: 105,
+        load_milli: [106, 107, 108],
+    };
+    let device = DeviceSample {
+        uuid: "GPU-3".to_owned(),
+        unhealthy: Some("hung".to_owned()),
+        utilization_permille: Some(111),
+        memory_used: Some(112),
+        temperature: Some(113),
+        power_mw: Some(114),
+        power_limit_mw: Some(115),
+        sm_clock_mhz: Some(116),
+        memory_clock_mhz: Some(117),
+        throttle: vec!["sw_power_cap".to_owned()],
+        ecc_corrected: Some(118),
+        ecc_uncorrected: Some(119),
+        retired_pages: Some(120),
+        retired_pending: Some(true),
+        remapped: Some(RemappedRows { correctable: 121, uncorrectable: 122, pending: true, failed: false }),
+        pcie_replays: Some(123),
+        nvlink_errors: Some(124),
+        processes: vec![DeviceProcess { pid: 125, memory: Some(126) }],
+    };
+    Telemetry { at: 1_700_000_000_100, machine, devices: vec![device] }
+}
+
+#[test]
+fn telemetry_encoding_is_stable() {
+    let mut golden = super::open("telemetry");
+    golden.value("telemetry", &telemetry());
+    golden.finish();
+}

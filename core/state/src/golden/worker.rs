@@ -1,0 +1,105 @@
+//! Golden samples of workers: their specification and their row.
+
+use super::basic::stamp;
+use super::notice::noticed;
+use muster_golden::variants;
+use muster_model::ids::{Token, WorkerId};
+use muster_model::time::Tick;
+use muster_model::workers::earlier_incarnations::{EarlierIncarnations, Replaced};
+use muster_model::workers::notice::NoticeSource;
+use muster_model::workers::worker::{
+    Device, Drain, Incarnation, Link, LinkClass, Worker, WorkerSpec, WorkerState,
+};
+use std::collections::BTreeMap;
+
+pub fn incarnation() -> Incarnation {
+    Incarnation("boot-1".to_owned())
+}
+
+fn device() -> Device {
+    Device {
+        uuid: "GPU-2".to_owned(),
+        model: "A100".to_owned(),
+        memory: 80_001,
+        compute_capability: 90,
+        numa: Some(1),
+        links: vec![Link { peer: 2, class: LinkClass::Switch, lanes: 3 }],
+        mig: Some("1g.10gb".to_owned()),
+        simulated: true,
+        absent: false,
+    }
+}
+
+pub fn spec() -> WorkerSpec {
+    WorkerSpec {
+        name: "w1".to_owned(),
+        pool: "spot".to_owned(),
+        labels: BTreeMap::from([("zone".to_owned(), "a".to_owned())]),
+        spot: true,
+        cpu_milli: 8_001,
+        memory: 8_002,
+        disk: 8_003,
+        devices: vec![device()],
+        isolation: "cgroup2".to_owned(),
+        version: "0.1.0".to_owned(),
+        host: "host-1".to_owned(),
+        address: "10.0.0.1".to_owned(),
+        driver: "570.1".to_owned(),
+        cuda: (12, 4),
+        notices: vec![NoticeSource::Gcp],
+        notice_ms: Some(30_002),
+    }
+}
+
+pub fn worker() -> Worker {
+    Worker {
+        id: WorkerId(14),
+        spec: spec(),
+        incarnation: incarnation(),
+        former: Token(504),
+        events_seen: 92,
+        state: WorkerState::Draining,
+        drain: Some(Drain { deadline: Some(Tick(651)), reason: "upgrade".to_owned(), leaves: true }),
+        notice: Some(noticed()),
+        joined: stamp(652),
+        changed: stamp(653),
+        earlier: EarlierIncarnations::default(),
+        disk_full: false,
+        shim_hangs: false,
+    }
+}
+
+pub fn earlier() -> EarlierIncarnations {
+    let of = |text: &str| Incarnation(text.to_owned());
+    EarlierIncarnations {
+        ended: vec![of("boot-2"), of("boot-3")],
+        replaced: vec![Replaced {
+            incarnation: of("boot-4"),
+            after: Token(505),
+            last: Token(506),
+            at: stamp(654),
+            renewed_until: Some(stamp(655)),
+        }],
+    }
+}
+
+#[test]
+fn worker_encoding_is_stable() {
+    let mut golden = super::open("worker");
+    let classes = [
+        LinkClass::Nvlink,
+        LinkClass::Board,
+        LinkClass::Switch,
+        LinkClass::Switches,
+        LinkClass::HostBridge,
+        LinkClass::Node,
+        LinkClass::System,
+    ];
+    let classes = variants!(LinkClass { Nvlink, Board, Switch, Switches, HostBridge, Node, System }, classes);
+    golden.variants("link", &classes);
+    let states = [WorkerState::Ready, WorkerState::Draining, WorkerState::Drained, WorkerState::Lost];
+    golden.variants("state", &variants!(WorkerState { Ready, Draining, Drained, Lost }, states));
+    golden.value("spec", &spec());
+    golden.value("worker", &worker());
+    golden.finish();
+}

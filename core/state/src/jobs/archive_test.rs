@@ -1,0 +1,122 @@
+//! Tests of archived jobs: which jobs leave memory, and how long they are kept.
+
+use super::archive::{IN_MEMORY_MAX, unarchive};
+use crate::rows::Changes;
+use crate::test_state::{TestJob, TestState, whole};
+use muster_model::command::{Command, Target};
+use muster_model::ids::{IndexRef, JobId, TaskNo};
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::job::{IndexState, JobState};
+use muster_model::time::Tick;
+use muster_model::version::CURRENT;
+
+const HOUR: u64 = 3_600_000;
+
+/// A state with a worker, in the current cluster version.
+fn current() -> TestState {
+    let mut test = TestState::with_worker(0);
+    test.apply(Command::SetVersion { version: CURRENT });
+    test
+}
+
+/// Archives a finished job, as if there were too many newer ones.
+fn archive(test: &mut TestState, job: u64) -> Changes {
+    let mut changes = Changes::default();
+    test.state.archive_now(JobId(job), &mut changes);
+    assert_eq!(test.state.check(), Ok(()));
+    changes
+}
+
+#[test]
+fn archived_job_keeps_its_result_and_all_rows() {
+    let mut test = current();
+    let job = test.submit(&TestJob::new().named("fit").task(&[]).array(3, None));
+    for (index, code) in [(0, 0), (1, 7)] {
+        test.run(IndexRef::new(JobId(job), TaskNo(0), index), Outcome::Exit(code));
+    }
+    let request = test.request();
+    test.apply(Command::Cancel {
+        request,
+        target: Target { index: Some(2), task: Some(TaskNo(0)), ..whole(job) },
+    });
+    let before = test.state.job(JobId(job)).expect("finished").clone();
+
+    let mut changes = archive(&mut test, job);
+
+    assert!(test.state.job(JobId(job)).is_none());
+    let row = &test.state.archived()[&JobId(job)];
+    assert_eq!((row.name.as_str(), row.state, row.exit_code), ("fit", JobState::Failed, 7));
+    assert_eq!((row.total, row.failed, row.cancelled, row.skipped), (3, 1, 1, 0));
+    let rows = changes.archives.remove(&JobId(job)).flatten().expect("its rows");
+    let back = unarchive(JobId(job), rows).expect("a job");
+    let result = |job: &crate::Job| (job.state(), job.exit_code(), job.counts(), job.ended);
+    assert_eq!(result(&back), result(&before));
+    assert_eq!(back.task(TaskNo(0)).indices.state(1), Some(IndexState::Failed));
+}
+
+#[test]
+fn archived_jobs_that_failed_are_kept_longer() {
+    let mut test = current();
+    let jobs: Vec<u64> = [0, 1, 0]
+        .into_iter()
+        .map(|code| {
+            let job = test.submit(&TestJob::new().task(&[]));
+            test.run(IndexRef::new(JobId(job), TaskNo(0), 0), Outcome::Exit(code));
+            job
+        })
+        .collect();
+    archive(&mut test, jobs[0]);
+    archive(&mut test, jobs[1]);
+    let mut left = |hours: u64| {
+        test.tick = hours * HOUR;
+        // Jobs are kept for 10 hours.
+        let before = Tick(test.tick.saturating_sub(10 * HOUR));
+        let applied = test.apply(Command::Retire { before });
+        let archives: Vec<u64> = applied.changes.archives.keys().map(|id| id.0).collect();
+        (test.state.archived().len(), test.state.jobs().count(), archives)
+    };
+    assert_eq!(left(9), (2, 1, vec![]));
+    assert_eq!(left(11), (1, 0, vec![jobs[0]]));
+    assert_eq!(left(39), (1, 0, vec![]));
+    assert_eq!(left(41), (0, 0, vec![jobs[1]]));
+}
+
+#[test]
+fn archived_job_is_never_one_that_has_just_ended() {
+    let mut test = current();
+    for (hour, code) in [(0, 1), (1, 0)] {
+        test.tick = hour * HOUR;
+        let job = test.submit(&TestJob::new().task(&[]));
+        test.run(IndexRef::new(JobId(job), TaskNo(0), 0), Outcome::Exit(code));
+    }
+    assert_eq!(test.state.next_to_archive(), Some(JobId(1)), "the other job has just ended");
+    test.tick = 2 * HOUR;
+    test.apply(Command::Retire { before: Tick(0) });
+    assert_eq!(test.state.next_to_archive(), Some(JobId(2)), "the other job failed");
+}
+
+#[test]
+fn archived_jobs_are_the_oldest_that_did_not_fail() {
+    let mut test = current();
+    let job = TestJob::new().task(&[]);
+    // Without the check after each command, which reads the whole state.
+    let count = IN_MEMORY_MAX as u64 + 2;
+    for number in 0..count {
+        let request = test.request();
+        let submit = Command::Submit { request, spec: job.bytes(), parts: 0, forecast_micro_usd: None };
+        test.apply_unchecked(&submit);
+        let (id, request) = (number + 1, test.request());
+        test.apply_unchecked(&Command::Cancel { request, target: whole(id) });
+    }
+    assert_eq!(test.state.jobs().count(), IN_MEMORY_MAX);
+    assert_eq!(test.state.archived().keys().map(|id| id.0).collect::<Vec<_>>(), [1, 2]);
+    assert_eq!(test.state.check(), Ok(()));
+
+    // A rerun returns a job to those that have not ended.
+    let request = test.request();
+    test.apply(Command::Rerun { request, target: whole(3) });
+    assert_eq!(test.job_state(3), "pending");
+    let refused = test.request();
+    let reply = test.apply(Command::Rerun { request: refused, target: whole(1) }).reply;
+    assert_eq!(reply, muster_model::reply::Reply::Rejected(muster_model::reply::Rejection::NoJob(JobId(1))));
+}

@@ -1,0 +1,22 @@
+//! The state of jobs, their tasks and their attempts.
+
+mod admission;
+pub(crate) mod after;
+#[cfg(test)]
+mod after_test;
+pub mod archive;
+#[cfg(test)]
+mod archive_test;
+pub mod archived_job;
+#[cfg(test)]
+mod checkpoint_test;
+#[cfg(test)]
+mod gang_test;
+pub mod job;
+#[cfg(test)]
+mod job_change_test;
+#[cfg(test)]
+mod rerun_test;
+#[cfg(test)]
+mod storing_test;
+pub(crate) mod unfinished;

@@ -1,0 +1,8 @@
+//! The machines of workers, and the processes on them.
+
+pub(crate) mod habits;
+mod preemptions;
+pub(crate) mod process;
+pub(crate) mod saver;
+mod shim;
+pub(crate) mod workers;

@@ -1,0 +1,170 @@
+//! Processes and the shim, their parent process. The shim's deadline timers work whether the agent
+//! runs, is stopped or is dead: SIGTERM one second before the deadline, SIGKILL half a second
+//! before it, by the machine's own clock.
+
+use crate::cloud::savings;
+use crate::event::{Event, Notice};
+use crate::machines::habits::Saver;
+use crate::machines::process::{Fate, Process};
+use crate::machines::saver::outcome_of;
+use crate::rng::mix;
+use crate::users::servers::Server;
+use crate::world::World;
+use crate::{invariants, oracle};
+use muster_agent::StartOrder;
+use muster_model::ids::Token;
+use muster_model::jobs::attempt::Outcome;
+use muster_model::workers::lease::{KILL_BEFORE_MS, TERM_BEFORE_MS};
+use muster_model::workers::terms::{Terms, listening};
+
+impl World {
+    /// The shim starts a process, or records why it cannot.
+    pub(crate) fn launch(&mut self, w: usize, local: u64, order: &StartOrder, deadline: u64) {
+        let token = order.token;
+        let fate = Fate::of(&self.options, order.at, order.number, order.rank);
+        let server = listening(order).map(|listening| Server::of(&listening));
+        let fate = server.map_or(fate.clone(), |server| server.fate(fate, self.healed));
+        let devices = self.machines[w].shares(&order.devices);
+        let is_late = local + KILL_BEFORE_MS >= deadline;
+        if !is_late {
+            invariants::i7_resume::on_order(self, w, order);
+        }
+        let refused = if is_late {
+            Some(Outcome::Launch("the lease deadline had passed".to_owned()))
+        } else if devices.is_none() {
+            Some(Outcome::Launch("this worker has no such device".to_owned()))
+        } else if let Some(bad) = self.unusable(order) {
+            Some(bad)
+        } else {
+            Some(fate.outcome.clone()).filter(|o| matches!(o, Outcome::Launch(_)))
+        };
+        let devices = devices.unwrap_or_default();
+        if let Some(outcome) = refused {
+            self.oracle.outcomes.entry(token).or_default().insert(w, outcome.clone());
+            self.machines[w].exits.insert(token, (outcome, 0));
+            self.notice(w, token, Notice::Ended, 1);
+            return;
+        }
+        invariants::i9_gangs::on_start(self, w, token, order.at);
+        invariants::i3_one_process::on_start(self, w, token, order.at);
+        invariants::i4_devices::on_start(self, w, token, &devices);
+        invariants::i5_parents::on_start(self, w, token, order.at);
+        let saver = Saver::of(&self.options, order).filter(|_| server.is_none());
+        let process = Process {
+            at: order.at,
+            rank: order.rank,
+            devices,
+            deadline,
+            lease_ms: Terms::of(order).lease_ms,
+            started: self.now,
+            obeys: fate.obeys,
+            fenced: false,
+            stopping: false,
+            outcome: outcome_of(fate.outcome, saver.as_ref()),
+            lingers_ms: fate.lingers_ms,
+            ended: None,
+            saver,
+            server,
+        };
+        self.oracle.started.insert(token, self.now);
+        self.oracle.running.entry(order.at).or_default().insert((w, token));
+        self.machines[w].processes.insert(token, process);
+        let boot = self.machines[w].boot;
+        let run_ms = fate.run_ms.max(savings::run_min_ms(&self.options, order, self.now));
+        self.at(run_ms, Event::ProcessEnds { worker: w, boot, token, killed: false });
+        let fence = self.machines[w].when(deadline - TERM_BEFORE_MS);
+        self.at_time(fence, Event::Fence { worker: w, boot, token });
+        self.notice(w, token, Notice::Started, 1);
+        self.saver_begins(w, token);
+    }
+
+    /// The deadline timer of one process. It checks the current deadline.
+    pub(crate) fn fence(&mut self, w: usize, boot: u32, token: Token) {
+        let deaf = self.plant_is_deaf();
+        let machine = &mut self.machines[w];
+        if machine.boot != boot || deaf {
+            return;
+        }
+        let local = machine.local(self.now);
+        let Some(process) = machine.processes.get_mut(&token) else { return };
+        let (term, kill) = (process.deadline - TERM_BEFORE_MS, process.deadline - KILL_BEFORE_MS);
+        let next = if local < term {
+            term
+        } else if local < kill {
+            process.fenced = true;
+            if process.obeys {
+                self.at(3, Event::ProcessEnds { worker: w, boot, token, killed: true });
+            }
+            kill
+        } else {
+            process.fenced = true;
+            self.process_ends(w, boot, token, true);
+            return;
+        };
+        let at = self.machines[w].when(next);
+        self.at_time(at, Event::Fence { worker: w, boot, token });
+    }
+
+    /// Stops a process: a signal, a grace period, SIGTERM, two seconds, SIGKILL.
+    pub(crate) fn stop_process(&mut self, w: usize, token: Token, grace_ms: u64) {
+        let machine = &mut self.machines[w];
+        let boot = machine.boot;
+        let Some(process) = machine.processes.get_mut(&token) else { return };
+        if std::mem::replace(&mut process.stopping, true) {
+            return;
+        }
+        let delay = if process.obeys { mix(token.0) % (grace_ms / 2 + 1) } else { grace_ms + 2_000 };
+        self.at(delay, Event::ProcessEnds { worker: w, boot, token, killed: true });
+        self.save_before_end(w, token);
+    }
+
+    /// A process ends by itself or is killed.
+    pub(crate) fn process_ends(&mut self, w: usize, boot: u32, token: Token, killed: bool) {
+        let machine = &self.machines[w];
+        if machine.boot != boot {
+            return;
+        }
+        let Some(process) = machine.processes.get(&token).filter(|p| p.ended.is_none()) else { return };
+        let outcome = match (killed, process.fenced) {
+            (true, true) => Outcome::Fenced,
+            (true, false) => Outcome::Signal(if process.stopping && process.obeys { 15 } else { 9 }),
+            (false, _) => process.outcome.clone(),
+        };
+        self.stats.fenced += u64::from(outcome == Outcome::Fenced);
+        let (ran, lingers) = (self.now - process.started, process.lingers_ms);
+        let lingers = self.plant_lingers(lingers);
+        self.oracle.outcomes.entry(token).or_default().insert(w, outcome.clone());
+        if self.plant_reports_early() {
+            self.machines[w].exits.insert(token, (outcome.clone(), ran));
+            self.notice(w, token, Notice::Ended, 1);
+        }
+        if let Some(process) = self.machines[w].processes.get_mut(&token) {
+            process.ended = Some((outcome, ran));
+        }
+        if lingers == 0 {
+            self.gone(w, boot, token);
+        } else {
+            self.at(lingers, Event::Gone { worker: w, boot, token });
+        }
+    }
+
+    /// The cgroup is empty: the shim writes the exit record and then reports the end.
+    pub(crate) fn gone(&mut self, w: usize, boot: u32, token: Token) {
+        if self.machines[w].boot != boot {
+            return;
+        }
+        let Some(exit) = self.machines[w].processes.get_mut(&token).and_then(|p| p.ended.take()) else {
+            return;
+        };
+        self.machines[w].exits.insert(token, exit);
+        self.remove_process(w, token);
+        // Outputs are stored before the agent learns of the end.
+        self.store_results(w, token, mix(token.0 ^ 7) % 300);
+    }
+
+    pub(crate) fn remove_process(&mut self, w: usize, token: Token) {
+        if let Some(process) = self.machines[w].processes.remove(&token) {
+            oracle::forget_process(&mut self.oracle, process.at, w, token);
+        }
+    }
+}

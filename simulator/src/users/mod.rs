@@ -1,0 +1,14 @@
+//! What users do: their jobs, calls and services.
+
+pub(crate) mod accounts;
+pub(crate) mod cache;
+pub(crate) mod catalog;
+pub(crate) mod clients;
+pub(crate) mod definitions;
+pub(crate) mod queues;
+pub(crate) mod reads;
+pub(crate) mod reservations;
+pub(crate) mod secrets;
+pub(crate) mod servers;
+pub(crate) mod services;
+mod workload;

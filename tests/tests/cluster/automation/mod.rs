@@ -1,0 +1,4 @@
+//! Schedules, triggers and notifications.
+
+pub mod definitions;
+pub mod notifications;

@@ -1,0 +1,13 @@
+//! Members under faults and in operation.
+
+pub mod backups;
+pub mod crash;
+pub mod dev;
+pub mod disk;
+pub mod doctor;
+pub mod drills;
+pub mod failover;
+pub mod majority;
+pub mod operations;
+pub mod size;
+pub mod systemd;

@@ -1,0 +1,117 @@
+//! Errors of packing, storing and downloading files.
+
+use muster_model::artifacts::tree::BadTree;
+use muster_store::StoreError;
+use std::io;
+use std::path::PathBuf;
+
+/// Each message names the file, link or blob.
+#[derive(Debug, thiserror::Error)]
+pub enum BlobError {
+    #[error("{path} does not exist")]
+    Absent { path: PathBuf },
+    #[error("{path} is not a directory")]
+    NotADirectory { path: PathBuf },
+    #[error("cannot {what} {path}: {source}")]
+    File { what: &'static str, path: PathBuf, source: io::Error },
+    #[error("{path} changed while it was read")]
+    Changed { path: PathBuf },
+    #[error("{path:?} has a name that is not UTF-8")]
+    Name { path: PathBuf },
+    #[error("{path} is neither a file, a directory nor a link")]
+    Special { path: PathBuf },
+    #[error("link {path} points outside the directory, to {to}")]
+    Link { path: PathBuf, to: PathBuf },
+    #[error("invalid ignore pattern {pattern:?}: {reason}")]
+    Pattern { pattern: String, reason: String },
+    #[error(transparent)]
+    Tree(#[from] BadTree),
+    #[error("the store has no {key}")]
+    Missing { key: String },
+    #[error(transparent)]
+    Store(StoreError),
+    #[error("stopped")]
+    Stopped,
+}
+
+/// The category of an error, from which the caller decides what to do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Trouble {
+    /// The object is not in the store.
+    Gone,
+    /// The object is in the store, but its content is wrong.
+    Damaged,
+    /// The store denies access.
+    Denied,
+    /// The store is full.
+    Full,
+    /// An error of this machine's own files.
+    Local,
+    /// Any other error of the store. It may be temporary.
+    Unreachable,
+}
+
+impl From<StoreError> for BlobError {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::Missing { key } => Self::Missing { key },
+            error => Self::Store(error),
+        }
+    }
+}
+
+impl BlobError {
+    pub(crate) fn file(what: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
+        let path = path.into();
+        move |source| match source.kind() {
+            io::ErrorKind::NotFound => Self::Absent { path },
+            _ => Self::File { what, path, source },
+        }
+    }
+
+    /// Whether a file changed or was removed after it was packed, so that packing again helps.
+    #[must_use]
+    pub fn is_change(&self) -> bool {
+        matches!(self, Self::Changed { .. } | Self::Absent { .. })
+    }
+
+    /// The category of the error.
+    #[must_use]
+    pub fn trouble(&self) -> Trouble {
+        match self {
+            Self::Missing { .. } => Trouble::Gone,
+            Self::Tree(_) => Trouble::Damaged,
+            Self::Store(error) => match error {
+                StoreError::Missing { .. } => Trouble::Gone,
+                StoreError::Damaged { .. } => Trouble::Damaged,
+                StoreError::Denied { .. } | StoreError::Foreign { .. } | StoreError::InUse { .. } => {
+                    Trouble::Denied
+                }
+                StoreError::Full { .. } => Trouble::Full,
+                StoreError::Unreachable { .. } | StoreError::Unmounted { .. } | StoreError::Probe { .. } => {
+                    Trouble::Unreachable
+                }
+                StoreError::Changed { .. }
+                | StoreError::Local { .. }
+                | StoreError::BadUrl { .. }
+                | StoreError::Unusable { .. } => Trouble::Local,
+            },
+            _ => Trouble::Local,
+        }
+    }
+
+    /// The next step for the user. Empty if there is none.
+    #[must_use]
+    pub fn hint(&self) -> &'static str {
+        match self {
+            Self::File { .. } => "leave it out with `ignore:` in the job file, or `muster run --ignore`",
+            Self::Tree(BadTree::TooLarge { .. }) => {
+                "leave directories out with `ignore:` in the job file, or `muster run --ignore`"
+            }
+            Self::Pattern { .. } => "patterns have the syntax of .gitignore",
+            Self::Changed { .. } => "submit again when no process writes to this directory",
+            Self::Store(error) => error.hint(),
+            _ => "",
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Content-addressed files: the store, directories as trees of chunks, and the worker's cache of
+//! trees.
+//!
+//! [`muster_model::artifacts::tree`] defines the format of a tree. This crate contains the parts that
+//! access disks and the store. A workdir, which the CLI packs, and an output, which a worker packs,
+//! have the same format.
+
+mod cache;
+mod error;
+mod filter;
+mod given_up;
+pub mod links;
+mod output;
+pub mod pack;
+mod packed;
+mod read;
+mod retry;
+mod store;
+#[cfg(test)]
+mod test_dir;
+pub mod times;
+mod tracked;
+mod unpack;
+pub mod upload;
+mod waiting;
+mod warning;
+
+pub use cache::{Cache, CacheUse};
+pub use error::{BlobError, Trouble};
+pub use given_up::GivenUp;
+pub use output::{pack_output, repack_output};
+pub use pack::{Workdir, pack};
+pub use packed::Packed;
+pub use read::Source;
+pub use retry::{STORE_PATIENCE, outage_reason, patiently};
+pub use store::Store;
+pub use unpack::{unpack, unpack_from};
+pub use upload::upload;
+pub use waiting::Waiting;
+pub use warning::Warning;

@@ -1,0 +1,149 @@
+//! Packs one output of a task. A task has done its work when its outputs are collected,
+//! so nothing that lies in an output discards it.
+
+use crate::links::Root;
+use crate::pack::pack_root;
+use crate::{BlobError, Packed, Warning};
+use std::path::{Component, Path};
+use std::time::SystemTime;
+
+/// Packs the output `below` of the output directory `out`, which lies in the directory of the
+/// attempt. If the output itself is a link, its target is packed, wherever it is: the program meant
+/// it. Links inside of the output stay links, except those that lead to another place in the
+/// directory of the attempt: it is removed, so their targets are copied.
+///
+/// # Errors
+/// The output does not exist, is neither a file nor a directory, cannot be read, or its path leads
+/// out of the directory with `..`.
+pub fn pack_output(out: &Path, below: &str) -> Result<Packed, BlobError> {
+    pack_again(out, below, None)
+}
+
+/// Packs an output again, because its files changed before they were stored
+/// ([`BlobError::is_change`]). Those that changed after `changing_since` are copied, so that they
+/// cannot change once more.
+///
+/// # Errors
+/// As [`pack_output`].
+pub fn repack_output(out: &Path, below: &str, changing_since: SystemTime) -> Result<Packed, BlobError> {
+    pack_again(out, below, Some(changing_since))
+}
+
+fn pack_again(out: &Path, below: &str, changing_since: Option<SystemTime>) -> Result<Packed, BlobError> {
+    let path = out.join(below);
+    let absent = |_| BlobError::Absent { path: path.clone() };
+    let (top, real) = (out.canonicalize().map_err(absent)?, path.canonicalize().map_err(absent)?);
+    let is_outside = !real.starts_with(&top);
+    let is_up = |part| !matches!(part, Component::Normal(_) | Component::CurDir);
+    if is_outside && Path::new(below).components().any(is_up) {
+        return Err(BlobError::Link { path, to: real });
+    }
+    let own = top.parent().unwrap_or(&top);
+    let mut packed = pack_root(&real, Root::within(&real, own), changing_since)?;
+    if !real.starts_with(own) {
+        packed.warnings.insert(0, Warning::Followed { path, to: real });
+    }
+    Ok(packed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Store, upload};
+    use muster_model::artifacts::tree::Entry;
+    use muster_model::artifacts::tree::times::NAME;
+    use std::os::unix::fs::symlink;
+
+    #[tokio::test]
+    async fn output_with_links_is_stored() {
+        let (top, attempt) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
+        let out = attempt.path().join("out");
+        std::fs::create_dir_all(out.join("run/wandb")).unwrap();
+        std::fs::create_dir(top.path().join("scratch")).unwrap();
+        std::fs::write(out.join("run/model.pt"), "weights").unwrap();
+        std::fs::write(top.path().join("scratch/log"), "log").unwrap();
+        symlink(top.path().join("scratch/log"), out.join("run/wandb/debug.log")).unwrap();
+        symlink(out.join("run/model.pt"), out.join("run/latest")).unwrap();
+        symlink("run/model.pt", out.join("best")).unwrap();
+        symlink(top.path().join("scratch"), out.join("moved")).unwrap();
+        for (below, entries, warnings) in
+            [("run", 4, 1), ("run/model.pt", 1, 0), ("./best", 1, 0), ("moved", 1, 1), ("moved/log", 1, 1)]
+        {
+            let packed = pack_output(&out, below).unwrap();
+            upload(&packed, &store).await.unwrap();
+            assert_eq!((packed.tree.entries.len(), packed.warnings.len()), (entries, warnings), "{below}");
+            let mut stored = store.tree(packed.manifest).await.unwrap();
+            stored.entries.retain(|entry| entry.path != NAME);
+            assert_eq!(stored, packed.tree);
+            for id in packed.blobs.keys() {
+                assert!(store.exists(*id).await.unwrap(), "{below}");
+            }
+        }
+        let latest = pack_output(&out, "run").unwrap().tree.entries.swap_remove(0);
+        assert_eq!(latest.target().as_deref(), Some("model.pt"));
+    }
+
+    #[test]
+    fn output_has_copies_of_what_is_removed_with_the_attempt() {
+        let top = tempfile::tempdir().unwrap();
+        let path = |name: &str| top.path().canonicalize().unwrap().join(name);
+        for dir in ["out/model", "out/best", "out/epoch3", "work/run/logs"] {
+            std::fs::create_dir_all(path(dir)).unwrap();
+        }
+        std::fs::write(path("out/epoch3/w.pt"), "weights").unwrap();
+        std::fs::write(path("work/run/best.pkl"), "model").unwrap();
+        for (to, name) in [
+            (path("work/run/best.pkl"), "out/model/best.pkl"),
+            (path("work/run"), "out/model/run"),
+            (path("work/run"), "out/model/same"),
+            ("../../out/model".into(), "work/run/back"),
+            ("../..".into(), "work/run/logs/loop"),
+            ("..".into(), "out/model/above"),
+            ("../epoch3/w.pt".into(), "out/best/w.pt"),
+        ] {
+            symlink(to, path(name)).unwrap();
+        }
+        let best = pack_output(&path("out"), "best").unwrap();
+        assert_eq!((best.tree.size(), best.tree.entries.len(), best.warnings.len()), (7, 1, 0));
+        let model = pack_output(&path("out"), "model").unwrap();
+        let links: Vec<_> = model.tree.entries.iter().filter_map(Entry::target).collect();
+        // Whichever of the two links to the directory is found first is replaced.
+        assert!(links.contains(&"run".into()) || links.contains(&"same".into()), "{links:?}");
+        assert!(links.contains(&"..".into()), "a link back into the output: {links:?}");
+        let files = model.tree.entries.iter().filter(|entry| entry.size() == 5).count();
+        assert!(files >= 2, "{:?}", model.tree);
+        let outside: Vec<_> = model.warnings.iter().map(ToString::to_string).collect();
+        assert!(outside.len() == 1 && outside[0].contains("above points outside"), "{outside:?}");
+    }
+
+    #[test]
+    fn output_that_is_missing_or_elsewhere_is_rejected() {
+        let top = tempfile::tempdir().unwrap();
+        std::fs::create_dir(top.path().join("out")).unwrap();
+        std::fs::write(top.path().join("secret"), "x").unwrap();
+        symlink("gone", top.path().join("out/dead")).unwrap();
+        for below in ["nothing", "dead"] {
+            let missing = pack_output(&top.path().join("out"), below);
+            assert!(matches!(missing, Err(BlobError::Absent { .. })), "{below}");
+        }
+        let above = pack_output(&top.path().join("out"), "../secret").unwrap_err();
+        assert!(above.to_string().contains("points outside"), "{above}");
+        let absolute = pack_output(&top.path().join("out"), "/etc");
+        assert!(matches!(absolute, Err(BlobError::Link { .. })));
+    }
+
+    #[test]
+    fn output_that_changes_is_packed_again_with_copies() {
+        let top = tempfile::tempdir().unwrap();
+        let path = top.path().join("log");
+        std::fs::write(&path, vec![1; 100_000]).unwrap();
+        let packed = pack_output(top.path(), "log").unwrap();
+        std::fs::write(&path, vec![2; 100_000]).unwrap();
+        let changed = packed.blobs.keys().find_map(|id| packed.read(*id).err()).unwrap();
+        assert!(changed.is_change(), "{changed}");
+        let packed = repack_output(top.path(), "log", SystemTime::UNIX_EPOCH).unwrap();
+        std::fs::remove_file(&path).unwrap();
+        assert!(packed.blobs.keys().all(|id| packed.read(*id).is_ok()));
+    }
+}

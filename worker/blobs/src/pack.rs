@@ -1,0 +1,409 @@
+//! Packs a directory into a tree and chunks, as `tar` and `git` treat it: links stay links, and an
+//! entry that cannot be stored is left out with a warning, so that it does not stop the rest.
+
+use crate::filter::Filter;
+use crate::links::{Lead, Root, has_target};
+use crate::read::{Reader, modified};
+use crate::{BlobError, Packed, Source, Warning, times};
+use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::tree::times::Modified;
+use muster_model::artifacts::tree::{Entry, EntryKind, Tree};
+use std::collections::BTreeMap;
+use std::fs::Metadata;
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+use walkdir::WalkDir;
+
+/// The working directory of a job.
+#[derive(Debug, Clone, Copy)]
+pub struct Workdir<'a> {
+    pub dir: &'a Path,
+    /// Patterns of entries that are left out, with the syntax of `.gitignore`.
+    pub ignore: &'a [String],
+    /// Whether the project's `.gitignore` files apply too.
+    pub gitignore: bool,
+    /// Whether modification times are kept. Without them, two clones of a repository are equal.
+    pub times: bool,
+}
+
+impl Workdir<'_> {
+    /// Checks that the directory exists.
+    ///
+    /// # Errors
+    /// [`BlobError::Absent`], [`BlobError::NotADirectory`], or it cannot be accessed.
+    pub fn check(&self) -> Result<(), BlobError> {
+        let meta = std::fs::metadata(self.dir).map_err(BlobError::file("read", self.dir))?;
+        if meta.is_dir() { Ok(()) } else { Err(BlobError::NotADirectory { path: self.dir.to_owned() }) }
+    }
+
+    /// Packs the directory. Files that changed after `changing_since` are copied, because they may
+    /// change again before they are sent.
+    ///
+    /// # Errors
+    /// A file that cannot be read, or an invalid pattern.
+    pub fn pack(&self, changing_since: Option<SystemTime>) -> Result<Packed, BlobError> {
+        self.check()?;
+        let mut packer = Packer::new(Root::of(self.dir), false, changing_since);
+        packer.times = self.times;
+        packer.walk(self.dir, "", Some(Filter::new(self.dir, self.ignore, self.gitignore)?))?;
+        packer.finish(false)
+    }
+}
+
+/// Packs a directory, or a single file as its own tree. Entries that cannot be read are left out.
+///
+/// # Errors
+/// `path` itself does not exist, cannot be read, or is neither a file nor a directory.
+pub fn pack(path: &Path) -> Result<Packed, BlobError> {
+    pack_root(path, Root::of(path), None)
+}
+
+/// As [`pack`], with the links of `root`. Files that changed after `changing_since` are copied.
+pub(crate) fn pack_root(
+    path: &Path,
+    root: Root,
+    changing_since: Option<SystemTime>,
+) -> Result<Packed, BlobError> {
+    let kind = std::fs::symlink_metadata(path).map_err(BlobError::file("read", path))?.file_type();
+    let mut packer = Packer::new(root, true, changing_since);
+    if kind.is_dir() {
+        // An output that cannot be read at all is not an empty one.
+        drop(std::fs::read_dir(path).map_err(BlobError::file("read", path))?);
+        packer.walk(path, "", None)?;
+        while let Some((name, dir)) = packer.copied.pop() {
+            packer.walk(&dir, &name, None)?;
+        }
+        return packer.finish(false);
+    }
+    if !kind.is_file() {
+        return Err(BlobError::Special { path: path.to_owned() });
+    }
+    let name =
+        path.file_name().and_then(|n| n.to_str()).ok_or_else(|| BlobError::Name { path: path.to_owned() })?;
+    packer.file(path, name)?;
+    packer.finish(true)
+}
+
+struct Packer {
+    root: Root,
+    /// Whether entries that cannot be read are left out, because the rest is worth more than an
+    /// error. This is so for outputs, and not for working directories.
+    lenient: bool,
+    /// Whether modification times are kept.
+    times: bool,
+    reader: Reader,
+    entries: Vec<(Entry, Modified)>,
+    blobs: BTreeMap<BlobId, Source>,
+    warnings: Vec<Warning>,
+    /// Directories whose content is copied in place of a link, and the path of that link.
+    copied: Vec<(String, PathBuf)>,
+    /// Links into the directory: path, place on the disk, and target.
+    links: Vec<(String, PathBuf, PathBuf)>,
+}
+
+impl Packer {
+    fn new(root: Root, lenient: bool, changing_since: Option<SystemTime>) -> Self {
+        Self {
+            root,
+            lenient,
+            times: true,
+            reader: Reader::new(changing_since),
+            entries: Vec::new(),
+            blobs: BTreeMap::new(),
+            warnings: Vec::new(),
+            copied: Vec::new(),
+            links: Vec::new(),
+        }
+    }
+
+    /// Adds everything below `dir` that the filter does not exclude, at the path `at` of the tree.
+    fn walk(&mut self, dir: &Path, at: &str, mut filter: Option<Filter>) -> Result<(), BlobError> {
+        let mut walk = WalkDir::new(dir).min_depth(1).follow_links(false).into_iter();
+        while let Some(found) = walk.next() {
+            let added = match found {
+                Ok(entry) => {
+                    let path = entry.path();
+                    let below = path.strip_prefix(dir).unwrap_or(path);
+                    let added = if filter.as_mut().is_some_and(|filter| filter.excludes(&entry, below)) {
+                        Ok(false)
+                    } else if let Some(name) = below.to_str() {
+                        let name = if at.is_empty() { name.to_owned() } else { format!("{at}/{name}") };
+                        self.add(path, &name)
+                    } else {
+                        self.warnings.push(Warning::Name { path: path.to_owned() });
+                        Ok(false)
+                    };
+                    if entry.file_type().is_dir() && !matches!(added, Ok(true)) {
+                        walk.skip_current_dir();
+                    }
+                    added.map(drop)
+                }
+                Err(error) => {
+                    let path = error.path().unwrap_or(dir).to_owned();
+                    let source = error.into_io_error();
+                    Err(BlobError::file("read", path)(
+                        source.unwrap_or_else(|| io::Error::other("symbolic links form a loop")),
+                    ))
+                }
+            };
+            match added {
+                // The entry was removed after its directory was read.
+                Ok(()) | Err(BlobError::Absent { .. }) => {}
+                Err(BlobError::File { path, source, .. }) if self.lenient => {
+                    self.warnings.push(Warning::Unreadable { path, reason: source.to_string() });
+                }
+                Err(BlobError::Changed { path }) if self.lenient => {
+                    let reason = "it is replaced all the time".to_owned();
+                    self.warnings.push(Warning::Unreadable { path, reason });
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        self.warnings.extend(filter.map(Filter::finish).unwrap_or_default());
+        Ok(())
+    }
+
+    /// Adds the entry at `path` as `name`. Returns whether the tree has it.
+    fn add(&mut self, path: &Path, name: &str) -> Result<bool, BlobError> {
+        let meta = std::fs::symlink_metadata(path).map_err(BlobError::file("read", path))?;
+        if times::is_left(path, name, &meta) {
+            return Ok(false);
+        }
+        let kind = meta.file_type();
+        if kind.is_dir() {
+            self.dir(name, &meta);
+        } else if kind.is_symlink() {
+            return self.link(path, name, &meta);
+        } else if kind.is_file() {
+            self.file(path, name)?;
+        } else {
+            self.warnings.push(Warning::Special { path: path.to_owned() });
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    fn link(&mut self, path: &Path, name: &str, meta: &Metadata) -> Result<bool, BlobError> {
+        let to = std::fs::read_link(path).map_err(BlobError::file("read", path))?;
+        let (lead, path) = (to.to_str().map(|to| self.root.lead(name, to)), path.to_owned());
+        let target = match lead {
+            None => None,
+            Some(Lead::Copied(end)) => {
+                let has = self.add(&end, name)?;
+                if end.is_dir() {
+                    self.root.copied(name, end.clone());
+                    self.copied.push((name.to_owned(), end));
+                }
+                return Ok(has);
+            }
+            Some(Lead::Inside(target)) => Some((target, None)),
+            Some(Lead::Outside(target)) => {
+                let (path, to) = (path.clone(), to.clone());
+                let is_output = self.lenient;
+                let warning =
+                    if is_output { Warning::LeadsOut { path, to } } else { Warning::OnlyHere { path, to } };
+                Some((target, Some(warning)))
+            }
+        };
+        let entry = target.and_then(|(to, warning)| Some((Entry::link(name.to_owned(), &to)?, warning)));
+        let Some((entry, warning)) = entry else {
+            self.warnings.push(Warning::Target { path });
+            return Ok(false);
+        };
+        self.entries.push((entry, modified(meta)));
+        match warning {
+            Some(warning) => self.warnings.push(warning),
+            None if !path.exists() => self.warnings.push(Warning::Dead { path, to }),
+            None => self.links.push((name.to_owned(), path, to)),
+        }
+        Ok(true)
+    }
+
+    fn dir(&mut self, name: &str, meta: &Metadata) {
+        let mode = meta.permissions().mode() & 0o777;
+        self.entries.push((Entry { path: name.to_owned(), mode, kind: EntryKind::Dir }, modified(meta)));
+    }
+
+    fn file(&mut self, path: &Path, name: &str) -> Result<(), BlobError> {
+        let content = self.reader.read(path)?;
+        let chunks = content.chunks.iter().map(|(id, _)| *id).collect();
+        for (id, source) in content.chunks {
+            self.blobs.entry(id).or_insert(source);
+        }
+        let kind = EntryKind::File { size: content.size, chunks };
+        let entry = Entry { path: name.to_owned(), mode: content.mode, kind };
+        self.entries.push((entry, content.modified));
+        Ok(())
+    }
+
+    fn finish(mut self, single: bool) -> Result<Packed, BlobError> {
+        self.entries.sort_by(|(a, _), (b, _)| a.path.cmp(&b.path));
+        let keeps = self.times;
+        let (entries, times): (Vec<Entry>, Vec<_>) =
+            self.entries.into_iter().map(|(entry, time)| (entry, keeps.then_some(time))).unzip();
+        for (name, path, to) in self.links {
+            if !has_target(&entries, &name) {
+                self.warnings.push(Warning::LeftOut { path, to });
+            }
+        }
+        Ok(Packed::new(Tree { single, entries }, times, self.blobs, self.warnings)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_dir::directory;
+    use crate::times::set;
+    use muster_model::artifacts::tree::CHUNK_BYTES;
+    use std::os::unix::ffi::OsStrExt;
+    use std::os::unix::fs::symlink;
+
+    fn names(packed: &Packed) -> Vec<&str> {
+        packed.tree.entries.iter().map(|e| e.path.as_str()).collect()
+    }
+
+    fn workdir(dir: &Path) -> Result<Packed, BlobError> {
+        Workdir { dir, ignore: &[], gitignore: false, times: true }.pack(None)
+    }
+
+    #[test]
+    fn pack_ignores_names_at_any_level_and_paths_from_the_top() {
+        let top =
+            directory(&["a.py", "b.pyc", "data/x", "data/raw/y", "src/data/z", "src/c.pyc", ".git/HEAD"]);
+        let ignore = ["*.pyc", ".git/", "/data/raw"].map(str::to_owned);
+        let packed =
+            Workdir { dir: top.path(), ignore: &ignore, gitignore: false, times: true }.pack(None).unwrap();
+        assert_eq!(names(&packed), ["a.py", "data", "data/x", "src", "src/data", "src/data/z"]);
+        assert_eq!(packed.warnings, []);
+    }
+
+    #[test]
+    fn pack_manifest_is_the_same_for_equal_files_and_times() {
+        let (one, two) = (directory(&["a", "b/c"]), directory(&["b/c", "a"]));
+        let manifest = |dir: &tempfile::TempDir, time: i64| {
+            for name in ["a", "b/c", "b"] {
+                set(&dir.path().join(name), (time, 7));
+            }
+            workdir(dir.path()).unwrap().manifest
+        };
+        assert_eq!(manifest(&one, 1_700_000_000), manifest(&two, 1_700_000_000));
+        assert_ne!(manifest(&one, 1_700_000_000), manifest(&two, 1_700_000_001));
+        std::fs::write(two.path().join("a"), "other").unwrap();
+        assert_ne!(manifest(&one, 1_700_000_000), manifest(&two, 1_700_000_000));
+    }
+
+    #[test]
+    fn pack_error_names_the_directory() {
+        let top = directory(&["a"]);
+        let gone = workdir(&top.path().join("gone")).unwrap_err();
+        assert!(gone.to_string().ends_with("gone does not exist"), "{gone}");
+        assert!(matches!(workdir(&top.path().join("a")), Err(BlobError::NotADirectory { .. })));
+    }
+
+    #[test]
+    fn pack_keeps_links_and_leaves_out_what_cannot_be_stored() {
+        let top = directory(&["a", "dir/b"]);
+        let path = |name: &str| top.path().join(name);
+        for (to, name) in [
+            ("/etc/passwd", "out"),
+            ("../../x", "dir/up"),
+            ("gone", "dead"),
+            ("a", "inside"),
+            (path("a").to_str().unwrap(), "dir/absolute"),
+        ] {
+            symlink(to, path(name)).unwrap();
+        }
+        let _socket = std::os::unix::net::UnixListener::bind(path("s")).unwrap();
+        nix::unistd::mkfifo(&path("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+        let odd = top.path().join(std::ffi::OsStr::from_bytes(b"odd\xff"));
+        std::fs::write(&odd, "x").unwrap();
+
+        let packed = workdir(top.path()).unwrap();
+        let link = |e: &Entry| Some((e.path.clone(), e.target()?.into_owned()));
+        let links: Vec<(String, String)> = packed.tree.entries.iter().filter_map(link).collect();
+        let expected = [
+            ("dead", "gone"),
+            ("dir/absolute", "../a"),
+            ("dir/up", "../../x"),
+            ("inside", "a"),
+            ("out", "/etc/passwd"),
+        ];
+        assert_eq!(links, expected.map(|(name, to)| (name.to_owned(), to.to_owned())));
+        assert_eq!(names(&packed).len(), 3 + links.len());
+        let mut warnings: Vec<_> = packed.warnings.iter().map(ToString::to_string).collect();
+        warnings.sort();
+        let (top, kept) =
+            (top.path().display(), "only the link is shipped, so its target has to exist on the worker");
+        assert_eq!(
+            warnings,
+            [
+                format!("\"{top}/odd\\xFF\" has a name that is not UTF-8; it is left out"),
+                format!("{top}/pipe is a socket, a pipe or a device; it is left out"),
+                format!("{top}/s is a socket, a pipe or a device; it is left out"),
+                format!("link {top}/dead is broken: there is no gone"),
+                format!("link {top}/dir/up points outside the directory, to ../../x; {kept}"),
+                format!("link {top}/out points outside the directory, to /etc/passwd; {kept}"),
+            ]
+        );
+    }
+
+    #[test]
+    fn pack_names_links_to_files_that_are_left_out() {
+        let top = directory(&["a", "data/big", "src/b"]);
+        for (to, name) in [("data/big", "latest"), ("../a", "src/a"), ("../latest", "src/far")] {
+            symlink(to, top.path().join(name)).unwrap();
+        }
+        let ignore = ["data".to_owned()];
+        let packed =
+            Workdir { dir: top.path(), ignore: &ignore, gitignore: false, times: true }.pack(None).unwrap();
+        let mut warnings: Vec<_> = packed.warnings.iter().map(ToString::to_string).collect();
+        warnings.sort();
+        let top = top.path().display();
+        let expected = [("latest", "data/big"), ("src/far", "../latest")]
+            .map(|(link, to)| format!("link {top}/{link} points to {to}, which is left out"));
+        assert_eq!(warnings, expected);
+        assert!(packed.warnings.iter().all(|warning| !warning.hint().is_empty()));
+    }
+
+    #[test]
+    fn pack_of_an_output_leaves_out_unreadable_files() {
+        let top = directory(&["model", "locked/x"]);
+        std::fs::set_permissions(top.path().join("locked"), PermissionsExt::from_mode(0o000)).unwrap();
+        let is_root = std::fs::read_dir(top.path().join("locked")).is_ok();
+        let (output, job) = (pack(top.path()).unwrap(), workdir(top.path()));
+        std::fs::set_permissions(top.path().join("locked"), PermissionsExt::from_mode(0o700)).unwrap();
+        if !is_root {
+            assert_eq!(names(&output), ["locked", "model"]);
+            assert!(matches!(&output.warnings[..], [Warning::Unreadable { .. }]), "{:?}", output.warnings);
+            assert!(matches!(job, Err(BlobError::File { .. })), "{job:?}");
+        }
+    }
+
+    #[test]
+    fn pack_read_rejects_a_changed_file() {
+        let top = tempfile::tempdir().unwrap();
+        let path = top.path().join("a");
+        std::fs::write(&path, vec![1; 100_000]).unwrap();
+        let packed = workdir(top.path()).unwrap();
+        let id = BlobId::of(&vec![1; 100_000]);
+        assert_eq!(packed.read(id).unwrap().len(), 100_000);
+        std::fs::write(&path, vec![2; 100_000]).unwrap();
+        assert!(matches!(packed.read(id), Err(BlobError::Changed { .. })));
+    }
+
+    #[test]
+    fn pack_splits_large_files_into_chunks() {
+        let top = tempfile::tempdir().unwrap();
+        let path = top.path().join("data.npz");
+        std::fs::write(&path, vec![7; CHUNK_BYTES + 1]).unwrap();
+        let packed = pack(&path).unwrap();
+        assert_eq!(
+            (packed.tree.single_name(), packed.tree.size()),
+            (Some("data.npz"), CHUNK_BYTES as u64 + 1)
+        );
+        assert_eq!(packed.blobs.len(), 3);
+    }
+}

@@ -1,0 +1,288 @@
+//! Unpacks a tree into a directory. The directory appears only when it is complete: everything is
+//! written next to the target and then renamed.
+//!
+//! A decoded tree contains no path that leads outside, every directory is created by this code, and
+//! links are created last, so nothing is written through a link.
+
+use crate::{BlobError, Store, times};
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt};
+use muster_model::artifacts::blob::BlobId;
+use muster_model::artifacts::tree::{Entry, EntryKind, Tree};
+use std::fs::{File, Permissions};
+use std::io::Write;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use tokio::io::AsyncWriteExt;
+
+/// Maximum number of files of one chunk that are downloaded in parallel. A store may need 30 ms for
+/// each, whatever its size.
+const SMALL_AT_ONCE: usize = 64;
+/// Maximum number of larger files, and of chunks of one file, that are downloaded in parallel.
+const FILES_AT_ONCE: usize = 16;
+const CHUNKS_AT_ONCE: usize = 4;
+/// Threads that copy a tree, and the files for which each is worth its start.
+const COPY_THREADS: usize = 8;
+const FILES_PER_THREAD: usize = 64;
+
+/// Downloads `tree` from the store to `to`, which must not exist or must be an empty directory.
+///
+/// # Errors
+/// A missing or damaged blob, or an error of the file system.
+pub async fn unpack(tree: &Tree, to: &Path, store: &Store) -> Result<(), BlobError> {
+    let temporary = Temporary::beside(to)?;
+    download(tree, &temporary.0, store).await?;
+    times::restore(tree, &temporary.0)?;
+    temporary.keep_as(to)
+}
+
+/// As [`unpack`], with the chunks of all files from `next`, in the order of the entries. A single file
+/// becomes `to` itself, and replaces a file there. Blocks.
+///
+/// # Errors
+/// That of `next`, or an error of the file system.
+pub fn unpack_from(
+    tree: &Tree,
+    to: &Path,
+    mut next: impl FnMut() -> Result<Bytes, BlobError>,
+) -> Result<(), BlobError> {
+    let temporary = Temporary::beside(to)?;
+    make_dirs(tree, &temporary.0)?;
+    for entry in &tree.entries {
+        let EntryKind::File { chunks, .. } = &entry.kind else { continue };
+        let path = temporary.0.join(&entry.path);
+        let mut file = create(&path)?;
+        for _ in chunks {
+            file.write_all(&next()?).map_err(BlobError::file("write", &path))?;
+        }
+        set_mode(&path, entry.mode)?;
+    }
+    if let Some(name) = tree.single_name() {
+        return std::fs::rename(temporary.0.join(name), to).map_err(BlobError::file("write", to));
+    }
+    make_links_and_modes(tree, &temporary.0)?;
+    times::restore(tree, &temporary.0)?;
+    temporary.keep_as(to)
+}
+
+/// As [`unpack`], for [`copy`]: the file of the times stays, and the times are not set.
+pub(crate) async fn unpack_stored(tree: &Tree, to: &Path, store: &Store) -> Result<(), BlobError> {
+    let temporary = Temporary::beside(to)?;
+    download(tree, &temporary.0, store).await?;
+    temporary.keep_as(to)
+}
+
+async fn download(tree: &Tree, root: &Path, store: &Store) -> Result<(), BlobError> {
+    make_dirs(tree, root)?;
+    let (mut small, mut large) = (Vec::new(), Vec::new());
+    for entry in &tree.entries {
+        match &entry.kind {
+            EntryKind::File { chunks, .. } if chunks.len() <= 1 => {
+                small.push(fetch_small(entry, chunks.first().copied(), root, store));
+            }
+            EntryKind::File { chunks, .. } => large.push(fetch(entry, chunks, root, store)),
+            EntryKind::Dir | EntryKind::Symlink { .. } => {}
+        }
+    }
+    futures::stream::iter(small).buffer_unordered(SMALL_AT_ONCE).try_collect::<()>().await?;
+    futures::stream::iter(large).buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
+    make_links_and_modes(tree, root)
+}
+
+/// Copies `tree` from the directory `from` of [`unpack_stored`] to `to`. Blocks. Calls `stopped`
+/// before each file.
+pub(crate) fn copy(
+    tree: &Tree,
+    from: &Path,
+    to: &Path,
+    stopped: impl Fn() -> bool + Sync,
+) -> Result<(), BlobError> {
+    let temporary = Temporary::beside(to)?;
+    make_dirs(tree, &temporary.0)?;
+    let files: Vec<&Entry> =
+        tree.entries.iter().filter(|entry| matches!(entry.kind, EntryKind::File { .. })).collect();
+    let next = AtomicUsize::new(0);
+    let copy_some = || {
+        while let Some(entry) = files.get(next.fetch_add(1, Ordering::Relaxed)) {
+            if stopped() {
+                return Err(BlobError::Stopped);
+            }
+            let target = temporary.0.join(&entry.path);
+            // The copy shares blocks if the file system supports it.
+            std::fs::copy(from.join(&entry.path), &target).map_err(BlobError::file("write", &target))?;
+            set_mode(&target, entry.mode)?;
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let others = (files.len() / FILES_PER_THREAD).min(COPY_THREADS - 1);
+        let others: Vec<_> = (0..others).map(|_| scope.spawn(copy_some)).collect();
+        let copied = copy_some();
+        let joined = others.into_iter().map(|thread| thread.join().unwrap_or(Err(BlobError::Stopped)));
+        joined.fold(copied, Result::and)
+    })?;
+    make_links_and_modes(tree, &temporary.0)?;
+    times::restore(tree, &temporary.0)?;
+    temporary.keep_as(to)
+}
+
+/// Downloads a file with at most one chunk.
+async fn fetch_small(
+    entry: &Entry,
+    chunk: Option<BlobId>,
+    root: &Path,
+    store: &Store,
+) -> Result<(), BlobError> {
+    let bytes = match chunk {
+        Some(id) => store.get(id).await?,
+        None => Bytes::new(),
+    };
+    let (path, mode) = (root.join(&entry.path), entry.mode);
+    let write = move || {
+        let written = create(&path)?.write_all(&bytes);
+        written.map_err(BlobError::file("write", &path))?;
+        set_mode(&path, mode)
+    };
+    tokio::task::spawn_blocking(write).await.unwrap_or(Err(BlobError::Stopped))
+}
+
+fn create(path: &Path) -> Result<File, BlobError> {
+    let mut options = std::fs::OpenOptions::new();
+    options.write(true).create_new(true).mode(0o600).custom_flags(libc::O_NOFOLLOW);
+    options.open(path).map_err(BlobError::file("write", path))
+}
+
+async fn fetch(entry: &Entry, chunks: &[BlobId], root: &Path, store: &Store) -> Result<(), BlobError> {
+    let path = root.join(&entry.path);
+    let file = create(&path)?;
+    let gets: Vec<_> = chunks.iter().map(|id| store.get(*id)).collect();
+    let mut pieces = futures::stream::iter(gets).buffered(CHUNKS_AT_ONCE);
+    let mut file = tokio::fs::File::from_std(file);
+    while let Some(piece) = pieces.try_next().await? {
+        file.write_all(&piece).await.map_err(BlobError::file("write", &path))?;
+    }
+    file.flush().await.map_err(BlobError::file("write", &path))?;
+    let mode = Permissions::from_mode(entry.mode);
+    file.set_permissions(mode).await.map_err(BlobError::file("write", &path))
+}
+
+fn make_dirs(tree: &Tree, root: &Path) -> Result<(), BlobError> {
+    for entry in tree.entries.iter().filter(|e| e.kind == EntryKind::Dir) {
+        let path = root.join(&entry.path);
+        std::fs::DirBuilder::new().mode(0o700).create(&path).map_err(BlobError::file("make", &path))?;
+    }
+    Ok(())
+}
+
+/// Creates links and sets modes last, because a directory may be read-only. The deepest entries
+/// come first.
+fn make_links_and_modes(tree: &Tree, root: &Path) -> Result<(), BlobError> {
+    for entry in tree.entries.iter().rev() {
+        let path = root.join(&entry.path);
+        if let Some(to) = entry.target() {
+            std::os::unix::fs::symlink(&*to, &path).map_err(BlobError::file("write", &path))?;
+        } else if entry.kind == EntryKind::Dir {
+            // The worker must be able to remove the directory later.
+            set_mode(&path, entry.mode | 0o700)?;
+        }
+    }
+    Ok(())
+}
+
+fn set_mode(path: &Path, mode: u32) -> Result<(), BlobError> {
+    std::fs::set_permissions(path, Permissions::from_mode(mode)).map_err(BlobError::file("write", path))
+}
+
+/// A new directory next to a target. Removed unless it is kept.
+struct Temporary(PathBuf);
+
+impl Temporary {
+    fn beside(to: &Path) -> Result<Self, BlobError> {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        let parent = to.parent().unwrap_or(Path::new("."));
+        std::fs::create_dir_all(parent).map_err(BlobError::file("make", parent))?;
+        let path =
+            parent.join(format!(".{}-{}.part", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed)));
+        // An earlier process with the same ID may have left the directory.
+        let _ = std::fs::remove_dir_all(&path);
+        std::fs::DirBuilder::new().mode(0o755).create(&path).map_err(BlobError::file("make", &path))?;
+        Ok(Self(path))
+    }
+
+    fn keep_as(mut self, to: &Path) -> Result<(), BlobError> {
+        std::fs::rename(&self.0, to).map_err(BlobError::file("write", to))?;
+        self.0.clear();
+        Ok(())
+    }
+}
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        if !self.0.as_os_str().is_empty() {
+            let _ = std::fs::remove_dir_all(&self.0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{pack, upload};
+    use muster_model::artifacts::tree::times::NAME;
+
+    #[tokio::test]
+    async fn unpack_restores_modes_times_and_links() {
+        let top = tempfile::tempdir().unwrap();
+        let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
+        let from = top.path().join("from");
+        std::fs::create_dir_all(from.join("bin/deep")).unwrap();
+        std::fs::write(from.join("bin/run"), "#!/bin/sh\n").unwrap();
+        std::fs::write(from.join("empty"), "").unwrap();
+        std::fs::write(from.join("large"), vec![3; 3 << 20]).unwrap();
+        set_mode(&from.join("bin/run"), 0o755).unwrap();
+        set_mode(&from.join("bin/deep"), 0o555).unwrap();
+        for (to, name) in [("../empty", "bin/link"), ("/etc/hosts", "bin/out"), ("../../x", "up")] {
+            std::os::unix::fs::symlink(to, from.join(name)).unwrap();
+        }
+        // Enough files for several threads.
+        for n in 0..300 {
+            std::fs::write(from.join(format!("bin/{n}")), n.to_string()).unwrap();
+        }
+
+        // A program that is older than its source must stay older.
+        for (name, time) in [("bin/run", (1_600_000_000, 5)), ("large", (-7, 9)), ("bin", (1_500_000_000, 0))]
+        {
+            times::set(&from.join(name), time);
+        }
+
+        let packed = pack(&from).unwrap();
+        upload(&packed, &store).await.unwrap();
+        let tree = store.tree(packed.manifest).await.unwrap();
+        let to = top.path().join("deep/to");
+        unpack(&tree, &to, &store).await.unwrap();
+        set_mode(&to.join("bin/deep"), 0o555).unwrap();
+        assert!(!to.join(NAME).exists());
+        assert_eq!(pack(&to).unwrap().manifest, packed.manifest);
+
+        let (cached, copied) = (top.path().join("cached"), top.path().join("copied"));
+        unpack_stored(&tree, &cached, &store).await.unwrap();
+        copy(&tree, &cached, &copied, || false).unwrap();
+        set_mode(&copied.join("bin/deep"), 0o555).unwrap();
+        assert_eq!(pack(&copied).unwrap().manifest, packed.manifest);
+    }
+
+    #[tokio::test]
+    async fn unpack_failure_leaves_no_files() {
+        let top = tempfile::tempdir().unwrap();
+        let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
+        std::fs::create_dir(top.path().join("from")).unwrap();
+        std::fs::write(top.path().join("from/a"), "a").unwrap();
+        let packed = pack(&top.path().join("from")).unwrap();
+        let to = top.path().join("work/to");
+        assert!(matches!(unpack(&packed.tree, &to, &store).await, Err(BlobError::Missing { .. })));
+        let stopped = copy(&packed.tree, &top.path().join("from"), &to, || true);
+        assert!(matches!(stopped, Err(BlobError::Stopped)));
+        assert_eq!(std::fs::read_dir(top.path().join("work")).unwrap().count(), 0);
+    }
+}

@@ -1,0 +1,97 @@
+//! Removes the objects of the store that no kept checkpoint needs.
+//!
+//! The rule is in `core/model/checkpoint.rs`: an object that is older than the newest kept
+//! checkpoint and that no kept checkpoint names is never named again. The removal therefore needs
+//! no lock, may run late, twice, or on a disconnected worker, and removes nothing from a commit in
+//! progress. If the manifest of a kept checkpoint cannot be read, nothing is removed.
+
+use crate::manifest::{Manifest, Of};
+use futures::{StreamExt, TryStreamExt};
+use muster_blobs::{BlobError, Store};
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::checkpoint::{Checkpoint, prefix};
+use muster_store::StoreError;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of manifests that are read in parallel.
+const AT_ONCE: usize = 8;
+
+/// The keys of the checkpoints of one index that were kept at the last collection, manifests
+/// included.
+#[derive(Debug, Default)]
+pub struct Garbage {
+    kept: BTreeMap<(Token, u64, u32), BTreeSet<String>>,
+    /// Whether all older objects were listed and removed.
+    is_swept: bool,
+}
+
+impl Garbage {
+    /// Records that an object was stored but not committed. The next collection lists all objects.
+    pub fn left(&mut self) {
+        self.is_swept = false;
+    }
+
+    /// Removes the objects of the index `at` that the `kept` checkpoints (oldest first) do not
+    /// need.
+    ///
+    /// # Errors
+    /// Errors of the store. A later collection removes the remaining objects.
+    pub async fn collect(
+        &mut self,
+        store: &Store,
+        at: IndexRef,
+        kept: &[Checkpoint],
+    ) -> Result<usize, BlobError> {
+        let Some(newest) = kept.last().map(|newest| (newest.token, newest.step)) else { return Ok(0) };
+        // 1. Read which objects the kept checkpoints name.
+        let parts: Vec<_> = kept
+            .iter()
+            .flat_map(|one| {
+                (0..).zip(&one.parts).map(move |(rank, part)| ((one.token, one.step, rank), part))
+            })
+            .collect();
+        let unknown = parts.iter().filter(|(id, _)| !self.kept.contains_key(id));
+        let reads = unknown.map(|((token, step, rank), part)| {
+            let of = Of { at, token: *token, rank: *rank, step: *step };
+            async move {
+                let key = of.manifest_key();
+                let bytes = store.get_at(&key).await?;
+                let manifest = Manifest::decode(&bytes, of, Some(part.manifest)).map_err(|bad| {
+                    BlobError::Store(StoreError::Damaged { key: key.clone(), reason: bad.to_string() })
+                })?;
+                let keys = manifest.keys().map(str::to_owned).chain([key]).collect();
+                Ok::<_, BlobError>(((of.token, of.step, of.rank), keys))
+            }
+        });
+        let reads: Vec<_> = reads.collect();
+        let read: Vec<_> = futures::stream::iter(reads).buffer_unordered(AT_ONCE).try_collect().await?;
+        self.kept.extend(read);
+        let (named, gone): (Vec<_>, Vec<_>) =
+            self.kept.iter().partition(|(id, _)| parts.iter().any(|(kept, _)| kept == *id));
+        let named: BTreeSet<&String> = named.into_iter().flat_map(|(_, keys)| keys).collect();
+        // 2. Find the other objects.
+        let there: Vec<String> = if self.is_swept {
+            gone.into_iter().flat_map(|(_, keys)| keys.iter().cloned()).collect()
+        } else {
+            store.list(&prefix(at)).await?.into_iter().map(|(key, _)| key).collect()
+        };
+        let is_old = |key: &String| made_by(at, key).is_some_and(|made| made < newest);
+        let useless: Vec<String> =
+            there.into_iter().filter(|key| is_old(key) && !named.contains(key)).collect();
+        // 3. Delete them.
+        let count = useless.len();
+        if count > 0 {
+            store.delete(useless).await?;
+        }
+        self.kept.retain(|id, _| parts.iter().any(|(kept, _)| kept == id));
+        self.is_swept = true;
+        Ok(count)
+    }
+}
+
+/// The token and the step under which an object of the index was stored.
+fn made_by(at: IndexRef, key: &str) -> Option<(Token, u64)> {
+    let below = key.strip_prefix(&prefix(at))?.strip_prefix('/')?;
+    let mut names = below.split('/');
+    Some((Token(names.next()?.parse().ok()?), names.next()?.parse().ok()?))
+}

@@ -1,0 +1,137 @@
+//! Downloads the checkpoint from which an attempt resumes. The checkpoint must be complete and
+//! exactly as it was committed, else the attempt does not start.
+//!
+//! The digest in the log verifies the manifest, and the digests in the manifest verify the files.
+//! While the store cannot be read, the download is repeated. Missing or wrong bytes are reported to
+//! the coordinators, which then drop the checkpoint.
+
+use crate::known::{Base, KnownFile};
+use crate::listing::Stamp;
+use crate::manifest::{FileRow, Manifest, Of};
+use futures::{StreamExt, TryStreamExt};
+use muster_blobs::{BlobError, STORE_PATIENCE, Store, Trouble, outage_reason, patiently, times};
+use muster_host::clock::wall_ms;
+use muster_model::artifacts::tree::times::Modified;
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::checkpoint::Part;
+use muster_store::Digest;
+use std::collections::HashMap;
+use std::fs::{File, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::Path;
+use std::time::Duration;
+
+/// Maximum number of files that are downloaded in parallel.
+const FILES_AT_ONCE: usize = 8;
+/// The name of the files in log lines.
+const WHAT: &str = "the checkpoint";
+
+/// A downloaded checkpoint.
+#[derive(Debug)]
+pub struct Brought {
+    /// The files of the checkpoint, so that the next checkpoint need not upload unchanged ones.
+    pub base: Base,
+}
+
+/// Downloads the checkpoint `of` into the directory `to`, which is created again.
+///
+/// # Errors
+/// [`Outcome::BadCheckpoint`] if the checkpoint is missing, damaged or belongs to something else.
+/// [`Outcome::Launch`] if the store or this machine's disk fails.
+pub async fn fetch(store: &Store, of: Of, part: &Part, to: &Path) -> Result<Brought, Outcome> {
+    fetch_within(STORE_PATIENCE, store, of, part, to).await
+}
+
+pub(crate) async fn fetch_within(
+    patience: Duration,
+    store: &Store,
+    of: Of,
+    part: &Part,
+    to: &Path,
+) -> Result<Brought, Outcome> {
+    let bad = |reason: String| Outcome::BadCheckpoint { step: of.step, reason };
+    // 1. Read the manifest, which must be the committed one.
+    let key = of.manifest_key();
+    let bytes = patiently(patience, WHAT, || store.get_at(&key)).await.map_err(|error| ended(of, &error))?;
+    let manifest = Manifest::decode(&bytes, of, Some(part.manifest)).map_err(|why| bad(why.to_string()))?;
+    if (manifest.size(), manifest.files.len()) != (part.size, part.files as usize) {
+        return Err(bad("its manifest does not match the committed files".into()));
+    }
+    // 2. Create the directories. They contain no files from elsewhere.
+    make(to, &manifest).map_err(|error| unwritten(&error))?;
+    // 3. Download the files.
+    let modified: HashMap<&str, Modified> =
+        manifest.files.iter().map(|row| row.path.as_str()).zip(manifest.times.iter().copied()).collect();
+    let bring = async |row: &FileRow| {
+        let path = to.join(&row.path);
+        let digest = row.blake3.map_or(Digest::Sha256(row.sha256), Digest::Blake3);
+        let get = || store.get_file(&row.key, &path, (row.size, digest));
+        patiently(patience, WHAT, get).await.map_err(|error| ended(of, &error))?;
+        known(row, &path, modified.get(row.path.as_str())).map_err(|error| unwritten(&error))
+    };
+    let brings: Vec<_> = manifest.files.iter().map(bring).collect();
+    let files: Vec<KnownFile> =
+        futures::stream::iter(brings).buffer_unordered(FILES_AT_ONCE).try_collect().await?;
+    // 4. Set links and modes last, because a directory may be read-only.
+    finish(to, &manifest).map_err(|error| unwritten(&error))?;
+    Ok(Brought { base: Base::new(of.token, of.step, files) })
+}
+
+fn ended(of: Of, error: &BlobError) -> Outcome {
+    if let Some(reason) = outage_reason(error) {
+        return Outcome::Launch(reason);
+    }
+    match error.trouble() {
+        Trouble::Gone | Trouble::Damaged => {
+            Outcome::BadCheckpoint { step: of.step, reason: error.to_string() }
+        }
+        _ => Outcome::Launch(format!("the worker cannot write the checkpoint: {error}")),
+    }
+}
+
+fn unwritten(error: &io::Error) -> Outcome {
+    Outcome::Launch(format!("the worker cannot write the checkpoint: {error}"))
+}
+
+fn make(to: &Path, manifest: &Manifest) -> io::Result<()> {
+    match std::fs::remove_dir_all(to) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let mut dirs: Vec<_> = manifest.dirs.iter().map(|dir| dir.path.as_str()).collect();
+    // Parent directories sort before their content.
+    dirs.sort_unstable();
+    let mut builder = std::fs::DirBuilder::new();
+    builder.mode(0o700);
+    builder.create(to)?;
+    dirs.into_iter().try_for_each(|dir| builder.create(to.join(dir)))
+}
+
+fn known(row: &FileRow, path: &Path, modified: Option<&Modified>) -> io::Result<KnownFile> {
+    std::fs::set_permissions(path, Permissions::from_mode(row.mode & 0o777))?;
+    if let Some(modified) = modified {
+        times::set(path, *modified);
+    }
+    // The task's own mode may prevent the worker from reading the file.
+    let Ok(file) = File::open(path) else { return Ok(KnownFile::untold(row)) };
+    let stamp = Stamp::of_file(&file)?;
+    KnownFile::of(row, &file, stamp, i64::try_from(wall_ms()).unwrap_or(i64::MAX))
+}
+
+fn finish(to: &Path, manifest: &Manifest) -> io::Result<()> {
+    for link in manifest.links.iter().chain(&manifest.outside) {
+        std::os::unix::fs::symlink(&link.to, to.join(&link.path))?;
+    }
+    let mut dirs: Vec<_> = manifest.dirs.iter().enumerate().collect();
+    dirs.sort_unstable_by(|(_, a), (_, b)| b.path.cmp(&a.path));
+    for (number, dir) in dirs {
+        let path = to.join(&dir.path);
+        // The worker must be able to remove the directory later.
+        std::fs::set_permissions(&path, Permissions::from_mode((dir.mode & 0o777) | 0o700))?;
+        if let Some(modified) = manifest.times.get(manifest.files.len() + number) {
+            times::set(&path, *modified);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,248 @@
+//! Finds files that are already in the store: files of the current step from an interrupted upload,
+//! and unchanged files of the newest kept checkpoint.
+//!
+//! A file counts as unchanged without being read if its inode, size and modification time are the
+//! same, and if the modification time was old enough when the file was read. Otherwise, path and
+//! size must be the same, then the digest of three pieces, then the digest of the whole file.
+
+use crate::listing::Stamp;
+use crate::manifest::{FileRow, Manifest, from_hex, optional_hex, sha256, to_hex};
+use muster_model::artifacts::blob::BlobId;
+use muster_model::ids::Token;
+use muster_model::jobs::checkpoint::Sha256;
+use serde::{Deserialize, Serialize};
+use sha2::Digest as _;
+use std::collections::{HashMap, HashSet};
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::os::unix::fs::FileExt;
+
+/// Minimum age of a file whose modification time is trusted. Some file systems count seconds, so a
+/// younger file may change again without a new modification time.
+const YOUNG_MS: i64 = 2_000;
+/// Size of each of the three pieces at the beginning, in the middle and at the end.
+const PIECE: u64 = 4 << 10;
+/// Size of the pieces in which a file is hashed.
+const CHUNK: usize = 1 << 20;
+
+/// A file that is in the store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownFile {
+    pub path: String,
+    pub size: u64,
+    /// The stamp of the file when it was read. `None` if the file was too young for a reliable
+    /// modification time.
+    pub stamp: Option<Stamp>,
+    /// Digest of three pieces of the file. Zeros if the file is only compared as a whole.
+    #[serde(serialize_with = "to_hex", deserialize_with = "from_hex")]
+    pub sample: Sha256,
+    #[serde(serialize_with = "to_hex", deserialize_with = "from_hex")]
+    pub sha256: Sha256,
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "optional_hex")]
+    pub blake3: Option<BlobId>,
+    pub key: String,
+}
+
+/// The files of one checkpoint.
+#[derive(Debug, Clone, Default)]
+pub struct Base {
+    pub token: Token,
+    pub step: u64,
+    by_path: HashMap<String, KnownFile>,
+    /// Path by device and inode.
+    by_inode: HashMap<(u64, u64), String>,
+    keys: HashSet<String>,
+}
+
+impl Base {
+    /// Creates the base from files with known stamps and samples.
+    pub fn new(token: Token, step: u64, files: impl IntoIterator<Item = KnownFile>) -> Self {
+        let mut base = Self { token, step, ..Self::default() };
+        for file in files {
+            if let Some(stamp) = &file.stamp {
+                base.by_inode.insert((stamp.dev, stamp.ino), file.path.clone());
+            }
+            base.keys.insert(file.key.clone());
+            base.by_path.insert(file.path.clone(), file);
+        }
+        base
+    }
+
+    /// Creates the base from a manifest alone. Its files are compared by their bytes.
+    pub fn of_manifest(manifest: &Manifest) -> Self {
+        Self::new(Token(manifest.token), manifest.step, manifest.files.iter().map(KnownFile::untold))
+    }
+
+    /// Whether the checkpoint names this object.
+    pub fn names(&self, key: &str) -> bool {
+        self.keys.contains(key)
+    }
+
+    /// The files that may be identical to the file at `path`, the most likely one first. One with
+    /// another path is compared by its bytes: a copy can have the inode of a removed copy of
+    /// another file, and the same time.
+    pub fn candidates(&self, path: &str, stamp: &Stamp) -> impl Iterator<Item = KnownFile> + use<> {
+        let linked = self.by_inode.get(&(stamp.dev, stamp.ino)).and_then(|path| self.by_path.get(path));
+        let linked = linked.filter(|file| file.stamp == Some(*stamp)).cloned();
+        let linked = linked.map(|file| KnownFile { stamp: file.stamp.filter(|_| file.path == path), ..file });
+        let size = stamp.size;
+        linked.into_iter().chain(self.by_path.get(path).cloned()).filter(move |file| file.size == size)
+    }
+}
+
+impl KnownFile {
+    /// A file that can only be compared by its whole content.
+    #[must_use]
+    pub fn untold(row: &FileRow) -> Self {
+        Self {
+            path: row.path.clone(),
+            size: row.size,
+            stamp: None,
+            sample: Sha256::default(),
+            sha256: row.sha256,
+            blake3: row.blake3,
+            key: row.key.clone(),
+        }
+    }
+
+    /// A file that was just uploaded or downloaded.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn of(row: &FileRow, file: &File, stamp: Stamp, now_ms: i64) -> io::Result<Self> {
+        let sample = if stamp.size > 3 * PIECE { sample(file, stamp.size)? } else { Sha256::default() };
+        let is_old = stamp.modified.0.saturating_mul(1_000).saturating_add(YOUNG_MS) < now_ms;
+        Ok(Self {
+            path: row.path.clone(),
+            size: row.size,
+            stamp: is_old.then_some(stamp),
+            sample,
+            sha256: row.sha256,
+            blake3: row.blake3,
+            key: row.key.clone(),
+        })
+    }
+
+    /// Whether `file` is identical, by its stamp or by its bytes. Blocks.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn is(&self, file: &mut File, stamp: &Stamp) -> io::Result<bool> {
+        if self.stamp == Some(*stamp) {
+            return Ok(true);
+        }
+        let is_alike = self.sample == Sha256::default() || self.sample == sample(file, stamp.size)?;
+        Ok(is_alike && digest(file, stamp.size)? == self.sha256)
+    }
+}
+
+/// The digest of three pieces.
+///
+/// # Errors
+/// The file cannot be read.
+pub fn sample(file: &File, size: u64) -> io::Result<Sha256> {
+    let mut bytes = Vec::new();
+    for start in [0, size.saturating_sub(PIECE) / 2, size.saturating_sub(PIECE)] {
+        let mut piece = vec![0; usize::try_from(size.min(PIECE)).unwrap_or(0)];
+        file.read_exact_at(&mut piece, start)?;
+        bytes.append(&mut piece);
+    }
+    Ok(sha256(&bytes))
+}
+
+/// The digest of a whole file.
+fn digest(file: &mut File, size: u64) -> io::Result<Sha256> {
+    file.rewind()?;
+    let length = usize::try_from(size).unwrap_or(CHUNK).clamp(1, CHUNK);
+    let (mut hash, mut buffer) = (sha2::Sha256::new(), vec![0; length]);
+    loop {
+        let read = file.read(&mut buffer)?;
+        if read == 0 {
+            return Ok(Sha256(hash.finalize().into()));
+        }
+        hash.update(&buffer[..read]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn known(path: &std::path::Path, now_ms: i64) -> KnownFile {
+        let bytes = std::fs::read(path).unwrap();
+        let file = File::open(path).unwrap();
+        let stamp = Stamp::of_file(&file).unwrap();
+        let row = FileRow {
+            path: "x".into(),
+            size: bytes.len() as u64,
+            mode: 0o644,
+            sha256: sha256(&bytes),
+            blake3: None,
+            key: "k".into(),
+        };
+        KnownFile::of(&row, &file, stamp, now_ms).unwrap()
+    }
+
+    fn is(known: &KnownFile, path: &std::path::Path) -> bool {
+        let mut file = File::open(path).unwrap();
+        let stamp = Stamp::of_file(&file).unwrap();
+        let base = Base::new(Token(1), 1, [known.clone()]);
+        base.candidates("x", &stamp).any(|known| known.is(&mut file, &stamp).unwrap())
+    }
+
+    #[test]
+    fn file_stamp_is_trusted_only_if_the_file_was_old() {
+        let top = tempfile::tempdir().unwrap();
+        let path = top.path().join("a");
+        std::fs::write(&path, "0123456789").unwrap();
+        let stamp = Stamp::of_file(&File::open(&path).unwrap()).unwrap();
+        let (young, old) =
+            (known(&path, stamp.modified.0 * 1_000 + 1_999), known(&path, (stamp.modified.0 + 3) * 1_000));
+        assert_eq!((young.stamp, old.stamp), (None, Some(stamp)));
+        // A change that the stamp does not show.
+        std::fs::write(&path, "0123456780").unwrap();
+        let times = std::fs::FileTimes::new().set_modified(
+            std::time::UNIX_EPOCH
+                + std::time::Duration::new(u64::try_from(stamp.modified.0).unwrap(), stamp.modified.1),
+        );
+        File::options().write(true).open(&path).unwrap().set_times(times).unwrap();
+        assert!(!is(&young, &path) && is(&old, &path));
+    }
+
+    #[test]
+    fn file_stamp_is_not_trusted_for_another_path() {
+        let top = tempfile::tempdir().unwrap();
+        let path = top.path().join("a");
+        std::fs::write(&path, "0123456789").unwrap();
+        let mut file = File::open(&path).unwrap();
+        let stamp = Stamp::of_file(&file).unwrap();
+        let old = known(&path, (stamp.modified.0 + 3) * 1_000);
+        assert_eq!(old.stamp, Some(stamp));
+        // The inode and the time are the same, but not the content.
+        let other = KnownFile { sample: sha256(b"x"), sha256: sha256(b"x"), ..old.clone() };
+        for (known, expected) in [(old, true), (other, false)] {
+            let base = Base::new(Token(1), 1, [known]);
+            let is_found = base.candidates("y", &stamp).any(|known| known.is(&mut file, &stamp).unwrap());
+            assert_eq!(is_found, expected);
+        }
+    }
+
+    #[test]
+    fn file_copy_is_recognized_only_if_all_bytes_are_equal() {
+        let top = tempfile::tempdir().unwrap();
+        let (a, b) = (top.path().join("a"), top.path().join("b"));
+        let bytes: Vec<u8> = (0..40_000u32).flat_map(u32::to_le_bytes).collect();
+        std::fs::write(&a, &bytes).unwrap();
+        let known = known(&a, 0);
+        std::fs::write(&b, &bytes).unwrap();
+        assert!(is(&known, &b));
+        for at in [0, 4_097, 79_999, 120_000, bytes.len() - 1] {
+            let mut other = bytes.clone();
+            other[at] ^= 1;
+            std::fs::write(&b, &other).unwrap();
+            assert!(!is(&known, &b), "{at}");
+        }
+        std::fs::write(&b, &bytes[1..]).unwrap();
+        assert!(!is(&known, &b));
+    }
+}

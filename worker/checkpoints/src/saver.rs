@@ -1,0 +1,507 @@
+//! Commits the checkpoints of one attempt, one at a time, in the order of the requests.
+//!
+//! A commit ends when the log has decided on it, even if the requesting connection ends earlier. A
+//! restarted agent continues an interrupted commit: the uploaded files of the step are listed in
+//! `attempts/TOKEN/sent`, and the manifest is in the store.
+
+use crate::collect::Garbage;
+use crate::known::Base;
+use crate::manifest::Of;
+use crate::patience::Patience;
+use crate::protocol::Commit;
+use crate::rhythm::Rhythm;
+use crate::sent::Sent;
+use crate::upload::{Have, Stored, What, store_checkpoint};
+use crate::watch::looks::Looks;
+use crate::watch::{Parts, Watch, When, links};
+use crate::{CommitError, committed};
+use muster_blobs::Store;
+use muster_host::clock::boot_ms;
+use muster_model::artifacts::tree::times::Modified;
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::checkpoint::{Checkpoint, Saved, Sha256, Verdict};
+use muster_model::jobs::job_spec::CheckpointSpec;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// First and maximum delay before a retry if the store does not answer. The delay doubles.
+const PAUSE_FIRST: Duration = Duration::from_millis(200);
+const PAUSE_LAST: Duration = Duration::from_secs(10);
+/// Maximum number of verdicts that are kept until a commit reads them. The oldest are dropped.
+const VERDICTS_MAX: usize = 16;
+/// Time limit for removing unneeded objects after a commit. The next commit continues the removal.
+const COLLECT_PATIENCE: Duration = Duration::from_secs(60);
+
+/// Tells the agent that a rank has stored a checkpoint.
+pub type Tell = Box<dyn Fn(Token, Saved) + Send + Sync>;
+
+/// The attempt whose checkpoints are committed.
+#[derive(Debug, Clone)]
+pub struct Whose {
+    pub at: IndexRef,
+    /// The attempt's number.
+    pub attempt: u32,
+    pub token: Token,
+    pub rank: u32,
+    pub spec: CheckpointSpec,
+    /// The step from which the attempt resumed.
+    pub resumed: Option<u64>,
+    /// The attempt's directory, and its checkpoint directory.
+    pub root: PathBuf,
+    pub dir: PathBuf,
+}
+
+/// The committer of one attempt.
+pub struct Saver {
+    pub whose: Whose,
+    store: Store,
+    tell: Arc<Tell>,
+    state: tokio::sync::Mutex<Option<State>>,
+    /// The checkpoint from which the attempt resumed, until the first commit takes it.
+    resumed: Mutex<Option<Base>>,
+    garbage: tokio::sync::Mutex<Garbage>,
+    /// Objects were stored that will not be committed.
+    has_left: AtomicBool,
+    /// Verdicts by step that no commit has read yet.
+    verdicts: Mutex<BTreeMap<u64, Verdict>>,
+    answered: Notify,
+    /// What the last stored checkpoint lacks, and its step.
+    warnings: Mutex<(u64, Vec<String>)>,
+    /// The same for the newest watched checkpoint, as a line for the log of the task.
+    pub(crate) lacks: Mutex<Option<String>>,
+    /// The current obstacle of the commit in progress, for its error message.
+    waits_for: Mutex<String>,
+    /// The last upload failed because the store cannot be used.
+    lacks_store: AtomicBool,
+    commits: TaskTracker,
+    /// There was a request to commit. Without `checkpoint.watch`, the program made it.
+    pub(crate) has_asked: AtomicBool,
+    /// The looks for saves that nothing commits.
+    pub(crate) looks: Mutex<Looks>,
+    /// Cancelled when the attempt ends: no commit starts or waits any more.
+    over: CancellationToken,
+    /// Stops only the watch.
+    pub(crate) unwatched: CancellationToken,
+    pub(crate) is_watched: AtomicBool,
+    pub(crate) watched: tokio::sync::Mutex<Option<Watch>>,
+    /// The files whose links the watch commits.
+    pub(crate) parts: Mutex<Parts>,
+    /// When the task was asked to stop.
+    pub(crate) stopped: Mutex<Option<SystemTime>>,
+    /// A file that the task was saving when a stop looked last, see `watch`.
+    pub(crate) unfinished: Mutex<Option<PathBuf>>,
+    /// When its last process had ended.
+    pub(crate) ended: Mutex<Option<Modified>>,
+    /// See [`Saver::set_failed`] and [`Saver::set_killed`].
+    pub(crate) has_failed: AtomicBool,
+    pub(crate) was_killed: AtomicBool,
+    /// Boot time (ms) of the last commit. 0 before the first.
+    saved_at: AtomicU64,
+    pub(crate) rhythm: Mutex<Rhythm>,
+    patience: Patience,
+}
+
+struct State {
+    sent: Mutex<Sent>,
+    /// The newest kept checkpoint, if known, and those without a verdict.
+    bases: Vec<Base>,
+    /// The newest step of the index.
+    newest: Option<u64>,
+    /// How long the last save without a retry took, ms. 0 before the first.
+    usual_ms: u64,
+}
+
+impl std::fmt::Debug for Saver {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Saver").field(&self.whose).finish()
+    }
+}
+
+impl Saver {
+    pub(crate) fn new(whose: Whose, store: Store, tell: Arc<Tell>) -> Self {
+        Self {
+            whose,
+            store,
+            tell,
+            state: tokio::sync::Mutex::default(),
+            resumed: Mutex::default(),
+            garbage: tokio::sync::Mutex::default(),
+            has_left: AtomicBool::new(false),
+            verdicts: Mutex::default(),
+            answered: Notify::new(),
+            warnings: Mutex::default(),
+            lacks: Mutex::default(),
+            waits_for: Mutex::default(),
+            lacks_store: AtomicBool::new(false),
+            commits: TaskTracker::new(),
+            has_asked: AtomicBool::new(false),
+            looks: Mutex::default(),
+            over: CancellationToken::new(),
+            unwatched: CancellationToken::new(),
+            is_watched: AtomicBool::new(false),
+            watched: tokio::sync::Mutex::default(),
+            parts: Mutex::default(),
+            stopped: Mutex::default(),
+            unfinished: Mutex::default(),
+            ended: Mutex::default(),
+            has_failed: AtomicBool::new(false),
+            was_killed: AtomicBool::new(false),
+            saved_at: AtomicU64::new(0),
+            rhythm: Mutex::default(),
+            patience: Patience::new(),
+        }
+    }
+
+    /// Records the files of the checkpoint from which the attempt resumes.
+    pub fn begins_from(&self, base: Base) {
+        *self.resumed.lock() = Some(base);
+    }
+
+    /// Handles the log's verdict on a step.
+    pub fn answer(&self, step: u64, verdict: Verdict) {
+        if let Verdict::Committed { .. } = verdict {
+            self.saved_at.store(boot_ms(), Ordering::Relaxed);
+            self.rhythm.lock().committed(step, Instant::now());
+        }
+        let mut verdicts = self.verdicts.lock();
+        verdicts.insert(step, verdict);
+        // A rank gets the verdicts on all steps of its gang, even if it commits none itself.
+        if verdicts.len() > VERDICTS_MAX {
+            verdicts.pop_first();
+        }
+        drop(verdicts);
+        self.answered.notify_one();
+    }
+
+    /// Boot time (ms) of the last commit.
+    pub fn saved_at(&self) -> Option<u64> {
+        Some(self.saved_at.load(Ordering::Relaxed)).filter(|at| *at > 0)
+    }
+
+    /// Ends all commits, because the attempt's checkpoints are no longer needed.
+    pub fn end(&self) {
+        self.over.cancel();
+        self.unwatched.cancel();
+    }
+
+    /// Sets the boot time (ms) from which on the machine may be gone, or removes it. The commits of
+    /// an ended attempt end then, and uploads are tried more often before.
+    pub fn set_gone_at(&self, at: Option<u64>) {
+        let left = at.map(|at| Duration::from_millis(at.saturating_sub(boot_ms())));
+        self.patience.set_gone_at(left.and_then(|left| Instant::now().checked_add(left)));
+    }
+
+    /// The task is asked to stop. A file that it is writing at this moment may stay incomplete.
+    pub fn set_stopped(&self, at: SystemTime) {
+        *self.stopped.lock() = Some(at);
+    }
+
+    /// The last process of the attempt ended at this wall time, ms.
+    pub fn set_ended(&self, wall_ms: u64) {
+        let seconds = i64::try_from(wall_ms / 1_000).unwrap_or(i64::MAX);
+        *self.ended.lock() = Some((seconds, (wall_ms % 1_000) as u32 * 1_000_000));
+    }
+
+    /// The task has failed by itself. The other ranks of a gang may wait for this one, so its end does
+    /// not wait for their saves.
+    pub fn set_failed(&self) {
+        self.has_failed.store(true, Ordering::Relaxed);
+    }
+
+    /// A signal has ended the task wherever it was, so that no error of its own has interrupted a save.
+    pub fn set_killed(&self) {
+        self.was_killed.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the end of the attempt must wait for a commit.
+    pub fn is_busy(&self) -> bool {
+        !self.over.is_cancelled() && (!self.commits.is_empty() || self.is_watched.load(Ordering::Relaxed))
+    }
+
+    /// Handles the end of the attempt's last process: waits for the commits in progress, and
+    /// commits the last watched checkpoint if its content is `complete`. This takes at most
+    /// `within` while the coordinators answer, and ends when the machine may be gone. Returns
+    /// whether there was enough time.
+    pub async fn finish(self: &Arc<Self>, complete: bool, within: Duration) -> bool {
+        self.unwatched.cancel();
+        let work = async {
+            self.commit_watched(When::Ended { complete }).await;
+            self.commits.close();
+            self.commits.wait().await;
+            if self.whose.spec.watch.is_some() {
+                committed::forget_older(&self.whose.root, self.whose.spec.keep);
+            }
+        };
+        let is_over = tokio::select! {
+            biased;
+            () = work => true,
+            () = self.patience.over(within) => {
+                let why = self.waits_for.lock().clone();
+                tracing::warn!(token = %self.whose.token, why,
+                    "a checkpoint was not committed before the end of its attempt");
+                self.note_given_up();
+                false
+            }
+        };
+        self.end();
+        self.release_held().await;
+        is_over
+    }
+
+    /// Why the last commit of the ended attempt was given up, for the log of its task.
+    pub fn why_late(&self) -> Option<String> {
+        let why = self.waits_for.lock().clone();
+        (!why.is_empty()).then(|| format!("the last checkpoint was not committed in time: {why}"))
+    }
+
+    /// Commits a checkpoint and returns when the log has recorded it. The commit continues if the
+    /// caller stops waiting.
+    ///
+    /// # Errors
+    /// [`CommitError`].
+    pub async fn commit(self: &Arc<Self>, ask: Commit) -> Result<u64, CommitError> {
+        self.has_asked.store(true, Ordering::Relaxed);
+        let (answer, answered) = tokio::sync::oneshot::channel();
+        let saver = self.clone();
+        self.commits.spawn(async move {
+            let done = saver.commit_in_time(&ask).await;
+            if let Err(error) = &done {
+                tracing::info!(token = %saver.whose.token, step = ask.step, %error, "no checkpoint");
+            }
+            let _ = answer.send(done);
+        });
+        answered.await.unwrap_or(Err(CommitError::Over))
+    }
+
+    /// Commits on the caller's own task, so that the commit ends with the caller.
+    #[cfg(test)]
+    pub(crate) async fn commit_here(self: &Arc<Self>, ask: Commit) -> Result<u64, CommitError> {
+        self.commit_in_time(&ask).await
+    }
+
+    async fn commit_in_time(self: &Arc<Self>, ask: &Commit) -> Result<u64, CommitError> {
+        let within = ask.within();
+        tokio::select! {
+            done = self.commit_now(ask, Instant::now() + within) => done,
+            () = self.over.cancelled() => Err(CommitError::Over),
+            () = tokio::time::sleep(within) => {
+                self.note_given_up();
+                let why = std::mem::take(&mut *self.waits_for.lock());
+                let why = if why.is_empty() { "another commit of the task is running".to_owned() } else { why };
+                Err(CommitError::Late { seconds: within.as_secs(), why })
+            }
+        }
+    }
+
+    /// `end`: when the commit times out.
+    async fn commit_now(self: &Arc<Self>, ask: &Commit, end: Instant) -> Result<u64, CommitError> {
+        let mut guard = self.state.lock().await;
+        let state = guard.get_or_insert_with(|| self.begin());
+        // 1. Handle verdicts that arrived after their commit had ended.
+        let late = std::mem::take(&mut *self.verdicts.lock());
+        for (step, verdict) in late {
+            drop(self.settle(state, step, verdict));
+        }
+        // 2. Steps can only increase. A repeated commit of the newest own step is allowed.
+        let step = ask.step;
+        let is_own = state.sent.lock().committed() == Some(step);
+        if let Some(newest) = state.newest.filter(|newest| step < *newest || (step == *newest && !is_own)) {
+            return Err(CommitError::StepBack { step, newest });
+        }
+        // 3. Store the checkpoint, however long that takes.
+        self.patience.answered();
+        let (stored, took_ms) = self.store(state, ask, end).await?;
+        let mark = stored.mark;
+        *self.warnings.lock() = (step, stored.warnings);
+        // 4. Report the checkpoint to the log. From here on, it may be the newest kept one.
+        if state.bases.iter().all(|base| base.step != step) {
+            state.bases.push(stored.base);
+        }
+        self.wait_for("the coordinators have not answered yet");
+        (self.tell)(self.whose.token, Saved { step, part: stored.part, single: ask.single, took_ms });
+        loop {
+            self.patience.asked();
+            let verdict = self.verdicts.lock().remove(&step);
+            if verdict.is_some() {
+                self.patience.answered();
+            }
+            match verdict {
+                None => self.answered.notified().await,
+                Some(Verdict::Waits) => {
+                    self.wait_for("the other ranks of the gang have not stored this step")
+                }
+                Some(verdict) => {
+                    self.settle(state, step, verdict)?;
+                    self.record(&ask.path, mark, step);
+                    return Ok(step);
+                }
+            }
+        }
+    }
+
+    /// Records a committed path. If it has links to the files of a checkpoint, these are recorded.
+    fn record(&self, path: &str, mark: Sha256, step: u64) {
+        let is_linked = links::is_own(path);
+        let parts =
+            if is_linked { std::mem::take(&mut *self.parts.lock()) } else { vec![(path.to_owned(), mark)] };
+        committed::record_all(&self.whose.root, &parts, step);
+    }
+
+    /// Retries until the checkpoint is stored, or until an error is not temporary. Also returns how
+    /// long a save takes, ms. An eviction skips a save that does not fit, so the time of an outage
+    /// must not count. After a retry, only the last try counts, but at least the time of an earlier
+    /// save, because the tries before may have uploaded most of the files.
+    async fn store(
+        &self,
+        state: &mut State,
+        ask: &Commit,
+        end: Instant,
+    ) -> Result<(Stored, u64), CommitError> {
+        let Whose { at, attempt, token, rank, dir, .. } = &self.whose;
+        let of = Of { at: *at, token: *token, rank: *rank, step: ask.step };
+        let what = What { of, attempt: *attempt, dir, path: Path::new(&ask.path) };
+        state.sent.lock().begin(ask.step);
+        let mut pause = PAUSE_FIRST;
+        let mut is_retry = false;
+        self.wait_for("the upload has not finished");
+        loop {
+            let started = Instant::now();
+            let have = Have { sent: &state.sent, bases: &state.bases };
+            match store_checkpoint(&self.store, what, have).await {
+                Err(error) if error.is_transient() => {
+                    tracing::warn!(%token, step = ask.step, %error,
+                        "cannot upload a checkpoint to the store; retrying");
+                    self.wait_for(&error.to_string());
+                    self.lacks_store.store(true, Ordering::Relaxed);
+                    self.patience.pause(pause, end).await;
+                    pause = (pause * 2).min(PAUSE_LAST);
+                    is_retry = true;
+                }
+                Err(error) => {
+                    self.has_left.store(true, Ordering::Relaxed);
+                    return Err(error);
+                }
+                Ok(stored) => {
+                    self.lacks_store.store(false, Ordering::Relaxed);
+                    let took_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+                    if is_retry {
+                        return Ok((stored, took_ms.max(state.usual_ms)));
+                    }
+                    state.usual_ms = took_ms;
+                    return Ok((stored, took_ms));
+                }
+            }
+        }
+    }
+
+    /// Applies the log's verdict on a step.
+    fn settle(self: &Arc<Self>, state: &mut State, step: u64, verdict: Verdict) -> Result<(), CommitError> {
+        match verdict {
+            Verdict::Waits => Ok(()),
+            Verdict::Refused(why) => {
+                state.bases.retain(|base| base.step != step || Some(step) == state.newest);
+                Err(CommitError::Refused(why))
+            }
+            Verdict::Committed { kept } => {
+                let newest = kept.last().map(|newest| (newest.token, newest.step));
+                state.bases.retain(|base| Some((base.token, base.step)) == newest);
+                state.newest = state.newest.max(Some(step));
+                let mut sent = state.sent.lock();
+                if sent.committed() < Some(step) {
+                    sent.commit(step);
+                }
+                self.collect(kept);
+                Ok(())
+            }
+        }
+    }
+
+    /// Removes old checkpoints in parallel to the commits. It never removes an object that a commit
+    /// needs.
+    fn collect(self: &Arc<Self>, kept: Vec<Checkpoint>) {
+        // Rank 0 does this for all ranks.
+        if self.whose.rank > 0 {
+            return;
+        }
+        let saver = self.clone();
+        muster_proto::tasks::spawn(async move {
+            let mut garbage = saver.garbage.lock().await;
+            if saver.has_left.swap(false, Ordering::Relaxed) {
+                garbage.left();
+            }
+            let collecting = garbage.collect(&saver.store, saver.whose.at, &kept);
+            let (token, collected) =
+                (saver.whose.token, tokio::time::timeout(COLLECT_PATIENCE, collecting).await);
+            match collected {
+                Ok(Ok(objects)) => tracing::debug!(%token, objects, "old checkpoints removed"),
+                Ok(Err(error)) => tracing::warn!(%token, %error,
+                    "cannot remove old checkpoints yet; retrying later"),
+                Err(_) => tracing::warn!(%token, "some old checkpoints are not removed yet; retrying later"),
+            }
+        });
+    }
+
+    fn begin(&self) -> State {
+        let sent = Sent::load(&self.whose.root);
+        State {
+            newest: self.whose.resumed.max(sent.committed()),
+            bases: self.resumed.lock().take().into_iter().collect(),
+            sent: Mutex::new(sent),
+            usual_ms: 0,
+        }
+    }
+
+    /// What the newest watched checkpoint lacks. No command has printed that for the user.
+    pub fn lacks(&self) -> Option<String> {
+        self.lacks.lock().clone()
+    }
+
+    /// Takes the warnings about the checkpoint of a step.
+    pub(crate) fn warnings(&self, step: u64) -> Vec<String> {
+        let mut warnings = self.warnings.lock();
+        if warnings.0 == step { std::mem::take(&mut warnings.1) } else { Vec::new() }
+    }
+
+    /// A commit was given up. The coordinators only list those that the store prevented.
+    fn note_given_up(&self) {
+        if self.lacks_store.load(Ordering::Relaxed) {
+            self.store.given_up().add(format!("a checkpoint of job {}", self.whose.at.job));
+        }
+    }
+
+    /// Why a commit ended with this error. The end of the attempt is no reason by itself: the
+    /// commit was waiting for something.
+    pub(crate) fn why_over(&self, error: &CommitError) -> String {
+        let why = self.waits_for.lock().clone();
+        if matches!(error, CommitError::Over) && !why.is_empty() { why } else { error.to_string() }
+    }
+
+    /// Whether the commit in progress waits for the store or the coordinators.
+    pub(crate) fn is_held_up(&self) -> bool {
+        self.patience.is_unanswered() || self.lacks_store.load(Ordering::Relaxed)
+    }
+
+    fn wait_for(&self, what: &str) {
+        what.clone_into(&mut self.waits_for.lock());
+    }
+
+    /// The files of the newest committed step, if this agent has stored or downloaded them.
+    pub(crate) async fn newest_files(&self) -> Option<Base> {
+        let state = self.state.lock().await;
+        let state = state.as_ref()?;
+        state.bases.iter().rev().find(|base| Some(base.step) == state.newest).cloned()
+    }
+
+    /// The newest step that is known to be committed.
+    pub(crate) async fn newest(&self) -> Option<u64> {
+        self.state.lock().await.get_or_insert_with(|| self.begin()).newest
+    }
+}

@@ -1,0 +1,108 @@
+//! The committers of all attempts of this worker, by token.
+
+use crate::CommitError;
+use crate::fetch::{Brought, fetch};
+use crate::manifest::Of;
+use crate::protocol::{Answer, Request};
+use crate::saver::{Saver, Tell, Whose};
+use muster_blobs::Store;
+use muster_failpoint::{Point, pass};
+use muster_host::own_job::Member;
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::checkpoint::Verdict;
+use muster_model::workers::instruction::ResumeOrder;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+/// All committers.
+pub struct Savers {
+    store: Store,
+    socket: PathBuf,
+    tell: Arc<Tell>,
+    all: Mutex<HashMap<Token, Arc<Saver>>>,
+    /// Answers the other requests on the socket.
+    pub member: OnceLock<Member>,
+}
+
+impl std::fmt::Debug for Savers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Savers").field("socket", &self.socket).finish_non_exhaustive()
+    }
+}
+
+impl Savers {
+    /// Creates an empty set. `tell` tells the agent which checkpoints are stored. Tasks connect to
+    /// `socket`.
+    #[must_use]
+    pub fn new(store: Store, socket: PathBuf, tell: Tell) -> Self {
+        Self { store, socket, tell: Arc::new(tell), all: Mutex::default(), member: OnceLock::new() }
+    }
+
+    /// The value of `MUSTER_SOCKET`.
+    #[must_use]
+    pub fn socket(&self) -> &Path {
+        &self.socket
+    }
+
+    /// Adds an attempt, which may then commit checkpoints.
+    pub fn add(&self, whose: Whose) -> Arc<Saver> {
+        let token = whose.token;
+        let saver = Arc::new(Saver::new(whose, self.store.clone(), self.tell.clone()));
+        self.all.lock().insert(token, saver.clone());
+        saver
+    }
+
+    /// Removes an attempt and ends its commits.
+    pub fn remove(&self, token: Token) {
+        if let Some(saver) = self.all.lock().remove(&token) {
+            saver.end();
+        }
+    }
+
+    /// Passes the verdict on a checkpoint to its attempt.
+    pub fn answer(&self, token: Token, step: u64, verdict: Verdict) {
+        if let Some(saver) = self.get(token) {
+            pass(Point::CheckpointVerdict);
+            saver.answer(step, verdict);
+        }
+    }
+
+    /// Downloads the checkpoint from which an attempt resumes into `to`.
+    ///
+    /// # Errors
+    /// The outcome of the attempt, which then does not start.
+    pub async fn fetch(
+        &self,
+        token: Token,
+        at: IndexRef,
+        order: &ResumeOrder,
+        to: &Path,
+    ) -> Result<(), Outcome> {
+        let of = Of { at, token: order.token, rank: order.rank, step: order.step };
+        let Brought { base } = fetch(&self.store, of, &order.part, to).await?;
+        if let Some(saver) = self.get(token) {
+            saver.begins_from(base);
+        }
+        Ok(())
+    }
+
+    /// Executes a task's request.
+    pub async fn serve(&self, request: Request) -> Answer {
+        let token = Token(request.token);
+        let done = match self.get(token) {
+            Some(saver) => saver.commit(request.commit).await.map(|step| (step, saver.warnings(step))),
+            None => Err(CommitError::NoAttempt(request.token)),
+        };
+        match done {
+            Ok((step, warnings)) => Answer::Done { ok: true, step, warnings },
+            Err(error) => Answer::from(&error),
+        }
+    }
+
+    pub(crate) fn get(&self, token: Token) -> Option<Arc<Saver>> {
+        self.all.lock().get(&token).cloned()
+    }
+}

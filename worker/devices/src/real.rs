@@ -1,0 +1,452 @@
+//! The GPUs of this machine for as long as the worker runs. One thread opens the driver, and opens
+//! it again when that is necessary.
+//!
+//! ```text
+//!  opening ──► open ──► closed for a moment ──► opening
+//!     │          (a GPU is to be reset or was, or has answered late)
+//!     └─ an error: the devices keep their tasks, and their state is unknown; next try after a pause
+//! ```
+//! A driver that cannot be opened is no fault of a GPU: after an update, its new library rejects
+//! the kernel module, while running programs continue. So the devices of the last list stay known.
+
+use crate::known::{Known, gpu_of, merge, open_addresses, whole_gpus, without};
+use crate::nvml::{Nvml, NvmlError, Opening, Options, Record, Source};
+use crate::{Device, Devices, Driver, Event, EventKind, Health, Inventory, Residue, Sample};
+use parking_lot::{Condvar, Mutex};
+use rustix::fs::{FlockOperation, Mode, OFlags};
+use std::collections::BTreeSet;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+/// First and last pause after a failure. Each attempt with a wrong library adds a line to the log
+/// of the kernel.
+const RETRY_FIRST: Duration = Duration::from_secs(2);
+const RETRY_LAST: Duration = Duration::from_secs(60);
+/// After this time, an opening without an answer is logged. Without `nvidia-persistenced`, each GPU
+/// needs some seconds.
+const SLOW: Duration = Duration::from_secs(30);
+/// Longest time between two checks for a change.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// How long the thread waits until the driver has closed all GPUs.
+const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
+/// How long a session lasts at least before it ends because a GPU has answered late.
+const SESSION_MIN: Duration = Duration::from_secs(60);
+/// How long an earlier agent of this worker can still hold the lock.
+const LOCK_PATIENCE: Duration = Duration::from_secs(60);
+/// Exists while the kernel module is loaded.
+const KERNEL_DRIVER: &str = "/proc/driver/nvidia/version";
+
+/// What the worker needs to know about itself.
+#[derive(Clone, Debug)]
+pub struct Place {
+    /// The data directory.
+    pub dir: PathBuf,
+    /// The kernel's boot ID.
+    pub boot: String,
+    /// The file that only one worker of the machine can lock.
+    pub lock: PathBuf,
+    /// The operator has configured the library, so it is expected to exist.
+    pub is_configured: bool,
+}
+
+/// The GPUs of this machine. While this value exists, no other worker of the machine can use them.
+pub struct RealGpus(Arc<Shared>);
+
+struct Shared {
+    options: Options,
+    place: Place,
+    record: Record,
+    state: Mutex<State>,
+    /// Signals a change of the state.
+    changed: Condvar,
+    inventory: watch::Sender<Arc<Inventory>>,
+}
+
+#[derive(Default)]
+struct State {
+    nvml: Option<Nvml>,
+    /// The last attempt to open the driver has failed.
+    is_failing: bool,
+    /// Devices that only an operator can return to service. Their GPUs are closed.
+    closed: BTreeSet<String>,
+    /// An operator has returned a GPU that the driver did not list.
+    is_searched: bool,
+    /// GPUs that leave the list once the coordinators know that they are not lost.
+    divided: BTreeSet<String>,
+    /// Devices whose state was unknown at the last registration.
+    unknown_there: BTreeSet<String>,
+    lock: Option<OwnedFd>,
+    is_over: bool,
+}
+
+impl RealGpus {
+    /// Starts to open the driver. Until it answers, the devices are those of the last list.
+    ///
+    /// # Errors
+    /// The thread cannot be created.
+    pub fn start(options: Options, place: Place) -> std::io::Result<Self> {
+        let last = Known::load(&place.dir);
+        let first = Inventory { is_opening: true, ..unknown(&last, "the NVIDIA driver is being opened") };
+        let shared = Arc::new(Shared {
+            options,
+            place,
+            record: Record::default(),
+            state: Mutex::default(),
+            changed: Condvar::new(),
+            inventory: watch::Sender::new(Arc::new(first)),
+        });
+        let gpus = Self(Arc::clone(&shared));
+        std::thread::Builder::new().name("gpus".into()).spawn(move || shared.keep(last))?;
+        Ok(gpus)
+    }
+
+    /// The current inventory, and its changes.
+    #[must_use]
+    pub fn inventory(&self) -> watch::Receiver<Arc<Inventory>> {
+        self.0.inventory.subscribe()
+    }
+}
+
+impl Drop for RealGpus {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        (state.is_over, state.nvml, state.lock) = (true, None, None);
+        self.0.changed.notify_all();
+    }
+}
+
+/// Why the thread stops to use a session, or does not begin one.
+enum Next {
+    /// Open the driver again.
+    Open,
+    /// Try again later.
+    Retry,
+    /// The worker ends, or never gets GPUs.
+    End,
+}
+
+impl Shared {
+    /// Keeps the driver open until the worker ends.
+    fn keep(&self, mut last: Known) {
+        let (started, mut pause, mut logged) = (Instant::now(), RETRY_FIRST, String::new());
+        loop {
+            let closed = {
+                let mut state = self.state.lock();
+                if state.is_over {
+                    return;
+                }
+                state.is_searched = false;
+                whole_gpus(&last.devices, &state.closed)
+            };
+            let next = match self.open(&last, &closed) {
+                Ok(Some(nvml)) => self.serve(nvml, &closed, &mut last, (started, &mut logged)),
+                Ok(None) => Next::End,
+                Err(error) => {
+                    self.fail(&error, &last, &mut logged);
+                    Next::Retry
+                }
+            };
+            match next {
+                Next::Open => pause = RETRY_FIRST,
+                Next::Retry => {
+                    let mut state = self.state.lock();
+                    if !state.is_over {
+                        self.changed.wait_for(&mut state, pause);
+                    }
+                    pause = (pause * 2).min(RETRY_LAST);
+                }
+                Next::End => return,
+            }
+        }
+    }
+
+    /// Opens the driver, however long it takes. `None` if the worker ends.
+    fn open(&self, last: &Known, closed: &BTreeSet<String>) -> Result<Option<Nvml>, NvmlError> {
+        let library = Source { gpus: open_addresses(&last.devices, closed), ..self.options.library.clone() };
+        let options = Options { library, ..self.options.clone() };
+        let mut opening = Opening::start(&options, self.record.clone())?;
+        let (start, mut is_slow) = (Instant::now(), false);
+        loop {
+            if self.state.lock().is_over {
+                return Ok(None);
+            }
+            if let Some(opened) = opening.wait(CHECK_EVERY) {
+                return opened.map(Some);
+            }
+            if !is_slow && start.elapsed() > SLOW {
+                is_slow = true;
+                let text = format!("the NVIDIA driver has not answered for {} s", SLOW.as_secs());
+                tracing::error!(
+                    "{text}; tasks on GPUs continue, and new ones wait; if nvidia-smi does not answer either, \
+                     restart the machine"
+                );
+                self.state.lock().is_failing = true;
+                self.publish(unknown(last, &text));
+            }
+        }
+    }
+
+    /// Uses an opened driver until it has to be opened again. `started`: when the worker started.
+    /// `logged`: the last reason why there are no GPUs.
+    fn serve(
+        &self,
+        nvml: Nvml,
+        closed: &BTreeSet<String>,
+        last: &mut Known,
+        (started, logged): (Instant, &mut String),
+    ) -> Next {
+        // After a restart of the machine, the last list says nothing.
+        if last.boot != self.place.boot {
+            *last = Known::default();
+        }
+        let listed = nvml.listed().clone();
+        let is_empty = listed.devices.is_empty() && closed.is_empty() && listed.silent == 0;
+        if !is_empty && let Err(error) = self.lock() {
+            return self.locked_out(&error, last, started, logged);
+        }
+        // 1. Compare the GPUs with the last list.
+        let merged = merge(&last.devices, &listed, closed);
+        let inventory = Inventory {
+            devices: merged.devices,
+            driver: listed.driver,
+            unknown: merged.unknown,
+            ..Inventory::default()
+        };
+        let mut state = self.state.lock();
+        for uuid in merged.lost.iter().filter(|uuid| state.unknown_there.contains(*uuid)) {
+            // The coordinators only notice a missing device if its state was known.
+            self.record.heard(uuid, EventKind::LostFromBus, "the driver no longer lists the GPU");
+        }
+        (state.divided, state.is_failing) = (merged.divided, false);
+        let has_gpus = !inventory.devices.is_empty();
+        state.nvml = Some(nvml).filter(|_| has_gpus);
+        drop(state);
+        let known = Known::new(&self.place.boot, inventory.driver.clone(), inventory.devices.clone());
+        if known != *last {
+            known.save(&self.place.dir);
+            *last = known;
+        }
+        self.publish(inventory);
+        if !has_gpus {
+            if is_news(logged, "no devices") {
+                tracing::info!("no GPUs: the NVIDIA driver lists none");
+            }
+            return Next::Retry;
+        }
+        logged.clear();
+        // 2. Use the session until something changes.
+        let begun = Instant::now();
+        let mut state = self.state.lock();
+        while !state.is_over && !is_done(&state, closed, last, begun) {
+            self.changed.wait_for(&mut state, CHECK_EVERY);
+        }
+        let (nvml, is_over) = (state.nvml.take(), state.is_over);
+        drop(state);
+        // 3. Close all GPUs, because the library closes none alone.
+        if let Some(nvml) = nvml.filter(|_| !is_over)
+            && !nvml.shut_down(CLOSE_PATIENCE)
+        {
+            tracing::warn!(
+                "cannot close a GPU, because a call of the driver does not return; stop the agent to reset it"
+            );
+        }
+        // The list can be shorter by now.
+        last.devices.clone_from(&self.inventory.borrow().devices);
+        if is_over { Next::End } else { Next::Open }
+    }
+
+    /// Another worker holds the lock. If this worker had the GPUs, that is probably its own earlier
+    /// agent, whose last thread still ends.
+    fn locked_out(
+        &self,
+        error: &std::io::Error,
+        last: &Known,
+        started: Instant,
+        logged: &mut String,
+    ) -> Next {
+        if is_news(logged, "locked") {
+            tracing::error!(%error, "another worker on this machine uses the GPUs; this worker offers none");
+        }
+        self.state.lock().is_failing = true;
+        if last.devices.is_empty() {
+            self.publish(Inventory::default());
+            return Next::End;
+        }
+        self.publish(unknown(last, "another worker on this machine uses the GPUs"));
+        if started.elapsed() < LOCK_PATIENCE { Next::Retry } else { Next::End }
+    }
+
+    /// The driver cannot be opened. Each reason is logged once.
+    fn fail(&self, error: &NvmlError, last: &Known, logged: &mut String) {
+        let source = std::error::Error::source(error);
+        let text = source.map_or_else(|| error.to_string(), |source| format!("{error}: {source}"));
+        let had_gpus = last.boot == self.place.boot && !last.devices.is_empty();
+        let is_absent = error.is_absence() && !had_gpus && !Path::new(KERNEL_DRIVER).exists();
+        if is_news(logged, &text) {
+            let hint = Some(error.hint()).filter(|hint| !hint.is_empty());
+            match (is_absent, self.place.is_configured) {
+                (true, false) => tracing::info!(error = text, "no GPUs: this machine has no NVIDIA driver"),
+                (true, true) => {
+                    tracing::error!(error = text, "no GPUs: cannot use the configured NVML library")
+                }
+                (false, _) => tracing::error!(
+                    error = text,
+                    hint,
+                    "cannot use the NVIDIA driver; tasks on GPUs continue, and new ones wait; trying again"
+                ),
+            }
+        }
+        self.state.lock().is_failing = true;
+        self.publish(if is_absent { Inventory::default() } else { unknown(last, &text) });
+    }
+
+    /// Takes the lock of the machine's GPUs. Child processes do not inherit it, so it always ends
+    /// with the worker.
+    fn lock(&self) -> std::io::Result<()> {
+        let mut state = self.state.lock();
+        if state.lock.is_none() && !state.is_over {
+            let flags = OFlags::CREATE | OFlags::RDWR | OFlags::CLOEXEC | OFlags::NOFOLLOW;
+            let file = rustix::fs::open(&self.place.lock, flags, Mode::RUSR | Mode::WUSR)?;
+            rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
+            state.lock = Some(file);
+        }
+        Ok(())
+    }
+
+    /// Replaces the inventory.
+    fn publish(&self, inventory: Inventory) {
+        self.inventory.send_if_modified(|current| {
+            let is_new = **current != inventory;
+            if is_new {
+                *current = Arc::new(inventory);
+            }
+            is_new
+        });
+    }
+}
+
+/// Whether the driver has to be opened again: other GPUs are to be closed, a lost one may be back,
+/// or one has answered late.
+fn is_done(state: &State, closed: &BTreeSet<String>, last: &Known, begun: Instant) -> bool {
+    let is_outdated = state.nvml.as_ref().is_some_and(Nvml::is_outdated);
+    state.is_searched
+        || whole_gpus(&last.devices, &state.closed) != *closed
+        || is_outdated && begun.elapsed() > SESSION_MIN
+}
+
+/// Whether `reason` is not the last one. The caller then logs it.
+fn is_news(last: &mut String, reason: &str) -> bool {
+    let is_news = *last != reason;
+    reason.clone_into(last);
+    is_news
+}
+
+impl Devices for RealGpus {
+    fn fingerprint(&self) -> Vec<Device> {
+        self.0.inventory.borrow().devices.clone()
+    }
+
+    fn driver(&self) -> Driver {
+        self.0.inventory.borrow().driver.clone()
+    }
+
+    fn health(&self) -> Vec<(String, Health)> {
+        let healthy =
+            |sample: Sample| (sample.uuid, sample.unhealthy.map_or(Health::Healthy, Health::Unhealthy));
+        self.sample().into_iter().map(healthy).collect()
+    }
+
+    fn sample(&self) -> Vec<Sample> {
+        let (state, inventory) = (self.0.state.lock(), self.0.inventory.borrow().clone());
+        let mut samples = state.nvml.as_ref().map(Nvml::sample).unwrap_or_default();
+        for device in &inventory.devices {
+            if samples.iter().all(|sample| sample.uuid != device.uuid) {
+                let unhealthy = silence(&state, &inventory, device);
+                samples.push(Sample { uuid: device.uuid.clone(), unhealthy, ..Sample::default() });
+            }
+        }
+        samples
+    }
+
+    fn events(&self) -> Vec<Event> {
+        self.0.record.take_events()
+    }
+
+    fn granted(&self, uuids: &[String]) {
+        if let Some(nvml) = &self.0.state.lock().nvml {
+            nvml.granted(uuids);
+        }
+    }
+
+    fn residue(&self, uuid: &str, shared: bool, ended: Instant) -> Residue {
+        let state = self.0.state.lock();
+        match &state.nvml {
+            // Nothing new is placed on a device that is quarantined, or whose state is unknown.
+            _ if state.closed.contains(uuid) => Residue::Clean,
+            None if state.is_failing => Residue::Clean,
+            None => Residue::Unreadable,
+            Some(nvml) => nvml.residue(uuid, shared, ended),
+        }
+    }
+
+    fn probe(&self, uuids: &[String]) -> Vec<Event> {
+        self.0.record.probe(uuids);
+        Vec::new()
+    }
+
+    fn not_clean(&self, uuid: &str, reason: &str) {
+        self.0.record.not_clean(uuid, reason);
+    }
+
+    fn close(&self, uuids: &[String]) {
+        let uuids: BTreeSet<String> = uuids.iter().cloned().collect();
+        let listed = self.fingerprint();
+        let mut state = self.0.state.lock();
+        let is_missing = |uuid: &String| listed.iter().all(|device| device.uuid != *uuid);
+        let is_searched = state.closed.difference(&uuids).any(is_missing);
+        state.is_searched |= is_searched;
+        state.closed = uuids;
+        drop(state);
+        self.0.changed.notify_all();
+    }
+
+    fn registered(&self, inventory: &Inventory) {
+        let mut state = self.0.state.lock();
+        state.unknown_there = inventory.unknown.keys().cloned().collect();
+        if state.divided.is_empty() || !state.divided.is_subset(&state.unknown_there) {
+            return;
+        }
+        // The coordinators know that these GPUs are not lost, so they can leave the list.
+        let divided = std::mem::take(&mut state.divided);
+        drop(state);
+        let mut rest = Inventory::clone(&self.0.inventory.borrow());
+        rest.devices = without(&rest.devices, &divided);
+        rest.unknown.retain(|uuid, _| !divided.contains(uuid));
+        Known::new(&self.0.place.boot, rest.driver.clone(), rest.devices.clone()).save(&self.0.place.dir);
+        self.0.publish(rest);
+    }
+}
+
+/// Why nothing is measured on a device. `None` if it will be.
+fn silence(state: &State, inventory: &Inventory, device: &Device) -> Option<String> {
+    if let Some(reason) = inventory.unknown.get(&device.uuid) {
+        return Some(reason.clone());
+    }
+    let is_closed = whole_gpus(&inventory.devices, &state.closed).contains(gpu_of(device));
+    is_closed.then(|| "closed by the worker, so that an operator can reset it".to_owned())
+}
+
+/// The devices of the last list, with an unknown state.
+fn unknown(last: &Known, reason: &str) -> Inventory {
+    let unknown = last.devices.iter().map(|device| (device.uuid.clone(), reason.to_owned()));
+    Inventory {
+        devices: last.devices.clone(),
+        driver: last.driver.clone(),
+        unknown: unknown.collect(),
+        is_unlisted: last.devices.is_empty(),
+        is_opening: false,
+    }
+}

@@ -1,0 +1,16 @@
+//! The memory and the free disk space of this machine.
+
+use std::path::Path;
+
+/// The memory in bytes, or the limit of the worker's own cgroup. 0 if unknown.
+pub fn memory() -> u64 {
+    let Ok(mut system) = sysinfo::System::new() else { return 0 };
+    system.refresh_memory();
+    let limit = system.cgroup_limits().map(|l| l.total_memory).filter(|bytes| *bytes > 0);
+    limit.map_or(system.total_memory(), |limit| limit.min(system.total_memory()))
+}
+
+/// The free disk space for attempts, in bytes.
+pub fn free_disk(dir: &Path) -> u64 {
+    rustix::fs::statvfs(dir).map_or(0, |fs| fs.f_bavail.saturating_mul(fs.f_frsize))
+}

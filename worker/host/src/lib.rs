@@ -1,0 +1,12 @@
+//! What all parts of a worker need from their machine: the clock, files and processes.
+
+pub mod ballast;
+pub mod capacity;
+pub mod clock;
+pub mod environ;
+pub mod file_id;
+pub mod own_job;
+pub mod peer;
+pub mod processes;
+pub mod running_stderr;
+pub mod supervising;

@@ -1,0 +1,195 @@
+//! What the process of an attempt does between clone and exec to give up its rights and to enter its
+//! sandbox.
+//!
+//! That process shares the memory of the shim, which waits. It therefore allocates nothing and only
+//! makes system calls. It does not call the functions of the C library that change users, because
+//! these change all threads that they know, which are those of the shim.
+
+use std::ffi::{c_int, c_long};
+use std::io;
+use std::os::fd::{AsRawFd, OwnedFd};
+
+use rustix::fs::{Mode, OFlags};
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
+
+use crate::first::give_up_rights;
+use crate::order::{Isolation, Room};
+use crate::sandbox::{Sandbox, SandboxError};
+use crate::{filter, ruleset};
+
+/// Capabilities have numbers below this one. The kernel rejects those that it does not know.
+const CAPABILITIES: c_long = 64;
+/// Filtered processes do not lose speed to protect themselves from other programs in the same process.
+const SPECULATION_ALLOWED: c_long = 1 << 2;
+
+/// Everything that the process needs, prepared by the shim.
+#[derive(Debug)]
+pub struct Entry {
+    uid: u32,
+    gid: u32,
+    groups: Vec<u32>,
+    umask: Option<u32>,
+    /// Maximum number of processes of this user. 0 if the cgroup has a limit.
+    processes: u64,
+    inside: Option<Inside>,
+}
+
+/// A sandbox to enter.
+#[derive(Debug)]
+struct Inside {
+    /// Its first process, and the PID namespace of the shim.
+    first: OwnedFd,
+    own: OwnedFd,
+    namespaces: c_int,
+    rules: Option<OwnedFd>,
+    filter: Vec<libc::sock_filter>,
+}
+
+impl Entry {
+    /// Prepares the entry. `processes`: the limit if no cgroup enforces it, else 0.
+    ///
+    /// # Errors
+    /// The first process of the sandbox has ended, or the kernel rejects the rules.
+    pub fn new(
+        isolation: &Isolation,
+        sandbox: Option<&Sandbox>,
+        processes: u32,
+    ) -> Result<Self, SandboxError> {
+        let inside = match (sandbox, &isolation.room) {
+            (Some(sandbox), Some(room)) => Some(Inside::new(sandbox, room)?),
+            _ => None,
+        };
+        Ok(Self {
+            uid: isolation.uid,
+            gid: isolation.gid,
+            groups: isolation.groups.clone(),
+            umask: isolation.umask,
+            processes: processes.into(),
+            inside,
+        })
+    }
+
+    /// The next child of this thread is created in the PID namespace of the sandbox, while the result
+    /// exists.
+    ///
+    /// # Errors
+    /// The sandbox has ended.
+    pub fn aim(&self) -> io::Result<Option<Aimed<'_>>> {
+        let Some(inside) = &self.inside else { return Ok(None) };
+        // SAFETY: the call only has numbers as arguments.
+        match unsafe { libc::setns(inside.first.as_raw_fd(), libc::CLONE_NEWPID) } {
+            0 => Ok(Some(Aimed(&inside.own))),
+            _ => Err(io::Error::last_os_error()),
+        }
+    }
+
+    /// The ID that a child of the process `own` sees as its parent. A parent outside of the PID
+    /// namespace has none.
+    #[must_use]
+    pub fn parent(&self, own: libc::pid_t) -> libc::pid_t {
+        if self.inside.is_some() { 0 } else { own }
+    }
+
+    /// Enters the sandbox and gives up all rights. Returns false if a step fails; errno has the reason.
+    ///
+    /// # Safety
+    /// Only for a process that ends or executes a program immediately afterwards.
+    pub unsafe fn enter(&self) -> bool {
+        // SAFETY: the calls change only this process, and their pointers are those of this entry.
+        unsafe {
+            if let Some(inside) = &self.inside
+                && libc::setns(inside.first.as_raw_fd(), inside.namespaces) != 0
+            {
+                return false;
+            }
+            if let Some(umask) = self.umask {
+                libc::umask(umask);
+            }
+            if self.processes > 0 {
+                let limit = libc::rlimit { rlim_cur: self.processes, rlim_max: self.processes };
+                libc::setrlimit(libc::RLIMIT_NPROC, &limit);
+            }
+            // An error is ignored: without this right of the shim, `no_new_privs` has the same effect.
+            let (yes, zero): (c_long, c_long) = (1, 0);
+            for capability in 0..CAPABILITIES {
+                libc::prctl(libc::PR_CAPBSET_DROP, capability, zero, zero, zero);
+            }
+            // RDMA locks its buffers in memory, which only root may do without this limit. An error is
+            // ignored: the shim may lack the right to raise it.
+            let unlimited = libc::rlimit { rlim_cur: libc::RLIM_INFINITY, rlim_max: libc::RLIM_INFINITY };
+            libc::setrlimit(libc::RLIMIT_MEMLOCK, &unlimited);
+            // Scripts open `/dev/stdout` and `/dev/stderr`, which only the owner of the pipes can.
+            // Anything else, such as `/dev/null`, belongs to the machine and keeps its owner.
+            for output in [libc::STDOUT_FILENO, libc::STDERR_FILENO] {
+                let mut status: libc::stat = std::mem::zeroed();
+                if libc::fstat(output, &raw mut status) == 0 && status.st_mode & libc::S_IFMT == libc::S_IFIFO
+                {
+                    libc::fchown(output, self.uid, self.gid);
+                }
+            }
+            let (uid, gid) = (c_long::from(self.uid), c_long::from(self.gid));
+            let count = self.groups.len() as c_long;
+            if libc::syscall(libc::SYS_setgroups, count, self.groups.as_ptr()) != 0
+                || libc::syscall(libc::SYS_setresgid, gid, gid, gid) != 0
+                || libc::syscall(libc::SYS_setresuid, uid, uid, uid) != 0
+            {
+                return false;
+            }
+            give_up_rights();
+            if libc::prctl(libc::PR_SET_NO_NEW_PRIVS, yes, zero, zero, zero) != 0 {
+                return false;
+            }
+            self.inside.as_ref().is_none_or(|inside| inside.restrict())
+        }
+    }
+}
+
+impl Inside {
+    fn new(sandbox: &Sandbox, room: &Room) -> Result<Self, SandboxError> {
+        let open = || -> io::Result<(OwnedFd, OwnedFd)> {
+            let first = Pid::from_raw(sandbox.pid()).ok_or(io::ErrorKind::NotFound)?;
+            let own = rustix::fs::open("/proc/self/ns/pid", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
+            Ok((pidfd_open(first, PidfdFlags::empty())?, own))
+        };
+        let (first, own) = open().map_err(SandboxError::Enter)?;
+        let network = if room.is_offline { libc::CLONE_NEWNET } else { 0 };
+        Ok(Self {
+            first,
+            own,
+            namespaces: libc::CLONE_NEWNS | libc::CLONE_NEWIPC | network,
+            rules: ruleset::rules(room, sandbox.pid())?,
+            filter: filter::assemble(),
+        })
+    }
+
+    /// Applies the rules of Landlock, and the filter for system calls as the last step.
+    unsafe fn restrict(&self) -> bool {
+        let zero: c_long = 0;
+        // SAFETY: the kernel copies the filter during the call.
+        unsafe {
+            if let Some(rules) = &self.rules
+                && libc::syscall(libc::SYS_landlock_restrict_self, c_long::from(rules.as_raw_fd()), zero) != 0
+            {
+                return false;
+            }
+            let program = libc::sock_fprog {
+                len: self.filter.len() as libc::c_ushort,
+                filter: self.filter.as_ptr().cast_mut(),
+            };
+            let mode = c_long::from(libc::SECCOMP_SET_MODE_FILTER);
+            libc::syscall(libc::SYS_seccomp, mode, SPECULATION_ALLOWED, &raw const program) == 0
+        }
+    }
+}
+
+/// Children are created in the PID namespace of a sandbox while this exists.
+#[derive(Debug)]
+pub struct Aimed<'a>(&'a OwnedFd);
+
+impl Drop for Aimed<'_> {
+    fn drop(&mut self) {
+        // SAFETY: the call only has numbers as arguments. It cannot fail, because the namespace is that
+        // of this process.
+        unsafe { libc::setns(self.0.as_raw_fd(), libc::CLONE_NEWPID) };
+    }
+}

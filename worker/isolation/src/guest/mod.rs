@@ -1,0 +1,31 @@
+//! Guests: further processes in a running attempt, for `muster exec`, `attach`, `forward`, `cp` and `srun`.
+//!
+//! ```text
+//! caller ── member ── agent (`muster_worker::tunnels`) ── socket ── `muster guest` ── command, port or files
+//! ```
+//!
+//! A guest is this program. The shim starts it as it has started the task: in the same cgroup and sandbox, as
+//! the same user. In a container, the first process starts it. The guest does all the work, so the work has the
+//! rights of the task, and members and agent only pass bytes on. The task can control its guest, so a caller
+//! does not trust what it receives.
+//!
+//! Code map: `protocol` and `link` the frames · `serve` the guest's main function · `run` processes · `terminal`
+//! their terminal · `copy` files · `port` connections · `socket` guests in containers · `visitors` what the
+//! shim knows about guests.
+
+pub mod copy;
+mod link;
+pub mod port;
+pub mod protocol;
+mod run;
+pub mod serve;
+pub mod socket;
+pub mod terminal;
+pub mod visitors;
+
+pub use link::{Credit, Link};
+pub use serve::{command, host, serve};
+pub use visitors::VERB;
+
+/// The hidden verb that is the task of `muster run --pty`. Its arguments are the command.
+pub const HOST_VERB: &str = "await-terminal";

@@ -1,0 +1,391 @@
+//! The steps that turn a copy of the machine's mounts into the sandbox of an attempt.
+//!
+//! The sandbox has all files of the machine at their places, read-only. `/tmp`, `/dev`, `/proc` and
+//! the directories of attempts are replaced. Out of scope: executing the steps (`perform`).
+
+use std::ffi::{CStr, CString, NulError, c_ulong};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use crate::cgroup::devices::Node;
+use crate::order::Room;
+
+/// Attributes of `mount_setattr(2)`.
+pub(crate) const READ_ONLY: u64 = 1;
+pub(crate) const NO_SETUID: u64 = 2;
+pub(crate) const NO_DEVICES: u64 = 4;
+
+/// Maximum number of [`Step::Take`].
+pub(crate) const TAKEN_MAX: usize = 72;
+/// Maximum number of configured directories.
+pub const PATHS_MAX: usize = 32;
+
+/// Directories in which everything is replaced.
+const REPLACED: [&str; 3] = ["/tmp", "/var/tmp", "/dev"];
+/// The file beside that of the accounts that becomes `/etc/group`. Without it, that of the machine stays.
+pub(crate) const GROUPS: &str = "group";
+/// Devices that every program expects.
+const STANDARD: [&str; 6] = ["null", "zero", "full", "random", "urandom", "tty"];
+const DIRECTORY_MODE: u32 = 0o755;
+
+/// One change of the mounts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Changes of the mounts no longer reach the machine. New mounts of the machine still appear here.
+    Separate,
+    /// Keeps a file or directory before another step hides it. A missing one is an error only if it
+    /// `is_needed`.
+    Take {
+        path: CString,
+        is_needed: bool,
+    },
+    /// Mounts at a path what the step `Take` with this number has kept, with these attributes.
+    Put {
+        taken: usize,
+        at: CString,
+        attributes: u64,
+    },
+    /// Sets attributes of a mount, or of everything below a path.
+    Set {
+        at: CString,
+        attributes: u64,
+        all: bool,
+    },
+    /// Mounts a new file system.
+    Mount {
+        kind: &'static CStr,
+        at: CString,
+        flags: c_ulong,
+        options: CString,
+    },
+    /// Creates a directory, unless it exists.
+    Directory {
+        path: CString,
+        mode: u32,
+    },
+    /// Creates a character device.
+    Device {
+        path: CString,
+        number: u64,
+    },
+    Link {
+        path: CString,
+        to: &'static CStr,
+    },
+    /// Switches on the loopback interface of a new network.
+    Loopback,
+}
+
+impl Step {
+    /// What the step does, for an error message.
+    pub fn describe(&self) -> String {
+        let shown = |path: &CStr| path.to_string_lossy().into_owned();
+        match self {
+            Self::Separate => "separate the mounts".to_owned(),
+            Self::Take { path, .. } => format!("use {}", shown(path)),
+            Self::Put { at, .. } | Self::Mount { at, .. } => format!("mount {}", shown(at)),
+            Self::Set { at, .. } => format!("protect {}", shown(at)),
+            Self::Directory { path, .. } | Self::Device { path, .. } | Self::Link { path, .. } => {
+                format!("create {}", shown(path))
+            }
+            Self::Loopback => "switch on the loopback interface".to_owned(),
+        }
+    }
+}
+
+/// A character device of the machine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Device {
+    pub path: PathBuf,
+    pub number: u64,
+}
+
+/// The devices of an attempt that cannot open the `denied` ones: the standard devices, those of the
+/// GPU driver, and those at the paths in `more`. `dev`: the directory of the machine's devices.
+pub(crate) fn devices(dev: &Path, denied: &[Node], more: &[String]) -> Vec<Device> {
+    let is_gpu = |path: &Path| {
+        path.file_name().is_some_and(|name| name.as_bytes().starts_with(b"nvidia")) && !path.is_symlink()
+    };
+    let mut paths: Vec<PathBuf> = STANDARD.iter().map(|name| dev.join(name)).collect();
+    paths.extend(entries(dev).into_iter().filter(|path| is_gpu(path)));
+    paths.extend(more.iter().map(PathBuf::from));
+    let mut found: Vec<Device> = Vec::new();
+    while let Some(path) = paths.pop() {
+        let Ok(meta) = std::fs::metadata(&path) else { continue };
+        if meta.is_dir() {
+            paths.extend(entries(&path));
+        } else if meta.file_type().is_char_device() && found.iter().all(|other| other.path != path) {
+            let number = meta.rdev();
+            let node = Node { major: rustix::fs::major(number), minor: rustix::fs::minor(number) };
+            if !denied.contains(&node) {
+                found.push(Device { path, number });
+            }
+        }
+    }
+    found.sort_by(|a, b| a.path.cmp(&b.path));
+    found
+}
+
+/// The device files of an attempt besides the standard ones: those of the GPU driver that it can open, and
+/// those at the paths in `more`.
+#[must_use]
+pub fn special_devices(denied: &[Node], more: &[PathBuf]) -> Vec<PathBuf> {
+    let more: Vec<String> = more.iter().map(|path| path.display().to_string()).collect();
+    let all = devices(Path::new("/dev"), denied, &more).into_iter().map(|device| device.path);
+    all.filter(|path| !STANDARD.iter().any(|name| *path == Path::new("/dev").join(name))).collect()
+}
+
+fn entries(dir: &Path) -> Vec<PathBuf> {
+    std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+}
+
+/// The steps for a sandbox with these devices, which are below `/dev`.
+///
+/// # Errors
+/// A path contains a zero byte.
+pub(crate) fn plan(room: &Room, devices: &[Device]) -> Result<Vec<Step>, NulError> {
+    let mut plan = Plan::default();
+    // 1. Keep what the next steps hide.
+    plan.steps.push(Step::Separate);
+    let worker = plan.take(&room.worker, true)?;
+    let attempt = plan.take(&room.attempt, true)?;
+    let tmp = [plan.take(&room.tmp, true)?, plan.take(&room.tmp, true)?];
+    let accounts = plan.take(&room.accounts, true)?;
+    let groups = plan.take(&Path::new(&room.accounts).with_file_name(GROUPS).to_string_lossy(), false)?;
+    let below_replaced = |path: &&String| REPLACED.iter().any(|dir| Path::new(path).starts_with(dir));
+    let visible: Vec<&String> = room.visible.iter().filter(below_replaced).take(PATHS_MAX).collect();
+    let visible = plan.take_all(&visible)?;
+    // Besides the configured directories, it has the home directory of an account.
+    let writable: Vec<&String> = room.writable.iter().take(PATHS_MAX + 1).collect();
+    let writable = plan.take_all(&writable)?;
+    // 2. Protect the machine.
+    plan.set("/", READ_ONLY, true)?;
+    plan.put(tmp[0], "/tmp", NO_SETUID | NO_DEVICES)?;
+    if Path::new("/var/tmp").is_dir() && !Path::new("/var/tmp").is_symlink() {
+        plan.put(tmp[1], "/var/tmp", NO_SETUID | NO_DEVICES)?;
+    }
+    plan.put(accounts, "/etc/passwd", READ_ONLY)?;
+    if Path::new("/etc/group").is_file() {
+        plan.put(groups, "/etc/group", READ_ONLY)?;
+    }
+    plan.devices(devices, room.shared_memory)?;
+    // Only the processes of the sandbox are in the new file system.
+    plan.mount(c"proc", "/proc", libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC, "")?;
+    // 3. Show the directories that the operator has named, outer ones first, because they hide what is
+    //    mounted below them. Those around the directory of the worker come before it.
+    let visible = visible.into_iter().map(|(taken, path)| (taken, path, READ_ONLY));
+    let writable = writable.into_iter().map(|(taken, path)| (taken, path, 0));
+    let mut named: Vec<Named<'_>> = visible.chain(writable).collect();
+    named.sort_by_key(|(_, path, _)| *path);
+    let (around, others): (Vec<Named<'_>>, Vec<Named<'_>>) =
+        named.into_iter().partition(|(_, path, _)| Path::new(&room.worker).starts_with(path));
+    plan.show(around)?;
+    // 4. Show the directory of the worker with this attempt only.
+    let attempts = Path::new(&room.attempt).parent().unwrap_or(Path::new("/")).to_string_lossy().into_owned();
+    plan.way_to(&room.worker)?;
+    plan.put(worker, &room.worker, READ_ONLY | NO_SETUID | NO_DEVICES)?;
+    plan.mount(c"tmpfs", &attempts, libc::MS_NOSUID | libc::MS_NODEV, "mode=0711,size=64k")?;
+    plan.directory(&room.attempt, 0o711)?;
+    plan.put(attempt, &room.attempt, NO_SETUID | NO_DEVICES)?;
+    plan.set(&attempts, READ_ONLY, false)?;
+    plan.show(others)?;
+    // Some of these directories can be in it, such as /dev/hugepages.
+    plan.set("/dev", READ_ONLY, false)?;
+    if room.is_offline {
+        plan.steps.push(Step::Loopback);
+    }
+    Ok(plan.steps)
+}
+
+/// A directory that the operator has named: the number of its step `Take`, its path, and its attributes.
+type Named<'a> = (usize, &'a String, u64);
+
+#[derive(Debug, Default)]
+struct Plan {
+    steps: Vec<Step>,
+    taken: usize,
+}
+
+impl Plan {
+    fn take(&mut self, path: &str, is_needed: bool) -> Result<usize, NulError> {
+        self.steps.push(Step::Take { path: CString::new(path)?, is_needed });
+        self.taken += 1;
+        Ok(self.taken - 1)
+    }
+
+    fn take_all<'a>(&mut self, paths: &[&'a String]) -> Result<Vec<(usize, &'a String)>, NulError> {
+        paths.iter().map(|path| Ok((self.take(path, false)?, *path))).collect()
+    }
+
+    fn put(&mut self, taken: usize, at: &str, attributes: u64) -> Result<(), NulError> {
+        self.steps.push(Step::Put { taken, at: CString::new(at)?, attributes });
+        Ok(())
+    }
+
+    fn show(&mut self, named: Vec<Named<'_>>) -> Result<(), NulError> {
+        for (taken, path, attributes) in named {
+            self.way_to(path)?;
+            self.put(taken, path, attributes)?;
+        }
+        Ok(())
+    }
+
+    fn set(&mut self, at: &str, attributes: u64, all: bool) -> Result<(), NulError> {
+        self.steps.push(Step::Set { at: CString::new(at)?, attributes, all });
+        Ok(())
+    }
+
+    fn mount(
+        &mut self,
+        kind: &'static CStr,
+        at: &str,
+        flags: c_ulong,
+        options: &str,
+    ) -> Result<(), NulError> {
+        let (at, options) = (CString::new(at)?, CString::new(options)?);
+        self.steps.push(Step::Mount { kind, at, flags, options });
+        Ok(())
+    }
+
+    fn directory(&mut self, path: &str, mode: u32) -> Result<(), NulError> {
+        self.steps.push(Step::Directory { path: CString::new(path)?, mode });
+        Ok(())
+    }
+
+    /// Creates a directory, and those above it, if it is in a replaced one.
+    fn way_to(&mut self, path: &str) -> Result<(), NulError> {
+        let Some(top) = REPLACED.iter().find(|dir| Path::new(path).starts_with(dir)) else { return Ok(()) };
+        let mut above: Vec<&Path> =
+            Path::new(path).ancestors().take_while(|at| *at != Path::new(top)).collect();
+        above.reverse();
+        above.into_iter().try_for_each(|at| self.directory(&at.to_string_lossy(), DIRECTORY_MODE))
+    }
+
+    fn devices(&mut self, devices: &[Device], shared_memory: u64) -> Result<(), NulError> {
+        let safe = libc::MS_NOSUID | libc::MS_NOEXEC;
+        // Some programs map /dev/zero as memory for code.
+        self.mount(c"tmpfs", "/dev", libc::MS_NOSUID, "mode=0755,size=64k")?;
+        for Device { path, number } in devices {
+            let path = path.to_string_lossy();
+            if let Some(dir) = Path::new(&*path).parent() {
+                self.way_to(&dir.to_string_lossy())?;
+            }
+            self.steps.push(Step::Device { path: CString::new(&*path)?, number: *number });
+        }
+        for name in ["/dev/pts", "/dev/shm", "/dev/mqueue"] {
+            self.directory(name, DIRECTORY_MODE)?;
+        }
+        self.mount(c"devpts", "/dev/pts", safe, "newinstance,ptmxmode=0666,mode=0620")?;
+        let size = if shared_memory > 0 { format!(",size={shared_memory}") } else { String::new() };
+        self.mount(c"tmpfs", "/dev/shm", libc::MS_NOSUID | libc::MS_NODEV, &format!("mode=1777{size}"))?;
+        self.mount(c"mqueue", "/dev/mqueue", safe | libc::MS_NODEV, "")?;
+        for (path, to) in [
+            (c"/dev/ptmx", c"pts/ptmx"),
+            (c"/dev/fd", c"/proc/self/fd"),
+            (c"/dev/stdin", c"/proc/self/fd/0"),
+            (c"/dev/stdout", c"/proc/self/fd/1"),
+            (c"/dev/stderr", c"/proc/self/fd/2"),
+        ] {
+            self.steps.push(Step::Link { path: path.to_owned(), to });
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn room() -> Room {
+        Room {
+            worker: "/tmp/w1".into(),
+            attempt: "/tmp/w1/attempts/7".into(),
+            tmp: "/tmp/w1/attempts/7/room/tmp".into(),
+            accounts: "/tmp/w1/attempts/7/room/passwd".into(),
+            visible: vec!["/usr/bin".into(), "/tmp/build".into()],
+            writable: vec!["/data".into()],
+            ..Room::default()
+        }
+    }
+
+    fn path(text: &str) -> CString {
+        CString::new(text).unwrap()
+    }
+
+    fn directory(at: &str) -> Step {
+        Step::Directory { path: path(at), mode: DIRECTORY_MODE }
+    }
+
+    #[test]
+    fn sandbox_hides_other_attempts_after_it_has_kept_its_own() {
+        let steps = plan(&room(), &[]).unwrap();
+        let at = |wanted: &dyn Fn(&Step) -> bool| steps.iter().position(wanted).unwrap();
+        let taken = at(&|step| matches!(step, Step::Take { path, .. } if *path == self::path("/tmp/w1")));
+        let protected = at(&|step| matches!(step, Step::Set { all: true, .. }));
+        let hidden =
+            at(&|step| matches!(step, Step::Mount { at, .. } if *at == self::path("/tmp/w1/attempts")));
+        let shown = at(&|step| matches!(step, Step::Put { taken: 1, attributes, .. } if attributes & 1 == 0));
+        assert!(taken < protected && protected < hidden && hidden < shown, "{steps:?}");
+    }
+
+    #[test]
+    fn sandbox_creates_the_way_to_directories_below_tmp() {
+        let steps = plan(&room(), &[]).unwrap();
+        let created: Vec<&CString> = steps
+            .iter()
+            .filter_map(|step| match step {
+                Step::Directory { path, .. } if path.to_bytes().starts_with(b"/tmp") => Some(path),
+                _ => None,
+            })
+            .collect();
+        assert_eq!(created, [&path("/tmp/w1"), &path("/tmp/w1/attempts/7"), &path("/tmp/build")]);
+        // Nothing hides this directory.
+        assert!(
+            !steps
+                .iter()
+                .any(|step| matches!(step, Step::Take { path, .. } if *path == self::path("/usr/bin")))
+        );
+        let writable = Step::Put { taken: 7, at: path("/data"), attributes: 0 };
+        assert!(steps.contains(&writable), "{steps:?}");
+    }
+
+    #[test]
+    fn sandbox_hides_other_attempts_also_below_a_named_directory() {
+        let (visible, writable) = (vec!["/tmp/w1".into()], vec!["/tmp".into(), "/tmp/w1/shared".into()]);
+        let room = Room { visible, writable, ..room() };
+        let steps = plan(&room, &[]).unwrap();
+        let shown: Vec<&CString> = steps
+            .iter()
+            .filter_map(|step| match step {
+                Step::Put { at, .. } if at.to_bytes().starts_with(b"/tmp") => Some(at),
+                _ => None,
+            })
+            .collect();
+        let expected = ["/tmp", "/tmp", "/tmp/w1", "/tmp/w1", "/tmp/w1/attempts/7", "/tmp/w1/shared"];
+        assert_eq!(shown, expected.map(path).iter().collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn sandbox_can_have_directories_of_the_machine_below_dev() {
+        let room = Room { writable: vec!["/dev/hugepages/x".into()], ..room() };
+        let steps = plan(&room, &[]).unwrap();
+        let created = |at: &str| steps.iter().position(|step| *step == directory(at)).unwrap();
+        let protect = Step::Set { at: path("/dev"), attributes: READ_ONLY, all: false };
+        let protected = steps.iter().position(|step| *step == protect).unwrap();
+        assert!(created("/dev/hugepages") < created("/dev/hugepages/x"), "{steps:?}");
+        assert!(created("/dev/hugepages/x") < protected, "{steps:?}");
+    }
+
+    #[test]
+    fn sandbox_has_the_standard_devices_except_the_denied_ones() {
+        let names = |denied: &[Node]| -> Vec<String> {
+            let found = devices(Path::new("/dev"), denied, &[]);
+            found.into_iter().map(|device| device.path.display().to_string()).collect()
+        };
+        let all = names(&[]);
+        assert!(all.contains(&"/dev/null".to_owned()) && !all.contains(&"/dev/mem".to_owned()), "{all:?}");
+        let null = Node { major: 1, minor: 3 };
+        assert!(!names(&[null]).contains(&"/dev/null".to_owned()));
+    }
+}

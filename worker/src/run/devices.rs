@@ -1,0 +1,131 @@
+//! Selects the worker's devices: simulated ones if configured, else the machine's own GPUs, which
+//! only one worker of the machine can use.
+
+use crate::config::WorkerConfig;
+use muster_devices::fault_file::{self, faulty};
+use muster_devices::nvml::{LIBRARY, Options};
+use muster_devices::real::{Place, RealGpus};
+use muster_devices::simulated::Simulated;
+use muster_devices::{Devices, Inventory};
+use muster_model::workers::gpu_spec::GpuSpecError;
+use std::ffi::{OsStr, OsString};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// A worker's devices. While this value exists, no other worker of the machine can use the real
+/// ones.
+#[derive(Clone)]
+pub struct Opened {
+    pub devices: Arc<dyn Devices>,
+    /// What the worker knows about the devices. It changes while the worker runs.
+    pub inventory: watch::Receiver<Arc<Inventory>>,
+}
+
+impl Opened {
+    fn simulated(config: &WorkerConfig, devices: Simulated) -> Self {
+        let inventory = Inventory { devices: devices.fingerprint(), ..Inventory::default() };
+        let inventory = watch::Sender::new(Arc::new(inventory)).subscribe();
+        let faults =
+            config.devices.fault_file.clone().unwrap_or_else(|| config.data_dir.join(fault_file::NAME));
+        Self { devices: faulty(faults, devices), inventory }
+    }
+
+    /// Waits until the driver has answered, but not longer than `patience`. Returns the current
+    /// inventory.
+    pub async fn settled(&mut self, patience: Duration) -> Arc<Inventory> {
+        let has_answered = self.inventory.wait_for(|inventory| !inventory.is_opening);
+        let _ = tokio::time::timeout(patience, has_answered).await;
+        self.inventory.borrow_and_update().clone()
+    }
+}
+
+/// Starts to open the devices of the worker `name` and returns at once. It is not an error if the
+/// machine has no GPUs, if the driver does not work, or if another worker of this machine uses the
+/// GPUs. The reason is logged once. `boot`: the kernel's boot ID.
+///
+/// # Errors
+/// The specification of simulated devices is invalid.
+pub fn open(config: &WorkerConfig, name: &str, boot: &str) -> Result<Opened, GpuSpecError> {
+    let simulated = Simulated::parse(config.gpus.as_deref().unwrap_or(""), name)?;
+    if config.gpus.is_some() {
+        return Ok(Opened::simulated(config, simulated));
+    }
+    let library = config.devices.nvml_path.clone().map_or_else(|| LIBRARY.into(), OsString::from);
+    let place = Place {
+        dir: config.data_dir.clone(),
+        boot: boot.to_owned(),
+        lock: lock_path(&library),
+        is_configured: config.devices.nvml_path.is_some(),
+    };
+    let options = Options { library: library.into(), ..Options::default() };
+    match RealGpus::start(options, place) {
+        Ok(gpus) => Ok(Opened { inventory: gpus.inventory(), devices: Arc::new(gpus) }),
+        Err(error) => {
+            tracing::error!(%error, "cannot start the thread that opens the GPUs; the worker offers none");
+            Ok(Opened::simulated(config, simulated))
+        }
+    }
+}
+
+/// The lock file: one for each library, in a directory that all users of the machine share.
+fn lock_path(library: &OsStr) -> PathBuf {
+    let hash = blake3::hash(library.as_encoded_bytes()).to_hex();
+    let dir = Path::new("/run/lock");
+    let dir = if dir.is_dir() { dir.to_owned() } else { std::env::temp_dir() };
+    dir.join(format!("muster-gpus-{}", &hash[..8]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::DevicesConfig;
+    use muster_fake_nvml::{Scenario, install};
+
+    /// Maximum wait for the driver. If it is exceeded, the test fails.
+    const PATIENCE: Duration = Duration::from_secs(60);
+
+    fn config(dir: &Path, library: &Path) -> WorkerConfig {
+        let devices = DevicesConfig { nvml_path: Some(library.to_owned()), ..DevicesConfig::default() };
+        WorkerConfig { data_dir: dir.to_owned(), devices, ..WorkerConfig::default() }
+    }
+
+    async fn count(config: &WorkerConfig, name: &str) -> (Opened, usize) {
+        let mut opened = open(config, name, "boot").unwrap();
+        let inventory = opened.settled(PATIENCE).await;
+        assert!(!inventory.is_opening);
+        (opened, inventory.devices.len())
+    }
+
+    #[tokio::test]
+    async fn gpu_access_is_limited_to_one_worker_per_machine() {
+        let dir = tempfile::tempdir().unwrap();
+        let library = install(dir.path(), &Scenario::healthy(20, 2)).unwrap().library;
+        let dirs = ["w1", "w2"].map(|name| dir.path().join(name));
+        dirs.iter().for_each(|dir| std::fs::create_dir(dir).unwrap());
+        let [first, second] = dirs.map(|dir| config(&dir, &library));
+        let (opened, gpus) = count(&first, "w1").await;
+        assert_eq!((gpus, count(&second, "w2").await.1), (2, 0));
+        drop(opened);
+        assert_eq!(count(&second, "w2").await.1, 2);
+    }
+
+    #[tokio::test]
+    async fn simulated_gpus_do_not_use_the_real_ones() {
+        let dir = tempfile::tempdir().unwrap();
+        let library = install(dir.path(), &Scenario::healthy(21, 2)).unwrap().library;
+        let with = |gpus: &str| WorkerConfig { gpus: Some(gpus.into()), ..config(dir.path(), &library) };
+        let (opened, gpus) = count(&with("4xH100-80GB"), "w1").await;
+        assert!(gpus == 4 && opened.devices.fingerprint()[0].simulated);
+        // An empty specification means no devices.
+        assert_eq!(count(&with(""), "w1").await.1, 0);
+    }
+
+    #[tokio::test]
+    async fn nvml_library_missing_means_no_gpus() {
+        let dir = tempfile::tempdir().unwrap();
+        let library = Path::new("/nonexistent/libnvidia-ml.so.1");
+        assert_eq!(count(&config(dir.path(), library), "w1").await.1, 0);
+    }
+}

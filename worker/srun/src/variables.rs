@@ -1,0 +1,241 @@
+//! What the processes of a step get: the environment and the directory of the caller as their worker has them,
+//! the variables that tell each its place, its GPUs, and its CPUs.
+
+use crate::layout::Layout;
+use crate::nodes::Nodes;
+use crate::slots::Seat;
+use crate::{Env, STEP_VARIABLE, number};
+use muster_isolation::guest::protocol::{Place, Process, Run, Variables};
+use muster_job_file::slurm::srun::{CpuBind, StepOptions};
+use muster_model::jobs::slurm::{TASKS_VARIABLE, compress};
+
+const GPUS: &str = "CUDA_VISIBLE_DEVICES";
+/// Variables that describe a worker, besides those of Muster.
+const OF_WORKER: [&str; 10] = [
+    GPUS,
+    "NVIDIA_VISIBLE_DEVICES",
+    "CUDA_DEVICE_ORDER",
+    "CUDA_MPS_PIPE_DIRECTORY",
+    "HOSTNAME",
+    "SLURMD_NODENAME",
+    "SLURM_CPUS_ON_NODE",
+    "SLURM_GPUS_ON_NODE",
+    "SLURM_JOB_GPUS",
+    "SLURM_TOPOLOGY_ADDR",
+];
+
+/// How the variables begin that a process gets in spite of `--export`, besides those of its worker and `PATH`.
+const OF_JOB: [&str; 3] = ["SLURM_", "OMPI_MCA_", "PRTE_MCA_"];
+
+/// A step that has its seats.
+#[derive(Debug)]
+pub(crate) struct Step<'a> {
+    pub options: &'a StepOptions,
+    pub env: &'a Env,
+    pub nodes: &'a Nodes,
+    pub layout: &'a Layout,
+    pub seats: &'a [Seat],
+    pub number: u64,
+    /// CPUs of each process, and its GPUs if each has its own.
+    pub cpus: u32,
+    pub gpus_per_task: Option<u32>,
+    /// Whether the step sees only the GPUs of its seats.
+    pub selects_gpus: bool,
+}
+
+/// A text with the paths in the caller's attempt replaced by those on another worker.
+pub(crate) fn moved(text: &str, env: &Env, place: &Place) -> String {
+    const SCRATCH: &str = "MUSTER_SCRATCH_DIR";
+    let there = place.env.iter().find(|(name, _)| name == SCRATCH).and_then(|(_, dir)| dir.rsplit_once('/'));
+    match (env.get(SCRATCH).and_then(|dir| dir.rsplit_once('/')), there) {
+        (Some((here, _)), Some((there, _))) if !here.is_empty() => text.replace(here, there),
+        _ => text.to_owned(),
+    }
+}
+
+impl Step<'_> {
+    /// The rank of the first process on the seat at this position.
+    pub fn first(&self, at: usize) -> u32 {
+        self.layout.counts[..at].iter().sum()
+    }
+
+    /// The names of the workers of the step.
+    pub fn names(&self) -> String {
+        compress(&self.seats.iter().map(|seat| self.nodes.names[seat.node].as_str()).collect::<Vec<_>>())
+    }
+
+    /// The processes on the seat at this position. `directory`: that of the caller.
+    pub fn run(&self, at: usize, place: &Place, directory: &str) -> Run {
+        let here = |text: &String| moved(text, self.env, place);
+        let mut env: Env = self.env.iter().map(|(name, value)| (name.clone(), here(value))).collect();
+        let is_of_worker = |name: &str| name.starts_with("MUSTER_") || OF_WORKER.contains(&name);
+        if let Some(exported) = &self.options.exported {
+            let is_of_job = |name: &str| name == "PATH" || OF_JOB.iter().any(|start| name.starts_with(start));
+            env.retain(|name, _| exported.contains(name) || is_of_job(name) || is_of_worker(name));
+        }
+        env.extend(place.env.iter().filter(|(name, _)| is_of_worker(name)).cloned());
+        let listed =
+            env.get(GPUS).filter(|_| number(&env, "MUSTER_GPU_COUNT").is_some_and(|count| count > 0));
+        let listed: Vec<&str> =
+            listed.map(|listed| listed.split(',').map(str::trim).collect()).unwrap_or_default();
+        let gpus = self.seats[at].gpus.iter().filter_map(|at| listed.get(*at as usize));
+        let gpus: Vec<&str> = if self.selects_gpus { gpus.copied().collect() } else { listed.clone() };
+        let gpus: Vec<String> = gpus.into_iter().map(str::to_owned).collect();
+        let process = |local| Process {
+            argv: self.options.command.iter().map(here).collect(),
+            env: self.of_process(at, local, &gpus),
+            cpus: self.bound(at, local, &place.cpus),
+            ..Process::default()
+        };
+        let processes = (0..self.layout.counts[at]).map(process).collect();
+        env.extend(self.of_seat(at));
+        env.extend(self.options.env.iter().cloned());
+        let directory = Some(moved(directory, self.env, place));
+        Run { processes, env: Some(env.into_iter().collect()), directory, is_step: true, is_direct: false }
+    }
+
+    fn of_seat(&self, at: usize) -> Variables {
+        let (tasks, nodes, first) = (self.layout.tasks(), self.seats.len(), self.first(at));
+        let ranks: Vec<String> =
+            (first..first + self.layout.counts[at]).map(|rank| rank.to_string()).collect();
+        let mut all = vec![
+            ("SLURM_NODEID", at.to_string()),
+            ("SLURMD_NODENAME", self.nodes.names[self.seats[at].node].clone()),
+            ("SLURM_GTIDS", ranks.join(",")),
+            (TASKS_VARIABLE, tasks.to_string()),
+            ("SLURM_NPROCS", tasks.to_string()),
+            ("SLURM_NTASKS_PER_NODE", self.layout.counts[0].to_string()),
+            ("SLURM_TASKS_PER_NODE", self.layout.counts_text()),
+            ("SLURM_NNODES", nodes.to_string()),
+            ("SLURM_STEP_NODELIST", self.names()),
+            ("SLURM_STEP_NUM_NODES", nodes.to_string()),
+            ("SLURM_STEP_NUM_TASKS", tasks.to_string()),
+            ("SLURM_STEP_TASKS_PER_NODE", self.layout.counts_text()),
+            (STEP_VARIABLE, self.number.to_string()),
+            ("SLURM_STEPID", self.number.to_string()),
+        ];
+        let address = self.nodes.addresses.get(self.nodes.own).map_or("127.0.0.1", String::as_str);
+        all.extend(
+            ["SLURM_LAUNCH_NODE_IPADDR", "SLURM_SRUN_COMM_HOST"].map(|name| (name, address.to_owned())),
+        );
+        // Without the option, the processes have the variables of the job.
+        if let Some(cpus) = self.options.cpus_per_task {
+            let of_seat = cpus.saturating_mul(self.layout.counts[at]);
+            let of_seat = of_seat.min(number(self.env, "SLURM_CPUS_ON_NODE").unwrap_or(of_seat));
+            all.extend([
+                ("SLURM_CPUS_PER_TASK", cpus.to_string()),
+                ("SLURM_CPUS_ON_NODE", of_seat.to_string()),
+            ]);
+        }
+        // Muster divides the CPUs of the task by its GPUs, but here the processes share them.
+        let gpus = number(self.env, "MUSTER_GPU_COUNT").unwrap_or(0).max(1);
+        let per_gpu = number(self.env, "MUSTER_CPUS").map(|cpus| (cpus / gpus).max(1));
+        // Only a batch job has the name of the cluster. There, the number of threads is the user's.
+        let is_shared = ranks.len() > 1 && !self.env.contains_key("SLURM_CLUSTER_NAME");
+        if is_shared && per_gpu.is_some() && number(self.env, "OMP_NUM_THREADS") == per_gpu {
+            all.push(("OMP_NUM_THREADS", self.cpus.to_string()));
+        }
+        all.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+    }
+
+    /// `gpus`: those that the step sees on this worker.
+    fn of_process(&self, at: usize, local: u32, gpus: &[String]) -> Variables {
+        let rank = self.first(at) + local;
+        let mut all = vec![("SLURM_PROCID", rank.to_string()), ("SLURM_LOCALID", local.to_string())];
+        if let Some(bind) = self.options.gpu_bind.as_ref().filter(|_| !gpus.is_empty()) {
+            let positions = bind.positions(local, u32::try_from(gpus.len()).unwrap_or(u32::MAX));
+            let own: Vec<&str> = positions.into_iter().map(|at| gpus[at as usize].as_str()).collect();
+            all.extend([(GPUS, own.join(",")), ("SLURM_STEP_GPUS", gpus.join(","))]);
+        } else if self.selects_gpus {
+            let own = match self.gpus_per_task {
+                Some(each) => gpus.chunks(each.max(1) as usize).nth(local as usize).unwrap_or_default(),
+                None => gpus,
+            };
+            all.extend([(GPUS, own.join(",")), ("SLURM_STEP_GPUS", gpus.join(","))]);
+        }
+        // Slurm does not set these. The gang of a job file has them, with the numbers of its workers. If the script
+        // has changed one of them, it stays.
+        let set = |name: &str| self.env.get(name).map(String::as_str);
+        // A rank with several GPUs has no local ones, but several processes on a worker need them.
+        let is_needed = self.layout.counts[0] > 1 && set("RANK").is_some() && set("LOCAL_RANK").is_none();
+        let of_gang = [
+            ("RANK", set("MUSTER_RANK"), rank.to_string()),
+            ("NODE_RANK", set("MUSTER_RANK"), at.to_string()),
+            ("WORLD_SIZE", set("MUSTER_RANKS"), self.layout.tasks().to_string()),
+            ("LOCAL_RANK", (!is_needed).then_some("0"), local.to_string()),
+            ("LOCAL_WORLD_SIZE", (!is_needed).then_some("1"), self.layout.counts[at].to_string()),
+        ];
+        for (name, before, value) in of_gang {
+            if self.env.contains_key("MUSTER_RANKS") && set(name) == before {
+                all.push((name, value));
+            }
+        }
+        all.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+    }
+
+    /// The CPUs to which a process is bound, among those of the job on its worker. Empty for all of them.
+    fn bound(&self, at: usize, local: u32, of_job: &[u32]) -> Vec<u32> {
+        let positions: Vec<u32> = match &self.options.cpu_bind {
+            CpuBind::None => Vec::new(),
+            CpuBind::Cores => {
+                let own = self.seats[at].cpus.iter().cycle().skip(local.saturating_mul(self.cpus) as usize);
+                own.take((self.cpus as usize).min(of_job.len())).copied().collect()
+            }
+            CpuBind::Lists(lists) => lists.iter().cycle().nth(local as usize).cloned().unwrap_or_default(),
+        };
+        positions
+            .into_iter()
+            .filter_map(|at| of_job.get(at as usize % of_job.len().max(1)).copied())
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env_of;
+
+    #[test]
+    fn srun_process_has_the_environment_of_the_caller_and_the_paths_and_gpus_of_its_worker() {
+        let env = env_of(&[
+            ("MUSTER_SCRATCH_DIR", "/a/7/scratch"),
+            ("DATA", "/a/7/work/data:/shared"),
+            ("MUSTER_GPU_COUNT", "3"),
+            (GPUS, "0,1,2"),
+        ]);
+        let there = env_of(&[("MUSTER_SCRATCH_DIR", "/b/7/scratch"), ("DATA", "old"), (GPUS, "5,6,7")]);
+        let place = Place { env: there.into_iter().collect(), cpus: vec![8, 9, 10, 11], has_called: false };
+        let options = StepOptions {
+            cpu_bind: CpuBind::Cores,
+            cpus_per_task: Some(2),
+            command: vec!["/a/7/work/x".into()],
+            ..StepOptions::default()
+        };
+        let nodes = Nodes { names: vec!["n1".into(), "n2".into()], ..Nodes::default() };
+        let layout = Layout { counts: vec![3, 2], needed: Vec::new(), others: Vec::new() };
+        let seats = [Seat::default(), Seat { node: 1, cpus: vec![0, 1, 2, 3], gpus: vec![1, 2] }];
+        let step = Step {
+            options: &options,
+            env: &env,
+            nodes: &nodes,
+            layout: &layout,
+            seats: &seats,
+            number: 4,
+            cpus: 2,
+            gpus_per_task: Some(1),
+            selects_gpus: true,
+        };
+        let run = step.run(1, &place, "/a/7/work");
+        let last = &run.processes[1];
+        let all: Env = run.env.iter().flatten().chain(&last.env).cloned().collect();
+        let names =
+            ["DATA", GPUS, "SLURM_PROCID", "SLURM_LOCALID", "SLURM_NODEID", "SLURM_GTIDS", STEP_VARIABLE];
+        assert_eq!(
+            names.map(|name| all[name].as_str()),
+            ["/b/7/work/data:/shared", "7", "4", "1", "1", "3,4", "4"]
+        );
+        assert_eq!((run.directory.as_deref(), last.argv[0].as_str()), (Some("/b/7/work"), "/b/7/work/x"));
+        assert_eq!(last.cpus, [10, 11]);
+        assert_eq!(["SLURM_CPUS_PER_TASK", "SLURM_CPUS_ON_NODE"].map(|name| all[name].as_str()), ["2", "4"]);
+    }
+}
