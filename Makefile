@@ -1,12 +1,13 @@
-# The entry point for development. Targets install missing tools with scripts/setup.sh. The binary,
-# the tests and the lints all use the cargo profile `release`, so that other crates are compiled once.
+# The entry point for development. Targets install missing tools with scripts/setup.sh. The demo and the
+# gate share their results with plain cargo. The suites of `make test-all` use the optimised program.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
 
-.PHONY: help setup build package profile demo test test-gpu test-real test-docs test-clients test-serving test-slurm test-ui test-ansible sim sim-plants model fuzz chaos soak check fix bench bench-pairs bench-pipelines bench-serving docs clean
+SUITES := $(addprefix test-,upgrade full counts packages gpu real docs clients serving slurm ui ansible)
+.PHONY: help setup build package profile demo test test-all $(SUITES) sim sim-plants model fuzz chaos soak check fix bench bench-pairs bench-pipelines bench-serving docs clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 17
@@ -15,7 +16,7 @@ setup: ## install missing system packages and Rust
 	@scripts/setup.sh
 
 build: setup ## build muster, muster-bench and muster-cloud-metadata into target/release
-	@scripts/build.sh
+	@scripts/build.sh release
 
 package: setup ## build .deb and .rpm for all distributions into target/packages; see packaging/build.sh
 	@packaging/build.sh $(if $(PROFILE),--profile "$(PROFILE)")
@@ -26,9 +27,27 @@ profile: setup ## record target/muster.profdata; `make package PROFILE=target/mu
 demo: setup ## run a DAG on three members and two workers, and kill the leader meanwhile
 	@scripts/demo.sh
 
-test: setup ## run all tests: unit, simulator, Raft, real processes
-	@scripts/build.sh tests
+test: setup ## run all Rust tests, and a short case of each other suite
 	@scripts/test.sh
+
+test-all: setup ## run the gate and each suite in full, before a release; takes hours
+	@scripts/test-all.sh
+
+$(SUITES) chaos soak: export MUSTER_BIN = $(CURDIR)/target/release/muster
+
+test-upgrade: build ## upgrade clusters of the released programs; builds each of them once
+	@for commit in tests/released/*/; do scripts/released.sh "$$(basename "$$commit")"; done
+	@scripts/test-rust.sh upgrade::
+
+test-full: build ## run the long versions of the Rust tests, with optimisation
+	@MUSTER_SCALE=full scripts/test-rust.sh --release
+
+test-counts: build ## compare the system calls, bytes and allocations of one task with their budget
+	@scripts/count-tools.sh
+	@bench/counts.py
+
+test-packages: build ## install, upgrade and remove the packages in an empty directory; needs root
+	@packaging/test.sh
 
 test-gpu: build ## run the GPU tests with this machine's driver; skipped without a GPU
 	@scripts/test-gpu.sh
@@ -75,14 +94,14 @@ model: setup ## check the lease protocol in every order of events, and that plan
 	@source scripts/env.sh && cargo run --release --quiet -p muster-lease-model -- --plants
 
 MINUTES ?= 10
-fuzz: build ## run parsers and decoders with damaged inputs, each for MINUTES=10
+fuzz: setup ## run parsers and decoders with damaged inputs, each for MINUTES=10
 	@scripts/fuzz.sh $(MINUTES)
 
 check: setup ## check format, lints, rustdoc, dependencies, spelling and repository rules; edits nothing
 	@scripts/check.sh
 
 fix: setup ## apply the formatter and clippy's suggestions
-	@source scripts/env.sh && cargo clippy --release --workspace --all-targets --fix --allow-dirty --allow-staged
+	@source scripts/env.sh && cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	@source scripts/env.sh && cargo fmt --all
 
 bench: build ## run the benchmarks of docs/src/contributing/benchmarks.md on this machine
@@ -101,5 +120,5 @@ docs: ## build the book in target/book (needs mdbook)
 	@command -v mdbook >/dev/null || { echo "error: mdbook is not installed" >&2; echo "hint: cargo install mdbook, or read docs/src as it is" >&2; exit 1; }
 	@mdbook build docs
 
-clean: ## remove this checkout's binaries and book, but not the shared cache in ~/.cache/muster
+clean: ## remove this checkout's build results, but not the shared cache in ~/.cache/muster
 	@rm -rf target

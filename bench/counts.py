@@ -338,11 +338,13 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--tasks", type=int, default=60, help="measured tasks (default: %(default)s)")
     parser.add_argument("--calls", action="store_true", help="also list the system calls of each process")
+    parser.add_argument("--short", action="store_true", help="only the counts that do not depend on optimisation")
     args = parser.parse_args()
     if args.tasks < WINDOW:
         parser.error(f"--tasks must be at least {WINDOW}")
     figures: Figures = {}
-    for what, measure in ("calls, syncs, bytes", traced), ("allocations", untraced), ("instructions", instructions):
+    measures = ("calls, syncs, bytes", traced), ("allocations", untraced), ("instructions", instructions)
+    for what, measure in measures[:1] if args.short else measures:
         with tempfile.TemporaryDirectory(prefix="muster-counts-") as top:
             try:
                 figures.update(measure(Path(top).resolve(), args))

@@ -19,19 +19,17 @@ from dataclasses import dataclass
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-RELEASE = "931d86d"
+RELEASE = "93e3b41"
 Figures = dict[str, float]
 
 # The options of each benchmark for both binaries: in a full run, and in a short one.
 OPTIONS = {
-    "dispatch": ("--runs 1", "--runs 1 --tasks 2000"),
+    "dispatch": ("--runs 1 --members 3", "--runs 1 --members 3 --tasks 2000"),
     "latency": ("", "--count 50"),
     "raft": ("--seconds 3", "--seconds 1"),
-    "store": ("--runs 2", "--runs 1 --size 128MiB"),
+    "store": ("--runs 2", "--runs 1 --size 128MiB --small-files 1000"),
     "start": ("", ""),
 }
-# Options that the released binary does not have.
-NEW_OPTIONS = {"dispatch": ("--members 3", "--members 3"), "store": ("", "--small-files 1000")}
 
 
 @dataclass(frozen=True)
@@ -156,8 +154,6 @@ def main() -> None:
             for side in sorted(binaries, reverse=number % 2 == 0):
                 print(f"{bench}, round {number + 1} of {rounds}: {side}", file=sys.stderr)
                 options = ["--dir", args.dir, *OPTIONS[bench][args.short].split()]
-                if side != "released" and bench in NEW_OPTIONS:
-                    options += NEW_OPTIONS[bench][args.short].split()
                 time.sleep(args.pause)
                 for name, value in measure(binaries[side], bench, options).items():
                     found[side][f"{bench}.{name}"].append(value)

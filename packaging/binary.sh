@@ -8,7 +8,7 @@
 #   --record    for packaging/profile.sh: a program that counts its branches into files in DIR
 #
 # Zig has the headers of each glibc version and a static C++ library. cargo-zigbuild makes cargo use
-# it. Both come from PyPI. All results are in the cache, apart from those of `make build`: the first
+# it. Both come from PyPI. All results are in target/package, apart from those of `make build`: the first
 # call takes about 30 minutes on two cores, and later ones only compile what has changed.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -72,7 +72,7 @@ fi
 
 export PATH="$tools/bin:$PATH" CARGO_ZIGBUILD_PYTHON_PATH="$tools/bin/python3"
 export CARGO_ZIGBUILD_CACHE_DIR="$MUSTER_CACHE" ZIG_GLOBAL_CACHE_DIR="$MUSTER_CACHE/zig"
-export CARGO_TARGET_DIR="$MUSTER_CACHE/target-package"
+export CARGO_TARGET_DIR="$PWD/target/package"
 # Line numbers in the package with debug symbols. Zig always adds debug information to C and C++, which
 # would take gigabytes with all types.
 export CARGO_PROFILE_RELEASE_DEBUG=line-tables-only
@@ -84,22 +84,16 @@ flock 9
 [ -d "$CARGO_TARGET_DIR/$target" ] \
     || echo "package: compiling muster for $target; the first time takes about 30 minutes on two cores" >&2
 
-# The RocksDB of `make build` was compiled with the C++ library of this machine, so Zig compiles another.
-unset ROCKSDB_LIB_DIR ROCKSDB_STATIC
-if [ -n "${MUSTER_ROCKSDB:-}" ]; then
-    export MUSTER_ROCKSDB="$MUSTER_ROCKSDB-zig$zig-$target.$GLIBC"
-    python3 scripts/rocksdb.py "$target.$GLIBC" >&2 9>&-
-    [ ! -e "$MUSTER_ROCKSDB/librocksdb.a" ] || export ROCKSDB_LIB_DIR="$MUSTER_ROCKSDB" ROCKSDB_STATIC=1
-fi
+# The RocksDB of `make build` needs the C++ library of GCC, so Zig compiles another.
+ROCKSDB_LIB_DIR=$(python3 scripts/rocksdb.py --zig "$target.$GLIBC" 9>&-)
+export ROCKSDB_LIB_DIR ROCKSDB_STATIC=1
 if [ -n "$variant" ]; then
     export RUSTC_WRAPPER="$PWD/packaging/rustc.sh" CARGO_PROFILE_RELEASE_LTO=fat
     export RUSTFLAGS="${RUSTFLAGS:+$RUSTFLAGS }--cfg=$variant"
 fi
-python3 scripts/source_times.py "$CARGO_TARGET_DIR" >&2
 # shellcheck disable=SC2086  # the flags must be split into words
 cargo zigbuild ${MUSTER_CARGO_FLAGS:---locked} --release --target "$target.$GLIBC" \
     --package muster --bin muster >&2 9>&-
-python3 scripts/source_times.py "$CARGO_TARGET_DIR" >&2
 
 binary="$CARGO_TARGET_DIR/$target/release/muster"
 packaging/requirements.py "$binary" --glibc "$GLIBC" --no-cxx >&2

@@ -96,7 +96,6 @@ Installed-Size: $(du -sk --exclude=DEBIAN "$1" | cut -f1)
 Depends: $3
 Section: $4
 Priority: optional
-Homepage: https://github.com/muster-cluster/muster
 Description: $5
 TXT
 }

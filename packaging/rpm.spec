@@ -12,7 +12,6 @@ Version: %{muster_version}
 Release: 1
 Summary: Distributed worker cluster with GPU-aware scheduling
 License: Apache-2.0
-URL: https://github.com/muster-cluster/muster
 Group: System Environment/Daemons
 
 %description

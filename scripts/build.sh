@@ -1,62 +1,35 @@
 #!/usr/bin/env bash
-# Builds muster, muster-bench and the emulator muster-cloud-metadata into target/release/ of this
-# checkout. Called by make.
-# scripts/env.sh documents the cache with all other build results.
+# Builds muster, muster-bench and the emulator muster-cloud-metadata, and prints the path of muster.
 #
-#   scripts/build.sh        optimised, into target/release/
-#   scripts/build.sh tests  the same, and the test programs, which use the cores that would be idle
-#   scripts/build.sh debug  only muster, without optimisation, into target/debug/: takes half the time
+#   scripts/build.sh release   optimised, into target/release
+#   scripts/build.sh debug     as `cargo build` does, into target/debug
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
-profile=release output=release
-binaries=(muster muster-bench muster-cloud-metadata)
-targets=("${binaries[@]/#/--bin=}")
-case "${1:-release}" in
-release) minutes="15 to 25" ;;
-tests)
-    targets=(--bins --tests)
-    minutes="20 to 35"
-    ;;
-debug)
-    profile=dev output=debug
-    binaries=(muster)
-    targets=(--bin=muster)
-    minutes="5 to 10"
-    ;;
+case "${1:-}" in
+release) profile=release minutes=20 ;;
+debug) profile=dev minutes=7 ;;
 *)
-    echo "error: unknown build \"$1\"" >&2
-    echo "hint: scripts/build.sh [release|tests|debug]" >&2
+    echo "usage: scripts/build.sh release|debug" >&2
     exit 2
     ;;
 esac
-
-# The first build takes long, so the user is told what to expect.
-if [ ! -d "$CARGO_TARGET_DIR/$output" ]; then
-    cat >&2 <<TXT
-build: first build on this machine ($(nproc) cores), into $MUSTER_CACHE
-build: about 450 Rust crates take $minutes minutes on two free cores
-build: later builds use the cache and take seconds to minutes
-TXT
+target=$(cargo metadata --no-deps --format-version 1 \
+    | python3 -c 'import json, sys; print(json.load(sys.stdin)["target_directory"])')
+if [ ! -e "$target/$1/muster" ]; then
+    echo "build: the first build takes about $minutes minutes on two cores" >&2
+    [ -d "$MUSTER_CACHE/rocksdb" ] || command -v micromamba mamba conda >/dev/null \
+        || echo "build: RocksDB adds 8 minutes, once; with micromamba or conda, it would be downloaded" >&2
 fi
 
-# --workspace enables the same crate features as in the tests, so that nothing is compiled twice.
-# All checkouts share the target directory: the lock prevents copying the binaries of another
-# checkout.
-mkdir -p "$MUSTER_CACHE" "target/$output"
-exec 9>"$MUSTER_CACHE/build.lock"
-flock 9
+# With --workspace, other crates have the same features as in the tests, so nothing is compiled twice.
 # shellcheck disable=SC2086  # the flags must be split into words
-cargo build ${MUSTER_CARGO_FLAGS:-} --profile "$profile" --workspace "${targets[@]}" 9>&-
-python3 scripts/source_times.py "$CARGO_TARGET_DIR"
-
-# The copy is renamed when it is complete: a running daemon keeps its old file, and no reader gets
-# an incomplete one. An equal file is not replaced, so that its modification time shows when the
-# program changed.
-for binary in "${binaries[@]}"; do
-    if ! cmp -s "$CARGO_TARGET_DIR/$output/$binary" "target/$output/$binary"; then
-        cp "$CARGO_TARGET_DIR/$output/$binary" "target/$output/.$binary.$$"
-        mv -f "target/$output/.$binary.$$" "target/$output/$binary"
-    fi
-done
+cargo build ${MUSTER_CARGO_FLAGS:-} --profile "$profile" --workspace \
+    --bin muster --bin muster-bench --bin muster-cloud-metadata >&2
+# The manual names this place, also for users who have chosen another target directory.
+if [ ! "$target" -ef target ]; then
+    mkdir -p "target/$1"
+    cp --remove-destination "$target/$1"/muster{,-bench,-cloud-metadata} "target/$1"
+fi
+echo "$PWD/target/$1/muster"

@@ -14,4 +14,4 @@ esac
 # Another seed than in `make test`, which repeats the same inputs for a day.
 export MUSTER_FUZZ_SECONDS=$((60 * $1)) MUSTER_FUZZ_SEED="${MUSTER_FUZZ_SEED:-$(date +%s)}"
 echo "seed: MUSTER_FUZZ_SEED=$MUSTER_FUZZ_SEED"
-exec scripts/test.sh --profile fuzz -p muster-core -p muster-coordinator -p muster-worker -E 'test(fuzz_)'
+NEXTEST_PROFILE=fuzz exec scripts/test-rust.sh --release fuzz_

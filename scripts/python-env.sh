@@ -16,7 +16,7 @@
 #   scripts/python-env.sh serving   examples/serve, websockets and grpcio, for `make test`
 #   scripts/python-env.sh embedding the same with onnxruntime, for `make test-serving`
 #   scripts/python-env.sh ansible   Ansible and ansible-lint, for the collection in ansible/
-#   scripts/python-env.sh lint      ruff and mypy, for `make check`
+#   scripts/python-env.sh lint      ruff, mypy and typos, for `make check`
 #   scripts/python-env.sh k8s       kubernetes-validate, for `make check`
 #   scripts/python-env.sh pytest    pytest with xdist, which tests/real runs as a job
 #   scripts/python-env.sh torch     examples/torch-ddp, examples/hf-trainer and `make test-real` (6 GB, only on
@@ -94,7 +94,7 @@ ansible)
 lint)
     venv="$MUSTER_CACHE/venv-lint"
     requirements=(python/requirements-lint.txt)
-    what="ruff and mypy into $venv (about 90 MB, once)"
+    what="ruff, mypy and typos into $venv (about 90 MB, once)"
     ;;
 k8s)
     venv="$MUSTER_CACHE/venv-k8s"

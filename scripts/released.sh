@@ -2,7 +2,7 @@
 # Prints the path of the `muster` binary of an earlier commit, and builds it from the history if it
 # is not in the cache:
 #
-#   scripts/released.sh 931d86d
+#   scripts/released.sh 93e3b41
 #
 # For tests of rolling upgrades, package upgrades and paired benchmarks. With --cached it never
 # builds: it prints the path, or fails if the binary is not there.
@@ -32,22 +32,13 @@ if ! commit=$(git rev-parse --verify --quiet "$1^{commit}"); then
     exit 1
 fi
 
-# Third-party crates are compiled once for both versions. The crates of the released version get a
-# different setting, so that their results do not replace those of this checkout. The lock prevents
-# other builds from copying this binary.
+mkdir -p "$(dirname "$binary")"
 source=$(mktemp -d "$MUSTER_CACHE/released-XXXXXX")
 trap 'rm -rf "$source"' EXIT
 git archive "$commit" | tar -x -C "$source"
-exec 9>"$MUSTER_CACHE/build.lock"
-flock 9
-echo "released: building $1, once" >&2
-flags=()
-for crate in $(cargo metadata --no-deps --format-version 1 --manifest-path "$source/Cargo.toml" \
-    | python3 -c 'import json, sys; print(*(crate["name"] for crate in json.load(sys.stdin)["packages"]))'); do
-    flags+=(--config "profile.release.package.$crate.codegen-units=15")
-done
-cargo build "${flags[@]}" --release --locked --manifest-path "$source/Cargo.toml" --bin muster >&2 9>&-
-mkdir -p "$(dirname "$binary")"
-cp "$CARGO_TARGET_DIR/release/muster" "$binary.part"
+echo "released: building $1, once; this takes about 40 minutes on two cores" >&2
+# In its own directory, the commit has its own settings of Cargo.
+(cd "$source" && cargo build --release --locked --target-dir target --bin muster >&2)
+cp "$source/target/release/muster" "$binary.part"
 mv "$binary.part" "$binary"
 echo "$binary"

@@ -20,23 +20,16 @@ code() {
 #    map. Their manifests exclude such crates; this check also covers the standard library, and is
 #    faster than the compiler.
 report "core and worker/agent must be pure: no runtime, network, disk, clock, randomness or unordered map" "$(
-    code 'core/src/*.rs' 'worker/agent/src/*.rs' \
+    code 'core/*.rs' 'worker/agent/src/*.rs' \
         | grep -E '\b(tokio|tonic|rocksdb|openraft)\b|SystemTime::now|Instant::now|thread_rng|std::(fs|net)\b|\bHash(Map|Set)\b'
 )"
-report "the state must not use the rules of time zones, which differ between programs" "$(
-    code 'core/src/state/*.rs' | grep -E '\bCalendar\b'
-)"
-# 2. Only one folder uses openraft.
-report "only coordinator/src/raft/ may use openraft" "$(
-    code '*.rs' | grep -E '\bopenraft\b' | grep -vE '^coordinator/src/raft(/|\.rs:)'
-)"
-# 3. No unfinished code is merged.
+# 2. No unfinished code is merged.
 report "unfinished code" "$(code '*.rs' | grep -E '\b(todo|unimplemented)!')"
-# 4. The manifests of crates inherit versions from the workspace.
+# 3. The manifests of crates inherit versions from the workspace.
 report "versions belong to [workspace.dependencies] in Cargo.toml" "$(
     git ls-files -co --exclude-standard -- '*/Cargo.toml' | xargs -r grep -HnE '^[a-z0-9_-]+ *= *("|\{ *version)' | grep -vE ':(name|path|version|description|edition|license|rust-version|harness|build|repository) *='
 )"
-# 5. Comments, strings and documentation use plain words. Golden and released data never change.
+# 4. Comments, strings and documentation use plain words. Golden and released data never change.
 #    Each row has a word and what to write. The brackets prevent a match in this file.
 plain_words='
 me[n]d(s|ed|ing)?          fix
@@ -66,7 +59,7 @@ report "use plain words" "$(
         [ -z "$word" ] || sed -nE "s/^([^:]+:[0-9]+:).*\\b($word)\\b.*/\\1 \"\\2\": write $alternative/Ip" <<<"$prose"
     done <<<"$plain_words"
 )"
-# 6. Lines of documentation have at most 100 columns, except in tables, links, examples and the
+# 5. Lines of documentation have at most 100 columns, except in tables, links, examples and the
 #    generated usage of a command.
 # shellcheck disable=SC2016  # the backticks are part of the pattern
 report "lines over 100 columns" "$(

@@ -33,7 +33,6 @@ have_libclang() {
 command -v gcc >/dev/null 2>&1 || need gcc "compiles the C parts of RocksDB's dependencies, and links"
 command -v g++ >/dev/null 2>&1 || need g++ "compiles RocksDB (C++20), the store of the Raft log"
 command -v make >/dev/null 2>&1 || need make "runs all builds and checks"
-command -v ccache >/dev/null 2>&1 || need ccache "caches RocksDB's objects: a rebuild takes one minute instead of fifteen"
 have_libclang || need libclang-dev "reads RocksDB's C header (bindgen); without it the build fails after 24 s"
 command -v python3 >/dev/null 2>&1 || need python3 "runs the demo's tasks"
 if ! { command -v python3 >/dev/null 2>&1 && python3 -c 'import venv, ensurepip' >/dev/null 2>&1; }; then
@@ -86,8 +85,3 @@ if [ "$(printf '%s\n%s\n' "$want" "${have%%-*}" | sort -V | head -n 1)" != "$wan
 fi
 
 mkdir -p "$MUSTER_CACHE"
-
-# --- 4. RocksDB, once for all builds ---
-# The name of its directory depends on the compiler, which may have just been installed.
-. scripts/env.sh
-[ -n "${ROCKSDB_LIB_DIR:-}" ] || python3 scripts/rocksdb.py

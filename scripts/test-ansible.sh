@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the Ansible collection in ansible/ with the binary of `make build`. Tests without their tools are
+# Tests the Ansible collection in ansible/. Tests without their tools are
 # skipped with the reason.
 #
 #   scripts/test-ansible.sh          on up to 10 test hosts that boot systemd: about 25 minutes on two cores
@@ -10,7 +10,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
-export MUSTER_BIN="${MUSTER_BIN:-$PWD/target/release/muster}" PYTHONDONTWRITEBYTECODE=1 PYTHONWARNINGS=ignore
+use_program
+export PYTHONDONTWRITEBYTECODE=1 PYTHONWARNINGS=ignore
 if ! tools=$(scripts/python-env.sh ansible); then
     echo "ansible: the tests of the collection are skipped, because Ansible could not be installed" >&2
     exit 0

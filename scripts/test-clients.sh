@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Generates clients from coordinator/openapi.json with the usual generators, and runs a job with
-# them. Also runs examples/airflow with Airflow. Needs the binary of `make build`. `make test` tests
+# them. Also runs examples/airflow with Airflow. `make test` tests
 # the clients in TypeScript and of openapi-python-client.
 #
 # Missing tools are installed into the cache: grpcurl, Go and Java from conda-forge, if there is a
@@ -11,7 +11,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
-export MUSTER_BIN="${MUSTER_BIN:-$PWD/target/release/muster}" PYTHONDONTWRITEBYTECODE=1
+use_program
+export PYTHONDONTWRITEBYTECODE=1
 failed=0
 
 # --- The Airflow operator ---

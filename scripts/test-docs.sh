@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
-# Installs the tools that the examples of the documentation need, and runs the examples. Needs the
-# binary of `make build`. Examples whose tool cannot be installed are skipped with a reason.
+# Installs the tools that the examples of the documentation need, and runs the examples.
+# Examples whose tool cannot be installed are skipped with a reason.
 # Arguments are passed to scripts/doc_examples.py.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
+use_program
 
 # With systemd, the package would start nginx on port 80.
 if ! PATH="$PATH:/usr/sbin" command -v nginx >/dev/null 2>&1 &&

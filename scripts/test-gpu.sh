@@ -20,11 +20,11 @@ esac
 command -v nvidia-smi >/dev/null 2>&1 && nvidia-smi --query-gpu=index,name,uuid,driver_version,mig.mode.current --format=csv >&2
 
 # 1. The worker's calls, with this library.
-MUSTER_TEST_NVML=$library cargo test --release --quiet -p muster-worker --test gpu
+MUSTER_TEST_NVML=$library cargo test --quiet --test gpu
 
 # 2. A worker with real GPUs: a task sees only its assigned GPU, and a task without GPUs sees none.
-muster=$PWD/target/release/muster
-[ -x "$muster" ] || skip "step 2 needs $muster: run 'make build' first"
+use_program
+muster=$MUSTER_BIN
 dir=$(mktemp -d)
 export MUSTER_CONFIG_DIR=$dir/config
 "$muster" dev --data-dir "$dir/m" --listen 127.0.0.1:7979 >"$dir/log" 2>&1 &

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Runs unchanged public programs as jobs, interrupts them, and compares the results with a run outside of
-# Muster. Needs the binary of `make build`. Arguments are names of programs (tests/real/test_NAME.py):
+# Muster. Arguments are names of programs (tests/real/test_NAME.py):
 #
-#   scripts/test-real.sh                  those that are not part of `make test` (installs about 6 GB once)
+#   scripts/test-real.sh                  all (installs about 6 GB once)
 #   scripts/test-real.sh joblib make      only these
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
-[ "$#" -gt 0 ] || set -- cargo torchrun torchrun_containers lightning trainer ray jupyter tensorboard
+[ "$#" -gt 0 ] || set -- joblib pytest make cargo torchrun torchrun_containers lightning trainer ray jupyter tensorboard
 small=() large=() # the large environment is installed only if a program needs it
 for program in "$@"; do
     [ -e "tests/real/test_$program.py" ] || {
@@ -20,7 +20,8 @@ for program in "$@"; do
     *) large+=("test_$program") ;;
     esac
 done
-export MUSTER_BIN="${MUSTER_BIN:-$PWD/target/release/muster}" PYTHONDONTWRITEBYTECODE=1
+use_program
+export PYTHONDONTWRITEBYTECODE=1
 
 failed=0
 run() { # run PATHS TEST…: the programs and python3 are found through PATH

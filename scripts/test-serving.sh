@@ -1,12 +1,15 @@
 #!/usr/bin/env bash
-# Runs unchanged servers from PyPI as services. Needs the binary of `make build`.
+# Runs unchanged servers from PyPI as services.
 #
-#   scripts/test-serving.sh        examples/serve, WebSockets, events and gRPC; part of `make test`
+#   scripts/test-serving.sh        examples/serve, WebSockets, events and gRPC
+#   scripts/test-serving.sh short  only WebSockets and events; part of `make test`
 #   scripts/test-serving.sh all    also an embedding model from Hugging Face; `make test-serving`
 set -euo pipefail
 cd "$(dirname "$0")/.."
+. scripts/env.sh
 
-export MUSTER_BIN="${MUSTER_BIN:-$PWD/target/release/muster}" PYTHONDONTWRITEBYTECODE=1
+use_program
+export PYTHONDONTWRITEBYTECODE=1
 export PYTHONPATH="$PWD/tests/serving:$PWD/tests/real"
 failed=0
 
@@ -20,6 +23,10 @@ run() { # run ENVIRONMENT TEST…
         echo "${*:2}: skipped, PyPI cannot be reached" >&2
     fi
 }
-run serving test_example test_streams
+if [ "${1:-}" = short ]; then
+    run serving -k websocket test_streams
+else
+    run serving test_example test_streams
+fi
 [ "${1:-}" != all ] || run embedding test_embeddings
 exit "$failed"

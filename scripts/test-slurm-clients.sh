@@ -1,14 +1,16 @@
 #!/usr/bin/env bash
 # Runs the commands of `muster compat slurm install` as scripts do, and unchanged clients of Slurm from
-# PyPI with them. Needs the binary of `make build`.
+# PyPI with them.
 #
-#   scripts/test-slurm-clients.sh        the commands, submitit and simple-slurm; part of `make test`
+#   scripts/test-slurm-clients.sh        the commands, submitit and simple-slurm
+#   scripts/test-slurm-clients.sh short  only the commands; part of `make test`
 #   scripts/test-slurm-clients.sh all    also dask-jobqueue and Snakemake; part of `make test-clients`
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
-export MUSTER_BIN="${MUSTER_BIN:-$PWD/target/release/muster}" PYTHONDONTWRITEBYTECODE=1
+use_program
+export PYTHONDONTWRITEBYTECODE=1
 export PYTHONPATH="$PWD/tests/clients/slurm:$PWD/tests/real"
 failed=0
 python3 -m unittest --verbose test_commands || failed=1
@@ -23,6 +25,6 @@ run() { # run ENVIRONMENT TEST…
         echo "${*:2}: skipped, PyPI cannot be reached" >&2
     fi
 }
-run slurm test_submitit test_simple_slurm
+[ "${1:-}" = short ] || run slurm test_submitit test_simple_slurm
 [ "${1:-}" != all ] || run workflows test_dask test_snakemake
 exit "$failed"

@@ -3,6 +3,7 @@
 # Chromium. If a tool is missing and cannot be installed, it prints the reason and exits with 0.
 #
 #   scripts/test-ui.sh          each page, markup as text, keyboard, accessibility, updates, roles
+#   scripts/test-ui.sh --short  only each page; part of `make test`
 #   scripts/test-ui.sh --long   also the death of the leader and large clusters; writes the screenshots
 #
 # MUSTER_BIN selects another binary, and MUSTER_FAKE_NVML another build of the emulated GPU driver.
@@ -27,19 +28,21 @@ fi
 MUSTER_UI_MODULES=$(scripts/node-env.sh ui) || skip "playwright-core and axe-core are missing"
 [ "$(node -p 'parseInt(process.versions.node)')" -ge 20 ] || skip "playwright-core needs Node.js 20 or later"
 MUSTER_CHROMIUM=$(command -v chromium)
-export MUSTER_UI_MODULES MUSTER_CHROMIUM MUSTER_BIN="${MUSTER_BIN:-$PWD/target/release/muster}"
+use_program
+export MUSTER_UI_MODULES MUSTER_CHROMIUM
 
-files=(pages)
+files=(pages) only=()
+[ "${1:-}" != --short ] || only=(--test-name-pattern "^each page")
 if [ "${1:-}" = --long ]; then
     files+=(failover large screenshots)
     if [ -z "${MUSTER_FAKE_NVML:-}" ]; then
-        cargo build --release --quiet -p muster-fake-nvml
-        export MUSTER_FAKE_NVML="$CARGO_TARGET_DIR/release/libmuster_fake_nvml.so"
+        cargo build --quiet --target-dir target -p muster-fake-nvml
+        export MUSTER_FAKE_NVML="$PWD/target/debug/libmuster_fake_nvml.so"
     fi
 fi
 failed=0
 for file in "${files[@]}"; do
-    node --test-reporter=spec "tests/ui/$file.test.mjs" || failed=1
+    node --test-reporter=spec "${only[@]}" "tests/ui/$file.test.mjs" || failed=1
 done
 # With 256 colours, a screenshot has a third of its size.
 if [ "${1:-}" = --long ] && command -v pngquant >/dev/null 2>&1; then

@@ -1,0 +1,11 @@
+#!/usr/bin/env bash
+# `make test-all`: the gate and each suite in full, before a release. It takes hours.
+set -uo pipefail
+cd "$(dirname "$0")/.." || exit 1
+. scripts/steps.sh
+
+for target in check test test-{upgrade,full,docs,real,clients,serving,slurm,counts,packages,ui,ansible,gpu} \
+    sim sim-plants model fuzz chaos; do
+    step "$target" make "$target"
+done
+summary

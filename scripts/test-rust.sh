@@ -1,0 +1,55 @@
+#!/usr/bin/env bash
+# Runs all Rust tests, also those of clusters, and installs the peers that they use. Arguments are passed to
+# the test runner: scripts/test-rust.sh failover
+set -euo pipefail
+cd "$(dirname "$0")/.."
+. scripts/env.sh
+
+export MUSTER_SCALE="${MUSTER_SCALE:-gate}"
+PATH="$(scripts/python-env.sh):$PATH"
+export PATH
+# Two tests need torch, which is too large (6 GB) to install automatically. They run if
+# scripts/python-env.sh torch has installed it.
+[ ! -e "$MUSTER_CACHE/venv-torch/.stamp" ] || export MUSTER_TORCH="$MUSTER_CACHE/venv-torch/bin"
+use_program
+MUSTER_MOTO="$(scripts/python-env.sh moto)/moto_server"
+export MUSTER_MOTO
+# Tools that check the REST API and the metrics. Without them these tests are skipped with a reason.
+MUSTER_API_CHECKS="$(scripts/python-env.sh api)" || MUSTER_API_CHECKS=""
+MUSTER_PROMTOOL="$(scripts/promtool.sh)" || MUSTER_PROMTOOL=""
+export MUSTER_API_CHECKS MUSTER_PROMTOOL
+MUSTER_OPENLINEAGE="$(scripts/python-env.sh lineage)" || MUSTER_OPENLINEAGE=""
+export MUSTER_OPENLINEAGE
+# An identity provider, for tests of logins.
+MUSTER_OIDC="$(scripts/node-env.sh oidc)" || MUSTER_OIDC=""
+export MUSTER_OIDC
+# The generator of the Python client, for a test and a guide. It is last in PATH, because its
+# directory has a python3 too.
+MUSTER_CLIENTS="$(scripts/python-env.sh clients)" || MUSTER_CLIENTS=""
+export MUSTER_CLIENTS PATH="$PATH${MUSTER_CLIENTS:+:$MUSTER_CLIENTS}"
+scripts/chaos-tools.sh
+scripts/container-tools.sh
+scripts/slurm-tools.sh
+
+# The simulator uses fixed seeds, and additional ones that change every day.
+# shellcheck disable=SC2017  # the division rounds to whole days
+export MUSTER_SEEDS_FROM="${MUSTER_SEEDS_FROM:-$(($(date +%s) / 86400 * 1000))}"
+echo "simulator seeds of today: MUSTER_SEEDS_FROM=$MUSTER_SEEDS_FROM repeats them"
+
+# The long versions of tests take longer than the default time limit of a test.
+[ "${MUSTER_SCALE:-}" != full ] || export NEXTEST_PROFILE="${NEXTEST_PROFILE:-full}"
+
+# shellcheck disable=SC2206  # the flags must be split into words
+flags=(${MUSTER_CARGO_FLAGS:-} --workspace --lib --bins --test '*' --no-fail-fast)
+# Tests with processes mostly wait, so there are more of them than cores.
+threads=$(($(nproc) + 1))
+if ! cargo nextest --version >/dev/null 2>&1; then
+    RUST_TEST_THREADS="${RUST_TEST_THREADS:-$threads}" exec cargo test "${flags[@]}" "$@"
+fi
+# Only the report of this runner has the output of tests that pass.
+report="target/nextest/${NEXTEST_PROFILE:-default}/junit.xml"
+rm -f "$report"
+status=0
+NEXTEST_TEST_THREADS="${NEXTEST_TEST_THREADS:-$threads}" cargo nextest run "${flags[@]}" "$@" || status=$?
+[ ! -e "$report" ] || sed -nE 's/^( *<system-err>)?(skipped: .*)/\2/p' "$report"
+exit "$status"
