@@ -1,8 +1,5 @@
-//! Tests that the definition of the settings agrees with the code and with
-//! `docs/src/reference/configuration.md`.
-//!
-//! They also generate the tables of that page. A marker precedes each table, and the text around
-//! the tables is written by hand.
+//! Generates `docs/src/reference/settings.md`, the list of all settings, and tests that the
+//! definition of the settings agrees with that page and with the code.
 
 use super::coordinator::CoordinatorFile;
 use super::flags::{Flags, Settings};
@@ -10,27 +7,31 @@ use super::gateway::GatewayFile;
 use super::layers::merge;
 use super::setting::{Kind, Section, Setting, Unset};
 use super::worker::WorkerFile;
-use std::fmt::Debug;
+use std::collections::BTreeSet;
+use std::fmt::{Debug, Write};
 
-const PAGE: &str = "../docs/src/reference/configuration.md";
+const PAGE: &str = "../docs/src/reference/settings.md";
+const INTRODUCTION: &str = "\
+# All settings
+
+This page is generated from the program. [Configuration](configuration.md) explains how to set the
+values, and which of them must be the same on all members.
+";
+const DAEMONS: [(&str, &[Section]); 3] = [
+    (CoordinatorFile::COMMAND, CoordinatorFile::SECTIONS),
+    (WorkerFile::COMMAND, WorkerFile::SECTIONS),
+    (GatewayFile::COMMAND, GatewayFile::SECTIONS),
+];
 
 #[test]
-fn configuration_page_has_all_settings() {
-    let old = std::fs::read_to_string(PAGE).expect("the page");
-    let mut page = old.clone();
-    for section in CoordinatorFile::SECTIONS.iter().chain(WorkerFile::SECTIONS).chain(GatewayFile::SECTIONS) {
-        let marker = format!("<!-- settings: {} -->", section.name());
-        let (before, after) = page.split_once(&marker).unwrap_or_else(|| panic!("{PAGE} has no {marker}"));
-        let rest: Vec<&str> = after.trim_start().lines().skip_while(|line| line.starts_with('|')).collect();
-        page = format!("{before}{marker}\n\n{}\n{}\n", table(section), rest.join("\n").trim_start());
-    }
-    let page = format!("{}\n", page.trim_end());
+fn settings_page_has_all_settings() {
+    let page = page();
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(PAGE, page).expect("the page is written");
     } else {
         assert!(
-            page == old,
-            "docs/src/reference/configuration.md is outdated; update it: UPDATE_DOCS=1 cargo test -p muster configuration_page"
+            std::fs::read_to_string(PAGE).is_ok_and(|old| old == page),
+            "docs/src/reference/settings.md is outdated; update it: UPDATE_DOCS=1 cargo test settings_page"
         );
     }
 }
@@ -92,6 +93,29 @@ fn compare_defaults<T: Settings, C: Debug + PartialEq>(required: &[(&str, &str)]
         let same = configure(Some((setting.variable(), value.to_owned())));
         assert_eq!(same, default, "{}", setting.name);
     }
+}
+
+/// The whole page. A section that several daemons read appears once.
+fn page() -> String {
+    let mut page = INTRODUCTION.to_owned();
+    let mut written = BTreeSet::new();
+    for section in DAEMONS.into_iter().flat_map(|(_, sections)| sections) {
+        let name = section.name();
+        if written.insert(name) {
+            let _ = write!(page, "\n## `[{name}]`\n\nRead by {}.\n\n{}", readers(name), table(section));
+        }
+    }
+    page
+}
+
+/// The commands that read the section `name`.
+fn readers(name: &str) -> String {
+    let commands: Vec<String> = DAEMONS
+        .into_iter()
+        .filter(|(_, sections)| sections.iter().any(|section| section.name() == name))
+        .map(|(command, _)| format!("`muster {command}`"))
+        .collect();
+    commands.join(", ")
 }
 
 fn table(section: &Section) -> String {
