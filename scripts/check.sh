@@ -6,7 +6,15 @@ cd "$(dirname "$0")/.." || exit 1
 . scripts/steps.sh
 
 # shellcheck disable=SC2206  # the flags must be split into words
-flags=(${MUSTER_CARGO_FLAGS:-} --workspace --quiet)
+flags=(${MUSTER_CARGO_FLAGS:-} --workspace --quiet --keep-going)
+
+# `-D warnings` would stop at the first crate, and share no results with a plain `cargo clippy`.
+no_warnings() {
+    local output status=0
+    output=$("$@" --color never 2>&1) || status=$?
+    [ -z "$output" ] || echo "$output"
+    ! grep -q '^warning' <<<"$output" && return "$status"
+}
 
 step rules scripts/repository_rules.sh
 step links scripts/doc_links.py
@@ -16,10 +24,10 @@ step scripts scripts/lint-scripts.sh
 step models scripts/python_models.py --check
 step manifest scripts/linter.sh kubernetes-validate --strict packaging/container/kubernetes.yaml
 step deny scripts/deny.sh
+step clippy no_warnings cargo clippy "${flags[@]}" --all-targets
 # Only the pattern selects the tests that `cargo test` leaves out.
-step clippy cargo clippy "${flags[@]}" --all-targets -- -D warnings
-step clippy-tests cargo clippy "${flags[@]}" --test '*' -- -D warnings
-step rustdoc env RUSTDOCFLAGS="-D warnings" cargo doc "${flags[@]}" --no-deps
+step clippy-tests no_warnings cargo clippy "${flags[@]}" --test '*'
+step rustdoc no_warnings cargo doc "${flags[@]}" --no-deps
 mkdir -p target
 step sbom packaging/sbom.py "$(uname -m)-unknown-linux-gnu" dev target/muster.cdx.json
 

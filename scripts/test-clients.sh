@@ -38,7 +38,7 @@ if [ "${#missing[@]}" -gt 0 ] && command -v micromamba >/dev/null 2>&1; then
     fi
     PATH="$conda/bin:$PATH"
 fi
-scripts/doc_examples.py docs/src/reference/grpc.md || failed=1
+scripts/doc_examples.py docs/src/reference/api.md || failed=1
 if ! command -v java >/dev/null 2>&1; then
     echo "openapi-generator: skipped, it needs Java (apt-get install default-jre-headless)" >&2
 else

@@ -1,4 +1,4 @@
-# Three members, and workers in the pool `pods`. docs/src/operations/kubernetes.md has the steps.
+# Three members, and workers in the pool `pods`. docs/src/operations/install.md has the steps.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: muster}

@@ -1,6 +1,6 @@
 //! The definition of a setting: its key, flag, default and description, in one row.
 //!
-//! The merging of settings, `--help`, `--print-config` and `docs/src/reference/configuration.md`
+//! The merging of settings, `--help`, `--print-config` and `docs/src/reference/settings.md`
 //! use the same rows, so a new setting needs one row in its section and one field in the struct
 //! that it fills.
 

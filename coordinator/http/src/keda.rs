@@ -3,7 +3,7 @@
 //!
 //! KEDA keeps the current number of replicas while a call fails. Unknown values are therefore
 //! reported as errors, never as numbers. Muster cannot choose which replica KEDA removes, so a
-//! replica that is being removed drains itself (docs/src/reference/keda.md).
+//! replica that is being removed drains itself (docs/src/reference/pools.md).
 
 use futures::Stream;
 use muster_api::service::Service;

@@ -249,7 +249,7 @@ impl Drop for Book {
 impl Book {
     /// `None` if Python is not installed.
     async fn start(secret: &std::path::Path) -> Option<(Self, SocketAddr)> {
-        let page = include_str!("../../../docs/src/reference/drivers.md");
+        let page = include_str!("../../../docs/src/reference/pools.md");
         let program = page.split_once("```python\n").unwrap().1.split_once("```").unwrap().0;
         let address = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         let child = Command::new("python3")

@@ -1,4 +1,4 @@
-"""Uses `openapi_client`, the Python client of openapi-generator, as docs/src/reference/rest.md describes it.
+"""Uses `openapi_client`, the Python client of openapi-generator, as docs/src/reference/api.md describes it.
 
 The environment has MUSTER_ADDRESS and MUSTER_TOKEN. Exits with an assertion error if something fails.
 """

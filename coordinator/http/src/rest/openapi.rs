@@ -335,7 +335,7 @@ mod tests {
         assert!(!schemas.contains("\"default\":"), "clients in TypeScript would have to write these fields");
     }
 
-    /// The section "Conventions" of `docs/src/reference/rest.md` names the same exceptions.
+    /// The section "Conventions" of `docs/src/reference/api.md` names the same exceptions.
     #[test]
     fn openapi_calls_follow_the_conventions_for_pages_and_repeated_calls() {
         let document = document();

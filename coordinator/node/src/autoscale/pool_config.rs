@@ -191,7 +191,7 @@ impl PoolsError {
             // No provider was called yet, so the cause is in the configuration or on this machine.
             Self::Driver { .. } => {
                 "correct the pool's `driver`, or create the file or variable that it names; \
-                docs/src/reference/drivers.md lists its keys"
+                docs/src/reference/pools.md lists its keys"
             }
         }
     }

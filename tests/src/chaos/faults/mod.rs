@@ -77,7 +77,7 @@ impl Injected {
 /// A kind of fault.
 pub struct Kind {
     pub name: &'static str,
-    /// Rows of the fault matrix in `docs/src/contributing/reliability.md`.
+    /// Rows of the fault matrix in `docs/src/contributing/testing.md`.
     pub rows: &'static str,
     pub on: On,
     /// Shortest and longest duration in milliseconds.

@@ -19,7 +19,7 @@ use std::fmt;
 /// A violated property.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Violation {
-    /// The invariant in `docs/src/contributing/reliability.md`: `I1` to `I21`.
+    /// The invariant in `docs/src/contributing/testing.md`: `I1` to `I21`.
     pub invariant: &'static str,
     pub text: String,
 }
