@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
-"""Runs the examples of README.md and docs/src, so that a page that no longer works fails.
+"""Runs the examples of README.md, docs/src and tests/docs/pages, so that an outdated page fails.
 
   scripts/doc_examples.py [--muster BINARY] [--long] [PAGE…]     without pages, all of them
 
-Each page becomes one shell script in which every command has the line number of the page. The pages
-run in parallel, each with its own directory, loopback addresses and cluster:
+The program is a new debug build, unless --muster or MUSTER_BIN names one. tests/docs/pages has examples
+that only serve as tests. Each page becomes one shell script, and a failure names its file and line. The
+pages run in parallel, each with its own directory, loopback addresses and cluster:
 
 - Shell examples run in the order of the page. Each command must exit with 0.
 - `muster dev`, `muster coordinator` and `muster worker --name NAME` in the foreground run in the
@@ -31,8 +32,9 @@ HTML comments in a page control this:
   Exit code 4 of `muster` (only warnings) counts as success there.
 - `<!-- needs PROGRAM -->` skips the examples below it if the program is neither installed nor next
   to the binary, and `<!-- needs root -->` for other users.
-- An example inside a comment is invisible to readers and runs like the others. It prepares what the
-  page assumes. `$REPOSITORY` is the directory of the source code.
+- `<!-- test: NAME -->` in FOLDER/PAGE.md runs the section `## NAME` of tests/docs/setup/FOLDER/PAGE.md
+  at this place. Its examples prepare what the page assumes, or check a result. `$REPOSITORY` is the
+  directory of the source code.
 """
 
 import argparse
@@ -54,6 +56,8 @@ from pathlib import Path
 from demo import processes_of
 
 ROOT = Path(__file__).resolve().parent.parent
+PAGES = ("README.md", "docs/src/**/*.md", "tests/docs/pages/*.md")
+SETUP = ROOT / "tests/docs/setup"
 LIMIT_SECONDS = 400  # for all pages together
 LONG_LIMIT_SECONDS = 3600
 PARALLEL = 8
@@ -68,6 +72,7 @@ NOT_RUN = re.compile(r"<!-- not run: \S.* -->")
 LONG = re.compile(r"<!-- long: \S.* -->")
 VARIES = re.compile(r"<!-- output varies: \S.* -->")
 NEEDS = re.compile(r"<!-- needs (\S+) -->")
+TEST = re.compile(r"<!-- test: (.+) -->")
 FILE_NAME = re.compile(r"(?:#|//) ([\w-][\w.-]*\.\w+)$")
 JOB_FILE = re.compile(r'^(tasks:|\[tasks\b|#MUSTER )|"tasks":', re.MULTILINE)
 COMMAND = re.compile(r"\bmuster [a-z-]|:7070/")
@@ -149,6 +154,38 @@ run_job() (
     command muster submit --format "$1" job --wait
 )
 """
+
+
+@dataclasses.dataclass(frozen=True)
+class Line:
+    """A line of a page or of its setup. `place` is its file and number."""
+
+    place: str
+    text: str
+
+
+def read_lines(path: Path) -> list[Line]:
+    return [Line(f"{relative(path)}:{number}", text) for number, text in enumerate(path.read_text().splitlines(), 1)]
+
+
+def with_setup(page: Path) -> list[Line]:
+    """The lines of a page, with a section of its setup in place of each marker."""
+    setup = SETUP / page.parent.name / page.name
+    sections: dict[str, list[Line]] = {}
+    section: list[Line] = []
+    for line in read_lines(setup) if setup.exists() else []:
+        if line.text.startswith("## "):
+            section = sections.setdefault(line.text.removeprefix("## "), [])
+        section.append(line)
+    lines: list[Line] = []
+    for line in read_lines(page):
+        marker = TEST.fullmatch(line.text.strip())
+        if marker and marker[1] not in sections:
+            sys.exit(f"error: {line.place}: {relative(setup)} has no unused section `## {marker[1]}`")
+        lines += sections.pop(marker[1]) if marker else [line]
+    if sections:
+        sys.exit(f"error: {relative(page)} has no marker for these sections of its setup: {', '.join(sections)}")
+    return lines
 
 
 @dataclasses.dataclass(frozen=True)
@@ -249,7 +286,7 @@ def blocks(page: str) -> Iterator[Block]:
 
 
 def page_script(examples: list[Block]) -> str:
-    """The script of a page: each command has the line number that it has in the page."""
+    """The script of a page: each command has the line number that it has in the page with its setup."""
     script = ["" for _ in range(max((b.line + b.text.count("\n") for b in examples), default=0) + 1)]
     script[0] = 'source "$HOME/preamble"; '
     uses = [block for block in examples if block.is_shell and COMMAND.search(block.text)]
@@ -282,7 +319,7 @@ class Failure:
     actual: str
 
     def __str__(self) -> str:
-        return f"{self.line}: {self.command}\n  expected: {self.expected}\n  actual: {self.actual}"
+        return f"{self.command}\n  expected: {self.expected}\n  actual: {self.actual}"
 
 
 def untested(examples: list[Block]) -> Failure | None:
@@ -292,7 +329,7 @@ def untested(examples: list[Block]) -> Failure | None:
         is_started = not block.is_script or block.is_job or (block.file is not None and block.file in commands)
         if (block.has_command or block.is_job) and not (block.runs and is_started):
             expected = "every `muster` command and job file runs"
-            hint = "prepare what it needs in a hidden example, or move the other commands to their own example"
+            hint = "prepare what it needs in tests/docs/setup, or move the other commands to their own example"
             return Failure(block.line, block.text.split("\n")[0], expected, f"it does not run\n  hint: {hint}")
     return None
 
@@ -303,7 +340,8 @@ class Page:
     def __init__(self, path: Path, home: Path, host: str, muster: Path, long: bool):
         self.path = path
         self.home = home
-        text = path.read_text()
+        self.lines = with_setup(path)
+        text = "".join(line.text + "\n" for line in self.lines)
         self.programs = f"{os.environ['PATH']}:{muster.parent}:/usr/sbin"
         text = ADDRESS.sub(host.removesuffix("1"), text).replace("muster.example", host)
         self.host = host
@@ -451,7 +489,7 @@ def run_pages(muster: Path, paths: list[Path], long: bool = False) -> int:
             pool.shutdown()
     failures = [(page, failure) for page, failure in zip(pages, results, strict=True) if failure]
     for page, failure in failures:
-        print(f"{relative(page.path)}:{failure}")
+        print(f"{page.lines[max(failure.line, 1) - 1].place}: {failure}")
     count = sum(len(page.examples) for page in pages)
     seconds = time.monotonic() - started
     print(
@@ -465,20 +503,29 @@ def relative(path: Path) -> Path:
     return path.relative_to(ROOT) if path.is_relative_to(ROOT) else path
 
 
+def build() -> Path:
+    """Builds this checkout, so that the examples never test an outdated program."""
+    built = subprocess.run([ROOT / "scripts/build.sh", "debug"], stdout=subprocess.PIPE, text=True, check=False)
+    if built.returncode != 0:
+        sys.exit(built.returncode)
+    return Path(built.stdout.strip())
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description="Runs the examples of the documentation.")
-    default = os.environ.get("MUSTER_BIN", ROOT / "target/release/muster")
-    parser.add_argument("--muster", type=Path, default=default, help="the binary")
+    default = os.environ.get("MUSTER_BIN") or None
+    parser.add_argument("--muster", type=Path, default=default, help="default: MUSTER_BIN, else a new build")
     parser.add_argument("--long", action="store_true", help="also run the examples that are marked as long")
-    parser.add_argument("pages", type=Path, nargs="*", help="default: README.md and all pages of docs/src")
+    parser.add_argument("pages", type=Path, nargs="*", help="default: README.md, docs/src and tests/docs/pages")
     options = parser.parse_args()
-    if not os.access(options.muster, os.X_OK):
-        print(f"error: {options.muster} does not exist\nhint: make build", file=sys.stderr)
+    muster = options.muster or build()
+    if not os.access(muster, os.X_OK):
+        print(f"error: {muster} is not a program\nhint: leave out --muster and MUSTER_BIN", file=sys.stderr)
         return 1
-    paths = options.pages or [ROOT / "README.md", *sorted((ROOT / "docs/src").rglob("*.md"))]
+    paths = options.pages or [path for pattern in PAGES for path in sorted(ROOT.glob(pattern))]
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: sys.exit(1))
-    return 1 if run_pages(options.muster.resolve(), [path.resolve() for path in paths], options.long) else 0
+    return 1 if run_pages(muster.resolve(), [path.resolve() for path in paths], options.long) else 0
 
 
 if __name__ == "__main__":

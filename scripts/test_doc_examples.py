@@ -5,6 +5,7 @@ import io
 import tempfile
 import unittest
 from pathlib import Path
+from unittest import mock
 
 import doc_examples
 
@@ -23,15 +24,18 @@ esac
 """
 
 
-def run(page: str, long: bool = False) -> tuple[int, str]:
+def run(page: str, long: bool = False, setup: str = "") -> tuple[int, str]:
     """Number of failures and output for a page with this text."""
     with tempfile.TemporaryDirectory() as name:
         muster, file = Path(name) / "muster", Path(name) / "page.md"
         muster.write_text(MUSTER)
         muster.chmod(0o755)
         file.write_text(page)
+        setups = Path(name) / "setup"
+        (setups / file.parent.name).mkdir(parents=True)
+        (setups / file.parent.name / file.name).write_text(setup)
         output = io.StringIO()
-        with contextlib.redirect_stdout(output):
+        with contextlib.redirect_stdout(output), mock.patch.object(doc_examples, "SETUP", setups):
             failures = doc_examples.run_pages(muster, [file], long)
         return failures, output.getvalue().replace(name, "")
 
@@ -116,6 +120,38 @@ class DocExamples(unittest.TestCase):
         self.assert_passes(example("console", "$ muster 12 workers", "7   workers"))
         self.assert_passes(example("console", "$ muster a b c", "a ... c"))
         self.assert_fails(example("console", "$ muster 12 workers", "12 members"), "12 members", "12 workers")
+
+    def test_setup_runs_at_its_markers(self) -> None:
+        setup = "## check\n" + example("bash", "test $a = 12") + "## start\n" + example("bash", "a=1")
+        page = "<!-- test: start -->\n" + example("bash", "a+=2") + "<!-- test: check -->\n"
+        self.assertIn("3 on 1 pages, 0 more in `make test-docs`, 0 pages failed", run(page, setup=setup)[1])
+
+    def test_setup_and_page_keep_their_line_numbers(self) -> None:
+        page = "<!-- test: start -->\n" + example("bash", "muster fail")
+        self.assertRegex(run(page, setup="## start\n" + example("bash", "true"))[1], "^/page.md:3: muster fail")
+        self.assertRegex(run(page, setup="## start\n\n" + example("bash", "false"))[1], "^/setup/.*/page.md:4: false")
+
+    def test_setup_and_markers_must_match(self) -> None:
+        self.assertRaisesRegex(SystemExit, "page.md:1: .* `## start`", run, "<!-- test: start -->\n")
+        self.assertRaisesRegex(SystemExit, "no marker .*: start", run, "", setup="## start\n")
+
+    def test_setup_of_the_manual_belongs_to_its_pages(self) -> None:
+        for setup in doc_examples.SETUP.glob("*/*.md"):
+            doc_examples.with_setup(doc_examples.ROOT / "docs/src" / setup.relative_to(doc_examples.SETUP))
+
+    def test_program_is_built_unless_one_is_named(self) -> None:
+        cases = [("", [], "/bin/sh"), ("/bin/true", [], "/bin/true"), ("", ["--muster", "/bin/false"], "/bin/false")]
+        for variable, options, program in cases:
+            with (
+                mock.patch.dict("os.environ", MUSTER_BIN=variable),
+                mock.patch("sys.argv", ["doc_examples.py", *options]),
+                mock.patch("signal.signal"),
+                mock.patch("subprocess.run", return_value=mock.Mock(returncode=0, stdout="/bin/sh\n")) as build,
+                mock.patch.object(doc_examples, "run_pages") as run_pages,
+            ):
+                doc_examples.main()
+            self.assertEqual(run_pages.call_args.args[0], Path(program).resolve())
+            self.assertEqual(build.called, program == "/bin/sh")
 
     def test_page_is_skipped_without_its_program(self) -> None:
         self.assert_passes("<!-- needs no-such-program -->\n" + example("bash", "muster fail"))
