@@ -9,10 +9,8 @@ description: Installs, upgrades and operates Muster clusters
 license: [Apache-2.0]
 tags: [infrastructure, linux, gpu, cluster]
 dependencies: {}
-repository: https://github.com/muster-cluster/muster
-documentation: https://github.com/muster-cluster/muster/blob/main/docs/src/operations/ansible.md
-homepage: https://github.com/muster-cluster/muster
-issues: https://github.com/muster-cluster/muster/issues
+# ansible-lint requires this key. The collection is installed from a clone.
+repository: ""
 build_ignore:
   - tests
   - .ansible
