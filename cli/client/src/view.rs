@@ -23,7 +23,7 @@ pub async fn print<T: DeserializeOwned>(
     show(output, &json, &value, text)
 }
 
-/// As [`print`], for a list of any length.
+/// As [`print()`], for a list of any length.
 ///
 /// # Errors
 /// As for [`Client::document`].

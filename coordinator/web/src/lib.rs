@@ -4,7 +4,7 @@
 //! the document around them. `visit` is the request of a page, `live` sends a page again when it changes,
 //! `actions` has the changes, and `sign_in` the sessions.
 //!
-//! Architecture invariant: a page reads only through [`visit::Visit::read`], which admits each use case as
+//! Architecture invariant: a page reads only through `Visit::read`, which admits each use case as
 //! the REST call with the same data. A page therefore shows nothing that REST would not give to its user.
 
 mod actions;

@@ -31,6 +31,7 @@ pub mod store;
 mod workers;
 // The tests of the crates above use it too. A feature would make Cargo compile them twice.
 #[doc(hidden)]
+#[allow(clippy::new_without_default)]
 pub mod test_state;
 
 pub use access::Access;

@@ -120,7 +120,7 @@ pub(crate) fn with_own_code(failure: Failure) -> Failure {
 /// Runs a command with the stdin of this process in the first rank of a task.
 ///
 /// # Errors
-/// As for [`Args::run`].
+/// The task cannot be entered, or the connection ends early.
 pub async fn connected(global: &Global, id: &str, command: Vec<String>, has_terminal: bool) -> Done {
     run_in(global, id, 0, Wish { command, has_terminal, has_input: true, is_hosted: false }).await
 }

@@ -58,6 +58,7 @@ impl Verb {
 /// Arguments of these four verbs.
 #[derive(Debug, clap::Args)]
 pub struct MutateArgs {
+    #[allow(rustdoc::broken_intra_doc_links)] // the comment is the text of `--help`
     /// Jobs (42), tasks (42.train) or indices (42.train[7]). A job can also be named; `last` is
     /// your newest job.
     #[arg(

@@ -73,7 +73,7 @@ pub fn bytes(bytes: &[u8]) -> Result<(), Failure> {
 /// Writes one line or block of data to stdout.
 ///
 /// # Errors
-/// As for [`bytes`].
+/// As for [`bytes()`].
 pub fn data(text: &str) -> Result<(), Failure> {
     let newline = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
     bytes(format!("{text}{newline}").as_bytes())
@@ -82,7 +82,7 @@ pub fn data(text: &str) -> Result<(), Failure> {
 /// Writes a document to stdout, indented.
 ///
 /// # Errors
-/// As for [`bytes`].
+/// As for [`bytes()`].
 pub fn document(json: &str) -> Result<(), Failure> {
     data(&pretty(json))
 }

@@ -5,7 +5,7 @@
 //! - `read`: verification and unpacking
 //! - [`recording()`]: the work that a backup records, for a replay
 //! - `recovery`: whether a recovery key opens a backup
-//! - [`restore`]: creation of a data directory
+//! - [`restore()`]: creation of a data directory
 //!
 //! Neither the file nor a restore includes the object store (blobs, artifacts, logs), the cluster's
 //! secret, or tokens, which depend on the secret.

@@ -1,7 +1,7 @@
 //! Autoscaling: the desired capacity of each pool, and the workers to remove. Waiting tasks are
 //! packed onto the resources of a worker of each pool.
 //!
-//! [`decide`] is a pure function of a [`Situation`]. The leader builds the situation from its view,
+//! [`decide()`] is a pure function of a [`Situation`]. The leader builds the situation from its view,
 //! a benchmark from a trace.
 //!
 //! Architecture invariants: without current data a pool keeps its size (I13). All instances of a
