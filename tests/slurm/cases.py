@@ -168,7 +168,7 @@ CASES: dict[str, list[tuple[str, str]]] = {
     ],
 }
 
-# The differences that the guide explains: a name, the scripts that have it (a pattern for `OPTIONS: COMMANDS`), and
+# The differences that the manual explains: a name, the scripts that have it (a pattern for `OPTIONS: COMMANDS`), and
 # the lines that may differ. Every other difference fails the comparison.
 EXPLAINED: list[tuple[str, str, str]] = [
     (
