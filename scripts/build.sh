@@ -8,8 +8,8 @@ cd "$(dirname "$0")/.."
 . scripts/env.sh
 
 case "${1:-}" in
-release) profile=release minutes=20 ;;
-debug) profile=dev minutes=7 ;;
+release) profile=release minutes=25 ;;
+debug) profile=dev minutes=12 ;;
 *)
     echo "usage: scripts/build.sh release|debug" >&2
     exit 2

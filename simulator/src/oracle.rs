@@ -2,7 +2,7 @@
 //! to each client, and an independent record of the log's decisions, written from the events of the
 //! first member that applies an entry.
 
-use crate::invariants;
+use crate::invariants::records;
 use crate::reference::{Reference, Repeated};
 use muster_model::command::{Batch, Command};
 use muster_model::ids::{IndexRef, JobId, Token, WorkerId};
@@ -49,21 +49,21 @@ pub struct Oracle {
     pub outcomes: BTreeMap<Token, BTreeMap<usize, Outcome>>,
     /// Attempts that were granted and have not ended.
     pub live: BTreeMap<Token, (IndexRef, Vec<Seat>)>,
-    pub quotas: invariants::records::Quotas,
+    pub quotas: records::Quotas,
     /// Reservations of operators.
-    pub reserved: invariants::records::Reserved,
-    pub health: invariants::records::Health,
-    pub saves: invariants::records::Saves,
-    pub going: invariants::records::Going,
-    pub boots: invariants::records::Boots,
-    pub capacity: invariants::records::Capacity,
-    pub leaving: invariants::records::Leaving,
-    pub tried: invariants::records::Tried,
-    pub audited: invariants::records::Audited,
-    pub published: invariants::records::Published,
-    pub results: invariants::records::Results,
-    pub firings: invariants::records::Firings,
-    pub served: invariants::records::Served,
+    pub reserved: records::Reserved,
+    pub health: records::Health,
+    pub saves: records::Saves,
+    pub going: records::Going,
+    pub boots: records::Boots,
+    pub capacity: records::Capacity,
+    pub leaving: records::Leaving,
+    pub tried: records::Tried,
+    pub audited: records::Audited,
+    pub published: records::Published,
+    pub results: records::Results,
+    pub firings: records::Firings,
+    pub served: records::Served,
     pub ended: BTreeSet<Token>,
     pub succeeded: BTreeMap<IndexRef, Token>,
     /// Indices that have ended and stay ended until a rerun.
@@ -103,7 +103,7 @@ impl Oracle {
         for at in &repeated.kept {
             self.cancelled.remove(at);
         }
-        invariants::records::on_repeated(&mut self.saves, repeated);
+        records::on_repeated(&mut self.saves, repeated);
     }
 }
 

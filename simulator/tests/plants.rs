@@ -11,9 +11,14 @@ const SEEDS: u64 = 40;
 /// a reserve, because a change of the code changes the runs of the seeds.
 const CAUGHT_WITHIN: u64 = 200;
 
+/// `make test-full` runs every case, and the other levels every fifth.
+fn stride() -> usize {
+    if std::env::var("MUSTER_SCALE").is_ok_and(|scale| scale == "full") { 1 } else { 5 }
+}
+
 #[test]
 fn planted_bugs_are_caught_by_their_invariants() {
-    let left = Mutex::new(Plant::all().collect::<Vec<_>>());
+    let left = Mutex::new(Plant::all().step_by(stride()).collect::<Vec<_>>());
     let missed = Mutex::new(Vec::new());
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
@@ -45,7 +50,7 @@ fn planted_bugs_are_caught_by_their_invariants() {
 
 #[test]
 fn seeds_without_planted_bug_hold_every_property() {
-    for seed in 0..SEEDS {
+    for seed in (0..SEEDS).step_by(stride()) {
         let outcome = run_with(Options::hostile(seed));
         let command = outcome.command();
         assert!(outcome.violations.is_empty(), "seed {seed}: {:?}\n  again: {command}", outcome.violations);

@@ -22,5 +22,9 @@ mod workers;
 
 /// `full` if the long version was requested, otherwise `short`.
 fn scaled(short: u64, full: u64) -> u64 {
-    if std::env::var("MUSTER_SCALE").is_ok_and(|s| s == "full") { full } else { short }
+    if is_full() { full } else { short }
+}
+
+fn is_full() -> bool {
+    std::env::var("MUSTER_SCALE").is_ok_and(|s| s == "full")
 }

@@ -220,8 +220,8 @@ fn seeds() -> std::ops::Range<u64> {
     };
     let count = match std::env::var("MUSTER_SCALE").as_deref() {
         Ok("full") => 200,
-        Ok(_) => 20,
-        Err(_) => 5,
+        Ok(_) => 10,
+        Err(_) => 3,
     };
     chosen.map_or(0..count, |text| parse(&text).expect("MUSTER_RAFT_SEEDS is first..end"))
 }
@@ -276,7 +276,7 @@ fn planted_bugs_of_the_store_are_detected() {
 
 #[test]
 fn same_seed_gives_the_same_trace() {
-    for seed in 0..6 {
+    for seed in seeds().step_by(30) {
         let first = run(seed, None, true).trace;
         let again = run(seed, None, true).trace;
         assert!(first.len() > 1_000);

@@ -165,7 +165,7 @@ impl Fuzz {
     /// The command that runs this target.
     fn command(&self) -> String {
         let package = env::var("CARGO_PKG_NAME").unwrap_or_default();
-        format!("scripts/test.sh -p {package} -E 'test(fuzz_{})'", self.name)
+        format!("cargo test -p {package} fuzz_{} -- --nocapture", self.name)
     }
 
     fn file(&self, suffix: &str) -> PathBuf {

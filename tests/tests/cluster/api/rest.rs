@@ -470,12 +470,16 @@ fn openapi_document_is_valid_and_matches_the_members() {
     }
     let address = format!("http://{}/openapi.json", rest.address);
     let bearer = format!("Authorization: Bearer {}", rest.token);
-    let examples = scaled(6, 200).to_string();
+    let examples = scaled(3, 200).to_string();
     let mut check = Command::new(tools.join("schemathesis"));
     check.arg("--config-file").arg(rest_dir.join("schemathesis.toml"));
     check.args(["run", &address, "-H", &bearer, "--max-examples", &examples, "--request-timeout", "30"]);
     // A fixed seed makes the same calls in every run, so that findings are reproducible.
     check.args(["--seed", "1", "--generation-deterministic"]).current_dir(cluster.dir.path());
+    if !crate::is_full() {
+        // The boundary values of each parameter, and chains of calls, take most of the time.
+        check.args(["--phases", "examples,fuzzing"]);
+    }
     check.env("SCHEMATHESIS_HOOKS", rest_dir.join("hooks.py"));
     let output = check.output().expect("schemathesis");
     let text = String::from_utf8_lossy(&output.stdout);
