@@ -3,16 +3,20 @@
 
 Later versions must open it.
 
-  MUSTER_BIN=OLD_MUSTER scripts/released-cluster.py tests/released/COMMIT/data
+  MUSTER_BIN=OLD_MUSTER scripts/released-cluster.py tests/released/COMMIT/data 127.93.N
 
 creates `cluster.tar.gz` (the data directories) and `cluster.json` (commands and their output) in that folder. Run it
 once for a release, with the binary of that release. It uses only the standard library.
+
+The members listen on 127.93.N.1 to 127.93.N.3. Their addresses are part of the data, so a copy must use the same ones.
+Each release needs its own N, because the tests of all releases run at the same time.
 """
 
 import contextlib
 import json
 import os
 import pathlib
+import re
 import shutil
 import signal
 import subprocess
@@ -22,16 +26,13 @@ import tempfile
 import time
 
 BINARY = os.environ.get("MUSTER_BIN", "muster")
-# The members' addresses are part of the data, so a copy must use the same ones. These are rarely
-# used loopback addresses.
-ADDRESSES = [f"127.93.0.{number}:7070" for number in (1, 2, 3)]
 WORKERS = ["w1", "w2"]
 LIMIT_SECONDS = 60
 # Files that are created at every start, or that only a running process needs.
 LEFT_OUT = {"ballast", "LOG", "shim.sock", "cache", "spare"}
 
-# Fields that change with time: measurements, and the month of a queue's budget.
-CHANGING = {"sample", "month"}
+# Fields that change with time: measurements, the month of a queue's budget, and its past use, which decays.
+CHANGING = {"sample", "month", "past_share"}
 
 JOBS = {
     "array": """
@@ -76,11 +77,14 @@ tasks:
 class Cluster:
     """The processes of the cluster and their directory."""
 
-    def __init__(self, root):
+    def __init__(self, root, network):
         self.root = root
+        self.addresses = [f"{network}.{number}:7070" for number in (1, 2, 3)]
         self.processes = {}
         self.env = {key: value for key, value in os.environ.items() if not key.startswith("MUSTER_")}
         self.env["MUSTER_CONFIG_DIR"] = str(root / "config")
+        # As in the tests, which also run on machines that cannot isolate tasks.
+        self.env["MUSTER_WORKER_ISOLATION"] = "none"
 
     def start(self, name, *arguments):
         with open(self.root / f"{name}.log", "wb") as log:
@@ -118,14 +122,14 @@ class Cluster:
 
     def form(self):
         token = str(self.root / "c1" / "join-token")
-        for number, address in enumerate(ADDRESSES, 1):
-            entry = ["--join", ADDRESSES[0], "--join-token-file", token] if number > 1 else ["--bootstrap"]
+        for number, address in enumerate(self.addresses, 1):
+            entry = ["--join", self.addresses[0], "--join-token-file", token] if number > 1 else ["--bootstrap"]
             self.start(f"c{number}", "coordinator", "--data-dir", f"c{number}", "--listen", address,
                        "--store-url", f"file://{self.root}/store", *entry)
             self.wait_for(f"member {number}", lambda wanted=number: self.voters() == wanted)
         for name in WORKERS:
             self.start(name, "worker", "--data-dir", name, "--name", name, "--cpus", "4", "--gpus", "4xH100-80GB",
-                       "--notice-sources", "", "--join", ",".join(ADDRESSES), "--join-token-file", token)
+                       "--notice-sources", "", "--join", ",".join(self.addresses), "--join-token-file", token)
         self.wait_for("the workers", lambda: self.ready() == len(WORKERS))
 
     def has_tried(self, job, count):
@@ -199,23 +203,23 @@ def pack(root, path):
 
 
 def main():
-    if len(sys.argv) != 2:
+    if len(sys.argv) != 3 or not re.fullmatch(r"127\.\d+\.\d+", sys.argv[2]):
         print(__doc__, file=sys.stderr)
         return 2
     target = pathlib.Path(sys.argv[1]).resolve()
     target.mkdir(parents=True, exist_ok=True)
     root = pathlib.Path(tempfile.mkdtemp(prefix="mu")).resolve()
-    cluster = Cluster(root)
+    cluster = Cluster(root, sys.argv[2])
     try:
         cluster.form()
         calls = use(cluster)
         cluster.wait_for("the logs in the store", lambda: logs_are_stored(cluster))
         answers = [{"command": call, "answer": steady(cluster.json(*call))} for call in calls]
-        logs = cluster.muster("logs", "1")
+        logs = cluster.muster("logs", "1", "--all-attempts")
         cluster.stop()
     finally:
         cluster.kill()
-    document = {"members": ADDRESSES, "calls": answers, "logs": logs}
+    document = {"members": cluster.addresses, "calls": answers, "logs": logs}
     (target / "cluster.json").write_text(json.dumps(document, indent=1) + "\n")
     pack(root, target / "cluster.tar.gz")
     shutil.rmtree(root)

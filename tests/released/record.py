@@ -19,38 +19,63 @@ VALUES = {
     "ADDR": "127.0.0.1:7070",
     "ADDR,…": "127.0.0.1:7070,127.0.0.1:7071",
     "ADDRESS": "10.0.0.4:7070",
+    "AGE": "90d",
+    "AMOUNT,…": "gpus=8",
+    "ARTIFACT|JOB": "7",
     "BOOL": "false",
-    "CMD": "true",
     "CEL": "worker.spot==false",
+    "CHANGES": "fifo",
+    "CMD": "true",
+    "COLLECTION=TIME": "datasets/raw=1h",
+    "DATE": "2026-12-01",
+    "DOMAIN,…": "a.example",
     "DURATION": "30s",
+    "EVENT,…": "budget",
     "FIRST-LAST": "1-5",
+    "FROM-TO": "9000-9099",
     "GPU": "GPU-1",
     "GPUS": "2xH100",
+    "HOST,…": "a.example",
     "ID": "7",
     "K=V": "key=value",
     "LEVEL": "info",
     "LIST": "systemd",
+    "LOCAL:REMOTE": "8888:8888",
+    "LOW-HIGH": "10-60",
     "MONTH": "2026-10",
     "MS": "5",
     "N": "1",
     "N,…": "1,64",
     "NAMES": "default",
+    "ORDER": "fifo",
+    "PERCENT": "95%",
     "PRIORITY": "60",
     "RANGE": "0-9",
+    "RATE": "10/s",
+    "ROLE": "viewer",
     "S": "5",
     "SCOPE": "queue:a",
+    "SIGNAL": "USR1",
     "SIZE": "1GiB",
     "SPEC": "8xH100-80GB",
     "STATE": "running",
     "SYSTEM": "slurm",
+    "TIME": "1h",
     "URL": "http://127.0.0.1:5000",
+    "URL,…": "https://a.example",
+    "USD": "2.5",
+    "USER,…": "ada,bob",
     "UUID": "GPU-1",
     "WHEN": "1h",
     "WORKER": "w1",
+    "YYYY-MM": "2026-10",
 }
 # Example values by option, where the name of the value is not specific enough.
 OPTIONS = {
     "--cpus": "2.5",
+    "--email": "ada@example.org",
+    "--isolation": "none",
+    "--log-format": "json",
     "--notice-azure-freeze": "drain",
     "--notice-rebalance": "ignore",
     "--store-url": "s3://bucket/prefix",
@@ -58,8 +83,12 @@ OPTIONS = {
 }
 # Hidden aliases, which `--help` does not show.
 ALIASES = [
+    "muster cp -R",
     "muster dev --notice-source=systemd",
+    "muster gateway --tls-cert=file",
     "muster graph --output=table",
+    "muster service promote name",
+    "muster service status name",
     "muster worker --notice-source=systemd",
 ]
 
@@ -71,7 +100,7 @@ HEADER = """\
 #
 """
 
-OPTION = re.compile(r"^ {2,6}(?:(-\w)(?:, )?)?(--[\w-]+)?(?: <([^>]+)>)?(?:\.\.\.)?(?:$|\s{2,})")
+OPTION = re.compile(r"^ {2,6}(?:(-\w)(?:, )?)?(--[\w-]+)?(?: \[?<([^>]+)>\]?)?(?:\.\.\.)?(?:$|\s{2,})")
 
 
 class Program:
@@ -111,7 +140,7 @@ def entries(text: str) -> list[str]:
 
 def values(entry: str, name: str | None, option: str) -> list[str]:
     """Example values: all values of a short list, otherwise one."""
-    listed = re.search(r"\[possible values: ([^\]]+)\]", entry)
+    listed = re.search(r"\[possible\s+values:\s+([^\]]+)\]", entry)
     if listed:
         return re.split(r",\s+", listed[1])
     return [OPTIONS.get(option) or VALUES.get(name or "") or (name or "name").lower()]
@@ -125,10 +154,13 @@ def options(program: Program, verb: list[str], text: str) -> list[tuple[str, str
             continue
         for name in filter(None, (match[1], match[2])):
             given = [f"{name}={value}" for value in values(entry, match[3], match[2] or name)] if match[3] else [name]
-            default = re.search(r"\[default: ([^\]]+)\]", entry)
+            default = re.search(r"\[default:\s+([^\]]+)\]", entry)
             if default and not program.accepts([*verb, given[0]]):
                 # The example is out of range.
                 given = [f"{name}={default[1]}"]
+            if "[<" in match[0]:
+                # The value is optional.
+                given.append(name)
             for word in given:
                 if not program.accepts([*verb, word]):
                     sys.exit(f"error: muster {' '.join(verb)} {word}: {program.run([*verb, word, '--help']).stderr}")
@@ -139,7 +171,7 @@ def options(program: Program, verb: list[str], text: str) -> list[tuple[str, str
 
 def usage(text: str) -> list[str]:
     line = next(line for line in text.splitlines() if line.startswith("Usage:"))
-    return re.findall(r"<--[^ ]+(?: <[^>]+>)?[^ ]*|\S+", line.removeprefix("Usage:"))
+    return re.findall(r"\[-- [^\]]+\]|<--(?:[^<>]|<[^>]+>)+>|\S+", line.removeprefix("Usage:"))
 
 
 def complete(program: Program, verb: list[str], text: str) -> list[tuple[str, str]]:

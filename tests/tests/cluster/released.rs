@@ -8,13 +8,65 @@ use serde_json::Value;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const WITHIN: Duration = Duration::from_secs(120);
 
-/// A file of the released data.
-fn released(name: &str) -> PathBuf {
-    in_checkout("tests/released/931d86d/data").join(name)
+/// Fields that change with time: the month of a budget, and the past use of a queue, which decays.
+const CHANGING: [&str; 2] = ["month", "past_share"];
+
+/// 2028-02-29 in seconds since 1970. From that day on, a schedule in the data of 0.2.0 is due.
+const SCHEDULE_DUE: u64 = 1_835_395_200;
+/// The verbs whose answers the run of that schedule changes.
+const CHANGED_BY_SCHEDULE: [&str; 4] = ["ps", "job", "artifact", "lineage"];
+
+/// The data of one release.
+struct Release {
+    commit: &'static str,
+    /// Where `muster dev` had its data.
+    dev_dir: &'static str,
+    /// The command whose output `expected.json` has as `logs`.
+    logs: &'static [&'static str],
+    /// The key of the secrets in the backup, as a path in `dev-data.tar.gz`.
+    recovery_key: Option<&'static str>,
+}
+
+const V0_1: Release = Release {
+    commit: "931d86d",
+    dev_dir: "/srv/muster/r1/data",
+    logs: &["logs", "1", "--all-attempts"],
+    recovery_key: None,
+};
+const V0_2: Release = Release {
+    commit: "93e3b41",
+    dev_dir: "/tmp/muster-released/data",
+    logs: &["logs", "1"],
+    recovery_key: Some("data/member/recovery-key"),
+};
+
+impl Release {
+    fn file(&self, name: &str) -> PathBuf {
+        in_checkout("tests/released").join(self.commit).join("data").join(name)
+    }
+
+    /// Recorded answers, without the fields that change with time.
+    fn document(&self, name: &str) -> Value {
+        let text = std::fs::read_to_string(self.file(name)).unwrap();
+        let mut document: Value = serde_json::from_str(&text).unwrap();
+        remove_changing(&mut document);
+        document
+    }
+}
+
+fn remove_changing(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|name, _| !CHANGING.contains(&name.as_str()));
+            fields.values_mut().for_each(remove_changing);
+        }
+        Value::Array(values) => values.iter_mut().for_each(remove_changing),
+        _ => {}
+    }
 }
 
 /// A copy of released data with current processes. They end with the test.
@@ -25,9 +77,9 @@ struct DataCopy {
 }
 
 impl DataCopy {
-    fn of(archive: &str) -> Self {
+    fn of(release: &Release, archive: &str) -> Self {
         let dir = tempfile::Builder::new().prefix("mu").tempdir().unwrap();
-        let archive = released(archive);
+        let archive = release.file(archive);
         let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir.path()).status();
         assert!(unpacked.is_ok_and(|status| status.success()), "tar cannot unpack the released data");
         Self { cli: Cli { config_dir: dir.path().join("config") }, dir, processes: Vec::new() }
@@ -80,38 +132,48 @@ impl Drop for DataCopy {
     }
 }
 
-fn document(name: &str) -> Value {
-    let text = std::fs::read_to_string(released(name)).unwrap();
-    serde_json::from_str(&text).unwrap()
-}
-
-/// Compares the answers with `expected.json`, which has the released ones by command.
-fn check_dev_data(copy: &DataCopy) {
-    let expected = document("expected.json");
-    let commands: [(&str, &[&str]); 7] = [
-        ("ps", &["ps"]),
-        ("show_dag", &["show", "1"]),
-        ("show_saves", &["show", "2"]),
-        ("show_held", &["show", "6"]),
-        ("show_sweep", &["show", "7"]),
-        ("checkpoints", &["checkpoint", "list", "2"]),
-        ("queues", &["queue", "list"]),
-    ];
-    for (name, command) in commands {
-        copy.answers(command, &expected[name]);
+/// Compares the answers with all those in `expected.json`.
+fn check_dev_data(release: &Release, copy: &DataCopy) {
+    let expected = release.document("expected.json");
+    let is_due =
+        release.commit == V0_2.commit && SystemTime::now() >= UNIX_EPOCH + Duration::from_secs(SCHEDULE_DUE);
+    let check = |command: &[&str], answer: &Value| {
+        if is_due && CHANGED_BY_SCHEDULE.contains(&command[0]) {
+            muster_tests::skip(format_args!("{command:?}, whose answer the released schedule has changed"));
+        } else {
+            copy.answers(command, answer);
+        }
+    };
+    for (name, answer) in expected.as_object().unwrap() {
+        match name.as_str() {
+            "ps" => check(&["ps"], answer),
+            "checkpoints" => check(&["checkpoint", "list", "2"], answer),
+            "queues" => check(&["queue", "list"], answer),
+            "show_dag" | "show_saves" | "show_held" | "show_sweep" => {
+                check(&["show", &answer["id"].to_string()], answer)
+            }
+            "answers" => {
+                for (command, answer) in answer.as_object().unwrap() {
+                    check(&command.split(' ').collect::<Vec<_>>(), answer);
+                }
+            }
+            // Compared last, when the cluster is known to answer.
+            "logs" => {}
+            other => panic!("no command for {other} of expected.json"),
+        }
     }
-    assert_eq!(copy.cli.run(&["logs", "1", "--all-attempts"]).ok(), expected["logs"].as_str().unwrap());
+    assert_eq!(copy.cli.run(release.logs).ok(), expected["logs"].as_str().unwrap());
 }
 
 /// Starts `muster dev` with a copy of the released data.
-fn start_dev() -> DataCopy {
-    let mut copy = DataCopy::of("dev-data.tar.gz");
+fn start_dev(release: &Release) -> DataCopy {
+    let mut copy = DataCopy::of(release, "dev-data.tar.gz");
     let (data, address) = (copy.path("data"), format!("127.0.0.1:{}", free_port()));
     // Workers store the location of the store, and `muster dev` has no option for it.
     for name in ["w1", "w2"] {
         let path = copy.dir.path().join("data/workers").join(name).join("worker.toml");
         let text = std::fs::read_to_string(&path).unwrap();
-        std::fs::write(&path, text.replace("/srv/muster/r1/data", &data)).unwrap();
+        std::fs::write(&path, text.replace(release.dev_dir, &data)).unwrap();
     }
     let workers = ["--workers", "2", "--cpus", "8", "--gpus", "8xH100-80GB"];
     copy.start("dev", &[&["dev", "--data-dir", &data, "--listen", &address], &workers[..]].concat());
@@ -120,12 +182,43 @@ fn start_dev() -> DataCopy {
 
 #[test]
 fn released_dev_directory_still_works() {
-    check_dev_data(&start_dev());
+    check_dev_data(&V0_2, &start_dev(&V0_2));
+}
+
+#[test]
+fn released_dev_directory_of_0_1_still_works() {
+    check_dev_data(&V0_1, &start_dev(&V0_1));
+}
+
+#[test]
+fn released_jobs_on_hold_run_with_their_settings() {
+    let copy = start_dev(&V0_2);
+    let (settings, batch) = ("7", "8");
+    let wait_tasks = |job: &str, wanted: &[&str]| {
+        until(&format!("tasks of job {job} in the states {wanted:?}"), WITHIN, || {
+            let doc = copy.cli.json(&["show", job])?;
+            let tasks = doc["tasks"].as_array().ok_or_else(|| doc.to_string())?;
+            let states: Vec<&str> = tasks.iter().filter_map(|task| task["state"].as_str()).collect();
+            states.starts_with(wanted).then_some(()).ok_or_else(|| doc.to_string() + &copy.logs())
+        });
+    };
+    for job in [settings, batch] {
+        until("the release of the job", WITHIN, || copy.cli.json(&["release", job]));
+    }
+    wait_tasks(batch, &["succeeded"]);
+    assert_eq!(copy.cli.run(&["logs", batch]).ok(), "1 2 word\n2 2 word\n");
+    // The output of the second task breaks its contract, and the third task needs an approval.
+    wait_tasks(settings, &["succeeded", "failed"]);
+    until("the approval", WITHIN, || copy.cli.json(&["approve", &format!("{settings}.gate")]));
+    wait_tasks(settings, &["succeeded", "failed", "succeeded", "succeeded"]);
+    // The first task prints its secret and the date of the run.
+    assert_eq!(copy.cli.run(&["logs", &format!("{settings}.secret")]).ok(), "ONLY-AN-EXAMPLE 2026-11-30\n");
 }
 
 #[test]
 fn released_cluster_is_secured_step_by_step() {
-    let mut copy = start_dev();
+    // Clusters of later releases are secure from their start.
+    let mut copy = start_dev(&V0_1);
     let open = |command: &[&str]| {
         let known = copy.cli.json(command)?;
         let steps = known["steps"].as_array().cloned().unwrap_or_default();
@@ -149,7 +242,7 @@ fn released_cluster_is_secured_step_by_step() {
     let _ = copy.cli.run(&["cluster", "secure", "recovery-key", "--recovery-key", &other]).ok();
     assert!(open(&["cluster", "secure", "certificates"]).unwrap().is_empty());
     // Connections on loopback need no certificate.
-    check_dev_data(&copy);
+    check_dev_data(&V0_1, &copy);
 
     // The steps do not change how tasks run, not even on a worker that joins afterwards.
     let (data, token) = (copy.path("w3"), copy.path("token"));
@@ -171,26 +264,49 @@ fn released_cluster_is_secured_step_by_step() {
 
 #[test]
 fn released_backup_restores_to_a_cluster() {
+    check_backup(&V0_2);
+}
+
+#[test]
+fn released_backup_of_0_1_restores_to_a_cluster() {
+    check_backup(&V0_1);
+}
+
+fn check_backup(release: &Release) {
     // A backup does not contain the store.
-    let mut copy = DataCopy::of("dev-data.tar.gz");
+    let mut copy = DataCopy::of(release, "dev-data.tar.gz");
     std::fs::rename(copy.dir.path().join("data/store"), copy.dir.path().join("store")).unwrap();
-    let file = released("backup.muster").display().to_string();
+    let file = release.file("backup.muster").display().to_string();
     let (data, store) = (copy.path("c1"), format!("file://{}", copy.path("store")));
     let address = format!("127.0.0.1:{}", free_port());
     let at = ["--data-dir", &data, "--listen", &address];
-    let _ = copy.cli.run(&[&["cluster", "restore", &file, "--store-url", &store], &at[..]].concat()).ok();
+    let key = release.recovery_key.map(|name| copy.path(name));
+    let mut restore = [&["cluster", "restore", &file, "--store-url", &store], &at[..]].concat();
+    if let Some(key) = &key {
+        restore.extend(["--recovery-key", key.as_str()]);
+    }
+    let _ = copy.cli.run(&restore).ok();
     copy.start("c1", &[&["coordinator"], &at[..]].concat());
     let token = copy.path("c1/join-token");
     for name in ["w1", "w2"] {
         let more = ["--cpus", "8", "--gpus", "8xH100-80GB", "--join-token-file", &token];
         copy.start_worker(name, &address, &more);
     }
-    check_dev_data(&copy);
+    check_dev_data(release, &copy);
 }
 
 #[test]
 fn released_cluster_of_three_still_works() {
-    let released = document("cluster.json");
+    check_cluster_of_three(&V0_2);
+}
+
+#[test]
+fn released_cluster_of_three_of_0_1_still_works() {
+    check_cluster_of_three(&V0_1);
+}
+
+fn check_cluster_of_three(release: &Release) {
+    let released = release.document("cluster.json");
     let addresses: Vec<&str> =
         released["members"].as_array().unwrap().iter().map(|address| address.as_str().unwrap()).collect();
     // The members' addresses are part of the data, and only a running cluster can change them.
@@ -200,7 +316,7 @@ fn released_cluster_of_three_still_works() {
         ));
         return;
     }
-    let mut copy = DataCopy::of("cluster.tar.gz");
+    let mut copy = DataCopy::of(release, "cluster.tar.gz");
     let store = format!("file://{}", copy.path("store"));
     for (n, address) in (1..).zip(&addresses) {
         let data = copy.path(&format!("c{n}"));

@@ -1,5 +1,5 @@
-//! Rolling upgrades: members and workers of the released program 931d86d and of the current program
-//! in one cluster.
+//! Rolling upgrades: members and workers of a released program and of the current program in one
+//! cluster.
 
 use muster_tests::process::binary;
 use muster_tests::{Cluster, job_ids, until};
@@ -11,18 +11,53 @@ use std::time::Duration;
 const WITHIN: Duration = Duration::from_secs(60);
 const WORKER: [&str; 4] = ["--cpus", "8", "--notice-sources", ""];
 
-/// The released program, if there is one.
-fn released() -> Option<PathBuf> {
-    let path = std::env::var_os("MUSTER_RELEASED_BIN").filter(|path| !path.is_empty());
-    if path.is_none() {
-        muster_tests::skip("no program of 931d86d; scripts/released.sh 931d86d builds it");
+/// The cluster version of the current program.
+const CLUSTER_VERSION: u64 = 2;
+
+/// The old side of an upgrade.
+struct Release {
+    commit: &'static str,
+    version: &'static str,
+    cluster_version: u64,
+    /// Whether its agents and shims serve `muster exec`.
+    has_exec: bool,
+}
+
+const V0_1: Release = Release { commit: "931d86d", version: "0.1.0", cluster_version: 1, has_exec: false };
+const V0_2: Release = Release { commit: "93e3b41", version: "0.2.0", cluster_version: 2, has_exec: true };
+
+impl Release {
+    /// The released program. Reports the test as skipped if it is not in the cache.
+    fn program(&self) -> Option<PathBuf> {
+        let folder = |name: &str| std::env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
+        let cache = folder("MUSTER_CACHE")
+            .unwrap_or_else(|| folder("HOME").unwrap_or_default().join(".cache/muster"));
+        let path = cache.join("released").join(self.commit).join("muster");
+        if path.is_file() {
+            return Some(path);
+        }
+        muster_tests::skip(format_args!(
+            "no program of {} at {}; scripts/released.sh {} builds it",
+            self.version,
+            path.display(),
+            self.commit
+        ));
+        None
     }
-    path.map(PathBuf::from)
 }
 
 #[test]
 fn rolling_upgrade_loses_no_job_and_keeps_running_tasks() {
-    let Some(released) = released() else { return };
+    check_rolling_upgrade(&V0_2);
+}
+
+#[test]
+fn rolling_upgrade_from_0_1_loses_no_job_and_keeps_running_tasks() {
+    check_rolling_upgrade(&V0_1);
+}
+
+fn check_rolling_upgrade(old: &Release) {
+    let Some(released) = old.program() else { return };
     let mut cluster = Cluster::start_with(&released, 3, 2, &WORKER);
     let long = ["w1", "w2"].map(|worker| start_long_task(&cluster, worker));
     let dir = cluster.dir.path().display().to_string();
@@ -42,17 +77,12 @@ fn rolling_upgrade_loses_no_job_and_keeps_running_tasks() {
 
     cluster.program = binary();
     restart_member(&mut cluster, 2);
-    wait_version(&cluster, 1, &[0, 1], &["w1", "w2"]);
+    wait_versions(&cluster, old, &[0, 1], &["w1", "w2"]);
     transfer_leader(&cluster, 2);
     submissions.wait_more(6);
     upgrade_worker(&mut cluster, "w1");
-    wait_version(&cluster, 1, &[0, 1], &["w2"]);
-    let enter = |cluster: &Cluster, job: u64| {
-        let upgraded = cluster.member_address(2);
-        cluster.cli.run(&["exec", "--address", &upgraded, &job.to_string(), "--", "true"]).stderr
-    };
-    let refused = enter(&cluster, long[1]);
-    assert!(refused.contains("runs version 0.1.0"), "{refused}");
+    wait_versions(&cluster, old, &[0, 1], &["w2"]);
+    check_exec(&cluster, old, long[1], "runs version 0.1.0");
     submissions.wait_more(6);
 
     transfer_leader(&cluster, 0);
@@ -60,14 +90,13 @@ fn rolling_upgrade_loses_no_job_and_keeps_running_tasks() {
     upgrade_worker(&mut cluster, "w2");
     end_long_task(&cluster, "w1", long[0]);
     restart_member(&mut cluster, 1);
-    wait_version(&cluster, 1, &[0], &[]);
+    wait_versions(&cluster, old, &[0], &[]);
     submissions.wait_more(6);
 
     restart_member(&mut cluster, 0);
-    wait_version(&cluster, 2, &[], &[]);
+    wait_versions(&cluster, old, &[], &[]);
     submissions.wait_more(6);
-    let refused = enter(&cluster, long[1]);
-    assert!(refused.contains("shim of an earlier version"), "{refused}");
+    check_exec(&cluster, old, long[1], "shim of an earlier version");
     end_long_task(&cluster, "w2", long[1]);
 
     // Each of these commands has waited for the end of its job.
@@ -90,9 +119,20 @@ fn rolling_upgrade_loses_no_job_and_keeps_running_tasks() {
 }
 
 #[test]
+fn old_shim_with_the_same_protocol_runs_new_tasks() {
+    let Some(released) = V0_2.program() else { return };
+    check_shim_after_upgrade(&released, &released);
+}
+
+#[test]
 fn old_shim_is_replaced_when_its_last_task_has_ended() {
-    let Some(released) = released() else { return };
-    let mut cluster = Cluster::start_with(&released, 1, 1, &WORKER);
+    let Some(released) = V0_1.program() else { return };
+    check_shim_after_upgrade(&released, &binary());
+}
+
+/// Upgrades a busy worker. In the end, its tasks must run under a shim of the program `expected`.
+fn check_shim_after_upgrade(released: &Path, expected: &Path) {
+    let mut cluster = Cluster::start_with(released, 1, 1, &WORKER);
     cluster.program = binary();
     restart_member(&mut cluster, 0);
     let long = start_long_task(&cluster, "w1");
@@ -112,44 +152,76 @@ fn old_shim_is_replaced_when_its_last_task_has_ended() {
 
     // The parent of a task is its shim.
     let text = format!("name: shim\ntasks: {{t: {{run: 'readlink /proc/$PPID/exe > {dir}/shim'}}}}\n");
-    let (file, current) = (cluster.file("shim.yaml", &text), binary().canonicalize().unwrap());
-    until("a task of the new shim", WITHIN, || {
+    let (file, expected) = (cluster.file("shim.yaml", &text), expected.canonicalize().unwrap());
+    until(&format!("a task under the shim {}", expected.display()), WITHIN, || {
         let doc = cluster.finished(cluster.submit(&file), WITHIN);
         assert_eq!(doc["state"], "succeeded", "{doc:#}{}", cluster.logs());
         let shim = std::fs::read_to_string(format!("{dir}/shim")).unwrap();
-        (Path::new(shim.trim()) == current).then_some(()).ok_or_else(|| shim + &cluster.logs())
+        (Path::new(shim.trim()) == expected).then_some(()).ok_or_else(|| shim + &cluster.logs())
     });
     let logs = cluster.logs();
     assert!(!logs.contains("the connection to the shim was lost"), "{logs}");
 }
 
 #[test]
+fn upgraded_cluster_of_the_same_version_accepts_old_workers_and_members() {
+    check_joins_after_upgrade(&V0_2);
+}
+
+#[test]
 fn upgraded_cluster_accepts_old_workers_and_rejects_old_members() {
-    let Some(released) = released() else { return };
+    check_joins_after_upgrade(&V0_1);
+}
+
+fn check_joins_after_upgrade(old: &Release) {
+    let Some(released) = old.program() else { return };
     let mut cluster = Cluster::start_with(&released, 1, 0, &[]);
     cluster.program = binary();
     let new = cluster.join_member(None, &[]);
     cluster.wait_voters(&[1, 2]);
-    wait_version(&cluster, 1, &[0], &[]);
+    wait_versions(&cluster, old, &[0], &[]);
     // Until the version rises, a member can return to the old program.
     cluster.program.clone_from(&released);
     restart_member(&mut cluster, new);
     cluster.program = binary();
     restart_member(&mut cluster, new);
     restart_member(&mut cluster, 0);
-    wait_version(&cluster, 2, &[], &[]);
+    wait_versions(&cluster, old, &[], &[]);
 
     cluster.program = released;
-    let rejected = cluster.join_member(None, &[]);
-    assert_eq!(cluster.ended_member(rejected), Some(1));
-    let log = cluster.member_log(rejected);
-    assert!(log.contains("program version 0.1.0 cannot join: the cluster has version 2"), "{log}");
+    let late = cluster.join_member(None, &[]);
+    if old.cluster_version == CLUSTER_VERSION {
+        cluster.wait_voters(&[1, 2, 3]);
+    } else {
+        assert_eq!(cluster.ended_member(late), Some(1));
+        let log = cluster.member_log(late);
+        let reason =
+            format!("program version {} cannot join: the cluster has version {CLUSTER_VERSION}", old.version);
+        assert!(log.contains(&reason), "{log}");
+    }
 
     cluster.add_worker("w1", &WORKER);
     let job = cluster.submit(&cluster.file("j.yaml", "name: j\ntasks: {t: {run: 'true'}}\n"));
     let doc = cluster.finished(job, WITHIN);
     assert_eq!(doc["state"], "succeeded", "{doc:#}{}", cluster.logs());
-    assert_eq!(cluster.status().unwrap()["cluster_version"], 2);
+    assert_eq!(cluster.status().unwrap()["cluster_version"], CLUSTER_VERSION);
+}
+
+/// Enters a task that the old release has started, through the member that is upgraded first.
+/// `refusal` is the expected error if that release has no `muster exec`.
+fn check_exec(cluster: &Cluster, old: &Release, job: u64, refusal: &str) {
+    let (upgraded, job) = (cluster.member_address(2), job.to_string());
+    let enter = || cluster.cli.run(&["exec", "--address", &upgraded, &job, "--", "echo", "entered"]);
+    if old.has_exec {
+        // The worker may still be connecting after the restart of a member.
+        until("a command in the old task", WITHIN, || {
+            let ran = enter();
+            (ran.code == Some(0) && ran.stdout == "entered\n").then_some(()).ok_or_else(|| format!("{ran:?}"))
+        });
+    } else {
+        let refused = enter().stderr;
+        assert!(refused.contains(refusal), "{refused}");
+    }
 }
 
 /// Submits a job with this task, first through the member at position `first`, and waits for its end.
@@ -199,23 +271,37 @@ fn transfer_leader(cluster: &Cluster, to: usize) {
     });
 }
 
-/// Waits until the newest program reports this cluster version, and exactly these members and
-/// workers as outdated.
-fn wait_version(cluster: &Cluster, version: u64, members: &[usize], workers: &[&str]) {
+/// Waits until the newest program reports the state in which exactly these members and workers run
+/// the old release. They count as outdated only if they keep the cluster version from rising.
+fn wait_versions(cluster: &Cluster, old: &Release, members: &[usize], workers: &[&str]) {
+    let version =
+        if members.is_empty() && workers.is_empty() { CLUSTER_VERSION } else { old.cluster_version };
+    let old_ids: BTreeSet<u64> = members.iter().map(|at| cluster.member_id(*at)).collect();
     let address = |at: usize| cluster.member_address(at);
     let members = members.iter().map(|at| format!("member {} ({})", at + 1, address(*at)));
     let workers = workers.iter().map(|name| format!("worker {name}"));
-    let outdated: BTreeSet<String> =
-        members.chain(workers).map(|name| name + " runs version 0.1.0").collect();
+    let outdated: BTreeSet<String> = if version == CLUSTER_VERSION {
+        BTreeSet::new()
+    } else {
+        members.chain(workers).map(|name| format!("{name} runs version {}", old.version)).collect()
+    };
     // The last member that joined is the first one with the current program.
     let newest = address(cluster.members_ever() - 1);
-    until(&format!("cluster version {version} with outdated {outdated:?}"), WITHIN, || {
-        let status = cluster.cli.json(&["cluster", "status", "--address", &newest])?;
-        let listed = status["outdated"].as_array().ok_or_else(|| status.to_string())?;
-        let listed: BTreeSet<&str> = listed.iter().filter_map(|name| name.as_str()).collect();
-        let is_so = status["cluster_version"] == version && listed.iter().eq(outdated.iter());
-        is_so.then_some(()).ok_or_else(|| status.to_string() + &cluster.logs())
-    });
+    until(
+        &format!("cluster version {version} with old members {old_ids:?} and outdated {outdated:?}"),
+        WITHIN,
+        || {
+            let status = cluster.cli.json(&["cluster", "status", "--address", &newest])?;
+            let listed = status["outdated"].as_array().ok_or_else(|| status.to_string())?;
+            let listed: BTreeSet<&str> = listed.iter().filter_map(|name| name.as_str()).collect();
+            let all = status["members"].as_array().ok_or_else(|| status.to_string())?;
+            let others = all.iter().filter(|member| member["version"] != env!("CARGO_PKG_VERSION"));
+            let ids: BTreeSet<u64> = others.filter_map(|member| member["id"].as_u64()).collect();
+            let is_so =
+                status["cluster_version"] == version && ids == old_ids && listed.iter().eq(outdated.iter());
+            is_so.then_some(()).ok_or_else(|| status.to_string() + &cluster.logs())
+        },
+    );
 }
 
 /// Starts a task on this worker. It saves step 1 at once, and step 2 when the test lets it end.

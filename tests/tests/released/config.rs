@@ -1,4 +1,4 @@
-//! Configuration: every released key, environment variable and option of both daemons is still accepted.
+//! Configuration: every released key, environment variable and option of the daemons is still accepted.
 
 use crate::change::{BreakingChange, assert_none};
 use crate::program::Program;
@@ -82,6 +82,7 @@ fn text(value: &Value) -> String {
 fn file(daemon: &str, example: &Table) -> String {
     let required = match daemon {
         "coordinator" => "coordinator.data_dir = \"data\"",
+        "gateway" => "",
         _ => "worker.data_dir = \"data\"\nworker.join = [\"127.0.0.1:7070\"]",
     };
     let mut file: Table = toml::from_str(required).expect("TOML");

@@ -93,16 +93,18 @@ fn environment_of_released_versions_is_still_there() {
 
     // 3. All released variables must be there.
     let source = source::rust();
+    let is_gone = |variable: &String| !source.contains(&format!("\"{variable}\""));
     for release in Release::all() {
         let rows = release.rows::<2>("environment.txt");
         let mut changes = missing(&used(&rows, "task"), "task", &task);
         changes.extend(missing(&used(&rows, "gang"), "task of several workers", &gang));
         changes.extend(missing(&used(&rows, "driver"), "driver", &driver));
         let client = used(&rows, "client").into_iter().filter(|variable| !reaches(&cluster, variable));
-        let process =
-            used(&rows, "process").into_iter().filter(|name| !source.contains(&format!("\"{name}\"")));
-        let ignored = client.chain(process);
+        let read = [used(&rows, "process"), used(&rows, "read")].concat();
+        let ignored = client.chain(read.into_iter().filter(is_gone));
         changes.extend(ignored.map(|variable| BreakingChange::new(variable, "no longer read", READ_HINT)));
+        let unset = used(&rows, "given").into_iter().filter(is_gone);
+        changes.extend(unset.map(|variable| BreakingChange::new(variable, "no longer set", GIVEN_HINT)));
         assert_none(&release.commit, &changes);
     }
 }

@@ -4,8 +4,9 @@ use crate::change::{BreakingChange, assert_none};
 use crate::release::Release;
 use crate::source;
 use muster_fake_nvml::{Scenario, install};
-use muster_tests::{Cluster, Http, until};
+use muster_tests::{Cluster, Http, free_port, until};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::TcpStream;
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
@@ -70,27 +71,44 @@ fn compare(released: &[[String; 4]], scrape: &str, source: &str) -> Vec<Breaking
 
 #[test]
 fn metrics_of_released_versions_are_still_exported() {
-    // 1. Start a pool, a worker with a measured GPU, and a job.
+    // 1. Start a pool, a worker with a measured GPU, a job and a gateway.
     let mut cluster = Cluster::start_configured(1, CONFIG);
     let nvml = install(cluster.dir.path(), &Scenario::healthy(0x13, 1)).expect("the library of the tests");
     let library = nvml.library.display().to_string();
-    let options = ["--cpus", "2", "--notice-sources", ""];
+    let [worker, gateway, clients] = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    let options = ["--cpus", "2", "--notice-sources", "", "--metrics-listen", &worker];
     cluster.add_worker_with("w1", &options, &[("MUSTER_DEVICES_NVML_PATH", &library)]);
     cluster.wait_workers(1);
     let _ = cluster.cli.run(&["run", "--gpus", "1", "--", "true"]).ok();
+    // If the test fails, the cluster finds the gateway by this directory and ends it.
+    let data = cluster.dir.path().join("gateway").display().to_string();
+    let args = ["gateway", "--listen", &clients, "--metrics-listen", &gateway, "--data-dir", &data];
+    let mut process = cluster.cli.daemon(&args, &cluster.dir.path().join("gateway.log"));
+    for address in [&worker, &gateway] {
+        until("the port for metrics", SOON, || TcpStream::connect(address).map(drop));
+    }
 
     // 2. Wait for the measurements and signals.
     let token = format!("Bearer {}", cluster.user_token());
-    let scrape = || {
-        Http::new(&cluster.member_address(0), "GET", "/metrics").header("authorization", &token).send().text()
-    };
+    let scrape =
+        |address: &str| Http::new(address, "GET", "/metrics").header("authorization", &token).send().text();
+    let member = cluster.member_address(0);
     let source = source::rust();
     for release in Release::all() {
-        let released = release.rows::<4>("metrics.txt");
-        let changes = || compare(&released, &scrape(), &source);
-        until("the released metrics", SOON, || Some(changes()).filter(Vec::is_empty).ok_or_else(changes));
-        assert_none(&release.commit, &changes());
+        for address in [&member, &worker, &gateway] {
+            let mut released = release.rows::<4>("metrics.txt");
+            released.retain(|[.., when]| match when.as_str() {
+                "worker" => *address == worker,
+                "gateway" => *address == gateway,
+                _ => *address == member,
+            });
+            let changes = || compare(&released, &scrape(address), &source);
+            until("the released metrics", SOON, || Some(changes()).filter(Vec::is_empty).ok_or_else(changes));
+            assert_none(&release.commit, &changes());
+        }
     }
+    process.kill().expect("end the gateway");
+    process.wait().expect("the end of the gateway");
 }
 
 #[cfg(test)]
