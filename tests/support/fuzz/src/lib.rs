@@ -222,7 +222,7 @@ mod tests {
         let found = catch_unwind(|| Fuzz::new("none").input("v1 ()").words(&["("]).run(faulty));
         let message = *found.expect_err("a panic").downcast::<String>().expect("a message");
         assert!(
-            message.contains("repeat it: MUSTER_FUZZ_INPUT=") && message.contains("-E 'test(fuzz_none)'")
+            message.contains("repeat it: MUSTER_FUZZ_INPUT=") && message.contains("-p muster-fuzz fuzz_none")
         );
         let file =
             message.split_once("the input ").and_then(|(_, rest)| rest.split_once(" (")).expect("a file").0;
