@@ -75,13 +75,14 @@ impl Service {
         wanted: NewJoinToken,
     ) -> Result<CreateJoinTokenReply, ApiError> {
         wanted.check()?;
+        let authority = self.authority_hash().await;
         let NewJoinToken { role, pool, uses, valid } = wanted;
         let (id, valid_ms) = (id_for(&request), u64::try_from(valid.as_millis()).unwrap_or(u64::MAX));
         let change = IdentityChange::CreateToken { id: id.clone(), role, pool, uses, valid_ms };
         self.forward.one(Command::ChangeIdentity { request: Some(request), change }).await?;
         let claims = JoinClaims {
             replaces: None,
-            authority: self.authority_hash(),
+            authority,
             id: Some(id.clone()),
             only_workers: role == JoinRole::Worker,
         };

@@ -33,7 +33,7 @@ impl Service {
         let now = u64::try_from(wall_ms() / 1_000).unwrap_or_default();
         let claims = JoinClaims {
             replaces: replace,
-            authority: self.authority_hash(),
+            authority: self.authority_hash().await,
             only_workers: address.is_empty() && replace.is_none(),
             id: None,
         };
@@ -46,7 +46,11 @@ impl Service {
     }
 
     /// The hash of the CA for join tokens. `None` if the cluster has none.
-    pub(crate) fn authority_hash(&self) -> Option<AuthorityHash> {
+    pub(crate) async fn authority_hash(&self) -> Option<AuthorityHash> {
+        // The first member of a new or restored cluster has its CA before the state has it.
+        if self.secrets.authority.get().is_some() {
+            self.await_authority().await;
+        }
         self.forward
             .read(|state| state.authority().map(|authority| AuthorityHash::of(&authority.certificate)))
     }

@@ -10,8 +10,7 @@ const SOON: Duration = Duration::from_secs(60);
 fn token(cluster: &Cluster, name: &str, options: &[&str]) -> (String, String) {
     let file = cluster.dir.path().join(name).display().to_string();
     let command = [&["token", "create", "--token-file", &file][..], options].concat();
-    // A new cluster reaches the version that this needs after a moment.
-    let created = until("a join token", SOON, || cluster.cli.json(&command));
+    let created = cluster.cli.json(&command).unwrap();
     (file, created["id"].as_str().unwrap().to_owned())
 }
 
@@ -36,6 +35,14 @@ fn rejected(cluster: &Cluster, name: &str, token: &str, more: &[&str]) -> String
     let ran = cluster.cli.run(&joining(cluster, "worker", name, token, &options));
     assert_ne!(ran.code, Some(0), "{}", ran.stderr);
     ran.stderr
+}
+
+#[test]
+fn join_token_names_the_ca_directly_after_the_first_start() {
+    let cluster = Cluster::start(1, 0, &[]);
+    let (file, _) = token(&cluster, "first", &["--role", "member"]);
+    let text = std::fs::read_to_string(file).unwrap();
+    assert!(text.split('.').any(|part| part.starts_with('c') && part.len() == 65), "{text}");
 }
 
 #[test]

@@ -86,7 +86,7 @@ impl Service {
         }
     }
 
-    async fn await_authority(&self) {
+    pub(crate) async fn await_authority(&self) {
         let end = Instant::now() + AUTHORITY_WITHIN;
         while self.forward.read(|state| state.authority().is_none()) && Instant::now() < end {
             tokio::time::sleep(PAUSE).await;

@@ -29,7 +29,7 @@ pub struct Secrets {
     forward: Forward,
     gate: Gate,
     /// The CA of this member. The state of a restored cluster gets it a moment after the start.
-    authority: CurrentAuthority,
+    pub(crate) authority: CurrentAuthority,
     source: Arc<SecretsConfig>,
     /// One for each program that may run now.
     programs: Arc<Semaphore>,
