@@ -13,6 +13,7 @@ Release: 1
 Summary: Distributed worker cluster with GPU-aware scheduling
 License: Apache-2.0
 Group: System Environment/Daemons
+Recommends: ca-certificates
 
 %description
 Muster runs jobs, arrays and DAGs on a cluster of machines, with GPUs, retries, leases and stored

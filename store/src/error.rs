@@ -11,6 +11,9 @@ use std::time::Duration;
 pub enum StoreError {
     #[error("{}: {reason}", no_store(.url))]
     BadUrl { url: String, reason: String },
+    /// The URL is valid, but this machine lacks something that each request needs.
+    #[error("cannot create a client for {url}: {reason}")]
+    NoClient { url: String, reason: String },
     #[error("cannot create the store's directory {path}: {source}")]
     Unusable { path: PathBuf, source: io::Error },
     #[error("the store {url} cannot be used: {source}{}", owner(.url, .source))]
@@ -82,6 +85,9 @@ impl StoreError {
         match self {
             Self::BadUrl { reason, .. } if reason == URL_FORMS => "set store.url to one of these forms",
             Self::BadUrl { .. } => "set store.url, for example file:///shared/muster or s3://bucket/prefix",
+            Self::NoClient { .. } => {
+                "check the variables with the credentials of the store, and that the package ca-certificates is installed"
+            }
             Self::Unusable { .. } => "store.url must be a directory that this machine can write",
             Self::Probe { source, .. } => source.hint(),
             Self::Denied { reason, .. } if NO_ACCESS.iter().any(|error| reason.contains(error)) => {

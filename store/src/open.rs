@@ -13,6 +13,7 @@ use object_store::multipart::MultipartStore;
 use object_store::path::Path as Key;
 use object_store::signer::Signer;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,8 +60,19 @@ pub(crate) fn open(
         Cloud::Google => Client::of(|time| google(bucket, options, environment, time)),
         Cloud::Azure => Client::of(|time| azure(bucket, options, environment, time)),
     };
-    let client = client.map_err(|error| StoreError::bad_url(&address.to_string(), &error.to_string()))?;
+    let client = client
+        .map_err(|error| StoreError::NoClient { url: address.to_string(), reason: with_causes(&error) })?;
     Ok((Backend::Cloud(client), Key::from(prefix.as_str())))
+}
+
+/// Some errors print their cause, and others say only that a builder has failed.
+fn with_causes(error: &dyn Error) -> String {
+    let text = error.to_string();
+    let causes = std::iter::successors(error.source(), |&cause| cause.source());
+    match causes.last().map(ToString::to_string) {
+        Some(cause) if !text.contains(&cause) => format!("{text}: {cause}"),
+        _ => text,
+    }
 }
 
 /// The variables `PREFIX_…` as settings of a builder. Variables that the builder does not know

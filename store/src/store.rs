@@ -53,7 +53,7 @@ impl Store {
     /// access the network.
     ///
     /// # Errors
-    /// [`StoreError::BadUrl`], [`StoreError::Unusable`].
+    /// [`StoreError::BadUrl`], [`StoreError::NoClient`], [`StoreError::Unusable`].
     pub fn open(url: &str) -> Result<Self, StoreError> {
         Self::open_with(url, &StoreOptions::default())
     }
@@ -87,7 +87,7 @@ impl Store {
     /// counts as unreachable. The store of another cluster is refused.
     ///
     /// # Errors
-    /// [`StoreError::BadUrl`].
+    /// [`StoreError::BadUrl`], [`StoreError::NoClient`].
     pub fn open_for(url: &str, cluster: &str, data_dir: &Path) -> Result<Self, StoreError> {
         Self::open_for_in(url, cluster, data_dir, &environment())
     }

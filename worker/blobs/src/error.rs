@@ -94,6 +94,7 @@ impl BlobError {
                 StoreError::Changed { .. }
                 | StoreError::Local { .. }
                 | StoreError::BadUrl { .. }
+                | StoreError::NoClient { .. }
                 | StoreError::Unusable { .. } => Trouble::Local,
             },
             _ => Trouble::Local,

@@ -79,7 +79,9 @@ fn reason(error: &StoreError) -> String {
         StoreError::Denied { .. } => "access is denied; give the task the secrets AWS_ACCESS_KEY_ID and \
             AWS_SECRET_ACCESS_KEY of a user who may read it"
             .to_owned(),
-        StoreError::BadUrl { reason, .. } | StoreError::Unreachable { reason, .. } => reason.clone(),
+        StoreError::BadUrl { reason, .. }
+        | StoreError::NoClient { reason, .. }
+        | StoreError::Unreachable { reason, .. } => reason.clone(),
         other => other.to_string(),
     }
 }

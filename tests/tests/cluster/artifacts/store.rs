@@ -120,3 +120,25 @@ fn store_of_another_cluster_is_refused_at_the_bootstrap() {
     assert_eq!(status.code(), Some(1), "{text}");
     assert!(text.contains(&format!("belongs to cluster {id}, not to ")), "{text}");
 }
+
+#[test]
+fn store_in_a_bucket_names_missing_certificates_and_not_its_url() {
+    let dir = tempfile::tempdir().unwrap();
+    let cli = Cli { config_dir: dir.path().join("config") };
+    let [listen, endpoint] = ["", "https://"].map(|scheme| format!("{scheme}127.0.0.1:{}", free_port()));
+    let env = [
+        ("SSL_CERT_FILE", "/dev/null"),
+        ("SSL_CERT_DIR", "/nonexistent"),
+        ("AWS_ACCESS_KEY_ID", "a"),
+        ("AWS_SECRET_ACCESS_KEY", "b"),
+        ("MUSTER_STORE_URL", "s3://training/muster"),
+        ("MUSTER_STORE_ENDPOINT", &endpoint),
+    ];
+    let ran =
+        cli.run_in(dir.path(), &env, &["coordinator", "--bootstrap", "--data-dir", "c", "--listen", &listen]);
+    for expected in
+        ["cannot create a client for s3://training/muster", "No CA certificates", "ca-certificates"]
+    {
+        assert!(ran.stderr.contains(expected), "{}", ran.stderr);
+    }
+}
