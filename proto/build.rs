@@ -1,5 +1,6 @@
 //! Compiles all files in `proto/` without protoc.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 /// The files of the interfaces that clients may call. They are also served by reflection.
@@ -46,11 +47,17 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("calls.rs"), format!("&[\n{calls}]\n"))?;
+    let served = descriptors.file.iter().filter(|file| !file.service.is_empty());
+    let packages: BTreeSet<String> = served.map(|file| file.package().to_owned()).collect();
     tonic_prost_build::configure()
         .codec_path("crate::codec::SmallBuffers")
         .bytes(".")
         .skip_debug(REDACTED)
         .compile_fds(descriptors)?;
+    for package in packages {
+        let file = out.join(format!("{package}.rs"));
+        std::fs::write(&file, without_async_trait(&std::fs::read_to_string(&file)?))?;
+    }
     let mut public = protox::Compiler::new([&dir])?;
     // With the comments, which clients show as documentation.
     public
@@ -59,4 +66,18 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .open_files(PUBLIC.iter().map(|file| dir.join(file)))?;
     std::fs::write(out.join("public.bin"), public.encode_file_descriptor_set())?;
     Ok(())
+}
+
+/// Lets servers implement their traits with a plain `async fn`. The lifetime bounds of `async_trait` turn off the
+/// compiler's cache of proofs, so it would prove the same types `Send` again for each of the many methods.
+fn without_async_trait(code: &str) -> String {
+    let code = code.replace("#[async_trait]", "");
+    // The methods of clients begin with `pub`.
+    let mut parts = code.split("  async fn ");
+    let mut plain = parts.next().unwrap_or_default().to_owned();
+    for method in parts {
+        plain += "  fn ";
+        plain += &method.replacen(" -> ", " -> impl Future<Output = ", 1).replacen(';', "> + Send;", 1);
+    }
+    plain
 }

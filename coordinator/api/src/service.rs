@@ -41,18 +41,10 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub struct Service(Arc<Parts>);
 
-// The compiler would otherwise prove this through all parts again for each handler, which takes minutes.
-// SAFETY: `new` compiles only if the one field is `Send` and `Sync`.
-unsafe impl Send for Service {}
-// SAFETY: as above.
-unsafe impl Sync for Service {}
-
 impl Service {
     #[must_use]
     pub fn new(parts: Parts) -> Self {
-        let parts = Arc::new(parts);
-        let _: &(dyn Send + Sync) = &parts;
-        Self(parts)
+        Self(Arc::new(parts))
     }
 }
 

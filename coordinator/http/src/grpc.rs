@@ -149,7 +149,6 @@ impl Grpc {
     }
 }
 
-#[tonic::async_trait]
 impl Api for Grpc {
     async fn submit(&self, call: Request<Streaming<SubmitPart>>) -> Result<Response<SubmitReply>, Status> {
         let (submission, file) = self.submission(call).await?;

@@ -238,7 +238,6 @@ impl Keda {
 
 type Streamed<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-#[tonic::async_trait]
 impl ExternalScaler for Keda {
     async fn is_active(&self, call: Request<ScaledObjectRef>) -> Result<Response<IsActiveResponse>, Status> {
         let (trigger, _) = self.admit(bearer_of(&call), Some(call.get_ref()))?;

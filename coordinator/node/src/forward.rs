@@ -52,14 +52,6 @@ pub enum InTerm {
 #[derive(Clone)]
 pub struct Forward(Arc<Shared>);
 
-// The compiler would otherwise prove this through the types of Raft again for each handler of the API. For
-// the same reason, the largest futures below are boxed.
-// SAFETY: the constant compiles only if the one field is `Send` and `Sync`.
-unsafe impl Send for Forward {}
-// SAFETY: as above.
-unsafe impl Sync for Forward {}
-const _: fn(&Forward) -> &(dyn Send + Sync) = |Forward(shared)| shared;
-
 struct Shared {
     node: Node<CoreMachine>,
     proposer: Proposer,

@@ -129,7 +129,6 @@ fn stopped(error: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("this member stopped: {error}"))
 }
 
-#[tonic::async_trait]
 impl<M: Machine> RaftApi for Service<M> {
     type AppendStream = Pin<Box<dyn Stream<Item = Result<RaftMessage, Status>> + Send>>;
 

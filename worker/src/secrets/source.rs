@@ -98,7 +98,6 @@ mod tests {
         has_leader: AtomicBool,
     }
 
-    #[tonic::async_trait]
     impl WorkerApi for Member {
         async fn join(&self, _: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
             Err(Status::unimplemented("join"))

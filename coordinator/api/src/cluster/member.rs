@@ -89,7 +89,6 @@ fn encoded(authority: &Authority) -> Vec<u8> {
     postcard::to_extend(authority, Vec::new()).unwrap_or_default()
 }
 
-#[tonic::async_trait]
 impl MemberApi for Members {
     async fn join_member(
         &self,

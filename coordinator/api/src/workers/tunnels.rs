@@ -56,7 +56,6 @@ fn other_rank(state: &State, from: &str, head: &TunnelHead) -> Option<Result<Wor
     attempt.lives_on(state.worker_named(from)?.id).then(|| worker_of(attempt, head.rank, "this attempt"))
 }
 
-#[tonic::async_trait]
 impl Tunnels for TunnelCalls {
     type AnswerStream = Pieces;
     type OpenStream = Pieces;

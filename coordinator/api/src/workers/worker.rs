@@ -328,7 +328,6 @@ async fn wait_known(leadership: &mut tokio::sync::watch::Receiver<Leadership>) -
     }
 }
 
-#[tonic::async_trait]
 impl WorkerApi for Workers {
     async fn join(&self, call: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
         let claims = self.gate.join(&call)?;

@@ -71,7 +71,6 @@ fn changed(indices: u64) -> Response<MutationReply> {
     Response::new(MutationReply { indices })
 }
 
-#[tonic::async_trait]
 impl Access for AccessCalls {
     async fn can_i(&self, call: Request<CanIRequest>) -> Result<Response<Document>, Status> {
         let CanIRequest { verb, namespace } = call.into_inner();

@@ -35,7 +35,6 @@ impl ArtifactCalls {
     }
 }
 
-#[tonic::async_trait]
 impl Artifacts for ArtifactCalls {
     async fn list(&self, call: Request<ListArtifactsRequest>) -> Result<Response<Document>, Status> {
         let accepts_stale = accepts_stale(&call);

@@ -38,7 +38,6 @@ impl DefinitionCalls {
     }
 }
 
-#[tonic::async_trait]
 impl Definitions for DefinitionCalls {
     async fn put(&self, call: Request<PutDefinitionRequest>) -> Result<Response<Document>, Status> {
         let of_token = user_of(&call);

@@ -20,7 +20,6 @@ impl TaskCalls {
     }
 }
 
-#[tonic::async_trait]
 impl Tasks for TaskCalls {
     type EnterStream = BoxStream<'static, Result<EnterPiece, Status>>;
 

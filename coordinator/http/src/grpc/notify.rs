@@ -36,7 +36,6 @@ fn parsed<T: DeserializeOwned>(json: Option<&str>) -> Result<Option<T>, ApiError
     read.map_err(|error| ApiError::BadRequest(format!("invalid settings: {error}")))
 }
 
-#[tonic::async_trait]
 impl Notifications for NotifyCalls {
     async fn subscribe(&self, call: Request<SubscribeRequest>) -> Result<Response<Document>, Status> {
         let user = named(call.get_ref().user.clone(), user_of(&call));

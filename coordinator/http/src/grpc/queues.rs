@@ -37,7 +37,6 @@ impl QueueCalls {
     }
 }
 
-#[tonic::async_trait]
 impl Queues for QueueCalls {
     async fn set(&self, call: Request<SetQueueRequest>) -> Result<Response<Document>, Status> {
         let user = named(String::new(), user_of(&call));

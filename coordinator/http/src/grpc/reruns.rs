@@ -25,7 +25,6 @@ impl RerunCalls {
     }
 }
 
-#[tonic::async_trait]
 impl Reruns for RerunCalls {
     async fn rerun_from(&self, call: Request<RerunFromRequest>) -> Result<Response<Document>, Status> {
         let caller = user_of(&call);

@@ -30,7 +30,6 @@ impl ReservationCalls {
     }
 }
 
-#[tonic::async_trait]
 impl Reservations for ReservationCalls {
     async fn create(&self, call: Request<CreateReservationRequest>) -> Result<Response<Document>, Status> {
         let user = named(String::new(), user_of(&call));

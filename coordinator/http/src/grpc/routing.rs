@@ -58,7 +58,6 @@ impl RoutingCalls {
     }
 }
 
-#[tonic::async_trait]
 impl Routing for RoutingCalls {
     async fn put_route(&self, call: Request<PutRouteRequest>) -> Answer {
         let of_token = user_of(&call);

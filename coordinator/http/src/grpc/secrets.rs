@@ -29,7 +29,6 @@ impl SecretCalls {
     }
 }
 
-#[tonic::async_trait]
 impl Secrets for SecretCalls {
     async fn set(&self, call: Request<SetSecretRequest>) -> Result<Response<SetSecretReply>, Status> {
         let caller = user_of(&call);

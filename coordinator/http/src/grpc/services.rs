@@ -45,7 +45,6 @@ impl ServiceCalls {
     }
 }
 
-#[tonic::async_trait]
 impl Services for ServiceCalls {
     async fn list(&self, call: Request<ListServicesRequest>) -> Answer {
         let asked = call.get_ref();
@@ -88,7 +87,6 @@ impl Services for ServiceCalls {
     }
 }
 
-#[tonic::async_trait]
 impl Gateways for ServiceCalls {
     async fn table(&self, call: Request<GatewayTableRequest>) -> Answer {
         let GatewayTableRequest { after, wait_ms } = call.into_inner();

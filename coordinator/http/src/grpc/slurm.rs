@@ -35,7 +35,6 @@ impl SlurmCalls {
     }
 }
 
-#[tonic::async_trait]
 impl SlurmJobs for SlurmCalls {
     async fn list(&self, call: Request<SlurmJobsRequest>) -> Result<Response<Document>, Status> {
         let accepts_stale = accepts_stale(&call);
@@ -75,7 +74,6 @@ fn own(state: &State, token: Token, worker: &str) -> Option<Own> {
     Some(Own { job: job.id.0, task: job.spec.task(attempt.at.task)?.name.to_string(), owner })
 }
 
-#[tonic::async_trait]
 impl OwnJob for OwnJobCalls {
     async fn ask(&self, call: Request<OwnJobRequest>) -> Result<Response<OwnJobReply>, Status> {
         let (service, worker) = (&self.0, self.1.authenticate(&call)?.name);

@@ -25,7 +25,6 @@ impl UsageCalls {
     }
 }
 
-#[tonic::async_trait]
 impl Usage for UsageCalls {
     async fn of_attempts(&self, call: Request<UsageRequest>) -> Result<Response<Document>, Status> {
         let accepts_stale = accepts_stale(&call);
