@@ -59,7 +59,7 @@ impl Role {
     pub fn about(self) -> &'static str {
         match self {
             Self::Viewer => "read jobs, their output, workers and queues",
-            Self::Submitter => "viewer, and submit and change jobs",
+            Self::Submitter => "viewer, and submit jobs; change the jobs, secrets and services of all users",
             Self::Operator => "submitter, and change budgets; for the whole cluster also workers and members",
             Self::Admin => "everything, with users, tokens and the audit log",
             Self::Autoscaler => "read scaling targets and workers, and drain workers",
