@@ -5,6 +5,7 @@
 #
 # It compiles a program that counts its branches, and runs benchmarks with it. The profile fits only this
 # architecture, this version of Rust and this Cargo.lock. Functions that change later are compiled without it.
+# Half of the code never runs in the benchmarks, but marking it for minimum size saves only 1 MB.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh

@@ -236,6 +236,7 @@ impl View {
                     round.moving.extend(entry.is_chosen.then_some(token));
                     if self.live.get(&token).is_some_and(|live| live.attempt.stop == Some(StopReason::Slice))
                     {
+                        // It waits half a slice before it ends that of another task, but takes free GPUs at once.
                         slices.ending.push((entry.at, slicing.slice_ms / 2));
                     }
                 }
