@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 #[test]
 fn workload_reaches_every_command_and_cause() {
-    let seen: BTreeSet<String> = (0..40).flat_map(|seed| run_with(Options::hostile(seed)).seen).collect();
     let commands = [
         "SubmitPart",
         "Submit",
@@ -55,25 +54,29 @@ fn workload_reaches_every_command_and_cause() {
     let causes =
         ["Exit", "Signal", "Oom", "Timeout", "Evicted", "Lost", "Launch", "Contract", "Cancelled", "Device"];
     let of_checkpoints = ["AttemptStoring", "CheckpointCommitted", "Resumed", "Saved", "BadCheckpoint"];
-    for name in commands.into_iter().chain(causes).chain(of_checkpoints) {
-        assert!(seen.contains(name), "{name} never happens; seen: {seen:?}");
-    }
+    assert_reached(commands.into_iter().chain(causes).chain(of_checkpoints), (0..40).map(Options::hostile));
 }
 
 #[test]
 fn services_reach_every_decision() {
     let all = (0..).map(Options::new).filter(|options| options.serving);
-    let seen: BTreeSet<String> = all.take(15).flat_map(|options| run_with(options).seen).collect();
     let rollouts = ["ChangeService", "Promoted", "Canary", "CanaryStopped", "RolledBack"];
-    for name in rollouts.into_iter().chain(["ScaledToZero", "ScaledToMax", "ReplacedFirst"]) {
-        assert!(seen.contains(name), "{name} never happens; seen: {seen:?}");
-    }
+    assert_reached(
+        rollouts.into_iter().chain(["ScaledToZero", "ScaledToMax", "ReplacedFirst"]),
+        all.take(15),
+    );
 }
 
 #[test]
 fn pools_reach_headroom_and_consolidation() {
-    let mut missing = BTreeSet::from(["Headroom", "Consolidated"]);
-    for options in (0..).map(Options::new).filter(|options| options.savings).take(40) {
+    let all = (0..).map(Options::new).filter(|options| options.savings);
+    assert_reached(["Headroom", "Consolidated"], all.take(40));
+}
+
+/// Takes only as many of the runs as it needs to see each name.
+fn assert_reached(names: impl IntoIterator<Item = &'static str>, runs: impl Iterator<Item = Options>) {
+    let mut missing = BTreeSet::from_iter(names);
+    for options in runs {
         let seen = run_with(options).seen;
         missing.retain(|name| !seen.contains(*name));
         if missing.is_empty() {

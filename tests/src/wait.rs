@@ -3,8 +3,11 @@
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
-/// Repeats `probe` until it returns `Ok`, for at most `limit`, with a pause of 20 ms between two
-/// calls.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+
+/// Repeats `probe` until it returns `Ok`, for at most `limit`. The pause between two calls grows from 20 to
+/// 250 ms, because most probes start a program and would take the processor from the cluster.
 ///
 /// # Panics
 /// The state is not reached; the message contains `what` and the last `Err`.
@@ -16,7 +19,7 @@ pub fn until<T, E: Debug>(what: &str, limit: Duration, mut probe: impl FnMut() -
             Err(seen) if start.elapsed() > limit => {
                 panic!("waited {limit:?} for {what}; last seen: {seen:?}")
             }
-            Err(_) => std::thread::sleep(Duration::from_millis(20)),
+            Err(_) => std::thread::sleep((start.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX)),
         }
     }
 }

@@ -8,6 +8,7 @@ use crate::change::{BreakingChange, assert_none};
 use crate::program::Program;
 use crate::release::Release;
 use muster_tests::Ran;
+use std::collections::BTreeSet;
 
 const LINE_HINT: &str = "accept it again; a renamed verb or option keeps its old name as an alias";
 const USAGE_HINT: &str = "make it optional: released command lines do not have it";
@@ -114,8 +115,10 @@ fn judge(kind: &str, line: &str, ran: &Ran) -> Option<BreakingChange> {
 #[test]
 fn command_lines_of_released_versions_are_still_accepted() {
     let program = Program::new();
+    let mut tried = BTreeSet::new();
     for release in Release::all() {
-        let rows = release.rows::<2>("cli.txt");
+        let mut rows = release.rows::<2>("cli.txt");
+        rows.retain(|row| tried.insert(row.clone()));
         let changes =
             rows.iter().filter_map(|[kind, line]| judge(kind, line, &program.run(&with_help(line), &[])));
         assert_none(&release.commit, &changes.collect::<Vec<_>>());
