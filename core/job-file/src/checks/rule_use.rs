@@ -1,8 +1,8 @@
-//! Warnings about a `rule` that waits for a result on a task without dependencies, which starts at once.
+//! Warnings about a `rule` that does not do what it says, because its task has no dependencies or is cached.
 //! Released versions accept such a job, so this is no error.
 
 use crate::file::JobFile;
-use muster_model::jobs::job_spec::{JobSpec, TriggerRule};
+use muster_model::jobs::job_spec::{JobSpec, NeedWhen, TriggerRule};
 use muster_model::jobs::limits;
 use muster_model::jobs::warning::SpecWarning;
 
@@ -27,7 +27,28 @@ pub(crate) fn warnings(file: &JobFile, spec: &JobSpec) -> Vec<SpecWarning> {
             ),
         })
     });
-    found.take(limits::ERRORS).collect()
+    found.chain(cached_reactions(file, spec)).take(limits::ERRORS).collect()
+}
+
+/// An alarm or a cleanup runs for its effect, and `defaults.cache` would let it run only once.
+fn cached_reactions(file: &JobFile, spec: &JobSpec) -> impl Iterator<Item = SpecWarning> {
+    use TriggerRule::{AllDone, AllFailed, Always, OneFailed};
+    file.tasks.0.iter().zip(&spec.tasks).filter_map(|((name, written), task)| {
+        let common = spec.common(task);
+        let reacts = task.needs.iter().any(|need| {
+            matches!(common.rule, AllDone | AllFailed | Always | OneFailed)
+                || matches!(need.when, NeedWhen::Failed | NeedWhen::Finished | NeedWhen::Skipped)
+        });
+        let is_trapped =
+            reacts && written.cache.is_none() && written.outputs.is_empty() && common.is_cached();
+        is_trapped.then(|| SpecWarning {
+            field: format!("tasks.{name}.cache"),
+            message:
+                "with `defaults.cache`, later jobs reuse this task instead of running it; give an alarm or a \
+                      cleanup `cache: false`"
+                    .to_owned(),
+        })
+    })
 }
 
 #[cfg(test)]
@@ -39,6 +60,21 @@ mod tests {
         let none: [&str; 0] = [];
         let (_, checked) = load(text.as_bytes(), Format::Yaml, "x.yaml", &none).expect(&text);
         checked.warnings.into_iter().map(|warning| warning.field).collect()
+    }
+
+    #[test]
+    fn alarm_that_is_cached_by_default_gets_a_warning() {
+        let cached = |task: &str| fields("defaults: {cache: true}\n", task);
+        for task in
+            ["needs: [a], rule: one_failed", "needs: [a], rule: all_done", "needs: [{task: a, when: failed}]"]
+        {
+            assert_eq!(cached(task), ["tasks.b.cache"], "{task}");
+            assert_eq!(fields("", task), [""; 0]);
+            for meant in ["cache: false", "cache: true", "outputs: {o: {path: o.txt}}"] {
+                assert_eq!(cached(&format!("{task}, {meant}")), [""; 0], "{meant}");
+            }
+        }
+        assert_eq!(cached("needs: [a]"), [""; 0]);
     }
 
     #[test]
