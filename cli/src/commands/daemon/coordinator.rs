@@ -142,14 +142,17 @@ async fn fetch_join_token(config: &CoordinatorConfig, global: &Global) -> Result
 }
 
 async fn serve(config: CoordinatorConfig, name: String, compare: impl Fn() -> Result<(), String>) -> Done {
-    let bootstrap = config.bootstrap;
+    // The unit of the package keeps its context beside the member's secret, and its backup needs it.
+    let has_own_context =
+        muster_client::context::directory().is_ok_and(|dir| dir.starts_with(&config.data_dir));
+    let creates_context = config.bootstrap || has_own_context;
     let start = systemd::Start::begin();
     // The start waits for ports, disks and other members, so a signal must end it too.
     let mut running = tokio::select! {
         running = muster_coordinator::start(config) => running.map_err(member_failure)?,
         _ = asked_to_stop() => return Ok(DONE),
     };
-    introduce(&running, &name, bootstrap)?;
+    introduce(&running, &name, creates_context)?;
     start.without_limit().ends_after(running.caught_up(systemd::PATIENCE));
     muster_proto::tasks::spawn(follow(running.user_tokens.clone(), running.node_status()));
     let (death, restart) = (running.asked_to_die(), restart::asked(running.restart_requests(), compare));

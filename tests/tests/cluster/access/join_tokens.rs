@@ -1,7 +1,7 @@
 //! Tokens with which machines join: what they admit, and how they and the credentials of workers
 //! are revoked.
 
-use muster_tests::{Cluster, free_port, until, voters};
+use muster_tests::{Cli, Cluster, free_port, until, voters};
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
@@ -71,6 +71,28 @@ fn join_token_admits_one_machine_with_its_role() {
         let status = cluster.status()?;
         (voters(&status) == 2).then_some(()).ok_or_else(|| status.to_string())
     });
+}
+
+#[test]
+fn joined_member_writes_a_context_only_into_its_data_directory() {
+    let cluster = Cluster::start(1, 0, &[]);
+    let (token, _) = token(&cluster, "member", &["--role", "member", "--uses", "2"]);
+    for (dir, contexts, can_back_up) in [("c2", "c2/context", true), ("c3", "home", false)] {
+        let cli = Cli { config_dir: cluster.dir.path().join(contexts) };
+        let (address, log) =
+            (format!("127.0.0.1:{}", free_port()), cluster.dir.path().join(format!("{dir}.log")));
+        drop(cli.daemon(&joining(&cluster, "coordinator", dir, &token, &["--listen", &address]), &log));
+        until("the start of the member", SOON, || {
+            let log = std::fs::read_to_string(&log).unwrap_or_default();
+            log.contains("listens on").then_some(()).ok_or(log)
+        });
+        let backup = format!("{}.backup", log.display());
+        until("the result of the backup", SOON, || {
+            let ran = cli.run(&["cluster", "backup", &backup]);
+            let has_no_context = ran.stderr.contains("no coordinator is configured");
+            ((ran.code == Some(0), has_no_context) == (can_back_up, !can_back_up)).then_some(()).ok_or(ran)
+        });
+    }
 }
 
 #[test]
