@@ -104,7 +104,7 @@ impl StoreError {
                 "mount the file system of store.url; if it is mounted and the store is meant to be new, create this file, empty"
             }
             Self::Foreign { .. } => {
-                "set store.url to a directory or prefix of its own; if the other cluster was restored from a backup of this cluster, stop this cluster, because the other one owns the store now; empty that file only if the other cluster no longer exists"
+                "to replace a member of the other cluster, start with an empty data directory and `join` instead of `bootstrap`; for a second cluster, set store.url to a directory or prefix of its own; if the other cluster was restored from a backup of this cluster, stop this cluster, because the other one owns the store now; empty that file only if the other cluster no longer exists"
             }
             Self::InUse { .. } => {
                 "if the old cluster is gone, restore the backup with --take-over-store; for a test, restore it with --store-url and a copy of the store"

@@ -308,7 +308,7 @@ pub fn resolve(global: &Global) -> Result<Context, Failure> {
         )
         .hint(
             "start one with `muster dev`, select a context with `muster context use NAME`, or set \
-             MUSTER_ADDRESS and MUSTER_TOKEN",
+             MUSTER_ADDRESS and MUSTER_TOKEN; on a member, see `muster context create --help`",
         )
         .exit(UNREACHABLE));
     };

@@ -68,7 +68,9 @@ impl StartError {
             Self::Secret(SecretError::NotAJoinToken(_)) => {
                 "use the file `join-token` that the first member wrote"
             }
-            Self::Secret(_) => "check that the data directory exists, is writable and belongs to you",
+            Self::Secret(_) => {
+                "check that the data directory exists, and that all of it belongs to the user of this daemon (`chown -R`)"
+            }
             Self::Store(error) => error.hint(),
             Self::Fresh(_) => {
                 "use --bootstrap for the first member of a cluster, and --join with --join-token-file for \

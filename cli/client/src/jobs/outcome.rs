@@ -48,7 +48,7 @@ impl Outcome {
             }
             (Ok(0), Verb::Hold) => format!("held {what}: running attempts continue, and no new ones start"),
             (Ok(0), Verb::Release) if kind != "job" => format!("{what} has no hold of its own"),
-            (Ok(0), Verb::Release) => format!("{what} is not on hold"),
+            (Ok(0), Verb::Release) => format!("{what} has no hold now; no task was waiting for that"),
             (Ok(0), Verb::Rerun) => format!("{what} is already waiting to run again"),
             // The number includes the tasks that depend on this one.
             (Ok(_), Verb::Rerun) if kind != "job" => format!("{} {what}", did(verb)),
@@ -231,7 +231,10 @@ mod tests {
 
     #[test]
     fn release_of_a_job_without_a_hold_does_not_say_released() {
-        assert_eq!(lines(Verb::Release, &[outcome("10", Ok(0))]), ["job 10 is not on hold"]);
+        assert_eq!(
+            lines(Verb::Release, &[outcome("10", Ok(0))]),
+            ["job 10 has no hold now; no task was waiting for that"]
+        );
         assert_eq!(lines(Verb::Release, &[outcome("57", Ok(1))]), ["released job 57 (1 index)"]);
     }
 

@@ -67,7 +67,10 @@ fn cancel_of_several_jobs_skips_those_that_have_ended() {
     assert!(ran.stderr.starts_with("cancelled job 4 (1 index)\nerror: no job 99\n"), "{}", ran.stderr);
 
     let ran = run(&["release", "5"]);
-    assert_eq!((ran.code, ran.stderr.as_str()), (Some(0), "job 5 is not on hold\n"));
+    assert_eq!(
+        (ran.code, ran.stderr.as_str()),
+        (Some(0), "job 5 has no hold now; no task was waiting for that\n")
+    );
     assert_eq!(run(&["cancel", "--queue", "other"]).stderr, "no job matches; nothing was cancelled\n");
     assert_eq!(run(&["cancel", "--name", "job"]).stderr, "cancelled job 5 (1 index)\n");
 }
