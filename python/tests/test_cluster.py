@@ -20,7 +20,8 @@ import muster
 from . import functions
 
 PACKAGE = Path(__file__).resolve().parents[1]
-BINARY = os.environ.get("MUSTER_BIN", str(PACKAGE.parent / "target/release/muster"))
+BUILD = [str(PACKAGE.parent / "scripts/build.sh"), "debug"]
+BINARY = os.environ.get("MUSTER_BIN") or subprocess.check_output(BUILD, text=True).strip()
 SOON = 120.0
 
 
@@ -50,7 +51,6 @@ def cluster(*command: str) -> Iterator[Path]:
                 daemon.terminate()
 
 
-@unittest.skipUnless(os.path.exists(BINARY), f"{BINARY} does not exist; run make build")
 class Dev(unittest.TestCase):
     top: Path
     client: muster.Client
@@ -145,7 +145,6 @@ class Dev(unittest.TestCase):
         self.assertIn("calls the cluster when it is imported", printed)
 
 
-@unittest.skipUnless(os.path.exists(BINARY), f"{BINARY} does not exist; run make build")
 class Tls(unittest.TestCase):
     def test_tls_trusts_the_ca_of_the_context(self) -> None:
         with cluster("coordinator", "--bootstrap", "--tls-on-loopback") as top:
