@@ -1,8 +1,11 @@
 """Prints a directory in the cache that has RocksDB as a static library, and fills it if it is missing.
 
-    rocksdb.py SOURCES          for coordinator/storage/build.rs; SOURCES is the crate `librocksdb-sys`
+    rocksdb.py                  for this machine
+    rocksdb.py --target TARGET  for another target of Rust
     rocksdb.py --zig TARGET     for packaging/binary.sh, as in `x86_64-unknown-linux-gnu.2.34`
+    rocksdb.py --header         prints the path of its C header instead
 
+The sources are those of the published crate `librocksdb-sys`, which coordinator/storage/sys replaces.
 The library is conda-forge's build of the crate's version, if micromamba, mamba or conda is installed and
 can get it. Otherwise, for packages, and with MUSTER_ROCKSDB=source, it is compiled. The crate compiles 343
 files one by one, and most of that time goes into the same headers. Here its own build script gets a list
@@ -26,6 +29,10 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 CACHE = Path(os.environ.get("MUSTER_CACHE") or Path.home() / ".cache/muster").resolve() / "rocksdb"
 LIBRARY = "librocksdb.a"
+MANIFEST = (ROOT / "coordinator/storage/sys/Cargo.toml").read_text()
+# As in `0.19.0+11.8.1`.
+CRATE_VERSION, VERSION = MANIFEST.split('\nversion = "')[1].split('"')[0].split("+")
+CHECKSUM = MANIFEST.split('.checksum = "')[1].split('"')[0]
 # Those of `rocksdb` in Cargo.toml.
 FEATURES = ["bindgen-runtime", "lz4", "static"]
 # Files for each group. Larger groups save little more and need more memory: up to 2 GB each.
@@ -87,11 +94,35 @@ def run(command: list[str | Path], work: Path, timeout: float | None = None) -> 
     )
 
 
-def download(conda: str, version: str, sources: Path, work: Path) -> list[Path]:
+def write_project(work: Path, origin: str) -> None:
+    """A project of Cargo that has only the published crate, with the other versions of this repository."""
+    (work / "src").mkdir()
+    (work / "src/lib.rs").touch()
+    (work / "Cargo.toml").write_text(
+        '[package]\nname = "rocksdb-library"\nversion = "0.0.0"\nedition = "2024"\n'
+        '[workspace]\nexclude = ["librocksdb-sys"]\n'
+        f"[dependencies.librocksdb-sys]\n{origin}\ndefault-features = false\n"
+        f"features = {json.dumps(FEATURES)}\n"
+    )
+    shutil.copy(ROOT / "Cargo.lock", work)
+
+
+def crate_sources() -> Path:
+    """Lets Cargo download the published crate, and all that its build needs."""
+    with tempfile.TemporaryDirectory(dir=CACHE, prefix="build-") as work:
+        write_project(Path(work), f'version = "={CRATE_VERSION}"')
+        output = subprocess.check_output(["cargo", "metadata", "--format-version=1", "--quiet"], cwd=work)
+        if f'checksum = "{CHECKSUM}"' not in Path(work, "Cargo.lock").read_text():
+            sys.exit(f"error: librocksdb-sys {CRATE_VERSION} lacks the checksum in coordinator/storage/sys/Cargo.toml")
+    package = next(p for p in json.loads(output)["packages"] if p["name"] == "librocksdb-sys")
+    return Path(package["manifest_path"]).parent
+
+
+def download(conda: str, sources: Path, work: Path) -> list[Path]:
     """The prebuilt library and those that it needs, after a program has opened a database with them."""
-    log(f"installing RocksDB {version} from conda-forge")
+    log(f"installing RocksDB {VERSION} from conda-forge")
     system = "linux-64" if platform.machine() == "x86_64" else f"linux-{platform.machine()}"
-    packages = [f"rocksdb={version}=*default", f"libstdcxx-devel_{system}=16", "zlib=1", "zstd-static=1.5"]
+    packages = [f"rocksdb={VERSION}=*default", f"libstdcxx-devel_{system}=16", "zlib=1", "zstd-static=1.5"]
     prefix = work / "conda"
     channel = ["--override-channels", "--channel", "conda-forge"]
     run([conda, "create", "--yes", "--quiet", "--prefix", prefix, *channel, *packages], work, timeout=600)
@@ -109,23 +140,13 @@ def download(conda: str, version: str, sources: Path, work: Path) -> list[Path]:
     return libraries
 
 
-def build(sources: Path, zig_target: str | None, work: Path) -> list[Path]:
+def build(sources: Path, verb: list[str], work: Path) -> list[Path]:
     """Runs the crate's build script and returns the library."""
     log("compiling RocksDB once for all builds: about 8 minutes on two cores")
     copy = work / "librocksdb-sys"
     shutil.copytree(sources, copy)
     write_groups(copy)
-    (work / "src").mkdir()
-    (work / "src/lib.rs").touch()
-    (work / "Cargo.toml").write_text(
-        '[package]\nname = "rocksdb-library"\nversion = "0.0.0"\nedition = "2024"\n'
-        '[workspace]\nexclude = ["librocksdb-sys"]\n'
-        '[dependencies.librocksdb-sys]\npath = "librocksdb-sys"\ndefault-features = false\n'
-        f"features = {json.dumps(FEATURES)}\n"
-    )
-    # The same versions of all other crates, which Cargo has downloaded.
-    shutil.copy(ROOT / "Cargo.lock", work)
-    verb = ["zigbuild", "--target", zig_target] if zig_target else ["build"]
+    write_project(work, 'path = "librocksdb-sys"')
     command: list[str | Path] = ["cargo", *verb, "--release", "--offline", "--quiet"]
     try:
         run(command, work)
@@ -154,47 +175,44 @@ def filled(directory: Path, make: Callable[[Path], list[Path]]) -> Path:
         return ready.rename(directory)
 
 
-def provide(sources: Path, zig_target: str | None) -> Path:
+def provide(verb: list[str]) -> Path:
     """The name of a directory depends on all that changes its library, because Cargo sees only the name."""
-    manifest = (sources / "Cargo.toml").read_text()
-    # As in `0.19.0+11.8.1`.
-    version = manifest.split('\nversion = "')[1].split('"')[0].partition("+")[2]
 
     def directory(kind: str, *inputs: str) -> Path:
-        text = repr([platform.machine(), manifest, Path(__file__).read_text(), inputs])
-        return CACHE / f"{version}-{kind}-{hashlib.sha256(text.encode()).hexdigest()[:12]}"
+        text = repr([platform.machine(), CHECKSUM, Path(__file__).read_text(), inputs])
+        return CACHE / f"{VERSION}-{kind}-{hashlib.sha256(text.encode()).hexdigest()[:12]}"
 
     compiler = subprocess.check_output(["c++", "--version"], text=True)
     settings = ("CXX", "CXXFLAGS", "CARGO_ZIGBUILD_PYTHON_PATH")
-    compiled = directory(zig_target or "source", compiler, *(os.environ.get(name, "") for name in settings))
+    compiled = directory("source", *verb, compiler, *(os.environ.get(name, "") for name in settings))
     prebuilt = directory("prebuilt")
-    may_download = not zig_target and os.environ.get("MUSTER_ROCKSDB") != "source"
+    may_download = "--target" not in verb and os.environ.get("MUSTER_ROCKSDB") != "source"
     for cached in [prebuilt, compiled] if may_download else [compiled]:
         if (cached / LIBRARY).exists():
             return cached
+    sources = crate_sources()
     conda = shutil.which("micromamba") or shutil.which("mamba") or shutil.which("conda")
     if may_download and conda:
         try:
-            return filled(prebuilt, lambda work: download(conda, version, sources, work))
+            return filled(prebuilt, lambda work: download(conda, sources, work))
         except FAILURES as error:
             log(f"no prebuilt library for this machine: {error}")
-    return filled(compiled, lambda work: build(sources, zig_target, work))
-
-
-def crate_sources() -> Path:
-    output = subprocess.check_output(["cargo", "metadata", "--format-version=1", "--locked"], cwd=ROOT)
-    package = next(p for p in json.loads(output)["packages"] if p["name"] == "librocksdb-sys")
-    return Path(package["manifest_path"]).parent
+    return filled(compiled, lambda work: build(sources, verb, work))
 
 
 def main(arguments: list[str]) -> None:
     CACHE.mkdir(parents=True, exist_ok=True)
     with (CACHE / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if arguments[0] == "--zig":
-            print(provide(crate_sources(), arguments[1]))
+        header = CACHE / f"{VERSION}.h"
+        if not header.exists():
+            shutil.copyfile(crate_sources() / "rocksdb/include/rocksdb/c.h", CACHE / "header").rename(header)
+        if arguments == ["--header"]:
+            print(header)
+        elif arguments[:1] == ["--zig"]:
+            print(provide(["zigbuild", "--target", arguments[1]]))
         else:
-            print(provide(Path(arguments[0]), None))
+            print(provide(["build", *arguments]))
 
 
 if __name__ == "__main__":
