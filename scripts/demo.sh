@@ -5,6 +5,9 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
-use_program
+# The installation mostly waits for the network. The second call waits for its end, or reports its failure.
+scripts/python-env.sh >/dev/null 2>&1 &
+[ -n "${MUSTER_BIN:-}" ] || MUSTER_BIN=$(scripts/build.sh demo)
+export MUSTER_BIN
 venv=$(scripts/python-env.sh)
 exec env PATH="$venv:$PATH" python3 scripts/demo.py
