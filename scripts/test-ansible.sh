@@ -26,13 +26,9 @@ if [ "${1:-}" = short ]; then
     mkdir -p "$collections/ansible_collections/muster"
     ln -s "$PWD/ansible" "$collections/ansible_collections/muster/cluster"
     # It runs beside the tests, which often wait for their host.
-    # It takes minutes, so files that have passed are not linted again.
-    passed="$PWD/target/ansible-lint/$(find ansible -type f ! -name '*.pyc' -exec sha256sum {} + | sort | sha256sum | cut -c 1-32)"
     (
-        [ ! -e "$passed" ] || exit 0
         cd "$collections/ansible_collections/muster/cluster"
         ANSIBLE_COLLECTIONS_PATH="$collections" nice ansible-lint -q
-        mkdir -p "$passed"
     ) >"$collections/lint.log" 2>&1 &
     lint=$!
     tests=(test_modules test_one_host)

@@ -42,7 +42,7 @@ echo "simulator seeds of today: MUSTER_SEEDS_FROM=$MUSTER_SEEDS_FROM repeats the
 # shellcheck disable=SC2206  # the flags must be split into words
 flags=(${MUSTER_CARGO_FLAGS:-} --workspace --lib --bins --test '*' --no-fail-fast)
 # Tests with processes mostly wait, so there are more of them than cores.
-threads=$(($(nproc) + 4))
+threads=$(($(nproc) + 3))
 if ! cargo nextest --version >/dev/null 2>&1; then
     RUST_TEST_THREADS="${RUST_TEST_THREADS:-$threads}" exec cargo test "${flags[@]}" "$@"
 fi
