@@ -35,7 +35,8 @@ pub async fn connect_to(target: &Target, address: &str) -> Result<Api> {
     }
     let channel = dial(address, target.tls.as_ref()).await?;
     Ok(ApiClient::with_interceptor(channel, Bearer::new(&target.token))
-        .max_decoding_message_size(MESSAGE_BYTES_MAX))
+        // The list of the 10,000 workers of `herd` exceeds one message.
+        .max_decoding_message_size(8 * MESSAGE_BYTES_MAX))
 }
 
 /// Connects to the first reachable address.
