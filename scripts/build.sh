@@ -11,8 +11,8 @@ cd "$(dirname "$0")/.."
 programs=(muster muster-bench muster-cloud-metadata)
 case "${1:-}" in
 release) profile=release dir=release minutes=30 ;;
-debug) profile=dev dir=debug minutes=14 ;;
-demo) profile=dev dir=debug minutes=13 programs=(muster) ;;
+debug) profile=dev dir=debug minutes=15 ;;
+demo) profile=dev dir=debug minutes=15 programs=(muster) ;;
 *)
     echo "usage: scripts/build.sh release|debug|demo" >&2
     exit 2
