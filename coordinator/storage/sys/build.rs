@@ -1,5 +1,5 @@
 //! Links the RocksDB of `scripts/rocksdb.py`, which all profiles and checkouts share, or the one in
-//! `ROCKSDB_LIB_DIR`. That and the other variables mean the same as for the published crate.
+//! `ROCKSDB_LIB_DIR`. It, `ROCKSDB_STATIC` and `CXXSTDLIB` mean the same as for the published crate.
 
 use std::env;
 use std::error::Error;
