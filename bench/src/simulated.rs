@@ -4,6 +4,7 @@
 
 use crate::client::Target;
 use anyhow::{Context, Result, bail};
+use muster_format::Format;
 use muster_model::command::{Report, ReportKind};
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Outcome;
@@ -12,7 +13,7 @@ use muster_model::workers::instruction::Instruction;
 use muster_model::workers::lease::RENEW_MS;
 use muster_model::workers::worker::{Incarnation, WorkerSpec};
 use muster_proto::channel::{Bearer, MESSAGE_BYTES_MAX, dial};
-use muster_proto::convert::{pack, reports_message, unpack};
+use muster_proto::convert::unpack;
 use muster_proto::worker::member_message::Kind as Down;
 use muster_proto::worker::worker_api_client::WorkerApiClient;
 use muster_proto::worker::worker_message::Kind as Up;
@@ -92,7 +93,7 @@ impl Simulated {
         };
         let incarnation = Incarnation(format!("{:032x}", rand::random::<u128>()));
         let (send, outgoing) = unbounded_channel();
-        let register = Register { spec: pack(&spec), incarnation: incarnation.0, ..Register::default() };
+        let register = Register { incarnation: incarnation.0, ..Register::default() }.with_spec(&spec);
         send.send(WorkerMessage { kind: Some(Up::Register(register)) })?;
         let mut incoming =
             client.session(UnboundedReceiverStream::new(outgoing)).await.context("no session")?.into_inner();
@@ -244,7 +245,7 @@ impl Session {
             }
         }
         for reports in reports.chunks(REPORTS_MAX) {
-            self.say(Up::Reports(reports_message(reports.to_vec())));
+            self.say(Up::Reports(muster_proto::worker::Reports::new(Format::Positional, reports)));
         }
         if settled > 0 {
             self.count.send_modify(|count| *count += settled);

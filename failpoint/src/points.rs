@@ -42,6 +42,8 @@ pub enum Place {
     Setup,
     /// A complete coordinator accepts jobs and workers.
     Member,
+    /// A member, while its cluster changes to a newer format.
+    Migration,
     /// A worker's agent joins the cluster.
     Join,
     /// A worker's agent runs a task.
@@ -118,6 +120,12 @@ points! {
         SecretWrite = "secret.write",
         SecretWritten = "secret.written",
         SecretRenamed = "secret.renamed",
+    }
+    Migration: {
+        VersionRaiseBefore = "version.raise.before",
+        VersionRaiseAfter = "version.raise.after",
+        RowsRewriteBefore = "rows.rewrite.before",
+        RowsRewriteAfter = "rows.rewrite.after",
     }
     Member: {
         ProposeBefore = "propose.before",

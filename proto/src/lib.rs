@@ -4,11 +4,12 @@
 //!
 //! Architecture invariant: message types are used only here and in the adapters
 //! (`coordinator/http`, `worker`, `cli/client`). Opaque `bytes` fields contain
-//! postcard of a core type and are decoded only through [`convert`].
+//! an encoded core type and are decoded only through [`convert`].
 
 pub mod caller;
 pub mod channel;
 mod codec;
+pub mod compat;
 pub mod connections;
 pub mod convert;
 mod hanging;

@@ -23,7 +23,7 @@ impl World {
                 Event::JobSubmitted { job } => {
                     self.stats.jobs += 1;
                     // No client has written the job of a replica.
-                    match self.members[m].state.job(*job).filter(|job| job.spec.replica().is_some()) {
+                    match self.members[m].state.job(*job).filter(|job| job.spec.replica.is_some()) {
                         Some(replica) => self.oracle.reference.fired(*job, (*replica.spec).clone()),
                         None => invariants::i1_submissions::on_submitted(self, m, *job),
                     }

@@ -6,6 +6,7 @@ use crate::mutations::Plant;
 use crate::world::World;
 use muster_model::ids::Token;
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::CauseKind;
 
 /// Time after which an attempt that still stores its results is reported, ms.
 const REPORT_AFTER_MS: u64 = 1_000;
@@ -23,7 +24,7 @@ impl World {
     pub(crate) fn store_results(&mut self, w: usize, token: Token, delay: u64) {
         let away = self.store_returns.saturating_sub(self.now);
         if away > REPORT_AFTER_MS && self.planted.is(Plant::DiscardsResults) {
-            let lost = Outcome::Launch("cannot store output out".to_owned());
+            let lost = Outcome::Launch(CauseKind::Launch.because("cannot store output out"));
             self.machines[w].exits.insert(token, (lost, 0));
             self.notice(w, token, Notice::Ended, delay);
             return;

@@ -3,9 +3,10 @@
 //! and simple on purpose: it evaluates everything again after each step, from the ends of the
 //! indices alone.
 
-use muster_model::command::{Command, Target, UNDECIDED};
+use muster_model::command::{Command, Target};
 use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::jobs::attempt::Cause;
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_change::JobChange;
 use muster_model::jobs::job_spec::{JobSpec, Need, NeedWhen, TriggerRule};
@@ -385,7 +386,7 @@ impl Reference {
             | Command::Rerun { request, .. } => request,
             Command::ResolveWhen { job, task, run, reason } => {
                 if let Some(job) = self.jobs.get_mut(job) {
-                    job.answer(*task, *run, !reason.starts_with(UNDECIDED));
+                    job.answer(*task, *run, reason.kind != CauseKind::Condition);
                 }
                 return nothing;
             }

@@ -83,6 +83,7 @@ fn seed_reproduces_the_same_trace() {
         let (first, second) = (run(seed), run(seed));
         assert_eq!(first, second, "seed {seed}");
         assert!(first.stats.attempts > 0, "seed {seed} ran nothing");
+        assert_eq!(first.stats.rewritten_rows > 0, seed % 2 == 1, "odd seeds migrate: {seed}");
     }
     assert_ne!(run(1).trace_hash, run(2).trace_hash);
 }

@@ -8,6 +8,7 @@ pub mod artifacts;
 pub mod batch;
 pub mod certificate;
 pub mod cloud;
+mod compat;
 pub mod config;
 pub mod container;
 pub mod contract;

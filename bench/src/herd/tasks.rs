@@ -6,7 +6,6 @@ use muster_agent::{Input, StartOrder};
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::workers::lease::KILL_BEFORE_MS;
-use muster_model::workers::terms::Terms;
 use std::collections::BTreeMap;
 
 /// Command of a task that occupies its slot.
@@ -33,7 +32,7 @@ impl Tasks {
     pub fn launch(&mut self, order: &StartOrder, deadline: u64, inputs: &mut Vec<Input>) -> bool {
         let token = order.token;
         self.deadline = Some(self.deadline.unwrap_or(0).max(deadline));
-        self.lease_ms = Terms::of(order).lease_ms;
+        self.lease_ms = order.launch.lease_ms();
         inputs.push(Input::Started { token });
         let holds = order.launch.argv == HOLD;
         if holds {

@@ -10,11 +10,12 @@ use super::tally::{Launch, Tally, Worker};
 use super::tasks::Tasks;
 use futures::future::{BoxFuture, OptionFuture};
 use muster_agent::{Action, Agent, Input, Instruction};
+use muster_format::Format;
 use muster_host::clock::boot_ms;
 use muster_model::ids::Token;
 use muster_model::workers::worker::WorkerSpec;
 use muster_proto::channel::{Tls, dial_lazy};
-use muster_proto::convert::{pack, reports_message, unpack};
+use muster_proto::convert::{pack, unpack};
 use muster_proto::worker::member_message::Kind as Down;
 use muster_proto::worker::worker_message::Kind as Up;
 use muster_proto::worker::{Heartbeat, MemberMessage, Register};
@@ -180,7 +181,7 @@ impl<'a> Machine<'a> {
     fn dial(&mut self) -> Opening {
         let held = self.agent.held().into_iter().map(|token| token.0).collect();
         let register = Register {
-            spec: pack(&self.config.spec),
+            spec: pack(Format::Positional, &self.config.spec),
             incarnation: self.incarnation.clone(),
             held,
             ..Register::default()
@@ -249,7 +250,9 @@ impl<'a> Machine<'a> {
                     let held = held.into_iter().map(|token| token.0).collect();
                     self.say(Up::Heartbeat(Heartbeat { seq, held, ..Heartbeat::default() }));
                 }
-                Action::Report(reports) => self.say(Up::Reports(reports_message(reports))),
+                Action::Report(reports) => {
+                    self.say(Up::Reports(muster_proto::worker::Reports::new(Format::Positional, &reports)))
+                }
                 Action::Launch { order, deadline } => {
                     if self.tasks.launch(&order, deadline, &mut inputs) {
                         let launch =

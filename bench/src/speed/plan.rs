@@ -179,10 +179,10 @@ fn job(tasks: u64, chance: &mut u64) -> JobSpec {
         workdir: None,
         params: BTreeMap::new(),
         compat_slurm: false,
-        replica: None,
         budget: None,
         commons,
         tasks,
+        ..JobSpec::default()
     }
 }
 

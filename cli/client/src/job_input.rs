@@ -4,7 +4,7 @@
 pub mod beside;
 pub mod definition;
 pub mod home;
-mod plain_script;
+
 mod schemas;
 mod slurm_surroundings;
 mod submitter;
@@ -132,7 +132,7 @@ impl Loaded {
     /// # Errors
     /// A script for Slurm names files here, and no directory is shipped.
     pub fn compare_with_here(&mut self) -> Result<(), Failure> {
-        if self.spec.directory().is_some() {
+        if self.spec.directory.is_some() {
             return Ok(());
         }
         let source = Path::new(&self.source);

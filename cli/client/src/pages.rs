@@ -1,9 +1,9 @@
 //! Lists of workers and devices. Members send them in pages, because the list of a large cluster
-//! exceeds the size of a message. Members of version 0.1.0 send the whole list at once.
+//! exceeds the size of a message.
 
 use crate::failure::Failure;
 use crate::{Api, Client, parse};
-use muster_proto::api::{ListRequest, PageRequest};
+use muster_proto::api::PageRequest;
 use serde::de::DeserializeOwned;
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
@@ -61,30 +61,13 @@ async fn json(client: &mut Client, list: List, trust: Trust) -> Result<String, F
         let page = match trust {
             Trust::MayBeStale => client.read(ask).await,
             Trust::Current => client.call(ask).await,
-        };
-        let page = match page {
-            Err(failure) if failure.code == "UNSUPPORTED" => return whole(client, list, trust).await,
-            page => page?,
-        };
+        }?;
         pages.push(page.json);
         if page.next.is_empty() {
             return merged(list.field(), pages);
         }
         after = page.next;
     }
-}
-
-/// The list of a member of version 0.1.0.
-async fn whole(client: &mut Client, list: List, trust: Trust) -> Result<String, Failure> {
-    let ask = async |api: &mut Api| match list {
-        List::Workers => api.list_workers(ListRequest {}).await,
-        List::Devices => api.list_devices(ListRequest {}).await,
-    };
-    let document = match trust {
-        Trust::MayBeStale => client.read(ask).await?,
-        Trust::Current => client.call(ask).await?,
-    };
-    Ok(document.json)
 }
 
 /// One document with the entries of all pages. Entries keep the fields that this version does not

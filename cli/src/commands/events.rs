@@ -119,10 +119,7 @@ async fn next(client: &mut Client, after: u64) -> Result<EventsDoc, Failure> {
 
 async fn page(client: &mut Client, request: ListEventsRequest) -> Result<EventsDoc, Failure> {
     let found = client.document::<EventsDoc>(async |api| api.list_events(request).await).await;
-    found.map(|(_, doc)| doc).map_err(|failure| match failure.code.as_str() {
-        "UNSUPPORTED" => failure.hint("upgrade the members; older versions record no events"),
-        _ => failure,
-    })
+    found.map(|(_, doc)| doc)
 }
 
 fn heading() -> String {

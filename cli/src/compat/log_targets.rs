@@ -17,7 +17,7 @@ const MOVED: &[(&str, &str)] = &[
     ("muster_coordinator::api::restart", "muster_api::cluster::restart"),
     ("muster_coordinator::api::secrets", "muster_api::access::secrets"),
     ("muster_coordinator::api::telemetry", "muster_api::workers::telemetry"),
-    ("muster_coordinator::api::versions", "muster_node::membership::versions"),
+    ("muster_coordinator::api::versions", "muster_node::compat::versions"),
     ("muster_coordinator::api::worker", "muster_api::workers::worker"),
     ("muster_coordinator::api::worker_faults", "muster_api::workers::worker_faults"),
     ("muster_coordinator::audit", "muster_node::audit"),

@@ -14,7 +14,6 @@ use muster_model::ids::{JobId, WorkerId};
 use muster_model::jobs::array_spec::{ArraySpec, IndexRange, Indices};
 use muster_model::jobs::job::IndexState;
 use muster_model::reply::{Rejection, Reply, nothing_to};
-use muster_model::version::{LEASE_LENGTHS, REMOVED_WORKERS_STAY_REMOVED};
 use muster_model::workers::notice::{Notice, NoticeKind, NoticeSource};
 use muster_model::workers::worker::{Worker, WorkerState};
 use muster_node::audit::Heads;
@@ -280,20 +279,14 @@ impl Service {
             }
             found => found?,
         };
-        let may_return = |state: &State| {
-            state.version() < REMOVED_WORKERS_STAY_REMOVED
-                && state.worker(worker).is_some_and(|worker| worker.state == WorkerState::Drained)
-        };
-        if self.forward.read(may_return) && self.is_connected(worker).await {
-            return Err(ApiError::WorkerRuns(name.to_owned()));
-        }
+
         let (is_lost, ends_attempts) = self.forward.read(|state| {
             let is_lost = |worker: &Worker| worker.state == WorkerState::Lost;
             let is_lost = state.worker(worker).is_some_and(is_lost);
             // A repeated request that has ended them must be the same command.
             let has_any =
                 state.unreachable_on(worker).next().is_some() || state.answer_to(&request).is_some();
-            (is_lost, is_off && state.version() >= LEASE_LENGTHS && (is_lost || has_any))
+            (is_lost, is_off && (is_lost || has_any))
         });
         let command = if ends_attempts {
             Command::ForgetLost { request, worker }

@@ -160,6 +160,10 @@ fn points(command: &Command) -> (Option<Point>, Option<Point>) {
         Command::ApplyPlan { .. } => (Some(Point::LeaseGrantBefore), Some(Point::LeaseGrantAfter)),
         Command::Reports { .. } => (Some(Point::ResultAcceptBefore), Some(Point::ResultAcceptAfter)),
         Command::Register { .. } => (Some(Point::SessionRegister), None),
+        Command::SetVersion { version } if version.rules().is_tagged() => {
+            (Some(Point::VersionRaiseBefore), Some(Point::VersionRaiseAfter))
+        }
+        Command::RewriteRows { .. } => (Some(Point::RowsRewriteBefore), Some(Point::RowsRewriteAfter)),
         _ => (None, None),
     }
 }
@@ -201,34 +205,35 @@ impl Machine for CoreMachine {
         }
         let count = changes.keys.len() + changes.history.len() + changes.audit.len();
         let mut touched: Vec<(Vec<u8>, Option<Vec<u8>>)> = Vec::with_capacity(count);
-        for key in &changes.keys {
-            touched.push((keys::encode(key), self.state.row(key).as_ref().map(rows::encode)));
+        let format = self.state.rules().format();
+        for key in changes.keys.iter().chain(&std::mem::take(&mut changes.rewritten)) {
+            touched.push((keys::encode(key), self.state.row(key).map(|row| rows::encode(format, &row))));
         }
         touched.extend(
             changes
                 .history
                 .iter()
-                .map(|ended| (keys::history(ended.at, ended.number), Some(rows::encode(ended)))),
+                .map(|ended| (keys::history(ended.at, ended.number), Some(rows::encode(format, ended)))),
         );
         for event in std::mem::take(&mut changes.job_events) {
-            touched.push((keys::job_event(event.number), Some(rows::encode(&event))));
+            touched.push((keys::job_event(event.number), Some(rows::encode(format, &event))));
             let old = event.number.checked_sub(JOB_EVENTS_MAX).filter(|old| *old > 0);
             touched.extend(old.map(|old| (keys::job_event(old), None)));
         }
         for event in &changes.cluster_events {
-            touched.push((keys::event(event.number), Some(rows::encode(event))));
+            touched.push((keys::event(event.number), Some(rows::encode(format, event))));
             let old = event.number.checked_sub(EVENTS_MAX).filter(|old| *old > 0);
             touched.extend(old.map(|old| (keys::event(old), None)));
         }
         touched.extend(
             std::mem::take(&mut changes.audit)
                 .into_iter()
-                .map(|(number, row)| (keys::audit(number), row.map(|row| rows::encode(&row)))),
+                .map(|(number, row)| (keys::audit(number), row.map(|row| rows::encode(format, &row)))),
         );
         touched.extend(
             std::mem::take(&mut changes.archives)
                 .into_iter()
-                .map(|(job, rows)| (keys::archive(job), rows.map(|rows| rows::encode(&rows)))),
+                .map(|(job, rows)| (keys::archive(job), rows.map(|rows| rows::encode(format, &rows)))),
         );
         // From here on, only the keys and the leader's hints are needed.
         changes.history.clear();

@@ -6,12 +6,13 @@ use muster_documents::NoMajority;
 use muster_job_file::SpecErrors;
 use muster_model::access::secret::SecretFault;
 use muster_model::automation::definition::DefinitionFault;
+use muster_model::compat::version::ClusterVersion;
+use muster_model::compat::version::UPGRADE_FIRST;
 use muster_model::queues::queue::QueueFault;
 use muster_model::queues::reservation::ReservationFault;
 use muster_model::reply::Rejection;
 use muster_model::services::route::RoutingFault;
 use muster_model::services::service_rows::ServiceFault;
-use muster_model::version::ClusterVersion;
 use muster_proto::convert::{BadBytes, BadTarget};
 use muster_raft::{MembershipError, ProposeError, ReadError};
 use muster_security::TokenError;
@@ -57,9 +58,6 @@ pub enum ApiError {
     /// elsewhere.
     #[error("the tasks of worker {0} have ended there, but their ranks on other workers are still stopping")]
     WorkerStops(String),
-    /// A drained worker whose agent is still connected.
-    #[error("worker {0} is drained, but its agent still runs and would join again without the drain")]
-    WorkerRuns(String),
     /// Another machine is connected under the name of this worker. `machine` is its host name, with its
     /// address if known.
     #[error("the name {worker} is taken by machine {machine}, which answered {seconds} s ago")]
@@ -141,6 +139,8 @@ pub enum ApiError {
     ClusterTooOld { needed: ClusterVersion, version: ClusterVersion, reason: String },
     #[error("a member with program version {program} cannot join: the cluster has version {needed}")]
     MemberTooOld { program: String, needed: ClusterVersion },
+    #[error("version {0} cannot run beside {own}; {UPGRADE_FIRST}", own = env!("CARGO_PKG_VERSION"))]
+    ProgramTooOld(String),
     #[error("the cluster has {members} members; the maximum is {limit}")]
     GroupFull { members: usize, limit: usize },
     #[error("this cluster is not marked as staging, and a drill causes a real fault in it")]
@@ -196,10 +196,9 @@ impl ApiError {
             Self::NoIndex { .. } => "INDEX_NOT_FOUND",
             Self::NothingToChange { .. } | Self::WouldBeSkipped { .. } => "WRONG_STATE",
             Self::NoWorker(_) => "WORKER_NOT_FOUND",
-            Self::WorkerInUse { .. }
-            | Self::WorkerUnreachable { .. }
-            | Self::WorkerStops(_)
-            | Self::WorkerRuns(_) => "WORKER_IN_USE",
+            Self::WorkerInUse { .. } | Self::WorkerUnreachable { .. } | Self::WorkerStops(_) => {
+                "WORKER_IN_USE"
+            }
             Self::NameTaken { .. } | Self::NameHasTasks { .. } | Self::PublishedNameTaken { .. } => {
                 "NAME_TAKEN"
             }
@@ -231,7 +230,7 @@ impl ApiError {
             Self::LocalAddress(_) => "BAD_ADDRESS",
             Self::GroupFull { .. } => "TOO_MANY_MEMBERS",
             Self::ClusterTooOld { .. } => "CLUSTER_TOO_OLD",
-            Self::MemberTooOld { .. } => "MEMBER_TOO_OLD",
+            Self::MemberTooOld { .. } | Self::ProgramTooOld(_) => "MEMBER_TOO_OLD",
             Self::NotStaging => "NOT_STAGING",
             Self::Drill(_) => "DRILL_REFUSED",
             Self::NotRestarted { .. } => "NOT_RESTARTED",
@@ -303,11 +302,7 @@ impl ApiError {
             Self::WorkerStops(worker) => {
                 return Some(format!("repeat in a few seconds: muster worker remove {worker} --lost"));
             }
-            Self::WorkerRuns(worker) => {
-                return Some(format!(
-                    "stop `muster worker` on its machine, then repeat: muster worker remove {worker}"
-                ));
-            }
+
             Self::NameTaken { worker, .. } => {
                 return Some(format!(
                     "choose another name with --name, or remove the other worker: muster worker remove \
@@ -386,7 +381,7 @@ impl ApiError {
                 "correct the cause, then repeat the command; a member that rejects it continues to run"
             }
             Self::ClusterTooOld { .. } => "upgrade all members and workers, then try again in a few seconds",
-            Self::MemberTooOld { .. } => {
+            Self::MemberTooOld { .. } | Self::ProgramTooOld(_) => {
                 "install the same version of `muster` as on the other members; `muster --version` shows it"
             }
             Self::Rejected(Rejection::OldIncarnation { .. }) => {
@@ -479,8 +474,7 @@ impl ApiError {
             | Self::SecretInUse { .. }
             | Self::WorkerInUse { .. }
             | Self::WorkerUnreachable { .. }
-            | Self::WorkerStops(_)
-            | Self::WorkerRuns(_) => Code::FailedPrecondition,
+            | Self::WorkerStops(_) => Code::FailedPrecondition,
             Self::Spec(_)
             | Self::Target(_)
             | Self::Impossible { .. }
@@ -503,6 +497,7 @@ impl ApiError {
             | Self::GroupFull { .. }
             | Self::ClusterTooOld { .. }
             | Self::MemberTooOld { .. }
+            | Self::ProgramTooOld(_)
             | Self::NotStaging
             | Self::NotRestarted { .. }
             | Self::Drill(_) => Code::FailedPrecondition,
@@ -550,7 +545,7 @@ impl From<ReadError> for ApiError {
 impl From<ProposeError> for ApiError {
     fn from(error: ProposeError) -> Self {
         match error {
-            ProposeError::TooLarge { .. } | ProposeError::Encode(_) => Self::BadRequest(error.to_string()),
+            ProposeError::TooLarge { .. } => Self::BadRequest(error.to_string()),
             ProposeError::Fatal { reason } => Self::Stopped(reason),
             error => Self::NoLeader(error.to_string()),
         }

@@ -45,3 +45,9 @@ impl From<ApiError> for Status {
         status
     }
 }
+
+impl From<tokio::task::JoinError> for ApiError {
+    fn from(error: tokio::task::JoinError) -> Self {
+        Self::Stopped(error.to_string())
+    }
+}

@@ -3,14 +3,15 @@
 //! the leader. This is safe, because every command sent this way is idempotent: it has a request ID
 //! or, like a registration, the same effect when repeated.
 
+use crate::compat::versions;
 use crate::core_machine::CoreMachine;
 use crate::error::ApiError;
 use crate::membership::majority::Majority;
-use crate::membership::versions;
 use crate::peers::{Leadership, Peers};
 use crate::proposer::Proposer;
 use crate::{audit, disk_handover, stale};
 use futures::future::BoxFuture;
+use muster_format::Format;
 use muster_model::command::Command;
 use muster_model::reply::{Replies, Reply};
 use muster_model::time::Tick;
@@ -285,8 +286,14 @@ impl Forward {
 
     async fn ask(&self, address: &str, commands: &Vec<Command>) -> Result<Replies, tonic::Status> {
         let mut peer = self.0.peers.at(address).map_err(|error| ApiError::NoLeader(error.to_string()))?;
-        let answer = peer.propose(Commands { commands: pack(commands) }).await?.into_inner();
+        let answer = peer.propose(Commands { commands: pack(self.format(), commands) }).await?.into_inner();
         unpack(&answer.replies).map_err(|error| tonic::Status::internal(error.to_string()))
+    }
+
+    /// The format that all members read.
+    #[must_use]
+    pub fn format(&self) -> Format {
+        self.read(|state| state.rules().format())
     }
 
     /// Proposes one command. A rejection is an error.

@@ -1,6 +1,7 @@
 //! Ended attempts, archived jobs, events of the cluster and the audit log. They are stored as rows on
 //! disk, not in memory, and read for `show`, `logs`, `events` and `audit`.
 
+use muster_format::Decode;
 use muster_model::access::audit::AuditRow;
 use muster_model::automation::notify::JobEvent;
 use muster_model::cluster_event::ClusterEvent;
@@ -79,7 +80,7 @@ impl HistoryReader {
         })
     }
 
-    fn scan<T: DeserializeOwned>(
+    fn scan<T: Decode + DeserializeOwned>(
         &self,
         (from, to): (Vec<u8>, Vec<u8>),
         each: &mut dyn FnMut(T) -> bool,
@@ -131,10 +132,10 @@ mod tests {
     use crate::watch::Hub;
     use muster_job_file::{Format, load};
     use muster_model::command::{Batch, Command, Request, Target};
+    use muster_model::compat::version::CURRENT;
     use muster_model::jobs::job::JobState;
     use muster_model::jobs::spec_bytes::SpecBytes;
     use muster_model::time::Stamp;
-    use muster_model::version::CURRENT;
     use muster_raft::Machine;
     use muster_state::jobs::archive::IN_MEMORY_MAX;
 

@@ -15,6 +15,7 @@
 pub mod audit;
 pub mod autoscale;
 pub mod backup;
+pub mod compat;
 pub mod core_machine;
 pub mod disk_handover;
 pub mod disk_report;

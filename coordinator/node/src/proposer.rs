@@ -1,19 +1,15 @@
 //! Proposals on this member. Commands that wait while other proposals are in flight share the next
 //! log entry.
 
+use crate::compat::entries as compat;
 use crate::core_machine::CoreMachine;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use muster_failpoint::{Point, pass};
-use muster_model::access::secret::SecretChange;
-use muster_model::artifacts::cache::CacheCommand;
-use muster_model::command::{Batch, Command, Placement, Report, ReportKind};
-use muster_model::jobs::attempt::Outcome;
-use muster_model::queues::queue::{QueueChange, QueueSetting};
+use muster_format::Writer;
+use muster_model::command::{Batch, Command};
 use muster_model::reply::Replies;
-use muster_model::services::service::ServiceChange;
 use muster_model::time::Stamp;
-use muster_model::workers::device_event::Judged;
 use muster_raft::{Node, ProposeError};
 use muster_storage::util::abort_on_panic::Vital;
 use muster_storage::util::clock::TermClock;
@@ -49,87 +45,9 @@ pub struct Proposer {
     queue: mpsc::UnboundedSender<Waiting>,
 }
 
-/// The approximate size of the commands in an entry, in bytes.
-#[must_use]
-pub fn weight(commands: &[Command]) -> usize {
-    commands
-        .iter()
-        .map(|command| match command {
-            Command::SubmitPart { bytes, .. } => bytes.len() + 256,
-            Command::Submit { spec, .. } | Command::SubmitHeld { spec, .. } => spec.0.len() + 256,
-            Command::ApplyPlan { placements } => 64 + placements.iter().map(placement).sum::<usize>(),
-            Command::Reports { reports, .. } => 128 + reports.iter().map(report).sum::<usize>(),
-            Command::Register { held, spec, .. } | Command::RegisterAfterReboot { held, spec, .. } => {
-                1024 + held.len() * 10 + spec.devices.len() * 128
-            }
-            Command::DeviceEvents { events, .. } => {
-                let event = |judged: &Judged| {
-                    96 + judged.text.len() + judged.event.detail.len() + judged.event.uuid.len()
-                };
-                128 + events.iter().map(event).sum::<usize>()
-            }
-            Command::Stop { tokens, .. }
-            | Command::EndLeases { tokens, .. }
-            | Command::Preempt { tokens, .. } => 128 + tokens.len() * 10,
-            Command::ChangeQueue { change, .. } => 512 + settings(change),
-            Command::ChangeReservation { new: Some(new), .. } => {
-                let texts = new.workers.iter().chain(new.labels.keys()).chain(new.labels.values());
-                512 + new.reason.len() + texts.map(|text| text.len() + 4).sum::<usize>()
-            }
-            Command::Cache(CacheCommand::LookUp { own, .. }) => 64 + own.len() * 50,
-            Command::ChangeRouting { change, .. } => change.weight(),
-            Command::ChangeNotify { .. } => 16 << 10,
-            Command::ChangeDefinition { change, .. } => change.weight(),
-            Command::ChangeService { change, .. } => match &**change {
-                ServiceChange::Steps { steps, .. } => 256 + steps.len() * 512,
-                _ => 1024,
-            },
-            Command::Fire(step) => step.weight(),
-            Command::SetPoolLeases { leases } => 64 + leases.len() * 96,
-            Command::ChangeSecret { change, .. } => 512 + secrets(change),
-            _ => 512,
-        })
-        .sum()
-}
-
-fn secrets(change: &SecretChange) -> usize {
-    match change {
-        SecretChange::Set { sealed, .. } => sealed.value.len(),
-        SecretChange::Delete { .. } => 0,
-        SecretChange::ReplaceKey { data_keys, .. } => {
-            data_keys.iter().map(|(id, (_, key))| 16 + id.namespace.len() + id.name.len() + key.len()).sum()
-        }
-    }
-}
-
-/// The submitters take the most space.
-fn settings(change: &QueueChange) -> usize {
-    let QueueChange::Set { settings, .. } = change else { return 0 };
-    let size = |setting: &QueueSetting| match setting {
-        QueueSetting::Submitters(users) => users.iter().map(|user| 8 + user.len()).sum::<usize>(),
-        _ => 96,
-    };
-    settings.iter().map(size).sum()
-}
-
-fn placement(placement: &Placement) -> usize {
-    32 + placement.seats.iter().map(|seat| 16 + 16 * seat.devices.len()).sum::<usize>()
-}
-
-fn report(report: &Report) -> usize {
-    match &report.kind {
-        ReportKind::Ended { outcome, artifacts, .. } => {
-            let text_bytes = match outcome {
-                Outcome::Launch(text) | Outcome::ContractOutput(text) => text.len(),
-                Outcome::BadCheckpoint { reason, .. } => reason.len(),
-                _ => 0,
-            };
-            160 + text_bytes + artifacts.iter().map(|artifact| 64 + artifact.name.len()).sum::<usize>()
-        }
-        ReportKind::Running | ReportKind::Storing => 64,
-        ReportKind::Saved(_) => 160,
-        ReportKind::Health(_) => 1024,
-    }
+/// The size of the commands in an entry, in bytes.
+fn weight(commands: &[Command]) -> usize {
+    Writer::append(Vec::with_capacity(512), &commands).len()
 }
 
 impl Proposer {
@@ -199,6 +117,7 @@ async fn serve(
     let mut in_flight = FuturesUnordered::new();
     // Commands that did not fit into the last entry.
     let mut left: Option<Waiting> = None;
+    let mut version = compat::Version::default();
     loop {
         let room = in_flight.len() < if left.is_some() { IN_FLIGHT_FULL } else { IN_FLIGHT };
         let first = match left.take() {
@@ -229,18 +148,26 @@ async fn serve(
             group.push(next);
         }
         let stamp = clock.stamp();
-        in_flight.push(propose(node.clone(), counters.clone(), stamp, group));
+        in_flight.push(propose(node.clone(), counters.clone(), stamp, version.refresh(&node), group));
     }
     while in_flight.next().await.is_some() {}
 }
 
 /// Proposes the group as one entry, and everything that `settle` returns as further entries.
-async fn propose(node: Node<CoreMachine>, counters: Counters, stamp: Stamp, group: Vec<Waiting>) {
+async fn propose(
+    node: Node<CoreMachine>,
+    counters: Counters,
+    stamp: Stamp,
+    version: compat::Version,
+    group: Vec<Waiting>,
+) {
     let mut groups = VecDeque::from([group]);
     while let Some(mut group) = groups.pop_front() {
         let term = group.iter().find_map(|waiting| waiting.term);
         let counts: Vec<usize> = group.iter().map(|waiting| waiting.commands.len()).collect();
         let mut commands = Vec::with_capacity(counts.iter().sum());
+        commands.extend(version.first_command());
+        let own = commands.len();
         for waiting in &mut group {
             commands.append(&mut waiting.commands);
         }
@@ -250,13 +177,14 @@ async fn propose(node: Node<CoreMachine>, counters: Counters, stamp: Stamp, grou
         pass(Point::ProposeBefore);
         let from = Instant::now();
         let batch = Batch { stamp, commands };
-        let outcome = node.propose_in(term, &batch).await;
-        if outcome.is_ok() {
+        let mut outcome = node.propose_in(term, &batch, version.format()).await;
+        if let Ok(replies) = &mut outcome {
+            replies.drain(..own);
             counters.committed(from.elapsed());
             pass(Point::ProposeCommitted);
         }
         // The commands may have to be proposed again.
-        let mut commands = batch.commands.into_iter();
+        let mut commands = batch.commands.into_iter().skip(own);
         for (waiting, count) in group.iter_mut().zip(counts) {
             waiting.commands.extend(commands.by_ref().take(count));
         }
@@ -304,7 +232,7 @@ fn again(error: &ProposeError) -> ProposeError {
         ProposeError::NotLeader { leader } => ProposeError::NotLeader { leader: leader.clone() },
         ProposeError::Unknown { leader } => ProposeError::Unknown { leader: leader.clone() },
         ProposeError::TooLarge { bytes, limit } => ProposeError::TooLarge { bytes: *bytes, limit: *limit },
-        ProposeError::Encode(error) => ProposeError::Encode(error.clone()),
+
         ProposeError::Fatal { reason } => ProposeError::Fatal { reason: reason.clone() },
     }
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use muster_format::Stored;
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
@@ -21,7 +22,7 @@ use crate::node::{Config, MembershipError, Node, Role, StartError};
 pub struct Puts(u64);
 
 /// A key and a value.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, Stored)]
 pub struct Put {
     pub key: u64,
     pub value: Vec<u8>,

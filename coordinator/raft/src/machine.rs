@@ -4,13 +4,11 @@
 use std::fmt::Debug;
 use std::io;
 
-use bytes::Bytes;
+use muster_format::Decode;
+use muster_format::Encode;
+use muster_format::Kind;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-/// The version byte before an encoded batch. An entry of a newer version stops the member and is
-/// never skipped.
-pub const BATCH_VERSION: u8 = 1;
 
 /// The result of applying one batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,7 +56,7 @@ pub enum RestoreError {
 /// lock only for its own duration.
 pub trait Machine: Send + Sync + 'static {
     /// The contents of one log entry.
-    type Batch: Serialize + DeserializeOwned + Debug + Send + Sync + 'static;
+    type Batch: Encode + Decode + Serialize + DeserializeOwned + Debug + Send + Sync + 'static;
     /// The result that the proposer receives.
     type Replies: Answer;
 
@@ -92,24 +90,11 @@ pub trait Machine: Send + Sync + 'static {
 pub trait Answer: Serialize + DeserializeOwned + Debug + Send + Sync + 'static {}
 impl<T: Serialize + DeserializeOwned + Debug + Send + Sync + 'static> Answer for T {}
 
-/// Encodes a batch for the log and for other members.
-///
-/// # Errors
-/// Those of postcard.
-pub fn encode<B: Serialize>(batch: &B) -> Result<Bytes, postcard::Error> {
-    postcard::to_extend(batch, vec![BATCH_VERSION]).map(Bytes::from)
-}
-
-/// Decodes a batch.
+/// Decodes a batch. An entry of a newer format stops the member and is never skipped.
 ///
 /// # Errors
 /// The bytes have another version or are not a batch.
-pub fn decode<B: DeserializeOwned>(bytes: &[u8]) -> io::Result<B> {
-    match bytes.split_first() {
-        Some((&BATCH_VERSION, rest)) => postcard::from_bytes(rest).map_err(io::Error::other),
-        Some((version, _)) => Err(io::Error::other(format!(
-            "a log entry has version {version}; this binary supports {BATCH_VERSION}; start a newer version"
-        ))),
-        None => Err(io::Error::other("a log entry is empty")),
-    }
+pub fn decode<B: Decode + DeserializeOwned>(bytes: &[u8]) -> io::Result<B> {
+    muster_format::decode(Kind::Message, bytes)
+        .map_err(|error| io::Error::other(format!("cannot read a log entry: {error}")))
 }

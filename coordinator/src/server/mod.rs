@@ -36,6 +36,7 @@ use muster_model::jobs::attempt::TERM_TO_KILL_MS;
 use muster_model::values::duration::Millis;
 use muster_node::audit::{self, Denials, Heads, Reads};
 use muster_node::autoscale::provider_loop::Driving;
+use muster_node::compat::versions;
 use muster_node::core_machine::CoreMachine;
 use muster_node::drills::{Death, Silences};
 use muster_node::forward::Forward;
@@ -47,9 +48,7 @@ use muster_node::limits::Limits;
 use muster_node::membership::certificate_ends::{self, CertificateEnds};
 use muster_node::membership::removal::Standing;
 use muster_node::membership::shared_secret::SecretKeeper;
-use muster_node::membership::{
-    absences, leaderless, machine_certificate, own_events, standing, unreachable, versions,
-};
+use muster_node::membership::{absences, leaderless, machine_certificate, own_events, standing, unreachable};
 use muster_node::peers::Peers;
 use muster_node::proposer::Proposer;
 use muster_node::restart::{RestartRequest, Restarts};
@@ -211,6 +210,7 @@ impl Running {
                 Ok(Err(error)) => StartError::Serve(error.to_string()),
                 Err(error) => StartError::Serve(error.to_string()),
             },
+            old = versions::until_unsupported(&self.node, self.forward.peers()) => StartError::OldMember(old),
             reason = storage_failed(self.node.disks()) => StartError::StorageFailed(reason),
             _ = status.wait_for(|status| status.role == muster_raft::Role::Stopped) => {
                 StartError::StorageFailed("Raft stopped; the previous log lines have the reason".to_owned())
@@ -318,6 +318,11 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         muster_raft::Config::new(&dir, &secrets.cluster_id, member, shared_secret.peer().clone());
     raft_config.tls = Some(tls.clone());
     let node = start_node(raft_config, machine).await?;
+    let peers = Peers::new(shared_secret.peer().bearer(), Some(tls.clone()));
+    if let Some(old) = versions::unsupported(&node, &peers).await {
+        node.shutdown().await;
+        return Err(StartError::OldMember(old));
+    }
     let room = Room::new(&dir, member, config.ballast.bytes(), config.disk_full_at)
         .map_err(|error| StartError::Room { dir: dir.clone(), error })?;
     muster_proto::tasks::spawn(room.clone().watch());
@@ -359,7 +364,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     let thread =
         thread::spawn(inputs, effects, config.health.clone(), config.idle, config.keep_jobs.0, sides)
             .map_err(StartError::Thread)?;
-    let peers = Peers::new(shared_secret.peer().bearer(), Some(tls.clone()));
+
     let leadership = election::follow(node.clone(), clock.clone(), proposer.clone(), peers.clone());
     driving.start(&leader, &leadership);
     let standing = Standing::new(&dir, member, &secrets.cluster_id);

@@ -46,9 +46,9 @@ pub use event::{EventDoc, EventsDoc};
 pub use jobs::batch::BatchDoc;
 pub use jobs::checkpoint::{CheckpointDoc, CheckpointsDoc};
 pub use jobs::counts::CountsDoc;
-pub use jobs::end::{EndFacts, LIMIT_IS_NOW};
+pub use jobs::end::EndFacts;
 pub use jobs::explain::{
-    BlockerDoc, ChainDoc, EndDoc, ExplainDoc, PastEstimatesDoc, RunningDoc, TaskExplainDoc,
+    BlockerDoc, ChainDoc, EndDoc, ExplainDoc, PastEstimatesDoc, RunningDoc, TaskEndDoc, TaskExplainDoc,
 };
 pub use jobs::index::{IndexAttemptsDoc, IndicesDoc};
 pub use jobs::job::{

@@ -12,14 +12,16 @@ use std::sync::Mutex;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::Value;
 use minijinja::{Environment, Error, ErrorKind, UndefinedBehavior};
+use muster_model::jobs::container::Container;
+use muster_model::jobs::process::EXIT_ZERO_VARIABLE;
 
 use crate::template_numbers::{add_number_filters, number_reason};
 use crate::template_use::{add_filters, read_as_used};
 use crate::written_values::{
     ROOTS, number, with_numbers, with_usable_written_values, with_written_values, written,
 };
-use muster_model::artifacts::{reuse, task_artifacts};
-use muster_model::automation::run_facts::{RUN_FIELDS, RUN_VARIABLE, RunFacts};
+use muster_model::artifacts::task_artifacts;
+use muster_model::automation::run_facts::{RUN_FIELDS, RunFacts};
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::job_spec::{ArraySpec, Indices, JobSpec, JsonText, Run, TaskSpec};
 use muster_model::jobs::limits;
@@ -38,6 +40,7 @@ pub struct Rendered {
     pub run: Run,
     /// Environment of the job and the task, merged.
     pub env: BTreeMap<String, String>,
+    pub container: Option<Container>,
 }
 
 /// Why a template is invalid.
@@ -160,12 +163,24 @@ impl Renderer {
             Run::Exec(words) => Run::Exec(words.iter().map(|w| text("run", w)).collect::<Result<_, _>>()?),
         };
         let mut env = BTreeMap::new();
-        for (name, value) in spec.task_env(common) {
-            if name != RUN_VARIABLE && !reuse::is_setting(name) {
-                env.insert(name.clone(), text(&format!("env {name}"), value)?);
-            }
+        // The job can set this variable, which has become a setting of each task.
+        let of_job = spec
+            .env
+            .iter()
+            .filter(|(name, _)| !common.env.contains_key(*name) && *name != EXIT_ZERO_VARIABLE);
+        for (name, value) in of_job.chain(&common.env) {
+            env.insert(name.clone(), text(&format!("env {name}"), value)?);
         }
-        Ok(Rendered { run, env })
+        let mut container = common.process.container.as_deref().cloned();
+        if let Some(Container { image, mounts, .. }) = &mut container {
+            let paths = mounts.iter_mut().flat_map(|mount| [&mut mount.source, &mut mount.target]);
+            for value in paths.chain([&mut *image]) {
+                *value = text("container", value)?;
+            }
+            // A block in YAML ends with one.
+            image.truncate(image.trim_end_matches(['\r', '\n']).len());
+        }
+        Ok(Rendered { run, env, container })
     }
 
     /// The name of an artifact. The job has no ID yet, so the renderer must be used for one job only.
@@ -220,10 +235,9 @@ impl Renderer {
         if cache.len() >= CACHED_JOBS && !cache.contains_key(&job) {
             cache.clear();
         }
-        let params = cache
-            .entry(job)
-            .or_insert_with(|| Values::of(&spec.params).with_run(RunFacts::of(spec).as_ref()));
-        let (job, name) = spec.deployed_by().unwrap_or((job, spec.name.as_str()));
+        let params =
+            cache.entry(job).or_insert_with(|| Values::of(&spec.params).with_run(spec.run.as_deref()));
+        let (job, name) = spec.deployed_by.as_ref().map_or((job, &*spec.name), |(id, name)| (*id, name));
         context(params, name, job, task.array(), position)
     }
 }

@@ -8,24 +8,21 @@ use crate::fields::param_file::ParamFile;
 use crate::fields::{array, cache, params};
 use crate::file::JobFile;
 use crate::value::Ordered;
-use muster_model::artifacts::reuse::AXES_VARIABLE;
+use muster_model::artifacts::reuse::ParamAxis;
 use muster_model::jobs::job_spec::{ArraySpec, Axis, Indices, JobSpec};
 use muster_model::jobs::limits;
 use std::collections::BTreeMap;
 
 /// Notes which axes of `spec` come from parameters.
 pub(crate) fn note_axes(file: &JobFile, spec: &mut JobSpec) {
-    let mut lines = Vec::new();
     for (task, written) in &file.tasks.0 {
         let Some(ArrayFile::Matrix(matrix)) = written.array.as_deref() else { continue };
         for (axis, values) in &matrix.matrix.0 {
             if let AxisFile::Template(text) = values {
-                lines.push(format!("{task} {axis} {}", text.trim().trim_matches(['{', '}']).trim()));
+                let param = text.trim().trim_matches(['{', '}']).trim().to_owned();
+                spec.param_axes.push(ParamAxis { task: task.clone(), axis: axis.clone(), param });
             }
         }
-    }
-    if !lines.is_empty() {
-        spec.env.insert(AXES_VARIABLE.to_owned(), lines.join("\n"));
     }
 }
 
@@ -40,13 +37,12 @@ pub fn with_params(old: &JobSpec, texts: &[String]) -> Result<JobSpec, SpecError
     let mut faults = params::faults(&file);
     let mut spec = old.clone();
     spec.params = file.params.iter().map(|(name, value)| (name.clone(), value.0.clone())).collect();
-    let noted = old.env.get(AXES_VARIABLE).into_iter().flat_map(|lines| lines.lines());
-    let noted: BTreeMap<&str, &str> = noted.filter_map(|line| line.rsplit_once(' ')).collect();
+    let noted: BTreeMap<_, _> = old.param_axes.iter().map(|it| ((&*it.task, &*it.axis), &it.param)).collect();
     for task in &mut spec.tasks {
         let Some(resolved) = task.extra.as_mut().and_then(|extra| extra.array.as_mut()) else { continue };
         let ArraySpec { indices: Indices::Matrix(axes), max_running, .. } = &*resolved else { continue };
         let name = &task.name;
-        let written = |axis: &Axis| match noted.get(format!("{name} {}", axis.name).as_str()) {
+        let written = |axis: &Axis| match noted.get(&(&**name, &*axis.name)) {
             Some(param) => AxisFile::Template(format!("{{{{ {param} }}}}")),
             None => AxisFile::Values(axis.values.iter().cloned().map(ParamFile).collect()),
         };

@@ -145,7 +145,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     }
     let unsupported = unsupported::scan(file);
     let subscriptions = crate::fields::notify::subscriptions(file, &mut faults);
-    let slo = crate::fields::slo::variable(file.slo.as_ref(), &mut faults);
+    let objectives = crate::fields::slo::objectives(file.slo.as_ref(), &mut faults);
 
     let run = run_facts(file, &mut faults);
     let mut resolver = Resolver::new(file, &run, faults);
@@ -169,21 +169,21 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
         workdir,
         params: file.params.iter().map(|(name, value)| (name.clone(), value.0.clone())).collect(),
         compat_slurm: file.compat.is_some(),
-        replica: None,
+
         budget: file.budget.as_ref().and_then(BudgetFile::budget),
         commons,
         tasks,
+        run: has_run.then(|| Box::new(run)),
+        subscriptions,
+        objectives,
+        ..JobSpec::default()
     };
-    if has_run {
-        run.write(&mut spec);
-    }
     spec.set_artifacts(&artifacts);
     crate::fields::placing::resolve(file, &mut spec)?;
     crate::fields::service::complete(file, &mut spec).map_err(|error| SpecErrors(vec![*error]))?;
     new_params::note_axes(file, &mut spec);
     cache::complete(&mut spec).map_err(|error| SpecErrors(vec![error]))?;
-    spec.set_subscriptions(&subscriptions);
-    spec.env.extend(slo.map(|slo| (muster_model::automation::slo::SLO_VARIABLE.to_owned(), slo)));
+
     let faults = when_trial::faults(&spec);
     if !faults.is_empty() {
         return Err(SpecErrors(faults));
@@ -560,4 +560,4 @@ impl<'a> Resolver<'a> {
 }
 
 /// Every job stores these settings at least once, so their size is limited.
-const _: () = assert!(size_of::<TaskCommon>() <= 400);
+const _: () = assert!(size_of::<TaskCommon>() <= 768);

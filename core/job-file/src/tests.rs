@@ -409,7 +409,7 @@ fn gpu_amounts_and_gangs_are_converted() {
 
 #[test]
 fn exit_zero_travels_in_the_environment() {
-    let is_done = |text: &str| yaml(text).expect(text).commons[0].exit_zero_is_done();
+    let is_done = |text: &str| yaml(text).expect(text).commons[0].process.exit_zero_is_done();
     assert!(is_done(&task("checkpoint: {exit_zero: done}")));
     assert!(is_done(&task("env: {MUSTER_EXIT_ZERO: done}")));
     assert!(is_done(&format!("env: {{MUSTER_EXIT_ZERO: done}}\n{}", task("rule: always"))));
@@ -495,6 +495,6 @@ fn timeout_forever_marks_a_task_without_an_end() {
     let text = "defaults: {timeout: forever}\ntasks:\n  a: {run: x}\n  b: {run: x, timeout: 1s}\n";
     let spec = yaml(text).expect("a job");
     let of = |no: usize| spec.common(&spec.tasks[no]);
-    assert_eq!((of(0).has_no_end(), of(0).timeout_ms), (true, None));
-    assert_eq!((of(1).has_no_end(), of(1).timeout_ms), (false, Some(1_000)));
+    assert_eq!((of(0).process.has_no_end, of(0).timeout_ms), (true, None));
+    assert_eq!((of(1).process.has_no_end, of(1).timeout_ms), (false, Some(1_000)));
 }

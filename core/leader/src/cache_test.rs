@@ -9,8 +9,8 @@ use muster_model::artifacts::artifact::Artifact;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::cache::{CHUNK, CacheCommand, Found};
 use muster_model::artifacts::cache_key::{Own, PARTS};
-use muster_model::artifacts::reuse::FILES_VARIABLE;
 use muster_model::command::{Command, Report, ReportKind};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{Outcome, StopReason};
 use muster_model::jobs::job::IndexState;
@@ -18,7 +18,6 @@ use muster_model::jobs::job_spec::JobSpec;
 use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::reply::Reply;
 use muster_model::time::{Stamp, Wall};
-use muster_model::version::CURRENT;
 use muster_state::test_state::{TestState, at, whole};
 use muster_state::{Phase, State};
 
@@ -44,7 +43,7 @@ fn next_lookup(state: &State) -> Option<Command> {
     let first = u32::from(chunk) * CHUNK;
     let own = |i| {
         let rendered = renderer.render(spec, job, task, i).ok()?;
-        Own::of(spec, spec.common(found), &rendered.run, &rendered.env)
+        Own::of(spec, spec.common(found), &rendered.run, rendered.env, rendered.container)
     };
     let own = (first..found.count().min(first + CHUNK)).map(own).collect();
     Some(Command::Cache(CacheCommand::LookUp { job, task, chunk, own }))
@@ -210,7 +209,7 @@ fn cache_stores_nothing_of_an_attempt_that_is_outdated_or_was_asked_to_stop() {
 fn cache_refresh_runs_and_replaces_the_result() {
     let mut test = after(ONE);
     let mut forced = spec(ONE);
-    forced.commons[0].set_refresh(true);
+    forced.commons[0].reuse.set_refresh(true);
     submit_spec(&mut test, &forced);
     look_up(&mut test);
     succeed(&mut test, at(2, 0, 0), "second");
@@ -301,8 +300,8 @@ fn rerun_publishes_a_kept_output_only_under_a_new_name() {
 #[test]
 fn rerun_never_keeps_a_result_of_other_code() {
     let mut first = spec("tasks: {a: {run: x}, b: {run: y, code: []}, c: {run: z, needs: [a]}}");
-    for common in first.commons.iter_mut().filter(|common| common.code().is_some()) {
-        common.env.insert(FILES_VARIABLE.to_owned(), BlobId::of(b"no files").to_string());
+    for common in first.commons.iter_mut().filter(|common| common.reuse.code.is_some()) {
+        common.reuse.files = Some(BlobId::of(b"no files"));
     }
     let mut test = cluster();
     submit_spec(&mut test, &first);

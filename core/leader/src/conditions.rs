@@ -2,8 +2,9 @@
 //! expression library cannot make members diverge.
 
 use muster_expr::expr::Expressions;
-use muster_model::command::{Command, UNDECIDED};
+use muster_model::command::Command;
 use muster_model::ids::{JobId, TaskNo};
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::when_facts::WhenFacts;
 use muster_scheduler::View;
 use std::collections::BTreeMap;
@@ -29,9 +30,11 @@ impl Conditions {
             let Some(view) = view.job(job) else { continue };
             let Some(text) = view.spec.task(task).and_then(|t| t.when()) else { continue };
             let (run, reason) = match self.expressions.when(text, &facts) {
-                Ok(true) => (true, String::new()),
-                Ok(false) => (false, format!("when: {text} is false")),
-                Err(error) => (false, format!("{UNDECIDED} `when: {text}`: {error}")),
+                Ok(true) => (true, CauseKind::Launch.because("")),
+                Ok(false) => (false, CauseKind::Launch.because(format!("when: {text} is false"))),
+                Err(error) => {
+                    (false, CauseKind::Condition.because(format!("cannot evaluate `when: {text}`: {error}")))
+                }
             };
             commands.push(Command::ResolveWhen { job, task, run, reason });
         }

@@ -3,7 +3,6 @@
 use crate::preemption;
 use crate::step::Leader;
 use muster_model::ids::{Token, WorkerId};
-use muster_model::version::{JOB_CHANGES, understood_by};
 use muster_model::workers::instruction::Instruction;
 use muster_state::Delta;
 use muster_state::rows::SignalOrder;
@@ -74,10 +73,7 @@ impl Leader {
     fn send_signal(&mut self, SignalOrder { token, signal, number }: SignalOrder) {
         let Some(live) = self.view.live.get(&token) else { return };
         for worker in live.attempt.seats.iter().map(|seat| seat.worker) {
-            let row = self.view.workers.get(&worker);
-            if row.is_some_and(|row| understood_by(&row.worker.spec.version) >= JOB_CHANGES) {
-                self.sessions.send_to(worker, Instruction::Signal { token, signal, number });
-            }
+            self.sessions.send_to(worker, Instruction::Signal { token, signal, number });
         }
     }
 

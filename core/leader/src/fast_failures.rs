@@ -6,9 +6,9 @@ use crate::step::Leader;
 use muster_model::command::{Report, ReportKind};
 use muster_model::ids::WorkerId;
 use muster_model::jobs::attempt::{Attempt, EXIT_SAVED, Outcome};
+use muster_model::jobs::cause_kind::Retry;
 use muster_model::services::service::Health;
 use muster_model::workers::breaker::FAST_MS;
-use muster_model::workers::health::{DISK_FULL, is_agent_restart};
 
 /// Whether the report is a failure within seconds that may not happen on another worker. A
 /// requested stop is no failure. With a gang, it is unknown which worker caused the failure.
@@ -18,7 +18,7 @@ fn is_fast_failure(attempt: &Attempt, kind: &ReportKind) -> bool {
         Outcome::Exit(EXIT_SAVED) => attempt.progress.committed.is_none(),
         Outcome::Exit(code) => *code != 0,
         // Nothing is placed on a full disk, so the worker needs no further delay.
-        Outcome::Launch(reason) => !reason.starts_with(DISK_FULL) && !is_agent_restart(reason),
+        Outcome::Launch(reason) => reason.kind.meaning().retry != Retry::Untried,
         Outcome::Signal(_) | Outcome::Oom | Outcome::ContractOutput(_) => true,
         Outcome::Fenced | Outcome::Evicted | Outcome::BadCheckpoint { .. } | Outcome::ShimEnded => false,
     };

@@ -3,10 +3,10 @@
 use crate::leader_test::Rig;
 use crate::{Input, SessionId};
 use muster_model::command::{Command, Report, ReportKind};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::{Outcome, StopReason};
 use muster_model::jobs::job::IndexState;
-use muster_model::version::CURRENT;
 use muster_model::workers::instruction::Instruction;
 use muster_model::workers::lease::{LEADER_LEASE_MS, LEASE_MS, leader_lease_ms};
 use muster_model::workers::worker::{Incarnation, WorkerState};

@@ -11,6 +11,7 @@ mod cache_test;
 #[cfg(test)]
 mod checkpoint_test;
 mod checkpoints;
+mod compat;
 mod conditions;
 mod delta;
 mod drains;

@@ -42,9 +42,9 @@ impl Lookups {
             indices += positions.end.saturating_sub(first);
             let own = |i: u32| {
                 let rendered = renderer.render(spec, job, no, i).ok()?;
-                Own::of(spec, common, &rendered.run, &rendered.env)
+                Own::of(spec, common, &rendered.run, rendered.env, rendered.container)
             };
-            let own = if common.is_cached() { positions.map(own).collect() } else { Vec::new() };
+            let own = if common.reuse.is_cached { positions.map(own).collect() } else { Vec::new() };
             commands.push(Command::Cache(CacheCommand::LookUp { job, task: no, chunk, own }));
         }
         commands

@@ -7,8 +7,8 @@ use crate::preemption;
 use crate::step::Leader;
 use muster_model::command::{Report, ReportKind};
 use muster_model::ids::{Token, WorkerId};
-use muster_model::jobs::attempt::{Attempt, AttemptState, Outcome, RankState, StopReason, TERM_TO_KILL_MS};
-use muster_model::version::{SAVES_ARE_AWAITED, STORING_ATTEMPTS, understood_by};
+use muster_model::jobs::attempt::{Attempt, AttemptState, RankState, StopReason, TERM_TO_KILL_MS};
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::workers::instruction::Instruction;
 use muster_model::workers::lease::RENEW_MS;
 
@@ -74,7 +74,7 @@ impl Leader {
                 Ok(order) => Instruction::Start(Box::new(order)),
                 Err(reason) => {
                     let kind = ReportKind::Ended {
-                        outcome: Outcome::Launch(reason),
+                        outcome: CauseKind::Launch.because(reason).into(),
                         artifacts: Vec::new(),
                         ran_ms: 0,
                     };
@@ -89,7 +89,7 @@ impl Leader {
                 let Some(job) = self.view.job(attempt.at.job) else { return };
                 let common = job.spec.common(&job.spec.tasks[attempt.at.task.0 as usize]);
                 let within_ms = preemption::time_left(&self.view, attempt, self.tick(self.clock));
-                let is_replica = job.spec.replica().is_some();
+                let is_replica = job.spec.replica.is_some();
                 if is_replica && awaits_drain(attempt, rank, within_ms) {
                     return;
                 }
@@ -105,7 +105,7 @@ impl Leader {
                 let is_useless = attempt.stop.is_none_or(|reason| reason == StopReason::Cancel)
                     || attempt.is_outdated()
                     || lacks_part(attempt);
-                if is_watched && is_useless && self.awaits_saves(worker) {
+                if is_watched && is_useless {
                     Instruction::StopNow { token, signal, grace_ms, within_ms }
                 } else {
                     Instruction::Stop { token, signal, grace_ms, within_ms }
@@ -113,30 +113,6 @@ impl Leader {
             }
         };
         self.sessions.send(session, instruction);
-    }
-
-    /// Whether the worker can wait for a save, and knows the instruction not to.
-    fn awaits_saves(&self, worker: WorkerId) -> bool {
-        let row = self.view.workers.get(&worker);
-        row.is_some_and(|row| understood_by(&row.worker.spec.version) >= SAVES_ARE_AWAITED)
-    }
-
-    /// Whether an old worker reports a success although the program was stopped. Newer ones tell this
-    /// apart from a program that ended by itself just before the stop.
-    fn hides_a_stop(&self, worker: WorkerId, report: &Report) -> bool {
-        let ReportKind::Ended { outcome: Outcome::Exit(0), .. } = report.kind else { return false };
-        let Some(attempt) = self.view.live.get(&report.token).map(|live| &live.attempt) else { return false };
-        let is_stopped = attempt.stop.is_some_and(|reason| reason != StopReason::Cancel);
-        let is_old = || {
-            let row = self.view.workers.get(&worker);
-            row.is_some_and(|row| understood_by(&row.worker.spec.version) < STORING_ATTEMPTS)
-        };
-        let is_success = || {
-            let spec = self.view.job(attempt.at.job).map(|job| &job.spec);
-            spec.and_then(|spec| Some(spec.common(spec.task(attempt.at.task)?).exit_zero_is_done()))
-                .unwrap_or(false)
-        };
-        is_stopped && is_old() && !is_success()
     }
 
     /// A worker sent reports. They are proposed, unless the log has them or they are on their way. Only what
@@ -151,12 +127,7 @@ impl Leader {
             return;
         }
         let (mut settled, mut heard) = (Vec::new(), Vec::new());
-        for mut report in reports {
-            if self.hides_a_stop(worker, &report) {
-                // The reason of the stop replaces this outcome.
-                report.kind =
-                    ReportKind::Ended { outcome: Outcome::Evicted, artifacts: Vec::new(), ran_ms: 0 };
-            }
+        for report in reports {
             let live = lives_on(&self.view, report.token, worker);
             if !live && !is_confirmed {
                 // Another member may lead already and have granted this attempt, and the worker would

@@ -1,9 +1,7 @@
 //! A rerun as a new job: which tasks a change affects, and which keep the results of the old job. `apply`
 //! copies these results when each task becomes ready.
 
-use muster_expr::template::{Rendered, Renderer, TemplateError};
-use muster_model::artifacts::reuse::{FILES_VARIABLE, KEEP_VARIABLE};
-use muster_model::artifacts::task_artifacts::{ARTIFACTS_VARIABLE, PinnedInput};
+use muster_expr::template::{Renderer, TemplateError};
 use muster_model::ids::TaskNo;
 use muster_model::jobs::job::TaskOutcome;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
@@ -96,12 +94,8 @@ pub fn plan(old: &Job, new: &mut JobSpec, changes: &Changes) -> Result<Vec<Optio
         Some((keeps, changes.no_cache || changes.from.contains(&no) || changes.lost.contains(&no)))
     };
     new.edit_tasks(mark, |(keeps, refreshes), common| {
-        common.set_refresh(*refreshes);
-        if *keeps {
-            common.env.insert(KEEP_VARIABLE.to_owned(), old.id.0.to_string());
-        } else {
-            common.env.remove(KEEP_VARIABLE);
-        }
+        common.reuse.set_refresh(*refreshes);
+        common.reuse.kept_from = keeps.then_some(old.id);
     });
     Ok(all)
 }
@@ -109,9 +103,9 @@ pub fn plan(old: &Job, new: &mut JobSpec, changes: &Changes) -> Result<Vec<Optio
 /// Whether a task keeps its result, and publishes it under another name.
 #[must_use]
 pub fn is_renamed(old: &Job, new: &JobSpec, no: TaskNo) -> bool {
-    let outputs = |common: &TaskCommon| common.artifacts().unwrap_or_default().outputs;
+    let outputs = |common: &TaskCommon| common.artifacts.clone().unwrap_or_default().outputs;
     let common = new.common(&new.tasks[no.0 as usize]);
-    common.kept_from().is_some()
+    common.reuse.kept_from.is_some()
         && old.task(no).outcome() == Some(TaskOutcome::Succeeded)
         && outputs(old.common(no)) != outputs(common)
 }
@@ -128,16 +122,16 @@ fn own_reason(
     let mut has_new_command = false;
     if old.spec.params != new.params {
         for i in 0..is.count() {
-            let rendered = without_artifacts(after.render(new, old.id, no, i)?);
-            if before.render(&old.spec, old.id, no, i).ok().map(without_artifacts) != Some(rendered) {
+            let rendered = after.render(new, old.id, no, i)?;
+            if before.render(&old.spec, old.id, no, i).ok() != Some(rendered) {
                 has_new_command = true;
                 break;
             }
         }
     }
     let changed = || new.params.iter().filter(|(name, value)| old.spec.params.get(*name) != Some(*value));
-    let has_new_code = match new.common(is).code() {
-        Some(_) => old.spec.common(was).env.get(FILES_VARIABLE) != new.common(is).env.get(FILES_VARIABLE),
+    let has_new_code = match new.common(is).reuse.code.as_deref() {
+        Some(_) => old.spec.common(was).reuse.files != new.common(is).reuse.files,
         // Also with `from`: a kept result would count as one of the new files from then on.
         None => changes.has_new_files,
     };
@@ -161,13 +155,7 @@ fn own_reason(
     Ok(reasons.into_iter().find(|(applies, _)| *applies).map(|(_, why)| why))
 }
 
-/// Another name for a published output does not change what the task computes.
-fn without_artifacts(mut rendered: Rendered) -> Rendered {
-    rendered.env.remove(ARTIFACTS_VARIABLE);
-    rendered
-}
-
 /// The digests of the inputs from outside of the job.
 fn pinned(common: &TaskCommon) -> Vec<String> {
-    common.pinned_inputs().into_iter().map(|PinnedInput { digest, .. }| digest).collect()
+    common.pinned_inputs().iter().map(|input| input.digest.clone()).collect()
 }

@@ -82,11 +82,11 @@ impl Services {
                 self.tokens.remove(&job);
             }
         }
-        let new = delta.jobs.iter().filter(|job| job.spec.as_ref().is_some_and(|it| it.replica().is_some()));
+        let new = delta.jobs.iter().filter(|job| job.spec.as_ref().is_some_and(|it| it.replica.is_some()));
         let new: BTreeSet<JobId> = new.map(|job| job.id).collect();
         for attempt in delta.live.iter().filter_map(|(_, live)| Some(&live.as_ref()?.attempt)) {
             let job = attempt.at.job;
-            if new.contains(&job) || view.job(job).is_some_and(|job| job.spec.replica().is_some()) {
+            if new.contains(&job) || view.job(job).is_some_and(|job| job.spec.replica.is_some()) {
                 self.tokens.insert(job, attempt.token);
                 self.next_look = 0;
             }

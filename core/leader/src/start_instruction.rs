@@ -3,16 +3,16 @@
 use crate::checkpoints::resume;
 use crate::step::Leader;
 use muster_model::artifacts::reuse::WITHOUT_TIMES;
-use muster_model::artifacts::task_artifacts::ARTIFACTS_VARIABLE;
 use muster_model::ids::Token;
 use muster_model::jobs::attempt::Attempt;
-use muster_model::jobs::job_spec::{CheckpointSpec, OutputSpec, Run, SUBMITTER_VARIABLE, TaskCommon};
+use muster_model::jobs::job_spec::{CheckpointSpec, OutputSpec, Run, TaskCommon};
 use muster_model::jobs::placement::Share;
+use muster_model::jobs::process::ProcessSpec;
 use muster_model::jobs::slurm::SlurmProcess;
-use muster_model::services::service_rows::SERVICE_JOB_VARIABLE;
+use muster_model::workers::instruction::Terms;
 use muster_model::workers::instruction::{DeviceOrder, GangHost, GangOrder, LaunchOrder, StartOrder};
+use muster_model::workers::lease::LEASE_MS;
 use muster_model::workers::spot::effective_every;
-use muster_model::workers::terms;
 use muster_state::LiveDelta;
 
 impl Leader {
@@ -44,19 +44,12 @@ impl Leader {
             Run::Exec(words) => (None, words.iter().map(str::to_owned).collect()),
         };
         let mut env = rendered.env;
-        // The worker needs the variable only for objects in buckets.
-        let artifacts = common.artifacts().unwrap_or_default();
-        if artifacts.inputs.iter().all(|input| input.manifest().is_some()) {
-            env.remove(ARTIFACTS_VARIABLE);
-        }
+
         // Without the times of its files, equal content is recognised and adds no version.
         let path = |output: &OutputSpec| {
-            let is_published = artifacts.outputs.iter().any(|published| *published.output == *output.name);
-            if is_published {
-                format!("{WITHOUT_TIMES}{}", output.path)
-            } else {
-                common.ordered_path(&output.name, &output.path)
-            }
+            let published = common.artifacts.iter().flat_map(|all| &all.outputs).map(|it| &it.output);
+            let is_compared = published.chain(&common.reuse.read).any(|name| **name == *output.name);
+            format!("{}{}", if is_compared { WITHOUT_TIMES } else { "" }, output.path)
         };
         if spec.compat_slurm {
             let (job, position, workers) = (at.job, at.index, attempt.seats.len());
@@ -74,13 +67,9 @@ impl Leader {
         }
         // The time of a gang counts from the start of its last rank, which its workers do not know.
         let timeout_ms = common.timeout_ms.filter(|_| common.gang.is_none());
-        let mut env = terms::with_terms(env, attempt.lease_ms, timeout_ms);
-        env.push((SUBMITTER_VARIABLE.to_owned(), job.user.clone()));
-        if let Some(of) = spec.replica() {
-            env.push(terms::listening_variable(&of.listening));
-            env.push(("MUSTER_SERVICE".to_owned(), of.service.name.clone()));
-            env.push(("MUSTER_REVISION".to_owned(), of.revision.to_string()));
-            env.extend(spec.deployed_by().map(|(id, _)| (SERVICE_JOB_VARIABLE.to_owned(), id.0.to_string())));
+        if let Some(of) = &spec.replica {
+            env.insert("MUSTER_SERVICE".to_owned(), of.service.name.clone());
+            env.insert("MUSTER_REVISION".to_owned(), of.revision.to_string());
         }
         let launch = LaunchOrder {
             job_name: spec.name.clone(),
@@ -89,11 +78,11 @@ impl Leader {
             index: task.array().and_then(|a| a.index(at.index)),
             shell,
             argv,
-            env,
+            env: env.into_iter().collect(),
             cpu_milli: common.resources.cpu_milli,
             memory: common.resources.memory,
             disk: common.resources.disk,
-            workdir: common.code_tree().or(spec.workdir),
+            workdir: common.reuse.tree.or(spec.workdir),
             inputs: live.inputs.clone(),
             // Only rank 0 of a gang has outputs.
             outputs: task
@@ -108,7 +97,17 @@ impl Leader {
             signal: common.stop.signal,
             grace_ms: common.stop.grace_ms,
             gang: common.gang.is_some().then(|| self.gang_order(attempt, common.resources.cpu_milli)),
+            process: ProcessSpec { container: rendered.container.map(Box::new), ..common.process.clone() },
+            terms: (attempt.lease_ms > LEASE_MS).then_some(Terms { lease_ms: attempt.lease_ms, timeout_ms }),
+            submitter: job.user.clone(),
+            directory: spec.directory.clone(),
+            batch: spec.batch.clone(),
+            batch_seconds: common.timeout_ms.filter(|_| spec.is_batch()).map(|ms| ms / 1_000),
+            objects: common.pinned_inputs().iter().filter(|it| it.manifest().is_none()).cloned().collect(),
+            listening: spec.replica.as_ref().map(|of| of.listening.clone()),
+            service_job: spec.replica.as_ref().and(spec.deployed_by.as_ref()).map(|(id, _)| *id),
         };
+        self.check_understood(seat.worker, &launch)?;
         Ok(StartOrder {
             at,
             number: attempt.number,

@@ -3,6 +3,7 @@
 //! [`crate::event`], which is never stored.
 
 use crate::time::Stamp;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// Number of events that are kept. The oldest ones are removed.
@@ -13,7 +14,7 @@ pub const EVENTS_MAX: u64 = 10_000;
 pub const STARTED_AFTER: &str = "after ";
 
 /// What happened. New kinds are added at the end.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum ClusterEventKind {
     LeaderElected,
     LeaderTransferred,
@@ -143,7 +144,7 @@ impl ClusterEventKind {
 }
 
 /// An event that is not numbered yet.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Happened {
     pub kind: ClusterEventKind,
     /// What it happened to: the ID of a member, the name of a worker, the UUID of a GPU, the task
@@ -162,7 +163,7 @@ impl Happened {
 }
 
 /// An event in the list.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct ClusterEvent {
     /// Consecutive, from 1.
     pub number: u64,

@@ -14,30 +14,33 @@ use crate::artifacts::catalog::{CatalogChange, CollectionId};
 use crate::automation::definition::{DefinitionChange, DefinitionId, FiringStep};
 use crate::automation::notify::NotifyChange;
 use crate::cluster_event::Happened;
+use crate::compat::version::ClusterVersion;
 use crate::cost::accounting::EmptyPart;
 use crate::cost::budget::{Budget, Scope};
 use crate::ids::{IndexRef, JobId, MemberId, TaskNo, Token, WorkerId};
 use crate::jobs::attempt::{Outcome, StopReason};
+use crate::jobs::cause_kind::Unstarted;
 use crate::jobs::checkpoint::Saved;
 use crate::jobs::job_change::JobChange;
 use crate::jobs::placement::Seat;
 use crate::jobs::spec_bytes::SpecBytes;
 use crate::queues::queue::QueueChange;
 use crate::queues::reservation::NewReservation;
+use crate::row_key::Key;
 use crate::services::route::RoutingChange;
 use crate::services::service::{Health, ServiceChange, ServiceId};
 use crate::time::{Stamp, Tick};
-use crate::version::ClusterVersion;
 use crate::workers::device_event::Judged;
 use crate::workers::fleet::{Fleet, PoolLease, PoolScale};
 use crate::workers::idle::IdleAction;
 use crate::workers::notice::Notice;
 use crate::workers::worker::{Incarnation, WorkerSpec};
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// An entry of the log: commands that are applied in order, with the same index and time.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Batch {
     pub stamp: Stamp,
     pub commands: Vec<Command>,
@@ -45,23 +48,14 @@ pub struct Batch {
 
 /// The user and ID of a request. The ID makes a repeated request have the same effect as a single
 /// one. It has at most 128 bytes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Request {
     pub id: String,
     pub user: String,
 }
 
-impl Request {
-    /// The request of the hold that follows a submission on hold in the first cluster version, which
-    /// needs two commands for it.
-    #[must_use]
-    pub fn of_hold(&self) -> Self {
-        Self { id: format!("{}:hold", self.id), user: self.user.clone() }
-    }
-}
-
 /// The target of a change: a job, one of its tasks, or one index.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Target {
     pub job: JobId,
     pub task: Option<TaskNo>,
@@ -70,7 +64,7 @@ pub struct Target {
 
 /// A placement that the scheduler proposes: an index with its workers and exact devices. It is
 /// accepted completely or not at all.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Placement {
     pub at: IndexRef,
     /// One seat, or one for each rank of a gang, each on another worker. The rank is the position.
@@ -88,7 +82,7 @@ impl Placement {
 }
 
 /// A worker's report about an attempt.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Report {
     pub token: Token,
     /// Rank of the attempt. 0 without a gang.
@@ -98,7 +92,7 @@ pub struct Report {
 }
 
 /// Type of a report.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum ReportKind {
     Running,
     /// The rank has stored a checkpoint, which has to be committed.
@@ -116,18 +110,15 @@ pub enum ReportKind {
 }
 
 /// Parts of an attempt's seat on this worker that were idle for a time, oldest first.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct EmptyClaim {
     pub token: Token,
     pub worker: WorkerId,
     pub parts: Vec<EmptyPart>,
 }
 
-/// Beginning of the reason of a condition that cannot be evaluated, see [`Command::ResolveWhen`].
-pub const UNDECIDED: &str = "cannot evaluate";
-
 /// A command.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Command {
     /// A part of a submission that is larger than one entry. `Submit` joins the parts in order and
     /// names their number.
@@ -162,13 +153,13 @@ pub enum Command {
         request: Request,
         target: Target,
     },
-    /// The leader's result of a task's `when:` condition. A `reason` that begins with [`UNDECIDED`] says
+    /// The leader's result of a task's `when:` condition. A `reason` of the kind `Condition` says
     /// that there is none, because the evaluation failed.
     ResolveWhen {
         job: JobId,
         task: TaskNo,
         run: bool,
-        reason: String,
+        reason: Unstarted,
     },
     /// All placements of a scheduling cycle. Each one is checked again.
     ApplyPlan {
@@ -453,5 +444,10 @@ pub enum Command {
     ChangeRouting {
         request: Option<Request>,
         change: Box<RoutingChange>,
+    },
+    /// Writes these rows again, in the format of the cluster version.
+    #[serde(skip)]
+    RewriteRows {
+        keys: Vec<Key>,
     },
 }

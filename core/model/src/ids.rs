@@ -1,5 +1,6 @@
 //! Typed IDs. IDs are never reused.
 
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -8,7 +9,7 @@ macro_rules! id {
         $(#[$doc])*
         #[derive(
             Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
-            schemars::JsonSchema,
+            schemars::JsonSchema, muster_format::Stored,
         )]
         #[serde(transparent)]
         pub struct $name(pub $inner);
@@ -50,7 +51,7 @@ id!(
 );
 
 /// One index of one task. A task without an array has only index 0.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub struct IndexRef {
     pub job: JobId,
     pub task: TaskNo,

@@ -1,5 +1,5 @@
 //! The data types of Muster by subject, and the input and output of the state: [`command`], [`reply`] and
-//! [`event`]. [`version`] has the cluster versions for rolling upgrades.
+//! [`event`]. [`compat`] has the cluster versions, and the formats of earlier releases.
 //!
 //! Like all crates in `core/`, this one is synchronous and deterministic. Time, IDs and log positions are
 //! inputs. Stored numbers are integers, and ties are broken by ID.
@@ -10,6 +10,7 @@ pub mod automation;
 pub mod change_tracking;
 pub mod cluster_event;
 pub mod command;
+pub mod compat;
 pub mod cost;
 pub mod event;
 pub mod ids;
@@ -21,5 +22,5 @@ pub mod services;
 pub mod sort;
 pub mod time;
 pub mod values;
-pub mod version;
+
 pub mod workers;

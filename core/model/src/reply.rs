@@ -10,13 +10,14 @@ use crate::queues::queue::QueueFault;
 use crate::queues::reservation::ReservationFault;
 use crate::services::route::RoutingFault;
 use crate::services::service_rows::ServiceFault;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// The replies of one [`crate::command::Batch`], in order.
 pub type Replies = Vec<Reply>;
 
 /// The reply to a command.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Reply {
     Done,
     /// Number of changed indices.
@@ -53,7 +54,7 @@ pub enum Reply {
 }
 
 /// Why a command was rejected and changed nothing.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, Stored)]
 pub enum Rejection {
     #[error("no job {0}")]
     NoJob(JobId),

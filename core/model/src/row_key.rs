@@ -11,10 +11,11 @@ use crate::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use crate::services::route::RoutingKey;
 use crate::services::service_rows::ServiceKey;
 use crate::workers::breaker::BreakerKey;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// Key of a row. Rows are restored in this order, for example a job before its tasks.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum Key {
     Meta,
     /// The job's spec. Written once, because it is large.

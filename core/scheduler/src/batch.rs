@@ -7,7 +7,7 @@ use muster_expr::expr::Expressions;
 use muster_model::jobs::batch::Batch;
 use muster_model::jobs::directory::{ACCOUNTS_LABEL, IN_PARTITION, SHARES};
 use muster_model::jobs::gang::{Gang, RANKS_MAX};
-use muster_model::jobs::job_spec::{CPUS_VARIABLE, JobSpec, TaskCommon};
+use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::jobs::warning::SpecWarning;
 use muster_model::workers::resources::{GpuAmount, GpuRequest, Resources, model_matches};
 use muster_model::workers::worker::WorkerSpec;
@@ -40,7 +40,7 @@ fn may_grow(state: &State) -> bool {
 /// # Errors
 /// None does, and no pool can add one. Never without workers, because some may join later.
 pub fn check_directory(state: &State, spec: &JobSpec) -> Result<(), Shortfall> {
-    let Some(directory) = spec.directory() else { return Ok(()) };
+    let Some(directory) = spec.directory.clone() else { return Ok(()) };
     if may_grow(state) || allowed(state, vec![format!("{SHARES}{directory}")]).next().is_some() {
         return Ok(());
     }
@@ -60,7 +60,7 @@ pub fn check_directory(state: &State, spec: &JobSpec) -> Result<(), Shortfall> {
 /// Checks that a worker with the directory of a batch job may have a Unix account for `user`. Only that worker knows
 /// whether the account exists.
 fn check_account(state: &State, spec: &JobSpec, user: &str) -> Result<(), Shortfall> {
-    let Some(directory) = spec.directory().filter(|_| !may_grow(state)) else { return Ok(()) };
+    let Some(directory) = spec.directory.clone().filter(|_| !may_grow(state)) else { return Ok(()) };
     let may_have = |worker: &WorkerSpec| {
         let users = worker.labels.get(ACCOUNTS_LABEL);
         users.is_none_or(|users| users.lines().any(|own| own == user || own == "*"))
@@ -111,9 +111,9 @@ fn is_queue(state: &State, name: &str) -> bool {
 /// # Errors
 /// The job asks for whole workers, and there is none that could run it, or no worker has a Unix account for `user`.
 pub fn resolve_batch(state: &State, spec: &mut JobSpec, user: &str) -> Result<Vec<SpecWarning>, Shortfall> {
-    let Some(mut batch) = Batch::of(spec) else { return Ok(Vec::new()) };
+    let Some(mut batch) = spec.batch.clone() else { return Ok(Vec::new()) };
     batch.owner = Some(user.to_owned());
-    batch.write(spec);
+    spec.batch = Some(batch.clone());
     check_account(state, spec, user)?;
     let mut warnings = select_queue(state, &batch, spec);
     let Some(common) = spec.commons.first_mut() else { return Ok(warnings) };
@@ -186,7 +186,7 @@ fn take_whole(batch: &Batch, common: &mut TaskCommon, workers: &[&WorkerSpec]) -
     let resources = &mut common.resources;
     if batch.exclusive {
         resources.cpu_milli = cpu_milli;
-        common.env.insert(CPUS_VARIABLE.to_owned(), "1".to_owned());
+        common.process.has_stated_cpus = true;
         common.constraints.push(format!("worker.cpus <= {}", cpu_milli.div_ceil(1_000)));
         // As on Slurm, the job also gets GPUs that it has not asked for.
         if devices > 0 && all.iter().flat_map(|worker| &worker.devices).all(|one| one.mig.is_none()) {

@@ -3,6 +3,7 @@
 use crate::Reasons;
 use muster_model::cluster_event::ClusterEvent;
 use muster_model::command::{Command, Report, ReportKind};
+use muster_model::compat::version::CURRENT;
 use muster_model::cost::budget::{Budget, BudgetRow, OnExceed, Scope};
 use muster_model::cost::month::Month;
 use muster_model::event::Event;
@@ -11,7 +12,6 @@ use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::job::IndexState;
 use muster_model::reply::{Rejection, Reply};
 use muster_model::time::{Stamp, Tick};
-use muster_model::version::CURRENT;
 use muster_model::workers::worker::Incarnation;
 use muster_state::test_state::{TestJob, TestState, at, worker_spec};
 use muster_state::{Applied, Entry};

@@ -17,7 +17,6 @@ use crate::workers::spot::DEADLINES_MAX;
 use crate::workers::spot_pools::Outlook;
 use muster_expr::expr::Expressions;
 use muster_expr::expr_facts::{WorkerFacts, WorkerValue};
-use muster_model::access::secret::NO_SECRETS_LABEL;
 use muster_model::command::Placement;
 use muster_model::ids::{IndexRef, WorkerId};
 use muster_model::jobs::directory::Traits;
@@ -221,7 +220,7 @@ impl Cycle {
         let served = &self.first_turns.served;
         let Some(at) = turn.opened.indices.find(|at| !served.contains(at)) else { return Then::NextClass };
         let job: &'a JobView = turn.opened.job;
-        let replica = job.spec.replica();
+        let replica = job.spec.replica.as_deref();
         // 1. The first index of a class is always tried, so that no class waits forever.
         if let Some(facts) = &turn.opened.facts {
             self.looks += facts.looks;
@@ -514,14 +513,10 @@ pub(crate) fn satisfies(
 
 /// The attributes of a worker that constraints can use.
 pub(crate) fn facts_of(spec: &WorkerSpec) -> WorkerFacts {
-    let mut labels = spec.labels.clone();
-    if spec.lacks_secrets() {
-        labels.insert(NO_SECRETS_LABEL.to_owned(), String::new());
-    }
     WorkerFacts {
         name: spec.name.clone(),
         pool: spec.pool.clone(),
-        labels,
+        labels: spec.labels.clone(),
         spot: spec.spot,
         cpu_milli: spec.cpu_milli,
         memory: spec.memory,

@@ -4,11 +4,11 @@
 use crate::workers::avoided::AVOID_MS;
 use crate::{Policy, View, plan};
 use muster_model::command::{Command, Placement, Target};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{TaskNo, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::placement::{Seat, Share};
 use muster_model::time::Tick;
-use muster_model::version::CURRENT;
 use muster_model::workers::breaker::FAST_MS;
 use muster_model::workers::resources::{GpuAmount, GpuLink};
 use muster_model::workers::worker::{Incarnation, Link, LinkClass, WorkerSpec};

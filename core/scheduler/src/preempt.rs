@@ -126,7 +126,7 @@ impl Cycle {
         let tokens: Vec<Token> = victims.iter().map(|victim| victim.token).collect();
         self.stop_later(view, &tokens);
         self.hold(view, board, common, &seats);
-        if let Some(of) = opened.job.spec.replica() {
+        if let Some(of) = opened.job.spec.replica.as_deref() {
             self.replicas.add(view, of, &seats, true);
         }
         if seats.iter().any(|seat| self.is_restricted_on(seat.worker)) {

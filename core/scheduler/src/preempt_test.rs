@@ -4,13 +4,13 @@ use crate::victims::lost_work;
 use crate::workers::feasible::fit;
 use crate::{Policy, View, plan};
 use muster_model::command::{Command, Request};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, Token, WorkerId};
 use muster_model::jobs::attempt::StopReason;
 use muster_model::jobs::job_change::{JobChange, JobUpdate};
 use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting};
 use muster_model::reply::Reply;
 use muster_model::time::Tick;
-use muster_model::version::CURRENT;
 use muster_model::workers::resources::{GpuAmount, GpuRequest, Resources};
 use muster_state::test_state::{TestJob, TestState, at, stored, whole};
 

@@ -43,7 +43,7 @@ impl View {
 
     /// What a live attempt is a replica of.
     pub fn replica_of(&self, token: Token) -> Option<&ReplicaOf> {
-        self.jobs.get(&self.live.get(&token)?.attempt.at.job)?.spec.replica()
+        self.jobs.get(&self.live.get(&token)?.attempt.at.job)?.spec.replica.as_deref()
     }
 }
 

@@ -11,6 +11,7 @@ use crate::workers::avoided::Avoided;
 use crate::workers::capacity_index::CapacityIndex;
 use crate::workers::spot_pools::SpotPools;
 use muster_model::command::Placement;
+use muster_model::compat::version::ClusterVersion;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::StopReason;
 use muster_model::jobs::job_spec::JobSpec;
@@ -19,7 +20,6 @@ use muster_model::queues::reservation::Reservation;
 use muster_model::queues::{InUse, PastUse, Specs, Uses};
 use muster_model::time::Tick;
 use muster_model::values::ranges::Ranges;
-use muster_model::version::ClusterVersion;
 use muster_model::workers::breaker::{Breaker, BreakerKey};
 use muster_model::workers::device_record::Quarantine;
 use muster_model::workers::fleet::{Fleet, PoolScale, REMOVED};
@@ -313,7 +313,7 @@ impl View {
                 self.running.remove(&(at.job, at.task));
             }
         }
-        if job.spec.replica().is_some() {
+        if job.spec.replica.is_some() {
             // An evicted replica needs no reserved capacity, because its replacement is another job.
             if add && !attempt.is_storing() {
                 self.replicas.live.insert(attempt.token);

@@ -14,7 +14,6 @@ use muster_model::event::Event;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::row_key::Key;
 use muster_model::time::{Stamp, Wall};
-use muster_model::version::CLUSTER_EVENTS;
 use muster_model::workers::breaker::BreakerKey;
 use muster_model::workers::fleet::{Fleet, REMOVED};
 use muster_model::workers::worker::{Incarnation, Worker, WorkerState};
@@ -363,7 +362,7 @@ impl State {
         if matches!(command, Command::Restored) {
             found.insert(0, Happened::new(Kind::ClusterRestored, "", ""));
         }
-        if found.is_empty() || self.version() < CLUSTER_EVENTS {
+        if found.is_empty() || !self.rules().cluster_events() {
             return;
         }
         for what in found {

@@ -8,6 +8,7 @@ mod automation;
 mod cluster_events;
 #[cfg(test)]
 mod cluster_events_test;
+pub mod compat;
 pub mod cost;
 mod delta;
 #[cfg(test)]

@@ -3,11 +3,11 @@
 use crate::Entry;
 use crate::test_state::{TestJob, TestState, at};
 use muster_model::command::Command;
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo, WorkerId};
 use muster_model::jobs::attempt::{STOP_SLACK_MS, TERM_TO_KILL_MS};
 use muster_model::queues::reservation::{NewReservation, ReservedTime};
 use muster_model::time::{Stamp, Tick, Wall};
-use muster_model::version::CURRENT;
 use std::collections::{BTreeMap, BTreeSet};
 
 const HOUR_MS: u64 = 3_600_000;

@@ -8,15 +8,13 @@ use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::catalog::{
     CollectionId, Origin, PARAM_BYTES, RECORDED_MAX, REPEATS_MAX, Retention, UsedInput, Version,
 };
-use muster_model::artifacts::reuse::FILES_VARIABLE;
 use muster_model::artifacts::task_artifacts::PinnedInput;
 use muster_model::automation::definition::{Reason, Trigger};
-use muster_model::automation::run_facts::RunFacts;
+use muster_model::compat::settings::container_text;
 use muster_model::event::Event;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
-use muster_model::jobs::container::CONTAINER_VARIABLE;
 use muster_model::jobs::job::IndexState;
-use muster_model::jobs::job_spec::{JobSpec, JsonText, TaskCommon};
+use muster_model::jobs::job_spec::{JobSpec, JsonText};
 use muster_model::time::Stamp;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -36,13 +34,13 @@ impl State {
         stamp: Stamp,
     ) -> (Vec<Event>, Vec<String>) {
         let Some(job) = self.jobs.get(&at.job) else { return (Vec::new(), Vec::new()) };
-        let Some(wanted) = job.common(at.task).artifacts() else { return (Vec::new(), Vec::new()) };
+        let Some(wanted) = job.common(at.task).artifacts.clone() else { return (Vec::new(), Vec::new()) };
         let indices = &job.task(at.task).indices;
         if indices.state(at.index) != Some(IndexState::Succeeded) {
             return (Vec::new(), Vec::new());
         }
         let old = kept_from.and_then(|id| self.jobs.get(&id));
-        let earlier = old.and_then(|old| old.common(at.task).artifacts()).unwrap_or_default().outputs;
+        let earlier = old.and_then(|old| old.common(at.task).artifacts.clone()).unwrap_or_default().outputs;
         let (mut new, mut kept, mut notes) = (Vec::new(), Vec::new(), Vec::new());
         for output in &wanted.outputs {
             let artifact = indices.artifacts(at.index).iter().find(|artifact| artifact.name == output.output);
@@ -89,7 +87,7 @@ impl State {
         let number = *self.catalog.aliases.get(&(id.clone(), alias.to_owned()))?;
         let version: &Version = self.catalog.versions.get(&(id.clone(), number))?;
         let is_kept = |origin: &Origin| {
-            let kept_from = |rerun: &Job| rerun.common(rerun.spec.find(&origin.task)?).kept_from();
+            let kept_from = |rerun: &Job| rerun.common(rerun.spec.find(&origin.task)?).reuse.kept_from;
             origin.attempt.is_none() && self.job(origin.job).and_then(kept_from).is_some()
         };
         let repeats = version.repeats.iter().filter(|origin| !is_kept(origin));
@@ -100,7 +98,7 @@ impl State {
     /// Why the results of a job are not those of its logical date: an alias with this date has other content,
     /// from a newer job with the same name.
     pub(crate) fn superseded(&self, job: &Job) -> Option<String> {
-        let facts = RunFacts::of(&job.spec)?;
+        let facts = job.spec.run.as_deref()?;
         let replaced = |namespace: &str, name: &str| {
             let (collection, alias) = publication(name).ok()?;
             let alias = alias.filter(|alias| alias.contains(facts.date()))?;
@@ -110,7 +108,7 @@ impl State {
             (!is_equal && newer.job_name == job.spec.name)
                 .then(|| format!("{name} has the result of the newer job {}", newer.job))
         };
-        job.spec.commons.iter().filter_map(TaskCommon::artifacts).find_map(|wanted| {
+        job.spec.commons.iter().filter_map(|common| common.artifacts.as_deref()).find_map(|wanted| {
             let mut names = wanted.outputs.iter().flat_map(|output| &output.names);
             names.find_map(|name| replaced(&wanted.namespace, name))
         })
@@ -120,7 +118,7 @@ impl State {
     /// compared with that of the job's logical date.
     #[must_use]
     pub fn moved_inputs(&self, spec: &JobSpec) -> BTreeSet<String> {
-        let facts = RunFacts::of(spec);
+        let facts = spec.run.as_deref();
         let moved = |namespace: &str, input: &PinnedInput| {
             let Ok(ArtifactName::Version { collection, selector }) = ArtifactName::parse(&input.source)
             else {
@@ -143,7 +141,7 @@ impl State {
             })
         };
         let mut warnings = BTreeSet::new();
-        for wanted in spec.commons.iter().filter_map(TaskCommon::artifacts) {
+        for wanted in spec.commons.iter().filter_map(|common| common.artifacts.as_deref()) {
             warnings.extend(wanted.inputs.iter().filter_map(|input| moved(&wanted.namespace, input)));
         }
         warnings
@@ -158,7 +156,7 @@ impl State {
         };
         let producer = self.jobs.get(&JobId(job)).and_then(|job| Some((job, job.spec.find(&task)?)));
         let Some((job, no)) = producer else { return Vec::new() };
-        let wanted = job.common(no).artifacts().unwrap_or_default();
+        let wanted = job.common(no).artifacts.clone().unwrap_or_default();
         let Some(names) = wanted.outputs.iter().find(|one| one.output == output) else { return Vec::new() };
         let (indices, array) = (&job.task(no).indices, job.spec.tasks[no.0 as usize].array());
         let is_read = |i: &u32| index.is_none() || array.and_then(|array| array.index(*i)) == index;
@@ -308,11 +306,11 @@ impl Job {
     #[must_use]
     pub fn origin(&self, no: TaskNo, position: u32, output: &str, attempt: Option<(u32, Token)>) -> Origin {
         let task = &self.spec.tasks[no.0 as usize];
-        let image = self.common(no).env.get(CONTAINER_VARIABLE);
+        let image = self.common(no).process.container.as_deref().map(container_text);
         // With `code`, other files do not count: a rerun keeps the result although they have changed.
-        let own = self.common(no).code().and(self.common(no).env.get(FILES_VARIABLE));
-        let files = own.and_then(|digest| digest.parse::<BlobId>().ok()).or(self.spec.workdir);
-        let code = postcard::to_extend(&(&task.run, image, files), Vec::new()).unwrap_or_default();
+        let reuse = &self.common(no).reuse;
+        let files = reuse.code.as_ref().and(reuse.files).or(self.spec.workdir);
+        let code = muster_format::compat::hashed(&(&task.run, image, files));
         let of_matrix = task.array().map(|array| array.value(position)).unwrap_or_default();
         let of_matrix =
             of_matrix.into_iter().map(|(name, value)| (format!("matrix.{name}"), recorded(value)));
@@ -344,7 +342,7 @@ impl Job {
                 });
             };
             for input in self.common(no).pinned_inputs() {
-                add(&input.name, input.reference, input.digest);
+                add(&input.name, input.reference.clone(), input.digest.clone());
             }
             for input in task.inputs().iter().take(RECORDED_MAX) {
                 let producer = &self.spec.tasks[input.task.0 as usize];

@@ -1,24 +1,25 @@
 //! Converts the state to rows, and rows to the state.
 
 use crate::cluster_events::Seen;
+use crate::compat;
 use crate::jobs::job::indices::Indices;
 use crate::jobs::job::{Job, JobFacts, Phase, TaskFacts, TaskRun, first_phase};
 use crate::request_key::RequestKey;
 use crate::rows::{EventsRow, JobRow, Row, TaskRow};
 use crate::store::State;
+use muster_format::Format;
 use muster_model::access::audit::AuditHead;
+use muster_model::compat::version::{CURRENT, ClusterVersion};
 use muster_model::cost::accounting::Totals;
 use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
 use muster_model::jobs::attempt::{Attempt, AttemptState};
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::job::IndexState;
-use muster_model::jobs::job_change::JobNote;
 use muster_model::jobs::job_spec::{CheckpointSpec, JobSpec};
 use muster_model::jobs::placement::WHOLE;
 use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::queues::queue::QueueSpec;
 use muster_model::row_key::Key;
-use muster_model::version::{CURRENT, ClusterVersion, FIRST};
 use muster_model::workers::fleet::Fleet;
 use muster_model::workers::worker::Worker;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,13 +45,15 @@ impl State {
     /// The value of a row after the last apply. `None` if the row does not exist.
     #[must_use]
     pub fn row(&self, key: &Key) -> Option<Row> {
+        let row = self.row_in(key, self.rules().format());
+        if self.rules().is_tagged() { row } else { row.map(compat::lower) }
+    }
+
+    fn row_in(&self, key: &Key, format: Format) -> Option<Row> {
         match key {
             Key::Meta => Some(Row::Meta(*self.meta)),
-            Key::Spec(id) => self.jobs.get(id).map(|job| Row::Spec(SpecBytes::encode(&job.spec))),
-            Key::Job(id) => self.jobs.get(id).map(|job| {
-                let row = Box::new(job_row(job));
-                if job.notes.is_empty() { Row::Job(row) } else { Row::ChangedJob(row, job.notes.clone()) }
-            }),
+            Key::Spec(id) => self.jobs.get(id).map(|job| Row::Spec(SpecBytes::encode_as(&job.spec, format))),
+            Key::Job(id) => self.jobs.get(id).map(|job| Row::Job(Box::new(job_row(job)))),
             Key::Task(id, no) => {
                 let job = self.jobs.get(id).filter(|job| (no.0 as usize) < job.tasks().len())?;
                 task_row(job, *no).map(|r| Row::Task(Box::new(r)))
@@ -62,8 +65,8 @@ impl State {
                 let artifacts = self.jobs.get(id)?.tasks().get(no.0 as usize)?.indices.artifacts(*i);
                 (!artifacts.is_empty()).then(|| Row::Artifacts(artifacts.to_vec()))
             }
-            Key::Worker(id) => self.workers.get(id).map(Row::of_worker),
-            Key::Live(token) => self.live.get(token).map(Row::of_attempt),
+            Key::Worker(id) => self.workers.get(id).map(|it| Row::Worker(Box::new(it.clone()))),
+            Key::Live(token) => self.live.get(token).map(|it| Row::Live(Box::new(it.clone()))),
             Key::Request(id) => {
                 self.requests.get(&RequestKey::new(id.clone())).map(|row| Row::Request((**row).clone()))
             }
@@ -73,7 +76,9 @@ impl State {
             Key::Breaker(key) => self.breakers.get(key).map(|b| Row::Breaker(Box::new(b.clone()))),
             Key::Checkpoints(at) => self.checkpoints.get(at).cloned().map(Row::Checkpoints),
             Key::Pool(name) => self.pools.get(name).cloned().map(Row::Pool),
-            Key::Fleet => (*self.fleet != Fleet::default()).then(|| Row::of_fleet(&self.fleet)),
+            Key::Fleet => {
+                (*self.fleet != Fleet::default()).then(|| Row::Fleet(Box::new((*self.fleet).clone())))
+            }
             Key::Scale(name) => self.scales.get(name).cloned().map(Row::Scale),
             Key::Ledger => {
                 let totals: &Totals = &self.ledger.totals;
@@ -88,7 +93,7 @@ impl State {
             Key::Budget(scope) => {
                 self.ledger.budgets.get(scope).map(|row| Row::Budget(Box::new(row.clone())))
             }
-            Key::Version => (*self.version != FIRST).then(|| Row::Version(*self.version)),
+            Key::Version => (*self.version != ClusterVersion::default()).then(|| Row::Version(*self.version)),
             Key::RemovedWorker(key) => self.removed_workers.get(key).cloned().map(Row::RemovedWorker),
             Key::Events => (*self.events != EventsRow::default()).then(|| Row::Events(*self.events)),
             Key::Archived(id) => self.archived.get(id).map(|job| Row::Archived(Box::new(job.clone()))),
@@ -107,7 +112,7 @@ impl State {
             Key::Routing(key) => self.routing.row(key).map(|row| Row::Routing(Box::new(row))),
             Key::Login(id) => self.access.logins.get(id).cloned().map(Row::Login),
             Key::Definition(key) => self.definitions.row(key).map(|row| Row::Definition(Box::new(row))),
-            Key::Service(key) => self.services.row(key),
+            Key::Service(key) => self.services.row(key, format),
             Key::Queue(name) => self.queues.row(name).map(Row::Queue),
             Key::PastUse(name) => self.queues.past.get(name).copied().map(Row::PastUse),
             Key::Reservation(name) => {
@@ -124,7 +129,7 @@ impl State {
         let mut state = Self::new();
         let mut specs = BTreeMap::new();
         for (key, row) in rows {
-            match (key, row) {
+            match (key, compat::lift(row)) {
                 (Key::Spec(id), Row::Spec(bytes)) => {
                     let spec = bytes
                         .decode()
@@ -134,12 +139,7 @@ impl State {
                 (Key::Job(id), Row::Job(row)) => {
                     let spec =
                         specs.remove(&id).ok_or(RestoreError::NoJob { key: Key::Spec(id), job: id })?;
-                    state.jobs.insert(job_of(id, spec, *row, Vec::new()));
-                }
-                (Key::Job(id), Row::ChangedJob(row, notes)) => {
-                    let spec =
-                        specs.remove(&id).ok_or(RestoreError::NoJob { key: Key::Spec(id), job: id })?;
-                    state.jobs.insert(job_of(id, spec, *row, notes));
+                    state.jobs.insert(job_of(id, spec, *row));
                 }
                 (key, row) => state.restore_row(key, row)?,
             }
@@ -183,13 +183,9 @@ impl State {
                 self.job_of(&key, id, no)?.set_artifacts(no, i, row)
             }
             (Key::Worker(id), Row::Worker(worker)) => self.restore_worker(id, *worker),
-            (Key::Worker(id), Row::ExtendedWorker(worker, earlier, disk_full, shim_hangs)) => {
-                self.restore_worker(id, Worker { earlier, disk_full, shim_hangs, ..*worker });
-            }
+
             (Key::Live(_), Row::Live(attempt)) => self.restore_attempt(&key, *attempt)?,
-            (Key::Live(_), Row::Leased(attempt, lease_ms)) => {
-                self.restore_attempt(&key, Attempt { lease_ms, ..*attempt })?;
-            }
+
             (Key::Request(id), Row::Request(row)) => {
                 self.requests.insert(RequestKey::new(id), Box::new(row));
             }
@@ -211,10 +207,7 @@ impl State {
                 self.pools.insert(name, record);
             }
             (Key::Fleet, Row::Fleet(fleet)) => *self.fleet.edit() = *fleet,
-            (Key::Fleet, Row::FleetLeases(fleet, leases)) => *self.fleet.edit() = Fleet { leases, ..*fleet },
-            (Key::Fleet, Row::FleetOffers(fleet, leases, offers)) => {
-                *self.fleet.edit() = Fleet { leases, offers, ..*fleet };
-            }
+
             (Key::Scale(name), Row::Scale(scale)) => {
                 self.scales.insert(name, scale);
             }
@@ -460,12 +453,24 @@ fn job_row(job: &Job) -> JobRow {
         first_failure: job.first_failure.clone(),
         retried: job.retried,
         lost: job.lost,
+        notes: job.notes.clone(),
     }
 }
 
-fn job_of(id: JobId, spec: JobSpec, row: JobRow, notes: Vec<JobNote>) -> Job {
-    let JobRow { request, user, submitted, started, ended, held, cancelled, first_failure, retried, lost } =
-        row;
+fn job_of(id: JobId, spec: JobSpec, row: JobRow) -> Job {
+    let JobRow {
+        request,
+        user,
+        submitted,
+        started,
+        ended,
+        held,
+        cancelled,
+        first_failure,
+        retried,
+        lost,
+        notes,
+    } = row;
     let mut job = Job::new(id, Arc::new(spec), request.clone(), user.clone(), submitted);
     *job.facts_mut() = JobFacts {
         request,

@@ -4,6 +4,7 @@
 use crate::jobs::archived_job::{Archive, ArchivedJob};
 use crate::jobs::job::Phase;
 use crate::jobs::job::indices::{BlockRow, Memory};
+use muster_format::Stored;
 use muster_model::access::audit::{AuditHead, AuditRow};
 use muster_model::access::grants::{Login, User, UserToken};
 use muster_model::access::identity::IdentityRow;
@@ -14,6 +15,7 @@ use muster_model::artifacts::catalog::CatalogRow;
 use muster_model::automation::definition::DefinitionRow;
 use muster_model::automation::notify::{JobEvent, NotifyRow};
 use muster_model::cluster_event::ClusterEvent;
+use muster_model::compat::version::ClusterVersion;
 use muster_model::cost::accounting::{Account, JobBooks, Meter, Tab, Totals};
 use muster_model::cost::budget::BudgetRow;
 use muster_model::ids::{IndexRef, JobId, MemberId, TaskNo, Token};
@@ -33,20 +35,18 @@ use muster_model::services::route::RoutingRow;
 use muster_model::services::service_rows::ServiceRow;
 use muster_model::time::{Stamp, Tick, Wall};
 use muster_model::values::ranges::Ranges;
-use muster_model::version::ClusterVersion;
 use muster_model::workers::breaker::Breaker;
 use muster_model::workers::device_record::DeviceRecord;
 use muster_model::workers::earlier_incarnations::EarlierIncarnations;
 use muster_model::workers::fleet::{Fleet, PoolLease, PoolScale};
-use muster_model::workers::lease::LEASE_MS;
 use muster_model::workers::offer::Offer;
 use muster_model::workers::pool::PoolRecord;
 use muster_model::workers::worker::{RemovedWorker, Worker};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The value of a row.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Row {
     Meta(Meta),
     Spec(SpecBytes),
@@ -72,16 +72,14 @@ pub enum Row {
     Spent(Box<JobBooks>),
     Budget(Box<BudgetRow>),
     Version(ClusterVersion),
-    /// A live attempt whose lease is longer than the shortest one, and the length of the lease, ms.
+    /// Only in the positional format, see [`crate::compat`].
     Leased(Box<Attempt>, u64),
-    /// The configuration of the pools with the leases of their attempts. Other fleets are a
-    /// [`Row::Fleet`].
+    /// Only in the positional format.
     FleetLeases(Box<Fleet>, BTreeMap<String, PoolLease>),
     RemovedWorker(RemovedWorker),
     Events(EventsRow),
     Archived(Box<ArchivedJob>),
-    /// A worker with values for which a [`Row::Worker`] has no field: the earlier incarnations that
-    /// matter, whether its disk is full, and whether its shim hangs.
+    /// Only in the positional format.
     ExtendedWorker(Box<Worker>, EarlierIncarnations, bool, bool),
     Identity(Box<IdentityRow>),
     User(User),
@@ -93,10 +91,9 @@ pub enum Row {
     Login(Login),
     Queue(Vec<QueueSetting>),
     PastUse(PastUse),
-    /// The configuration of the pools with the leases of their attempts, and what their workers
-    /// offer.
+    /// Only in the positional format.
     FleetOffers(Box<Fleet>, BTreeMap<String, PoolLease>, BTreeMap<String, Offer>),
-    /// A job that was updated, requeued or signalled. Other jobs are a [`Row::Job`].
+    /// Only in the positional format.
     ChangedJob(Box<JobRow>, Vec<JobNote>),
     Reservation(Box<Reservation>),
     Catalog(CatalogRow),
@@ -107,55 +104,8 @@ pub enum Row {
     Routing(Box<RoutingRow>),
 }
 
-impl Row {
-    /// The row of a live attempt.
-    pub(crate) fn of_attempt(attempt: &Attempt) -> Self {
-        if attempt.lease_ms <= LEASE_MS {
-            return Self::Live(Box::new(attempt.clone()));
-        }
-        Self::Leased(Box::new(Attempt { lease_ms: LEASE_MS, ..attempt.clone() }), attempt.lease_ms)
-    }
-
-    /// The row of a worker.
-    pub(crate) fn of_worker(worker: &Worker) -> Self {
-        let earlier = EarlierIncarnations::default();
-        if worker.earlier == earlier && !worker.disk_full && !worker.shim_hangs {
-            return Self::Worker(Box::new(worker.clone()));
-        }
-        let released = Worker { earlier, disk_full: false, shim_hangs: false, ..worker.clone() };
-        Self::ExtendedWorker(Box::new(released), worker.earlier.clone(), worker.disk_full, worker.shim_hangs)
-    }
-
-    /// The row of the pools' configuration.
-    pub(crate) fn of_fleet(fleet: &Fleet) -> Self {
-        let (leases, offers) = (fleet.leases.clone(), fleet.offers.clone());
-        let released = Box::new(Fleet { leases: BTreeMap::new(), offers: BTreeMap::new(), ..fleet.clone() });
-        match (leases.is_empty(), offers.is_empty()) {
-            (true, true) => Self::Fleet(released),
-            (false, true) => Self::FleetLeases(released, leases),
-            (_, false) => Self::FleetOffers(released, leases, offers),
-        }
-    }
-
-    /// The live attempt in this row, whatever its lease. `None` in rows of other kinds.
-    pub fn live_mut(&mut self) -> Option<&mut Attempt> {
-        match self {
-            Self::Live(attempt) | Self::Leased(attempt, _) => Some(attempt),
-            _ => None,
-        }
-    }
-
-    /// The worker in this row, whatever it was before. `None` in rows of other kinds.
-    pub fn worker_mut(&mut self) -> Option<&mut Worker> {
-        match self {
-            Self::Worker(worker) | Self::ExtendedWorker(worker, ..) => Some(worker),
-            _ => None,
-        }
-    }
-}
-
 /// What is known about the cluster's events. The events themselves are rows of the history.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct EventsRow {
     /// Number of the newest event.
     pub last: u64,
@@ -164,7 +114,7 @@ pub struct EventsRow {
 }
 
 /// Counters of the state.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Meta {
     pub tick: Tick,
     pub last_job: u64,
@@ -173,7 +123,7 @@ pub struct Meta {
 }
 
 /// A job without its specification and its tasks.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct JobRow {
     pub request: String,
     pub user: String,
@@ -185,10 +135,12 @@ pub struct JobRow {
     pub first_failure: Option<Cause>,
     pub retried: u64,
     pub lost: u64,
+    #[serde(skip)]
+    pub notes: Vec<JobNote>,
 }
 
 /// State of a task. Absent while the task has its initial state from the specification.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct TaskRow {
     pub phase: Phase,
     pub held: bool,
@@ -199,7 +151,7 @@ pub struct TaskRow {
 }
 
 /// The stored reply to a request.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct RequestRow {
     pub digest: [u8; 32],
     pub reply: Reply,
@@ -210,7 +162,7 @@ pub struct RequestRow {
 
 /// IDs of members. Raft's membership determines who is a member; this row only stores which IDs are
 /// used.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct MembersRow {
     /// The last assigned ID.
     pub last: MemberId,
@@ -219,7 +171,7 @@ pub struct MembersRow {
 }
 
 /// A member that is joining.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Admission {
     /// Request ID with which the member repeats its request if the answer was lost.
     pub request: String,
@@ -229,14 +181,14 @@ pub struct Admission {
 }
 
 /// An uploaded part of a submission.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct PartRow {
     pub bytes: Vec<u8>,
     pub tick: Tick,
 }
 
 /// An ended attempt. Written once, and not kept in memory. Its key is (job, task, index, number).
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct History {
     pub at: IndexRef,
     pub number: u32,
@@ -255,15 +207,9 @@ pub struct History {
     pub committed: Option<u64>,
     /// When the attempt was asked to stop.
     pub asked: Option<Stamp>,
-    /// The rank of a gang that determined the cause. Rows without it end before this field, as all
-    /// rows of the first cluster version do, so it has to stay the last one.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "or_end")]
+    /// The rank of a gang that determined the cause.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "crate::compat::or_end")]
     pub failed_rank: Option<u32>,
-}
-
-/// Reads the last field of a row. `None` at the end of the row.
-fn or_end<'de, D: Deserializer<'de>>(row: D) -> Result<Option<u32>, D::Error> {
-    Ok(Option::deserialize(row).unwrap_or_default())
 }
 
 /// A signal of a user for the processes of an attempt.
@@ -280,6 +226,8 @@ pub struct SignalOrder {
 pub struct Changes {
     /// Sorted and without duplicates, except after [`Changes::append`].
     pub keys: Vec<Key>,
+    /// Rows that are written again without a change.
+    pub rewritten: Vec<Key>,
     pub history: Vec<History>,
     /// New events of the cluster.
     pub cluster_events: Vec<ClusterEvent>,
@@ -315,6 +263,7 @@ impl Changes {
             std::mem::swap(&mut self.keys, &mut later.keys);
         }
         self.keys.append(&mut later.keys);
+        self.rewritten.append(&mut later.rewritten);
         self.history.append(&mut later.history);
         self.cluster_events.append(&mut later.cluster_events);
         self.job_events.append(&mut later.job_events);

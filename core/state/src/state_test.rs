@@ -4,14 +4,15 @@
 use crate::State;
 use crate::test_state::{TestJob, TestState, at, whole};
 use muster_model::command::{Command, Report, ReportKind, Request, Target};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::{Cause, Outcome, StopReason};
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::jobs::job::IndexState::{Cancelled, Failed, Held, Live, Pending, Skipped, Succeeded};
 use muster_model::jobs::job_spec::TriggerRule;
 use muster_model::reply::{Rejection, Reply};
 use muster_model::row_key::Key;
-use muster_model::version::CURRENT;
-use muster_model::workers::health::STORE_SILENT;
 use muster_model::workers::worker::Incarnation;
 
 #[test]
@@ -129,7 +130,7 @@ fn launch_failures_fail_the_index_after_three_in_a_row() {
     for n in 1..=3 {
         test.tick += 10_000;
         assert_eq!(test.index_state(at(job, 0, 0)), Pending, "before launch {n}");
-        test.run(at(job, 0, 0), Outcome::Launch("no such program".to_owned()));
+        test.run(at(job, 0, 0), Outcome::Launch(Unstarted::of_message("no such program")));
     }
     assert_eq!(test.index_state(at(job, 0, 0)), Failed);
 }
@@ -141,7 +142,7 @@ fn store_outage_queues_the_index_again_with_growing_pauses() {
     let job = test.submit(&TestJob::new().task(&[]));
     let index = at(job, 0, 0);
     let mut launch_fails = |reason: &str, pause_ms: u64| {
-        let cause = test.run(index, Outcome::Launch(reason.to_owned())).expect("ended");
+        let cause = test.run(index, Outcome::Launch(Unstarted::of_message(reason))).expect("ended");
         assert_eq!((cause.is_charged(), test.index_state(index)), (false, Pending), "{reason}");
         test.tick += pause_ms - 1;
         assert_eq!(test.place(index, &[]), None, "{reason} {pause_ms}");
@@ -150,12 +151,12 @@ fn store_outage_queues_the_index_again_with_growing_pauses() {
     launch_fails("no such program", 200);
     launch_fails("no such program", 400);
     for pause_s in [30, 60, 120, 240, 480, 480, 480] {
-        launch_fails(&format!("{STORE_SILENT}: timeout"), pause_s * 1_000);
+        launch_fails("its files cannot be read: the store does not answer: timeout", pause_s * 1_000);
     }
     // Launches that failed before the outage are not in a row with these.
     launch_fails("no such program", 200);
     launch_fails("no such program", 400);
-    test.run(index, Outcome::Launch("no such program".to_owned()));
+    test.run(index, Outcome::Launch(Unstarted::of_message("no such program")));
     assert_eq!(test.index_state(index), Failed);
 }
 
@@ -282,7 +283,9 @@ fn rerun_repeats_failed_tasks_and_their_children() {
 /// Members of version 1 do not count a cancelled attempt, and all members must have the same state.
 #[test]
 fn rerun_after_a_cancel_continues_the_attempt_numbers() {
-    for (version, number) in [(muster_model::version::FIRST, 1), (muster_model::version::CURRENT, 3)] {
+    for (version, number) in
+        [(muster_model::compat::version::FIRST, 1), (muster_model::compat::version::CURRENT, 3)]
+    {
         let mut test = TestState::with_worker(0);
         test.apply(Command::SetVersion { version });
         let job = test.submit(&TestJob::new().task(&[]).array(2, None));
@@ -364,7 +367,12 @@ fn when_condition_is_evaluated_again_for_a_retried_index() {
     let job = test.submit(&child);
     let resolve = |test: &mut TestState, run| {
         let reason = String::new();
-        test.apply(Command::ResolveWhen { job: JobId(job), task: TaskNo(1), run, reason });
+        test.apply(Command::ResolveWhen {
+            job: JobId(job),
+            task: TaskNo(1),
+            run,
+            reason: CauseKind::Launch.because(reason),
+        });
     };
     test.run(at(job, 0, 0), Outcome::Exit(1));
     resolve(&mut test, true);
@@ -475,14 +483,17 @@ fn request_id_of_a_submission_on_hold_is_rejected_without_the_hold() {
     let request = test.request();
     let first = test.apply(submit(&request, false)).reply;
     let Reply::Submitted { job, .. } = first else { panic!("{first:?}") };
-    test.apply(Command::Hold { request: request.of_hold(), target: whole(job.0) });
+    test.apply(Command::Hold {
+        request: muster_model::command::Request { id: format!("{}:hold", request.id), ..request.clone() },
+        target: whole(job.0),
+    });
     assert_eq!(test.apply(submit(&request, true)).reply, first);
 }
 
 #[test]
 fn release_counts_the_indices_whose_hold_ends() {
     let mut test = TestState::with_worker(0);
-    test.apply(Command::SetVersion { version: muster_model::version::CURRENT });
+    test.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
     let job = test.submit(&TestJob::new().task(&[]).array(3, None));
     let release = |test: &mut TestState| {
         let request = test.request();
@@ -505,7 +516,7 @@ fn restored_state_equals_the_original() {
         (seed >> 33) % n
     };
     let mut test = TestState::with_worker(4);
-    test.apply(Command::SetVersion { version: muster_model::version::CURRENT });
+    test.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
     for _ in 0..600 {
         test.tick += below(500);
         let job = below(6) + 1;
@@ -567,12 +578,12 @@ fn restored_state_equals_the_original() {
 
 #[test]
 fn when_condition_that_cannot_be_evaluated_fails_the_task() {
-    use muster_model::version::{CURRENT, FIRST};
+    use muster_model::compat::version::{CURRENT, FIRST};
     for (version, index, state) in [(FIRST, Skipped, "succeeded"), (CURRENT, Failed, "failed")] {
         let mut test = TestState::with_worker(0);
         test.apply(Command::SetVersion { version });
         let job = test.submit(&TestJob::new().task(&[]).array(2, None).when("w").task(&[0]));
-        let reason = format!("{} `when: w`: x", muster_model::command::UNDECIDED);
+        let reason = CauseKind::Condition.because("cannot evaluate `when: w`: x");
         test.apply(Command::ResolveWhen { job: JobId(job), task: TaskNo(0), run: false, reason });
         assert_eq!([0, 1].map(|i| test.index_state(at(job, 0, i))), [index, index]);
         assert_eq!(test.index_state(at(job, 1, 0)), Skipped);

@@ -17,8 +17,11 @@ use crate::request_key::RequestKey;
 use crate::rows::{Admission, EventsRow, MembersRow, Meta, PartRow, RequestRow, Row, sort_keys};
 use crate::services::Services;
 use crate::services::routing::Routing;
+use muster_format::Writer;
 use muster_model::access::audit::AuditHead;
 use muster_model::change_tracking::{Single, Table};
+use muster_model::compat::version::ClusterVersion;
+use muster_model::compat::version::Rules;
 use muster_model::cost::accounting::{Ledger, Totals};
 use muster_model::ids::{IndexRef, JobId, MemberId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, AttemptState};
@@ -26,7 +29,6 @@ use muster_model::jobs::checkpoint::{Checkpoint, next_resume};
 use muster_model::queues::reservation::Reservation;
 use muster_model::row_key::Key;
 use muster_model::time::Tick;
-use muster_model::version::{ClusterVersion, FIRST, OLDER_CHECKPOINTS_ARE_TRIED};
 use muster_model::workers::breaker::{Breaker, BreakerKey};
 use muster_model::workers::device_record::DeviceRecord;
 use muster_model::workers::fleet::{Fleet, PoolScale};
@@ -107,6 +109,12 @@ impl State {
         *self.version
     }
 
+    /// What holds in this version.
+    #[must_use]
+    pub fn rules(&self) -> Rules {
+        self.version.rules()
+    }
+
     /// The kept checkpoints of an index, oldest first.
     #[must_use]
     pub fn checkpoints(&self, at: IndexRef) -> &[Checkpoint] {
@@ -119,8 +127,8 @@ impl State {
         let task = self.jobs.get(&at.job).and_then(|job| job.tasks().get(at.task.0 as usize));
         let memory = task.and_then(|task| task.indices.memory(at.index));
         let cause = memory.and_then(|memory| memory.cause.as_ref());
-        // Older members resume from the newest one.
-        let cause = cause.filter(|_| self.version() >= OLDER_CHECKPOINTS_ARE_TRIED);
+
+        let cause = cause.filter(|_| self.rules().older_checkpoints_are_tried());
         next_resume(self.checkpoints(at), cause)
     }
 
@@ -354,7 +362,7 @@ impl State {
         let mut hasher = blake3::Hasher::new();
         for key in self.keys() {
             let row: Option<Row> = self.row(&key);
-            hasher.update(&postcard::to_extend(&(key, row), Vec::new()).unwrap_or_default());
+            hasher.update(&Writer::append(Vec::new(), &(key, row)));
         }
         *hasher.finalize().as_bytes()
     }
@@ -381,7 +389,7 @@ impl State {
         keys.extend(self.ledger.tabs.keys().map(|token| Key::Tab(*token)));
         keys.extend(self.ledger.jobs.keys().map(|id| Key::Spent(*id)));
         keys.extend(self.ledger.budgets.keys().map(|scope| Key::Budget(scope.clone())));
-        keys.extend((*self.version != FIRST).then_some(Key::Version));
+        keys.extend((*self.version != ClusterVersion::default()).then_some(Key::Version));
         keys.extend(self.removed_workers.keys().cloned().map(Key::RemovedWorker));
         keys.extend((*self.events != EventsRow::default()).then_some(Key::Events));
         keys.extend(self.archived.keys().map(|id| Key::Archived(*id)));

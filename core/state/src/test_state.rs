@@ -11,12 +11,13 @@ use muster_model::jobs::checkpoint::{Checkpoint, Part, Saved, Sha256};
 use muster_model::jobs::gang::Gang;
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::{
-    ArraySpec, CheckpointSpec, Deadline, IndexRange, Indices, JobSpec, LEASE_VARIABLE, Need, NeedWhen, Run,
-    TaskCommon, TaskExtra, TaskSpec, TriggerRule,
+    ArraySpec, CheckpointSpec, Deadline, IndexRange, Indices, JobSpec, Need, NeedWhen, Run, TaskCommon,
+    TaskExtra, TaskSpec, TriggerRule,
 };
 use muster_model::jobs::placement::Seat;
 use muster_model::jobs::retry::{Backoff, RetryPolicy};
 use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_model::jobs::{after::Condition, batch::Batch};
 use muster_model::queues::PastUse;
 use muster_model::reply::Reply;
 use muster_model::time::{Stamp, Tick, Wall};
@@ -46,10 +47,10 @@ impl TestJob {
             workdir: None,
             params: BTreeMap::new(),
             compat_slurm: false,
-            replica: None,
             budget: None,
             commons: Vec::new(),
             tasks: Vec::new(),
+            ..JobSpec::default()
         })
     }
 
@@ -179,15 +180,21 @@ impl TestJob {
         self
     }
 
-    pub fn job_variable(mut self, name: &str, value: &str) -> Self {
-        self.0.env.insert(name.to_owned(), value.to_owned());
+    pub fn speeds(mut self, speeds: &[(&str, u64)]) -> Self {
+        self.last().process.gpu_speeds =
+            speeds.iter().map(|(model, speed)| ((*model).to_owned(), *speed)).collect();
         self
     }
 
-    /// Makes it a batch job with these settings in JSON.
-    pub fn batch(mut self, settings: &str) -> Self {
+    pub fn after(mut self, groups: Vec<Vec<Condition>>) -> Self {
+        self.0.after = groups;
+        self
+    }
+
+    pub fn batch(mut self, no_requeue: bool) -> Self {
         self.0.compat_slurm = true;
-        self.job_variable(muster_model::jobs::batch::BATCH_VARIABLE, settings)
+        self.0.batch = Some(Box::new(Batch { no_requeue, ..Batch::default() }));
+        self
     }
 
     pub fn timeout(mut self, ms: u64) -> Self {
@@ -197,13 +204,12 @@ impl TestJob {
 
     /// Makes the last task one without an end.
     pub fn forever(mut self) -> Self {
-        use muster_model::jobs::job_spec::{FOREVER, NO_END_VARIABLE};
-        self.last().env.insert(NO_END_VARIABLE.to_owned(), FOREVER.to_owned());
+        self.last().process.has_no_end = true;
         self
     }
 
     pub fn lease(mut self, ms: u64) -> Self {
-        self.last().env.insert(LEASE_VARIABLE.to_owned(), ms.to_string());
+        self.last().lease_ms = Some(ms);
         self
     }
 

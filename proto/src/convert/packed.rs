@@ -1,39 +1,23 @@
-//! Encoding of core types: a format byte, then postcard.
+//! Core types in the `bytes` fields of messages.
 
+use muster_format::{Decode, Encode, Format, Kind, Unreadable};
 use serde::{Serialize, de::DeserializeOwned};
-
-/// Format that this version writes.
-const FORMAT: u8 = 1;
 
 /// The bytes have an unknown format or contain another type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum BadBytes {
-    #[error("empty message")]
-    Empty,
-    #[error("message format {0} is newer than {FORMAT}: upgrade this program")]
-    Newer(u8),
-    #[error("unreadable message: {0}")]
-    Unreadable(postcard::Error),
-}
+#[error("unreadable message: {0}")]
+pub struct BadBytes(Unreadable);
 
-/// Encodes `value`.
-///
-/// # Panics
-/// Never for core types, because their serialisation cannot fail.
+/// Encodes a value in a format that its receiver reads.
 #[must_use]
-pub fn pack<T: Serialize>(value: &T) -> bytes::Bytes {
-    let bytes = postcard::to_extend(value, vec![FORMAT]).expect("core types always serialise");
-    bytes.into()
+pub fn pack<T: Encode + Serialize>(format: Format, value: &T) -> bytes::Bytes {
+    format.encode(Kind::Message, value).into()
 }
 
-/// Decodes a value.
+/// Decodes a value of any format.
 ///
 /// # Errors
-/// [`BadBytes`] if the format is unknown or the bytes contain another type.
-pub fn unpack<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BadBytes> {
-    match bytes.split_first() {
-        None => Err(BadBytes::Empty),
-        Some((&FORMAT, rest)) => postcard::from_bytes(rest).map_err(BadBytes::Unreadable),
-        Some((&format, _)) => Err(BadBytes::Newer(format)),
-    }
+/// [`BadBytes`].
+pub fn unpack<T: Decode + DeserializeOwned>(bytes: &[u8]) -> Result<T, BadBytes> {
+    muster_format::decode(Kind::Message, bytes).map_err(BadBytes)
 }

@@ -252,8 +252,8 @@ fn pool_job(rng: &mut Rng, number: u64) -> JobSpec {
         workdir: None,
         params: BTreeMap::new(),
         compat_slurm: false,
-        replica: None,
         commons,
         tasks,
+        ..JobSpec::default()
     }
 }

@@ -39,7 +39,7 @@ pub(crate) fn on_applied(world: &mut World, command: &Command, applied: &Applied
             if notice.kind == NoticeKind::Preemption {
                 let here = oracle.live.iter().filter(|(token, (at, seats))| {
                     // A replica serves on, and may still fail by itself.
-                    let serves = oracle.reference.spec(at.job).is_some_and(|spec| spec.replica().is_some());
+                    let serves = oracle.reference.spec(at.job).is_some_and(|spec| spec.replica.is_some());
                     let has_ended = going.timed_out.contains(token) || going.storing.contains(token);
                     seats.len() == 1 && seats[0].worker == *worker && !has_ended && !serves
                 });

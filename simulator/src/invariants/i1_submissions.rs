@@ -58,7 +58,7 @@ pub(crate) fn check(world: &mut World) {
             Some(_) => {}
         }
     }
-    let submitted = || state.jobs().filter(|j| j.spec.replica().is_none());
+    let submitted = || state.jobs().filter(|j| j.spec.replica.is_none());
     let requests: BTreeSet<&str> = submitted().map(|j| j.request.as_str()).collect();
     if requests.len() != submitted().count() {
         wrong.push("I1: one request created two jobs".to_owned());

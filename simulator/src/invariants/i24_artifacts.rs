@@ -10,7 +10,6 @@ use muster_model::command::Command;
 use muster_model::event::Event;
 use muster_model::ids::{IndexRef, JobId, Token};
 use muster_model::jobs::attempt::Cause;
-use muster_model::jobs::job_spec::TaskCommon;
 use muster_state::{Applied, State};
 use std::collections::BTreeSet;
 
@@ -48,7 +47,7 @@ fn deletions(world: &mut World, m: usize, command: &Command, applied: &Applied) 
     for event in &applied.events {
         let Event::JobSubmitted { job } = event else { continue };
         let commons = state.job(*job).into_iter().flat_map(|job| &job.spec.commons);
-        for artifacts in commons.filter_map(TaskCommon::artifacts) {
+        for artifacts in commons.filter_map(|common| common.artifacts.as_deref()) {
             for (name, number) in artifacts.inputs.iter().filter_map(|input| input.version()) {
                 let id = (CollectionId::new(&artifacts.namespace, &name), number);
                 if !known.versions.contains(&id) {
@@ -79,7 +78,7 @@ fn deletions(world: &mut World, m: usize, command: &Command, applied: &Applied) 
 
 /// Whether the alias that an index publishes has a result of a newer job.
 fn is_superseded(state: &State, at: IndexRef) -> bool {
-    let Some(wanted) = state.job(at.job).and_then(|job| job.common(at.task).artifacts()) else {
+    let Some(wanted) = state.job(at.job).and_then(|job| job.common(at.task).artifacts.clone()) else {
         return false;
     };
     wanted.outputs.iter().filter_map(|output| output.name(at.index)).any(|name| {
@@ -94,7 +93,7 @@ fn is_superseded(state: &State, at: IndexRef) -> bool {
 fn publications(world: &World, m: usize, command: &Command, applied: &Applied) -> Vec<String> {
     let (state, oracle) = (&world.members[m].state, &world.oracle);
     let publishes = |at: &IndexRef| {
-        let artifacts = state.job(at.job).and_then(|job| job.common(at.task).artifacts());
+        let artifacts = state.job(at.job).and_then(|job| job.common(at.task).artifacts.clone());
         artifacts.is_some_and(|artifacts| !artifacts.outputs.is_empty())
     };
     let mut successes: BTreeSet<Token> = BTreeSet::new();

@@ -14,7 +14,7 @@ use muster_model::jobs::job::IndexState;
 fn key(world: &World, m: usize, at: IndexRef) -> Option<String> {
     let spec = world.oracle.reference.spec(at.job)?;
     let task = spec.task(at.task)?;
-    let common = Some(spec.common(task)).filter(|common| common.is_cached())?;
+    let common = Some(spec.common(task)).filter(|common| common.reuse.is_cached)?;
     let mut inputs = Vec::new();
     for input in task.inputs() {
         let all = IndexRef::new(at.job, input.task, 0)..=IndexRef::new(at.job, input.task, u32::MAX);
@@ -66,7 +66,7 @@ pub(crate) fn on_applied(world: &mut World, m: usize, command: &Command) {
         let is_forced = oracle
             .reference
             .spec(at.job)
-            .is_some_and(|spec| spec.task(at.task).is_some_and(|task| spec.common(task).refreshes_cache()));
+            .is_some_and(|spec| spec.task(at.task).is_some_and(|task| spec.common(task).reuse.refreshes));
         let is_held = oracle.requests.get(&at.job).is_some_and(|request| oracle.on_hold.contains(request));
         let waits = oracle.reference.allows(at) && oracle.reference.place(at) == Some(Place::Waiting);
         if has.is_none() || has != wanted.as_ref() {

@@ -35,7 +35,7 @@ pub(crate) fn check(world: &mut World) {
     let state = &world.members[world.most_applied()].state;
     let mut wrong = Vec::new();
     // Services end their own jobs, which the reference does not model.
-    for job in state.jobs().filter(|job| job.spec.replica().is_none() && !job.spec.deploys()) {
+    for job in state.jobs().filter(|job| job.spec.replica.is_none() && !job.spec.deploys()) {
         for (no, task) in job.tasks().iter().enumerate() {
             for index in 0..task.indices.len() {
                 let at = IndexRef::new(job.id, TaskNo(no as u32), index);

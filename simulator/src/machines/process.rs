@@ -6,6 +6,8 @@ use crate::rng::{Rng, mix};
 use crate::users::servers::Server;
 use muster_model::ids::IndexRef;
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::BadOutput;
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::placement::Share;
 
 /// A live process.
@@ -67,8 +69,8 @@ impl Fate {
             (false, _) => Outcome::Exit(0),
             (true, 0) => Outcome::Oom,
             (true, 1) => Outcome::Signal(11),
-            (true, 2) => Outcome::ContractOutput("out".to_owned()),
-            (true, 3) => Outcome::Launch("no such program".to_owned()),
+            (true, 2) => Outcome::ContractOutput(BadOutput::of_message("out")),
+            (true, 3) => Outcome::Launch(CauseKind::Launch.because("no such program")),
             (true, n) => Outcome::Exit(n as i32 - 3),
         };
         let long = rng.chance(options.long_permille);

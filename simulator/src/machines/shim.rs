@@ -14,15 +14,15 @@ use crate::{invariants, oracle};
 use muster_agent::StartOrder;
 use muster_model::ids::Token;
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::workers::lease::{KILL_BEFORE_MS, TERM_BEFORE_MS};
-use muster_model::workers::terms::{Terms, listening};
 
 impl World {
     /// The shim starts a process, or records why it cannot.
     pub(crate) fn launch(&mut self, w: usize, local: u64, order: &StartOrder, deadline: u64) {
         let token = order.token;
         let fate = Fate::of(&self.options, order.at, order.number, order.rank);
-        let server = listening(order).map(|listening| Server::of(&listening));
+        let server = order.launch.listening.clone().map(|listening| Server::of(&listening));
         let fate = server.map_or(fate.clone(), |server| server.fate(fate, self.healed));
         let devices = self.machines[w].shares(&order.devices);
         let is_late = local + KILL_BEFORE_MS >= deadline;
@@ -30,9 +30,9 @@ impl World {
             invariants::i7_resume::on_order(self, w, order);
         }
         let refused = if is_late {
-            Some(Outcome::Launch("the lease deadline had passed".to_owned()))
+            Some(Outcome::Launch(CauseKind::Launch.because("the lease deadline had passed")))
         } else if devices.is_none() {
-            Some(Outcome::Launch("this worker has no such device".to_owned()))
+            Some(Outcome::Launch(CauseKind::Launch.because("this worker has no such device")))
         } else if let Some(bad) = self.unusable(order) {
             Some(bad)
         } else {
@@ -55,7 +55,7 @@ impl World {
             rank: order.rank,
             devices,
             deadline,
-            lease_ms: Terms::of(order).lease_ms,
+            lease_ms: order.launch.lease_ms(),
             started: self.now,
             obeys: fate.obeys,
             fenced: false,

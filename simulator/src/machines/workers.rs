@@ -16,11 +16,11 @@ use muster_model::command::ReportKind;
 use muster_model::cost::accounting::price::PRICE_LABEL;
 use muster_model::ids::Token;
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::placement::Share;
 use muster_model::workers::device_event::{DeviceEvent, DeviceEventKind};
 use muster_model::workers::instruction::DeviceOrder;
 use muster_model::workers::notice::Notice as Preemption;
-use muster_model::workers::terms::Terms;
 use muster_model::workers::worker::{Device, Incarnation, WorkerSpec};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -335,7 +335,7 @@ impl World {
             return;
         }
         let Some((order, deadline)) = machine.preparing.remove(&token) else { return };
-        let lease_ms = Terms::of(&order).lease_ms;
+        let lease_ms = order.launch.lease_ms();
         let renewed = machine.renewed.map_or(0, |sent| muster_agent::deadline(sent, lease_ms));
         let deadline = deadline.max(renewed);
         for _ in 0..self.plant_launches() {
@@ -408,7 +408,10 @@ impl World {
                 self.saver_asks_again(w, token);
             } else if let Entry::Vacant(exit) = machine.exits.entry(token) {
                 // The agent died after writing the journal and before the launch.
-                exit.insert((Outcome::Launch("its agent ended before the launch".to_owned()), 0));
+                exit.insert((
+                    Outcome::Launch(CauseKind::Launch.because("its agent ended before the launch")),
+                    0,
+                ));
                 self.notice(w, token, Notice::Ended, 1);
             } else {
                 self.store_results(w, token, 1);

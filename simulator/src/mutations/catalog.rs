@@ -4,7 +4,6 @@ use super::Plant;
 use super::state::rebuilt;
 use crate::machines::workers::artifact;
 use crate::world::World;
-use muster_model::artifacts::task_artifacts::ARTIFACTS_VARIABLE;
 use muster_model::command::{Command, ReportKind};
 use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_state::Row;
@@ -39,9 +38,9 @@ fn forget_inputs(row: &mut Row) {
     let Row::Spec(bytes) = row else { return };
     let mut job = bytes.decode().expect("the workload's own");
     for common in &mut job.commons {
-        if let Some(mut artifacts) = common.artifacts() {
+        if let Some(mut artifacts) = common.artifacts.clone() {
             artifacts.inputs.clear();
-            common.env.insert(ARTIFACTS_VARIABLE.to_owned(), artifacts.write());
+            common.artifacts = Some(artifacts);
         }
     }
     *bytes = SpecBytes::encode(&job);

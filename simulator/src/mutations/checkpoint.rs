@@ -34,7 +34,7 @@ impl World {
             return;
         }
         self.members[m].state = rebuilt(&self.members[m].state, None, |row| {
-            if let Some(attempt) = row.live_mut()
+            if let Row::Live(attempt) = row
                 && tokens.contains(&attempt.token)
             {
                 attempt.progress = Progress::default();

@@ -213,7 +213,7 @@ impl World {
                 let state = &self.members[m].state;
                 if state.workers().any(|worker| worker.notice.is_some()) {
                     self.members[m].state = rebuilt(state, None, |row| {
-                        if let Some(worker) = row.worker_mut() {
+                        if let Row::Worker(worker) = row {
                             forget_notice(worker);
                         }
                     });
@@ -223,7 +223,7 @@ impl World {
                 let state = &self.members[m].state;
                 if state.workers().any(super::scale::leaves) {
                     self.members[m].state = rebuilt(state, None, |row| {
-                        if let Some(worker) = row.worker_mut() {
+                        if let Row::Worker(worker) = row {
                             super::scale::forget_leaving(worker);
                         }
                     });
@@ -236,7 +236,7 @@ impl World {
                     |t: &Token| state.attempt(*t).is_some_and(|a| a.stop == Some(StopReason::Notice));
                 if tokens.iter().any(evicted) {
                     self.members[m].state = rebuilt(state, None, |row| {
-                        if let Some(attempt) = row.live_mut()
+                        if let Row::Live(attempt) = row
                             && tokens.contains(&attempt.token)
                             && attempt.stop == Some(StopReason::Notice)
                         {
@@ -255,7 +255,7 @@ impl World {
                     |t: &Token| state.attempt(*t).is_some_and(|a| a.stop == Some(StopReason::Cancel));
                 if tokens.iter().any(cancelled) {
                     self.members[m].state = rebuilt(state, None, |row| {
-                        if let Some(attempt) = row.live_mut()
+                        if let Row::Live(attempt) = row
                             && tokens.contains(&attempt.token)
                         {
                             attempt.stop = None;
@@ -282,10 +282,10 @@ impl World {
                 let none = EarlierIncarnations::default();
                 if state.worker_named(&spec.name).is_some_and(|worker| worker.earlier != none) {
                     self.members[m].state = rebuilt(state, None, |row| {
-                        if let Row::ExtendedWorker(worker, earlier, ..) = row
+                        if let Row::Worker(worker) = row
                             && worker.spec.name == spec.name
                         {
-                            *earlier = EarlierIncarnations::default();
+                            worker.earlier = EarlierIncarnations::default();
                         }
                     });
                 }
@@ -355,7 +355,7 @@ impl World {
         let state = &self.members[m].state;
         if placed && self.planted.is(Plant::ForgetsDevices) {
             self.members[m].state = rebuilt(state, None, |row| {
-                if let Some(attempt) = row.live_mut() {
+                if let Row::Live(attempt) = row {
                     attempt.seats.iter_mut().for_each(|seat| seat.devices.clear());
                 }
             });
@@ -369,7 +369,7 @@ impl World {
             && self.planted.is(Plant::ShiftsNumbers)
         {
             self.members[m].state = rebuilt(state, None, |row| {
-                if let Some(worker) = row.worker_mut()
+                if let Row::Worker(worker) = row
                     && worker.spec.name == spec.name
                 {
                     worker.spec.devices.reverse();
@@ -491,7 +491,10 @@ fn job_of(key: &Key) -> Option<JobId> {
 /// The state restored from changed rows.
 pub(super) fn rebuilt(state: &State, more: Option<(Key, Row)>, change: impl Fn(&mut Row)) -> State {
     let mut rows = rows_of(state);
-    rows.values_mut().for_each(change);
+    for row in rows.values_mut() {
+        *row = muster_state::compat::lift(row.clone());
+        change(row);
+    }
     rows.extend(more);
     State::restore(rows.into_iter()).expect("its own rows")
 }

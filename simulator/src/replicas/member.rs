@@ -8,7 +8,6 @@ use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::row_key::Key;
 use muster_model::time::{Stamp, Tick};
-use muster_model::version::CURRENT;
 use muster_state::{Phase, Row, State};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -85,22 +84,25 @@ pub struct Cluster {
     pub(crate) remains: VecDeque<Proposal>,
     pub(crate) election_due: bool,
     pub digests: BTreeMap<u64, [u8; 32]>,
+    /// Rows that were last written in the positional format.
+    pub(crate) old_rows: BTreeSet<Key>,
 }
 
 impl Cluster {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             rng: Rng::new(seed, "log"),
-            // The first entry of a new cluster, in which no older versions run.
+
             log: vec![Arc::new(Batch {
                 stamp: Stamp::default(),
-                commands: vec![Command::SetVersion { version: CURRENT }],
+                commands: vec![Command::SetVersion { version: super::migration::first_version(seed) }],
             })],
             term: 0,
             leader: None,
             remains: VecDeque::new(),
             election_due: true,
             digests: BTreeMap::new(),
+            old_rows: BTreeSet::new(),
         }
     }
 }
@@ -175,7 +177,7 @@ impl Member {
     pub(crate) fn flush(&mut self, but: impl Fn(&Key) -> bool) {
         for key in std::mem::take(&mut self.dirty).into_iter().filter(|k| !but(k)) {
             match self.state.row(&key) {
-                Some(row) => self.disk.insert(key, row),
+                Some(row) => self.disk.insert(key, super::migration::sent(self.state.rules().format(), &row)),
                 None => self.disk.remove(&key),
             };
         }
@@ -188,8 +190,8 @@ fn first_phase(spec: &JobSpec, no: TaskNo) -> Phase {
     match spec.task(no) {
         Some(task) if !task.needs.is_empty() => Phase::Waiting,
         Some(task) if task.when().is_some() => Phase::Asking,
-        Some(task) if spec.common(task).looks_up() => Phase::Looking(0),
-        Some(task) if spec.common(task).deploys() => Phase::Deploying,
+        Some(task) if spec.common(task).reuse.looks_up() => Phase::Looking(0),
+        Some(task) if spec.common(task).deploy.is_some() => Phase::Deploying,
         _ => Phase::Open,
     }
 }

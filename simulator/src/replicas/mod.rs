@@ -5,6 +5,7 @@
 
 mod elections;
 pub(crate) mod member;
+mod migration;
 mod thread;
 
 use crate::event::Event;
@@ -94,12 +95,16 @@ impl World {
         let now = self.now;
         let mut commands = self.plant_in_log(commands);
         self.plant_in_steps(m, &mut commands);
+        let format = self.members[m].state.rules().format();
+        if !commands.is_empty() {
+            commands.extend(self.migration_step(format));
+        }
         let wall = self.wall(m);
         let Some(led) = self.members[m].led.as_ref() else { return };
         let tick = led.clock.0.plus(now - led.clock.1);
         let stamp = self.plant_in_stamp(Stamp { wall: Wall(wall), tick });
         let Some(led) = self.members[m].led.as_mut() else { return };
-        let batch = Arc::new(Batch { stamp, commands });
+        let batch = Arc::new(migration::sent(format, &Batch { stamp, commands }));
         led.queue.push_back(Proposal { batch, origin, ready, sent });
         let term = led.term;
         self.at_time(ready, Event::CommitDue { member: m, term });
@@ -141,7 +146,10 @@ impl World {
 
     /// The leader has applied an entry of its own or of an earlier term. The leader's logic
     /// receives the delta before the callers receive their answers.
-    fn committed(&mut self, m: usize, proposal: Proposal, replies: Replies, changes: &Changes) {
+    fn committed(&mut self, m: usize, proposal: Proposal, mut replies: Replies, changes: &Changes) {
+        if proposal.batch.commands.last().is_some_and(migration::is_step) {
+            replies.pop();
+        }
         let first_own = proposal.batch.commands.is_empty();
         let member = &mut self.members[m];
         let Some(led) = member.led.as_mut() else { return };
@@ -227,9 +235,12 @@ impl World {
         self.plant_in_changes(m, &mut changes);
         let is_first = index > self.oracle.applied;
         self.oracle.applied = self.oracle.applied.max(index);
+        if is_first {
+            self.note_written(self.members[m].state.rules().format(), &changes);
+        }
         let member = &mut self.members[m];
         member.applied = index;
-        member.dirty.extend(changes.keys.iter().cloned());
+        member.dirty.extend(changes.keys.iter().chain(&changes.rewritten).cloned());
         let unsaid = if is_first { member.unsaid_phase(&changes.keys) } else { None };
         if let Some(key) = unsaid {
             self.violate_unsaid(m, index, &key);

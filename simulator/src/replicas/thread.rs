@@ -67,7 +67,8 @@ impl World {
                 Output::Drive { pool, generation, order } => self.drive(m, term, pool, generation, order),
                 Output::Close { session: SessionId(session) } => self.break_session(session, false),
                 Output::Instruct { session: SessionId(session), instructions } => {
-                    self.send_down(session, instructions)
+                    let format = self.members[m].leader.format_of(SessionId(session));
+                    self.send_down(session, super::migration::sent(format, &instructions));
                 }
             }
         }

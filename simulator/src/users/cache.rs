@@ -3,7 +3,6 @@
 
 use crate::options::Options;
 use crate::rng::Rng;
-use muster_model::artifacts::reuse::{CACHE_VARIABLE, REFRESH, USE};
 use muster_model::jobs::job_spec::JobSpec;
 
 /// The variable in which repeated tasks differ.
@@ -32,8 +31,7 @@ impl Repeaters {
         for common in &mut job.commons {
             common.env.insert(VARIANT.to_owned(), rng.pick(&["a", "a", "a", "b"]).to_owned());
             if rng.chance(900) {
-                let mode = if rng.chance(100) { REFRESH } else { USE };
-                common.env.insert(CACHE_VARIABLE.to_owned(), mode.to_owned());
+                (common.reuse.is_cached, common.reuse.refreshes) = (true, rng.chance(100));
             }
         }
         job

@@ -13,8 +13,8 @@ use muster_model::ids::{JobId, TaskNo, WorkerId};
 use muster_model::jobs::gang::Gang;
 use muster_model::jobs::job_change::{JobChange, JobUpdate};
 use muster_model::jobs::job_spec::{
-    ArraySpec, IndexRange, Indices, InputSpec, JobSpec, LEASE_VARIABLE, Need, NeedWhen, OutputSpec, Run,
-    StopSpec, TaskCommon, TaskExtra, TaskSpec, TriggerRule,
+    ArraySpec, IndexRange, Indices, InputSpec, JobSpec, Need, NeedWhen, OutputSpec, Run, StopSpec,
+    TaskCommon, TaskExtra, TaskSpec, TriggerRule,
 };
 use muster_model::jobs::retry::{Backoff, RetryOn, RetryPolicy};
 use muster_model::jobs::spec_bytes::SpecBytes;
@@ -245,7 +245,7 @@ fn with_leases(rng: &mut Rng, mut job: JobSpec, long: bool) -> JobSpec {
             2..5 => rng.range(LEASE_MS, 25_000),
             _ => LEASE_MS,
         };
-        common.env.insert(LEASE_VARIABLE.to_owned(), lease_ms.to_string());
+        common.lease_ms = Some(lease_ms);
     }
     job
 }
@@ -264,10 +264,10 @@ fn job(rng: &mut Rng, number: u64) -> JobSpec {
         workdir: None,
         params: BTreeMap::new(),
         compat_slurm: false,
-        replica: None,
         budget: None,
         commons,
         tasks,
+        ..JobSpec::default()
     }
 }
 

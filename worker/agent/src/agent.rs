@@ -16,12 +16,11 @@ use muster_model::artifacts::artifact::Artifact;
 use muster_model::command::{Report, ReportKind};
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::{Saved, Verdict};
 use muster_model::services::service::Health;
 use muster_model::workers::device_event::DeviceEvent;
-use muster_model::workers::health::{AGENT_RESTARTED, ENDED_BEFORE};
 use muster_model::workers::lease::RENEW_MS;
-use muster_model::workers::terms::{Terms, listening};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of forgotten tokens that are stored individually, so that tokens may arrive out of order.
@@ -243,10 +242,10 @@ impl Agent {
             // coordinator fences the report.
             self.held.insert(token, Held::new(at, number, rank, Phase::Starting));
             let reason = match is_forgotten {
-                true => ENDED_BEFORE.to_owned(),
-                false => format!("{AGENT_RESTARTED} and may have started the attempt before"),
+                true => "the worker has already ended the attempt",
+                false => "the agent of the worker restarted and may have started the attempt before",
             };
-            self.ended(now, token, (Outcome::Launch(reason), Vec::new(), 0), out);
+            self.ended(now, token, (CauseKind::AgentRestarted.because(reason).into(), Vec::new(), 0), out);
             return;
         }
         if self.evictions.refuses() {
@@ -258,13 +257,13 @@ impl Agent {
         }
         // The leader repeats a refused start with a newer heartbeat, because the next heartbeat
         // does not contain the token.
-        let lease_ms = Terms::of(&order).lease_ms;
+        let lease_ms = order.launch.lease_ms();
         let deadline = self.lease.sent(order.heartbeat).map(|sent| lease::deadline(sent, lease_ms));
         let Some(deadline) = deadline.filter(|deadline| Lease::is_open(now, *deadline)) else { return };
         self.held.insert(token, Held::new(at, number, rank, Phase::Starting));
         out.push(Action::Journal(Journaled { at, number, rank, token, result: None }));
         self.evictions.launched(now, &order);
-        if let Some(listening) = listening(&order) {
+        if let Some(listening) = order.launch.listening.clone() {
             self.adopt_replica(token, listening.drain_ms, false);
         }
         out.push(Action::Launch { order, deadline });

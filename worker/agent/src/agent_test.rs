@@ -8,6 +8,7 @@ use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::checkpoint::{Part, Saved, Sha256, Verdict};
 use muster_model::workers::device_event::{DeviceEvent, DeviceEventKind};
+use muster_model::workers::instruction::Terms;
 use muster_model::workers::lease::{KILL_BEFORE_MS, RENEW_MS, WORKER_LEASE_MS};
 use muster_model::workers::notice::{Notice, NoticeKind, NoticeSource};
 
@@ -132,7 +133,7 @@ fn start_is_journaled_then_launched_with_lease_deadline() {
 #[test]
 fn lease_of_an_attempt_has_the_length_that_its_order_names() {
     let mut order = start(5);
-    order.0.launch.env = vec![("MUSTER_LEASE_MS".to_owned(), "600000".to_owned())];
+    order.0.launch.terms = Some(Terms { lease_ms: 600_000, timeout_ms: None });
     let actions = Rig::new().told(1001, order.build());
     assert!(
         matches!(actions[..], [_, Action::Launch { deadline, .. }] if deadline == 1000 + 594_000),

@@ -6,7 +6,6 @@ use muster_model::command::ReportKind;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::services::service::{Health, HealthCheck, Listening, Protocol};
 use muster_model::workers::notice::{Notice, NoticeKind, NoticeSource};
-use muster_model::workers::terms::listening_variable;
 
 const TOKEN: Token = Token(1);
 
@@ -18,8 +17,9 @@ fn at() -> IndexRef {
 fn running(rank: u32) -> Agent {
     let health = HealthCheck { path: None, every_ms: 1, start_ms: 1, timeout_ms: 1, failures: 1 };
     let listening = Listening { port: None, protocol: Protocol::Http, health, drain_ms: 30_000 };
-    let env = vec![listening_variable(&listening)];
-    let launch = LaunchOrder { signal: 15, grace_ms: 30_000, env, ..LaunchOrder::default() };
+
+    let launch =
+        LaunchOrder { signal: 15, grace_ms: 30_000, listening: Some(listening), ..LaunchOrder::default() };
     let order = StartOrder {
         at: at(),
         number: 1,

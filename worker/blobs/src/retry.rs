@@ -5,7 +5,8 @@
 //! after a while, and the coordinators recognise the reason and queue the task again.
 
 use crate::{BlobError, Trouble};
-use muster_model::workers::health::{STORE_DENIES, STORE_SILENT};
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::cause_kind::Unstarted;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -47,14 +48,14 @@ pub async fn patiently<T, F: Future<Output = Result<T, BlobError>>>(
 
 /// The reason of a failed launch if the store could not be read. `None` for any other error.
 #[must_use]
-pub fn outage_reason(error: &BlobError) -> Option<String> {
-    let beginning = match error.trouble() {
-        Trouble::Unreachable | Trouble::Full => STORE_SILENT,
+pub fn outage_reason(error: &BlobError) -> Option<Unstarted> {
+    let kind = match error.trouble() {
+        Trouble::Unreachable | Trouble::Full => CauseKind::StoreSilent,
         // Credentials expire and are renewed.
-        Trouble::Denied => STORE_DENIES,
+        Trouble::Denied => CauseKind::StoreDenied,
         Trouble::Gone | Trouble::Damaged | Trouble::Local => return None,
     };
-    Some(format!("{beginning}: {error}"))
+    Some(kind.because(format!("{}: {error}", kind.outage()?)))
 }
 
 #[cfg(test)]
@@ -91,7 +92,7 @@ mod tests {
             let (done, took) = download(Duration::from_secs(3_600), error).await;
             assert!((STORE_PATIENCE..STORE_PATIENCE * 2).contains(&took), "{took:?}");
             let text = outage_reason(&done.unwrap_err()).expect("an outage");
-            assert!(text.starts_with(reason), "{text}");
+            assert!(text.detail.starts_with(reason), "{text}");
         }
     }
 

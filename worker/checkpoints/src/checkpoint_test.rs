@@ -9,10 +9,10 @@ use crate::{Saver, Savers, socket};
 use muster_blobs::{STORE_PATIENCE, Store};
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::{Checkpoint, Saved, Verdict};
 use muster_model::jobs::job_spec::CheckpointSpec;
 use muster_model::time::Stamp;
-use muster_model::workers::health::STORE_SILENT;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs;
@@ -473,7 +473,10 @@ async fn commit_waits_for_an_unreachable_store() {
         "{soon}"
     );
     let resumed = rig.resume().await;
-    assert!(matches!(&resumed, Err(Outcome::Launch(why)) if why.starts_with(STORE_SILENT)), "{resumed:?}");
+    assert!(
+        matches!(&resumed, Err(Outcome::Launch(why)) if why.kind == CauseKind::StoreSilent),
+        "{resumed:?}"
+    );
     let saver = rig.saver.clone();
     let began = std::time::Instant::now();
     let waiting = tokio::spawn(async move { saver.commit(commit("s", 3)).await });

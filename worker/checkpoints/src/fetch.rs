@@ -13,6 +13,7 @@ use muster_blobs::{BlobError, STORE_PATIENCE, Store, Trouble, outage_reason, pat
 use muster_host::clock::wall_ms;
 use muster_model::artifacts::tree::times::Modified;
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::Part;
 use muster_store::Digest;
 use std::collections::HashMap;
@@ -86,12 +87,15 @@ fn ended(of: Of, error: &BlobError) -> Outcome {
         Trouble::Gone | Trouble::Damaged => {
             Outcome::BadCheckpoint { step: of.step, reason: error.to_string() }
         }
-        _ => Outcome::Launch(format!("the worker cannot write the checkpoint: {error}")),
+        _ => CauseKind::Machine
+            .because(format!("the worker cannot write the checkpoint: {error}"))
+            .by(error)
+            .into(),
     }
 }
 
 fn unwritten(error: &io::Error) -> Outcome {
-    Outcome::Launch(format!("the worker cannot write the checkpoint: {error}"))
+    CauseKind::Machine.because(format!("the worker cannot write the checkpoint: {error}")).by(error).into()
 }
 
 fn make(to: &Path, manifest: &Manifest) -> io::Result<()> {

@@ -14,6 +14,8 @@ use muster_isolation::with_rights_of;
 use muster_model::artifacts::artifact::Artifact;
 use muster_model::artifacts::reuse::WITHOUT_TIMES;
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::BadOutput;
+use muster_model::jobs::cause_kind::CauseKind;
 use remarks::Remarks;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -62,7 +64,9 @@ pub async fn collect(
         while let Err(error) = upload_until_stored((attempt, name), &stored, store, uploads).await {
             // A process that the task left behind may still write.
             if !error.is_change() || packs == PACKS_MAX {
-                return Err(Outcome::Launch(format!("cannot store output {name}: {error}")));
+                return Err(Outcome::Launch(
+                    CauseKind::Launch.because(format!("cannot store output {name}: {error}")).by(&error),
+                ));
             }
             packs += 1;
             stored = packed(name, out, path, Some(started)).await?;
@@ -110,9 +114,11 @@ async fn packed(
     };
     match muster_proto::tasks::blocking(pack).await {
         Ok(Ok(packed)) => Ok(packed),
-        Ok(Err(None)) => Err(Outcome::ContractOutput(name.to_owned())),
-        Ok(Err(Some(reason))) => Err(Outcome::ContractOutput(format!("{name}: {reason}"))),
-        Err(error) => Err(Outcome::Launch(format!("output {name}: {error}"))),
+        Ok(Err(None)) => Err(Outcome::ContractOutput(BadOutput::Missing { output: name.to_owned() })),
+        Ok(Err(Some(reason))) => {
+            Err(Outcome::ContractOutput(BadOutput::Unstored { output: name.to_owned(), reason }))
+        }
+        Err(error) => Err(Outcome::Launch(CauseKind::Launch.because(format!("output {name}: {error}")))),
     }
 }
 
@@ -200,10 +206,10 @@ mod tests {
             "{said}"
         );
         let missing = collect("7.t-1", &out, &promised("data", "nothing"), &store, &uploads, &log).await;
-        assert_eq!(missing, Err(Outcome::ContractOutput("data".into())));
+        assert_eq!(missing, Err(Outcome::ContractOutput(BadOutput::of_message("data"))));
         let escaped = collect("7.t-1", &out, &promised("data", "../store"), &store, &uploads, &log).await;
         assert!(
-            matches!(&escaped, Err(Outcome::ContractOutput(what)) if what.contains("points outside")),
+            matches!(&escaped, Err(Outcome::ContractOutput(what)) if what.to_string().contains("points outside")),
             "{escaped:?}"
         );
     }
@@ -215,7 +221,7 @@ mod tests {
         let reason = "model: $MUSTER_OUTPUT_DIR/best is a broken link to gone";
         for below in ["best", "best/model.pt"] {
             let failure = packed("model", out.path(), below, None).await.err();
-            assert_eq!(failure, Some(Outcome::ContractOutput(reason.into())), "{below}");
+            assert_eq!(failure, Some(Outcome::ContractOutput(BadOutput::of_message(reason))), "{below}");
         }
     }
 
@@ -243,11 +249,11 @@ mod tests {
             assert_eq!(packed("model", &out, name, None).await.err(), None, "{name}");
         }
         let missing = packed("model", &out, "missing", None).await.err();
-        assert_eq!(missing, Some(Outcome::ContractOutput("model".into())));
+        assert_eq!(missing, Some(Outcome::ContractOutput(BadOutput::of_message("model"))));
         for name in ["other", "image"] {
             let failure = packed("model", &out, name, None).await.err();
             assert!(
-                matches!(&failure, Some(Outcome::ContractOutput(why)) if why.contains("outside the container")),
+                matches!(&failure, Some(Outcome::ContractOutput(why)) if why.to_string().contains("outside the container")),
                 "{name}: {failure:?}"
             );
         }

@@ -11,10 +11,9 @@ pub mod shared;
 pub use process::run;
 
 use muster_isolation::Account;
-use muster_model::jobs::after::AFTER_VARIABLE;
-use muster_model::jobs::batch::{BATCH_VARIABLE, Batch, ENVIRONMENT_FILE};
-use muster_model::jobs::directory::{DIRECTORY_FAULT, DIRECTORY_VARIABLE};
-use muster_model::jobs::job_spec::SUBMITTER_VARIABLE;
+use muster_model::jobs::batch::{Batch, ENVIRONMENT_FILE};
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::workers::instruction::LaunchOrder;
 use serde::{Deserialize, Serialize};
 use std::io::ErrorKind;
@@ -32,44 +31,29 @@ struct Plan {
     /// This is not the first worker, so it only waits for steps.
     waits: bool,
     batch: Batch,
-}
-
-fn variable<'a>(order: &'a LaunchOrder, name: &str) -> Option<&'a str> {
-    order.env.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
-}
-
-/// The shared directory in which the task starts.
-#[must_use]
-pub fn directory(order: &LaunchOrder) -> Option<&str> {
-    variable(order, DIRECTORY_VARIABLE)
-}
-
-/// Whether a variable of the order is only for the worker.
-#[must_use]
-pub fn is_hidden(name: &str) -> bool {
-    [BATCH_VARIABLE, AFTER_VARIABLE].contains(&name)
-}
-
-fn settings(order: &LaunchOrder) -> Result<Option<Batch>, String> {
-    let parsed = variable(order, BATCH_VARIABLE).map(serde_json::from_str).transpose();
-    parsed.map_err(|error| format!("cannot read the settings of the batch job: {error}"))
+    /// The time limit in seconds.
+    limit: Option<u64>,
 }
 
 /// Checks that the shared directory of a task exists here. Only its user knows whether it can be entered.
 ///
 /// # Errors
 /// Why the attempt does not start.
-pub async fn find_directory(order: &LaunchOrder) -> Result<Option<PathBuf>, String> {
-    let Some(path) = directory(order) else { return Ok(None) };
+pub async fn find_directory(order: &LaunchOrder) -> Result<Option<PathBuf>, Unstarted> {
+    let Some(path) = order.directory.as_deref() else { return Ok(None) };
     let why = match tokio::time::timeout(LOOK_WITHIN, tokio::fs::metadata(path)).await {
         Ok(Ok(found)) if found.is_dir() => return Ok(Some(path.into())),
         Ok(Err(error)) if error.kind() == ErrorKind::PermissionDenied => return Ok(Some(path.into())),
         Ok(Ok(_)) => "is a file".to_owned(),
         Ok(Err(error)) if error.kind() == ErrorKind::NotFound => "does not exist on this worker".to_owned(),
-        Ok(Err(error)) => format!("cannot be used: {error}"),
+        Ok(Err(error)) => {
+            return Err(CauseKind::Mount
+                .because(format!("the directory {path} cannot be used: {error}"))
+                .by(&error));
+        }
         Err(_) => "does not answer".to_owned(),
     };
-    Err(format!("{DIRECTORY_FAULT}{path} {why}"))
+    Err(CauseKind::Mount.because(format!("the directory {path} {why}")))
 }
 
 /// The variables of the submitter of a batch job, from its placed workdir.
@@ -80,20 +64,24 @@ pub fn exported(
     order: &LaunchOrder,
     work: &Path,
     account: Option<&Account>,
-) -> Result<Vec<(String, String)>, String> {
-    let Some(batch) = settings(order)? else { return Ok(Vec::new()) };
-    let user = variable(order, SUBMITTER_VARIABLE).unwrap_or_default();
-    if let Some(path) = directory(order).filter(|_| account.is_some_and(|account| account.home.is_none())) {
-        return Err(format!(
-            "{DIRECTORY_FAULT}{path} needs a Unix account, but `isolation.accounts` of this worker has none for user \
+) -> Result<Vec<(String, String)>, Unstarted> {
+    let Some(batch) = order.batch.as_deref().cloned() else { return Ok(Vec::new()) };
+    let user = order.submitter.as_str();
+    if let Some(path) =
+        order.directory.as_deref().filter(|_| account.is_some_and(|account| account.home.is_none()))
+    {
+        return Err(CauseKind::Mount.because(format!(
+            "the directory {path} needs a Unix account, but `isolation.accounts` of this worker has none for user \
              {user:?}; add one, or ship a copy with `muster submit --compat slurm --workdir . SCRIPT`"
-        ));
+        )));
     }
     let Some(key) = &batch.environment_key else { return Ok(Vec::new()) };
     if batch.owner.as_deref() != Some(user) {
-        return Err("the job has the environment of another user; submit the script again".to_owned());
+        return Err(
+            CauseKind::Launch.because("the job has the environment of another user; submit the script again")
+        );
     }
-    environment::open(&work.join(ENVIRONMENT_FILE), key)
+    environment::open(&work.join(ENVIRONMENT_FILE), key).map_err(|why| CauseKind::Launch.because(why))
 }
 
 /// The command line of an attempt. It is `argv` itself unless the job is a batch job. `muster` is this program as
@@ -107,7 +95,7 @@ pub fn around(
     rank: u32,
     muster: Option<&Path>,
 ) -> Result<Vec<String>, String> {
-    let Some(batch) = settings(order)? else { return Ok(argv) };
+    let Some(batch) = order.batch.as_deref().cloned() else { return Ok(argv) };
     let muster = muster.ok_or("the path of the program `muster` is unknown")?;
     // All users of a machine can read a command line.
     let Batch {
@@ -124,7 +112,8 @@ pub fn around(
         login,
         ..Batch::default()
     };
-    let plan = serde_json::to_string(&Plan { waits: rank > 0, batch }).map_err(|error| error.to_string())?;
+    let plan = serde_json::to_string(&Plan { waits: rank > 0, batch, limit: order.batch_seconds })
+        .map_err(|error| error.to_string())?;
     Ok([muster.display().to_string(), VERB.to_owned(), plan]
         .into_iter()
         .chain(argv)
@@ -135,7 +124,7 @@ pub fn around(
 /// The variables of a batch job that only its worker knows. `gpus` are the numbers of its devices.
 #[must_use]
 pub fn of_worker(order: &LaunchOrder, account: Option<&Account>, gpus: &[usize]) -> Vec<(String, String)> {
-    if variable(order, BATCH_VARIABLE).is_none() {
+    if order.batch.is_none() {
         return Vec::new();
     }
     let (name, uid, gid) = account.map_or_else(
@@ -153,7 +142,7 @@ pub fn of_worker(order: &LaunchOrder, account: Option<&Account>, gpus: &[usize])
         ("SLURM_JOB_GID", gid.to_string()),
         ("SLURM_JOB_GPUS", gpus.join(",")),
         ("HOSTNAME", crate::machine::host_name()),
-        ("PWD", directory(order).unwrap_or_default().to_owned()),
+        ("PWD", order.directory.as_deref().unwrap_or_default().to_owned()),
     ];
     all.into_iter()
         .filter(|(_, value)| !value.is_empty())

@@ -8,7 +8,7 @@ use crate::shim::signals;
 use muster_host::processes;
 use muster_host::supervising::{command, end_as, set_signals};
 use muster_model::jobs::batch::Batch;
-use muster_model::jobs::slurm::{LIMIT_VARIABLE, file_name};
+use muster_model::jobs::slurm::file_name;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -32,7 +32,7 @@ pub fn run(mut args: impl Iterator<Item = OsString>) -> i32 {
     })
 }
 
-fn supervise(Plan { waits, batch }: &Plan, argv: &[OsString]) -> Result<i32, String> {
+fn supervise(Plan { waits, batch, limit }: &Plan, argv: &[OsString]) -> Result<i32, String> {
     if *waits {
         // The end of the script stops this worker's part of the attempt.
         loop {
@@ -41,14 +41,14 @@ fn supervise(Plan { waits, batch }: &Plan, argv: &[OsString]) -> Result<i32, Str
     }
     // SAFETY: the call only has numbers and a text as arguments.
     unsafe { libc::prctl(libc::PR_SET_NAME, c"muster-batch".as_ptr()) };
-    let limit = std::env::var(LIMIT_VARIABLE).ok().and_then(|seconds| seconds.parse::<u64>().ok());
+
     let after = limit.map(|limit| Duration::from_secs(limit.saturating_sub(batch.signal_seconds.into())));
     // A script needs a moment to set its trap.
     let mut signal = batch.signal.zip(after.map(|after| Instant::now() + after.max(Duration::from_secs(1))));
     let (program, arguments) = argv.split_first().ok_or("the command is empty")?;
     let mut script = command(program);
     script.args(arguments);
-    if let Some(limit) = limit {
+    if let Some(limit) = *limit {
         let now = jiff::Timestamp::now().as_second();
         script.env("SLURM_JOB_END_TIME", now.saturating_add_unsigned(limit).to_string());
     }

@@ -24,6 +24,8 @@ use bytes::Bytes;
 use muster_blobs::{BlobError, STORE_PATIENCE, Store, outage_reason, patiently};
 use muster_host::clock::wall_ms;
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::jobs::container::{Container, Pull, Runtime};
 use muster_model::jobs::image_version::pin_key;
 use parking_lot::Mutex;
@@ -102,18 +104,17 @@ impl Images {
     /// # Errors
     /// Why the attempt does not start. It is not charged.
     pub async fn get(&self, container: Container, job: u64, login: Option<&Login>) -> Result<Image, Outcome> {
-        let engine = self.engine(&container).map_err(Outcome::Launch)?;
+        let engine = self.engine(&container).map_err(|why| CauseKind::Launch.because(why))?;
         let _gate = self.gate.read().await;
         if engine.runtime == Runtime::Apptainer {
-            let file = self.file(&engine, &container, login).await.map_err(Outcome::Launch)?;
+            let file = self.file(&engine, &container, login).await?;
             return Ok(self.held(engine, container, file.display().to_string()));
         }
         let image = container.image.clone();
         // A digest always means the same version.
         let key = (!image.contains('@')).then(|| pin_key(job, engine.runtime, &image));
         let asks = container.pull == Pull::Always && key.is_some();
-        let mut found =
-            if asks { None } else { self.find(&engine, &image, job).await.map_err(Outcome::Launch)? };
+        let mut found = if asks { None } else { self.find(&engine, &image, job).await? };
         // 1. Without the image, the version of the other attempts of the job is pulled.
         if found.is_none() {
             let pin = match &key {
@@ -195,7 +196,7 @@ impl Images {
         engine: &Engine,
         container: &Container,
         login: Option<&Login>,
-    ) -> Result<PathBuf, String> {
+    ) -> Result<PathBuf, Unstarted> {
         let image = &container.image;
         if container.is_file() {
             return Ok(image.into());
@@ -213,15 +214,19 @@ impl Images {
         }
         // Running containers keep the file that is replaced.
         let new = file.with_extension("new");
-        pull_patiently(engine, image, &name, Some(&new), login, &self.pulls.begin(image)).await?;
-        std::fs::rename(&new, &file).map_err(|error| format!("cannot store image \"{image}\": {error}"))?;
+        pull_patiently(engine, image, &name, Some(&new), login, &self.pulls.begin(image))
+            .await
+            .map_err(|(_, why)| why)?;
+        std::fs::rename(&new, &file).map_err(|error| {
+            CauseKind::Launch.because(format!("cannot store image \"{image}\": {error}")).by(&error)
+        })?;
         let bytes = std::fs::metadata(&file).map_or(0, |file| file.len());
         self.pulled.add(engine.runtime, &file.display().to_string(), bytes, wall_ms());
         Ok(file)
     }
 
     /// The version that this machine has for a job. `None` if it has none.
-    async fn find(&self, engine: &Engine, image: &str, job: u64) -> Result<Option<Version>, String> {
+    async fn find(&self, engine: &Engine, image: &str, job: u64) -> Result<Option<Version>, Unstarted> {
         let known = self.known.lock().get(&(engine.runtime, image.to_owned())).cloned();
         match known {
             Some((last, version)) if last == job => Ok(Some(version)),
@@ -232,7 +237,7 @@ impl Images {
     }
 
     /// The version that a name means now.
-    async fn current(&self, engine: &Engine, image: &str) -> Result<Option<Version>, String> {
+    async fn current(&self, engine: &Engine, image: &str) -> Result<Option<Version>, Unstarted> {
         // The state is read first, so that a change during the call makes the next job ask again.
         let Some(stamp) = self.catalog.stamp(engine).await else { return inspect(engine, image).await };
         let inspected = self.inspected.lock().get(image).cloned();
@@ -268,7 +273,7 @@ impl Images {
         // Another attempt may have pulled it meanwhile.
         let is_fixed = pin.is_some() || image.contains('@');
         if (is_fixed || container.pull != Pull::Always)
-            && let Some(version) = inspect(engine, &wanted).await.map_err(Outcome::Launch)?
+            && let Some(version) = inspect(engine, &wanted).await?
         {
             return Ok(version);
         }
@@ -286,14 +291,17 @@ impl Images {
         tracing::info!(image = wanted, engine = engine.runtime.as_str(), "pulling an image");
         let before = removal::list(engine).await;
         let pid = self.pulls.begin(image);
-        pull_patiently(engine, image, &wanted, None, login, &pid).await.map_err(|reason| {
+        pull_patiently(engine, image, &wanted, None, login, &pid).await.map_err(|(refusal, reason)| {
             // The registry may still have the tag, with another version.
-            let is_gone = pin.is_some() && reason == Refusal::Unknown.message(image, "");
+            let is_gone = pin.is_some() && refusal == Refusal::Unknown;
             if is_gone { lacks(NO_REGISTRY) } else { Outcome::Launch(reason) }
         })?;
-        let version = inspect(engine, &wanted).await.map_err(Outcome::Launch)?;
-        let version = version
-            .ok_or_else(|| Outcome::Launch(format!("image \"{image}\" disappeared after it was pulled")))?;
+        let version = inspect(engine, &wanted).await?;
+        let version = version.ok_or_else(|| {
+            Outcome::Launch(
+                CauseKind::Image.because(format!("image \"{image}\" disappeared after it was pulled")),
+            )
+        })?;
         // The machine may have had the image already, also under another name.
         if before.is_some_and(|before| !removal::is_listed(&before, &version.id)) {
             let bytes = removal::size(engine, &version.id).await;
@@ -324,18 +332,22 @@ impl Images {
 }
 
 /// The reason for an image that the worker lacks. `pin`: the version that the job uses.
-fn not_here(image: &str, pin: Option<&Version>, why: &str) -> String {
-    let Some(pin) = pin else { return format!("image \"{image}\" is not on this worker, and {why}") };
+fn not_here(image: &str, pin: Option<&Version>, why: &str) -> Unstarted {
+    let Some(pin) = pin else {
+        return CauseKind::Image.because(format!("image \"{image}\" is not on this worker, and {why}"));
+    };
     let id: String = pin.id.chars().take(SHORT_ID).collect();
-    format!(
+    CauseKind::Image.because(format!(
         "image \"{image}\" is not on this worker in the version that the job uses ({id}), and {why}; to use \
          another version, submit a new job"
-    )
+    ))
 }
 
 fn unstored(error: &BlobError) -> Outcome {
     let reason = outage_reason(error);
-    Outcome::Launch(reason.unwrap_or_else(|| format!("cannot record the version of an image: {error}")))
+    Outcome::Launch(reason.unwrap_or_else(|| {
+        CauseKind::Launch.because(format!("cannot record the version of an image: {error}")).by(error)
+    }))
 }
 
 impl Version {
@@ -391,16 +403,21 @@ fn wanted(image: &str, pin: Option<&Version>) -> Option<String> {
 }
 
 /// The version of an image on this machine. `None` if there is none.
-async fn inspect(engine: &Engine, image: &str) -> Result<Option<Version>, String> {
+async fn inspect(engine: &Engine, image: &str) -> Result<Option<Version>, Unstarted> {
     let mut call = engine.command();
     call.args(["image", "inspect", image]);
     let answer = match engine.ask(call, ANSWER_WITHIN).await {
         Ok(answer) => answer,
         Err(EngineError::Refused(text)) if is_missing(&text) => return Ok(None),
-        Err(error) => return Err(format!("cannot use image \"{image}\": {}", one_line(&error.to_string()))),
+        Err(error) => {
+            return Err(CauseKind::Engine
+                .because(format!("cannot use image \"{image}\": {}", one_line(&error.to_string())))
+                .by(&error));
+        }
     };
-    let answer: Value = serde_json::from_str(&answer)
-        .map_err(|error| format!("unexpected answer of {}: {error}", engine.runtime.as_str()))?;
+    let answer: Value = serde_json::from_str(&answer).map_err(|error| {
+        CauseKind::Engine.because(format!("unexpected answer of {}: {error}", engine.runtime.as_str()))
+    })?;
     let Some((version, architecture)) = Version::of(&answer) else { return Ok(None) };
     let own = match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -408,7 +425,8 @@ async fn inspect(engine: &Engine, image: &str) -> Result<Option<Version>, String
         other => other,
     };
     if !architecture.is_empty() && architecture != own {
-        return Err(format!("image \"{image}\" is for {architecture}, and the worker has {own}"));
+        return Err(CauseKind::Image
+            .because(format!("image \"{image}\" is for {architecture}, and the worker has {own}")));
     }
     Ok(Some(version))
 }
@@ -436,7 +454,7 @@ async fn pull_patiently(
     file: Option<&Path>,
     login: Option<&Login>,
     pid: &AtomicU32,
-) -> Result<(), String> {
+) -> Result<(), (Refusal, Unstarted)> {
     let mut pause = PAUSE;
     for attempt in 1.. {
         let mut call = pull_call(engine, wanted, file);
@@ -449,7 +467,7 @@ async fn pull_patiently(
         };
         let refusal = Refusal::of(&text);
         if refusal != Refusal::Unreachable || attempt >= TRIES {
-            return Err(refusal.message(image, &text));
+            return Err((refusal, refusal.cause(image, &text)));
         }
         tracing::warn!(image = wanted, reason = text, "cannot pull an image; retrying");
         tokio::time::sleep(pause).await;

@@ -59,7 +59,10 @@ async fn image_that_the_engine_rejects_has_a_reason_of_one_line() {
     let options = vec!["-c".into(), "echo invalid reference format >&2; exit 125".into()];
     let engine = Engine { options, ..Engine::new(Runtime::Podman, "/bin/sh".into()) };
     let reason = inspect(&engine, "x").await.err();
-    assert_eq!(reason.as_deref(), Some("cannot use image \"x\": invalid reference format"));
+    assert_eq!(
+        reason.map(|why| why.detail).as_deref(),
+        Some("cannot use image \"x\": invalid reference format")
+    );
 }
 
 #[tokio::test]
@@ -70,7 +73,10 @@ async fn image_is_pulled_once_for_all_attempts_that_wait_for_it() {
     let container = Container { image: "python".into(), ..Container::default() };
     let never = Container { pull: Pull::Never, ..container.clone() };
     let refused = images.get(never, 7, None).await.unwrap_err();
-    assert!(matches!(&refused, Outcome::Launch(reason) if reason.contains("`pull: never`")), "{refused:?}");
+    assert!(
+        matches!(&refused, Outcome::Launch(reason) if reason.detail.contains("`pull: never`")),
+        "{refused:?}"
+    );
     let all = (1..=5).map(|_| images.get(container.clone(), 7, None));
     for image in futures::future::join_all(all).await {
         assert_eq!(image.unwrap().id, "sha256:7");
@@ -80,10 +86,16 @@ async fn image_is_pulled_once_for_all_attempts_that_wait_for_it() {
     let key = pin_key(8, Runtime::Podman, "python");
     store.put_at(&key, Bytes::from("sha256:6\n")).await.unwrap();
     let refused = images.get(container.clone(), 8, None).await.unwrap_err();
-    assert!(matches!(&refused, Outcome::Launch(reason) if reason.contains("(sha256:6)")), "{refused:?}");
+    assert!(
+        matches!(&refused, Outcome::Launch(reason) if reason.detail.contains("(sha256:6)")),
+        "{refused:?}"
+    );
     let docker = Container { runtime: Some(Runtime::Docker), ..container };
     let refused = images.get(docker, 7, None).await.unwrap_err();
-    assert_eq!(refused, Outcome::Launch("this worker cannot run containers with docker".into()));
+    assert_eq!(
+        refused,
+        Outcome::Launch(Unstarted::of_message("this worker cannot run containers with docker"))
+    );
 }
 
 #[tokio::test]
@@ -105,8 +117,11 @@ async fn image_version_that_the_worker_lacks_is_named_with_the_next_step() {
             "image \"x\" is not on this worker in the version that the job uses (sha256:6), and {why}; to use \
              another version, submit a new job"
         );
-        assert!(muster_model::jobs::container_fault::is_container_fault(&reason));
-        assert_eq!(images.get(container, job, None).await.unwrap_err(), Outcome::Launch(reason));
+
+        assert_eq!(
+            images.get(container, job, None).await.unwrap_err(),
+            Outcome::Launch(CauseKind::Image.because(reason))
+        );
     }
 }
 

@@ -48,7 +48,7 @@ pub fn run(file: &Path) -> i32 {
     let mut note = |line: &str| drop(writeln!(record, "{line}"));
     let signals = take_signals();
     let kills = oom_kills(&program);
-    let main = match start(&program) {
+    let main = match start(&program, &mut note) {
         Ok(main) => main,
         Err(reason) => {
             note(&format!("failed {}", reason.replace('\n', " ")));
@@ -92,7 +92,7 @@ fn take_signals() -> libc::sigset_t {
 }
 
 /// Executes the program. The error is the reason why that is not possible.
-fn start(program: &Program) -> Result<i32, String> {
+fn start(program: &Program, note: &mut impl FnMut(&str)) -> Result<i32, String> {
     let (name, arguments) = program.argv.split_first().ok_or("the command is empty")?;
     std::fs::metadata(&program.cwd).map_err(|error| format!("working directory {}: {error}", program.cwd))?;
     if !program.cpus.is_empty() {
@@ -120,7 +120,14 @@ fn start(program: &Program) -> Result<i32, String> {
             Ok(())
         });
     }
-    let started = command.spawn().map_err(|error| explain(name, &program.cwd, &error));
+    let started = command.spawn().map_err(|error| {
+        match error.kind() {
+            io::ErrorKind::NotFound => note("missing"),
+            io::ErrorKind::PermissionDenied => note(&format!("denied {}", name.replace('\n', " "))),
+            _ => {}
+        }
+        explain(name, &program.cwd, &error)
+    });
     started.and_then(|child| i32::try_from(child.id()).map_err(|error| error.to_string()))
 }
 
@@ -353,13 +360,17 @@ mod tests {
     fn missing_program_of_a_container_is_named() {
         let of = |name: &str| {
             let program = Program { argv: vec![name.to_owned()], cwd: "/".into(), ..Program::default() };
-            start(&program).expect_err(name)
+            start(&program, &mut |_| ()).expect_err(name)
         };
         assert_eq!(of("no-such-program"), "program \"no-such-program\" is not in the image");
         assert_eq!(of("/dev/null"), "program \"/dev/null\" is not executable in the container");
         let denied = io::ErrorKind::PermissionDenied.into();
         assert_eq!(explain("./run.sh", "/", &denied), "program \"./run.sh\" is not executable");
         let missing = Program { argv: vec!["x".into()], cwd: "/no/such".into(), ..Program::default() };
-        assert!(start(&missing).expect_err("a directory").starts_with("working directory /no/such: "));
+        assert!(
+            start(&missing, &mut |_| ())
+                .expect_err("a directory")
+                .starts_with("working directory /no/such: ")
+        );
     }
 }

@@ -47,7 +47,7 @@ impl Login {
             _ => return Err("write it as USER:PASSWORD, or use the file of `podman login`".to_owned()),
         };
         let files = [(FILE.to_owned(), SecretValue::new(config.into_bytes()))];
-        let dir = secrets::place(root, &files, None)?;
+        let dir = secrets::place(root, &files, None).map_err(|why| why.detail)?;
         Ok(Self { root: root.to_owned(), dir })
     }
 

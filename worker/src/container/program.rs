@@ -5,6 +5,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
+use muster_model::jobs::cause_kind::CauseKind;
 use serde::{Deserialize, Serialize};
 
 use crate::shim::engine::RECORD;
@@ -48,6 +49,8 @@ pub struct Record {
     pub has_started: bool,
     /// Why it was not.
     pub failure: Option<String>,
+    /// The kind of that failure, and the program that is not executable.
+    pub kind: Option<(CauseKind, Option<Box<str>>)>,
     /// How it ended. `None` if the container ended before.
     pub status: Option<ExitStatus>,
     /// The kernel killed a process because of the memory limit.
@@ -147,6 +150,8 @@ impl Record {
             match word {
                 Self::STARTED => record.has_started = true,
                 Self::OOM => record.oom = true,
+                "missing" => record.kind = Some((CauseKind::Program, None)),
+                "denied" => record.kind = Some((CauseKind::NotExecutable, Some(rest.into()))),
                 "failed" => record.failure = Some(rest.to_owned()),
                 "exit" => record.status = rest.parse().ok().map(ExitStatus::Code),
                 "signal" => record.status = rest.parse().ok().map(ExitStatus::Signal),
@@ -202,6 +207,7 @@ mod tests {
             oom: true,
             usage: Some((4096, 7)),
             failure: None,
+            kind: None,
             linked: Vec::new(),
         };
         assert_eq!(record, expected);

@@ -2,6 +2,8 @@
 //! codes for it, only texts.
 
 use super::detect::one_line;
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::cause_kind::Unstarted;
 
 /// The reason of a failed pull.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +73,20 @@ impl Refusal {
         found.map_or(Self::Other, |(refusal, _)| *refusal)
     }
 
+    /// Why the attempt does not start.
+    #[must_use]
+    pub fn cause(self, image: &str, text: &str) -> Unstarted {
+        let kind = if matches!(self, Self::Unreachable | Self::Other) {
+            CauseKind::Engine
+        } else {
+            CauseKind::Image
+        };
+        Unstarted {
+            errno: (self == Self::NoSpace).then_some(libc::ENOSPC),
+            ..kind.because(self.message(image, text))
+        }
+    }
+
     /// The message for the user. `text`: what the engine has printed.
     #[must_use]
     pub fn message(self, image: &str, text: &str) -> String {
@@ -84,7 +100,7 @@ impl Refusal {
             Self::OtherMachine => {
                 format!("image \"{image}\" is not available for {}", std::env::consts::ARCH)
             }
-            // The number lets the cluster avoid this machine.
+
             Self::NoSpace => format!("no disk space for image \"{image}\" on the worker (os error 28)"),
             Self::Unreachable => format!("cannot reach the registry of image \"{image}\": {last}"),
             Self::Other => format!("cannot pull image \"{image}\": {last}"),

@@ -21,7 +21,7 @@ pub use process::run;
 
 use crate::shim::protocol::{CONTRACTS_FILE, LaunchFailure, VERDICT_FILE};
 use muster_isolation::Account;
-use muster_model::artifacts::contract::{CONTRACTS_VARIABLE, Contract, Contracts};
+use muster_model::artifacts::contract::Contract;
 use muster_model::artifacts::reuse::WITHOUT_TIMES;
 use muster_model::workers::instruction::LaunchOrder;
 use serde::{Deserialize, Serialize};
@@ -69,10 +69,11 @@ pub fn around(
     account: Option<&Account>,
 ) -> io::Result<Vec<String>> {
     // Only rank 0 of a gang has outputs.
-    let found = order.env.iter().find(|(name, _)| !order.outputs.is_empty() && name == CONTRACTS_VARIABLE);
-    let Some((_, text)) = found else { return Ok(argv) };
+    let Some(contracts) = order.process.contracts.as_ref().filter(|_| !order.outputs.is_empty()) else {
+        return Ok(argv);
+    };
     let muster = muster.ok_or_else(|| io::Error::other("the path of the program `muster` is unknown"))?;
-    let mut contracts: Contracts = serde_json::from_str(text)?;
+    let mut contracts = contracts.by_output();
     let promised = |(name, path): &(String, String)| {
         let path = path.strip_prefix(WITHOUT_TIMES).unwrap_or(path);
         Some(Promised { name: name.clone(), path: out.join(path), contract: contracts.remove(name)? })

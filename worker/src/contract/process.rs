@@ -8,7 +8,8 @@ use super::{Promised, Verdict, one_line};
 use crate::shim::protocol::{CONTRACTS_FILE, LaunchFailure, VERDICT_FILE};
 use muster_contract::Schema;
 use muster_host::supervising::{command, end_as, set_signals};
-use muster_model::jobs::job_spec::{EXIT_ZERO_DONE, EXIT_ZERO_VARIABLE};
+use muster_model::jobs::process::EXIT_ZERO_VARIABLE;
+use muster_model::jobs::process::ExitZero;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -49,7 +50,7 @@ fn supervise(root: &Path, argv: &[OsString]) -> io::Result<i32> {
         Ok(status) if !status.success() => return Ok(end_as(status)),
         Ok(_) => {
             // If 0 is a success after a stop too, the checks may use the grace period.
-            if !std::env::var(EXIT_ZERO_VARIABLE).is_ok_and(|value| value == EXIT_ZERO_DONE) {
+            if !std::env::var(EXIT_ZERO_VARIABLE).is_ok_and(|value| value == ExitZero::Done.name()) {
                 for signal in [libc::SIGTERM, libc::SIGINT] {
                     // SAFETY: the call only changes this process.
                     unsafe { libc::signal(signal, libc::SIG_DFL) };

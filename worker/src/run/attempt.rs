@@ -13,13 +13,14 @@ use crate::logs_upload::AttemptLogs;
 use crate::shim::client::{Dirs, Exit, ExitStatus};
 use muster_agent::{Journaled, StartOrder};
 use muster_checkpoints::{Saver, Savers, Whose};
+use muster_format::Stored;
+use muster_format::Unreadable;
 use muster_model::artifacts::artifact::Artifact;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::{Outcome, TERM_TO_KILL_MS};
-use muster_model::jobs::job_spec::{CheckpointSpec, EXIT_ZERO_DONE, EXIT_ZERO_VARIABLE};
+use muster_model::jobs::job_spec::CheckpointSpec;
 use muster_model::services::service::Listening;
 use muster_model::workers::lease::{KILL_BEFORE_MS, LEASE_MS, RHO_PERCENT};
-use muster_model::workers::terms::Terms;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -31,7 +32,7 @@ use tokio_util::task::AbortOnDropHandle;
 pub type Result3 = (Outcome, Vec<Artifact>, u64);
 
 /// The journal's record of an attempt, written before its launch.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Kept {
     pub at: IndexRef,
     pub number: u32,
@@ -71,8 +72,8 @@ impl Kept {
     }
 }
 
-/// Settings that the records of released workers do not have. They follow [`Kept`] in the journal.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Settings that follow [`Kept`] in the journal.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct KeptMore {
     /// Exit code 0 after an order to stop is a success, as `checkpoint.exit_zero: done` says.
     pub exit_zero_is_done: bool,
@@ -90,13 +91,11 @@ pub struct KeptMore {
 
 impl KeptMore {
     pub fn new(order: Option<&StartOrder>) -> Self {
-        let is_done =
-            |(name, value): &(String, String)| name == EXIT_ZERO_VARIABLE && value == EXIT_ZERO_DONE;
         Self {
-            exit_zero_is_done: order.is_some_and(|order| order.launch.env.iter().any(is_done)),
+            exit_zero_is_done: order.is_some_and(|order| order.launch.process.exit_zero_is_done()),
             name: order.map(kept_name).unwrap_or_default(),
-            lease_ms: order.map_or(LEASE_MS, |order| Terms::of(order).lease_ms),
-            timeout_ms: order.and_then(|order| Terms::of(order).timeout_ms),
+            lease_ms: order.map_or(LEASE_MS, |order| order.launch.lease_ms()),
+            timeout_ms: order.and_then(|order| order.launch.terms?.timeout_ms),
             grace_ms: order.map_or(0, |order| order.launch.grace_ms),
             replica: None,
         }
@@ -134,9 +133,8 @@ const SHARED_MS: u64 = 10_000;
 ///
 /// # Errors
 /// The bytes are no such record.
-pub fn read_kept(bytes: &[u8]) -> Result<(Kept, KeptMore), postcard::Error> {
-    let (kept, rest) = postcard::take_from_bytes::<Kept>(bytes)?;
-    Ok((kept, postcard::from_bytes(rest).unwrap_or_default()))
+pub fn read_kept(bytes: &[u8]) -> Result<(Kept, KeptMore), Unreadable> {
+    crate::compat::read_pair(bytes)
 }
 
 /// The state of an attempt in memory.
@@ -304,6 +302,7 @@ pub fn outcome(exit: &Exit, more: &KeptMore, stopping: bool) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use muster_model::jobs::cause_kind::Unstarted;
 
     fn exit(status: ExitStatus) -> Exit {
         Exit {
@@ -351,7 +350,7 @@ mod tests {
     /// dropped.
     #[test]
     fn attempt_killed_during_preparation_is_never_launched() {
-        let failed = || Err(Outcome::Launch("no workdir".into()));
+        let failed = || Err(Outcome::Launch(Unstarted::of_message("no workdir")));
         let soon = 1_000 + KILL_BEFORE_MS;
         for (prepared, stop, deadline, expected) in [
             (Ok("launch"), None, soon + 1, Ok("launch")),

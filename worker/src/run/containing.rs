@@ -18,11 +18,12 @@ use muster_agent::StartOrder;
 use muster_devices::Device;
 use muster_isolation::cgroup::Limits;
 use muster_isolation::{Account, Isolator, guest, special_devices};
-use muster_model::access::secret::{SECRETS_VARIABLE, SecretUse, read_uses};
+use muster_model::access::secret::SecretUse;
 use muster_model::jobs::attempt::Outcome;
-use muster_model::jobs::container::{CONTAINER_VARIABLE, Container, Mount, Runtime};
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::cause_kind::Unstarted;
+use muster_model::jobs::container::{Mount, Runtime};
 use muster_model::jobs::image_version::progress_key;
-use muster_model::services::service_rows::SERVICE_JOB_VARIABLE;
 use nix::sys::resource::{Resource, getrlimit};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -41,12 +42,6 @@ pub(super) struct Contained<'a> {
     pub granted: &'a [&'a Device],
 }
 
-/// The description of the container of an attempt. `None` if it has none.
-pub(super) fn container_of(order: &StartOrder) -> Option<&str> {
-    let found = order.launch.env.iter().find(|(name, _)| name == CONTAINER_VARIABLE);
-    found.map(|(_, text)| text.as_str())
-}
-
 /// The worker's socket for tasks, as a container finds it.
 pub(super) fn socket() -> PathBuf {
     Path::new(PLACE).join(SOCKET)
@@ -54,8 +49,7 @@ pub(super) fn socket() -> PathBuf {
 
 /// The job whose version of an image the attempt gets. All replicas of a revision have the same one.
 fn pinning_job(order: &StartOrder) -> u64 {
-    let found = order.launch.env.iter().rfind(|(name, _)| name == SERVICE_JOB_VARIABLE);
-    found.and_then(|(_, id)| id.parse().ok()).unwrap_or(order.at.job.0)
+    order.launch.service_job.unwrap_or(order.at.job).0
 }
 
 impl Preparer {
@@ -64,9 +58,11 @@ impl Preparer {
     /// # Errors
     /// The outcome of the attempt, which then does not start.
     pub async fn image(&self, order: &StartOrder) -> Result<Option<Image>, Outcome> {
-        let Some(text) = container_of(order) else { return Ok(None) };
-        let container = Container::read(text).map_err(Outcome::Launch)?;
-        let none = || Outcome::Launch("this worker cannot run containers".to_owned());
+        let Some(container) = order.launch.process.container.as_deref().cloned() else { return Ok(None) };
+        if let Some(fault) = container.fault() {
+            return Err(CauseKind::Launch.because(fault).into());
+        }
+        let none = || Outcome::Launch(CauseKind::Launch.because("this worker cannot run containers"));
         let containers = self.containers.as_ref().ok_or_else(none)?;
         containers.tools.create().await.map_err(|error| refused("the files of containers", error))?;
         let login = match &container.login {
@@ -87,11 +83,15 @@ impl Preparer {
         let write = |error| refused("its directories", error);
         let dirs = self.dirs.prepare(order.token.0).map_err(write)?;
         begin_preparing(&dirs).map_err(write)?;
-        let values = self.secrets.of_attempt(order.token.0).await.map_err(Outcome::Launch)?;
+        let values = self.secrets.of_attempt(order.token.0).await?;
         let value = values.iter().find(|(name, _)| name == secret).map(|(_, value)| value);
         let login = value.ok_or_else(|| "the member did not send it".to_owned());
         let login = login.and_then(|value| Login::create(&dirs.root, value, image));
-        login.map_err(|error| Outcome::Launch(format!("cannot use secret {secret:?} as a login: {error}")))
+        login.map_err(|error| {
+            Outcome::Launch(
+                CauseKind::Image.because(format!("cannot use secret {secret:?} as a login: {error}")),
+            )
+        })
     }
 
     /// Puts the program of `launch` into its container.
@@ -106,13 +106,13 @@ impl Preparer {
         contained: Contained<'_>,
     ) -> Result<Launch, Outcome> {
         let Contained { image, account, granted } = contained;
-        let none = || Outcome::Launch("this worker cannot run containers".to_owned());
+        let none = || Outcome::Launch(CauseKind::Launch.because("this worker cannot run containers"));
         let containers = self.containers.as_ref().ok_or_else(none)?;
         let tools = containers.tools.created().ok_or_else(none)?;
         let (root, runtime) = (&task.dirs.root, image.engine.runtime);
         // 1. Find out what the container sees of the machine.
         let (_, devices) = self.isolator.shared();
-        let shared = crate::batch::directory(&order.launch);
+        let shared = order.launch.directory.as_deref();
         let shared =
             shared.map(|path| Mount { source: path.to_owned(), target: path.to_owned(), read_only: false });
         let is_covered = |own: &Mount| {
@@ -125,11 +125,11 @@ impl Preparer {
         let shared = shared.filter(|own| !is_covered(own));
         // These characters separate the parts of the engine's options.
         if let Some(own) = shared.as_ref().filter(|own| own.source.contains([':', ',', '"'])) {
-            return Err(Outcome::Launch(format!(
+            return Err(Outcome::Launch(CauseKind::Mount.because(format!(
                 "cannot mount the directory {:?} in a container, because its path has a colon, a comma or a \
                  quote; rename it, or list a directory above it in `container.mounts`",
                 own.source
-            )));
+            ))));
         }
         let mounts: Result<Vec<Mount>, String> = image
             .container
@@ -138,9 +138,9 @@ impl Preparer {
             .chain(&shared)
             .map(|mount| allowed(mount, &self.isolator, account))
             .collect();
-        let mut mounts = mounts.map_err(Outcome::Launch)?;
+        let mut mounts = mounts.map_err(|why| CauseKind::Mount.because(why))?;
         let home = account.and_then(|account| account.home.as_ref()).filter(|home| home.is_dir());
-        let private = private(order, task, account).map_err(Outcome::Launch)?;
+        let private = private(order, task, account)?;
         let pipes = task.gpu_limits.iter().find(|(name, _)| name == "CUDA_MPS_PIPE_DIRECTORY");
         let own = [Some(root), home, private.as_ref()].into_iter().flatten();
         let own = own.map(|path| path.display().to_string()).chain(pipes.map(|(_, path)| path.clone()));
@@ -288,12 +288,14 @@ fn whole_instead(mount: &Mount, dir: &Path) -> String {
 }
 
 /// The directory in memory with the files of secrets, which the program needs too if a variable has one.
-fn private(order: &StartOrder, task: &TaskEnv, account: Option<&Account>) -> Result<Option<PathBuf>, String> {
-    let names = order.launch.env.iter().filter(|(name, _)| name == SECRETS_VARIABLE);
-    let mut uses = names.flat_map(|(_, names)| read_uses(names));
+fn private(
+    order: &StartOrder,
+    task: &TaskEnv,
+    account: Option<&Account>,
+) -> Result<Option<PathBuf>, Unstarted> {
     match &task.secrets {
         Some(dir) => Ok(Some(dir.clone())),
-        None if uses.any(|(_, how)| how == SecretUse::Variable) => {
+        None if order.launch.process.secrets.values().any(|how| *how == SecretUse::Variable) => {
             secrets::place(&task.dirs.root, &[], account).map(Some)
         }
         None => Ok(None),

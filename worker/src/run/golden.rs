@@ -76,7 +76,8 @@ fn journal_keeps_its_encoding() {
         Record::Acknowledged { token: 333 },
         Record::Term { term: 334 },
     ];
-    golden.variants("record", &variants!(Record { Started, Finished, Acknowledged, Term }, records));
+    golden
+        .positional_variants("record", &variants!(Record { Started, Finished, Acknowledged, Term }, records));
     let held = vec![
         Record::Started { token: 341, attempt: vec![5, 6] },
         Record::Finished { token: 341, result: vec![7, 8] },

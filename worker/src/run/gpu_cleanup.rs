@@ -3,6 +3,7 @@
 //! has not released yet.
 
 use muster_devices::{Devices, Residue};
+use muster_format::Stored;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -12,7 +13,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// A real device of an attempt, and whether it is shared with other attempts.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize, Stored)]
 pub struct HeldDevice {
     pub uuid: String,
     pub shared: bool,

@@ -6,7 +6,6 @@ use super::Worker;
 use crate::machine;
 use muster_agent::Input;
 use muster_host::capacity;
-use muster_proto::convert::pack;
 
 /// Number of measurements in a row with less space after which the worker offers less: a minute.
 /// The files of a task are deleted a while after its end.
@@ -79,7 +78,7 @@ impl Worker {
 
     /// Closes the session, because the next one begins with another description of the worker.
     fn register_again(&mut self, inputs: &mut Vec<Input>) {
-        self.register.spec = pack(&self.spec);
+        self.register = self.register.clone().with_spec(&self.spec);
         if self.session.take().is_some() {
             self.runner.session_lost();
             inputs.push(Input::SessionClosed);

@@ -5,8 +5,7 @@ use crate::shim::client::{HostEnv, TaskEnv};
 use muster_agent::StartOrder;
 use muster_isolation::{Account, Isolation, Isolator, Task, give};
 use muster_model::jobs::attempt::Outcome;
-use muster_model::jobs::job_spec::SUBMITTER_VARIABLE;
-use muster_model::workers::terms::listening;
+use muster_model::jobs::cause_kind::CauseKind;
 use std::path::{Path, PathBuf};
 
 impl Preparer {
@@ -15,12 +14,9 @@ impl Preparer {
     /// # Errors
     /// The outcome of the attempt: its configured account cannot be used.
     pub(super) fn account(&self, order: &StartOrder) -> Result<Option<Account>, Outcome> {
-        // A leader of an earlier version does not name the submitter.
-        let submitter = order.launch.env.iter().find(|(name, _)| name == SUBMITTER_VARIABLE);
-        let submitter = submitter.map_or("", |(_, user)| user.as_str());
-        self.isolator
-            .account(order.at.job.0, submitter)
-            .map_err(|error| Outcome::Launch(format!("cannot isolate the task: {error}")))
+        self.isolator.account(order.at.job.0, &order.launch.submitter).map_err(|error| {
+            Outcome::Launch(CauseKind::Launch.because(format!("cannot isolate the task: {error}")))
+        })
     }
 
     /// Gives downloaded directories to the user of the attempt. They may have many files.
@@ -59,12 +55,12 @@ impl Preparer {
         };
         let isolation =
             self.isolator.isolate(&task, account).map_err(|error| refused("its directories", error))?;
-        if isolation.room.as_ref().is_some_and(|room| room.is_offline) && listening(order).is_some() {
-            return Err(Outcome::Launch(format!(
+        if isolation.room.as_ref().is_some_and(|room| room.is_offline) && order.launch.listening.is_some() {
+            return Err(Outcome::Launch(CauseKind::Launch.because(format!(
                 "a replica needs a network, and worker {} has `isolation.offline`; constrain the service to \
                  other workers",
                 self.worker
-            )));
+            ))));
         }
         Ok(Box::new(isolation))
     }

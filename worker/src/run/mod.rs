@@ -240,13 +240,14 @@ async fn run_worker(
         "worker started"
     );
     let register = Register {
-        spec: pack(&spec),
         incarnation: journal.incarnation().to_string(),
         held: Vec::new(),
         ended,
         devices_unknown: inventory.is_unlisted,
         started: boot_ms(),
-    };
+        ..Register::default()
+    }
+    .with_spec(&spec);
     // 5. Start the loop.
     let (internal, internal_events) = unbounded_channel();
     let told = internal.clone();
@@ -461,7 +462,7 @@ impl Worker {
         if let Some(session) = &self.session {
             let given_up = self.given_up.recent();
             session.outbox.send(Up::Telemetry(Telemetry {
-                telemetry: pack(&measured),
+                telemetry: pack(self.runner.format, &measured),
                 given_up,
                 certificate_ends: ends_first(),
                 certificate_ending: is_ending(),

@@ -2,22 +2,16 @@
 //! has the digest in the job file.
 
 use super::prepare::Preparer;
-use crate::secrets;
 use crate::shim::client::AttemptDirs;
 use muster_agent::StartOrder;
 use muster_model::artifacts::artifact_name::ObjectName;
 use muster_model::artifacts::blob::BlobId;
-use muster_model::artifacts::task_artifacts::{ARTIFACTS_VARIABLE, TaskArtifacts};
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::Sha256;
 use muster_store::{Store, StoreError};
 use std::path::{Path, PathBuf};
 use tokio_util::sync::CancellationToken;
-
-/// Whether the attempt reads objects. The leader sends the variable only then.
-pub(super) fn are_needed(order: &StartOrder) -> bool {
-    order.launch.env.iter().any(|(name, _)| name == ARTIFACTS_VARIABLE)
-}
 
 impl Preparer {
     /// Places the objects. Returns the name of each input, and its path.
@@ -27,15 +21,17 @@ impl Preparer {
         dirs: &AttemptDirs,
         cancel: &CancellationToken,
     ) -> Result<Vec<(String, PathBuf)>, Outcome> {
-        let Some(artifacts) = TaskArtifacts::of_order(&order.launch.env) else { return Ok(Vec::new()) };
+        if order.launch.objects.is_empty() {
+            return Ok(Vec::new());
+        }
         let mut of_task = order.launch.env.clone();
-        if secrets::are_needed(&of_task) {
-            let values = self.secrets.of_attempt(order.token.0).await.map_err(Outcome::Launch)?;
+        if !order.launch.process.secrets.is_empty() {
+            let values = self.secrets.of_attempt(order.token.0).await?;
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
             of_task.extend(values.into_iter().map(|(name, value)| (name, text(value.bytes()))));
         }
         let mut placed = Vec::new();
-        for input in artifacts.inputs {
+        for input in &order.launch.objects {
             let Some(object) = input.object() else { continue };
             let path = dirs.input(&input.name).join(object.key.rsplit('/').next().unwrap_or_default());
             let fetched = tokio::select! {
@@ -44,9 +40,13 @@ impl Preparer {
             };
             fetched.map_err(|error| {
                 let (name, url) = (&input.name, object.url());
-                Outcome::Launch(format!("cannot download input {name} from {url}: {}", reason(&error)))
+                Outcome::Launch(
+                    CauseKind::Launch
+                        .because(format!("cannot download input {name} from {url}: {}", reason(&error)))
+                        .by(&error),
+                )
             })?;
-            placed.push((input.name, path));
+            placed.push((input.name.clone(), path));
         }
         Ok(placed)
     }

@@ -1,7 +1,7 @@
 //! Creates the shim's launch request from a start order: directories, files from the store,
 //! environment and limits.
 
-use super::containing::{Contained, container_of, socket};
+use super::containing::{Contained, socket};
 use super::gpu_cleanup::HeldDevice;
 use super::isolating::login_of;
 use crate::container::Containers;
@@ -21,14 +21,12 @@ use muster_isolation::Isolator;
 use muster_isolation::cgroup::Limits;
 use muster_isolation::cgroup::devices::Node;
 use muster_model::artifacts::artifact::InputOrder;
-use muster_model::artifacts::contract::CONTRACTS_VARIABLE;
-use muster_model::artifacts::task_artifacts::ARTIFACTS_VARIABLE;
 use muster_model::jobs::attempt::Outcome;
-use muster_model::jobs::container::{CONTAINER_VARIABLE, Runtime};
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::cause_kind::Unstarted;
+use muster_model::jobs::container::Runtime;
 use muster_model::jobs::placement::{Share, WHOLE};
-use muster_model::workers::health::DISK_FULL;
 use muster_model::workers::instruction::{DeviceOrder, GangOrder};
-use muster_model::workers::terms::LISTENING_VARIABLE;
 use muster_srun::place;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -84,11 +82,8 @@ struct Files {
 pub fn is_quick(order: &StartOrder) -> bool {
     let what = &order.launch;
     let has_files = what.workdir.is_some() || !what.inputs.is_empty() || what.resume.is_some();
-    let has_files = has_files || batch::directory(what).is_some();
-    !has_files
-        && !super::objects::are_needed(order)
-        && !secrets::are_needed(&what.env)
-        && container_of(order).is_none()
+    let has_files = has_files || what.directory.is_some() || !what.objects.is_empty();
+    !has_files && what.process.secrets.is_empty() && what.process.container.is_none()
 }
 
 impl Preparer {
@@ -124,10 +119,8 @@ impl Preparer {
             self.give(order, vec![work.clone()]).await?;
             mark(&dirs, &kept_name(order)).await.map_err(|e| refused("its directories", e))?;
         }
-        files.workdir =
-            batch::find_directory(&order.launch).await.map_err(Outcome::Launch)?.or(files.workdir);
-        let exported = batch::exported(&order.launch, &dirs.work(), self.account(order)?.as_ref());
-        files.exported = exported.map_err(Outcome::Launch)?;
+        files.workdir = batch::find_directory(&order.launch).await?.or(files.workdir);
+        files.exported = batch::exported(&order.launch, &dirs.work(), self.account(order)?.as_ref())?;
         for input in &order.launch.inputs {
             let place = || self.place_input(input, &dirs, cancel);
             let placed = patiently(STORE_PATIENCE, &input.name, place).await;
@@ -142,8 +135,8 @@ impl Preparer {
         }
         self.give(order, vec![dirs.root.join("in"), dirs.resume()]).await?;
         // Last, because a value may change while files are downloaded.
-        if secrets::are_needed(&order.launch.env) {
-            files.secrets = self.secrets.of_attempt(order.token.0).await.map_err(Outcome::Launch)?;
+        if !order.launch.process.secrets.is_empty() {
+            files.secrets = self.secrets.of_attempt(order.token.0).await?;
         }
         end_preparing(&dirs).map_err(|e| refused("its directories", e))?;
         self.launch(order, dirs, files)
@@ -201,7 +194,7 @@ impl Preparer {
         let for_cuda =
             if gpu_limits.is_empty() { visible::numbers(devices, &numbers, sees_own) } else { None };
         let near = nodes::near(devices, &numbers, cpu_millis);
-        let cpus = if environment::asks_for_cpus(cpu_millis, &what.env) {
+        let cpus = if environment::asks_for_cpus(cpu_millis, what.process.has_stated_cpus) {
             cpus::assign(&dirs.root, cpu_millis, &near)
         } else {
             near
@@ -209,31 +202,28 @@ impl Preparer {
         let root = dirs.root.clone();
         let account = self.account(order)?;
         let host = account.as_ref().map(|account| login_of(&self.host, account, &root));
-        let given = secrets::give(&what.env, files.secrets, &root, account.as_ref());
-        let given = given.map_err(Outcome::Launch)?;
-        let is_hidden = |name: &str| {
-            [CONTAINER_VARIABLE, CONTRACTS_VARIABLE, ARTIFACTS_VARIABLE, LISTENING_VARIABLE].contains(&name)
-                || batch::is_hidden(name)
-        };
+        let given = secrets::give(&what.process.secrets, files.secrets, &root, account.as_ref())?;
         // A container has its own programs.
         let is_of_image = |name: &str| files.image.is_some() && matches!(name, "PATH" | "LD_LIBRARY_PATH");
         let exported = files.exported.into_iter().filter(|(name, _)| !is_of_image(name));
         let exported = exported.chain(batch::of_worker(what, account.as_ref(), &numbers));
-        let user = exported.chain(given.env).filter(|(name, _)| !is_hidden(name)).collect();
+        let user =
+            exported.chain(what.env.iter().cloned()).chain(what.variables()).chain(given.env).collect();
         let (socket, tools) = if files.image.is_some() {
             (socket(), Some(PathBuf::from(Tools::path())))
         } else {
             (self.savers.socket().to_owned(), self.host.muster_dir.clone())
         };
         let muster = tools.map(|dir| dir.join("muster"));
-        let argv = batch::around(argv, what, order.rank, muster.as_deref()).map_err(Outcome::Launch)?;
+        let argv = batch::around(argv, what, order.rank, muster.as_deref())
+            .map_err(|why| CauseKind::Launch.because(why))?;
         let argv = contract::around(argv, what, (&root, &dirs.out), muster.as_deref(), account.as_ref());
         let argv = argv.map_err(|error| refused("its contracts", error))?;
         let workers = what.gang.as_ref().map(|gang| {
             let addresses = gang.hosts.iter().map(|host| host.address.clone()).collect();
             muster_srun::Gang { addresses, rank: order.rank as usize }
         });
-        let slurm = place(&what.env, &root, muster.as_deref(), workers.as_ref());
+        let slurm = place(&what.env, what.batch.is_some(), &root, muster.as_deref(), workers.as_ref());
         let slurm = slurm.map_err(|error| refused("its `srun`", error))?;
         let slurm = slurm.map(|slurm| slurm.for_script(what.shell.as_deref()));
         let task = TaskEnv {
@@ -256,6 +246,7 @@ impl Preparer {
             gpus,
             gpu_limits,
             cpu_millis,
+            has_stated_cpus: what.process.has_stated_cpus,
             memory_bytes: what.memory,
             gang,
             slurm,
@@ -347,7 +338,9 @@ fn shares(devices: &[Device], ordered: &[DeviceOrder]) -> Result<Vec<Share>, Out
     let share = |ordered: &DeviceOrder| {
         let number = devices.iter().position(|device| device.uuid == ordered.uuid);
         let number = number.and_then(|number| u16::try_from(number).ok());
-        let missing = || Outcome::Launch(format!("this worker has no device {}", ordered.uuid));
+        let missing = || {
+            Outcome::Launch(CauseKind::Launch.because(format!("this worker has no device {}", ordered.uuid)))
+        };
         let device = number.ok_or_else(missing)?;
         Ok(Share { device, milli: ordered.milli, memory: ordered.memory })
     };
@@ -370,7 +363,9 @@ fn gang_env(rank: u32, gang: &GangOrder, dirs: &AttemptDirs) -> Result<GangEnv, 
     if rank == 0
         && let Err(error) = TcpListener::bind((Ipv4Addr::UNSPECIFIED, gang.port))
     {
-        return Err(Outcome::Launch(format!("cannot bind port {}: {error}", gang.port)));
+        return Err(Outcome::Launch(
+            CauseKind::Launch.because(format!("cannot bind port {}: {error}", gang.port)).by(&error),
+        ));
     }
     let hostfile = dirs.root.join("hostfile");
     let env = GangEnv {
@@ -386,23 +381,23 @@ fn gang_env(rank: u32, gang: &GangOrder, dirs: &AttemptDirs) -> Result<GangEnv, 
 
 /// A full disk is no failure of the attempt: the leader starts it on another worker, or later.
 fn without_directories(error: std::io::Error) -> Outcome {
-    if is_no_space(error.kind()) {
-        Outcome::Launch(format!("{DISK_FULL}: {error}"))
-    } else {
-        refused("its directories", error)
-    }
+    if is_no_space(error.kind()) { disk_full(error).into() } else { refused("its directories", error) }
+}
+
+pub(super) fn disk_full(why: impl std::fmt::Display) -> Unstarted {
+    CauseKind::DiskFull.because(format!("the disk of the worker is full: {why}"))
 }
 
 pub(super) fn refused(what: &str, error: std::io::Error) -> Outcome {
-    Outcome::Launch(format!("the worker cannot write {what}: {error}"))
+    Outcome::Launch(CauseKind::Machine.because(format!("the worker cannot write {what}: {error}")).by(&error))
 }
 
 fn unplaced(what: &str, error: &BlobError) -> Outcome {
     match error {
         BlobError::Stopped => Outcome::Fenced,
-        error => Outcome::Launch(
-            outage_reason(error).unwrap_or_else(|| format!("cannot download {what}: {error}")),
-        ),
+        error => Outcome::Launch(outage_reason(error).unwrap_or_else(|| {
+            CauseKind::Launch.because(format!("cannot download {what}: {error}")).by(error)
+        })),
     }
 }
 

@@ -6,6 +6,8 @@ use muster_isolation::{IsolationConfig, Level};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::checkpoint::Part;
+use muster_model::jobs::container::Container;
+use muster_model::jobs::process::ProcessSpec;
 use muster_model::workers::instruction::{GangHost, LaunchOrder, ResumeOrder};
 
 struct Rig {
@@ -95,7 +97,7 @@ fn launch_without_workdir_runs_in_the_scratch_directory() {
     assert_eq!((env(&launch, "CUDA_VISIBLE_DEVICES"), env(&launch, "MUSTER_ATTEMPT")), ("1", "2"));
     assert_eq!((launch.limits.cpu_millis, launch.limits.memory_bytes), (1500, 64 << 20));
     let beyond = rig.preparer.prepare_quick(&order(LaunchOrder::default(), &["GPU-c"]));
-    assert_eq!(beyond, Err(Outcome::Launch("this worker has no device GPU-c".into())));
+    assert_eq!(beyond, Err(Outcome::Launch(Unstarted::of_message("this worker has no device GPU-c"))));
 }
 
 #[tokio::test]
@@ -116,16 +118,18 @@ async fn missing_checkpoint_is_reported_and_prevents_the_start() {
 async fn container_needs_a_worker_with_an_engine() {
     let rig = Rig::new();
     let contained = |text: &str| {
-        let env = vec![(CONTAINER_VARIABLE.to_owned(), text.to_owned())];
-        order(LaunchOrder { argv: vec!["true".into()], env, ..LaunchOrder::default() }, &[])
+        let container = Some(Box::new(Container { image: text.to_owned(), ..Container::default() }));
+        let process = ProcessSpec { container, ..ProcessSpec::default() };
+        order(LaunchOrder { argv: vec!["true".into()], process, ..LaunchOrder::default() }, &[])
     };
-    for (text, reason) in
-        [("image=python", "this worker cannot run containers"), ("image=-v", "invalid image \"-v\"")]
-    {
+    for (text, reason) in [("python", "this worker cannot run containers"), ("-v", "invalid image \"-v\"")] {
         let order = contained(text);
         assert!(!is_quick(&order));
         let refused = rig.preparer.image(&order).await;
-        assert!(matches!(&refused, Err(Outcome::Launch(why)) if why.starts_with(reason)), "{refused:?}");
+        assert!(
+            matches!(&refused, Err(Outcome::Launch(why)) if why.detail.starts_with(reason)),
+            "{refused:?}"
+        );
     }
     assert!(matches!(rig.preparer.image(&order(LaunchOrder::default(), &[])).await, Ok(None)));
 }
@@ -140,7 +144,7 @@ fn gang_rank_0_checks_the_port_and_ranks_get_all_hosts() {
     let what = LaunchOrder { argv: vec!["true".into()], gang: Some(gang), ..LaunchOrder::default() };
     let refused = rig.preparer.prepare_quick(&order(what.clone(), &[]));
     let reason = format!("cannot bind port {port}");
-    assert!(matches!(&refused, Err(Outcome::Launch(why)) if why.starts_with(&reason)), "{refused:?}");
+    assert!(matches!(&refused, Err(Outcome::Launch(why)) if why.detail.starts_with(&reason)), "{refused:?}");
     let second = StartOrder { rank: 1, ..order(what.clone(), &[]) };
     let launch = rig.preparer.prepare_quick(&second).unwrap();
     assert_eq!((env(&launch, "MASTER_ADDR"), env(&launch, "MUSTER_RANK")), ("10.0.0.1", "1"));
@@ -202,7 +206,7 @@ async fn inputs_are_placed_directly_or_by_array_index() {
     let gone = LaunchOrder { workdir: Some(BlobId::of(b"x")), ..LaunchOrder::default() };
     let failed = rig.preparer.prepare(&order(gone, &[]), None, &CancellationToken::new()).await;
     assert!(
-        matches!(&failed, Err(Outcome::Launch(why)) if why.starts_with("cannot download the workdir")),
+        matches!(&failed, Err(Outcome::Launch(why)) if why.detail.starts_with("cannot download the workdir")),
         "{failed:?}"
     );
 }

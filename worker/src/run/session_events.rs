@@ -6,6 +6,8 @@ use super::own_thread::within;
 use crate::session::{Session, SessionError};
 use crate::{last_boot, removal};
 use muster_agent::Input;
+use muster_format::Format;
+use muster_model::compat::version::ClusterVersion;
 use muster_model::jobs::usage::SAMPLES_TOKEN;
 use muster_proto::convert::unpack;
 use muster_proto::worker::member_message::Kind as Down;
@@ -30,6 +32,7 @@ impl Worker {
         tracing::info!(member = session.member, worker = session.registered.worker, "session opened");
         self.outage.end();
         self.register.started = 0;
+        self.runner.format = ClusterVersion(session.registered.cluster_version).rules().format();
         let named = &session.registered.members;
         if !named.is_empty() && *named != self.identity.members {
             self.identity.members.clone_from(named);
@@ -102,6 +105,7 @@ impl Worker {
             Some(Down::Instructions(message)) => {
                 match unpack::<Vec<muster_agent::Instruction>>(&message.instructions) {
                     Ok(instructions) => {
+                        self.runner.format = Format::of(&message.instructions);
                         if instructions.iter().any(|i| matches!(i, muster_agent::Instruction::Renewed { .. }))
                         {
                             self.heard = Instant::now();

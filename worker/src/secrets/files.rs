@@ -6,6 +6,8 @@
 use muster_host::environ::Environ;
 use muster_isolation::{Account, give};
 use muster_model::access::secret::SecretValue;
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::cause_kind::Unstarted;
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use rand::Rng;
 use std::fs::{DirBuilder, OpenOptions};
@@ -32,18 +34,20 @@ pub(crate) fn place(
     root: &Path,
     files: &[(String, SecretValue)],
     account: Option<&Account>,
-) -> Result<PathBuf, String> {
-    let mut reason = "neither /dev/shm nor /run is a file system in memory (tmpfs)".to_owned();
+) -> Result<PathBuf, Unstarted> {
+    let failed =
+        |why: &str| CauseKind::Launch.because(format!("cannot create the files of its secrets: {why}"));
+    let mut reason = failed("neither /dev/shm nor /run is a file system in memory (tmpfs)");
     for top in PLACES.iter().filter(|top| is_in_memory(top)) {
         let dir = Path::new(top).join(format!("{PREFIX}{:032x}", rand::rng().random::<u128>()));
         match placed(root, &dir, files, account) {
             Ok(()) => return Ok(dir),
-            Err(error) => reason = format!("{top}: {error}"),
+            Err(error) => reason = failed(&format!("{top}: {error}")).by(&error),
         }
         // Another place may have space.
         let _ = remove(root);
     }
-    Err(format!("cannot create the files of its secrets: {reason}"))
+    Err(reason)
 }
 
 fn is_in_memory(top: &str) -> bool {

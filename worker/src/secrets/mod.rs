@@ -1,7 +1,7 @@
 //! The secrets of an attempt. The worker asks a member for the values when the attempt starts ([`Source`]),
 //! and the task gets them as variables and as files in memory. They are never on a disk of the worker.
 //!
-//! The order of an attempt only has the names, in the variable [`SECRETS_VARIABLE`].
+//! The order of an attempt only has the names.
 
 mod files;
 mod source;
@@ -11,8 +11,11 @@ pub use files::{DIR_VARIABLE, remove, root_of};
 pub use source::Source;
 
 use muster_isolation::Account;
-use muster_model::access::secret::{SECRETS_VARIABLE, SecretUse, SecretValue, read_uses};
+use muster_model::access::secret::{SecretUse, SecretValue};
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::jobs::limits::ENV_STRING_BYTES;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// The names and values of secrets.
@@ -21,38 +24,32 @@ pub type Values = Vec<(String, SecretValue)>;
 /// What a task gets instead of the names of its secrets.
 #[derive(Default)]
 pub struct Given {
-    /// The variables of the task.
+    /// Those that are variables.
     pub env: Vec<(String, String)>,
     /// The directory with the files. `None` if there are none.
     pub dir: Option<PathBuf>,
 }
 
-/// Whether a task with these variables needs secrets.
-#[must_use]
-pub fn are_needed(env: &[(String, String)]) -> bool {
-    env.iter().any(|(name, _)| name == SECRETS_VARIABLE)
-}
-
-/// Gives a task its secrets. `env`: its variables in the order. `root`: the directory of the attempt.
+/// Gives a task its secrets.  `root`: the directory of the attempt.
 /// `account`: its user, or `None` for that of the worker.
 ///
 /// # Errors
 /// A value cannot be a variable, or there is no memory for the files. The message has no value.
 pub fn give(
-    env: &[(String, String)],
+    uses: &BTreeMap<String, SecretUse>,
     values: Values,
     root: &Path,
     account: Option<&Account>,
-) -> Result<Given, String> {
-    let (named, mut env): (Vec<_>, Vec<_>) =
-        env.iter().cloned().partition(|(name, _)| name == SECRETS_VARIABLE);
-    let uses: Vec<(&str, SecretUse)> = named.iter().flat_map(|(_, names)| read_uses(names)).collect();
-    let mut files = Values::new();
+) -> Result<Given, Unstarted> {
+    let (mut env, mut files) = (Vec::new(), Values::new());
     for (name, how) in uses {
         let value = values.iter().find(|(other, _)| other == name);
-        let (_, value) = value.ok_or_else(|| format!("the member did not send secret {name:?}"))?;
+        let (_, value) = value
+            .ok_or_else(|| CauseKind::Launch.because(format!("the member did not send secret {name:?}")))?;
         match how {
-            SecretUse::Variable => env.push((name.to_owned(), text(name, value)?)),
+            SecretUse::Variable => {
+                env.push((name.to_owned(), text(name, value).map_err(|why| CauseKind::Launch.because(why))?))
+            }
             SecretUse::File => files.push((name.to_owned(), value.clone())),
             SecretUse::Login => {}
         }
@@ -76,9 +73,12 @@ fn text(name: &str, value: &SecretValue) -> Result<String, String> {
 mod tests {
     use super::*;
 
-    fn names(names: &str) -> Vec<(String, String)> {
-        let env = [("A", "1"), (SECRETS_VARIABLE, names)];
-        env.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec()
+    fn names(names: &str) -> BTreeMap<String, SecretUse> {
+        let of = |name: &str| {
+            name.strip_prefix("env:")
+                .map_or((name.into(), SecretUse::File), |name| (name.into(), SecretUse::Variable))
+        };
+        names.split(',').map(of).collect()
     }
 
     fn values(values: &[(&str, &[u8])]) -> Values {
@@ -86,12 +86,12 @@ mod tests {
     }
 
     #[test]
-    fn task_gets_files_and_variables_but_not_the_list_of_names() {
+    fn task_gets_files_and_variables() {
         let top = tempfile::tempdir().unwrap();
         let both = values(&[("HF_TOKEN", b"canary"), ("key.pem", b"\xff\0")]);
-        assert!(are_needed(&names("key.pem")) && !are_needed(&names("key.pem")[..1]));
+
         let given = give(&names("key.pem,env:HF_TOKEN"), both, top.path(), None).unwrap();
-        let expected = [("A", "1"), ("HF_TOKEN", "canary")];
+        let expected = [("HF_TOKEN", "canary")];
         assert_eq!(given.env, expected.map(|(name, value)| (name.to_owned(), value.to_owned())));
         let dir = given.dir.unwrap();
         assert_eq!(std::fs::read(dir.join("key.pem")).unwrap(), b"\xff\0");
@@ -108,9 +108,9 @@ mod tests {
         {
             let given = give(&names("env:K"), values(&[("K", value)]), top.path(), None);
             let error = given.err().unwrap();
-            assert!(error.contains(reason) && !error.contains("canary"), "{error}");
+            assert!(error.detail.contains(reason) && !error.detail.contains("canary"), "{error}");
         }
         let missing = give(&names("env:K"), Values::new(), top.path(), None);
-        assert_eq!(missing.err().unwrap(), "the member did not send secret \"K\"");
+        assert_eq!(missing.err().unwrap().detail, "the member did not send secret \"K\"");
     }
 }

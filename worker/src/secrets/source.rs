@@ -2,6 +2,8 @@
 
 use super::Values;
 use muster_model::access::secret::SecretValue;
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::cause_kind::Unstarted;
 use muster_proto::caller::is_transient;
 use muster_proto::channel::{Bearer, MESSAGE_BYTES_MAX};
 use muster_proto::worker::SecretsRequest;
@@ -42,12 +44,12 @@ impl Source {
     ///
     /// # Errors
     /// Why the attempt gets no secrets.
-    pub async fn of_attempt(&self, token: u64) -> Result<Values, String> {
+    pub async fn of_attempt(&self, token: u64) -> Result<Values, Unstarted> {
         let mut connection = self.connection.clone();
         let mut pause = PAUSE_FIRST;
         loop {
             let open = connection.wait_for(Option::is_some).await.map(|open| open.clone());
-            let Ok(Some(channel)) = open else { return Err(STOPPING.to_owned()) };
+            let Ok(Some(channel)) = open else { return Err(CauseKind::Launch.because(STOPPING)) };
             let mut member = WorkerApiClient::with_interceptor(channel, self.bearer.clone())
                 .max_decoding_message_size(MESSAGE_BYTES_MAX);
             let reply = tokio::select! {
@@ -55,7 +57,7 @@ impl Source {
                 changed = connection.changed() => match changed {
                     // The session is lost, so this member may never answer.
                     Ok(()) => continue,
-                    Err(_) => return Err(STOPPING.to_owned()),
+                    Err(_) => return Err(CauseKind::Launch.because(STOPPING)),
                 },
             };
             let status = match reply {
@@ -64,7 +66,7 @@ impl Source {
                     return Ok(secrets.map(|one| (one.name, SecretValue::new(one.value.into()))).collect());
                 }
                 Err(status) if is_transient(&status) => status,
-                Err(status) => return Err(status.message().to_owned()),
+                Err(status) => return Err(CauseKind::Launch.because(status.message())),
             };
             if pause == PAUSE_FIRST {
                 tracing::warn!(
@@ -144,8 +146,8 @@ mod tests {
         session.send_replace(Some(dial(&address, None).await.unwrap()));
         let value = SecretValue::new(b"canary".to_vec());
         assert_eq!(asked.await.unwrap(), Ok(vec![("HF_TOKEN".to_owned(), value)]));
-        assert_eq!(source.of_attempt(8).await, Err("the attempt has ended".to_owned()));
+        assert_eq!(source.of_attempt(8).await, Err(CauseKind::Launch.because("the attempt has ended")));
         drop(session);
-        assert_eq!(source.of_attempt(7).await, Err(STOPPING.to_owned()));
+        assert_eq!(source.of_attempt(7).await, Err(CauseKind::Launch.because(STOPPING)));
     }
 }

@@ -155,7 +155,7 @@ fn failures() -> Vec<(&'static str, LaunchFailure)> {
             System,
             DeadlinePassed,
             Occupied
-        },
+        } but NoShim,
         samples
     )
 }
@@ -188,9 +188,10 @@ fn shim_protocol_keeps_its_encoding() {
     let mut golden = open("shim_protocol");
     golden.coded_variants("request", &requests(), &frame());
     golden.coded_variants("event", &events(), &frame());
-    golden.variants("backend", &variants!(Kind { V2, V1, None }, [Kind::V2, Kind::V1, Kind::None]));
+    golden
+        .positional_variants("backend", &variants!(Kind { V2, V1, None }, [Kind::V2, Kind::V1, Kind::None]));
     let statuses = [ExitStatus::Code(1), ExitStatus::Signal(2)];
-    golden.variants("status", &variants!(ExitStatus { Code, Signal }, statuses));
+    golden.positional_variants("status", &variants!(ExitStatus { Code, Signal }, statuses));
     golden.finish();
 }
 

@@ -332,6 +332,10 @@ pub enum LaunchFailure {
     /// A shim for a single attempt got a second one.
     #[error("this shim runs another attempt")]
     Occupied,
+    /// The agent could not start a shim. Never sent.
+    #[error("cannot start the shim: {error}")]
+    #[serde(skip)]
+    NoShim { error: String },
 }
 
 impl fmt::Display for ExitStatus {

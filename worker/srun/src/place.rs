@@ -1,7 +1,6 @@
 //! Gives the task of a job for Slurm its `srun`: a program in a directory of the attempt, which is the first one in
 //! its PATH. It calls this program, which is elsewhere in containers.
 
-use muster_model::jobs::batch::BATCH_VARIABLE;
 use muster_model::jobs::slurm::{JOB_VARIABLE, PROGRAMS};
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
@@ -124,6 +123,7 @@ fn startup(dir: &Path) -> String {
 /// Errors of the file system.
 pub fn place(
     env: &[(String, String)],
+    is_batch: bool,
     root: &Path,
     muster: Option<&Path>,
     gang: Option<&Gang>,
@@ -146,7 +146,7 @@ pub fn place(
         std::fs::write(dir.join(GANG), format!("{rank}\n{}\n", addresses.join("\n")))?;
         std::fs::set_permissions(dir.join(GANG), std::fs::Permissions::from_mode(0o644))?;
     }
-    let is_batch = env.iter().any(|(name, _)| name == BATCH_VARIABLE);
+
     if gang.is_some_and(|gang| gang.rank > 0) && !is_batch {
         std::fs::write(dir.join(REPEATED), "")?;
     }
@@ -184,11 +184,11 @@ mod tests {
         let muster = root.join("with space");
         std::os::unix::fs::symlink("/bin/echo", &muster).unwrap();
         assert_eq!(launcher(Path::new("/bin/muster"), &root), format!("#!/bin/muster {VERB}\n"));
-        assert_eq!(place(&[], &root, Some(&muster), None).unwrap(), None);
+        assert_eq!(place(&[], false, &root, Some(&muster), None).unwrap(), None);
         let gang = Gang { addresses: vec!["fd00::1".into(), "w2".into()], rank: 1 };
         let env = [(JOB_VARIABLE.to_owned(), "7".to_owned())];
         for _ in 0..2 {
-            let placed = place(&env, &root, Some(&muster), Some(&gang)).unwrap().unwrap();
+            let placed = place(&env, false, &root, Some(&muster), Some(&gang)).unwrap().unwrap();
             assert_eq!(Gang::read(&placed.dir), Some(gang.clone()));
             let expected = format!("{VERB} {}/srun -n 2 a b\n", placed.dir.display());
             // Another test could have copied the open file, which then cannot be executed.

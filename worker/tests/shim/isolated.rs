@@ -12,7 +12,8 @@ use crate::support::{LONG_MS, Shims, alive, launch, lock_is_free, until};
 use muster_isolation::cgroup::devices::Node;
 use muster_isolation::cgroup::{Kind, Limits, network, none, probe};
 use muster_isolation::{IsolationConfig, Isolator, Level, Task, trial};
-use muster_model::access::secret::{SECRETS_VARIABLE, SecretValue};
+use muster_model::access::secret::SecretUse;
+use muster_model::access::secret::SecretValue;
 use muster_worker::secrets::{self, DIR_VARIABLE, Values};
 use muster_worker::shim::client::{AttemptDirs, Exit, ExitStatus, Launch};
 
@@ -68,8 +69,7 @@ impl Lab {
         let config = IsolationConfig { users: USERS.into(), writable, ..IsolationConfig::default() };
         let isolator = Isolator::new(level, config, &self.dir, None, false);
         let account = isolator.account(token, "").unwrap().unwrap();
-        let names: Vec<&str> = values.iter().map(|(name, _)| name.as_str()).collect();
-        let names = [(SECRETS_VARIABLE.to_owned(), names.join(","))];
+        let names = values.iter().map(|(name, _)| (name.clone(), SecretUse::File)).collect();
         let given = secrets::give(&names, values, &dirs.root, Some(&account)).unwrap();
         let task = Task {
             root: &dirs.root,

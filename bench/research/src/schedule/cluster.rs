@@ -4,6 +4,7 @@
 use super::workload::{Job, Record, Saves, Setup};
 use anyhow::{Result, bail, ensure};
 use muster_model::command::{Command, Report, ReportKind, Request};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, Token, WorkerId};
 use muster_model::jobs::attempt::{EXIT_SAVED, Outcome, StopReason};
 use muster_model::jobs::checkpoint::{Part, Saved};
@@ -11,7 +12,6 @@ use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::queues::queue::QueueChange;
 use muster_model::reply::Reply;
 use muster_model::time::{Stamp, Tick, Wall};
-use muster_model::version::CURRENT;
 use muster_model::workers::worker::Incarnation;
 use muster_scheduler::{Plan, Policy, Preemption, View, plan};
 use muster_state::{Entry, State};

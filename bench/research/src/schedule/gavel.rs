@@ -7,7 +7,7 @@ use super::table::read;
 use super::workload::{Job, Record, Setup, sliced_queue, worker};
 use anyhow::{Context, Result, ensure};
 use muster_bench::Recorder;
-use muster_model::queues::queue_order::{QueueOrder, SPEEDS_VARIABLE, write_speeds};
+use muster_model::queues::queue_order::QueueOrder;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -78,8 +78,8 @@ fn jobs(dir: &Path, stream: u32, rate: f64) -> Result<Vec<Job>> {
         let speeds = types.get(name).with_context(|| format!("`{name}` has no throughputs"))?;
         let arrival_ms = (row.number("unit_arrival")? * 3.6e6 / rate) as u64;
         let mut job = Job::saving(arrival_ms, 1, (row.number("v100_duration_s")? * 1e3) as u64, SLICE_MS);
-        let stated = write_speeds(speeds.iter().map(|(model, speed)| (model.as_str(), *speed)));
-        job.common.env.insert(SPEEDS_VARIABLE.to_owned(), stated);
+        job.common.process.gpu_speeds =
+            speeds.iter().map(|(model, speed)| (model.clone(), (speed * 1_000.0).round() as u64)).collect();
         job.speeds.clone_from(speeds);
         jobs.push(job);
     }

@@ -8,7 +8,7 @@ use crate::chance::Chance;
 use crate::seeds::seeds;
 use anyhow::{Context, Result, ensure};
 use muster_bench::Recorder;
-use muster_model::queues::queue_order::{EXPECTED_VARIABLE, QueueOrder};
+use muster_model::queues::queue_order::QueueOrder;
 use std::path::{Path, PathBuf};
 
 const GPUS: u64 = 32;
@@ -81,7 +81,7 @@ fn estimated(jobs: &[Job], sigma: f64, seed: u64) -> Vec<Job> {
     for job in &mut jobs {
         let normal = (-2.0 * uniform().ln()).sqrt() * (std::f64::consts::TAU * uniform()).cos();
         let expected_ms = (job.work_ms as f64 * (sigma * normal).exp()) as u64;
-        job.common.env.insert(EXPECTED_VARIABLE.to_owned(), expected_ms.to_string());
+        job.common.process.expected_ms = Some(expected_ms);
     }
     jobs
 }

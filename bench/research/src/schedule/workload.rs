@@ -91,10 +91,10 @@ impl Job {
             workdir: None,
             params: BTreeMap::new(),
             compat_slurm: false,
-            replica: None,
             budget: None,
             commons: vec![self.common.clone()],
             tasks: vec![task],
+            ..JobSpec::default()
         }
     }
 }

@@ -7,9 +7,9 @@ use crate::jobs::job_page::fetch;
 use crate::jobs::watch::Ended;
 use crate::output::visible::visible;
 use crate::{Client, output};
-use muster_documents::{AttemptDoc, JobDoc, LIMIT_IS_NOW, TaskDoc};
+use muster_documents::{AttemptDoc, JobDoc, TaskDoc};
 use muster_model::jobs::attempt::EXIT_SAVED;
-use muster_model::services::service_rows::NOT_DEPLOYED;
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_proto::api::{JobPageRequest, LogsRequest};
 use muster_proto::convert::TargetName;
 
@@ -73,12 +73,12 @@ pub async fn print_cause_of(
     page.job.tasks.iter_mut().for_each(failed::keep_failed);
     page.job.tasks.iter().filter_map(failed_deployment).for_each(|line| output::talk(&line));
     let Some((task, attempt)) = decisive_failure(&page.job, ended.code) else { return };
-    let cause = attempt.cause.as_deref().unwrap_or_default();
-    if is_command && cause.starts_with("exit(") {
+    let kind = attempt.kind().0;
+    if is_command && kind == CauseKind::Exit {
         return;
     }
     let may_miss_file = !page.job.has_workdir && missing_file::paths(&task.run).next().is_some();
-    let mut written = if has_run(cause) && (printed == Printed::Nothing || may_miss_file) {
+    let mut written = if kind.has_run() && (printed == Printed::Nothing || may_miss_file) {
         written(client, job, task, attempt).await.unwrap_or_default()
     } else {
         Written::default()
@@ -88,13 +88,13 @@ pub async fn print_cause_of(
         written = Written::default();
     }
     let mut lines = lines(job, task, attempt, &written);
-    if let Some(hint) = own_path_hint(cause).filter(|_| sets_path) {
+    if let Some(hint) = own_path_hint(attempt).filter(|_| sets_path) {
         // It replaces the general hint.
         lines.pop();
         lines.push(hint);
     }
     if page.job.has_workdir {
-        lines.extend(shipped_program_hint(cause));
+        lines.extend(shipped_program_hint(attempt));
     }
     if misses_file {
         lines.push(format!("hint: {}", missing_file::HINT));
@@ -132,14 +132,8 @@ fn decisive_failure(job: &JobDoc, code: u8) -> Option<(&TaskDoc, &AttemptDoc)> {
 
 /// Why a task could not deploy its service. Such a task has no attempt with a cause.
 fn failed_deployment(task: &TaskDoc) -> Option<String> {
-    let reason =
-        task.reason.as_deref().filter(|it| task.state == "failed" && it.starts_with(NOT_DEPLOYED))?;
+    let reason = task.reason.as_deref().filter(|_| task.cause_kind == Some(CauseKind::NotDeployed))?;
     Some(format!("task \"{}\" failed: {}", task.name, visible(reason)))
-}
-
-/// Whether the program started, so that it may have written something.
-fn has_run(cause: &str) -> bool {
-    !cause.starts_with("launch(")
 }
 
 /// The output of the failed attempt.
@@ -188,7 +182,7 @@ fn last_lines(bytes: &[u8]) -> Vec<String> {
 }
 
 fn lines(job: u64, task: &TaskDoc, attempt: &AttemptDoc, written: &Written) -> Vec<String> {
-    let (cause, text) = (attempt.cause.as_deref().unwrap_or_default(), cause(attempt));
+    let ((kind, subject), text) = (attempt.kind(), cause(attempt));
     let worker = attempt.failed_on().unwrap_or_default();
     let place = format!(" on {worker}");
     let is_placed = !worker.is_empty() && !text.contains(&place);
@@ -204,58 +198,33 @@ fn lines(job: u64, task: &TaskDoc, attempt: &AttemptDoc, written: &Written) -> V
     // Quotes, because brackets are patterns in a shell.
     let quote = if attempt.index.is_some() { "'" } else { "" };
     let id = format!("{quote}{name}{quote}");
-    let contract =
-        cause.strip_prefix("contract(output: ").and_then(muster_model::artifacts::contract::violation_of);
-    let rejected = contract.map(|(output, _)| {
+    let rejected = subject.as_ref().filter(|_| kind == CauseKind::Contract).map(|output| {
         format!(
             "the output is kept as rejected; `muster artifact get {quote}{name}.{output}{quote}` fetches it"
         )
     });
     let rank = attempt.failed_rank.filter(|_| attempt.ranks.len() > 1);
     let rank = rank.map_or_else(String::new, |rank| format!(" --rank {rank}"));
-    let saved = attempt.checkpoint_step.or(attempt.resumed_step);
-    let remedy = with_new_limit(&job.to_string(), &text, saved)
-        .or_else(|| saved.and_then(|step| continuing(&job.to_string(), cause, step)));
-    let hint = remedy.or(rejected).or_else(|| super::remedy::remedy(cause, worker)).unwrap_or_else(|| {
-        if !written.stderr.is_empty() {
-            format!("`muster logs {id}{rank} --stderr` prints its whole stderr")
-        } else if written.has_stdout && !cause.starts_with("contract(") {
-            format!("`muster logs {id}{rank}` prints its output")
-        } else {
-            format!("`muster show {job}` lists its tasks and events")
-        }
-    });
+    let hint = attempt
+        .rerun_hint(job)
+        .or(rejected)
+        .or_else(|| super::remedy::remedy(attempt, task.image.is_some()))
+        .unwrap_or_else(|| {
+            if !written.stderr.is_empty() {
+                format!("`muster logs {id}{rank} --stderr` prints its whole stderr")
+            } else if written.has_stdout && kind != CauseKind::OutputUnstored {
+                format!("`muster logs {id}{rank}` prints its output")
+            } else {
+                format!("`muster show {job}` lists its tasks and events")
+            }
+        });
     lines.push(format!("hint: {hint}"));
     lines
 }
 
-/// The next step for a task that ran out of memory or time, and whose limit was updated since. `text` is the
-/// sentence about its end, and `step` that of its checkpoint.
-pub fn with_new_limit(job: &str, text: &str, step: Option<u64>) -> Option<String> {
-    text.contains(LIMIT_IS_NOW).then(|| {
-        let what =
-            step.map_or_else(|| "runs it again".to_owned(), |step| format!("continues from step {step}"));
-        format!("`muster rerun {job} --failed` {what} with the new limit")
-    })
-}
-
-/// The next step for a task that ran out of memory or time after it had committed a checkpoint. A new job
-/// would repeat its work.
-pub fn continuing(job: &str, cause: &str, step: u64) -> Option<String> {
-    let limit = match cause {
-        "oom" => "memory",
-        "timeout" => "time limit",
-        _ => return None,
-    };
-    Some(format!(
-        "`muster rerun {job} --failed` continues from step {step}, with the same {limit}; a job that is \
-         submitted again starts from the beginning"
-    ))
-}
-
-/// The cause as a sentence. Members of an older version send only its code.
+/// The cause as a sentence.
 pub fn cause(attempt: &AttemptDoc) -> String {
-    attempt.cause_text.clone().or_else(|| attempt.cause.clone()).unwrap_or_default()
+    attempt.cause_text.clone().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -279,7 +248,12 @@ mod tests {
     #[test]
     fn failed_deployment_has_the_reason_of_the_rollback() {
         let reason = Some("service a: revision 2 was rolled back: slow".to_owned());
-        let task = TaskDoc { name: "s".into(), state: "failed".into(), reason, ..TaskDoc::default() };
+        let task = TaskDoc {
+            name: "s".into(),
+            cause_kind: Some(CauseKind::NotDeployed),
+            reason,
+            ..TaskDoc::default()
+        };
         let line = "task \"s\" failed: service a: revision 2 was rolled back: slow";
         assert_eq!(failed_deployment(&task).as_deref(), Some(line));
     }
@@ -484,7 +458,12 @@ mod tests {
 
     #[test]
     fn shipped_program_without_a_path_gets_a_hint() {
-        let hint = |program: &str| shipped_program_hint(&format!("launch(program \"{program}\" not found)"));
+        let hint = |program: &str| {
+            shipped_program_hint(&AttemptDoc {
+                cause: Some(format!("launch(program \"{program}\" not found)")),
+                ..AttemptDoc::default()
+            })
+        };
         assert!(hint("t.sh").unwrap().ends_with("write `./t.sh`"));
         for program in ["./t.sh", "cd", "echo a"] {
             assert_eq!(hint(program), None, "{program}");

@@ -15,7 +15,7 @@ pub fn keep_failed(task: &mut TaskDoc) {
     let keep: Vec<bool> = (0..task.attempts.len())
         .map(|n| {
             let attempt = &task.attempts[n];
-            // Members of an older version do not list the failed indices.
+
             let is_listed = failed.is_empty() || attempt.index.is_none_or(|index| failed.contains(&index));
             has_failed && is_listed && attempt.state == "failed" && is_last(&task.attempts, n)
         })

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 const LAST: &str = "last";
 /// States of jobs that have not ended.
 const LIVE: [&str; 3] = ["pending", "running", "held"];
-/// Number of jobs that are searched if a member of an older version ignores the name.
+/// Number of jobs that are searched for one that is no replica.
 const SEARCHED: u32 = 1_000;
 /// Maximum number of jobs in an error.
 const LISTED: usize = 10;
@@ -160,7 +160,7 @@ pub fn service_of<'a>(name: &str, labels: &'a BTreeMap<String, String>) -> Optio
     labels.get("service").filter(|_| name.ends_with(&format!("-r{revision}")))
 }
 
-/// The newest job that matches the request. Members of an older version ignore the name. Without a name, replicas
+/// The newest job that matches the request.  Without a name, replicas
 /// do not count, because the user has not submitted them.
 async fn first(client: &mut Client, mut request: ListJobsRequest) -> Result<Option<JobSummary>, Failure> {
     for limit in [1, SEARCHED] {

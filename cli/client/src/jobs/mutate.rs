@@ -6,14 +6,10 @@ use crate::failure::{Done, Failure, REFUSED, UNREACHABLE};
 use crate::global::Global;
 use crate::output::{self, OutputArgs};
 use crate::{Api, Client, context, request_id, user};
-use muster_documents::JobsDoc;
-use muster_proto::api::{ChangeRequest, ListJobsRequest, Mutation, MutationReply, Selection};
+use muster_proto::api::{ChangeRequest, Mutation, MutationReply, Selection};
 use muster_proto::convert::{BadTarget, TargetName};
 use std::io::IsTerminal;
 use tonic::{Response, Status};
-
-/// Jobs in one page of a list.
-const PAGE: u32 = 1_000;
 
 /// The four verbs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,14 +39,6 @@ impl Verb {
             Self::Hold => api.hold(request).await,
             Self::Release => api.release(request).await,
             Self::Rerun => api.rerun(request).await,
-        }
-    }
-
-    /// Whether a job in this state can be selected.
-    fn can_change(self, state: &str) -> bool {
-        match self {
-            Self::Rerun => matches!(state, "failed" | "cancelled"),
-            _ => matches!(state, "pending" | "running" | "held"),
         }
     }
 }
@@ -161,21 +149,7 @@ pub async fn mutate(mut args: MutateArgs, global: &Global, verb: Verb) -> Done {
             args.select.confirm(verb, global)?;
         }
         let mut client = Client::new(global)?;
-        match many(&mut client, verb, &args.ids, selection.as_ref(), &request).await {
-            // Version 0.1.0 of the server has only calls for single targets.
-            Err(failure) if failure.code == "UNSUPPORTED" => {
-                let ids = match &selection {
-                    Some(selection) => selected(&mut client, verb, selection).await?,
-                    None => args.ids,
-                };
-                let mut outcomes = Vec::with_capacity(ids.len());
-                for id in ids {
-                    outcomes.push(one(&mut client, verb, &id, format!("{request}:{id}")).await?);
-                }
-                outcomes
-            }
-            outcomes => outcomes?,
-        }
+        many(&mut client, verb, &args.ids, selection.as_ref(), &request).await?
     };
     report(verb, outcomes, args.output.is_json())
 }
@@ -221,29 +195,6 @@ async fn one(client: &mut Client, verb: Verb, id: &str, request_id: String) -> R
 
 fn concerns_target(code: &str) -> bool {
     code == "WRONG_STATE" || code.ends_with("NOT_FOUND")
-}
-
-/// The jobs that match the selection, from the lists of a server that cannot select jobs itself.
-async fn selected(client: &mut Client, verb: Verb, selection: &Selection) -> Result<Vec<String>, Failure> {
-    let mut request = ListJobsRequest {
-        states: selection.states.clone(),
-        queue: selection.queue.clone(),
-        user: selection.user.clone(),
-        labels: selection.labels.clone(),
-        limit: PAGE,
-        ..ListJobsRequest::default()
-    };
-    let mut ids = Vec::new();
-    loop {
-        let (_, page) = client.document::<JobsDoc>(async |api| api.list_jobs(request.clone()).await).await?;
-        let Some(last) = page.jobs.last().map(|job| job.id) else { break };
-        let wanted = page.jobs.iter().filter(|job| {
-            verb.can_change(&job.state) && (selection.name.is_empty() || job.name == selection.name)
-        });
-        ids.extend(wanted.map(|job| job.id.to_string()));
-        request.before = last;
-    }
-    Ok(ids)
 }
 
 /// Parses the name of a job, task or index.

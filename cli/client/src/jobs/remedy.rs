@@ -1,6 +1,8 @@
 //! The next step after a failure, where its cause alone decides it.
 
 use super::interpreter;
+use muster_documents::AttemptDoc;
+use muster_model::jobs::cause_kind::CauseKind;
 use std::path::Path;
 
 /// Commands that only a shell has. Some systems also have a program with the name, which then runs.
@@ -9,50 +11,46 @@ const SHELL_COMMANDS: [&str; 28] = [
     "fg", "for", "if", "local", "read", "return", "set", "shift", "source", "trap", "ulimit", "umask",
     "unset", "until", "while",
 ];
+/// Characters that show that a program's name is a command for a shell.
+const OF_SHELL: [char; 7] = [' ', ';', '|', '&', '<', '>', '$'];
 
-/// What to change after this cause. `None` if the output of the program tells more.
-pub(crate) fn remedy(cause: &str, worker: &str) -> Option<String> {
-    let program = |end: &str| cause.strip_prefix("launch(program \"")?.strip_suffix(end);
-    if is_shell_command(cause) {
-        return Some("the command is executed without a shell; use `sh -c '…'`".to_owned());
+/// What to change after this attempt. `None` if the output of the program tells more.
+pub(crate) fn remedy(attempt: &AttemptDoc, has_container: bool) -> Option<String> {
+    match attempt.kind() {
+        (CauseKind::Program, Some(program)) => {
+            Some(not_found(&program, attempt.failed_on().unwrap_or_default()))
+        }
+        (CauseKind::NotExecutable, Some(program)) if has_container && !is_relative(&program) => {
+            Some(format!(
+                "make it executable in the image or mount, or name its interpreter, as in `{} {program}`",
+                interpreter::of(&program)
+            ))
+        }
+        (CauseKind::NotExecutable, Some(program)) => Some(not_executable(&program)),
+        (kind, _) => kind.meaning().hint.map(str::to_owned),
     }
-    if let Some(builtin) = program("\" not found)").filter(|program| SHELL_COMMANDS.contains(program)) {
-        return Some(format!("`{builtin}` is a command of the shell; use `sh -c '{builtin} …'`"));
-    }
-    if let Some(hint) = program("\" not found)").and_then(misplaced) {
-        return Some(hint);
-    }
-    if program("\" not found)").is_some_and(|program| program.contains('/') && !program.starts_with('/')) {
-        return Some(
-            "the command starts in an empty directory; `--workdir .` (`workdir: .` in a job file) sends your \
-             files"
-                .to_owned(),
-        );
-    }
-    if program("\" not found)").is_some() {
+}
+
+fn not_found(program: &str, worker: &str) -> String {
+    if program.contains(OF_SHELL) {
+        "the command is executed without a shell; use `sh -c '…'`".to_owned()
+    } else if SHELL_COMMANDS.contains(&program) {
+        format!("`{program}` is a command of the shell; use `sh -c '{program} …'`")
+    } else if let Some(hint) = misplaced(program) {
+        hint
+    } else if is_relative(program) {
+        "the command starts in an empty directory; `--workdir .` (`workdir: .` in a job file) sends your \
+         files"
+            .to_owned()
+    } else {
         let worker = if worker.is_empty() { "the worker" } else { worker };
-        let path = if searched_program(cause).is_some() { " and the task's PATH" } else { "" };
-        return Some(format!("check the spelling{path}, or install the program on {worker}"));
+        let path = if program.contains('/') { "" } else { " and the task's PATH" };
+        format!("check the spelling{path}, or install the program on {worker}")
     }
-    if let Some(program) = program("\" is not executable)") {
-        return Some(not_executable(program));
-    }
-    if let Some(program) = program("\" is not executable in the container)") {
-        let interpreter = interpreter::of(program);
-        return Some(format!(
-            "make it executable in the image or mount, or name its interpreter, as in `{interpreter} {program}`"
-        ));
-    }
-    // An output that was written but not stored has a reason after its name.
-    let output = cause.strip_prefix("contract(output: ").and_then(|text| text.strip_suffix(')'));
-    if output.is_some_and(|output| !output.contains(": ")) {
-        return Some("write the file to $MUSTER_OUTPUT_DIR, not to the current directory".to_owned());
-    }
-    match cause {
-        "oom" => Some("raise its memory (`--memory` or `resources.memory`)".to_owned()),
-        "timeout" => Some("raise its time limit (`--time` or `timeout`)".to_owned()),
-        _ => None,
-    }
+}
+
+fn is_relative(program: &str) -> bool {
+    program.contains('/') && !program.starts_with('/')
 }
 
 /// The next step if the first word of a command is an option or sets a variable.
@@ -83,8 +81,8 @@ fn not_executable(program: &str) -> String {
 }
 
 /// The hint for a job that replaces `PATH`, and whose program is not in it.
-pub(crate) fn own_path_hint(cause: &str) -> Option<String> {
-    let program = searched_program(cause)?;
+pub(crate) fn own_path_hint(attempt: &AttemptDoc) -> Option<String> {
+    let program = searched_program(attempt)?;
     Some(format!(
         "hint: `{program}` is not in the PATH of --env, which replaces that of the worker; add its \
          directory, or give its whole path"
@@ -93,20 +91,13 @@ pub(crate) fn own_path_hint(cause: &str) -> Option<String> {
 
 /// The hint for a job with a `workdir` whose program was searched only in `PATH`. The files of the job are
 /// not known here.
-pub(crate) fn shipped_program_hint(cause: &str) -> Option<String> {
-    let program = searched_program(cause)?;
+pub(crate) fn shipped_program_hint(attempt: &AttemptDoc) -> Option<String> {
+    let program = searched_program(attempt)?;
     Some(format!("hint: if `{program}` is a file in the working directory, write `./{program}`"))
 }
 
 /// The program that was searched in `PATH` and not found.
-fn searched_program(cause: &str) -> Option<&str> {
-    let program = cause.strip_prefix("launch(program \"")?.strip_suffix("\" not found)")?;
-    let is_name = !program.contains('/') && !is_shell_command(cause) && !SHELL_COMMANDS.contains(&program);
-    is_name.then_some(program)
-}
-
-/// Whether the cause is a program that was not found because its name is a command for a shell.
-fn is_shell_command(cause: &str) -> bool {
-    let program = cause.strip_prefix("launch(program \"").and_then(|text| text.strip_suffix("\" not found)"));
-    program.is_some_and(|program| program.contains([' ', ';', '|', '&', '<', '>', '$']))
+fn searched_program(attempt: &AttemptDoc) -> Option<String> {
+    let (CauseKind::Program, program) = attempt.kind() else { return None };
+    program.filter(|it| !it.contains('/') && !it.contains(OF_SHELL) && !SHELL_COMMANDS.contains(&it.as_str()))
 }

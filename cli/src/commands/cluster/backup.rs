@@ -224,7 +224,7 @@ fn read_rows(partial: &Path, member: u64) -> Result<(), Failure> {
     })
 }
 
-/// Tells the cluster when its last backup was written. Members of version 0.1.0 do not record it.
+/// Tells the cluster when its last backup was written.
 async fn confirm(client: &mut Client, verified: &Verified) {
     let request = ConfirmBackupRequest {
         last_applied: verified.head.index,
@@ -233,9 +233,7 @@ async fn confirm(client: &mut Client, verified: &Verified) {
         user: user(),
     };
     let confirmed = client.call(async |api| api.confirm_backup(request.clone()).await).await;
-    if let Err(failure) = confirmed
-        && failure.code != "UNSUPPORTED"
-    {
+    if let Err(failure) = confirmed {
         output::talk(&format!(
             "warning: `muster cluster status` does not show this backup: {}",
             failure.message

@@ -111,7 +111,7 @@ async fn ask(client: &mut Client, member: &MemberDoc) -> Result<Asked, Failure> 
     let started_ms = before.as_deref().and_then(|at| parse_rfc3339(at).ok()?.try_into().ok());
     let request = RestartMemberRequest { member: id, started_ms, user: user() };
     let asked = client.call(async |api| api.restart_member(request.clone()).await).await;
-    asked.map_err(|failure| by_hand(failure, member))?;
+    asked?;
     Ok(Asked { before, end, begun })
 }
 
@@ -133,19 +133,6 @@ fn chosen(cluster: &ClusterDoc, ids: &[u64]) -> Result<Vec<MemberDoc>, Failure> 
     }
     let is_chosen = |member: &&MemberDoc| ids.is_empty() || ids.contains(&member.id);
     Ok(order(cluster).into_iter().filter(is_chosen).cloned().collect())
-}
-
-/// Adds the next step for members that cannot restart themselves.
-fn by_hand(failure: Failure, member: &MemberDoc) -> Failure {
-    if failure.code != "UNSUPPORTED" {
-        return failure;
-    }
-    let message =
-        format!("member {} ({}) runs a version that cannot restart itself", member.id, member.address);
-    Failure::new("UNSUPPORTED", message).hint(
-        "restart the members on their machines, in the order of `muster cluster restart-order`, with `muster \
-         cluster wait --healthy` after each one",
-    )
 }
 
 /// Adds the members that have not restarted to the failure of one of them.

@@ -10,7 +10,6 @@ use muster_client::output::plural::plural;
 use muster_client::output::{self, OutputArgs};
 use muster_documents::{ClusterDoc, WorkerDoc};
 use muster_model::values::duration::Millis;
-use muster_model::version::FIRST;
 use serde_json::json;
 
 /// Waits until the cluster has the given state.
@@ -58,7 +57,7 @@ impl Args {
             all.extend(self.members.and_then(|wanted| too_few("members vote", votes(cluster), wanted)));
             if let Some(wanted) = self.workers.filter(|_| all.is_empty()) {
                 let workers = selection::current(client).await?;
-                let count = workers.iter().filter(|worker| is_ready(worker, cluster)).count();
+                let count = workers.iter().filter(|worker| is_ready(worker)).count();
                 all.extend(too_few("workers are ready and send heartbeats", count, wanted));
                 ready = Some(count);
             }
@@ -81,10 +80,9 @@ fn votes(cluster: &ClusterDoc) -> usize {
 }
 
 /// A worker keeps its state for some seconds after its end, also through a restart of the members. So the leader
-/// must have heard it. Members of the first version do not tell that.
-fn is_ready(worker: &WorkerDoc, cluster: &ClusterDoc) -> bool {
-    let is_heard = worker.heartbeat_seconds.is_some() || cluster.cluster_version <= FIRST.0;
-    is_heard && list::shown_state(worker) == "ready"
+/// must have heard it.
+fn is_ready(worker: &WorkerDoc) -> bool {
+    worker.heartbeat_seconds.is_some() && list::shown_state(worker) == "ready"
 }
 
 /// For example `2 of 3 members vote`. `None` if there are enough.
@@ -104,11 +102,10 @@ mod tests {
 
     #[test]
     fn cluster_wait_counts_only_workers_that_the_leader_hears() {
-        let counts = |heartbeat_seconds, cluster_version| {
+        let counts = |heartbeat_seconds| {
             let worker = WorkerDoc { state: "ready".into(), heartbeat_seconds, ..WorkerDoc::default() };
-            is_ready(&worker, &ClusterDoc { cluster_version, ..ClusterDoc::default() })
+            is_ready(&worker)
         };
-        assert!(counts(Some(0.5), 2) && counts(None, 1));
-        assert!(!counts(None, 2) && !counts(Some(9.0), 2));
+        assert!(counts(Some(0.5)) && !counts(None) && !counts(Some(9.0)));
     }
 }

@@ -4,26 +4,21 @@ use super::estimate;
 use muster_client::Client;
 use muster_client::failure::{DONE, Done};
 use muster_client::global::Global;
-use muster_client::jobs::cause::{continuing, with_new_limit};
-use muster_client::jobs::failed::{failed_line, keep_part};
 use muster_client::jobs::job_name::resolve;
-use muster_client::jobs::job_page::fetch;
 use muster_client::jobs::mutate::target;
 use muster_client::jobs::waiting::line;
 use muster_client::output::plural::plural;
 use muster_client::output::visible::visible;
 use muster_client::output::zone::{localized, stamp};
 use muster_client::output::{self, OutputArgs};
-use muster_documents::{EndDoc, ExplainDoc, JobDoc, RunningDoc, TaskDoc, TaskExplainDoc};
-use muster_proto::api::{ExplainAtRequest, GetRequest, JobPageRequest};
+use muster_documents::{EndDoc, ExplainDoc, RunningDoc, TaskExplainDoc};
+use muster_proto::api::{ExplainAtRequest, GetRequest};
 use std::fmt::Write;
 
 /// Maximum number of running attempts in the text; `--output json` has up to 20.
 const RUNNING_LINES: usize = 5;
 /// Maximum number of ranges of indices with one cause; `--output json` has all.
 const RANGES_MAX: usize = 10;
-/// Maximum number of tasks whose end without an attempt is explained.
-const REASONS_MAX: u32 = 5;
 
 /// Explains why a job, a task or an index waits or failed.
 ///
@@ -61,56 +56,14 @@ impl Args {
             output::document(&json)?;
         } else {
             output::data(&text(&doc))?;
-            if let Some(line) = other_failures(&mut client, &doc).await {
-                output::data(&line)?;
-            }
-            for line in ends_without_attempt(&mut client, &doc).await {
-                output::data(&line)?;
-            }
         }
         Ok(DONE)
     }
 }
 
-/// Names the failed tasks and indices if the explanation lacks some. `None` if it has all, or the request
-/// fails.
-async fn other_failures(client: &mut Client, doc: &ExplainDoc) -> Option<String> {
-    if doc.ends.is_empty() || doc.id.contains('[') {
-        return None;
-    }
-    let request = JobPageRequest { id: doc.id.clone(), failed: true, ..JobPageRequest::default() };
-    let mut job = fetch(client, &request).await.ok()?.job;
-    keep_part(&mut job, &target(&doc.id).ok()?);
-    // Members of an older version do not list the indices.
-    let explained: usize = doc.ends.iter().map(|end| end.indices.len().max(1)).sum();
-    failed_line(&job).filter(|_| job.counts.failed > explained as u64)
-}
-
-/// Why tasks ended that had no attempt, such as a deployment that was rolled back. Empty if the request fails.
-async fn ends_without_attempt(client: &mut Client, doc: &ExplainDoc) -> Vec<String> {
-    let state = doc.part_state.as_ref().unwrap_or(&doc.state);
-    if !doc.ends.is_empty() || !matches!(state.as_str(), "failed" | "cancelled") {
-        return Vec::new();
-    }
-    let request = JobPageRequest {
-        id: doc.id.clone(),
-        states: vec![state.clone()],
-        limit: REASONS_MAX,
-        ..JobPageRequest::default()
-    };
-    fetch(client, &request).await.map(|page| reasons(&page.job)).unwrap_or_default()
-}
-
-fn reasons(job: &JobDoc) -> Vec<String> {
-    let line = |task: &TaskDoc| {
-        Some(format!("{}.{}: {}", job.id, task.name, visible(&localized(task.reason.as_ref()?))))
-    };
-    job.tasks.iter().filter_map(line).collect()
-}
-
 fn text(doc: &ExplainDoc) -> String {
     let job = doc.id.split('.').next().unwrap_or_default();
-    // Members of an older version give only the state of the job, whatever part was asked for.
+
     let (what, state) = match &doc.part_state {
         Some(state) => (doc.id.clone(), state.as_str()),
         None if is_between_attempts(doc) => (format!("job {job}"), "waiting"),
@@ -126,13 +79,18 @@ fn text(doc: &ExplainDoc) -> String {
     for end in &doc.ends {
         let _ = writeln!(out, "{}: {}", subject(end), visible(&end.text));
     }
+    for end in &doc.ends_without_attempt {
+        let _ = writeln!(out, "{job}.{}: {}", end.task, visible(&localized(&end.reason)));
+    }
+    if let Some(more) = doc.more_failed {
+        let _ = writeln!(out, "{more} more failed; `muster show {job} --failed` lists them");
+    }
+    // One next step for each kind of cause.
     let mut hinted = Vec::new();
     for end in &doc.ends {
-        // One next step for each kind of cause.
-        let kind = end.cause.split('(').next();
-        if !hinted.contains(&kind) {
-            let _ = writeln!(out, "hint: {}", next_step(end));
-            hinted.push(kind);
+        if let Some(hint) = end.hint.as_ref().filter(|_| !hinted.contains(&end.cause_kind)) {
+            let _ = writeln!(out, "hint: {hint}");
+            hinted.push(end.cause_kind);
         }
     }
     let has_ended = matches!(state, "failed" | "succeeded" | "cancelled" | "skipped");
@@ -226,26 +184,6 @@ fn running_line(attempt: &RunningDoc) -> String {
     }
 }
 
-/// What a user does next after this end.
-fn next_step(end: &EndDoc) -> String {
-    let id = end.attempt.split('#').next().unwrap_or_default();
-    let job = id.split('.').next().unwrap_or_default();
-    if let Some(step) = with_new_limit(job, &end.text, end.checkpoint_step) {
-        return step;
-    }
-    if let Some(step) = end.checkpoint_step.and_then(|step| continuing(job, &end.cause, step)) {
-        return step;
-    }
-    // Brackets are patterns in a shell.
-    let id = if id.contains('[') { format!("'{id}'") } else { id.to_owned() };
-    match end.cause.split('(').next() {
-        Some("exit" | "signal") => format!("muster logs {id} --stderr"),
-        Some("oom") => "raise `resources.memory` (`--memory`)".to_owned(),
-        Some("timeout") if end.cause == "timeout" => "raise `timeout` (`--time`)".to_owned(),
-        _ => format!("muster show {id}"),
-    }
-}
-
 /// The lines of a waiting task. `verb` stands before its state.
 pub(super) fn of_task(out: &mut String, task: &TaskExplainDoc, verb: &str) {
     // The name of the state `ready` suggests that the task is about to start.
@@ -289,6 +227,7 @@ pub(super) fn of_task(out: &mut String, task: &TaskExplainDoc, verb: &str) {
 mod tests {
     use super::*;
     use muster_documents::BlockerDoc;
+    use muster_model::compat::kind_of_cause;
 
     #[test]
     fn explain_shows_blockers_and_hint_of_a_waiting_task() {
@@ -333,7 +272,8 @@ no estimated start time
     fn explain_gives_the_cause_of_a_failed_job_and_the_next_step() {
         let end = |attempt: &str, cause: &str, text: &str| EndDoc {
             attempt: attempt.into(),
-            cause: cause.into(),
+            cause_kind: Some(kind_of_cause(cause).0),
+            hint: Some(format!("for {cause}")),
             text: text.into(),
             ..EndDoc::default()
         };
@@ -346,24 +286,10 @@ no estimated start time
         let expected = "\
 job 4 failed
 4.prepare#1: exited with code 1
-hint: muster logs 4.prepare --stderr
+hint: for exit(1)
 ";
         assert_eq!(text(&doc), expected);
-        for (cause, hint) in [
-            ("signal(9)", "muster logs '4.fit[7]' --stderr"),
-            ("oom", "raise `resources.memory` (`--memory`)"),
-            ("timeout", "raise `timeout` (`--time`)"),
-            ("timeout(idle)", "muster show '4.fit[7]'"),
-        ] {
-            assert_eq!(next_step(&end("4.fit[7]#2", cause, "")), hint, "{cause}");
-        }
-        let saved = EndDoc { checkpoint_step: Some(35), ..end("4.fit[7]#2", "oom", "") };
-        assert!(next_step(&saved).starts_with("`muster rerun 4 --failed` continues from step 35"));
-        let updated = EndDoc { text: "ran out of memory; the limit is now 8 GiB".into(), ..saved };
-        assert_eq!(
-            next_step(&updated),
-            "`muster rerun 4 --failed` continues from step 35 with the new limit"
-        );
+
         let why =
             BlockerDoc { reason: "it needs w to succeed, and w failed".into(), ..BlockerDoc::default() };
         let skipped = TaskExplainDoc {
@@ -384,7 +310,8 @@ hint: muster logs 4.prepare --stderr
     fn explain_has_a_line_for_each_cause_with_its_indices() {
         let end = |attempt: &str, cause: &str, text: &str, indices: &[u32]| EndDoc {
             attempt: attempt.into(),
-            cause: cause.into(),
+            cause_kind: Some(kind_of_cause(cause).0),
+            hint: Some(format!("for {cause}")),
             text: text.into(),
             indices: indices.to_vec(),
             ..EndDoc::default()
@@ -400,8 +327,8 @@ job 4 failed
 4.prep#1: exited with code 1
 4.fit, 4 indices (3-5, 9): exited with code 3
 4.fit[7]#2: ran out of memory
-hint: muster logs 4.prep --stderr
-hint: raise `resources.memory` (`--memory`)
+hint: for exit(1)
+hint: for oom
 ";
         assert_eq!(text(&doc), expected);
     }

@@ -103,7 +103,7 @@ struct List {
     /// The pages as received.
     pages: Vec<String>,
     jobs: JobsDoc,
-    /// Whether older jobs match that are not listed. Members of an older version do not count them.
+    /// Whether older jobs match that are not listed.
     is_cut: bool,
     /// Whether `jobs` lacks jobs of the pages.
     is_filtered: bool,
@@ -193,8 +193,7 @@ async fn fetch(
             break;
         }
         request.before = last;
-        // A member of an older version ignores the name.
-        page.jobs.retain(|job| request.name.is_empty() || job.name == request.name);
+
         if is_plain && page.jobs.iter().any(is_ended_replica) {
             list.lacks_replicas = true;
             page.jobs.retain(|job| !is_ended_replica(job));

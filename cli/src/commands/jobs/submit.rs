@@ -98,7 +98,7 @@ impl Args {
             let hold = self.hold || matches!(&source, Source::File(job) if job.hold);
             let services: Vec<String> = match &source {
                 Source::File(job) => {
-                    job.spec.commons.iter().filter_map(|it| Some(it.service()?.name)).collect()
+                    job.spec.commons.iter().filter_map(|it| Some(it.service()?.name.clone())).collect()
                 }
                 Source::Definition(_) => Vec::new(),
             };
@@ -108,23 +108,12 @@ impl Args {
                         .await?;
                     continue;
                 }
-                Source::File(mut job) => {
+                Source::File(job) => {
                     job.print_warnings();
                     let times = keeps_times(self.request_id.as_deref());
                     let (text, workdir) = ship_job(&mut client, &job, &id, times).await?;
                     let how = submit::How { hold, no_cache: self.no_cache };
-                    match submit::submit(&mut client, &text, workdir, &id, how, false).await {
-                        Ok(reply) => Ok(reply),
-                        Err(refusal) => match job.make_plain(refusal) {
-                            Ok(()) => {
-                                job.print_warnings();
-                                // Without a directory to ship, the blob was the environment of the batch job.
-                                let workdir = workdir.filter(|_| job.workdir.is_some());
-                                submit::submit(&mut client, &job.json, workdir, &id, how, false).await
-                            }
-                            Err(failure) => Err(failure),
-                        },
-                    }
+                    submit::submit(&mut client, &text, workdir, &id, how, false).await
                 }
                 Source::Definition(request) => {
                     put::submit(&mut client, SubmitDefinitionRequest { request_id: id.clone(), ..request })

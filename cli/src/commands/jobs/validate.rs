@@ -6,7 +6,6 @@ use muster_client::output::plural::plural;
 use muster_client::output::table::Table;
 use muster_client::output::{self, OutputArgs};
 use muster_documents::BatchDoc;
-use muster_model::jobs::batch::Batch;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon, TaskSpec};
 use muster_model::jobs::warning::SpecWarning;
 use muster_model::values::duration::Millis;
@@ -53,7 +52,7 @@ impl Args {
 /// The features of a Slurm cluster exist here only if workers were given them as labels, and this command asks no
 /// cluster.
 fn unchecked_features(spec: &JobSpec) -> Option<SpecWarning> {
-    let features = Batch::of(spec)?.constraint?;
+    let features = spec.batch.clone()?.constraint?;
     let message = format!(
         "#SBATCH --constraint={features} is not checked here: the job needs workers that have these features as \
          labels or as their GPU model"
@@ -84,7 +83,7 @@ fn document(job: &Loaded) -> Value {
 
 /// The job as it was read. Sizes are in bytes, and resources are those of one worker.
 fn resolved(spec: &JobSpec) -> Value {
-    let batch = Batch::of(spec).unwrap_or_default();
+    let batch = spec.batch.clone().unwrap_or_default();
     let task = |task: &TaskSpec| {
         let (common, asked) = (spec.common(task), request(task, spec.common(task)));
         let whole = |number: &Value| {
@@ -105,13 +104,13 @@ fn resolved(spec: &JobSpec) -> Value {
                 "all_memory": batch.all_memory,
             },
             "timeout": whole(&asked["timeout_seconds"]),
-            "directory": spec.directory(),
+            "directory": spec.directory.clone(),
             "array": array,
             "constraints": common.constraints,
         })
     };
     let tasks: Vec<Value> = spec.tasks.iter().map(task).collect();
-    json!({"name": spec.name, "queue": spec.queue, "after": spec.after(), "slurm": BatchDoc::of(spec), "tasks": tasks})
+    json!({"name": spec.name, "queue": spec.queue, "after": spec.after.clone(), "slurm": BatchDoc::of(spec), "tasks": tasks})
 }
 
 /// What one index of a task gets: sizes in bytes, times in seconds, `null` without a limit.
@@ -143,7 +142,7 @@ fn summary(job: &Loaded) -> String {
     let spec = &job.spec;
     let mut table =
         Table::new(&["TASK", ">CPUS", ">MEMORY", "GPUS", ">TIME LIMIT", ">INDICES", ">WORKERS", "QUEUE"]);
-    let batch = Batch::of(spec).unwrap_or_default();
+    let batch = spec.batch.clone().unwrap_or_default();
     for task in spec.tasks.iter().take(ROWS_MAX) {
         let common = spec.common(task);
         let memory = common.resources.memory;
@@ -164,7 +163,7 @@ fn summary(job: &Loaded) -> String {
             common.resources.gpus.as_ref().map(gpus).unwrap_or_default(),
             match common.timeout_ms {
                 Some(ms) => Millis(ms).to_string(),
-                None if common.has_no_end() => "forever".to_owned(),
+                None if common.process.has_no_end => "forever".to_owned(),
                 None => "none".to_owned(),
             },
             task.count().to_string(),
@@ -179,7 +178,7 @@ fn summary(job: &Loaded) -> String {
         more => format!("\n… and {more} more tasks"),
     };
     let hold = if job.hold { ", to be submitted on hold" } else { "" };
-    let directory = spec.directory().map_or_else(String::new, |path| format!("\ndirectory: {path}"));
+    let directory = spec.directory.clone().map_or_else(String::new, |path| format!("\ndirectory: {path}"));
     let output = BatchDoc::of(spec)
         .and_then(|batch| batch.output)
         .map_or_else(String::new, |path| format!("\noutput: {path}"));
@@ -194,7 +193,7 @@ fn service_line(spec: &JobSpec, task: &TaskSpec) -> Option<String> {
     let service = spec.common(task).service()?;
     let (min, max) = (service.scaling.min, service.scaling.max);
     let from = if min < max { format!("{min} to ") } else { String::new() };
-    let canary = service.rollout.canary.map_or_else(String::new, |canary| {
+    let canary = service.rollout.canary.as_ref().map_or_else(String::new, |canary| {
         let kind = if canary.is_shadow { "shadow" } else { "canary" };
         format!(", {kind} with {} % for {}", canary.weight, Millis(canary.for_ms))
     });

@@ -50,7 +50,7 @@ impl Service {
         let filter = AuditFilter { limit: filter.limit.clamp(1, AUDIT_PAGE_MAX), ..filter };
         let history = self.history.clone();
         let read = tokio::task::spawn_blocking(move || audit::list(&history, head, &filter));
-        let (entries, read) = read.await.map_err(|error| ApiError::Stopped(error.to_string()))??;
+        let (entries, read) = read.await??;
         Ok(AuditDoc { entries, last: head.last, read })
     }
 
@@ -63,7 +63,7 @@ impl Service {
         let head = self.forward.read_stored(State::audit_head).await?;
         let history = self.history.clone();
         let found = tokio::task::spawn_blocking(move || audit::before(&history, head, since_ms));
-        Ok(found.await.map_err(|error| ApiError::Stopped(error.to_string()))??)
+        Ok(found.await??)
     }
 
     /// `muster audit list --reads`: the newest reads of output, artifacts and secrets that match, of all members.

@@ -8,9 +8,7 @@ use muster_model::access::identity::{IdentityChange, JoinToken, SharedSecret};
 use muster_model::command::{Command, Request};
 use muster_model::time::Tick;
 use muster_model::values::rfc3339::rfc3339;
-use muster_model::version::MACHINE_IDENTITIES;
 use muster_node::error::ApiError;
-use muster_node::membership::versions;
 use muster_proto::member::{PrepareSecretRequest, TokenUsesRequest};
 use muster_raft::Member;
 use muster_security::authority::Authority;
@@ -38,7 +36,6 @@ impl Service {
         request: Request,
         recovery: &Key,
     ) -> Result<(), ApiError> {
-        versions::require(&self.forward, MACHINE_IDENTITIES).await?;
         let (next, mut tries) = (ClusterSecret::generate(), 1);
         loop {
             self.forward.catch_up().await?;

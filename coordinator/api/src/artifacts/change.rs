@@ -11,9 +11,7 @@ use muster_model::command::{Command, Request};
 use muster_model::reply::Reply;
 use muster_model::values::duration::Millis;
 use muster_model::values::size::Size;
-use muster_model::version::ARTIFACT_CATALOG;
 use muster_node::error::ApiError;
-use muster_node::membership::versions::require;
 
 /// The limits of a collection as users write them.
 #[derive(Debug, Clone, Default)]
@@ -148,7 +146,6 @@ impl Service {
         id: CollectionId,
         change: CatalogChange,
     ) -> Result<ArtifactChangeDoc, ApiError> {
-        require(&self.forward, ARTIFACT_CATALOG).await?;
         let command = Command::ChangeCatalog { request, collection: id.clone(), change: Box::new(change) };
         let mut doc =
             ArtifactChangeDoc { namespace: id.namespace, collection: id.name, ..Default::default() };

@@ -32,7 +32,7 @@ impl Service {
         let mut sources = self.forward.read(|state| Sources::of(state, &namespace));
         sources.jobs.extend(job);
         let built = tokio::task::spawn_blocking(move || sources.lineage(&root));
-        let mut doc = built.await.map_err(|error| ApiError::Stopped(error.to_string()))?;
+        let mut doc = built.await?;
         self.forward.read(|state| describe(state, &namespace, &mut doc.nodes));
         Ok(LineageDoc { namespace, ..doc })
     }

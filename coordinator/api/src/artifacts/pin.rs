@@ -10,9 +10,7 @@ use muster_model::command::Request;
 use muster_model::ids::JobId;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::reply::{Rejection, Reply};
-use muster_model::version::ARTIFACT_CATALOG;
 use muster_node::error::ApiError;
-use muster_node::membership::versions::require;
 use muster_node::store::retention::renew;
 use muster_proto::convert::TargetName;
 use muster_state::State;
@@ -38,7 +36,6 @@ impl Service {
         if !spec.uses_catalog() {
             return Ok(false);
         }
-        require(&self.forward, ARTIFACT_CATALOG).await?;
         self.forward.catch_up().await?;
         let (namespace, mut pins) = self.forward.read(|state| {
             (state.access().namespace_of(&spec.queue).to_owned(), earlier_pins(state, request))
@@ -143,6 +140,7 @@ fn earlier_pins(state: &State, request: &Request) -> Pins {
     let commons = state.job(*job).into_iter().flat_map(|job| &job.spec.commons);
     commons
         .flat_map(TaskCommon::pinned_inputs)
+        .cloned()
         .map(|input| (input.source, (input.reference, input.digest)))
         .collect()
 }

@@ -85,7 +85,7 @@ impl Service {
         let Some(at) = at else { return Ok(doc) };
         let history = self.history.clone();
         let read = tokio::task::spawn_blocking(move || history.all(at.job, Some(at.task), Some(at.index)));
-        let attempts = read.await.map_err(|error| ApiError::Stopped(error.to_string()))??;
+        let attempts = read.await??;
         let rejected = doc.rejected;
         let made_it = |cause: &Cause| {
             if rejected { matches!(cause, Cause::Contract(_)) } else { *cause == Cause::Exit(0) }

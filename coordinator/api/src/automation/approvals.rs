@@ -29,7 +29,7 @@ fn may_answer(state: &State, job: &Job, approval: &Approval) -> bool {
 /// `None` if the task does not wait.
 fn approval_doc(state: &State, (id, no): (JobId, TaskNo), gate: &Gate) -> Option<ApprovalDoc> {
     let job = state.job(id).filter(|job| job.task(no).phase == Phase::Gated)?;
-    let approval = job.common(no).approval()?;
+    let approval = job.common(no).approval.as_deref()?;
     Some(ApprovalDoc {
         job: id.0,
         task: job.spec.task(no)?.name.to_string(),
@@ -37,7 +37,7 @@ fn approval_doc(state: &State, (id, no): (JobId, TaskNo), gate: &Gate) -> Option
         user: job.user.clone(),
         by: approval.by.iter().map(|role| role.as_str().to_owned()).collect(),
         may_answer: may_answer(state, job, &approval),
-        message: approval.message,
+        message: approval.message.clone(),
         since: rfc3339(gate.since.wall.0),
     })
 }
@@ -51,7 +51,7 @@ fn gate_of(state: &State, name: TargetName) -> Result<(JobId, TaskNo, String), A
     let all = (0..).map(TaskNo).take(job.tasks().len());
     let mut found: Vec<TaskNo> = match task {
         Some(no) => vec![no],
-        None => all.filter(|no| job.common(*no).needs_approval()).collect(),
+        None => all.filter(|no| job.common(*no).approval.is_some()).collect(),
     };
     if found.len() > 1 {
         found.retain(|no| job.task(*no).phase == Phase::Gated);
@@ -68,7 +68,7 @@ fn gate_of(state: &State, name: TargetName) -> Result<(JobId, TaskNo, String), A
             return Err(Rejection::Unchangeable { why, hint }.into());
         }
     };
-    match job.common(no).approval().filter(|approval| !may_answer(state, job, approval)) {
+    match job.common(no).approval.as_deref().filter(|approval| !may_answer(state, job, approval)) {
         Some(approval) => Err(forbidden(format!("the role {}", approval.roles()))),
         None => Ok((id, no, name(no))),
     }

@@ -8,14 +8,11 @@ use muster_job_file::{NotifyFile, SpecError};
 use muster_model::access::grants::{Author, DEFAULT_NAMESPACE, FIRST_USER, Grant, Role};
 use muster_model::automation::notify::{Delivery, Message, NotifyChange, Subscriber, Subscription};
 use muster_model::command::{Command, Request};
-use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
-use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_model::jobs::job_spec::JobSpec;
 use muster_model::jobs::warning::SpecWarning;
 use muster_model::values::name::is_name;
 use muster_model::values::rfc3339::rfc3339;
-use muster_model::version::NOTIFICATIONS;
 use muster_node::error::ApiError;
-use muster_node::membership::versions::require;
 use muster_node::notify::signing_key;
 use muster_security::access::{Forbidden, call};
 use muster_state::State;
@@ -102,7 +99,6 @@ impl Service {
         request: Request,
         change: NotifyChange,
     ) -> Result<u64, ApiError> {
-        require(&self.forward, NOTIFICATIONS).await?;
         let command = Command::ChangeNotify { request: Some(request), change: Box::new(change) };
         Ok(changed(&self.forward.one(command).await?))
     }
@@ -117,40 +113,19 @@ impl Service {
         Ok(())
     }
 
-    /// Checks the notifications and approvals of a new job. Replaces `bytes` if the job changes.
-    pub(crate) async fn admit_notify(
-        &self,
-        spec: &mut JobSpec,
-        bytes: &mut SpecBytes,
-    ) -> Result<Option<SpecWarning>, ApiError> {
-        if spec.commons.iter().any(TaskCommon::needs_approval) || !spec.objectives().is_empty() {
-            require(&self.forward, NOTIFICATIONS).await?;
-        }
-        let (mut subscriptions, mut warning) = (spec.subscriptions(), None);
-        if subscriptions.is_empty() {
-            return Ok(None);
-        }
-        match require(&self.forward, NOTIFICATIONS).await {
-            // The first version accepted the field with a warning too.
-            Err(ApiError::ClusterTooOld { .. }) => {
-                subscriptions.clear();
-                let message = "nothing is sent, because not all members and workers are upgraded".to_owned();
-                warning = Some(SpecWarning { field: "notify".to_owned(), message });
-            }
-            other => other?,
-        }
-        match subscriptions.iter_mut().try_for_each(|one| self.admit_subscription(one)) {
+    /// Checks the notifications of a new job.
+    pub(crate) fn admit_notify(&self, spec: &mut JobSpec) -> Result<Option<SpecWarning>, ApiError> {
+        match spec.subscriptions.iter_mut().try_for_each(|one| self.admit_subscription(one)) {
             // Slurm also runs a script whose mail cannot be sent.
             Err(error) if spec.is_batch() => {
-                subscriptions.clear();
-                let message = format!("--mail-type is ignored: {error}");
-                warning = Some(SpecWarning { field: "notify".to_owned(), message });
+                spec.subscriptions.clear();
+                Ok(Some(SpecWarning {
+                    field: "notify".to_owned(),
+                    message: format!("--mail-type is ignored: {error}"),
+                }))
             }
-            other => other?,
+            other => other.map(|()| None),
         }
-        spec.set_subscriptions(&subscriptions);
-        *bytes = SpecBytes::encode(spec);
-        Ok(warning)
     }
 
     /// `muster notify set`, and without `new`, `muster notify delete`. Without a queue and a user, the

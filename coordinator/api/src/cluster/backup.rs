@@ -6,11 +6,9 @@ use bytes::Bytes;
 use muster_model::cluster_event::{ClusterEventKind as Kind, Happened};
 use muster_model::command::Command;
 use muster_model::values::rfc3339::rfc3339;
-use muster_model::version::CLUSTER_EVENTS;
 use muster_node::backup::{self, Head};
 use muster_node::error::ApiError;
 use muster_raft::Copy;
-use muster_state::State;
 use muster_storage::util::background;
 use muster_storage::util::clock::wall_ms;
 use std::io;
@@ -82,11 +80,9 @@ impl Service {
         user: String,
     ) -> Result<(), ApiError> {
         let request = request(format!("backup-{checksum}"), user)?;
-        // An older member could not read the event.
-        if self.forward.read(State::version) >= CLUSTER_EVENTS {
-            let event = Happened::new(Kind::BackupWritten, last_applied.to_string(), size(bytes));
-            self.forward.propose(vec![Command::RecordEvent { request, event }]).await?;
-        }
+
+        let event = Happened::new(Kind::BackupWritten, last_applied.to_string(), size(bytes));
+        self.forward.propose(vec![Command::RecordEvent { request, event }]).await?;
         Ok(())
     }
 }

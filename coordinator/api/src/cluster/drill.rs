@@ -210,7 +210,10 @@ impl Service {
                     at: wall_ms(),
                     detail: format!("drill by {user}"),
                 };
-                let fault = Some(Order::Sickness(SicknessOrder { worker, event: pack(&event) }));
+                let fault = Some(Order::Sickness(SicknessOrder {
+                    worker,
+                    event: pack(self.forward.format(), &event),
+                }));
                 self.drills.ask_leader(&DrillOrder { user, fault }).await?;
             }
         }

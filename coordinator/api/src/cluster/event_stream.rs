@@ -108,7 +108,7 @@ impl Service {
             })?;
             Ok::<_, std::io::Error>((cluster, jobs))
         });
-        let (cluster, jobs) = read.await.map_err(|error| ApiError::Stopped(error.to_string()))??;
+        let (cluster, jobs) = read.await??;
         if cluster.is_empty() && jobs.is_empty() {
             *at = newest;
             return Ok(vec![(newest, Streamed::Gap)]);

@@ -77,7 +77,7 @@ impl Service {
             })?;
             Ok::<_, std::io::Error>(events)
         });
-        Ok(read.await.map_err(|error| ApiError::Stopped(error.to_string()))??)
+        Ok(read.await??)
     }
 
     /// Waits until there is an event after `last`, or until the deadline.

@@ -6,10 +6,11 @@ use crate::access::{audit, users};
 use crate::guard::Guard;
 use crate::workers::signals::{self, WAIT_MAX};
 use crate::workers::{heartbeats, worker_credentials};
+use muster_format::Format;
 use muster_model::access::identity::{Authority, JoinRole, JoinTokenFault};
 use muster_model::command::Command;
+use muster_model::compat::version::understood_by;
 use muster_model::ids::WorkerId;
-use muster_model::version::understood_by;
 use muster_node::audit::{AuditFilter, record_join};
 use muster_node::error::ApiError;
 use muster_node::forward::Forward;
@@ -111,8 +112,8 @@ impl MemberApi for Members {
         let (from, token_id) = (worker_credentials::address(&call), claims.id.clone());
         let asked = call.into_inner();
         let needed = self.forward.read(State::version);
-        // Version 0.1.0 does not report its version.
-        let program = if asked.version.is_empty() { "0.1.0" } else { asked.version.as_str() };
+        let program = asked.version.as_str();
+        muster_node::compat::versions::check_program(program)?;
         if understood_by(program) < needed {
             return Err(ApiError::MemberTooOld { program: program.to_owned(), needed }.into());
         }
@@ -161,14 +162,17 @@ impl MemberApi for Members {
 
     async fn propose(&self, call: Request<Commands>) -> Result<Response<CommandReplies>, Status> {
         self.gate.member(&call)?;
-        let commands: Vec<Command> = unpack(&call.into_inner().commands).map_err(ApiError::from)?;
+        let commands: Vec<Command> = unpack(&call.get_ref().commands).map_err(ApiError::from)?;
         self.forward.check_room(&commands)?;
         // The follower is about to read what it has proposed.
         self.forward.node().announce_commits();
         match self.forward.propose_here(commands).await {
             Ok(replies) => {
                 let applied = *self.forward.node().applied().borrow();
-                Ok(Response::new(CommandReplies { replies: pack(&replies), applied }))
+                Ok(Response::new(CommandReplies {
+                    replies: pack(Format::of(&call.get_ref().commands), &replies),
+                    applied,
+                }))
             }
             Err(error @ ProposeError::Unknown { .. }) => Err(Status::unavailable(error.to_string())),
             Err(error @ ProposeError::NotLeader { .. }) => {
@@ -249,7 +253,9 @@ impl MemberApi for Members {
     ) -> Result<Response<Self::TelemetryStream>, Status> {
         self.gate.member(&call)?;
         let fresh = self.leader.telemetries().fresh(Instant::now());
-        let parts = fresh.chunks(MEASURED_MAX).map(|part| Ok(TelemetryReply { telemetry: pack(&part) }));
+        let parts = fresh
+            .chunks(MEASURED_MAX)
+            .map(|part| Ok(TelemetryReply { telemetry: pack(self.forward.format(), &part) }));
         Ok(Response::new(tokio_stream::iter(parts.collect::<Vec<_>>())))
     }
 
@@ -268,7 +274,7 @@ impl MemberApi for Members {
     ) -> Result<Response<TaskReservationsReply>, Status> {
         self.gate.member(&call)?;
         let kept = self.leader.task_reservations().await;
-        Ok(Response::new(TaskReservationsReply { reservations: pack(&kept) }))
+        Ok(Response::new(TaskReservationsReply { reservations: pack(self.forward.format(), &kept) }))
     }
 
     async fn gateways(&self, call: Request<Serving>) -> Result<Response<Serving>, Status> {

@@ -82,11 +82,8 @@ impl Service {
             // The new leader records it. Only the list of events would miss it.
             let id = format!("transferred-{:032x}", rand::random::<u128>());
             let what = (ClusterEventKind::LeaderTransferred, done.to);
-            let event =
-                self.forward.read(|state| record::member_event(state, id, &user, what, String::new()));
-            if let Some(event) = event {
-                let _ = self.forward.propose(vec![event]).await;
-            }
+            let event = record::member_event(id, &user, what, String::new());
+            let _ = self.forward.propose(vec![event]).await;
         }
         Ok(done)
     }

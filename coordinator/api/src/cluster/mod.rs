@@ -14,10 +14,9 @@ pub(crate) mod unreachable;
 use crate::service::Service;
 use muster_documents::{ClusterDoc, MemberDoc, NoMajority};
 use muster_model::values::rfc3339::rfc3339;
-use muster_model::version::CURRENT;
+use muster_node::compat::versions::outdated;
 use muster_node::core_machine::CoreMachine;
 use muster_node::membership::standing;
-use muster_node::membership::versions::outdated;
 use muster_proto::member::StandingReply;
 use muster_proto::tls::Fault;
 use muster_raft::{Member, Node, Status};
@@ -43,8 +42,7 @@ impl Service {
         let status = node.status().borrow().clone();
         let asked = status.members.iter().map(async |member| self.standing_of(&status, member).await);
         let (version, backup) = self.forward.read(|state| (state.version(), state.last_backup()));
-        let outdated =
-            async { if version < CURRENT { outdated(&self.forward, CURRENT).await } else { Vec::new() } };
+        let outdated = outdated(&self.forward);
         // Both ask all members, and must not wait for each other if some hang.
         let (asked, outdated) = futures::join!(futures::future::join_all(asked), outdated);
         let (asked, faults): (Vec<Asked>, Vec<Option<String>>) = asked.into_iter().unzip();

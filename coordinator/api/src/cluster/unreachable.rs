@@ -97,11 +97,11 @@ mod tests {
     use super::*;
     use muster_job_file::{Format, load};
     use muster_model::command::{Command, Placement, Request};
+    use muster_model::compat::version::CURRENT;
     use muster_model::ids::{IndexRef, TaskNo, WorkerId};
     use muster_model::jobs::placement::Seat;
     use muster_model::jobs::spec_bytes::SpecBytes;
     use muster_model::time::{Stamp, Wall};
-    use muster_model::version::CURRENT;
     use muster_model::workers::worker::{Incarnation, WorkerSpec};
     use muster_state::Entry;
 

@@ -74,7 +74,7 @@ impl Service {
         self.forward.catch_up().await?;
         let history = self.history.clone();
         let read = tokio::task::spawn_blocking(move || history.archived(id));
-        Ok(read.await.map_err(|error| ApiError::Stopped(error.to_string()))??.map(Arc::new))
+        Ok(read.await??.map(Arc::new))
     }
 
     /// Whether attempts of a forgotten job are still in the history, so that their output may be in
@@ -89,7 +89,7 @@ impl Service {
             })?;
             Ok::<_, std::io::Error>(any)
         });
-        Ok(read.await.map_err(|error| ApiError::Stopped(error.to_string()))??)
+        Ok(read.await??)
     }
 }
 

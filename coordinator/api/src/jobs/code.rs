@@ -5,12 +5,10 @@ use crate::service::Service;
 use bytes::Bytes;
 use muster_job_file::{SpecCode, SpecError, SpecErrors};
 use muster_model::artifacts::blob::BlobId;
-use muster_model::artifacts::reuse::{FILES_VARIABLE, TREE_VARIABLE};
 use muster_model::artifacts::tree::times::{Modified, NAME};
 use muster_model::artifacts::tree::{BadTree, CHUNK_BYTES, EntryKind, Manifest, Tree};
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::values::nearest::nearest;
-use muster_model::version::CACHE;
 use muster_node::error::ApiError;
 use muster_node::store::{Store, StoreError};
 use std::collections::BTreeMap;
@@ -24,29 +22,28 @@ struct Files {
 }
 
 fn has_code(common: &TaskCommon) -> bool {
-    common.is_cached() || common.code().is_some()
+    common.reuse.is_cached || common.reuse.code.is_some()
 }
 
 impl Service {
-    /// Adds the code to the tasks that have `cache` or `code`. Returns whether there are any.
+    /// Adds the code to the tasks that have `cache` or `code`.
     ///
     /// # Errors
-    /// The workdir lacks a path of `code`, the code of a cached task has a link that leads out of it, the cluster
-    /// is too old, or the store fails.
-    pub(crate) async fn resolve_code(&self, spec: &mut JobSpec) -> Result<bool, ApiError> {
+    /// The workdir lacks a path of `code`, the code of a cached task has a link that leads out of it, or
+    /// the store fails.
+    pub(crate) async fn resolve_code(&self, spec: &mut JobSpec) -> Result<(), ApiError> {
         if !spec.commons.iter().any(has_code) {
-            return Ok(false);
+            return Ok(());
         }
-        muster_node::membership::versions::require(&self.forward, CACHE).await?;
         let files = read(&self.store, spec.workdir).await?;
         let mut owned = spec.clone();
         let selected = tokio::task::spawn_blocking(move || add_code(&mut owned, &files).map(|b| (owned, b)));
-        let (resolved, blobs) = selected.await.map_err(|error| ApiError::Stopped(error.to_string()))??;
+        let (resolved, blobs) = selected.await??;
         if !blobs.is_empty() {
             self.store.put_blobs(blobs.into_iter().collect()).await?;
         }
         *spec = resolved;
-        Ok(true)
+        Ok(())
     }
 
     /// Whether two workdirs have the same content. The store may have lost the old one.
@@ -105,17 +102,18 @@ async fn read(store: &Store, workdir: Option<BlobId>) -> Result<Files, ApiError>
     Ok(Files { tree, times })
 }
 
-/// Sets the variables of the tasks. Returns the blobs of the new trees.
+/// Sets the files of the tasks. Returns the blobs of the new trees.
 fn add_code(spec: &mut JobSpec, files: &Files) -> Result<BTreeMap<BlobId, Bytes>, ApiError> {
     let (whole, whole_link) = (files.tree.content(), files.tree.link_outside());
     let mut blobs = BTreeMap::new();
     let mut known: BTreeMap<String, (BlobId, BlobId, Option<String>)> = BTreeMap::new();
     for number in 0..spec.commons.len() {
         let common = &spec.commons[number];
-        let (content, tree, link) = match common.code() {
-            None if common.is_cached() => (whole, None, whole_link),
+        let (content, tree, link) = match common.reuse.code.as_deref() {
+            None if common.reuse.is_cached => (whole, None, whole_link),
             None => continue,
             Some(paths) => {
+                let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
                 let name = paths.join("\n");
                 if !known.contains_key(&name) {
                     let part =
@@ -128,12 +126,11 @@ fn add_code(spec: &mut JobSpec, files: &Files) -> Result<BTreeMap<BlobId, Bytes>
                 (*content, Some(*manifest), link.as_deref())
             }
         };
-        if let Some(link) = link.filter(|_| common.is_cached()) {
+        if let Some(link) = link.filter(|_| common.reuse.is_cached) {
             return Err(linked(spec, number, link));
         }
-        let env = &mut spec.commons[number].env;
-        env.insert(FILES_VARIABLE.to_owned(), content.to_string());
-        env.extend(tree.map(|tree| (TREE_VARIABLE.to_owned(), tree.to_string())));
+        let reuse = &mut spec.commons[number].reuse;
+        (reuse.files, reuse.tree) = (Some(content), tree);
     }
     Ok(blobs)
 }

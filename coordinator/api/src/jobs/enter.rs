@@ -7,7 +7,6 @@ use muster_model::access::grants::Role;
 use muster_model::command::Target;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, AttemptState};
-use muster_model::version::ENTERING_TASKS;
 use muster_node::error::ApiError;
 use muster_node::sessions::tunnels::{self, Tunnel, refusal};
 use muster_proto::tunnel::NOT_READY;
@@ -25,7 +24,6 @@ impl Service {
     /// The caller may not enter the job, not exactly one attempt runs, or its worker opens no tunnel.
     pub async fn enter(&self, target: &str, rank: u32) -> Result<Tunnel, Status> {
         let found = self.find(target).await?;
-        muster_node::membership::versions::require(&self.forward, ENTERING_TASKS).await?;
         let (worker, token) = self.forward.read(|state| -> Result<(WorkerId, Token), Status> {
             let job = found.job(state)?;
             check_owner(state, job)?;

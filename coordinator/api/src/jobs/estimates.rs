@@ -8,7 +8,6 @@ use muster_documents::{ChainDoc, ExplainDoc, PastEstimatesDoc, TaskExplainDoc};
 use muster_model::command::Target;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::job::IndexState;
-use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::time::Tick;
 use muster_model::values::rfc3339::rfc3339;
 use muster_node::error::ApiError;
@@ -233,10 +232,10 @@ fn may_start(job: &Job, no: TaskNo, index: Option<u32>) -> bool {
         Some(index) => run.indices.state(index) == Some(IndexState::Pending),
         None => run.indices.count(IndexState::Pending) > 0,
     };
-    let needs_answer = job.common(no).needs_approval() && run.phase != Phase::Open;
+    let needs_answer = job.common(no).approval.is_some() && run.phase != Phase::Open;
     is_pending
         && !needs_answer
-        && !job.common(no).deploys()
+        && !job.common(no).deploy.is_some()
         && !job.held
         && !run.held
         && run.outcome().is_none()
@@ -303,7 +302,7 @@ impl Estimates {
 
 /// The nearest approval or rollout that the task or one before it still needs. A forecast ends neither.
 fn awaited_approval(job: &Job, no: TaskNo) -> Option<String> {
-    if !job.spec.commons.iter().any(TaskCommon::needs_approval) && !job.spec.deploys() {
+    if !job.spec.commons.iter().any(|common| common.approval.is_some()) && !job.spec.deploys() {
         return None;
     }
     let (mut found, mut seen, mut next) = (vec![no], BTreeSet::new(), 0);
@@ -311,7 +310,7 @@ fn awaited_approval(job: &Job, no: TaskNo) -> Option<String> {
         next += 1;
         let (task, phase) = (&job.spec.tasks[at.0 as usize], job.task(at).phase);
         let name = &task.name;
-        match (phase, job.common(at).approval()) {
+        match (phase, job.common(at).approval.as_deref()) {
             (Phase::Gated, Some(approval)) if job.id != PLANNED => {
                 let advice = approval.advice(&format!("{}.{name}", job.id));
                 return Some(format!("the task waits for the approval of {name}; {advice}"));
@@ -319,7 +318,7 @@ fn awaited_approval(job: &Job, no: TaskNo) -> Option<String> {
             (Phase::Gated | Phase::Waiting | Phase::Asking, Some(approval)) => {
                 return Some(format!("task {name} will need approval by the role {}", approval.roles()));
             }
-            (Phase::Waiting | Phase::Asking | Phase::Deploying, _) if job.common(at).deploys() => {
+            (Phase::Waiting | Phase::Asking | Phase::Deploying, _) if job.common(at).deploy.is_some() => {
                 return Some(format!("task {name} deploys a service, and the end of its rollout is unknown"));
             }
             (Phase::Waiting, None) => {

@@ -9,10 +9,12 @@ use crate::cluster::unreachable;
 use crate::service::{Service, word_for};
 use crate::views::{TaskPage, attempt_name, attempt_state, busy_worker, image, stored, time};
 use crate::workers::lease_ends::LeaseEnds;
+use muster_documents::{AttemptDoc, TaskEndDoc};
 use muster_documents::{BlockerDoc, EndDoc, ExplainDoc, JobDoc, RunningDoc, TaskDoc, TaskExplainDoc};
 use muster_model::command::Target;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::attempt::{Attempt, AttemptState};
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::job::TaskOutcome;
 use muster_model::jobs::placement::Seat;
 use muster_model::time::Tick;
@@ -122,13 +124,14 @@ impl Service {
         if known.has_majority {
             self.add_estimates(&mut doc, target, patience).await?;
         }
-        if !has_failed {
+        if !has_failed && doc.part_state.as_ref().unwrap_or(&doc.state) != "cancelled" {
             return Ok(doc);
         }
-        let failed = TaskPage { failed: true, limit: ENDS_MAX, ..TaskPage::default() };
+        let states = if has_failed { Vec::new() } else { vec!["cancelled".to_owned()] };
+        let failed = TaskPage { failed: has_failed, states, limit: ENDS_MAX, ..TaskPage::default() };
         let mut job = self.get_job_page(id, &failed).await?.0;
         self.forward.read(|state| failed_resume::name_checkpoints(state, &mut job));
-        doc.ends = ends(&job);
+        add_ends(&mut doc, &job, target);
         Ok(doc)
     }
 }
@@ -192,9 +195,42 @@ fn running(state: &State, job: &Job, target: &Target) -> Vec<RunningDoc> {
     state.live_of_job(job.id).filter(is_asked).take(RUNNING_MAX).map(doc).collect()
 }
 
-/// How the failed tasks ended, with one entry for each cause.
-fn ends(job: &JobDoc) -> Vec<EndDoc> {
-    job.tasks.iter().filter(|task| task.counts.failed > 0).flat_map(|task| causes(job.id, task)).collect()
+/// Adds how these tasks ended, with one entry for each cause.
+fn add_ends(doc: &mut ExplainDoc, job: &JobDoc, target: &Target) {
+    let mut more = if target.task.is_some() {
+        job.tasks.iter().map(|task| task.counts.failed).sum()
+    } else {
+        job.counts.failed
+    };
+    for task in &job.tasks {
+        let ends = if task.counts.failed > 0 && task.cause_kind.is_none() {
+            causes(job.id, task)
+        } else {
+            Vec::new()
+        };
+        let mut explained = ends.iter().map(|end| end.indices.len().max(1) as u64).sum();
+        if let Some(reason) = task
+            .reason
+            .clone()
+            .filter(|_| ends.is_empty() && (target.index.is_none() || task.attempts.is_empty()))
+        {
+            let cause_kind = task.cause_kind.or((task.counts.failed == 0).then_some(CauseKind::Cancelled));
+            doc.ends_without_attempt.push(TaskEndDoc { task: task.name.clone(), reason, cause_kind });
+            explained = task.counts.failed;
+        }
+        more = more.saturating_sub(explained);
+        doc.ends.extend(ends);
+    }
+    doc.more_failed = (more > 0 && target.index.is_none()).then_some(more);
+}
+
+/// What a user does next after the end of this attempt of a task or index.
+fn next_step(job: u64, id: &str, attempt: &AttemptDoc) -> String {
+    let (kind, id) = (attempt.kind().0, muster_model::values::shell::quoted(id));
+    attempt.rerun_hint(job).or(kind.meaning().hint.map(str::to_owned)).unwrap_or_else(|| match kind {
+        CauseKind::Exit | CauseKind::Signal => format!("muster logs {id} --stderr"),
+        _ => format!("muster show {id}"),
+    })
 }
 
 /// The causes of the last attempts of the indices that failed. With a selected index, only its own.
@@ -217,6 +253,8 @@ fn causes(job: u64, task: &TaskDoc) -> Vec<EndDoc> {
             ends.push(EndDoc {
                 attempt: format!("{job}.{}{index}#{}", task.name, attempt.number),
                 cause: cause.clone(),
+                cause_kind: attempt.cause_kind,
+                hint: Some(next_step(job, &format!("{job}.{}{index}", task.name), attempt)),
                 text: text.clone(),
                 checkpoint_step: attempt.checkpoint_step.or(attempt.resumed_step),
                 indices: attempt.index.into_iter().collect(),
@@ -351,14 +389,21 @@ fn blocker(state: &State, blocker: Blocker) -> BlockerDoc {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn ends(job: &JobDoc) -> Vec<EndDoc> {
+        let mut doc = ExplainDoc::default();
+        add_ends(&mut doc, job, &Target { job: JobId(job.id), task: None, index: None });
+        doc.ends
+    }
+
     use muster_documents::{AttemptDoc, CountsDoc, IndexDoc};
     use muster_job_file::{Format, load};
     use muster_model::command::{Command, Placement, Request};
+    use muster_model::compat::version::CURRENT;
     use muster_model::ids::{IndexRef, JobId, WorkerId};
     use muster_model::jobs::placement::GANG_PORTS;
     use muster_model::jobs::spec_bytes::SpecBytes;
     use muster_model::time::Stamp;
-    use muster_model::version::CURRENT;
     use muster_model::workers::worker::{Incarnation, WorkerSpec};
     use muster_state::Entry;
 

@@ -3,6 +3,7 @@
 
 use muster_documents::{AttemptDoc, JobDoc};
 use muster_model::ids::{IndexRef, JobId};
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::LOADED_MS;
 use muster_model::values::rfc3339::parse_rfc3339;
 use muster_state::State;
@@ -29,10 +30,10 @@ pub(crate) fn name_checkpoints(state: &State, doc: &mut JobDoc) {
 /// stored. `kept`: the steps of the stored checkpoints, the oldest first.
 fn after_resume(attempt: &AttemptDoc, kept: &[u64]) -> Option<String> {
     let resumed = attempt.resumed_step.filter(|_| attempt.checkpoint_step.is_none())?;
-    let cause = attempt.cause.as_deref()?;
+
     let ms = |time: &Option<String>| parse_rfc3339(time.as_ref()?).ok();
     let ran_ms = u64::try_from(ms(&attempt.ended)? - ms(&attempt.started)?).ok()?;
-    if !(cause.starts_with("exit(") || cause.starts_with("signal(")) || ran_ms >= LOADED_MS {
+    if !matches!(attempt.kind().0, CauseKind::Exit | CauseKind::Signal) || ran_ms >= LOADED_MS {
         return None;
     }
     let older: Vec<String> = kept.iter().filter(|step| **step < resumed).map(u64::to_string).collect();

@@ -8,7 +8,6 @@ use muster_model::command::{Command, Request, Target};
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::job_change::{JobChange, JobUpdate};
 use muster_model::reply::Rejection;
-use muster_model::version::JOB_CHANGES;
 use muster_node::error::ApiError;
 use muster_proto::convert::TargetName;
 use muster_state::State;
@@ -92,7 +91,6 @@ impl Service {
     pub async fn change_job(&self, request: Request, name: &str, change: JobChange) -> Result<u64, ApiError> {
         let name: TargetName = name.parse()?;
         self.forward.catch_up().await?;
-        muster_node::membership::versions::require(&self.forward, JOB_CHANGES).await?;
         let target = self.forward.read(|state| unfinished(state, name, &change))?;
         // A repeated request gets its first reply.
         if let JobChange::Update(update) = &change

@@ -4,9 +4,7 @@ use crate::access::visible::sees_queue;
 use crate::service::Service;
 use muster_model::jobs::after::Condition;
 use muster_model::jobs::job_spec::JobSpec;
-use muster_model::version::BATCH_JOBS;
 use muster_node::error::ApiError;
-use muster_node::membership::versions;
 use muster_scheduler::{Shortfall, check_directory};
 use muster_state::{State, index_state};
 
@@ -20,11 +18,10 @@ impl Service {
     /// # Errors
     /// No worker shares its directory, it waits for a job that does not exist, or the cluster is too old.
     pub(crate) async fn check_placing(&self, spec: &JobSpec) -> Result<(), ApiError> {
-        if !spec.has_after() && !spec.is_batch() && spec.directory().is_none() {
+        if spec.after.is_empty() && !spec.is_batch() && spec.directory.is_none() {
             return Ok(());
         }
-        versions::require(&self.forward, BATCH_JOBS).await?;
-        if spec.has_after() {
+        if !spec.after.is_empty() {
             // The other job may have been submitted to another member a moment ago.
             self.forward.catch_up().await?;
         }
@@ -35,7 +32,7 @@ impl Service {
 }
 
 fn check_after(state: &State, spec: &JobSpec) -> Result<(), Shortfall> {
-    for condition in spec.after().into_iter().flatten() {
+    for condition in spec.after.clone().into_iter().flatten() {
         let Condition::Job { job: id, index, .. } = condition else { continue };
         let job = state.job(id);
         let queue =

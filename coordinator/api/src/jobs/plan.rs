@@ -6,7 +6,6 @@ use crate::access::visible::{check_queue, sees_queue};
 use crate::service::Service;
 use muster_documents::{PlanDoc, PlannedTaskDoc};
 use muster_model::artifacts::blob::BlobId;
-use muster_model::artifacts::task_artifacts::ARTIFACTS_VARIABLE;
 use muster_model::command::Command;
 use muster_model::ids::{JobId, TaskNo, WorkerId};
 use muster_model::jobs::job::IndexState;
@@ -37,17 +36,13 @@ impl Service {
         self.forward.catch_up().await?;
         let check =
             self.checker(job, format, params, Some(BlobId([0; 32])), (self.run_facts(&request), true));
-        let checked = muster_proto::tasks::blocking(check).await;
-        let mut spec = checked.map_err(|error| ApiError::Stopped(error.to_string()))??.spec;
-        let resolved =
-            self.forward.read(|state| muster_scheduler::resolve_batch(state, &mut spec, &request.user));
-        resolved.map_err(super::placing::impossible)?;
+        let mut spec = self.resolve_job(check, &request).await?.0.spec;
         self.check_placing(&spec).await?;
         self.forward.read(|state| check_queue(state, &spec.queue))?;
         // The inputs must exist, but the copy of the state below has no artifacts.
         self.pin_artifacts(&request, &mut spec).await?;
         for common in &mut spec.commons {
-            common.env.remove(ARTIFACTS_VARIABLE);
+            common.artifacts = None;
         }
         self.refuse_impossible(&spec)?;
         let forecast_micro_usd = self.forecast(&spec);
@@ -62,9 +57,7 @@ impl Service {
                 _ => Ok(Arc::new(Job::new(PLANNED, Arc::new(spec), String::new(), user, stamp))),
             }
         };
-        let job = muster_proto::tasks::blocking(admit)
-            .await
-            .map_err(|error| ApiError::Stopped(error.to_string()))??;
+        let job = muster_proto::tasks::blocking(admit).await??;
         let estimates = self.estimates(Some(job.clone())).await?;
         let kept = self.kept_reservations().await;
         let past_estimates = self.past_estimates();
@@ -83,7 +76,7 @@ impl Service {
                     indices: u64::from(job.task(no).indices.count(IndexState::Pending)),
                     indices_starting_now: estimates.forecast.starting_now(job.id, no),
                     workers: estimates.forecast.planned_workers(no).iter().filter_map(name).collect(),
-                    deploys: job.common(no).deploys(),
+                    deploys: job.common(no).deploy.is_some(),
                 }
             };
             let tasks: Vec<PlannedTaskDoc> =

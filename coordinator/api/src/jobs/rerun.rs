@@ -1,7 +1,6 @@
 //! A rerun with changes, which is a new job. `muster_leader::rerun` decides which tasks keep their results.
 
 use super::job_change::Settings;
-use crate::access::visible::check_queue;
 use crate::automation::notify::{caller_as_author, has_lapsed};
 use crate::service::Service;
 use muster_documents::{AffectedDoc, RerunDoc};
@@ -14,13 +13,10 @@ use muster_model::ids::TaskNo;
 use muster_model::jobs::job::TaskOutcome;
 use muster_model::jobs::job_change::JobChange;
 use muster_model::jobs::job_spec::JobSpec;
-use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::reply::{Rejection, Reply};
-use muster_model::version::CACHE;
 use muster_node::error::ApiError;
 use muster_node::store::StoreError;
 use muster_node::store::retention::is_complete;
-use muster_scheduler::request_warnings;
 use muster_state::{Job, State};
 use muster_storage::util::clock::wall_ms;
 use muster_store::limits::RENEW_AFTER;
@@ -57,10 +53,8 @@ impl Service {
         id: u64,
         asked: RerunFrom,
     ) -> Result<RerunDoc, ApiError> {
-        let stopped = |error: tokio::task::JoinError| ApiError::Stopped(error.to_string());
         // 1. Change a copy of the specification.
         let old = self.ended_job(id).await?;
-        muster_node::membership::versions::require(&self.forward, CACHE).await?;
         let find = |name: &String| {
             let known = || old.spec.tasks.iter().map(|task| task.name.to_string()).collect();
             old.spec.find(name).ok_or_else(|| ApiError::NoTask {
@@ -72,12 +66,11 @@ impl Service {
         let from = asked.from.iter().map(find).collect::<Result<BTreeSet<TaskNo>, _>>()?;
         let (original, params) = (old.spec.clone(), asked.params);
         let changed = tokio::task::spawn_blocking(move || with_params(&original, &params));
-        let mut spec = changed.await.map_err(stopped)?.map_err(ApiError::Spec)?;
+        let mut spec = changed.await?.map_err(ApiError::Spec)?;
         if asked.memory.is_some() {
             spec = with_memory(&old, &spec, &from, asked.memory)?;
         }
-        let namespace = self.forward.read(|state| state.access().namespace_of(&spec.queue).to_owned());
-        spec.commons.iter_mut().for_each(|task| task.set_secrets_namespace(&namespace));
+
         self.pin_artifacts(&request, &mut spec).await?;
         // 2. Compare the files.
         spec.workdir = asked.workdir.or(spec.workdir);
@@ -98,7 +91,7 @@ impl Service {
             let has_new_names = (0..spec.tasks.len() as u32).any(|no| is_renamed(&old, &spec, TaskNo(no)));
             Ok::<_, ApiError>((spec, doc, has_new_names))
         });
-        let (mut spec, mut doc, has_new_names) = planned.await.map_err(stopped)??;
+        let (mut spec, mut doc, has_new_names) = planned.await??;
         if doc.affected_count == 0 && !has_new_names {
             let hint = "name the first task that has to run again with --from TASK".to_owned();
             return Err(refused(
@@ -107,22 +100,15 @@ impl Service {
             ));
         }
         // 4. Submit the job.
-        self.forward.read(|state| check_queue(state, &spec.queue))?;
-        self.check_created(&spec.queue)?;
-        self.check_secrets(&spec).await?;
+
         let dropped =
             self.forward.read(|state| keep_own_receivers(state, &mut spec, caller_as_author(state).as_ref()));
         doc.warnings.extend(dropped);
         doc.warnings.extend(self.forward.read(|state| state.moved_inputs(&spec)));
-        let mut bytes = SpecBytes::encode(&spec);
-        let unsent = self.admit_notify(&mut spec, &mut bytes).await?;
-        doc.warnings.extend(unsent.map(|warning| warning.message));
-        self.check_contracts(&spec).await?;
-        self.check_placing(&spec).await?;
-        self.refuse_impossible(&spec)?;
-        let sees = crate::access::visible::sees_queue;
-        let warnings = self.forward.read(|state| request_warnings(state, &spec, |queue| sees(state, queue)));
-        doc.warnings.extend(warnings.into_iter().map(|warning| warning.message));
+        let unsent = self.admit_job(&mut spec).await?;
+        let warnings = unsent.into_iter().chain(self.check_possible(&spec).await?);
+        doc.warnings.extend(warnings.map(|warning| warning.message));
+        let (spec, bytes) = self.encode_job(spec).await?;
         match self.propose_job(&request, bytes, self.forecast(&spec), false).await? {
             Reply::Submitted { job, .. } => Ok(RerunDoc { job: job.0, ..doc }),
             _ => Err(ApiError::Stopped("unexpected reply to a submission".to_owned())),
@@ -168,10 +154,10 @@ impl Service {
 /// Removes the receivers that another user or a revoked token has chosen, because they would get the rights
 /// of the caller. Returns a warning for each.
 fn keep_own_receivers(state: &State, spec: &mut JobSpec, caller: Option<&Author>) -> Vec<String> {
-    let (own, others): (Vec<_>, Vec<_>) = spec.subscriptions().into_iter().partition(|one| {
+    let (own, others): (Vec<_>, Vec<_>) = spec.subscriptions.clone().into_iter().partition(|one| {
         one.author.as_ref().map(|by| &by.account) == caller.map(|by| &by.account) && !has_lapsed(state, one)
     });
-    spec.set_subscriptions(&own);
+    spec.subscriptions = own;
     let why = "because another user or a revoked token has set it; `muster notify set` adds a receiver";
     others.iter().map(|one| format!("the new job does not notify {}, {why}", one.receiver)).collect()
 }
@@ -204,11 +190,11 @@ fn describe(old: &Job, spec: &JobSpec, all: &[Option<Why>]) -> RerunDoc {
     let mut has_unknown_code = false;
     for ((task, why), run) in spec.tasks.iter().zip(all).zip(old.tasks()) {
         if let Some(why) = why {
-            has_unknown_code |= *why == Why::Code && spec.common(task).code().is_none();
+            has_unknown_code |= *why == Why::Code && spec.common(task).reuse.code.is_none();
             doc.affected_count += 1;
             if doc.affected.len() < LISTED_MAX {
                 let (common, mut reason) = (spec.common(task), why.text(spec));
-                if common.is_cached() && !common.refreshes_cache() {
+                if common.reuse.is_cached && !common.reuse.refreshes {
                     reason.push_str(UNLESS_CACHED);
                 }
                 doc.affected.push(AffectedDoc { task: task.name.to_string(), reason });
@@ -239,16 +225,16 @@ mod tests {
         let text = b"notify: [{program: own}, {program: other}, {program: revoked}]\ntasks: {a: {run: x}}";
         let mut spec = load(text, Format::Yaml, "x.yaml", &[] as &[&str]).expect("a job").1.spec;
         let state = State::new();
-        let mut all = spec.subscriptions();
+        let mut all = spec.subscriptions.clone();
         for (one, (account, token)) in
             all.iter_mut().zip([("admin", None), ("bob", None), ("admin", Some("t1"))])
         {
             one.grants = vec![Grant::everywhere(Role::Submitter)];
             one.author = Some(state.access().author(account, token));
         }
-        spec.set_subscriptions(&all);
+        spec.subscriptions.clone_from(&all);
         let warnings = keep_own_receivers(&state, &mut spec, Some(&state.access().author("admin", None)));
-        assert_eq!(spec.subscriptions(), all[..1]);
+        assert_eq!(spec.subscriptions.clone(), all[..1]);
         assert!(warnings.len() == 2 && warnings[0].contains("program other"), "{warnings:?}");
     }
 }

@@ -11,14 +11,13 @@ use muster_job_file::{Checked, Format};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::automation::definition::{DefinitionFault, DefinitionId, FiringStep};
 use muster_model::automation::run_facts::RunFacts;
-use muster_model::command::{Command, Request, Target};
+use muster_model::command::{Command, Request};
 use muster_model::cost::budget::Scope;
 use muster_model::ids::JobId;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::jobs::warning::SpecWarning;
 use muster_model::reply::{Rejection, Reply};
-use muster_model::version::{DEFINITIONS, HELD_SUBMISSIONS, SERVICES};
 use muster_model::workers::resources::Resources;
 use muster_model::workers::worker::WorkerSpec;
 use muster_node::error::ApiError;
@@ -116,70 +115,29 @@ impl Service {
         let request = request.ok_or_else(|| {
             ApiError::BadRequest("the first message of a submission must contain the request".to_owned())
         })?;
-        // 1. Validate the job file on a blocking thread, because a large file takes a while.
+        // 1. Resolve the job file.
         let run = of.as_ref().map_or_else(|| self.run_facts(&request), |of| of.facts.clone());
         let now = of.as_ref().is_none_or(|of| of.is_now).then(|| run.clone());
         let check = self.checker(job, format, params, workdir, (run, of.is_some()));
-        let (forward, user) = (self.forward.clone(), request.user.clone());
-        let (Checked { spec: mut resolved, warnings: file_warnings }, mut bytes, of_batch) =
-            tokio::task::spawn_blocking(move || {
-                let mut checked = check()?;
-                let of_batch = forward
-                    .read(|state| resolve_batch(state, &mut checked.spec, &user))
-                    .map_err(impossible)?;
-                // The job keeps its secrets if its queue moves to another namespace.
-                let queue = &checked.spec.queue;
-                let namespace = forward.read(|state| state.access().namespace_of(queue).to_owned());
-                checked.spec.commons.iter_mut().for_each(|task| task.set_secrets_namespace(&namespace));
-                checked.spec.commons.iter_mut().for_each(|task| task.set_refresh(no_cache));
-                let bytes = SpecBytes::encode(&checked.spec);
-                Ok::<_, ApiError>((checked, bytes, of_batch))
-            })
-            .await
-            .map_err(|error| ApiError::Stopped(error.to_string()))??;
+        let (Checked { mut spec, warnings: file_warnings }, of_batch) =
+            self.resolve_job(check, &request).await?;
         if let Some(of) = &of {
-            self.forward.read(|state| check_namespace(state, &resolved.queue, &of.namespace))?;
+            self.forward.read(|state| check_namespace(state, &spec.queue, &of.namespace))?;
         }
-        self.forward.read(|state| check_queue(state, &resolved.queue))?;
-        self.check_created(&resolved.queue)?;
-        if RunFacts::of(&resolved).is_some() {
-            muster_node::membership::versions::require(&self.forward, DEFINITIONS).await?;
-        }
-        if resolved.deploys() {
-            muster_node::membership::versions::require(&self.forward, SERVICES).await?;
-        }
-        self.check_secrets(&resolved).await?;
-        let unsent = self.admit_notify(&mut resolved, &mut bytes).await?;
-        // 2. Reject a job that could never run.
-        if let Some(workdir) = resolved.workdir {
-            let look = || async {
-                // The workers refuse a store that another cluster has taken over.
-                self.store.check_owner().await?;
-                self.store.exists(workdir).await
-            };
-            if !patiently(deadline(), look).await? {
-                return Err(ApiError::NoWorkdir);
-            }
-        }
-        let is_pinned = self.pin_artifacts(&request, &mut resolved).await?;
-        if self.resolve_code(&mut resolved).await? || is_pinned {
-            bytes = SpecBytes::encode(&resolved);
-        }
+        spec.commons.iter_mut().for_each(|task| task.reuse.set_refresh(no_cache));
+        // 2. Admit it, and add what it reads.
+        let unsent = self.admit_job(&mut spec).await?;
+        self.check_workdir(&spec).await?;
+        self.pin_artifacts(&request, &mut spec).await?;
+        self.resolve_code(&mut spec).await?;
         if let Some(name) = &replicas_of {
-            self.forward.read(|state| crate::services::scoring::add_replica(state, &mut resolved, name))?;
-            bytes = SpecBytes::encode(&resolved);
+            self.forward.read(|state| crate::services::scoring::add_replica(state, &mut spec, name))?;
         }
-        self.check_contracts(&resolved).await?;
-        self.check_placing(&resolved).await?;
-        self.refuse_impossible(&resolved)?;
-        let mut warnings =
-            self.forward.read(|state| request_warnings(state, &resolved, |queue| sees_queue(state, queue)));
-        warnings.extend(unsent);
-        warnings.extend(of_batch);
-        // 3. Write the job to the log.
-        let forecast = self.forecast(&resolved);
-        // A member with the first cluster version does not know jobs that are submitted on hold.
-        let is_held = hold && self.forward.read(State::version) >= HELD_SUBMISSIONS;
+        let warnings = self.check_possible(&spec).await?.into_iter().chain(unsent).chain(of_batch).collect();
+        // 3. Write it to the log.
+        let forecast = self.forecast(&spec);
+        let (mut spec, bytes) = self.encode_job(spec).await?;
+        let name = spec.name.clone();
         let reply = match of.and_then(|of| of.firing) {
             Some((id, number)) => {
                 let user = request.user.clone();
@@ -187,15 +145,15 @@ impl Service {
                     FiringStep::Submit { id, number, user, spec: bytes.0, forecast_micro_usd: forecast };
                 self.forward.one(Command::Fire(Box::new(step))).await?
             }
-            None => match self.propose_job(&request, bytes, forecast, is_held).await {
+            None => match self.propose_job(&request, bytes, forecast, hold).await {
                 // An earlier try of this request was still on its way, and has the time of its own arrival.
                 Err(ApiError::Rejected(Rejection::RequestIdReused { .. }))
-                    if now.is_some() && now == RunFacts::of(&resolved) =>
+                    if now.is_some() && now.as_ref() == spec.run.as_deref() =>
                 {
                     self.forward.catch_up().await?;
                     let RunFacts { time, previous_time, .. } = self.run_facts(&request);
-                    RunFacts { time, previous_time, ..now.unwrap_or_default() }.write(&mut resolved);
-                    self.propose_job(&request, SpecBytes::encode(&resolved), forecast, is_held).await?
+                    spec.run = Some(Box::new(RunFacts { time, previous_time, ..now.unwrap_or_default() }));
+                    self.propose_job(&request, self.encode_job(spec).await?.1, forecast, hold).await?
                 }
                 reply => reply?,
             },
@@ -203,22 +161,68 @@ impl Service {
         let Reply::Submitted { job, tasks, indices } = reply else {
             return Err(ApiError::Stopped("unexpected reply to a submission".to_owned()));
         };
-        if hold && !is_held {
-            let target = Target { job, task: None, index: None };
-            self.forward
-                .one(Command::Hold { request: request.of_hold(), target })
-                .await
-                // The job exists.
-                .map_err(ApiError::unconfirmed)?;
-        }
+
         pass(Point::SubmitReplyBefore);
-        Ok(Submitted { job, tasks, indices, name: resolved.name, warnings, file_warnings })
+        Ok(Submitted { job, tasks, indices, name, warnings, file_warnings })
+    }
+
+    /// Runs the check of a job file on a blocking thread, and fits a batch job to the workers.
+    pub(crate) async fn resolve_job(
+        &self,
+        check: impl FnOnce() -> Result<Checked, ApiError> + Send + 'static,
+        request: &Request,
+    ) -> Result<(Checked, Vec<SpecWarning>), ApiError> {
+        let (forward, user) = (self.forward.clone(), request.user.clone());
+        let resolve = move || {
+            let mut checked = check()?;
+            let warnings =
+                forward.read(|state| resolve_batch(state, &mut checked.spec, &user)).map_err(impossible)?;
+            Ok((checked, Vec::from_iter(warnings)))
+        };
+        tokio::task::spawn_blocking(resolve).await?
+    }
+
+    /// Checks that the caller may use the queue, the secrets and the receivers of a job.
+    pub(crate) async fn admit_job(&self, spec: &mut JobSpec) -> Result<Option<SpecWarning>, ApiError> {
+        spec.bind_secrets(&self.forward.read(|state| state.access().namespace_of(&spec.queue).to_owned()));
+        self.forward.read(|state| check_queue(state, &spec.queue))?;
+        self.check_created(&spec.queue)?;
+        self.check_secrets(spec).await?;
+        self.admit_notify(spec)
+    }
+
+    async fn check_workdir(&self, spec: &JobSpec) -> Result<(), ApiError> {
+        let Some(workdir) = spec.workdir else { return Ok(()) };
+        let look = || async {
+            // The workers refuse a store that another cluster has taken over.
+            self.store.check_owner().await?;
+            self.store.exists(workdir).await
+        };
+        if patiently(deadline(), look).await? { Ok(()) } else { Err(ApiError::NoWorkdir) }
+    }
+
+    /// Rejects a job that could never run. Returns what the cluster cannot give it now.
+    pub(crate) async fn check_possible(&self, spec: &JobSpec) -> Result<Vec<SpecWarning>, ApiError> {
+        self.check_contracts(spec).await?;
+        self.check_placing(spec).await?;
+        self.refuse_impossible(spec)?;
+        Ok(self.forward.read(|state| request_warnings(state, spec, |queue| sees_queue(state, queue))))
+    }
+
+    /// Encodes a job for the log, and rejects a setting that an older member would ignore.
+    pub(crate) async fn encode_job(&self, spec: JobSpec) -> Result<(JobSpec, SpecBytes), ApiError> {
+        let (format, is_large) = (self.forward.format(), spec.tasks.len() > 100);
+        let encode = move || SpecBytes::whole(&spec, format).map(|bytes| (spec, bytes));
+        match if is_large { muster_proto::tasks::blocking(encode).await? } else { encode() } {
+            Some(encoded) => Ok(encoded),
+            None => Err(Box::pin(muster_node::compat::versions::too_old(&self.forward)).await),
+        }
     }
 
     /// The logical time of a submission. A repeated request keeps that of its job.
     pub(crate) fn run_facts(&self, request: &Request) -> RunFacts {
         let earlier = self.forward.read(|state| match state.answer_to(request)? {
-            Reply::Submitted { job, .. } => RunFacts::of(&state.job(*job)?.spec),
+            Reply::Submitted { job, .. } => state.job(*job)?.spec.run.as_deref().cloned(),
             _ => None,
         });
         earlier.unwrap_or_else(|| RunFacts::at(wall_ms()))
@@ -339,9 +343,9 @@ fn could_ever_run(state: &State, resources: &Resources, ranks: u32) -> Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
+    use muster_model::compat::version::CURRENT;
     use muster_model::queues::queue::{QueueChange, QueueSetting};
     use muster_model::time::Stamp;
-    use muster_model::version::CURRENT;
     use muster_model::workers::fleet::{Fleet, PoolSpec};
     use muster_model::workers::gpu_spec;
     use muster_model::workers::resources::{GpuAmount, GpuRequest};

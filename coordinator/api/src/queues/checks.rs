@@ -129,9 +129,9 @@ pub(crate) fn removal_fault(state: &State, change: &QueueChange) -> Option<Queue
 mod tests {
     use super::*;
     use muster_model::command::{Command, Request};
+    use muster_model::compat::version::CURRENT;
     use muster_model::queues::reservation::{NewReservation, ReservedTime};
     use muster_model::time::Stamp;
-    use muster_model::version::CURRENT;
     use muster_model::workers::gpu_spec;
     use muster_model::workers::worker::{Incarnation, WorkerSpec};
     use muster_state::Entry;

@@ -3,7 +3,6 @@
 
 use crate::service::Service;
 use muster_model::jobs::job::IndexState;
-use muster_model::version::RESERVATIONS;
 use muster_node::stale;
 use muster_proto::convert::unpack;
 use muster_proto::member::TaskReservationsRequest;
@@ -24,7 +23,7 @@ impl Service {
     /// The reservations in the last plan of the leader. Empty if the leader does not answer: the current order
     /// of the queues then decides, as it does for a new leader.
     pub(crate) async fn kept_reservations(&self) -> Vec<KeptReservation> {
-        let may_exist = |state: &State| state.version() >= RESERVATIONS && state.jobs().rev().any(is_ready);
+        let may_exist = |state: &State| state.jobs().rev().any(is_ready);
         if stale::current().is_some() || !self.forward.read(may_exist) {
             return Vec::new();
         }

@@ -12,7 +12,6 @@ use muster_model::ids::{JobId, TaskNo};
 use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueFault};
 use muster_model::queues::{InUse, QueueTree, Specs, after_change};
 use muster_model::reply::Rejection;
-use muster_model::version::QUEUES;
 use muster_node::error::ApiError;
 use muster_scheduler::forecast::{RunTimes, Snapshot};
 use muster_state::State;
@@ -47,7 +46,6 @@ impl Service {
         change: QueueChange,
         dry_run: bool,
     ) -> Result<QueueChangeDoc, ApiError> {
-        muster_node::membership::versions::require(&self.forward, QUEUES).await?;
         self.forward.catch_up().await?;
         // A repeated request gets its first reply.
         let is_new = self.forward.read(|state| state.answer_to(&request).is_none());
@@ -79,9 +77,7 @@ impl Service {
         });
         let after = after.map_err(Rejection::Queue)?;
         let look = move || (snapshot.with_reservations(kept).preempted_with(&after), after);
-        let (jobs, after) = muster_proto::tasks::blocking(look)
-            .await
-            .map_err(|error| ApiError::Stopped(error.to_string()))?;
+        let (jobs, after) = muster_proto::tasks::blocking(look).await?;
         let more = self.forward.read(|state| unnamed(state, &after, &jobs, borrowed.as_slice()));
         borrowed.extend(more);
         Ok(())

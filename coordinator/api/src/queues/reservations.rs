@@ -8,7 +8,6 @@ use muster_model::jobs::attempt::Attempt;
 use muster_model::queues::reservation::{NewReservation, Reservation};
 use muster_model::time::{Stamp, Tick};
 use muster_model::values::rfc3339::rfc3339;
-use muster_model::version::RESERVATIONS;
 use muster_model::workers::worker::Worker;
 use muster_node::error::ApiError;
 use muster_scheduler::{TaskReservation, task_reservations};
@@ -26,7 +25,6 @@ impl Service {
         name: String,
         new: NewReservation,
     ) -> Result<ReservationDoc, ApiError> {
-        muster_node::membership::versions::require(&self.forward, RESERVATIONS).await?;
         let command = Command::ChangeReservation { request, name: name.clone(), new: Some(Box::new(new)) };
         self.forward.one(command).await?;
         self.forward.catch_up().await?;
@@ -50,7 +48,6 @@ impl Service {
         if let Some(instead) = instead {
             return Err(ApiError::BadRequest(format!("reservation {name} is {instead}")));
         }
-        muster_node::membership::versions::require(&self.forward, RESERVATIONS).await?;
         self.forward.one(Command::ChangeReservation { request, name, new: None }).await?;
         Ok(())
     }

@@ -6,12 +6,10 @@ use crate::workers::signals::WAIT_MAX;
 use muster_documents::services::gateway::{GatewayReportDoc, GatewayTableDoc};
 use muster_leader::serving::load::Loads;
 use muster_leader::serving::{routes, table};
-use muster_model::version::SERVICES;
 use muster_node::error::ApiError;
 use muster_node::stale;
 use muster_proto::member::Serving;
 use muster_security::access::call;
-use muster_state::State;
 use serde_json::Value;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -59,10 +57,6 @@ impl Service {
         if report.gateway.len().max(report.url.len()) > TEXT_MAX {
             return Err(ApiError::BadRequest(format!("the ID and the URL can have {TEXT_MAX} bytes")));
         }
-        // There are no services yet, and the leader may not know the call.
-        if self.forward.read(State::version) < SERVICES {
-            return Ok(());
-        }
         let count = report.usage.take().map(|usage| routes::count(&report.gateway, usage));
         let count = count.transpose().map_err(ApiError::BadRequest)?;
         timeout(WITHIN, self.ask_for_serving(Some(report))).await.ok().flatten().ok_or_else(silent)?;
@@ -74,7 +68,7 @@ impl Service {
 
     /// What the gateways have reported. `None` if the leader does not answer.
     pub async fn service_loads(&self) -> Option<Loads> {
-        if stale::current().is_some() || self.forward.read(State::version) < SERVICES {
+        if stale::current().is_some() {
             return None;
         }
         let mut loads = timeout(WITHIN, self.ask_for_serving(None)).await.ok().flatten()?;

@@ -16,9 +16,7 @@ use muster_model::services::route::{
 };
 use muster_model::services::service::ServiceId;
 use muster_model::time::Wall;
-use muster_model::version::ROUTES;
 use muster_node::error::ApiError;
-use muster_node::membership::versions::require;
 use muster_security::access::{Forbidden, call};
 use muster_storage::util::clock::wall_ms;
 use schemars::JsonSchema;
@@ -283,7 +281,6 @@ impl Service {
 
     /// Returns when this member has applied the change.
     async fn change_routing(&self, request: Request, change: RoutingChange) -> Result<(), ApiError> {
-        require(&self.forward, ROUTES).await?;
         self.forward.one(Command::ChangeRouting { request: Some(request), change: Box::new(change) }).await?;
         self.forward.catch_up().await.map_err(ApiError::unconfirmed)?;
         Ok(())

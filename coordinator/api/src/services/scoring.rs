@@ -1,9 +1,8 @@
 //! Gives a job of `muster score --replicas` the command and the settings of a service. Its task `replica`
 //! then runs a server of its own, which gets no requests of gateways and ends with the task.
 
-use muster_model::artifacts::task_artifacts::ARTIFACTS_VARIABLE;
 use muster_model::ids::TaskNo;
-use muster_model::jobs::job_spec::{JobSpec, NO_END_VARIABLE, Run, TaskCommon};
+use muster_model::jobs::job_spec::{JobSpec, Run, TaskCommon};
 use muster_model::reply::Rejection;
 use muster_model::services::service::{Listening, Protocol, ServiceId};
 use muster_model::services::service_rows::ServiceFault;
@@ -63,10 +62,10 @@ fn combine(
     }
     let own = spec.common(task);
     let mut common = TaskCommon { retry: own.retry.clone(), timeout_ms: None, ..job.common(server).clone() };
-    common.env.remove(NO_END_VARIABLE);
-    let mut artifacts = own.artifacts().unwrap_or_default();
-    artifacts.inputs.extend(common.pinned_inputs());
-    common.env.insert(ARTIFACTS_VARIABLE.to_owned(), artifacts.write());
+    common.process.has_no_end = false;
+    let mut artifacts = own.artifacts.clone().unwrap_or_default();
+    artifacts.inputs.extend_from_slice(common.pinned_inputs());
+    common.artifacts = Some(artifacts);
     let health = escape(&serde_json::to_string(&listening.health).unwrap_or_default());
     let mut run: Vec<&str> = words.iter().collect();
     run.push(&health);
@@ -79,5 +78,8 @@ fn combine(
     spec.commons.push(common);
     (spec.workdir, spec.params) = (job.workdir, job.params.clone());
     spec.env.extend(job.env.clone());
+    spec.deployed_by.clone_from(&job.deployed_by);
+    spec.directory = job.directory.clone().or(spec.directory.take());
+    spec.run = job.run.clone().or(spec.run.take());
     Ok(())
 }

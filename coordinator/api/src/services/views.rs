@@ -240,8 +240,7 @@ fn rollout_doc(
 fn last_failure(state: &State, id: &ServiceId) -> Option<ServiceFailureDoc> {
     let all = state.revisions(id).filter_map(|(number, it)| Some((number, it.last_failure.as_ref()?)));
     let (revision, (at, cause)) = all.max_by_key(|(_, (at, _))| at.tick)?;
-    let replica =
-        cause.strip_prefix("replica ").and_then(|rest| rest.split([' ', ':']).next()?.parse::<u64>().ok());
+    let replica = state.revision(id, revision)?.failed_replica;
     let logs = replica.map(|job| format!("muster logs {job}")).unwrap_or_else(|| {
         let namespace = if id.namespace == DEFAULT_NAMESPACE {
             String::new()
@@ -261,7 +260,7 @@ fn revision_doc(
     revision: &Revision,
 ) -> ServiceRevisionDoc {
     let commons = state.revision_job(id, number).into_iter().flat_map(|job| job.commons.iter());
-    let inputs = commons.filter_map(|common| common.artifacts()).flat_map(|artifacts| artifacts.inputs);
+    let inputs = commons.filter_map(|common| common.artifacts.clone()).flat_map(|artifacts| artifacts.inputs);
     let verdict = match revision.verdict {
         _ if head.rollout.as_ref().is_some_and(|rollout| rollout.to == number) => "rolling_out",
         _ if head.stable == Some(number) => "stable",

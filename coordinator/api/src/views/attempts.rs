@@ -3,6 +3,7 @@
 use super::convert::{attempt_state, devices, time, user_index};
 use muster_documents::{AttemptDoc, EndFacts, LISTED_MAX, RankDoc, TaskDoc};
 use muster_model::ids::{IndexRef, WorkerId};
+use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::attempt::{Attempt, RankState};
 use muster_model::jobs::job_change::JobNote;
 use muster_model::jobs::job_spec::JobSpec;
@@ -161,6 +162,10 @@ pub(super) fn ended_doc(state: &State, spec: &JobSpec, notes: &[JobNote], ended:
         state: ended.cause.end_state().to_owned(),
         cause: Some(ended.cause.to_string()),
         cause_text: Some(cause_text),
+        cause_kind: Some(ended.cause.kind()),
+        cause_subject: ended.cause.subject(),
+        limit_updated: (ended.cause == Cause::Oom && facts.updated.memory)
+            || (ended.cause == Cause::Timeout && facts.updated.time),
         placed: Some(time(ended.placed)),
         started: ended.started.map(time),
         ended: Some(time(ended.ended)),

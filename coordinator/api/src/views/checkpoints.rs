@@ -37,7 +37,7 @@ impl Service {
             })?;
             Ok::<_, std::io::Error>(began)
         });
-        let mut began = ended.await.map_err(|error| ApiError::Stopped(error.to_string()))??;
+        let mut began = ended.await??;
         // 2. Read the checkpoints and the live attempts from the state.
         self.forward.read(|state| {
             let job = found.job(state)?;

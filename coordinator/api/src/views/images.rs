@@ -30,7 +30,8 @@ impl Service {
 
     async fn add_digests(&self, doc: &mut JobDoc) {
         let id = JobId(doc.id);
-        let deployed_by = self.forward.read(|state| state.job(id)?.spec.deployed_by().map(|(id, _)| id));
+        let deployed_by =
+            self.forward.read(|state| state.job(id)?.spec.deployed_by.as_ref().map(|(id, _)| *id));
         let job = deployed_by.unwrap_or(id).0;
         let mut images: BTreeSet<String> = BTreeSet::new();
         for task in doc.tasks.iter().filter(|task| !task.attempts.is_empty()) {

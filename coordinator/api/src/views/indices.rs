@@ -110,7 +110,7 @@ impl Service {
             }
             Ok::<_, std::io::Error>(all)
         });
-        let ended = ended.await.map_err(|error| ApiError::Stopped(error.to_string()))??;
+        let ended = ended.await??;
         // 3. Fill the document.
         let has_more = has_more || ended.len() < chosen.len();
         let indices = self.forward.read(|state| {

@@ -15,6 +15,7 @@ use crate::queues::kept_reservations::is_ready;
 use crate::service::Service;
 use muster_documents::{JobDoc, LISTED_MAX, NeedDoc, TaskDoc};
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_change::requests_text;
 use muster_model::jobs::job_spec::NeedWhen;
@@ -152,7 +153,7 @@ impl Service {
                 };
                 if has_settings && target.task == Some(*no) {
                     let names = job.spec.env.keys().chain(job.common(*no).env.keys());
-                    let own: BTreeSet<&String> = names.filter(|name| !name.starts_with("MUSTER_")).collect();
+                    let own: BTreeSet<&String> = names.collect();
                     doc.variables = own.into_iter().cloned().collect();
                 }
                 if page.is_some_and(|page| page.fits_message) {
@@ -189,7 +190,7 @@ impl Service {
             }
             Ok::<_, std::io::Error>(by_task)
         });
-        Ok(ended.await.map_err(|error| ApiError::Stopped(error.to_string()))??)
+        Ok(ended.await??)
     }
 }
 
@@ -213,8 +214,8 @@ fn head(state: &State, job: &Job) -> JobDoc {
         tasks: Vec::new(),
         exit_code: job.exit_code(),
         // The workdir of a job with a directory has only the environment of its submitter.
-        has_workdir: job.spec.workdir.is_some() && job.spec.directory().is_none(),
-        directory: job.spec.directory(),
+        has_workdir: job.spec.workdir.is_some() && job.spec.directory.is_none(),
+        directory: job.spec.directory.clone(),
         slurm: head.slurm,
         params: BTreeMap::new(),
     }
@@ -228,6 +229,12 @@ fn failed_indices(job: &Job, no: TaskNo) -> Vec<u32> {
     }
     let runs = job.task(no).indices.ranges(IndexState::Failed).into_iter();
     runs.flat_map(|(first, last)| first..=last).filter_map(|i| array.index(i)).take(LISTED_MAX).collect()
+}
+
+fn kind_without_attempt(job: &Job, no: TaskNo) -> Option<CauseKind> {
+    let kind = job.task(no).indices.memory(0)?.cause.as_ref()?.kind();
+    let is_of_task = matches!(kind, CauseKind::Condition | CauseKind::NotDeployed | CauseKind::Rejected);
+    (is_of_task && job.task_counts(no).failed > 0).then_some(kind)
 }
 
 /// The name, state, counts and needs of a task.
@@ -265,6 +272,7 @@ fn task_doc<'a>(
 ) -> TaskDoc {
     let spec = &job.spec;
     let mut doc = TaskDoc {
+        cause_kind: kind_without_attempt(job, no),
         reason: job.task(no).reason.as_deref().map(str::to_owned),
         blocker: transfers(state, job, no, outage)
             .or_else(|| reasons.of_task(job, no))
@@ -280,7 +288,7 @@ fn task_doc<'a>(
     super::reuse::mark(&mut doc, job, no, wanted.filter(|at| at.task == no).map(|at| at.index));
     if job.task(no).phase == Phase::Gated {
         let id = format!("{}.{}", job.id, doc.name);
-        doc.notes.extend(job.common(no).approval().map(|approval| approval.advice(&id)));
+        doc.notes.extend(job.common(no).approval.as_deref().map(|approval| approval.advice(&id)));
     }
     doc.notes.extend(saving::notes(state, job, no, listed.iter()));
     // An attempt that has just ended may be in the history and in the state.

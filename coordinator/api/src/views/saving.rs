@@ -51,7 +51,7 @@ pub(super) fn notes<'a>(
         match (&attempt.cause, watch) {
             (Cause::Exit(0) | Cause::Cancelled | Cause::Launch(_) | Cause::BadCheckpoint { .. }, _) => {}
             // The program may have finished its work when the request came.
-            (Cause::Evicted(_), None) if attempt.resumed.is_some() && !common.exit_zero_is_done() => {
+            (Cause::Evicted(_), None) if attempt.resumed.is_some() && !common.process.exit_zero_is_done() => {
                 finished = Some(format!(
                     "{} was evicted without a new checkpoint; if it exited with code 0 and had \
                      finished its work, set `checkpoint.exit_zero: done`",

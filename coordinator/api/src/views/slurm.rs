@@ -140,7 +140,7 @@ impl Service {
                 })?;
                 Ok::<_, std::io::Error>(attempts)
             });
-            let attempts = read.await.map_err(|error| ApiError::Stopped(error.to_string()))??;
+            let attempts = read.await??;
             let job_ended = summary.ended.as_deref().and_then(|time| parse_rfc3339(time).ok());
             self.forward.read(|state| {
                 rows.extend(ended.iter().map(|(position, stored)| {

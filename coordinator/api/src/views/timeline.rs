@@ -2,7 +2,6 @@
 
 use super::convert::{time, user_index};
 use muster_documents::{AttemptDoc, LISTED_MAX, TaskDoc, TimelineDoc};
-use muster_model::automation::run_facts::RunFacts;
 use muster_model::cost::budget::{Scope, usd};
 use muster_model::ids::{IndexRef, TaskNo, Token};
 use muster_model::jobs::attempt::{Cause, StopReason};
@@ -17,7 +16,7 @@ const CHECKPOINTS_MAX: usize = 1_000;
 
 /// The timeline of these `tasks`. `numbers` begins with their numbers, in the same order.
 pub(super) fn timeline(state: &State, job: &Job, numbers: &[TaskNo], tasks: &[TaskDoc]) -> Vec<TimelineDoc> {
-    let run = RunFacts::of(&job.spec).map(|facts| facts.text()).unwrap_or_default();
+    let run = job.spec.run.as_deref().map(|facts| facts.text()).unwrap_or_default();
     let mut all =
         vec![entry(&time(job.submitted), "job_submitted", format!("submitted by {}{run}", job.user))];
     // A requeue has the same time as the stops that it causes, and precedes them.

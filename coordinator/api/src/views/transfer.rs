@@ -2,7 +2,6 @@
 
 use muster_model::ids::TaskNo;
 use muster_model::jobs::attempt::{Attempt, AttemptState, Cause, RankState, StopReason};
-use muster_model::jobs::container::{CONTAINER_VARIABLE, Container};
 use muster_state::{Job, State};
 
 /// The reason for a task that waits for the store, with the current `outage`. Without one, only for a
@@ -51,7 +50,7 @@ fn standing(state: &State, job: &Job, no: TaskNo) -> Option<String> {
 /// The image of the container of a task. `None` if it has no container.
 pub(crate) fn image(job: &Job, no: TaskNo) -> Option<&str> {
     let task = job.spec.task(no)?;
-    Container::image_of(job.spec.common(task).env.get(CONTAINER_VARIABLE)?)
+    Some(&job.spec.common(task).process.container.as_ref()?.image)
 }
 
 /// What the first of these `live` attempts waits for that needs the store during an outage, as in `w1

@@ -189,8 +189,8 @@ impl Service {
 mod tests {
     use super::*;
     use muster_model::command::{Command, Request};
+    use muster_model::compat::version::CURRENT;
     use muster_model::ids::WorkerId;
-    use muster_model::version::CURRENT;
     use muster_model::workers::worker::{Incarnation, WorkerSpec};
     use muster_state::Entry;
 

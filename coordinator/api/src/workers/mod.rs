@@ -1,6 +1,5 @@
 //! The use cases for workers, their devices and their pools.
 
-mod connected;
 pub mod devices;
 mod drain;
 pub(crate) mod gpu_use;

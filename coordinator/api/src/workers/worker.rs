@@ -15,7 +15,6 @@ use muster_model::command::Command;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::reply::{Rejection, Reply};
 use muster_model::values::name::{NAME_MAX, is_name};
-use muster_model::version::{LEASE_LENGTHS, STORING_ATTEMPTS};
 use muster_model::workers::worker::{Device, Incarnation, WorkerSpec, WorkerState};
 use muster_node::audit::{Reads, record_join};
 use muster_node::drills::Silences;
@@ -31,7 +30,7 @@ use muster_node::sessions::registry::Sessions;
 use muster_node::store::Store;
 use muster_node::store::events::on_given_up;
 use muster_proto::channel::{MESSAGE_BYTES_MAX, bearer_of};
-use muster_proto::convert::{read_reports, unpack};
+use muster_proto::convert::unpack;
 use muster_proto::worker::worker_api_server::{WorkerApi, WorkerApiServer};
 use muster_proto::worker::{
     JoinReply, JoinRequest, MemberMessage, Quarantined, Refused, Registered, RenewReply, RenewRequest,
@@ -146,8 +145,7 @@ impl Workers {
                         linked.up(Up::Heartbeat { seq: beat.seq, held: beat.held.into_iter().map(Token).collect() });
                     }
                     Some(worker_message::Kind::Reports(reports)) => {
-                        let upgraded = || self.forward.read(|state| state.version() >= STORING_ATTEMPTS);
-                        linked.up(Up::Reports(read_reports(&reports, upgraded).map_err(ApiError::from)?));
+                        linked.up(Up::Reports(reports.read().map_err(ApiError::from)?));
                     }
                     Some(worker_message::Kind::DeviceEvents(message)) => {
                         linked.up(Up::DeviceEvents(unpack(&message.events).map_err(ApiError::from)?));
@@ -186,7 +184,12 @@ impl Workers {
 
     /// Tells a worker its ID, the members, and its next token.
     fn registered(&self, worker: WorkerId, token: String) -> MemberMessage {
-        let registered = Registered { worker: worker.0, members: self.members(), token };
+        let registered = Registered {
+            worker: worker.0,
+            members: self.members(),
+            token,
+            cluster_version: self.forward.read(State::version).0,
+        };
         MemberMessage { kind: Some(member_message::Kind::Registered(registered)) }
     }
 
@@ -220,7 +223,7 @@ impl Workers {
         let Some(WorkerMessage { kind: Some(worker_message::Kind::Register(register)) }) = first else {
             return Err(Status::invalid_argument("the first message of a session must be Register"));
         };
-        let mut spec: WorkerSpec = unpack(&register.spec).map_err(ApiError::from)?;
+        let mut spec: WorkerSpec = register.read_spec(self.forward.format()).map_err(ApiError::from)?;
         let name = subject.name.as_str();
         if spec.name != name {
             return Err(Status::permission_denied(format!(
@@ -233,6 +236,17 @@ impl Workers {
                 "worker {name:?} joined as one of pool {pool:?}, not of pool {:?}",
                 spec.pool
             )));
+        }
+        let refuse = |error: ApiError| {
+            let removed = matches!(error, ApiError::Rejected(Rejection::WorkerRemoved { .. }));
+            let refused =
+                Refused { reason: error.to_string(), hint: error.hint().unwrap_or_default(), removed };
+            let _ = send.send(Ok(MemberMessage { kind: Some(member_message::Kind::Refused(refused)) }));
+            Ok(None)
+        };
+        if let Err(error) = muster_node::compat::versions::check_program(&spec.version) {
+            tracing::warn!(worker = name, %error, "worker refused");
+            return refuse(error);
         }
         let incarnation = Incarnation(register.incarnation);
         let ended: Vec<Incarnation> = register.ended.into_iter().map(Incarnation).collect();
@@ -257,15 +271,7 @@ impl Workers {
             Ok(worker) => Ok(Some((worker, incarnation, held))),
             Err(
                 error @ (ApiError::Rejected(_) | ApiError::NameTaken { .. } | ApiError::NameHasTasks { .. }),
-            ) => {
-                let refused = Refused {
-                    reason: error.to_string(),
-                    hint: error.hint().unwrap_or_default(),
-                    removed: matches!(error, ApiError::Rejected(Rejection::WorkerRemoved { .. })),
-                };
-                let _ = send.send(Ok(MemberMessage { kind: Some(member_message::Kind::Refused(refused)) }));
-                Ok(None)
-            }
+            ) => refuse(error),
             Err(error) => Err(error.into()),
         }
     }
@@ -291,11 +297,10 @@ impl Workers {
         ended: Vec<Incarnation>,
     ) -> Result<WorkerId, ApiError> {
         let (spec, incarnation, held) = (Box::new(spec), incarnation.clone(), held.to_vec());
-        let is_known = !ended.is_empty() && self.forward.read(|state| state.version() >= LEASE_LENGTHS);
-        let command = if is_known {
-            Command::RegisterAfterReboot { spec, incarnation, held, ended }
-        } else {
+        let command = if ended.is_empty() {
             Command::Register { spec, incarnation, held }
+        } else {
+            Command::RegisterAfterReboot { spec, incarnation, held, ended }
         };
         match self.registrar.register(command).await? {
             Reply::Registered { worker } => Ok(worker),

@@ -4,7 +4,6 @@
 use super::shim_ends::ShimEnds;
 use muster_model::command::Command;
 use muster_model::ids::WorkerId;
-use muster_model::version::{ClusterVersion, HANGING_SHIMS_ARE_KNOWN, WORKER_DISKS_ARE_KNOWN};
 use muster_model::workers::worker::{Incarnation, Worker};
 use muster_node::forward::Forward;
 use muster_proto::worker::Heartbeat;
@@ -24,13 +23,6 @@ enum Fault {
 }
 
 impl Fault {
-    fn since(self) -> ClusterVersion {
-        match self {
-            Self::DiskFull => WORKER_DISKS_ARE_KNOWN,
-            Self::ShimHangs => HANGING_SHIMS_ARE_KNOWN,
-        }
-    }
-
     fn is_recorded(self, worker: &Worker) -> bool {
         match self {
             Self::DiskFull => worker.disk_full,
@@ -85,10 +77,7 @@ impl Reported {
 
     fn heard(&mut self, forward: &Forward, (worker, incarnation): (WorkerId, &Incarnation), there: bool) {
         let fault = self.fault;
-        let recorded = forward.read(|state| {
-            let known = state.worker(worker).filter(|_| state.version() >= fault.since());
-            known.map(|worker| fault.is_recorded(worker))
-        });
+        let recorded = forward.read(|state| state.worker(worker).map(|worker| fault.is_recorded(worker)));
         let Some(recorded) = recorded else { return };
         if !self.has_changed(recorded, there) {
             return;

@@ -4,8 +4,6 @@
 use crate::forward::Forward;
 use muster_model::access::audit::{AuditCommand, AuditedCall};
 use muster_model::command::Command;
-use muster_model::version::USERS_AND_AUDIT;
-use muster_state::State;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,7 +60,7 @@ impl Denials {
             self.0.any.notified().await;
             tokio::time::sleep(COLLECT).await;
             let commands = self.take();
-            if commands.is_empty() || forward.read(State::version) < USERS_AND_AUDIT {
+            if commands.is_empty() {
                 continue;
             }
             let count = commands.len();

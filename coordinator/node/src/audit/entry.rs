@@ -5,7 +5,6 @@ use crate::forward::Forward;
 use muster_model::access::audit::{AuditCommand, AuditedCall};
 use muster_model::access::identity::IdentityChange;
 use muster_model::command::Command;
-use muster_model::version::USERS_AND_AUDIT;
 use muster_security::access::Effect;
 use muster_security::access::call::{self, Call};
 use muster_state::State;
@@ -22,7 +21,7 @@ pub fn announced(state: &State, commands: &[Command]) -> Option<Command> {
         Command::ChangeIdentity { change, .. } => matches!(change, IdentityChange::UseProof { .. }),
         _ => false,
     };
-    if state.version() < USERS_AND_AUDIT || commands.iter().all(is_part) {
+    if commands.iter().all(is_part) {
         return None;
     }
     let call = audited(&call, object::of(state, commands));
@@ -47,9 +46,6 @@ fn joined(call: &str, machine: String, from: String, token: Option<&str>) -> Aud
 }
 
 async fn write(forward: &Forward, call: AuditedCall) {
-    if forward.read(State::version) < USERS_AND_AUDIT {
-        return;
-    }
     let command = AuditCommand::Record { call: call.clone(), error: String::new(), count: 1 };
     if let Err(error) = forward.propose(vec![Command::Audit(Box::new(command))]).await {
         let (user, name) = (call.user.as_str(), call.call.as_str());
@@ -71,9 +67,9 @@ pub(super) fn audited(call: &Call, object: String) -> AuditedCall {
 mod tests {
     use super::*;
     use muster_model::command::Request;
+    use muster_model::compat::version::CURRENT;
     use muster_model::ids::WorkerId;
     use muster_model::time::Stamp;
-    use muster_model::version::CURRENT;
     use muster_security::access::call::{Identity, user, within};
     use muster_security::access::rule_of;
     use muster_state::Entry;

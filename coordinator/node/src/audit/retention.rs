@@ -7,7 +7,6 @@ use crate::history::HistoryReader;
 use muster_model::access::audit::AuditCommand;
 use muster_model::command::Command;
 use muster_model::time::Wall;
-use muster_model::version::USERS_AND_AUDIT;
 use muster_raft::Role;
 use muster_state::State;
 use std::time::Duration;
@@ -29,7 +28,7 @@ pub async fn run(forward: Forward, keep: Duration) {
         if role == Role::Stopped {
             return;
         }
-        if Instant::now() < due || role != Role::Leader || forward.read(State::version) < USERS_AND_AUDIT {
+        if Instant::now() < due || role != Role::Leader {
             continue;
         }
         due = Instant::now() + EVERY;

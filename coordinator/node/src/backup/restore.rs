@@ -15,7 +15,6 @@ use crate::watch::Hub;
 use muster_model::access::identity::Authority as Record;
 use muster_model::command::{Batch, Command};
 use muster_model::time::{Stamp, Wall};
-use muster_model::version::LEASE_LENGTHS;
 use muster_model::workers::lease::{LEASE_MS, leader_lease_ms};
 use muster_model::workers::worker::Worker;
 use muster_raft::{MembershipError, Node, Role, adopt};
@@ -248,11 +247,12 @@ async fn fill(
     // 3. Propose a first entry that marks the workers of the old cluster as lost and invalidates its
     //    fencing tokens. The attempts end when their leases are over, unless their end is confirmed.
     let stamp = Stamp { wall: Wall(wall_ms()), tick: machine.read().state().tick() };
-    node.propose(&Batch { stamp, commands: vec![Command::Restored] }).await?;
+    let format = machine.read().state().rules().format();
+    node.propose_in(None, &Batch { stamp, commands: vec![Command::Restored] }, format).await?;
     if wanted.workers_are_off {
         let commands = end_all(machine.read().state());
         if !commands.is_empty() {
-            node.propose(&Batch { stamp, commands }).await?;
+            node.propose_in(None, &Batch { stamp, commands }, format).await?;
         }
     }
     let old_tasks_run_for_s =
@@ -311,10 +311,10 @@ fn own_authority(
 fn longest_lease_s(state: &State) -> u64 {
     let unfinished = state.jobs().filter(|job| !job.state().is_terminal());
     let wishes: BTreeSet<(&str, Option<u64>)> = unfinished
-        .flat_map(|job| job.spec.commons.iter().map(|common| (job.spec.queue.as_str(), common.lease_ms())))
+        .flat_map(|job| job.spec.commons.iter().map(|common| (job.spec.queue.as_str(), common.lease_ms)))
         .collect();
     let longest = |(queue, wish_ms)| {
-        if state.version() < LEASE_LENGTHS {
+        if !state.rules().lease_lengths() {
             return LEASE_MS;
         }
         // The empty name stands for pools without settings.

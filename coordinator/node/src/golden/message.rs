@@ -6,6 +6,9 @@
 
 use crate::leader::telemetry::Looked;
 use crate::leader::thread::Up;
+use muster_format::Decode;
+use muster_format::Encode;
+use muster_format::Format;
 use muster_golden::{Codec, Golden, variants};
 use muster_model::command::{Command, Report, ReportKind};
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
@@ -19,14 +22,14 @@ use muster_proto::convert::{pack, unpack};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-fn packed<T: Serialize + DeserializeOwned>() -> Codec<T> {
+fn packed<T: Encode + Decode + Serialize + DeserializeOwned>() -> Codec<T> {
     Codec {
-        encode: |value| pack(value).to_vec(),
+        encode: |value| pack(Format::Positional, value).to_vec(),
         decode: |bytes| unpack(bytes).map_err(|error| error.to_string()),
     }
 }
 
-fn check<T: Serialize + DeserializeOwned>(golden: &mut Golden, field: &str, sample: &T) {
+fn check<T: Encode + Decode + Serialize + DeserializeOwned>(golden: &mut Golden, field: &str, sample: &T) {
     golden.coded(field, sample, &packed());
 }
 
@@ -87,12 +90,13 @@ fn golden_encoding_of_packed_fields() {
         &vec![Instruction::NoticeHeard, Instruction::Kill { token: Token(319) }],
     );
     golden.coded_variants("SessionUp.message", &ups(), &packed());
+    golden.variants("up", &ups());
     golden.finish();
 }
 
 #[test]
 fn fuzz_message() {
-    fn read<T: DeserializeOwned>(bytes: &[u8]) -> &'static str {
+    fn read<T: Encode + Decode + DeserializeOwned>(bytes: &[u8]) -> &'static str {
         if unpack::<T>(bytes).is_ok() { "+" } else { "-" }
     }
     muster_fuzz::Fuzz::new("message").golden("message").run(|bytes| {

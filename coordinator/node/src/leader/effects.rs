@@ -20,9 +20,9 @@ impl SideEffects for Effects {
         self.proposer.enqueue(Some(term), commands, move |outcome| {
             leader.send(match outcome {
                 Ok(replies) => ToLeader::Proposed { id, replies: Some(replies) },
-                Err(
-                    ProposeError::NotLeader { .. } | ProposeError::TooLarge { .. } | ProposeError::Encode(_),
-                ) => ToLeader::Refused { id },
+                Err(ProposeError::NotLeader { .. } | ProposeError::TooLarge { .. }) => {
+                    ToLeader::Refused { id }
+                }
                 Err(ProposeError::Unknown { .. } | ProposeError::Fatal { .. }) => {
                     ToLeader::Proposed { id, replies: None }
                 }

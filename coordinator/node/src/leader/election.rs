@@ -68,9 +68,9 @@ async fn run(
         if leads && led_term.is_none() {
             clock.begin(node.machine().read().state().tick());
             let silent = previous.map(|id| (id, node.silence()));
-            let event = record::elected(node.machine().read().state(), now.member, now.term, silent);
+            let event = record::elected(now.member, now.term, silent);
             let outage = node.machine().read().state().has_promised_times().then_some(Command::CountOutage);
-            let first = event.into_iter().chain(outage).collect();
+            let first = [event].into_iter().chain(outage).collect();
             if proposer.propose_in(Some(now.term), first).await.is_ok() && still_leads(&node, now.term) {
                 clock.begin(node.machine().read().state().tick());
                 node.machine().write().start_leading(now.term);
@@ -169,11 +169,10 @@ impl Steward {
                     self.close(*id).await;
                     if let Some(old) = replaced {
                         let detail = format!("replaced by member {id}");
-                        let event = record::removed(self.node.machine().read().state(), old.id, "", detail);
-                        if let Some(event) = event {
-                            // Only the list of events would miss it.
-                            let _ = self.proposer.propose(vec![event]).await;
-                        }
+                        let event = record::removed(old.id, "", detail);
+
+                        // Only the list of events would miss it.
+                        let _ = self.proposer.propose(vec![event]).await;
                         removal::dismiss(&self.peers, &old).await;
                     }
                     return;
@@ -217,7 +216,7 @@ impl Steward {
         let member = MemberId(id);
         let address = self.node.member(id).map(|member| member.address).unwrap_or_default();
         let mut commands = vec![Command::CloseAdmission { member, floor: member }];
-        commands.extend(record::added(self.node.machine().read().state(), id, &address));
+        commands.push(record::added(id, &address));
         while let Err(error) = self.proposer.propose(commands.clone()).await {
             tracing::debug!(member = id, %error, "cannot close the admission of the member yet");
             if !self.leads() {

@@ -2,6 +2,7 @@
 //! After an election, they are unknown until each worker has sent its next measurement, some
 //! seconds later.
 
+use muster_format::Stored;
 use muster_model::ids::WorkerId;
 use muster_model::workers::telemetry::{DeviceSample, Telemetry};
 use parking_lot::Mutex;
@@ -48,7 +49,7 @@ impl Telemetries {
 
 /// The use of devices in a measurement, by UUID. If a device is in neither list, its use is
 /// unknown.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Looked {
     /// Devices with at least one process.
     pub computing: Vec<String>,

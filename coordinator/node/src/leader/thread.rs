@@ -11,6 +11,7 @@ use super::signals::{Signals, signals_doc};
 use super::telemetry::{Looked, Telemetries};
 use bytes::Bytes;
 use muster_documents::services::gateway::GatewayReportDoc;
+use muster_format::Stored;
 use muster_leader::serving::load::Loads;
 use muster_leader::{Input, Leader, Output};
 use muster_model::command::{Command, Report};
@@ -48,7 +49,7 @@ const SMALL_WORKERS: usize = 16;
 const SMALL_WORK: usize = 512;
 
 /// A message of one session, local or relayed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Up {
     /// The worker's registration was applied. `held` are the attempts in the worker's last message.
     Opened {
@@ -489,7 +490,9 @@ impl<H: SideEffects> Thread<H> {
                 Output::Drive { pool, generation, order } => {
                     self.sides.drives.order(&pool, order, generation)
                 }
-                Output::Instruct { session, instructions } => self.lines.instruct(session, &instructions),
+                Output::Instruct { session, instructions } => {
+                    self.lines.instruct(session, self.leader.format_of(session), &instructions)
+                }
             }
         }
     }

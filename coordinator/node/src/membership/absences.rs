@@ -133,8 +133,7 @@ async fn look(forward: &Forward) {
         let now = wall_ms();
         let missing = standings.into_iter().filter_map(|(member, is_silent)| {
             let (id, kind, detail) = list.missing(member, is_silent, now)?;
-            // Without a command, an older member could not read the event yet.
-            forward.read(|state| member_event(state, id, "", (kind, member), detail))
+            Some(member_event(id, "", (kind, member), detail))
         });
         let commands: Vec<_> = missing.collect();
         if commands.is_empty() {

@@ -163,11 +163,9 @@ impl Forward {
         }
         let member = node.remove(id, force).await?;
         tracing::info!(member = id, address = member.address, "member removed from the cluster");
-        let event = self.read(|state| record::removed(state, id, user, member.address.clone()));
-        if let Some(event) = event {
-            // Only the list of events would miss it.
-            let _ = self.propose_here(vec![event]).await;
-        }
+        let event = record::removed(id, user, member.address.clone());
+        // Only the list of events would miss it.
+        let _ = self.propose_here(vec![event]).await;
         let peers = self.peers().clone();
         let address = member.address.clone();
         muster_proto::tasks::spawn(async move { removal::dismiss(&peers, &member).await });
@@ -235,7 +233,7 @@ fn not_proposed(error: ProposeError) -> MembershipError {
         ProposeError::NotLeader { leader } | ProposeError::Unknown { leader } => {
             MembershipError::NotLeader { leader }
         }
-        error @ (ProposeError::TooLarge { .. } | ProposeError::Encode(_) | ProposeError::Fatal { .. }) => {
+        error @ (ProposeError::TooLarge { .. } | ProposeError::Fatal { .. }) => {
             MembershipError::Fatal { reason: error.to_string() }
         }
     }

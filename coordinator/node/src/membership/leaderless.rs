@@ -82,11 +82,9 @@ async fn look(forward: &Forward, note: &Path) {
         if is_ready && let Some((since, event)) = found {
             tracing::warn!(from = %event.subject, to = %event.detail, "the cluster had no majority");
             let id = format!("no-majority-{}-{since}", forward.member());
-            let command = forward.read(|state| cluster_event(state, id, event));
+
             // A failure means that this member does not lead any more. The next look tries again.
-            if let Some(command) = command
-                && forward.propose_here(vec![command]).await.is_err()
-            {
+            if forward.propose_here(vec![cluster_event(id, event)]).await.is_err() {
                 continue;
             }
         }

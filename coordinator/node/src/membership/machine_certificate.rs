@@ -6,7 +6,6 @@ use crate::forward::Forward;
 use crate::membership::shared_secret::SecretKeeper;
 use muster_model::access::identity::IdentityChange;
 use muster_model::command::Command;
-use muster_model::version::MACHINE_IDENTITIES;
 use muster_proto::channel::Tls;
 use muster_proto::tls::{MachineRole, refresh};
 use muster_raft::Role;
@@ -93,7 +92,7 @@ impl Keeper {
 /// Whether this member has to propose its CA: it leads a new cluster.
 fn proposes(forward: &Forward) -> bool {
     let leads = forward.node().status().borrow().role == Role::Leader;
-    leads && forward.read(|state| state.authority().is_none() && state.version() >= MACHINE_IDENTITIES)
+    leads && forward.read(|state| state.authority().is_none())
 }
 
 /// Runs until the member stops.

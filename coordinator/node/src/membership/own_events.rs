@@ -73,10 +73,8 @@ async fn add(forward: &Forward, kind: Kind, detail: String) {
         } else {
             format!("{detail}, {} ago", Millis::from_secs(age.as_secs()))
         };
-        let command = forward.read(|state| member_event(state, id.clone(), "", (kind, member), detail));
-        if let Some(command) = command
-            && forward.propose(vec![command]).await.is_ok()
-        {
+        let command = member_event(id.clone(), "", (kind, member), detail);
+        if forward.propose(vec![command]).await.is_ok() {
             return;
         }
         tokio::time::sleep(LOOK).await;
@@ -92,9 +90,7 @@ pub async fn announce_hand_over(forward: &Forward, reason: &str) {
     }
     let id = format!("leader-leaves-{member}-{}", node.status().borrow().term);
     let reason = reason.to_owned();
-    let command = forward.read(|state| member_event(state, id, "", (Kind::LeaderLeaves, member), reason));
-    if let Some(command) = command {
-        // The hand-over matters more than its event.
-        let _ = tokio::time::timeout(ANNOUNCED_WITHIN, forward.propose_here(vec![command])).await;
-    }
+    let command = member_event(id, "", (Kind::LeaderLeaves, member), reason);
+    // The hand-over matters more than its event.
+    let _ = tokio::time::timeout(ANNOUNCED_WITHIN, forward.propose_here(vec![command])).await;
 }

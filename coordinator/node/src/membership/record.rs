@@ -7,7 +7,6 @@ use crate::history::HistoryReader;
 use muster_model::cluster_event::{ClusterEvent, ClusterEventKind as Kind, EVENTS_MAX, Happened};
 use muster_model::command::{Command, Request};
 use muster_model::values::duration::Millis;
-use muster_model::version::CLUSTER_EVENTS;
 use muster_state::State;
 use std::time::Duration;
 
@@ -32,7 +31,7 @@ pub async fn fold_events<T: Send + 'static>(
         })?;
         Ok::<_, std::io::Error>(folded)
     });
-    Ok(read.await.map_err(|error| ApiError::Stopped(error.to_string()))??)
+    Ok(read.await??)
 }
 
 /// The detail of the event that ends an outage. Seconds do not matter after ten minutes.
@@ -41,25 +40,19 @@ pub fn lasted(seconds: u64) -> String {
     format!("after {}", Millis::from_secs(seconds))
 }
 
-/// The command for an event that no user asked for, or none while an older member could not read it.
+/// The command for an event that no user asked for.
 /// The same `id` is recorded once.
-pub fn cluster_event(state: &State, id: String, event: Happened) -> Option<Command> {
+pub fn cluster_event(id: String, event: Happened) -> Command {
     let request = Request { id, user: String::new() };
-    (state.version() >= CLUSTER_EVENTS).then_some(Command::RecordEvent { request, event })
+    Command::RecordEvent { request, event }
 }
 
-/// The command for an event of a member, or none while an older member could not read it. The same
+/// The command for an event of a member. The same
 /// `id` is recorded once.
-pub fn member_event(
-    state: &State,
-    id: String,
-    user: &str,
-    (kind, member): (Kind, u64),
-    detail: String,
-) -> Option<Command> {
+pub fn member_event(id: String, user: &str, (kind, member): (Kind, u64), detail: String) -> Command {
     let request = Request { id, user: user.to_owned() };
     let event = Happened::new(kind, member.to_string(), detail);
-    (state.version() >= CLUSTER_EVENTS).then_some(Command::RecordEvent { request, event })
+    Command::RecordEvent { request, event }
 }
 
 /// Adds an event that no user asked for, without waiting for it. The same `id` is recorded once.
@@ -69,9 +62,6 @@ pub fn add_event(forward: &Forward, id: String, event: Happened) {
 
 /// As [`add_event`], for an event that the user of this request asked for.
 pub fn add_event_of(forward: &Forward, request: Request, event: Happened) {
-    if forward.read(State::version) < CLUSTER_EVENTS {
-        return;
-    }
     let (command, forward) = (Command::RecordEvent { request, event }, forward.clone());
     muster_proto::tasks::spawn(async move {
         if let Err(error) = forward.propose(vec![command]).await {
@@ -81,20 +71,20 @@ pub fn add_event_of(forward: &Forward, request: Request, event: Happened) {
 }
 
 /// The election of a leader. `silent`: the previous leader, and how long it was not heard.
-pub fn elected(state: &State, member: u64, term: u64, silent: Option<(u64, Duration)>) -> Option<Command> {
+pub fn elected(member: u64, term: u64, silent: Option<(u64, Duration)>) -> Command {
     let why = silent.filter(|(_, silence)| *silence >= UNHEARD).map_or_else(String::new, |(old, silence)| {
         format!("; member {old} was not heard for {} s", silence.as_secs())
     });
     let id = format!("elected-{term}");
-    member_event(state, id, "", (Kind::LeaderElected, member), format!("term {term}{why}"))
+    member_event(id, "", (Kind::LeaderElected, member), format!("term {term}{why}"))
 }
 
 /// A new voter.
-pub fn added(state: &State, member: u64, address: &str) -> Option<Command> {
-    member_event(state, format!("added-{member}"), "", (Kind::MemberAdded, member), address.to_owned())
+pub fn added(member: u64, address: &str) -> Command {
+    member_event(format!("added-{member}"), "", (Kind::MemberAdded, member), address.to_owned())
 }
 
 /// A removed member. `detail` says why, or where it was.
-pub fn removed(state: &State, member: u64, user: &str, detail: String) -> Option<Command> {
-    member_event(state, format!("removed-{member}"), user, (Kind::MemberRemoved, member), detail)
+pub fn removed(member: u64, user: &str, detail: String) -> Command {
+    member_event(format!("removed-{member}"), user, (Kind::MemberRemoved, member), detail)
 }

@@ -9,7 +9,6 @@ use futures::stream::FuturesUnordered;
 use muster_model::automation::notify::{Delivery, FailedTry, NotifyChange, Receiver};
 use muster_model::command::Command;
 use muster_model::time::{Stamp, Wall};
-use muster_model::version::NOTIFICATIONS;
 use muster_raft::Role;
 use muster_state::State;
 use std::collections::{BTreeMap, BTreeSet};
@@ -87,9 +86,7 @@ pub async fn run(forward: Forward, sender: Sender) {
     loop {
         if leads(&forward) {
             let sinks = sender.sinks();
-            if forward.read(|state| {
-                state.version() >= NOTIFICATIONS && state.notifications().head().lineage != sinks
-            }) {
+            if forward.read(|state| state.notifications().head().lineage != sinks) {
                 let _ = forward.one(command(NotifyChange::SetLineage(sinks))).await;
             }
             let now = Instant::now();

@@ -196,7 +196,7 @@ impl Route {
             };
             return Some(Self::Here { line, downs });
         }
-        match Relay::open(forward.peers(), address).await {
+        match Relay::open(forward, address).await {
             Ok(relay) => Some(Self::There(relay)),
             Err(status) => {
                 tracing::debug!(

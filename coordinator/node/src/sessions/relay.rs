@@ -2,8 +2,9 @@
 //! messages are batched.
 
 use crate::error::ApiError;
+use crate::forward::Forward;
 use crate::leader::thread::{LeaderHandle, ToSession, Up};
-use crate::peers::{Lane, Leadership, Peers};
+use crate::peers::{Lane, Leadership};
 use muster_proto::convert::{pack, unpack};
 use muster_proto::member::{RelayDown, RelayUp, SessionDown, SessionUp};
 use std::time::Duration;
@@ -26,6 +27,7 @@ const TAKEN_WITHIN: Duration = Duration::from_secs(6);
 pub struct Relay {
     ups: mpsc::UnboundedSender<RelayUp>,
     downs: Streaming<RelayDown>,
+    forward: Forward,
 }
 
 impl Relay {
@@ -33,9 +35,11 @@ impl Relay {
     ///
     /// # Errors
     /// The member does not respond or does not lead.
-    pub async fn open(peers: &Peers, address: &str) -> Result<Self, Status> {
-        let mut peer =
-            peers.on(Lane::Sessions, address).map_err(|error| Status::unavailable(error.to_string()))?;
+    pub async fn open(forward: &Forward, address: &str) -> Result<Self, Status> {
+        let mut peer = forward
+            .peers()
+            .on(Lane::Sessions, address)
+            .map_err(|error| Status::unavailable(error.to_string()))?;
         let (ups, outgoing) = mpsc::unbounded_channel();
         let taken = async {
             let mut downs = peer.relay(UnboundedReceiverStream::new(outgoing)).await?.into_inner();
@@ -45,14 +49,15 @@ impl Relay {
             }
         };
         match tokio::time::timeout(TAKEN_WITHIN, taken).await {
-            Ok(downs) => Ok(Self { ups, downs: downs? }),
+            Ok(downs) => Ok(Self { ups, downs: downs?, forward: forward.clone() }),
             Err(_) => Err(Status::deadline_exceeded("the leader does not answer")),
         }
     }
 
     /// Sends messages of sessions. They are lost if the line has just ended.
     pub fn up(&self, ups: Vec<(u64, Up)>) {
-        let messages = ups.into_iter().map(|(session, up)| SessionUp { session, message: pack(&up) });
+        let format = self.forward.format();
+        let messages = ups.into_iter().map(|(session, up)| SessionUp { session, message: pack(format, &up) });
         for sessions in parts(messages, |up| up.message.len()) {
             let _ = self.ups.send(RelayUp { sessions });
         }

@@ -125,12 +125,10 @@ async fn look(forward: &Forward, store: &Store) {
         since = since.filter(|_| outage.is_some() || list.is_open);
         let fault = outage.map(|outage| outage.reason);
         let Some((id, event)) = list.missing(fault.as_deref(), since, wall_ms()) else { continue };
-        // Without a command, an older member could not read the event yet.
-        if let Some(command) = forward.read(|state| cluster_event(state, id, event)) {
-            known = None;
-            if let Err(error) = forward.propose_here(vec![command]).await {
-                tracing::debug!(%error, "cannot add an outage of the store to the events yet");
-            }
+
+        known = None;
+        if let Err(error) = forward.propose_here(vec![cluster_event(id, event)]).await {
+            tracing::debug!(%error, "cannot add an outage of the store to the events yet");
         }
     }
 }
@@ -159,10 +157,7 @@ pub async fn on_given_up(forward: Forward, worker: String, what: String) {
     let added = async {
         let id = listed(&forward).await?.given_up(&worker, wall_ms());
         let event = Happened::new(Kind::ResultsGivenUp, "", format!("first {what} on worker {worker}"));
-        match forward.read(|state| cluster_event(state, id, event)) {
-            Some(command) => forward.propose(vec![command]).await.map(drop),
-            None => Ok(()),
-        }
+        forward.propose(vec![cluster_event(id, event)]).await.map(drop)
     };
     if let Err(error) = added.await {
         tracing::debug!(%error, worker, "cannot add results that were given up to the events");

@@ -19,7 +19,6 @@ use futures::StreamExt;
 use muster_documents::{StoreKindDoc, StorePruneDoc};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::{Manifest, Tree};
-use muster_model::version::{BLOBS_ARE_RENEWED, understood_by};
 use muster_raft::{Node, Role};
 use muster_state::State;
 use muster_store::Listed;
@@ -76,8 +75,6 @@ pub struct Needed {
     /// Blobs that were written or renewed since then may be needed without being in `manifests`: those
     /// of live attempts and of archived jobs.
     unlisted_since: Option<SystemTime>,
-    /// A daemon that uses old blobs again without renewing them.
-    outdated: Option<String>,
 }
 
 impl Needed {
@@ -100,7 +97,7 @@ impl Needed {
             all.jobs.insert(job.id.0);
             all.manifests.extend(manifests(job));
             // A rerun has yet to copy the results of the old job.
-            let old: BTreeSet<_> = job.spec.commons.iter().filter_map(|task| task.kept_from()).collect();
+            let old: BTreeSet<_> = job.spec.commons.iter().filter_map(|task| task.reuse.kept_from).collect();
             let old = old.into_iter().filter(|_| job.ended.is_none()).filter_map(|id| state.job(id));
             all.manifests.extend(old.flat_map(manifests));
         }
@@ -110,7 +107,8 @@ impl Needed {
         all.manifests.extend(state.definitions().workdirs());
         all.manifests.extend(state.revision_jobs().flat_map(of_spec));
         // The version of a revision's image is among the logs of the job that has deployed it.
-        all.jobs.extend(state.revision_jobs().filter_map(|spec| spec.deployed_by()).map(|(id, _)| id.0));
+        all.jobs
+            .extend(state.revision_jobs().filter_map(|spec| spec.deployed_by.as_ref()).map(|(id, _)| id.0));
         for attempt in state.live() {
             // Rank 0 of a gang may have stored its results already.
             all.manifests.extend(attempt.artifacts.iter().map(|artifact| artifact.manifest));
@@ -121,13 +119,7 @@ impl Needed {
             all.jobs.insert(id.0);
             all.keep_since(time(job.submitted.wall.0));
         }
-        let old_worker =
-            state.workers().find(|worker| understood_by(&worker.spec.version) < BLOBS_ARE_RENEWED);
-        all.outdated = if state.version() < BLOBS_ARE_RENEWED {
-            Some("a member has an old version".to_owned())
-        } else {
-            old_worker.map(|worker| format!("worker {} has an old version", worker.spec.name))
-        };
+
         all
     }
 
@@ -183,16 +175,11 @@ pub async fn prune(
     // 2. Blobs, folder by folder.
     let mut blobs = StoreKindDoc { kind: "blobs".to_owned(), ..StoreKindDoc::default() };
     let mut kept = Kept::default();
-    let mut blobs_kept = look(limit).outdated;
-    let folders = if blobs_kept.is_none() { store.folders("blobs").await? } else { Vec::new() };
-    for name in folders {
+    for name in store.folders("blobs").await? {
         let listed = store.list_dated(&format!("blobs/{name}")).await?;
         // An old job may have been run again since the last folder.
         let needed = look(limit);
-        blobs_kept.clone_from(&needed.outdated);
-        if blobs_kept.is_some() {
-            break;
-        }
+
         kept.add(store, &needed.manifests).await?;
         let blob_limit = needed.blob_limit(limit);
         let is_old = |blob: &Listed| blob.modified < blob_limit && kept.allows_removal(&blob.key);
@@ -202,7 +189,7 @@ pub async fn prune(
             remove(store, batch, dry_run, &mut blobs).await?;
         }
     }
-    Ok(StorePruneDoc { dry_run, kinds: vec![blobs, logs], blobs_kept })
+    Ok(StorePruneDoc { dry_run, kinds: vec![blobs, logs], blobs_kept: None })
 }
 
 async fn remove(
@@ -415,10 +402,7 @@ mod tests {
         let storing = |_| Needed { unlisted_since: placed, ..Needed::default() };
         prune(&rig.store, Pruner::Setting, DAY * 90, false, storing).await.expect("pruned");
         assert!(rig.has(renewed).await && rig.has(old).await);
-        let outdated = |_| Needed { outdated: Some("worker w1".to_owned()), ..Needed::default() };
-        let kept =
-            prune(&rig.store, Pruner::Setting, DAY * 90, false, outdated).await.expect("pruned").blobs_kept;
-        assert_eq!((kept.as_deref(), rig.has(old).await), (Some("worker w1"), true));
+
         prune(&rig.store, Pruner::Setting, DAY * 90, false, |_| Needed::default()).await.expect("pruned");
         assert!(rig.has(renewed).await && !rig.has(old).await);
     }

@@ -34,8 +34,6 @@ pub enum ProposeError {
     Unknown { leader: Leader },
     #[error("a log entry of {bytes} bytes exceeds the limit of {limit} bytes")]
     TooLarge { bytes: usize, limit: usize },
-    #[error("cannot encode a batch: {0}")]
-    Encode(#[source] postcard::Error),
     /// This member has stopped permanently, after a disk failure or a shutdown.
     #[error("this member stopped: {reason}")]
     Fatal { reason: String },

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use muster_format::Format;
+use muster_format::Kind;
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason, RaftError};
 use openraft::impls::OneshotResponder;
 use openraft::raft::ClientWriteResponse;
 
 use super::error::{ProposeError, ReadError, leader};
 use super::{C, Node};
-use crate::machine::{Machine, encode};
+use crate::machine::Machine;
 use crate::types::Blob;
 
 /// Maximum size of an entry in bytes. Larger data is put into the object store first.
@@ -26,7 +28,7 @@ impl<M: Machine> Node<M> {
     /// # Errors
     /// Those of [`ProposeError`].
     pub async fn propose(&self, batch: &M::Batch) -> Result<M::Replies, ProposeError> {
-        self.propose_in(None, batch).await
+        self.propose_in(None, batch, Format::Tagged).await
     }
 
     /// Like [`Node::propose`], but only while this member leads `term`: a leader's decision from
@@ -36,8 +38,13 @@ impl<M: Machine> Node<M> {
     /// # Errors
     /// Those of [`ProposeError`]. [`ProposeError::NotLeader`] also if this member leads again in
     /// another term.
-    pub async fn propose_in(&self, term: Option<u64>, batch: &M::Batch) -> Result<M::Replies, ProposeError> {
-        let bytes = encode(batch).map_err(ProposeError::Encode)?;
+    pub async fn propose_in(
+        &self,
+        term: Option<u64>,
+        batch: &M::Batch,
+        format: Format,
+    ) -> Result<M::Replies, ProposeError> {
+        let bytes = bytes::Bytes::from(format.encode(Kind::Message, batch));
         if bytes.len() > ENTRY_BYTES_MAX {
             return Err(ProposeError::TooLarge { bytes: bytes.len(), limit: ENTRY_BYTES_MAX });
         }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use muster_format::Stored;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +14,7 @@ use crate::machine::{Applied, Machine, RestoreError, Rows};
 pub type Write = (u64, u64);
 
 /// The contents of a log entry.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, Stored)]
 pub struct Writes(pub Vec<Write>);
 
 /// The writes that any member ever applied, by log index.

@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use muster_format::Format;
+use muster_format::Kind;
 use openraft::AsyncRuntime;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
@@ -19,7 +21,6 @@ use super::ledger::{Write, Writes};
 use super::sim_members::{Members, operate, shape, tidy};
 use super::sim_plants::Plant;
 use super::sim_world::{C, Left, World, draw, seed_dice};
-use crate::machine::encode;
 use crate::types::Blob;
 
 const FAULTS: u64 = 8;
@@ -40,7 +41,7 @@ pub(super) type Acknowledged = Arc<Mutex<BTreeSet<Write>>>;
 /// acknowledged.
 pub(super) async fn client(world: Arc<World>, id: u64, acknowledged: Acknowledged, stop: Arc<AtomicBool>) {
     for number in 0.. {
-        let bytes = Blob(encode(&Writes(vec![(id, number)])).expect("encodes"));
+        let bytes = Blob(Format::Tagged.encode(Kind::Message, &Writes(vec![(id, number)])).into());
         let mut at = world.any().unwrap_or(1);
         loop {
             if stop.load(Ordering::Relaxed) {

@@ -112,6 +112,8 @@ impl Attempts {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use muster_model::jobs::cause_kind::BadOutput;
+    use muster_model::jobs::cause_kind::CauseKind;
 
     #[test]
     fn attempts_are_counted_by_end_and_failures_by_worker() {
@@ -158,8 +160,8 @@ mod tests {
             Cause::Oom,
             Cause::Timeout,
             Cause::Lost,
-            Cause::Launch(String::new()),
-            Cause::Contract(String::new()),
+            Cause::Launch(CauseKind::Launch.because("")),
+            Cause::Contract(BadOutput::of_message("")),
             Cause::Cancelled,
             Cause::Device(Fault::Operator),
             Cause::Saved,

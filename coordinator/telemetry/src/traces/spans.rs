@@ -192,6 +192,7 @@ fn time(wall: Wall) -> SystemTime {
 mod tests {
     use super::*;
     use muster_model::ids::{IndexRef, TaskNo};
+    use muster_model::jobs::cause_kind::Unstarted;
 
     fn attempt() -> FinishedAttempt {
         FinishedAttempt {
@@ -235,7 +236,7 @@ mod tests {
 
     #[test]
     fn trace_of_an_attempt_that_never_ran_ends_while_it_starts() {
-        let cause = Cause::Launch("no space".to_owned());
+        let cause = Cause::Launch(Unstarted::of_message("no space"));
         let attempt = FinishedAttempt { cause, ready: None, started: None, stopped: None, ..attempt() };
         assert_eq!(phases(&attempt), [("starting", Wall(2_000), Wall(9_000))]);
     }

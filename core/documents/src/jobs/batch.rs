@@ -3,7 +3,6 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use muster_model::jobs::batch::Batch;
 use muster_model::jobs::job_spec::JobSpec;
 
 /// What `sbatch` was asked for. The environment of the submitter is never shown.
@@ -43,8 +42,8 @@ impl BatchDoc {
     /// The document of a job. `None` if it is no batch job.
     #[must_use]
     pub fn of(spec: &JobSpec) -> Option<Self> {
-        let (batch, common) = (Batch::of(spec)?, spec.commons.first()?);
-        let directory = spec.directory();
+        let (batch, common) = (spec.batch.clone()?, spec.commons.first()?);
+        let directory = spec.directory.clone();
         let path = |pattern: &String| match &directory {
             Some(dir) if !pattern.starts_with('/') => format!("{}/{pattern}", dir.trim_end_matches('/')),
             _ => pattern.clone(),

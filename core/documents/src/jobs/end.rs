@@ -3,15 +3,17 @@
 
 use muster_model::ids::TaskNo;
 use muster_model::jobs::attempt::{Cause, EXIT_SAVED, StopReason};
+use muster_model::jobs::cause_kind::BadOutput;
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::jobs::job_change::{JobNote, UpdatedLimits, signal_name};
 use muster_model::jobs::job_spec::{FOREVER, JobSpec, OutputSpec};
 use muster_model::time::Tick;
 use muster_model::values::size::Size;
 use muster_model::workers::device_event::Fault;
 
-/// Precedes the current limit in the sentence about an attempt that had another one. Clients choose their
-/// hint by it.
-pub const LIMIT_IS_NOW: &str = "; the limit is now ";
+/// Precedes the current limit in the sentence about an attempt that had another one.
+const LIMIT_IS_NOW: &str = "; the limit is now ";
 
 /// What a sentence names in addition to the cause. A value that is missing is left out.
 #[derive(Debug, Clone, Copy, Default)]
@@ -122,33 +124,29 @@ impl<'a> EndFacts<'a> {
         }
     }
 
-    fn launch(&self, reason: &str) -> String {
+    fn launch(&self, reason: &Unstarted) -> String {
         let place = self.worker.map_or_else(String::new, |worker| format!(" on {worker}"));
-        if reason.starts_with(muster_model::services::service_rows::NOT_DEPLOYED) {
-            reason.to_owned()
-        } else if reason.starts_with("program ") && reason.ends_with(" not found") {
-            format!("{reason}{place}")
-        } else {
-            format!("could not start{place}: {reason}")
+        match reason.kind {
+            CauseKind::NotDeployed => reason.to_string(),
+            CauseKind::Program if reason.program.is_some() => format!("{reason}{place}"),
+            _ => format!("could not start{place}: {reason}"),
         }
     }
 
-    /// `what` is the name of an output that is missing, or `name: reason` if it could not be stored.
-    fn contract(&self, what: &str) -> String {
-        if let Some(output) = self.outputs.iter().find(|output| &*output.name == what) {
-            let path = &output.path;
-            return format!(
-                "exited with 0 but did not write its output \"{what}\" ($MUSTER_OUTPUT_DIR/{path})"
-            );
-        }
-        if let Some((name, violation)) = muster_model::artifacts::contract::violation_of(what) {
-            return format!("its output \"{name}\" violates its contract: {violation}");
-        }
-        match what.split_once(": ") {
-            Some((name, reason)) => {
-                format!("exited with 0, but its output \"{name}\" could not be stored: {reason}")
+    fn contract(&self, fault: &BadOutput) -> String {
+        match fault {
+            BadOutput::Missing { output } => {
+                let known = self.outputs.iter().find(|known| *known.name == **output);
+                let path =
+                    known.map_or_else(String::new, |known| format!(" ($MUSTER_OUTPUT_DIR/{})", known.path));
+                format!("exited with 0 but did not write its output \"{output}\"{path}")
             }
-            None => format!("exited with 0 but did not write its output \"{what}\""),
+            BadOutput::Violated { output, violation } => {
+                format!("its output \"{output}\" violates its contract: {violation}")
+            }
+            BadOutput::Unstored { output, reason } => {
+                format!("exited with 0, but its output \"{output}\" could not be stored: {reason}")
+            }
         }
     }
 }
@@ -234,14 +232,20 @@ mod tests {
                 Cause::ConfirmedLost("ada".to_owned()),
                 "w1 was lost, and ada confirmed that its machine was off",
             ),
-            (Cause::Launch("program \"x\" not found".into()), "program \"x\" not found on w1"),
-            (Cause::Launch("port 9 is in use".into()), "could not start on w1: port 9 is in use"),
             (
-                Cause::Contract("model".into()),
+                Cause::Launch(Unstarted::of_message("program \"x\" not found")),
+                "program \"x\" not found on w1",
+            ),
+            (
+                Cause::Launch(Unstarted::of_message("port 9 is in use")),
+                "could not start on w1: port 9 is in use",
+            ),
+            (
+                Cause::Contract(BadOutput::of_message("model")),
                 "exited with 0 but did not write its output \"model\" ($MUSTER_OUTPUT_DIR/model.pt)",
             ),
             (
-                Cause::Contract("model: the disk is full".into()),
+                Cause::Contract(BadOutput::of_message("model: the disk is full")),
                 "exited with 0, but its output \"model\" could not be stored: the disk is full",
             ),
             (Cause::Cancelled, "cancelled by a user"),
@@ -259,7 +263,10 @@ mod tests {
             (Cause::Exit(3), "rank 1 on w2 exited with code 3"),
             (Cause::Oom, "rank 1 on w2 ran out of memory"),
             (Cause::Lost, "w2 stopped responding"),
-            (Cause::Launch("program \"x\" not found".into()), "program \"x\" not found on w2"),
+            (
+                Cause::Launch(Unstarted::of_message("program \"x\" not found")),
+                "program \"x\" not found on w2",
+            ),
         ] {
             assert_eq!(facts.text(&cause), expected);
         }
@@ -271,8 +278,11 @@ mod tests {
             (Cause::Oom, "ran out of memory"),
             (Cause::Timeout, "stopped after its time limit"),
             (Cause::Lost, "its worker stopped responding"),
-            (Cause::Launch("program \"x\" not found".into()), "program \"x\" not found"),
-            (Cause::Contract("model".into()), "exited with 0 but did not write its output \"model\""),
+            (Cause::Launch(Unstarted::of_message("program \"x\" not found")), "program \"x\" not found"),
+            (
+                Cause::Contract(BadOutput::of_message("model")),
+                "exited with 0 but did not write its output \"model\"",
+            ),
         ] {
             assert_eq!(EndFacts::default().text(&cause), expected);
         }

@@ -2,6 +2,7 @@
 
 use super::past::PastDoc;
 use crate::artifacts::cache::ReuseDoc;
+use muster_model::jobs::cause_kind::CauseKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -53,6 +54,12 @@ pub struct ExplainDoc {
     /// How the failed tasks ended, at most 20 of them, with one entry for each cause.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ends: Vec<EndDoc>,
+    /// Tasks that failed or were cancelled without an attempt, at most 20.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ends_without_attempt: Vec<TaskEndDoc>,
+    /// Number of failed tasks and indices that neither list has. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub more_failed: Option<u64>,
     /// Why tasks have reused results, or why not. At most 100 reasons.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reuse: Vec<ReuseDoc>,
@@ -103,6 +110,13 @@ pub struct EndDoc {
     pub attempt: String,
     /// Why the attempt ended, such as `exit(7)`.
     pub cause: String,
+    /// The kind of the cause, such as `exit`, `oom` or `program`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub cause_kind: Option<CauseKind>,
+    /// The next step.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
     /// The cause as a sentence, such as `exited with code 7`.
     pub text: String,
     /// Step of the newest checkpoint, from which `muster rerun` continues. Absent without one.
@@ -111,6 +125,16 @@ pub struct EndDoc {
     /// Failed indices of an array with this cause, at most 1,000. Absent without an array.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub indices: Vec<u32>,
+}
+
+/// A task that ended without an attempt, such as a deployment that was rolled back.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct TaskEndDoc {
+    pub task: String,
+    pub reason: String,
+    /// `condition`, `not_deployed`, `rejected` or `cancelled`.
+    #[schemars(with = "Option<String>")]
+    pub cause_kind: Option<CauseKind>,
 }
 
 /// A waiting task, or a task with notes about its checkpoints.

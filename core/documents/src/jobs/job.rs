@@ -2,6 +2,7 @@
 
 use super::states::{JobStateWord, TASK_STATES};
 use crate::{BatchDoc, CountsDoc};
+use muster_model::jobs::cause_kind::CauseKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -112,6 +113,10 @@ pub struct TaskDoc {
     /// Reason for the state, if there is one.
     #[serde(default)]
     pub reason: Option<String>,
+    /// The kind of the reason if the task failed without an attempt, such as `not_deployed`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub cause_kind: Option<CauseKind>,
     /// Why nothing of the task runs, or that it is on hold. `null` otherwise, and after its end.
     #[serde(default)]
     pub blocker: Option<String>,
@@ -198,6 +203,16 @@ pub struct AttemptDoc {
     pub state: String,
     /// Why the attempt ended, such as `exit(7)`. `null` while it is live.
     pub cause: Option<String>,
+    /// The kind of the cause, such as `exit`, `oom` or `program`. `null` while the attempt is live.
+    #[serde(default)]
+    #[schemars(with = "Option<String>")]
+    pub cause_kind: Option<CauseKind>,
+    /// The program or the output that the cause is about.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause_subject: Option<String>,
+    /// Whether the limit of memory or time that ended the attempt was updated since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub limit_updated: bool,
     /// The cause as a sentence, such as `exited with code 7`. `null` while the attempt is live.
     #[serde(default)]
     pub cause_text: Option<String>,
@@ -241,6 +256,34 @@ pub struct AttemptDoc {
 }
 
 impl AttemptDoc {
+    /// The next step for a task that ran out of memory or time, if a new job would repeat its work or is
+    /// not needed.
+    #[must_use]
+    pub fn rerun_hint(&self, job: u64) -> Option<String> {
+        let limit = match self.kind().0 {
+            CauseKind::Oom => "memory",
+            CauseKind::Timeout => "time limit",
+            _ => return None,
+        };
+        let what = match (self.checkpoint_step.or(self.resumed_step), self.limit_updated) {
+            (None, false) => return None,
+            (None, true) => "runs it again with the new limit".to_owned(),
+            (Some(step), true) => format!("continues from step {step} with the new limit"),
+            (Some(step), false) => format!(
+                "continues from step {step}, with the same {limit}; a job that is submitted again starts from \
+                 the beginning"
+            ),
+        };
+        Some(format!("`muster rerun {job} --failed` {what}"))
+    }
+
+    /// The kind of the cause, and its subject.
+    #[must_use]
+    pub fn kind(&self) -> (CauseKind, Option<String>) {
+        let own = self.cause_kind.map(|kind| (kind, self.cause_subject.clone()));
+        own.or_else(|| self.cause.as_deref().map(muster_model::compat::kind_of_cause)).unwrap_or_default()
+    }
+
     /// The state for display.
     #[must_use]
     pub fn shown_state(&self) -> &str {

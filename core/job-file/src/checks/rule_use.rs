@@ -40,7 +40,7 @@ fn cached_reactions(file: &JobFile, spec: &JobSpec) -> impl Iterator<Item = Spec
                 || matches!(need.when, NeedWhen::Failed | NeedWhen::Finished | NeedWhen::Skipped)
         });
         let is_trapped =
-            reacts && written.cache.is_none() && written.outputs.is_empty() && common.is_cached();
+            reacts && written.cache.is_none() && written.outputs.is_empty() && common.reuse.is_cached;
         is_trapped.then(|| SpecWarning {
             field: format!("tasks.{name}.cache"),
             message:

@@ -7,25 +7,26 @@ use crate::file::{DefaultsFile, TaskFile};
 use muster_model::artifacts::cache::RESULTS_MAX;
 use muster_model::artifacts::cache_key::is_pinned;
 use muster_model::artifacts::contract::SchemaSource;
-use muster_model::artifacts::reuse::{CACHE_VARIABLE, CODE_VARIABLE, READ_VARIABLE, USE};
+use muster_model::artifacts::reuse::Reuse;
 use muster_model::ids::TaskNo;
-use muster_model::jobs::container::{CONTAINER_VARIABLE, Container};
-use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
+use muster_model::jobs::container::Container;
+use muster_model::jobs::job_spec::JobSpec;
 use muster_model::values::plain_text::is_template;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of paths in `code`.
 const PATHS_MAX: usize = 1_000;
 
-/// Adds the variables for `cache` and `code` to `env`, which has that of the container already.
+/// The fields `cache` and `code`.
 pub(crate) fn resolve(
     task: &TaskFile,
     defaults: &DefaultsFile,
-    env: &mut BTreeMap<String, String>,
+    container: Option<&Container>,
     faults: &mut Faults,
-) {
-    if task.cache.or(defaults.cache) == Some(true) {
-        let image = env.get(CONTAINER_VARIABLE).and_then(|text| Container::image_of(text));
+) -> Reuse {
+    let reuse = Reuse { is_cached: task.cache.or(defaults.cache) == Some(true), ..Reuse::default() };
+    if reuse.is_cached {
+        let image = container.map(|container| &container.image);
         if let Some(image) = image.filter(|image| !is_template(image) && !is_pinned(image)) {
             let message =
                 format!("a cached task needs an image with a digest, because \"{image}\" can change");
@@ -33,9 +34,8 @@ pub(crate) fn resolve(
                         used it, or set cache: false";
             faults.push_with(SpecCode::InvalidValue, "cache", message, hint);
         }
-        env.insert(CACHE_VARIABLE.to_owned(), USE.to_owned());
     }
-    let Some(written) = &task.code else { return };
+    let Some(written) = &task.code else { return reuse };
     if written.0.len() > PATHS_MAX {
         let message = format!("`code` has {} paths; the maximum is {PATHS_MAX}", written.0.len());
         faults.push_with(SpecCode::TooLarge, "code", message, "name their directories");
@@ -60,7 +60,7 @@ pub(crate) fn resolve(
         let hint = "name files and directories relative to the workdir, as in code: [train.py, lib/]";
         faults.push_with(SpecCode::InvalidValue, "code", format!("invalid path {text:?}: {why}"), hint);
     }
-    env.insert(CODE_VARIABLE.to_owned(), Vec::from_iter(paths).join("\n"));
+    Reuse { code: Some(Vec::from_iter(paths)), ..reuse }
 }
 
 /// Marks the outputs that cached tasks read.
@@ -68,11 +68,11 @@ pub(crate) fn resolve(
 /// # Errors
 /// The job has more cached indices than the cache has room for.
 pub(crate) fn complete(spec: &mut JobSpec) -> Result<(), SpecError> {
-    if !spec.commons.iter().any(TaskCommon::is_cached) {
+    if !spec.commons.iter().any(|common| common.reuse.is_cached) {
         return Ok(());
     }
     let (mut read, mut indices) = (BTreeMap::<TaskNo, BTreeSet<String>>::new(), 0);
-    for task in spec.tasks.iter().filter(|task| spec.common(task).is_cached()) {
+    for task in spec.tasks.iter().filter(|task| spec.common(task).reuse.is_cached) {
         indices += task.count() as usize;
         for input in task.inputs() {
             read.entry(input.task).or_default().insert(input.output.to_string());
@@ -84,10 +84,7 @@ pub(crate) fn complete(spec: &mut JobSpec) -> Result<(), SpecError> {
         let error = SpecError::at(SpecCode::TooLarge, "tasks", message);
         return Err(error.hint("combine several indices into one, or set cache: false"));
     }
-    let mark = |no: TaskNo| read.get(&no).map(|names| Vec::from_iter(names.iter().cloned()).join(","));
-    spec.edit_tasks(mark, |names, common| {
-        common.env.insert(READ_VARIABLE.to_owned(), names.clone());
-    });
+    spec.edit_tasks(|no| read.get(&no), |names, common| common.reuse.read = names.iter().cloned().collect());
     Ok(())
 }
 
@@ -104,7 +101,7 @@ mod tests {
     #[test]
     fn cache_default_applies_to_tasks_without_their_own_value() {
         let spec = spec("defaults: {cache: true}\ntasks: {a: {run: x}, b: {run: x, cache: false}}").unwrap();
-        let cached: Vec<bool> = spec.tasks.iter().map(|task| spec.common(task).is_cached()).collect();
+        let cached: Vec<bool> = spec.tasks.iter().map(|task| spec.common(task).reuse.is_cached).collect();
         assert_eq!(cached, [true, false]);
     }
 
@@ -126,8 +123,11 @@ mod tests {
     #[test]
     fn code_paths_are_normalized_and_stay_in_the_workdir() {
         let with = |paths: &str| spec(&format!("tasks: {{a: {{run: x, code: {paths}}}}}"));
-        assert_eq!(with("[./b.py, lib/, b.py]").unwrap().commons[0].code(), Some(vec!["b.py", "lib"]));
-        assert_eq!(with("[]").unwrap().commons[0].code(), Some(Vec::new()));
+        assert_eq!(
+            with("[./b.py, lib/, b.py]").unwrap().commons[0].reuse.code,
+            Some(vec!["b.py".into(), "lib".into()])
+        );
+        assert_eq!(with("[]").unwrap().commons[0].reuse.code, Some(Vec::new()));
         for bad in ["[/etc]", "[a/../../b]", "[.]", "['*.py']", "['{{ index }}']"] {
             assert!(with(bad).unwrap_err().starts_with("invalid path"), "{bad}");
         }
@@ -139,6 +139,6 @@ mod tests {
                     b: {run: x, cache: true, inputs: {i: a.o}}}";
         let spec = spec(text).unwrap();
         let producer = spec.common(&spec.tasks[0]);
-        assert_eq!([producer.ordered_path("o", "o"), producer.ordered_path("p", "p")], [".//o", "p"]);
+        assert_eq!(producer.reuse.read, ["o"]);
     }
 }

@@ -116,7 +116,7 @@ pub fn render_artifacts(
     let renderer = Renderer::new();
     let mut all = BTreeMap::new();
     for (no, task) in (0..).map(TaskNo).zip(&spec.tasks) {
-        let Some(mut artifacts) = spec.common(task).artifacts() else { continue };
+        let Some(mut artifacts) = spec.common(task).artifacts.as_deref().cloned() else { continue };
         let render = |text: &str, position: u32| {
             let rendered = renderer.at_submission(spec, task, position, text);
             rendered.map_err(|error| ArtifactFault::invalid(error.to_string(), "correct the template"))
@@ -177,7 +177,7 @@ tasks:
     outputs: {a: {path: a, publish: 'm@seed-{{ index }}'}, b: {path: b, publish: all}}",
         );
         let job = job.expect("a job");
-        assert!(job.tasks[1].needs.is_empty() && job.common(&job.tasks[0]).artifacts().is_none());
+        assert!(job.tasks[1].needs.is_empty() && job.common(&job.tasks[0]).artifacts.is_none());
         let rendered = render_artifacts(&job, "vision").expect("valid names");
         let fit = &rendered[&TaskNo(1)];
         assert_eq!((fit.namespace.as_str(), fit.inputs[0].source.as_str()), ("vision", "raw@2026-12-01"));

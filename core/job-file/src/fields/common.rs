@@ -1,7 +1,7 @@
 //! Converts the settings of tasks to `TaskCommon`, without duplicates: 100,000 tasks without own
 //! settings share one.
 
-use super::policy::{self, BackoffFile, CheckpointFile, ExitZeroFile, LogActionFile, RetryFile, SpotFile};
+use super::policy::{self, BackoffFile, CheckpointFile, LogActionFile, RetryFile, SpotFile};
 use super::resources::resources;
 use super::timeout::TimeoutFile;
 use super::{cache, container, contract, deadline, gang, lease, request, secrets, service, speeds};
@@ -9,17 +9,14 @@ use crate::error::{SpecCode, SpecError};
 use crate::fields::faults::Faults;
 use crate::file::{DefaultsFile, TaskFile};
 use muster_expr::expr::{self, Scope};
-use muster_model::access::secret::{GIVES_SECRETS, SECRETS_VARIABLE, write_uses};
-use muster_model::artifacts::contract::CONTRACTS_VARIABLE;
-use muster_model::automation::approval::APPROVE_VARIABLE;
-use muster_model::jobs::container::CONTAINER_VARIABLE;
-use muster_model::jobs::job_spec::{
-    CPUS_VARIABLE, CheckpointSpec, EXIT_ZERO_VARIABLE, FOREVER, LEASE_VARIABLE, NO_END_VARIABLE, StopSpec,
-    TaskCommon,
-};
+use muster_model::compat::GIVES_SECRETS;
+use muster_model::jobs::container::Container;
+use muster_model::jobs::job_spec::{CheckpointSpec, StopSpec, TaskCommon};
 use muster_model::jobs::limits;
+use muster_model::jobs::process::EXIT_ZERO_VARIABLE;
+use muster_model::jobs::process::ExitZero;
+use muster_model::jobs::process::ProcessSpec;
 use muster_model::jobs::retry::{Backoff, LogAction, LogRule, RetryOn, RetryPolicy};
-use muster_model::queues::queue_order::{EXPECTED_VARIABLE, SPEEDS_VARIABLE};
 use muster_model::values::duration::Millis;
 use muster_model::workers::resources::Resources;
 use std::collections::BTreeMap;
@@ -96,53 +93,35 @@ impl<'a> Commons<'a> {
                 "timeout is 0, so the task would be stopped immediately".into(),
             );
         }
-        if timeout == Some(TimeoutFile::Forever) {
-            env.insert(NO_END_VARIABLE.to_owned(), FOREVER.to_owned());
-        }
-        let mut uses = secrets::resolve(task, defaults, &env, faults);
-        if let Some(container) = container::resolve(task, defaults, &mut uses, faults) {
-            constraints.push(container.constraint().to_owned());
-            env.insert(CONTAINER_VARIABLE.to_owned(), container.write());
-        } else if !uses.is_empty() {
-            // Workers that run containers give secrets too.
-            constraints.push(GIVES_SECRETS.to_owned());
-        }
-        if !uses.is_empty() {
-            env.insert(SECRETS_VARIABLE.to_owned(), write_uses(&uses));
-        }
-        cache::resolve(task, defaults, &mut env, faults);
-        if let Some(approval) = super::notify::approval(task, faults) {
-            env.insert(APPROVE_VARIABLE.to_owned(), approval);
-        }
-        if let Some(lease_ms) = lease::resolve(task, defaults, faults) {
-            env.insert(LEASE_VARIABLE.to_owned(), lease_ms.to_string());
-        }
+        let mut secrets = secrets::resolve(task, defaults, &env, faults);
+        let container = container::resolve(task, defaults, &mut secrets, faults);
+        let needed = container.as_ref().map(Container::constraint);
+        constraints.extend(needed.or((!secrets.is_empty()).then_some(GIVES_SECRETS)).map(str::to_owned));
+        let reuse = cache::resolve(task, defaults, container.as_ref(), faults);
+        let approval = super::notify::approval(task, faults).map(Box::new);
+        let lease_ms = lease::resolve(task, defaults, faults);
         let checkpoint_file =
             policy::merge_checkpoint(task.checkpoint.as_deref(), defaults.checkpoint.as_ref());
         // The task's own variable comes before the default of the field.
         let is_own = task.checkpoint.as_deref().is_some_and(|own| own.exit_zero.is_some());
-        let has_variable = task.env.contains_key(EXIT_ZERO_VARIABLE);
-        if let Some(exit_zero) = checkpoint_file.exit_zero.filter(|_| is_own || !has_variable) {
-            env.insert(EXIT_ZERO_VARIABLE.to_owned(), exit_zero.name().to_owned());
-        } else if let Some(value) = self.job_env.get(EXIT_ZERO_VARIABLE) {
-            // Only the settings of the task are searched for it.
-            env.entry(EXIT_ZERO_VARIABLE.to_owned()).or_insert_with(|| value.clone());
-        }
+        let field =
+            checkpoint_file.exit_zero.filter(|_| is_own || !task.env.contains_key(EXIT_ZERO_VARIABLE));
+        let variable =
+            env.remove(EXIT_ZERO_VARIABLE).or_else(|| self.job_env.get(EXIT_ZERO_VARIABLE).cloned());
         let request = request::merge(task.resources.as_deref(), defaults.resources.as_ref());
         let resources = resources(&request, faults);
-        if request.cpus.is_some() && resources.cpu_milli == Resources::default().cpu_milli {
-            env.insert(CPUS_VARIABLE.to_owned(), "1".to_owned());
-        }
-        if let Some(speeds) = speeds::resolve(task, faults) {
-            env.insert(SPEEDS_VARIABLE.to_owned(), speeds);
-        }
-        if let Some(expected) = task.expected.filter(|_| task.deadline.is_none()) {
-            env.insert(EXPECTED_VARIABLE.to_owned(), expected.get().to_string());
-        }
-        if let Some(contracts) = contract::resolve(task, faults) {
-            env.insert(CONTRACTS_VARIABLE.to_owned(), contracts);
-        }
-        service::resolve(task, resources.gpus.is_some(), &mut env, faults);
+        let process = ProcessSpec {
+            container: container.map(Box::new),
+            secrets,
+            exit_zero: field.map(ExitZero::from).or_else(|| ExitZero::parse(&variable?)),
+            has_stated_cpus: request.cpus.is_some() && resources.cpu_milli == Resources::default().cpu_milli,
+            has_no_end: timeout == Some(TimeoutFile::Forever),
+            gpu_speeds: speeds::resolve(task, faults).unwrap_or_default(),
+            expected_ms: task.expected.filter(|_| task.deadline.is_none()).map(Millis::get),
+            contracts: contract::resolve(task, faults),
+            ..ProcessSpec::default()
+        };
+        let deploy = service::resolve(task, resources.gpus.is_some(), faults).map(Box::new);
         let gang = gang::resolve(task, defaults, faults).map(Box::new);
         let common = TaskCommon {
             rule: task.rule.or(defaults.rule).map(Into::into).unwrap_or_default(),
@@ -155,6 +134,12 @@ impl<'a> Commons<'a> {
             deadline: deadline::resolve(task, spot, gang.is_some(), faults),
             gang,
             constraints,
+            process,
+            reuse,
+            lease_ms,
+            approval,
+            artifacts: None,
+            deploy,
         };
         for (i, text) in common.constraints.iter().enumerate() {
             let result =
@@ -228,8 +213,9 @@ pub(crate) fn env_fault(name: &str, value: &str) -> Option<String> {
     if name.is_empty() || name.contains(['=', '\0']) {
         Some(format!("{name:?} is not a valid name for an environment variable"))
     } else if name == EXIT_ZERO_VARIABLE {
-        let is_known = ExitZeroFile::ALL.iter().any(|known| known.name() == value);
-        (!is_known).then(|| format!("\"{name}\" is \"{value}\"; allowed are done and evicted"))
+        ExitZero::parse(value)
+            .is_none()
+            .then(|| format!("\"{name}\" is \"{value}\"; allowed are done and evicted"))
     } else if name.starts_with("MUSTER_") {
         Some(format!("\"{name}\" cannot be set: names that begin with MUSTER_ are reserved"))
     } else if value.contains('\0') {

@@ -169,7 +169,7 @@ mod tests {
     use crate::{Format, SpecErrors, load};
     use muster_expr::template::Renderer;
     use muster_model::ids::{JobId, TaskNo};
-    use muster_model::jobs::container::{ANY_RUNTIME, CONTAINER_VARIABLE};
+    use muster_model::jobs::container::ANY_RUNTIME;
     use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 
     fn spec(text: &str) -> Result<JobSpec, SpecErrors> {
@@ -182,7 +182,7 @@ mod tests {
     }
 
     fn container(common: &TaskCommon) -> Container {
-        Container::read(&common.env[CONTAINER_VARIABLE]).expect("readable")
+        *common.process.container.clone().expect("a container")
     }
 
     #[test]
@@ -193,9 +193,9 @@ mod tests {
         assert_eq!((found.image.as_str(), found.runtime), ("python:3.12", Some(Runtime::Podman)));
         assert_eq!((found.mounts.len(), found.pull), (2, Pull::Missing));
         assert_eq!(podman.constraints, [Runtime::Podman.constraint()]);
-        assert_eq!(podman.secrets().collect::<Vec<_>>(), [("hub", SecretUse::Login)]);
+        assert_eq!(podman.process.secrets, [("hub".to_owned(), SecretUse::Login)].into());
         assert_eq!(common("{image: python}").constraints, [ANY_RUNTIME]);
-        assert!(!common("null").env.contains_key(CONTAINER_VARIABLE));
+        assert!(common("null").process.container.is_none());
     }
 
     #[test]
@@ -215,8 +215,7 @@ mod tests {
         let text = "tasks: {a: {run: x, array: {matrix: {v: ['3.10', '3.12']}}, \
                     container: {image: 'python:{{ matrix.v }}'}}}";
         let rendered = Renderer::new().render(&spec(text).expect("a job"), JobId(1), TaskNo(0), 1);
-        let env = rendered.expect("rendered").env;
-        let rendered = Container::read(&env[CONTAINER_VARIABLE]).expect("readable");
+        let rendered = rendered.expect("rendered").container.expect("a container");
         assert_eq!(rendered.image, "python:3.12");
         let error = spec("tasks: {a: {run: x, container: {image: '{{ params.x }}'}}}").expect_err("unknown");
         assert_eq!(error.first().field.as_deref(), Some("tasks.a.container"));

@@ -1,8 +1,9 @@
-//! The contracts of a task's outputs: checks their fields, and writes them into one variable. A schema in a
+//! The contracts of a task's outputs: checks their fields. A schema in a
 //! file is checked by the programs that have the workdir.
 
 use std::collections::BTreeSet;
 
+use muster_model::artifacts::contract::TaskContracts;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +14,6 @@ use muster_contract::{Files, Schema, SchemaError};
 use muster_model::artifacts::contract::{
     CONTRACTS_BYTES, ColumnRules, ColumnType, Contract, Contracts, RowRange, SchemaSource,
 };
-use muster_model::values::plain_text::escape;
 
 /// The exact number of rows, or a table with min and max.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -53,8 +53,8 @@ impl OutputFile {
     }
 }
 
-/// The value of the variable with the contracts of the task. `None` if it has none.
-pub(crate) fn resolve(task: &TaskFile, faults: &mut Faults) -> Option<String> {
+/// The contracts of the task. `None` if it has none.
+pub(crate) fn resolve(task: &TaskFile, faults: &mut Faults) -> Option<TaskContracts> {
     let of = |(name, output): (&String, &OutputFile)| Some((name.clone(), output.contract()?));
     let contracts: Contracts = task.outputs.iter().filter_map(of).collect();
     if contracts.is_empty() {
@@ -71,7 +71,9 @@ pub(crate) fn resolve(task: &TaskFile, faults: &mut Faults) -> Option<String> {
             format!("the contracts have {} bytes; those of a task have at most 100 KiB", text.len());
         faults.push_with(SpecCode::TooLarge, "outputs", message, "put the schema into a file of the workdir");
     }
-    Some(escape(&text))
+    TaskContracts::parse(&text)
+        .map_err(|error| faults.push(SpecCode::InvalidValue, "outputs", error.to_string()))
+        .ok()
 }
 
 /// The fields that are invalid, with the reasons.
@@ -141,7 +143,7 @@ pub(crate) fn schema_faults(job: &JobFile, has_workdir: bool) -> Vec<SpecError> 
 mod tests {
     use crate::parse;
     use crate::{Format, check, load};
-    use muster_model::artifacts::contract::{ColumnType, RowRange, contracts_of};
+    use muster_model::artifacts::contract::{ColumnType, RowRange};
     use muster_model::jobs::job_spec::JobSpec;
 
     fn job(fields: &str) -> Result<JobSpec, String> {
@@ -161,11 +163,12 @@ mod tests {
         let fields = "rows: 3, columns: {a: int32, b: {min: -0.5, values: [1, x]}}, check: 'echo {{x}}', \
                       schema: {required: [a]}";
         let spec = job(fields).unwrap();
-        let contract = contracts_of(spec.common(&spec.tasks[0])).remove("o").unwrap();
+        let contract =
+            spec.common(&spec.tasks[0]).process.contracts.as_ref().unwrap().by_output().remove("o").unwrap();
         assert_eq!(contract.rows, Some(RowRange { min: Some(3), max: Some(3) }));
         assert_eq!(contract.columns["a"].kind, Some(ColumnType::Int32));
         assert_eq!(contract.check.as_deref(), Some("echo {{x}}"));
-        assert!(contracts_of(spec.common(&spec.tasks[1])).is_empty());
+        assert!(spec.common(&spec.tasks[1]).process.contracts.is_none());
     }
 
     #[test]

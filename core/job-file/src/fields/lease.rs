@@ -27,7 +27,7 @@ mod tests {
     fn leases(text: &str) -> Result<Vec<Option<u64>>, SpecErrors> {
         let (_, checked) = load(text.as_bytes(), Format::Yaml, "job.yaml", &[] as &[&str])?;
         let spec = checked.spec;
-        Ok(spec.tasks.iter().map(|task| spec.common(task).lease_ms()).collect())
+        Ok(spec.tasks.iter().map(|task| spec.common(task).lease_ms).collect())
     }
 
     #[test]

@@ -116,7 +116,7 @@ pub struct ApproveFile {
 }
 
 /// The value of the task's variable for its approval. `None` if it needs none.
-pub(crate) fn approval(task: &TaskFile, faults: &mut Faults) -> Option<String> {
+pub(crate) fn approval(task: &TaskFile, faults: &mut Faults) -> Option<Approval> {
     const ROLES: [Role; 3] = [Role::Submitter, Role::Operator, Role::Admin];
     const HINT: &str = "write submitter, operator or admin";
     let file = task.approve.as_deref()?;
@@ -144,7 +144,7 @@ pub(crate) fn approval(task: &TaskFile, faults: &mut Faults) -> Option<String> {
         let message = "a task without `run` cannot have `array` or `outputs`".to_owned();
         faults.push_with(SpecCode::MissingField, "approve", message, "add `run`, or remove them");
     }
-    serde_json::to_string(&Approval { by, message }).ok()
+    Some(Approval { by, message })
 }
 
 #[cfg(test)]
@@ -164,8 +164,8 @@ mod tests {
         let text =
             "notify: [{webhook: 'https://h.example/t', events: failed}]\ntasks: {a: {run: x, approve: {}}}";
         let spec = checked(text).expect("valid").spec;
-        assert_eq!(spec.subscriptions()[0].events, [JobEventKind::Failed].into());
-        assert!(spec.commons[0].needs_approval());
+        assert_eq!(spec.subscriptions.clone()[0].events, [JobEventKind::Failed].into());
+        assert!(spec.commons[0].approval.is_some());
         assert!(Renderer::new().render(&spec, JobId(1), TaskNo(0), 0).expect("rendered").env.is_empty());
     }
 

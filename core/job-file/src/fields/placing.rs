@@ -6,12 +6,11 @@ use serde::{Deserialize, Serialize};
 use crate::error::{SpecCode, SpecError};
 use crate::file::JobFile;
 use muster_model::ids::JobId;
-use muster_model::jobs::after::{AFTER_VARIABLE, AfterWhen, CONDITIONS_MAX, Condition};
+use muster_model::jobs::after::{AfterWhen, CONDITIONS_MAX, Condition};
 use muster_model::jobs::batch::Batch;
-use muster_model::jobs::directory::{DIRECTORY_VARIABLE, HAS_FEATURES, SHARES, has_features};
+use muster_model::jobs::directory::{HAS_FEATURES, SHARES, has_features};
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::values::duration::Millis;
-use muster_model::values::plain_text::escape;
 use muster_model::values::rfc3339::parse_rfc3339;
 
 /// Maximum length of a directory, in bytes.
@@ -77,14 +76,14 @@ pub(crate) fn resolve(file: &JobFile, spec: &mut JobSpec) -> Result<(), SpecErro
     let mut constraints = Vec::new();
     if let Some(directory) = &file.directory {
         check_directory(file, directory)?;
-        spec.env.insert(DIRECTORY_VARIABLE.to_owned(), escape(directory));
+        spec.directory = Some(directory.clone());
         constraints.push(format!("{SHARES}{directory}"));
     }
     if let Some(batch) = file.slurm.as_deref() {
         check_batch(batch, spec).map_err(|message| invalid("slurm", message))?;
         constraints.extend(batch.constraint.iter().map(|features| format!("{HAS_FEATURES}{features}")));
         spec.compat_slurm = true;
-        batch.write(spec);
+        spec.batch.clone_from(&file.slurm);
     }
     for common in spec.commons.iter_mut().filter(|_| !constraints.is_empty()) {
         common.constraints.extend(constraints.iter().cloned());
@@ -123,9 +122,7 @@ fn after(file: &JobFile, spec: &mut JobSpec) -> Result<(), SpecError> {
             (false, _) => groups.push(vec![condition]),
         }
     }
-    if !groups.is_empty() {
-        spec.env.insert(AFTER_VARIABLE.to_owned(), serde_json::to_string(&groups).unwrap_or_default());
-    }
+    spec.after = groups;
     Ok(())
 }
 

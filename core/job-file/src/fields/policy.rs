@@ -1,5 +1,6 @@
 //! Trigger rules, retries and checkpoints in a job file, and their combination with the defaults.
 
+use muster_model::jobs::process::ExitZero;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -169,15 +170,11 @@ pub enum ExitZeroFile {
     Evicted,
 }
 
-impl ExitZeroFile {
-    pub(crate) const ALL: [Self; 2] = [Self::Done, Self::Evicted];
-
-    /// The name in a job file.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Done => "done",
-            Self::Evicted => "evicted",
+impl From<ExitZeroFile> for ExitZero {
+    fn from(file: ExitZeroFile) -> Self {
+        match file {
+            ExitZeroFile::Done => Self::Done,
+            ExitZeroFile::Evicted => Self::Evicted,
         }
     }
 }

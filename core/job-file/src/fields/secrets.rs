@@ -117,12 +117,12 @@ mod tests {
     use super::*;
     use crate::parse;
     use crate::{Format, JobFile, SpecErrors, load};
-    use muster_model::access::secret::GIVES_SECRETS;
+    use muster_model::compat::GIVES_SECRETS;
 
     fn uses(text: &str) -> Result<Vec<(String, SecretUse)>, SpecErrors> {
         let (_, checked) = load(text.as_bytes(), Format::Yaml, "job.yaml", &[] as &[&str])?;
         let common = checked.spec.common(&checked.spec.tasks[0]);
-        Ok(common.secrets().map(|(name, how)| (name.to_owned(), how)).collect())
+        Ok(common.process.secrets.clone().into_iter().collect())
     }
 
     #[test]

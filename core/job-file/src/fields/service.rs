@@ -14,7 +14,7 @@ use muster_model::services::service::{
     Canary, GATEWAY_PORTS, HealthCheck, Listening, MIN_REQUESTS, Protocol, REPLICAS_MAX, RolloutPlan,
     Scaling, ScheduledMinimum, ServiceSpec, Strategy, Traffic,
 };
-use muster_model::services::service_rows::{DEPLOY_VARIABLE, OWN_PRIORITY_VARIABLE, WRITTEN_NAME_VARIABLE};
+use muster_model::services::service_rows::Deploy;
 use muster_model::values::duration::Millis;
 use muster_model::values::name::NAME_MAX;
 use std::collections::BTreeMap;
@@ -310,18 +310,13 @@ pub(crate) fn defaults(all: &DefaultsFile) -> DefaultsFile {
 }
 
 /// Adds the variables for the service to `env`. It gets its name in [`set_names`].
-pub(crate) fn resolve(
-    task: &TaskFile,
-    has_gpus: bool,
-    env: &mut BTreeMap<String, String>,
-    faults: &mut Faults,
-) {
+pub(crate) fn resolve(task: &TaskFile, has_gpus: bool, faults: &mut Faults) -> Option<Deploy> {
     let mut check = Check(faults);
     let Some(file) = task.service.as_deref() else {
         if task.deploy.is_some() {
             check.wrong("deploy", "the task has `deploy`, but no `service`", "add service: {replicas: 1}");
         }
-        return;
+        return None;
     };
     check.task(task);
     let listening = check.listening(file);
@@ -332,11 +327,7 @@ pub(crate) fn resolve(
         rollout: check.rollout(&task.deploy.as_deref().cloned().unwrap_or_default(), &listening),
         listening,
     };
-    env.insert(DEPLOY_VARIABLE.to_owned(), service.write());
-    env.insert(
-        WRITTEN_NAME_VARIABLE.to_owned(),
-        file.name.clone().unwrap_or_else(|| "{{ job.name }}".to_owned()),
-    );
+    Some(Deploy { service, written_name: file.name.clone().unwrap_or_else(|| "{{ job.name }}".to_owned()) })
 }
 
 /// Checks what depends on the whole job, and names its services.
@@ -351,7 +342,7 @@ pub(crate) fn complete(file: &JobFile, spec: &mut JobSpec) -> Result<(), Box<Spe
         let error = SpecError::at(SpecCode::InvalidValue, "slurm", "a batch job cannot deploy a service");
         return Err(error.hint("remove `slurm`").into());
     }
-    for task in spec.tasks.iter().filter(|task| spec.common(task).deploys()) {
+    for task in spec.tasks.iter().filter(|task| spec.common(task).deploy.is_some()) {
         let Some(input) = task.inputs().iter().find(|it| spec.tasks[it.task.0 as usize].array().is_some())
         else {
             continue;
@@ -361,9 +352,7 @@ pub(crate) fn complete(file: &JobFile, spec: &mut JobSpec) -> Result<(), Box<Spe
             SpecError::at(SpecCode::InvalidValue, field, "a service cannot read the outputs of an array");
         return Err(error.hint("add a task that reads them and writes one output").into());
     }
-    if file.priority.is_some() {
-        spec.env.insert(OWN_PRIORITY_VARIABLE.to_owned(), String::new());
-    }
+    spec.passes_priority = file.priority.is_some();
     set_names(spec)
 }
 
@@ -374,8 +363,7 @@ pub(crate) fn complete(file: &JobFile, spec: &mut JobSpec) -> Result<(), Box<Spe
 pub(crate) fn set_names(spec: &mut JobSpec) -> Result<(), Box<SpecError>> {
     let (renderer, mut named) = (Renderer::new(), BTreeMap::new());
     for task in &spec.tasks {
-        let common = spec.common(task);
-        let (Some(service), Some(written)) = (common.service(), common.env.get(WRITTEN_NAME_VARIABLE)) else {
+        let Some(Deploy { written_name: written, .. }) = spec.common(task).deploy.as_deref() else {
             continue;
         };
         let fault = |message: String| {
@@ -396,10 +384,10 @@ pub(crate) fn set_names(spec: &mut JobSpec) -> Result<(), Box<SpecError>> {
                 name.chars().take(80).collect::<String>()
             )));
         }
-        named.insert(task.common as usize, ServiceSpec { name, ..service }.write());
+        named.insert(task.common as usize, name);
     }
-    for (common, value) in named {
-        spec.commons[common].env.insert(DEPLOY_VARIABLE.to_owned(), value);
+    for (common, name) in named {
+        spec.commons[common].deploy.iter_mut().for_each(|deploy| deploy.service.name.clone_from(&name));
     }
     Ok(())
 }

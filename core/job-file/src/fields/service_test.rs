@@ -16,7 +16,7 @@ fn spec(text: &str) -> Result<JobSpec, String> {
 
 fn service(fields: &str) -> Result<ServiceSpec, String> {
     let spec = spec(&format!("tasks: {{s: {{run: x, {fields}}}}}"))?;
-    Ok(spec.commons[0].service().expect("a service"))
+    Ok(spec.commons[0].service().cloned().expect("a service"))
 }
 
 #[test]
@@ -39,7 +39,7 @@ fn service_ignores_defaults_that_make_no_sense() {
     let text = "defaults: {retry: {attempts: 3}, timeout: 1h, cache: true, container: {image: x}}
 tasks: {s: {run: x, service: {}}}";
     let common = spec(text).unwrap().commons.remove(0);
-    assert!(common.timeout_ms.is_none() && !common.is_cached());
+    assert!(common.timeout_ms.is_none() && !common.reuse.is_cached);
     assert_eq!(common.retry.attempts, RetryPolicy::default().attempts);
 }
 
@@ -48,7 +48,7 @@ fn service_name_follows_the_parameters() {
     let old =
         spec("params: {stage: test}\ntasks: {s: {run: x, service: {name: 'm-{{ params.stage }}'}}}").unwrap();
     let new = with_params(&old, &["stage=prod".to_owned()]).unwrap();
-    assert_eq!([old, new].map(|spec| spec.commons[0].service().unwrap().name), ["m-test", "m-prod"]);
+    assert_eq!([old, new].map(|spec| spec.commons[0].service().unwrap().name.clone()), ["m-test", "m-prod"]);
 }
 
 #[test]

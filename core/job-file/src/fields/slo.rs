@@ -107,10 +107,9 @@ impl SloFile {
     }
 }
 
-/// The value of the job's variable for its objectives. Adds errors in them to `faults`.
-pub(crate) fn variable(file: Option<&SloFile>, faults: &mut Vec<SpecError>) -> Option<String> {
-    let objectives = file?.resolve().map_err(|error| faults.push(*error)).ok()?;
-    serde_json::to_string(&objectives).ok()
+/// The objectives of a job. Adds errors in them to `faults`.
+pub(crate) fn objectives(file: Option<&SloFile>, faults: &mut Vec<SpecError>) -> Vec<Objective> {
+    file.and_then(|file| file.resolve().map_err(|error| faults.push(*error)).ok()).unwrap_or_default()
 }
 
 #[cfg(test)]

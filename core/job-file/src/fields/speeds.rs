@@ -4,14 +4,13 @@ use super::faults::Faults;
 use crate::error::SpecCode;
 use crate::file::TaskFile;
 use muster_model::queues::queue::Counted;
-use muster_model::queues::queue_order::write_speeds;
 
 /// Maximum number of models.
 const MODELS_MAX: usize = 64;
 const SPEEDS: std::ops::RangeInclusive<f64> = 0.001..=1_000_000.0;
 
-/// The speeds as the specification carries them. `None` if the task states none.
-pub(crate) fn resolve(task: &TaskFile, faults: &mut Faults) -> Option<String> {
+/// The speeds in thousandths. `None` if the task states none.
+pub(crate) fn resolve(task: &TaskFile, faults: &mut Faults) -> Option<Vec<(String, u64)>> {
     let speeds = task.gpu_speeds.as_ref().filter(|speeds| !speeds.is_empty())?;
     let mut wrong = |message: String| {
         let hint = "write relative speeds, as in `gpu_speeds: {H100: 2.5, A100: 1}`";
@@ -28,7 +27,12 @@ pub(crate) fn resolve(task: &TaskFile, faults: &mut Faults) -> Option<String> {
             wrong(format!("the speed of {model} is {speed}; allowed are 0.001 to 1000000"));
         }
     }
-    Some(write_speeds(speeds.iter().map(|(model, speed)| (model.trim(), *speed))))
+    Some(
+        speeds
+            .iter()
+            .map(|(model, speed)| (model.trim().to_owned(), (speed * 1_000.0).round() as u64))
+            .collect(),
+    )
 }
 
 #[cfg(test)]

@@ -114,7 +114,7 @@ fn sbatch_job_starts_in_its_directory_and_has_files_there() {
         ("--chdir=/data -o log/%x", "/data", "log/%x"),
     ] {
         let spec = submitted(options).expect(options).1;
-        let found = (spec.directory(), Batch::of(&spec).expect("a batch job").output);
+        let found = (spec.directory.clone(), spec.batch.as_deref().expect("a batch job").output.clone());
         assert_eq!(found, (Some(directory.to_owned()), Some(output.to_owned())));
     }
 }

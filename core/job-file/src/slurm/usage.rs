@@ -86,7 +86,7 @@ fn of_slurm(spec: &JobSpec, task: &TaskSpec, is_shipped: bool) -> Vec<String> {
     if spec.is_batch() {
         set.extend(OF_WORKERS);
         // The member that takes the submission finds out how much that is.
-        let has_all = muster_model::jobs::batch::Batch::of(spec).is_some_and(|batch| batch.all_memory);
+        let has_all = spec.batch.as_deref().is_some_and(|batch| batch.all_memory);
         set.extend(has_all.then_some("SLURM_MEM_PER_NODE"));
     }
     let missing = used.iter().filter(|(name, _)| !set.contains(name) && !is_own(spec, task, name));
@@ -108,7 +108,7 @@ fn of_slurm(spec: &JobSpec, task: &TaskSpec, is_shipped: bool) -> Vec<String> {
         ));
     }
     found.extend(commands::missing(&command));
-    for name in LOGIN_COMMANDS.iter().filter(|_| !has_start_files(&command) && spec.directory().is_none()) {
+    for name in LOGIN_COMMANDS.iter().filter(|_| !has_start_files(&command) && spec.directory.is_none()) {
         let line = lines(&command).find(|(_, line)| calls(line, name));
         found.extend(line.map(|(line, _)| {
             format!(

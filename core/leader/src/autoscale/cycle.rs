@@ -13,7 +13,6 @@ use crate::io::{Output, PoolUse, Signals};
 use muster_model::command::Command;
 use muster_model::ids::{JobId, Token, WorkerId};
 use muster_model::time::Tick;
-use muster_model::version::{LEASE_LENGTHS, POOL_OFFERS};
 use muster_model::workers::fleet::{Fleet, PoolSpec, REMOVED};
 use muster_model::workers::lease::LEADER_LEASE_MS;
 use muster_model::workers::worker::{IMAGE_LABEL, WorkerState};
@@ -75,7 +74,7 @@ impl Scaling {
             view.fleet.pools.keys().filter_map(|pool| Some((pool.clone(), fresh(pool)?))).collect();
         record(view, &decision, commands);
         self.record_warnings(view, &decision, commands);
-        self.record_failures(view, tick, commands);
+        self.record_failures(tick, commands);
         for (pool, group) in &groups {
             self.order(cycle, pool, group, &decision, outputs, commands);
         }
@@ -96,8 +95,8 @@ impl Scaling {
             let (pools, limits) = (pools.into_owned(), configured.limits.clone());
             commands.push(Command::SetFleet { fleet: Box::new(Fleet { pools, limits, ..Fleet::default() }) });
         }
-        // The leases have their own command, because older members cannot read it.
-        if configured.leases != view.fleet.leases && view.version >= LEASE_LENGTHS {
+
+        if configured.leases != view.fleet.leases {
             self.fleet_due = now + FLEET_AGAIN_MS;
             commands.push(Command::SetPoolLeases { leases: configured.leases.clone() });
         }
@@ -237,7 +236,7 @@ impl Scaling {
 /// Pools that are no longer configured, but still have workers. They keep their price, and operators are
 /// told that their machines still run.
 fn removed_pools<'a>(configured: &'a Fleet, view: &'a View) -> impl Iterator<Item = (String, PoolSpec)> + 'a {
-    let is_removed = move |name: &String| view.version >= POOL_OFFERS && !configured.pools.contains_key(name);
+    let is_removed = move |name: &String| !configured.pools.contains_key(name);
     let has_workers = move |name: &String| {
         let mut workers = view.workers.values().map(|view| &view.worker);
         workers.any(|worker| worker.spec.pool == *name && worker.state != WorkerState::Lost)

@@ -4,10 +4,10 @@
 use super::cycle_test::{Cloud, POOL};
 use crate::Input;
 use muster_model::command::Command;
+use muster_model::compat::version::CURRENT;
 use muster_model::cost::accounting::Class;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::queues::queue::{Counted, QueueChange, QueueSetting};
-use muster_model::version::CURRENT;
 use muster_model::workers::fleet::REMOVED;
 use muster_model::workers::resources::GpuAmount;
 use muster_scheduler::autoscale::{FailedRequest, InstancePhase, Order, PoolDecision};

@@ -6,7 +6,6 @@ use super::scaling::Scaling;
 use muster_model::cluster_event::{ClusterEventKind, Happened};
 use muster_model::command::{Command, Request};
 use muster_model::time::Tick;
-use muster_model::version::CLUSTER_EVENTS;
 use muster_scheduler::View;
 use muster_scheduler::autoscale::{Decision, GROUP_STALE_MS, GroupSeen, PoolDecision, Trouble};
 
@@ -42,10 +41,7 @@ impl Scaling {
     }
 
     /// Proposes an event if the provider of a pool has failed for long, and when it answers again.
-    pub(super) fn record_failures(&mut self, view: &View, tick: Tick, commands: &mut Vec<Command>) {
-        if view.version < CLUSTER_EVENTS {
-            return;
-        }
+    pub(super) fn record_failures(&mut self, tick: Tick, commands: &mut Vec<Command>) {
         for (pool, trouble) in &self.troubles {
             let is_long = tick.since(trouble.since) > GROUP_STALE_MS;
             if is_long && !self.failing.contains_key(pool) {
@@ -69,9 +65,6 @@ impl Scaling {
 
     /// Proposes an event for each new warning, and for the first of several failed scale-outs.
     pub(super) fn record_warnings(&mut self, view: &View, decision: &Decision, commands: &mut Vec<Command>) {
-        if view.version < CLUSTER_EVENTS {
-            return;
-        }
         for pool in &decision.pools {
             for warning in &pool.warnings {
                 if self.warned.insert((pool.pool.clone(), warning.clone())) {

@@ -3,10 +3,10 @@
 use crate::leader_test::Rig;
 use crate::{Input, SessionId};
 use muster_model::command::{Command, Report, ReportKind};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::attempt::{Attempt, StopReason};
 use muster_model::queues::queue::{ALL_QUEUES, QueueChange, QueueSetting};
-use muster_model::version::CURRENT;
 use muster_model::workers::fleet::{Fleet, PoolSavings, PoolSpec};
 use muster_model::workers::worker::{INSTANCE_LABEL, Incarnation, WorkerSpec};
 use muster_scheduler::autoscale::{GroupReport, InstancePhase, InstanceReport};

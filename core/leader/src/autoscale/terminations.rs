@@ -11,7 +11,6 @@ use super::scaling::Scaling;
 use muster_model::cluster_event::ClusterEventKind;
 use muster_model::command::Command;
 use muster_model::values::duration::Millis;
-use muster_model::version::{CLUSTER_EVENTS, UNJOINED_MACHINES_COST};
 use muster_model::workers::worker::{INSTANCE_LABEL, Worker, WorkerState};
 use muster_scheduler::View;
 use muster_scheduler::autoscale::{GroupSeen, InstanceSeen};
@@ -91,7 +90,7 @@ impl Scaling {
         let listed = |id: &String| group.instances.iter().any(|instance| instance.id == *id);
         self.terminated.retain(|(of, id)| of != pool || listed(id));
         let is_new = self.terminated.insert((pool.to_owned(), id.clone()));
-        if !is_new || cycle.view.version < CLUSTER_EVENTS {
+        if !is_new {
             return;
         }
         // A provider can use an ID again. The last scale-out tells the machines apart, for every leader.
@@ -100,9 +99,7 @@ impl Scaling {
         let request = format!("pool-machine-{pool}-{}", &hash[..HASH_LEN]);
         let event = event(request, ClusterEventKind::MachineTerminated, pool, &format!("{id}, {reason}"));
         commands.push(match (event, unjoined_ms) {
-            (Command::RecordEvent { request, event }, Some(ms))
-                if cycle.view.version >= UNJOINED_MACHINES_COST =>
-            {
+            (Command::RecordEvent { request, event }, Some(ms)) => {
                 Command::ChargeMachine { request, event, pool: pool.to_owned(), ms: *ms }
             }
             (event, _) => event,

@@ -69,7 +69,7 @@ impl IdleGpus {
             let units: u64 = units.map(|share| u64::from(share.milli)).sum();
             let counts = class_of(attempt, rank) == Class::Useful && !attempt.is_storing();
             // A replica without requests is idle, and its service decides whether it is needed.
-            let serves = view.job(attempt.at.job).is_some_and(|job| job.spec.replica().is_some());
+            let serves = view.job(attempt.at.job).is_some_and(|job| job.spec.replica.is_some());
             let is_all = counts && units == all && all > 0 && !serves;
             self.on_seat_measured((token, worker), tick, if counts { units } else { 0 }, is_all);
         }

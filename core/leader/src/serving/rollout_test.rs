@@ -31,7 +31,7 @@ impl Case {
         let file = format!("{{name: s, tasks: {{t: {{{task}}}}}}}");
         let (_, checked) = load(file.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).expect("a job");
         let revision = |has_served| Revision {
-            spec: checked.spec.commons[0].service().expect("a service"),
+            spec: checked.spec.commons[0].service().cloned().expect("a service"),
             job: JobId(0),
             task: TaskNo(0),
             user: String::new(),
@@ -40,6 +40,7 @@ impl Case {
             has_served,
             failures: 0,
             last_failure: None,
+            failed_replica: None,
             start_ms: None,
         };
         let (stable, wanted_because) = (Some(1), String::new());

@@ -8,6 +8,7 @@ use muster_model::artifacts::artifact::Artifact;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::automation::notify::NotifyChange;
 use muster_model::command::{Command, Report, ReportKind};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{Outcome, StopReason};
 use muster_model::jobs::job_spec::JobSpec;
@@ -19,7 +20,6 @@ use muster_model::services::service::{
 };
 use muster_model::services::service_rows::ServiceFault;
 use muster_model::time::Tick;
-use muster_model::version::CURRENT;
 use muster_scheduler::Reasons;
 use muster_state::test_state::{TestState, at, whole};
 
@@ -153,7 +153,7 @@ fn service_task_deploys_only_after_its_release_and_approval() {
     let request = test.0.request();
     test.0.apply(Command::Release { request, target: whole(1) });
 
-    assert!(!test.0.state.revision_job(&id(), 1).expect("deployed").commons[0].needs_approval());
+    assert!(!test.0.state.revision_job(&id(), 1).expect("deployed").commons[0].approval.is_some());
 }
 
 #[test]

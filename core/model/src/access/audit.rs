@@ -2,10 +2,11 @@
 //! missing entry is found.
 
 use crate::time::Wall;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// A call of a user, as the member knows it that received the call.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct AuditedCall {
     /// Empty if the caller had no valid token.
     pub user: String,
@@ -18,7 +19,7 @@ pub struct AuditedCall {
 }
 
 /// An entry of the audit log.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct AuditEntry {
     pub at: Wall,
     pub call: AuditedCall,
@@ -34,21 +35,20 @@ impl AuditEntry {
     pub fn hash(&self, number: u64, previous: &[u8; 32]) -> [u8; 32] {
         let mut hasher = blake3::Hasher::new();
         hasher.update(previous).update(&number.to_be_bytes());
-        // Plain data always serializes.
-        hasher.update(&postcard::to_extend(self, Vec::with_capacity(256)).unwrap_or_default());
+        hasher.update(&muster_format::compat::hashed(self));
         *hasher.finalize().as_bytes()
     }
 }
 
 /// A stored entry. Its number is in the key of the row.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct AuditRow {
     pub entry: AuditEntry,
     pub hash: [u8; 32],
 }
 
 /// The two ends of the chain.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct AuditHead {
     /// Number of the newest entry, and its hash.
     pub last: u64,
@@ -59,7 +59,7 @@ pub struct AuditHead {
 }
 
 /// A change of the audit log.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum AuditCommand {
     /// The next `commands` commands of this log entry carry out the call.
     Call { call: AuditedCall, commands: u32 },

@@ -2,6 +2,7 @@
 //! (`muster_security::access`).
 
 use crate::time::{Stamp, Wall};
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,7 +14,7 @@ pub const DEFAULT_NAMESPACE: &str = "default";
 pub const FIRST_USER: &str = "admin";
 
 /// What a user or a program may do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum Role {
     Viewer,
     Submitter,
@@ -81,7 +82,7 @@ impl Role {
 }
 
 /// A role in one namespace or in all of them.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub struct Grant {
     pub role: Role,
     /// `None`: all namespaces, and everything that belongs to none, such as workers and members.
@@ -113,7 +114,7 @@ impl fmt::Display for Grant {
 }
 
 /// The roles of a user.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct User {
     pub grants: BTreeSet<Grant>,
     /// When the user got the first role.
@@ -121,7 +122,7 @@ pub struct User {
 }
 
 /// A token of a user. Its ID is the visible part of the token.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct UserToken {
     pub user: String,
     /// The token allows this as long as the user has the role.
@@ -143,7 +144,7 @@ impl UserToken {
 }
 
 /// What a token allows that a user got by a login. This replaces the grant of its [`UserToken`].
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Login {
     /// The identity provider that verified the user. Empty if a token opened a browser session.
     pub provider: String,
@@ -155,7 +156,7 @@ pub struct Login {
 }
 
 /// The user who set up something that acts later, such as a subscription.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Author {
     /// The user whose roles count.
     pub account: String,
@@ -167,7 +168,7 @@ pub struct Author {
 }
 
 /// A change of users, roles, tokens or namespaces.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum AccessChange {
     /// Adds a token, and gives its role to the user.
     AddToken {

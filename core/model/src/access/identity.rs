@@ -4,11 +4,12 @@
 
 use super::secret::SecretsKey;
 use crate::time::{Stamp, Wall};
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The CA of the cluster.
-#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Authority {
     /// The certificate, DER.
     pub certificate: Vec<u8>,
@@ -34,7 +35,7 @@ impl fmt::Debug for Authority {
 
 /// The secret that the members share. They pass it on among themselves, so neither the log nor a
 /// backup contains it.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct SharedSecret {
     /// Identifies the secret without revealing it. Empty until it is replaced for the first time.
     pub id: String,
@@ -44,7 +45,7 @@ pub struct SharedSecret {
 }
 
 /// What a machine that joins becomes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum JoinRole {
     Member,
     Worker,
@@ -69,7 +70,7 @@ impl JoinRole {
 
 /// A join token whose uses are counted. Its ID is the key of the row; the token itself is not
 /// stored.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct JoinToken {
     pub role: JoinRole,
     /// Only workers of this pool can use it. `None` for all.
@@ -88,7 +89,7 @@ pub struct JoinToken {
 }
 
 /// A change of the identities.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum IdentityChange {
     /// Creates the CA. The first one stays.
     CreateAuthority(Box<Authority>),
@@ -137,7 +138,7 @@ pub enum IdentityChange {
 }
 
 /// Key of a row about identities.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum IdentityKey {
     /// Absent until the cluster has a CA.
     Authority,
@@ -152,7 +153,7 @@ pub enum IdentityKey {
 }
 
 /// The value of such a row.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum IdentityRow {
     Authority(Authority),
     /// How often the credentials of the worker were revoked.
@@ -164,7 +165,7 @@ pub enum IdentityRow {
 }
 
 /// Why a join token is rejected.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, Stored)]
 pub enum JoinTokenFault {
     #[error("the join token was revoked, or it expired long ago")]
     Unknown,

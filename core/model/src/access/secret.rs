@@ -2,6 +2,7 @@
 //! decrypt it for the attempts that use it.
 
 use crate::time::Stamp;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,19 +14,6 @@ pub const NAME_BYTES: usize = 128;
 /// Maximum number of secrets, and of the bytes that all of them take, because they are in memory.
 pub const SECRETS_MAX: usize = 10_000;
 pub const TOTAL_BYTES: usize = 64 << 20;
-
-/// The environment variable of a task with the names of its secrets, because released formats have no
-/// field for them. A worker never passes it on. [`write_uses`] describes its value.
-pub const SECRETS_VARIABLE: &str = "MUSTER_SECRETS";
-/// The label that constraints see on a worker of 0.1.0, which would start a task without its secrets.
-pub const NO_SECRETS_LABEL: &str = "muster_without_secrets";
-/// The constraint of a task with secrets. It holds for machines that a pool has yet to start.
-pub const GIVES_SECRETS: &str = "!has(worker.labels.muster_without_secrets)";
-/// Precede the name of a secret that becomes a variable, or that is for a registry.
-const AS_VARIABLE: &str = "env:";
-const AS_LOGIN: &str = "login:";
-/// Precedes the namespace of the secrets. Names contain no colon.
-const IN_NAMESPACE: &str = "in:";
 
 /// The value of a secret. It is never printed or stored, and overwritten when it is no longer needed.
 #[derive(Clone, PartialEq, Eq)]
@@ -69,14 +57,14 @@ impl Drop for SecretValue {
 }
 
 /// The name of a secret in its namespace.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, Stored)]
 pub struct SecretId {
     pub namespace: String,
     pub name: String,
 }
 
 /// An encrypted value. It has a data key of its own.
-#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Sealed {
     /// Number of the [`SecretsKey`] that encrypts the data key.
     pub key: u64,
@@ -94,7 +82,7 @@ impl fmt::Debug for Sealed {
 
 /// The key that encrypts the data keys of all secrets, itself encrypted with the data key of the
 /// cluster's CA. Members can therefore open it, and so can the recovery key.
-#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct SecretsKey {
     /// Counts the keys and the data keys that have encrypted them, from 1. 0 while there was none.
     pub number: u64,
@@ -108,7 +96,7 @@ impl fmt::Debug for SecretsKey {
 }
 
 /// A secret as it is stored.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Secret {
     /// Counts the values, from 1.
     pub version: u64,
@@ -119,7 +107,7 @@ pub struct Secret {
 }
 
 /// A change of the secrets.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum SecretChange {
     /// Sets a value. The version was encrypted with it, so it must be the next one.
     Set {
@@ -163,7 +151,7 @@ impl SecretChange {
 }
 
 /// Why a change of the secrets is rejected.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, Stored)]
 pub enum SecretFault {
     #[error("namespace {:?} has no secret {:?}", .0.namespace, .0.name)]
     Unknown(SecretId),
@@ -177,7 +165,7 @@ pub enum SecretFault {
 }
 
 /// How a task gets a secret.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Stored)]
 pub enum SecretUse {
     /// A file with the name of the secret.
     File,
@@ -214,40 +202,6 @@ pub fn variable_fault(name: &str) -> Option<String> {
     }
 }
 
-/// The value of [`SECRETS_VARIABLE`] for these secrets, as in `HF_TOKEN,env:WANDB_API_KEY`.
-#[must_use]
-pub fn write_uses(uses: &BTreeMap<String, SecretUse>) -> String {
-    let written = uses.iter().map(|(name, how)| match how {
-        SecretUse::File => name.clone(),
-        SecretUse::Variable => format!("{AS_VARIABLE}{name}"),
-        SecretUse::Login => format!("{AS_LOGIN}{name}"),
-    });
-    written.collect::<Vec<_>>().join(",")
-}
-
-/// Adds the namespace of the secrets to what [`write_uses`] has written.
-pub fn write_namespace(uses: &mut String, namespace: &str) {
-    uses.push(',');
-    uses.push_str(IN_NAMESPACE);
-    uses.push_str(namespace);
-}
-
-/// The namespace of the secrets. `None` if it is that of the job's queue.
-#[must_use]
-pub fn read_namespace(text: &str) -> Option<&str> {
-    text.split(',').find_map(|part| part.strip_prefix(IN_NAMESPACE))
-}
-
-/// Reads what [`write_uses`] has written.
-pub fn read_uses(text: &str) -> impl Iterator<Item = (&str, SecretUse)> {
-    let names = text.split(',').filter(|name| !name.is_empty() && !name.starts_with(IN_NAMESPACE));
-    names.map(|name| match (name.strip_prefix(AS_VARIABLE), name.strip_prefix(AS_LOGIN)) {
-        (Some(name), _) => (name, SecretUse::Variable),
-        (_, Some(name)) => (name, SecretUse::Login),
-        _ => (name, SecretUse::File),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -264,18 +218,6 @@ mod tests {
         for name in ["kaggle.json", "2fa", "MUSTER_TOKEN"] {
             assert!(variable_fault(name).is_some(), "{name}");
         }
-    }
-
-    #[test]
-    fn secret_uses_are_read_as_written() {
-        let uses = [("HF_TOKEN", SecretUse::File), ("WANDB", SecretUse::Variable), ("hub", SecretUse::Login)];
-        let mut written = write_uses(&uses.map(|(name, how)| (name.to_owned(), how)).into());
-        assert_eq!((written.as_str(), read_namespace(&written)), ("HF_TOKEN,env:WANDB,login:hub", None));
-        assert_eq!(read_uses(&written).collect::<Vec<_>>(), uses);
-        write_namespace(&mut written, "vision");
-        assert_eq!(read_namespace(&written), Some("vision"));
-        assert_eq!(read_uses(&written).collect::<Vec<_>>(), uses);
-        assert_eq!(read_uses("").count(), 0);
     }
 
     #[test]

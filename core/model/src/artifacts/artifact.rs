@@ -1,10 +1,11 @@
 //! An artifact: an immutable, content-addressed output of a task.
 
 use super::blob::BlobId;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// One output of one index, as the attempt that succeeded produced it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Artifact {
     /// The output's name in the job file.
     pub name: String,
@@ -39,7 +40,7 @@ impl Artifact {
 
 /// One input: the artifacts of the indices of the task that produces it. The input of an array is a
 /// directory with one subdirectory for each index.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct InputOrder {
     pub name: String,
     pub from_array: bool,

@@ -1,9 +1,10 @@
 //! Errors about artifacts, for job files, commands and reads alike.
 
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// Why an artifact cannot be found, used or changed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, Stored)]
 #[error("{message}")]
 pub struct ArtifactFault {
     pub kind: ArtifactFaultKind,
@@ -12,7 +13,7 @@ pub struct ArtifactFault {
 }
 
 /// The class of an [`ArtifactFault`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum ArtifactFaultKind {
     Invalid,
     Unknown,

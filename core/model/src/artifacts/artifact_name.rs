@@ -3,6 +3,7 @@
 
 use super::artifact_fault::ArtifactFault;
 use crate::automation::run_facts::RunFacts;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -27,7 +28,7 @@ pub enum ArtifactName {
 }
 
 /// Selects a version of a collection.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Selector {
     Latest,
     Number(u64),

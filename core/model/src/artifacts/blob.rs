@@ -1,12 +1,13 @@
 //! Content addresses: a blob is named by the BLAKE3 hash of its bytes, so it is immutable and is
 //! never sent twice.
 
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
 /// The BLAKE3-256 digest of a blob. Displayed as 64 hexadecimal digits.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub struct BlobId(pub [u8; 32]);
 
 impl BlobId {

@@ -5,6 +5,7 @@ use super::artifact::Artifact;
 use super::cache_key::{Digest, Own, Shared};
 use crate::ids::{JobId, TaskNo, Token};
 use crate::time::Wall;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of results in the cache. Beyond it, the one with the oldest use is forgotten.
@@ -13,7 +14,7 @@ pub const RESULTS_MAX: usize = 100_000;
 pub const CHUNK: u32 = 256;
 
 /// A change of the cache.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum CacheCommand {
     /// Looks up a chunk of the indices of a task. `own` has the rendered parts of each key, or `None` if
     /// they do not identify a result. It is empty for a task without `cache: true`.
@@ -23,7 +24,7 @@ pub enum CacheCommand {
 }
 
 /// Key of a row of the cache.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum CacheKey {
     /// A result by its key.
     Result(Digest),
@@ -34,7 +35,7 @@ pub enum CacheKey {
 }
 
 /// A row of the cache. The time is that of the last use.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum CacheRow {
     Result(Wall, CachedResult),
     Last(Wall, LastKey),
@@ -42,7 +43,7 @@ pub enum CacheRow {
 }
 
 /// The result of an attempt that succeeded. Its task has the same name and index as those that reuse it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct CachedResult {
     pub job: JobId,
     /// Number and token of the attempt.
@@ -52,7 +53,7 @@ pub struct CachedResult {
 }
 
 /// The key with which an index last stored or reused a result. Only explanations use it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct LastKey {
     pub job: JobId,
     pub shared: Shared,
@@ -60,7 +61,7 @@ pub struct LastKey {
 }
 
 /// The lookup of a chunk of indices.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Lookup {
     pub shared: Shared,
     /// One for each index. A success is stored only if the index has its own parts.
@@ -68,7 +69,7 @@ pub struct Lookup {
 }
 
 /// What the lookup of an index found.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum Found {
     /// The cache had the result of an attempt of this job.
     Reused(JobId),

@@ -1,11 +1,12 @@
 //! The key of a result in the cache. It has a digest for each part, so that an explanation can name the
 //! part that differs. The leader computes the parts that need templates, and `apply` the others.
 
-use super::task_artifacts::ARTIFACTS_VARIABLE;
-use crate::access::secret::SECRETS_VARIABLE;
-use crate::jobs::container::{CONTAINER_VARIABLE, Container};
-use crate::jobs::job_spec::{CPUS_VARIABLE, JobSpec, LEASE_VARIABLE, NO_END_VARIABLE, Run, TaskCommon};
-use crate::queues::queue_order::{EXPECTED_VARIABLE, SPEEDS_VARIABLE};
+use crate::compat::settings::container_text;
+use crate::jobs::container::Container;
+use crate::jobs::job_spec::{JobSpec, Run, TaskCommon};
+use crate::jobs::process::{EXIT_ZERO_VARIABLE, ProcessSpec};
+use muster_format::Stored;
+use muster_format::{Encode, Writer, compat::hashed};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -13,35 +14,21 @@ use std::collections::BTreeMap;
 pub const PARTS: [&str; 8] =
     ["command", "environment", "image", "code", "inputs", "outputs", "secrets", "hardware"];
 
-/// Reserved variables of a task that are no part of its environment: they only decide when and where it
-/// runs, or they belong to another part. A new variable counts until it is listed here.
-const NOT_ENVIRONMENT: [&str; 9] = [
-    "MUSTER_CONTRACTS",
-    ARTIFACTS_VARIABLE,
-    CONTAINER_VARIABLE,
-    CPUS_VARIABLE,
-    EXPECTED_VARIABLE,
-    LEASE_VARIABLE,
-    NO_END_VARIABLE,
-    SECRETS_VARIABLE,
-    SPEEDS_VARIABLE,
-];
-
 /// The first 128 bits of a BLAKE3 hash.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, Stored)]
 pub struct Digest(pub [u8; 16]);
 
 impl Digest {
     /// The digest of the encoding of a value.
     #[must_use]
-    pub fn of(value: &impl Serialize) -> Self {
-        let hash = blake3::hash(&postcard::to_extend(value, Vec::new()).unwrap_or_default());
+    pub fn of(value: &(impl Encode + Serialize)) -> Self {
+        let hash = blake3::hash(&hashed(value));
         Self(std::array::from_fn(|i| hash.as_bytes()[i]))
     }
 }
 
 /// The parts that templates decide, so that they may differ between indices.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Own {
     pub command: Digest,
     pub environment: Digest,
@@ -49,33 +36,33 @@ pub struct Own {
 }
 
 impl Own {
-    /// The parts of an index with this rendered command and environment. `None` if its image can change.
+    /// The parts of an index with this rendered command, environment and container.
+    /// `None` if its image can change.
     #[must_use]
     pub fn of(
         spec: &JobSpec,
         common: &TaskCommon,
         run: &Run,
-        env: &BTreeMap<String, String>,
+        mut env: BTreeMap<String, String>,
+        container: Option<Container>,
     ) -> Option<Self> {
-        let container = env.get(CONTAINER_VARIABLE).map(|text| Container::read(text));
-        let container = container.transpose().ok()?;
         if container.as_ref().is_some_and(|container| !is_pinned(&container.image)) {
             return None;
         }
-        let image = container.map(|container| Container { login: None, ..container }.write());
-        // Reserved variables of the whole job are its settings, such as notifications.
-        let counts = |name: &str| {
-            !name.starts_with("MUSTER_")
-                || (common.env.contains_key(name) && !NOT_ENVIRONMENT.contains(&name))
-        };
-        let env: Vec<(&String, &String)> = env.iter().filter(|(name, _)| counts(name)).collect();
+        let image = container.map(|container| container_text(&Container { login: None, ..container }));
+        env.extend(common.process.exit_zero.map(|it| (EXIT_ZERO_VARIABLE.to_owned(), it.name().to_owned())));
         // Scripts for Slurm read the name of the job and their resources from variables.
         let slurm = spec.compat_slurm.then_some((&spec.name, &common.resources));
-        Some(Self {
-            command: Digest::of(run),
-            environment: Digest::of(&(env, slurm)),
-            image: Digest::of(&image),
-        })
+        let mut environment = Digest::of(&(env, slurm));
+        // These settings belong to another part, or only decide when and where the task runs.
+        let mut rest: ProcessSpec = common.process.clone();
+        (rest.container, rest.secrets, rest.secrets_namespace, rest.contracts, rest.exit_zero) =
+            Default::default();
+        (rest.has_stated_cpus, rest.has_no_end, rest.gpu_speeds, rest.expected_ms) = Default::default();
+        if !rest.is_unset() {
+            environment = Digest::of(&(environment, Writer::append(Vec::new(), &rest)));
+        }
+        Some(Self { command: Digest::of(run), environment, image: Digest::of(&image) })
     }
 }
 
@@ -86,7 +73,7 @@ pub fn is_pinned(image: &str) -> bool {
 }
 
 /// The parts that all indices of a task have in common.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Shared {
     /// The namespace, and the name of the task, which its program can read.
     pub owner: Digest,

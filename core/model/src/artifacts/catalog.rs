@@ -5,6 +5,7 @@ use super::artifact_name::Selector;
 use super::blob::BlobId;
 use crate::ids::{JobId, Token};
 use crate::time::Stamp;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ pub const REPEATS_MAX: usize = 32;
 pub const PARAM_BYTES: usize = 256;
 
 /// The name of a collection in the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub struct CollectionId {
     pub namespace: String,
     pub name: String,
@@ -33,7 +34,7 @@ impl CollectionId {
 }
 
 /// A collection without its versions. It stays when they are deleted, so that no number is used twice.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Collection {
     /// The last assigned number.
     pub last: u64,
@@ -42,7 +43,7 @@ pub struct Collection {
 
 /// Limits of a collection. The oldest versions are deleted until all limits hold, except for the newest
 /// version, versions with an alias, and versions that an unfinished job reads.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Retention {
     pub versions: Option<u64>,
     /// Total size of the versions.
@@ -51,7 +52,7 @@ pub struct Retention {
 }
 
 /// A version of a collection. Only `repeats` changes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Version {
     pub manifest: BlobId,
     /// Total size of the files in bytes.
@@ -66,7 +67,7 @@ pub struct Version {
 }
 
 /// What made an artifact.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Origin {
     pub job: JobId,
     pub job_name: String,
@@ -86,7 +87,7 @@ pub struct Origin {
 }
 
 /// An input that a task of a job read.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct UsedInput {
     pub task: String,
     /// The input's name in the job file.
@@ -98,7 +99,7 @@ pub struct UsedInput {
 }
 
 /// Key of a row of the catalog.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum CatalogKey {
     Collection(CollectionId),
     Version(CollectionId, u64),
@@ -106,7 +107,7 @@ pub enum CatalogKey {
 }
 
 /// A row of the catalog.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum CatalogRow {
     Collection(Collection),
     Version(Box<Version>),
@@ -116,7 +117,7 @@ pub enum CatalogRow {
 
 /// A change of a collection by a user. A version is selected in `apply`, so that no other change comes
 /// between the selection and the change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum CatalogChange {
     /// Publishes files that are in the store.
     Put {

@@ -1,21 +1,14 @@
-//! Contracts: what an output must contain so that its attempt succeeds. The job file has them, the
-//! variable [`CONTRACTS_VARIABLE`] carries them, and the worker's module `contract` checks them.
+//! Contracts: what an output must contain so that its attempt succeeds. The worker checks them.
 
+use muster_format::{Decode, Encode, Read, Reader, Unreadable, Writer};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Number, Value};
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::jobs::job_spec::TaskCommon;
-use crate::values::plain_text::typed;
-
-/// The contracts of a task, as JSON text of [`Contracts`]. Processes do not get the variable.
-pub const CONTRACTS_VARIABLE: &str = "MUSTER_CONTRACTS";
 /// Maximum size of the contracts of one task, in bytes of JSON.
 pub const CONTRACTS_BYTES: usize = 100 << 10;
-/// Separates the name of an output from its violation in the cause of an attempt.
-const VIOLATED: &str = ": violated: ";
 
 /// Contracts by the name of their output.
 pub type Contracts = BTreeMap<String, Contract>;
@@ -44,23 +37,39 @@ impl Contract {
     }
 }
 
-/// The contracts of a task with these settings.
-#[must_use]
-pub fn contracts_of(common: &TaskCommon) -> Contracts {
-    let text = common.env.get(CONTRACTS_VARIABLE);
-    text.and_then(|text| serde_json::from_str(&typed(text)).ok()).unwrap_or_default()
+/// The contracts of a task. Schemas are JSON, so they are stored and compared as their text, which also
+/// keeps the digits of their numbers.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TaskContracts(Box<str>);
+
+impl TaskContracts {
+    /// # Errors
+    /// The text is no JSON of [`Contracts`].
+    pub fn parse(json: &str) -> Read<Self> {
+        serde_json::from_str::<Contracts>(json).map(|_| Self(json.into())).map_err(Unreadable::new)
+    }
+
+    #[must_use]
+    pub fn json(&self) -> &str {
+        &self.0
+    }
+
+    #[must_use]
+    pub fn by_output(&self) -> Contracts {
+        serde_json::from_str(&self.0).expect("`parse` has read it")
+    }
 }
 
-/// The text of the cause `contract` for a violation.
-#[must_use]
-pub fn violation_cause(output: &str, violation: &str) -> String {
-    format!("{output}{VIOLATED}{violation}")
+impl Encode for TaskContracts {
+    fn put(&self, to: &mut Writer) {
+        self.0.put(to);
+    }
 }
 
-/// The output and the violation in the text of a cause. `None` if the output is missing or was not stored.
-#[must_use]
-pub fn violation_of(cause: &str) -> Option<(&str, &str)> {
-    cause.split_once(VIOLATED).filter(|(output, _)| !output.contains(": "))
+impl Decode for TaskContracts {
+    fn take(from: &mut Reader<'_>) -> Read<Self> {
+        Self::parse(from.text()?)
+    }
 }
 
 /// The format of the files of an output.

@@ -12,6 +12,7 @@ pub mod times;
 pub use list::{Manifest, PART_BYTES};
 
 use super::blob::BlobId;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -46,7 +47,7 @@ pub struct Entry {
 }
 
 /// Type of an entry.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum EntryKind {
     Dir,
     /// A file of `size` bytes in chunks of [`CHUNK_BYTES`].

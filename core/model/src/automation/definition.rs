@@ -4,6 +4,7 @@
 use crate::artifacts::blob::BlobId;
 use crate::ids::JobId;
 use crate::time::Wall;
+use muster_format::Stored;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -29,14 +30,14 @@ pub const CHAIN_MAX: u32 = 20;
 pub const BACKFILL_RUNNING: u32 = 4;
 
 /// The name of a definition.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub struct DefinitionId {
     pub namespace: String,
     pub name: String,
 }
 
 /// Key of a row of a definition.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum DefinitionKey {
     Head(DefinitionId),
     Version(DefinitionId, u32),
@@ -44,7 +45,7 @@ pub enum DefinitionKey {
 }
 
 /// A row of a definition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 #[allow(clippy::large_enum_variant, reason = "the whole row is in a box")]
 pub enum DefinitionRow {
     Head(Definition),
@@ -53,7 +54,7 @@ pub enum DefinitionRow {
 }
 
 /// The user in whose name the cluster submits jobs.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Owner {
     /// The user of the jobs.
     pub user: String,
@@ -67,7 +68,7 @@ pub struct Owner {
 }
 
 /// When a definition runs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Schedule {
     pub cron: String,
     pub timezone: String,
@@ -78,7 +79,7 @@ pub struct Schedule {
 }
 
 /// Action when the previous run of a schedule has not ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Stored)]
 #[serde(rename_all = "snake_case")]
 // Generated clients in Go have one namespace for the constants of all enums.
 #[schemars(extend("x-enum-varnames" = ["OVERLAP_SKIP", "OVERLAP_QUEUE", "OVERLAP_ALLOW", "OVERLAP_REPLACE"]))]
@@ -94,7 +95,7 @@ pub enum Overlap {
 }
 
 /// Which of the dates run that passed while the cluster had no leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Stored)]
 #[serde(rename_all = "snake_case")]
 #[schemars(extend("x-enum-varnames" = ["CATCH_UP_LAST", "CATCH_UP_ALL", "CATCH_UP_NONE"]))]
 pub enum CatchUp {
@@ -107,7 +108,7 @@ pub enum CatchUp {
 }
 
 /// An event that submits a definition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Trigger {
     /// A new version in this collection.
     Artifact(String),
@@ -120,7 +121,7 @@ pub enum Trigger {
 }
 
 /// What `apply` needs to know about a job file.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Automation {
     pub schedule: Option<Schedule>,
     pub triggers: Vec<Trigger>,
@@ -131,7 +132,7 @@ pub struct Automation {
 }
 
 /// A definition without its versions and runs.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Definition {
     /// The newest version, which schedule and triggers submit.
     pub version: u32,
@@ -146,7 +147,7 @@ pub struct Definition {
 }
 
 /// One version of a definition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct DefinitionVersion {
     /// The job file as JSON.
     pub file: String,
@@ -156,7 +157,7 @@ pub struct DefinitionVersion {
 }
 
 /// What caused a run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Reason {
     Manual,
     Schedule,
@@ -182,7 +183,7 @@ impl Reason {
 }
 
 /// One run of a definition, from its date or event to the end of its job.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Firing {
     pub reason: Reason,
     /// The value of `run.event`.
@@ -206,7 +207,7 @@ impl Firing {
 }
 
 /// What became of a run.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum FiringState {
     Pending,
     Running(JobId),
@@ -238,7 +239,7 @@ impl FiringState {
 }
 
 /// Which dates a backfill runs again. It always runs those without a job.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Reprocess {
     None,
     /// Those whose last job failed or was cancelled.
@@ -247,7 +248,7 @@ pub enum Reprocess {
 }
 
 /// A date of a backfill.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct BackfillDate {
     pub time: Wall,
     /// If its day has no other date: `run.date`, and the first and the last millisecond of the day. Each run
@@ -256,7 +257,7 @@ pub struct BackfillDate {
 }
 
 /// What a user changes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum DefinitionChange {
     /// Stores a version, unless it equals the newest one. `backfill` has the dates of
     /// [`Schedule::backfill`].
@@ -282,17 +283,6 @@ pub enum DefinitionChange {
 }
 
 impl DefinitionChange {
-    /// An upper bound of its size in the log, bytes.
-    #[must_use]
-    pub fn weight(&self) -> usize {
-        match self {
-            // The schedule and the triggers are parts of the file.
-            Self::Put { file, backfill, .. } => 1_024 + 2 * file.len() + 48 * backfill.len(),
-            Self::Backfill { times, .. } => 1_024 + 48 * times.len(),
-            _ => 512,
-        }
-    }
-
     /// The change that identifies a request. The dates up to now depend on when it is repeated.
     #[must_use]
     pub fn asked(&self) -> Self {
@@ -305,7 +295,7 @@ impl DefinitionChange {
 }
 
 /// A step from a date or an event to a job. Each step has its effect once, however often it is in the log.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum FiringStep {
     /// Dates of a schedule have come. It has no effect unless `version` and the cursor `after` are current.
     /// `missed` has the first and the last of earlier dates that do not run.
@@ -319,17 +309,6 @@ pub enum FiringStep {
 }
 
 impl FiringStep {
-    /// An upper bound of its size in the log, bytes.
-    #[must_use]
-    pub fn weight(&self) -> usize {
-        512 + match self {
-            Self::Due { times, .. } => 10 * times.len(),
-            Self::Submit { spec, .. } => spec.len(),
-            Self::Refuse { reason, .. } => reason.len(),
-            Self::Hook { .. } => 0,
-        }
-    }
-
     /// Whether the step creates a job.
     #[must_use]
     pub fn submits(&self) -> bool {
@@ -338,7 +317,7 @@ impl FiringStep {
 }
 
 /// Why a change of a definition is rejected.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, Stored)]
 pub enum DefinitionFault {
     /// The name, or the name with a version.
     #[error("no job definition {0:?}")]

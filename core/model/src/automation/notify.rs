@@ -2,20 +2,17 @@
 //! receivers. Out of scope: how a receiver is reached (`muster_drivers::notify`).
 
 use super::open_lineage::{LineageEvent, LineageRun, LineageSinks};
-use super::slo::{Level, Objective, Pending, SLO_VARIABLE, SloId};
+use super::slo::{Level, Objective, Pending, SloId};
 use crate::access::grants::{Author, Grant};
 use crate::ids::{JobId, TaskNo};
-use crate::jobs::job_spec::{JobSpec, TaskCommon};
 use crate::time::{Stamp, Tick};
 use crate::values::name::is_name;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-/// The variable of a job with its subscriptions as JSON, because released formats have no field for them.
-/// Tasks do not get it.
-pub const NOTIFY_VARIABLE: &str = "MUSTER_NOTIFY";
 /// Number of job events that members keep for streams.
 pub const JOB_EVENTS_MAX: u64 = 100_000;
 /// Maximum number of subscriptions of a job, a queue or a user.
@@ -35,7 +32,7 @@ const URL_MAX: usize = 2_048;
 const ADDRESS_MAX: usize = 254;
 
 /// What happened to a job. New kinds are added at the end.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum JobEventKind {
     Submitted,
     Started,
@@ -88,7 +85,7 @@ impl JobEventKind {
 }
 
 /// An event of a job, or of a queue's budget or service level.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct JobEvent {
     /// Consecutive, from 1.
     pub number: u64,
@@ -108,7 +105,7 @@ pub struct JobEvent {
 }
 
 /// Where events are sent. URLs often contain tokens, so `Display` and `Debug` show only their host.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum Receiver {
     Webhook(String),
     Slack(String),
@@ -185,7 +182,7 @@ impl fmt::Debug for Receiver {
 }
 
 /// A receiver and the events that it gets.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Subscription {
     pub receiver: Receiver,
     pub events: BTreeSet<JobEventKind>,
@@ -197,7 +194,7 @@ pub struct Subscription {
 }
 
 /// Whose jobs a subscription selects.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum Subscriber {
     /// The queue and those below it.
     Queue(String),
@@ -214,7 +211,7 @@ impl fmt::Display for Subscriber {
 }
 
 /// A subscription of a queue or a user.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Subscribed {
     pub subscription: Subscription,
     pub by: String,
@@ -222,7 +219,7 @@ pub struct Subscribed {
 }
 
 /// What a delivery contains.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Message {
     /// `has_link`: whether the receiver gets a link that answers the approval.
     Event {
@@ -244,7 +241,7 @@ impl Message {
 }
 
 /// A message that its receiver has not accepted yet.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Delivery {
     pub receiver: Receiver,
     pub message: Message,
@@ -255,7 +252,7 @@ pub struct Delivery {
 }
 
 /// Counters of events and deliveries.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct NotifyHead {
     pub last_event: u64,
     pub last_delivery: u64,
@@ -267,7 +264,7 @@ pub struct NotifyHead {
 }
 
 /// A try that failed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct FailedTry {
     pub delivery: u64,
     pub error: String,
@@ -276,7 +273,7 @@ pub struct FailedTry {
 }
 
 /// A change of subscriptions, deliveries or approvals.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum NotifyChange {
     /// Sets a subscription, or deletes it if `new` is `None`.
     Subscribe { of: Subscriber, name: String, new: Option<Subscription> },
@@ -295,7 +292,7 @@ pub enum NotifyChange {
 }
 
 /// Key of a row.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum NotifyKey {
     Head,
     Subscription(Subscriber, String),
@@ -312,7 +309,7 @@ pub enum NotifyKey {
 }
 
 /// Value of a row.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum NotifyRow {
     Head(NotifyHead),
     Subscription(Subscribed),
@@ -322,34 +319,6 @@ pub enum NotifyRow {
     Run(LineageRun),
     Level(Level),
     Pending(Vec<Pending>),
-}
-
-impl JobSpec {
-    /// The subscriptions of the job file.
-    #[must_use]
-    pub fn subscriptions(&self) -> Vec<Subscription> {
-        self.env.get(NOTIFY_VARIABLE).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
-    }
-
-    /// The variables of the job and of a task, without those that are only for the members.
-    pub fn task_env<'a>(&'a self, task: &'a TaskCommon) -> impl Iterator<Item = (&'a String, &'a String)> {
-        let of_job = self.env.iter().filter(|(name, _)| !task.env.contains_key(*name));
-        of_job.chain(&task.env).filter(|(name, _)| !is_for_members(name))
-    }
-
-    pub fn set_subscriptions(&mut self, subscriptions: &[Subscription]) {
-        match serde_json::to_string(subscriptions) {
-            Ok(text) if !subscriptions.is_empty() => self.env.insert(NOTIFY_VARIABLE.to_owned(), text),
-            _ => self.env.remove(NOTIFY_VARIABLE),
-        };
-    }
-}
-
-/// Whether the variable of a specification is only for the members.
-#[must_use]
-pub fn is_for_members(variable: &str) -> bool {
-    [NOTIFY_VARIABLE, super::approval::APPROVE_VARIABLE, SLO_VARIABLE].contains(&variable)
-        || variable.starts_with(crate::services::service_rows::DEPLOY_VARIABLE)
 }
 
 #[cfg(test)]

@@ -6,20 +6,21 @@ use crate::ids::JobId;
 use crate::jobs::job::TaskOutcome;
 use crate::jobs::job_spec::TriggerRule;
 use crate::time::Wall;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// Maximum length of each list of an event.
 pub const LINEAGE_LIST_MAX: usize = 100;
 
 /// Where the members send OpenLineage events.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct LineageSinks {
     pub http: bool,
     pub file: bool,
 }
 
 /// A run that has started and not ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct LineageRun {
     /// With the ID of the cluster, it determines the UUID.
     pub number: u64,
@@ -34,7 +35,7 @@ pub struct LineageRun {
 }
 
 /// An input or an output.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Dataset {
     /// As in `s3://bucket`. `None` for an artifact of the cluster.
     pub bucket: Option<String>,
@@ -46,7 +47,7 @@ pub struct Dataset {
 }
 
 /// What only the events of tasks have.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct LineageTask {
     pub name: String,
     /// The run of the job.
@@ -61,7 +62,7 @@ pub struct LineageTask {
 }
 
 /// The start or the end of a run.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct LineageEvent {
     pub at: Wall,
     /// `None` for the start.

@@ -1,21 +1,18 @@
 //! The logical time of a job and what submitted it: `run` in templates. Tasks get these values only
 //! through templates, so that a task that uses none of them is the same on every date.
 
-use crate::jobs::job_spec::JobSpec;
 use jiff::Timestamp;
 use jiff::civil::Date;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
-/// The variable of a job that carries its [`RunFacts`] as JSON, because released formats have no field
-/// for them. Tasks do not get it.
-pub const RUN_VARIABLE: &str = "MUSTER_RUN";
 /// The fields of `run` in templates.
 pub const RUN_FIELDS: [&str; 6] = ["date", "time", "previous", "previous_time", "trigger", "event"];
 /// Length of a date such as `2026-12-01`.
 const DATE_LENGTH: usize = 10;
 
 /// The logical time of a job, and what submitted it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct RunFacts {
     /// RFC 3339, with the offset of the schedule's time zone.
     pub time: String,
@@ -63,17 +60,6 @@ impl RunFacts {
         }
         let is_plain = text.chars().all(|c| c.is_ascii_digit() || "TZ:+-.".contains(c));
         (is_plain && text.parse::<Timestamp>().is_ok()).then(|| Self::manual(text.to_owned()))
-    }
-
-    /// The facts of a job. `None` if it is from a file and uses none of them.
-    #[must_use]
-    pub fn of(spec: &JobSpec) -> Option<Self> {
-        serde_json::from_str(spec.env.get(RUN_VARIABLE)?).ok()
-    }
-
-    /// Stores the facts in a job.
-    pub fn write(&self, spec: &mut JobSpec) {
-        spec.env.insert(RUN_VARIABLE.to_owned(), serde_json::to_string(self).unwrap_or_default());
     }
 
     /// The logical date, as in `2026-12-01`.

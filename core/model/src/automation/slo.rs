@@ -2,14 +2,11 @@
 
 use super::notify::Subscription;
 use crate::ids::JobId;
-use crate::jobs::job_spec::JobSpec;
 use crate::time::{Stamp, Tick};
 use crate::values::duration::Millis;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
-/// The variable of a job with its objectives as JSON, because released formats have no field for them.
-/// Tasks do not get it.
-pub const SLO_VARIABLE: &str = "MUSTER_SLO";
 /// Maximum number of jobs and queues with a service level.
 pub const LEVELS_MAX: usize = 10_000;
 /// The target 100 %. Targets are hundredths of a per cent.
@@ -18,7 +15,7 @@ pub const ALL_RUNS: u32 = 10_000;
 const PARTS: u64 = 60;
 
 /// Whose service level it is.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum SloId {
     /// The jobs with this name that have `slo:`.
     Job { namespace: String, name: String },
@@ -27,7 +24,7 @@ pub enum SloId {
 }
 
 /// What is measured.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Measure {
     /// Longest time from the submission to the first placement, ms.
     QueueWait(u64),
@@ -55,7 +52,7 @@ impl Measure {
 }
 
 /// A measure, and the part of the runs in a window that have to meet it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Objective {
     pub measure: Measure,
     pub target: u32,
@@ -83,7 +80,7 @@ impl Objective {
 }
 
 /// The runs of a part of the window.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Part {
     pub begin: Tick,
     pub runs: u64,
@@ -91,7 +88,7 @@ pub struct Part {
 }
 
 /// An objective and how it is met.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Tracked {
     pub objective: Objective,
     pub since: Tick,
@@ -144,7 +141,7 @@ impl Tracked {
 }
 
 /// The service level of a job or a queue.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Level {
     /// The queue, or that of the newest run.
     pub queue: String,
@@ -154,20 +151,12 @@ pub struct Level {
 }
 
 /// A result of an unfinished job that is not known yet.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Pending {
     pub of: SloId,
     pub measure: Measure,
     /// The last tick at which the job can meet the objective. `None` while its time does not run.
     pub until: Option<Tick>,
-}
-
-impl JobSpec {
-    /// The objectives of the job file.
-    #[must_use]
-    pub fn objectives(&self) -> Vec<Objective> {
-        self.env.get(SLO_VARIABLE).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
-    }
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use super::month::Month;
 use crate::ids::JobId;
 use crate::time::Stamp;
+use muster_format::Stored;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -12,7 +13,19 @@ pub const ALERTS: [u8; 3] = [50, 80, 100];
 
 /// Action when a budget is spent.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Default,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+    Stored,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum OnExceed {
@@ -44,7 +57,7 @@ impl OnExceed {
 }
 
 /// A maximum cost.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub struct Budget {
     /// Amount in millionths of a USD.
     pub micro_usd: u64,
@@ -65,7 +78,7 @@ impl Budget {
 }
 
 /// What a budget applies to.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub enum Scope {
     /// All jobs of the queue with this name, by calendar month (UTC).
     Queue(String),
@@ -95,7 +108,7 @@ impl fmt::Display for Scope {
 }
 
 /// State of a budget. Updated once a minute.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct BudgetRow {
     pub budget: Budget,
     /// The month that a queue's budget counts. `None` for a job.

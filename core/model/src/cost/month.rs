@@ -1,6 +1,7 @@
 //! Calendar months in UTC.
 
 use crate::time::Wall;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -12,7 +13,7 @@ const DAY_MS: i64 = 86_400_000;
 pub(crate) const WALL_MAX: i64 = 253_402_300_799_999;
 
 /// A month as a six-digit number, such as `202611`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, Stored)]
 #[serde(transparent)]
 pub struct Month(pub u32);
 

@@ -1,19 +1,17 @@
 //! `after:` of a job: the other jobs and the times that it waits for.
 
+use muster_format::Stored;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::job_spec::JobSpec;
 use crate::ids::JobId;
 
-/// The variable of a job with its conditions as JSON. Processes do not get it.
-pub const AFTER_VARIABLE: &str = "MUSTER_AFTER";
 /// Maximum number of conditions of a job.
 pub const CONDITIONS_MAX: usize = 1_000;
 
 /// What a job waits for in another one. `failed` includes a cancel. With `same_index`, both are arrays: the other
 /// job has to end, and only the indices run that succeeded there.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Stored)]
 #[serde(rename_all = "snake_case")]
 // Generated clients in Go have one namespace for the constants of all enums.
 #[schemars(extend("x-enum-varnames" = [
@@ -29,7 +27,7 @@ pub enum AfterWhen {
 }
 
 /// One condition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Stored)]
 #[serde(rename_all = "snake_case")]
 pub enum Condition {
     /// `index` is one of the array of the job's first task, as the user writes it.
@@ -40,18 +38,4 @@ pub enum Condition {
     Time(i64),
     /// Milliseconds after the submission.
     Delay(u64),
-}
-
-impl JobSpec {
-    /// Whether the job has conditions.
-    #[must_use]
-    pub fn has_after(&self) -> bool {
-        self.env.contains_key(AFTER_VARIABLE)
-    }
-
-    /// The conditions in groups. One condition of each group must hold.
-    #[must_use]
-    pub fn after(&self) -> Vec<Vec<Condition>> {
-        self.env.get(AFTER_VARIABLE).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
-    }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 use super::job_spec::JsonText;
@@ -10,7 +11,7 @@ use super::job_spec::JsonText;
 /// An array: one task with many indices. Inside the core an index is its *position*, `0..count`.
 /// [`ArraySpec::index`] returns the number that the user wrote and the task sees: `"10-20:2"` has
 /// the positions 0..6 and the indices 10, 12 … 20.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct ArraySpec {
     /// Number of indices, at least 1.
     pub count: u32,
@@ -20,7 +21,7 @@ pub struct ArraySpec {
 }
 
 /// The indices of an array.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Indices {
     /// Ranges in ascending order that do not overlap.
     Ranges(Vec<IndexRange>),
@@ -29,7 +30,7 @@ pub enum Indices {
 }
 
 /// `count` indices: `first, first + step, …`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct IndexRange {
     pub first: u32,
     pub count: u32,
@@ -38,7 +39,7 @@ pub struct IndexRange {
 }
 
 /// One axis of a matrix.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Axis {
     /// Name, as in `{{ matrix.NAME }}`.
     pub name: String,

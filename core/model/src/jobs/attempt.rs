@@ -1,6 +1,7 @@
 //! An attempt: one execution of one index, under one fencing token, on one worker, or on several as
 //! a gang.
 
+use super::cause_kind::{BadOutput, CauseKind, Retry, Unstarted};
 use super::checkpoint::Progress;
 use super::placement::Seat;
 use crate::artifacts::artifact::Artifact;
@@ -8,12 +9,13 @@ use crate::ids::{IndexRef, JobId, Token, WorkerId};
 use crate::time::Stamp;
 use crate::workers::device_event::Fault;
 use crate::workers::lease::LEASE_MS;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// State of a live attempt: ready → starting → running → (stopping | storing →) ended. The state holds
 /// only these four; ended attempts are history rows on disk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 #[serde(rename_all = "snake_case")]
 pub enum AttemptState {
     Starting,
@@ -25,7 +27,7 @@ pub enum AttemptState {
 }
 
 /// Why an attempt is asked to stop. This becomes its cause, unless the task succeeds first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored)]
 #[serde(rename_all = "snake_case")]
 pub enum StopReason {
     Cancel,
@@ -61,7 +63,7 @@ impl StopReason {
 }
 
 /// State of a rank of a gang.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 #[serde(rename_all = "snake_case")]
 pub enum RankState {
     Starting,
@@ -83,7 +85,7 @@ impl RankState {
 }
 
 /// A live attempt: the lease of its workers on the index, its devices and its resources.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Attempt {
     pub at: IndexRef,
     /// Number of the attempt, from 1.
@@ -109,8 +111,7 @@ pub struct Attempt {
     pub started: Option<Stamp>,
     /// The checkpoint that the attempt resumed from, and what it has committed.
     pub progress: Progress,
-    /// How long the attempt outlives the connection of its workers, ms. Released formats have no
-    /// field for it, so a longer lease than the shortest one has its own kind of row.
+    /// How long the attempt outlives the connection of its workers, ms.
     #[serde(skip, default = "shortest_lease")]
     pub lease_ms: u64,
 }
@@ -215,16 +216,16 @@ pub fn first_worker(seats: &[Seat]) -> WorkerId {
 }
 
 /// How the process ended, as reported by the worker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     Exit(i32),
     Signal(i32),
     Oom,
     /// The platform could not start the process. Never charged.
-    Launch(String),
+    Launch(Unstarted),
     /// A declared output is missing. Charged.
-    ContractOutput(String),
+    ContractOutput(BadOutput),
     /// The worker's shim stopped the process because the lease expired.
     Fenced,
     /// The worker stopped the process because of a preemption notice.
@@ -238,6 +239,12 @@ pub enum Outcome {
     ShimEnded,
 }
 
+impl From<Unstarted> for Outcome {
+    fn from(why: Unstarted) -> Self {
+        Self::Launch(why)
+    }
+}
+
 /// Exit code of a task that has saved its progress and asks to run again.
 pub const EXIT_SAVED: i32 = 85;
 /// Time from SIGTERM to SIGKILL of a requested stop, ms.
@@ -249,7 +256,7 @@ pub const STOP_SLACK_MS: u64 = 1_000;
 
 /// Why an attempt ended. The user's own failures count against `retry.attempts`, those of the
 /// platform do not.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
     Exit(i32),
@@ -258,8 +265,8 @@ pub enum Cause {
     Timeout,
     Evicted(StopReason),
     Lost,
-    Launch(String),
-    Contract(String),
+    Launch(Unstarted),
+    Contract(BadOutput),
     Cancelled,
     /// A device of the attempt was taken out of service.
     Device(Fault),
@@ -286,19 +293,41 @@ impl Cause {
     /// platform's do not.
     #[must_use]
     pub fn is_charged(&self) -> bool {
+        self.kind().meaning().retry == Retry::Charged
+    }
+
+    #[must_use]
+    pub fn kind(&self) -> CauseKind {
         match self {
-            Self::Exit(code) => *code != 0,
-            Self::Signal(_) | Self::Oom | Self::Timeout | Self::Idle | Self::Contract(_) => true,
-            Self::Evicted(_)
-            | Self::Lost
-            | Self::Launch(_)
-            | Self::Cancelled
-            | Self::Device(_)
-            | Self::Saved
-            | Self::BadCheckpoint { .. }
-            | Self::ShimEnded
-            | Self::ConfirmedLost(_)
-            | Self::NoLeader => false,
+            Self::Exit(0) => CauseKind::Success,
+            Self::Exit(_) => CauseKind::Exit,
+            Self::Signal(_) => CauseKind::Signal,
+            Self::Oom => CauseKind::Oom,
+            Self::Timeout => CauseKind::Timeout,
+            Self::Idle => CauseKind::Idle,
+            Self::Evicted(_) => CauseKind::Evicted,
+            Self::Lost | Self::ShimEnded | Self::ConfirmedLost(_) | Self::NoLeader => CauseKind::Lost,
+            Self::Launch(why) => why.kind,
+            Self::Contract(BadOutput::Missing { .. }) => CauseKind::OutputMissing,
+            Self::Contract(BadOutput::Unstored { .. }) => CauseKind::OutputUnstored,
+            Self::Contract(BadOutput::Violated { .. }) => CauseKind::Contract,
+            Self::Cancelled => CauseKind::Cancelled,
+            Self::Device(_) => CauseKind::Device,
+            Self::Saved => CauseKind::Saved,
+            Self::BadCheckpoint { .. } => CauseKind::Checkpoint,
+        }
+    }
+
+    /// The program or the output that the cause is about.
+    #[must_use]
+    pub fn subject(&self) -> Option<String> {
+        use BadOutput::{Missing, Unstored, Violated};
+        match self {
+            Self::Launch(why) => why.program.as_deref().map(str::to_owned),
+            Self::Contract(Missing { output } | Unstored { output, .. } | Violated { output, .. }) => {
+                Some(output.clone())
+            }
+            _ => None,
         }
     }
 

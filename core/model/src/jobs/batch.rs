@@ -1,21 +1,17 @@
 //! Batch jobs: scripts for Slurm that run as they do there. The script starts once, on the first worker, and
 //! writes its output to files. Everything else about such a job is an ordinary setting of its task.
 
+use muster_format::Stored;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::job_spec::JobSpec;
-use crate::values::plain_text::{escape, typed};
-
-/// The variable of a job with its [`Batch`] as JSON. Processes do not get it.
-pub const BATCH_VARIABLE: &str = "MUSTER_BATCH";
 /// The file in the workdir of a batch job with the encrypted environment of its submitter.
 pub const ENVIRONMENT_FILE: &str = ".muster-environment";
 /// Maximum size of that environment, in bytes.
 pub const ENVIRONMENT_BYTES: usize = 1 << 20;
 
 /// The settings of a batch job. `sbatch` and `muster submit --compat slurm` write them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Stored)]
 #[serde(default, deny_unknown_fields)]
 pub struct Batch {
     /// The name of the job as it was written.
@@ -95,28 +91,9 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// The settings of a job. `None` if it is no batch job.
-    #[must_use]
-    pub fn of(spec: &JobSpec) -> Option<Self> {
-        serde_json::from_str(&typed(spec.env.get(BATCH_VARIABLE)?)).ok()
-    }
-
-    /// Makes the job a batch job with these settings.
-    pub fn write(&self, spec: &mut JobSpec) {
-        let text = serde_json::to_string(self).unwrap_or_default();
-        spec.env.insert(BATCH_VARIABLE.to_owned(), escape(&text));
-    }
-
     /// The number of tasks on this number of workers.
     #[must_use]
     pub fn tasks(&self, workers: u32) -> u32 {
         self.ntasks.unwrap_or_else(|| self.ntasks_per_node.unwrap_or(1).saturating_mul(workers))
-    }
-}
-
-impl JobSpec {
-    #[must_use]
-    pub fn is_batch(&self) -> bool {
-        self.compat_slurm && self.env.contains_key(BATCH_VARIABLE)
     }
 }

@@ -20,11 +20,12 @@
 use super::attempt::{Attempt, Cause};
 use crate::ids::{IndexRef, Token};
 use crate::time::{Stamp, Tick};
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// A SHA-256 digest. Displayed as 64 hexadecimal digits.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, Stored)]
 pub struct Sha256(pub [u8; 32]);
 
 impl fmt::Display for Sha256 {
@@ -40,7 +41,7 @@ impl fmt::Debug for Sha256 {
 }
 
 /// The part of a checkpoint that one rank stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Part {
     /// Digest of the manifest.
     pub manifest: Sha256,
@@ -50,7 +51,7 @@ pub struct Part {
 }
 
 /// A rank's report of a stored checkpoint: durable in the object store, not committed yet.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Saved {
     /// The task's own progress counter.
     pub step: u64,
@@ -62,7 +63,7 @@ pub struct Saved {
 }
 
 /// A committed checkpoint of an index.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Checkpoint {
     pub step: u64,
     /// Token of the attempt that made the checkpoint. Together with the step it determines the key
@@ -128,7 +129,7 @@ pub fn next_resume<'a>(kept: &'a [Checkpoint], cause: Option<&Cause>) -> Option<
 }
 
 /// Progress of a live attempt.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Progress {
     /// The step that the attempt resumed from. `None` if it started without a checkpoint.
     pub resumed: Option<u64>,
@@ -147,7 +148,7 @@ impl Progress {
 }
 
 /// The answer to a [`Saved`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Verdict {
     /// The checkpoint is in the log. `kept` lists all kept checkpoints of the index, oldest first.
     /// Files that only older checkpoints reference may be removed.

@@ -1,8 +1,7 @@
 //! The container of a task: its image, the program that runs it, and what it sees of the machine.
 
-/// The environment variable that carries the container of a task, because released formats have no
-/// field for it. A worker never passes it on. [`Container::write`] describes its value.
-pub const CONTAINER_VARIABLE: &str = "MUSTER_CONTAINER";
+use muster_format::Stored;
+
 /// The label of a worker that lists the programs with which it can run containers, as in
 /// `podman,docker`. The worker sets it.
 pub const RUNTIMES_LABEL: &str = "containers";
@@ -13,9 +12,10 @@ pub const ANY_RUNTIME: &str = "worker.labels.containers != ''";
 pub const IMAGE_BYTES: usize = 1_024;
 /// Maximum number of mounts of a task.
 pub const MOUNTS_MAX: usize = 32;
+const WHOLE_IMAGE: &str = "it would replace all files of the image";
 
 /// A program that runs containers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Stored)]
 pub enum Runtime {
     Podman,
     Docker,
@@ -59,7 +59,7 @@ impl Runtime {
 }
 
 /// When a worker asks the registry for an image.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Stored)]
 pub enum Pull {
     /// If the worker does not have it.
     #[default]
@@ -70,20 +70,8 @@ pub enum Pull {
     Never,
 }
 
-impl Pull {
-    const ALL: [Self; 3] = [Self::Missing, Self::Always, Self::Never];
-
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Missing => "missing",
-            Self::Always => "always",
-            Self::Never => "never",
-        }
-    }
-}
-
 /// A directory or file of the machine in a container.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Stored)]
 pub struct Mount {
     /// Its path on the machine, and in the container.
     pub source: String,
@@ -111,14 +99,9 @@ impl Mount {
             }
         }
         if target == "/" {
-            return Err(format!("invalid mount {text:?}: it would replace all files of the image"));
+            return Err(format!("invalid mount {text:?}: {WHOLE_IMAGE}"));
         }
         Ok(Self { source: source.to_owned(), target: target.to_owned(), read_only })
-    }
-
-    fn write(&self) -> String {
-        let mode = if self.read_only { ":ro" } else { "" };
-        format!("{}:{}{mode}", self.source, self.target)
     }
 }
 
@@ -137,7 +120,7 @@ fn path_fault(path: &str) -> Option<&'static str> {
 }
 
 /// The container of a task.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Stored)]
 pub struct Container {
     /// The name of the image, or the path of a file for apptainer. May be a template until the task
     /// starts.
@@ -151,50 +134,14 @@ pub struct Container {
 }
 
 impl Container {
-    /// The value of [`CONTAINER_VARIABLE`]: a line for each setting, as in `image=python:3.12`.
+    /// Why the container cannot start with the results of its templates. `None` if it can.
     #[must_use]
-    pub fn write(&self) -> String {
-        let mut lines = vec![format!("image={}", self.image)];
-        lines.extend(self.runtime.map(|runtime| format!("runtime={}", runtime.as_str())));
-        if self.pull != Pull::default() {
-            lines.push(format!("pull={}", self.pull.as_str()));
-        }
-        lines.extend(self.mounts.iter().map(|mount| format!("mount={}", mount.write())));
-        lines.extend(self.login.iter().map(|login| format!("login={login}")));
-        lines.join("\n")
-    }
-
-    /// Reads what [`Container::write`] has written.
-    ///
-    /// # Errors
-    /// A setting is invalid, or is from a later version.
-    pub fn read(text: &str) -> Result<Self, String> {
-        let mut container = Self::default();
-        for line in text.lines() {
-            let (name, value) = line.split_once('=').unwrap_or((line, ""));
-            let unknown = || format!("this worker does not know the container setting {line:?}");
-            match name {
-                "image" => value.clone_into(&mut container.image),
-                "runtime" => container.runtime = Some(Runtime::parse(value).ok_or_else(unknown)?),
-                "pull" => {
-                    let pull = Pull::ALL.into_iter().find(|pull| pull.as_str() == value);
-                    container.pull = pull.ok_or_else(unknown)?;
-                }
-                "mount" => container.mounts.push(Mount::parse(value)?),
-                "login" => container.login = Some(value.to_owned()),
-                _ => return Err(unknown()),
-            }
-        }
-        match image_fault(&container.image) {
-            Some(fault) => Err(fault),
-            None => Ok(container),
-        }
-    }
-
-    /// The image in what [`Container::write`] has written, also if it is a template.
-    #[must_use]
-    pub fn image_of(text: &str) -> Option<&str> {
-        text.lines().find_map(|line| line.strip_prefix("image="))
+    pub fn fault(&self) -> Option<String> {
+        let of_mount = |Mount { source, target, .. }: &Mount| {
+            let why = path_fault(source).or(path_fault(target)).or((target == "/").then_some(WHOLE_IMAGE))?;
+            Some(format!("invalid mount {:?}: {why}", format!("{source}:{target}")))
+        };
+        image_fault(&self.image).or_else(|| self.mounts.iter().find_map(of_mount))
     }
 
     /// Whether the image is a file, which only apptainer can run.
@@ -267,26 +214,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn container_is_read_as_written() {
-        let mount = |text: &str| Mount::parse(text).expect(text);
-        for container in [
-            Container { image: "python:3.12".into(), ..Container::default() },
-            Container {
-                image: "registry.example.org:5000/team/train@sha256:0a".into(),
-                runtime: Some(Runtime::Docker),
-                pull: Pull::Always,
-                mounts: vec![mount("/data"), mount("/srv/x:/mnt:ro")],
-                login: Some("registry".into()),
-            },
-        ] {
-            assert_eq!(Container::read(&container.write()), Ok(container));
-        }
-        let read = Container::read("image=a\nuser=1");
-        assert_eq!(read, Err("this worker does not know the container setting \"user=1\"".to_owned()));
-        assert!(Container::read("image=-v").is_err(), "a template can have any value");
-    }
-
-    #[test]
     fn container_needs_a_worker_with_its_program() {
         let of = |image: &str, runtime| {
             Container { image: image.into(), runtime, ..Container::default() }.constraint()
@@ -339,7 +266,10 @@ mod tests {
 
     #[test]
     fn mounts_have_absolute_paths() {
-        let read = |text: &str| Mount::parse(text).map(|mount| mount.write());
+        let read = |text: &str| {
+            Mount::parse(text)
+                .map(|it| format!("{}:{}{}", it.source, it.target, if it.read_only { ":ro" } else { "" }))
+        };
         for (text, written) in [
             ("/data", "/data:/data"),
             ("/data:ro", "/data:/data:ro"),

@@ -3,11 +3,12 @@
 
 use crate::jobs::job::TaskOutcome;
 use crate::jobs::job_spec::{Need, NeedWhen, TriggerRule};
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// Results of a task's parents. These are counters, so that n parents take n steps in total. Edges
 /// with `when:` are evaluated individually, all others together by the task's trigger rule.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Parents {
     /// Results of parents on edges without `when:`.
     pub finished: u32,

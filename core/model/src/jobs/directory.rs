@@ -4,12 +4,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::job_spec::JobSpec;
-use crate::values::plain_text::typed;
 use crate::workers::resources::model_matches;
 
-/// The variable of a job with the directory in which its tasks start.
-pub const DIRECTORY_VARIABLE: &str = "MUSTER_DIRECTORY";
 /// The label with the shared directories of a worker, one in each line. The worker sets it. A machine that
 /// has not started yet has no such label, and may share every directory.
 pub const SHARED_LABEL: &str = "muster_shared";
@@ -18,22 +14,12 @@ pub const SHARED_LABEL: &str = "muster_shared";
 pub const ACCOUNTS_LABEL: &str = "muster_accounts";
 /// The label of a worker with the partitions that it belongs to.
 pub const PARTITION_LABEL: &str = "partition";
-/// The beginning of the reason why an attempt was not started in its directory.
-pub const DIRECTORY_FAULT: &str = "the directory ";
 /// The beginnings of the constraints.
 pub const SHARES: &str = "directory: ";
 pub const HAS_FEATURES: &str = "--constraint=";
 pub const IN_PARTITION: &str = "--partition=";
 /// Maximum number of nested brackets in features.
 const DEPTH_MAX: usize = 8;
-
-impl JobSpec {
-    /// The shared directory in which the tasks start.
-    #[must_use]
-    pub fn directory(&self) -> Option<String> {
-        self.env.get(DIRECTORY_VARIABLE).map(|text| typed(text).into_owned())
-    }
-}
 
 /// What these constraints need to know about a worker.
 #[derive(Clone, Copy, Debug)]

@@ -1,12 +1,13 @@
 //! Gangs: tasks that need several workers at once.
 
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of workers of a gang.
 pub const RANKS_MAX: u32 = 1_024;
 
 /// Number and topology of a gang's workers. `min` = `max` unless the gang is elastic.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub struct Gang {
     /// Minimum number of workers, at least 1.
     pub min: u32,

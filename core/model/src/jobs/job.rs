@@ -1,10 +1,11 @@
 //! States of jobs, tasks and indices, and the number of indices in each state.
 
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// State of a job: pending → running → succeeded | failed | cancelled. Held while none of its tasks
 /// may be placed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 #[serde(rename_all = "snake_case")]
 pub enum JobState {
     Pending,
@@ -40,7 +41,7 @@ impl JobState {
 /// whether a live one starts, runs or stops depends on its attempt.
 ///
 /// pending ⇄ live → succeeded | failed | cancelled; pending → skipped | cancelled; pending ⇄ held
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 #[repr(u8)]
 pub enum IndexState {
     Pending = 0,
@@ -81,7 +82,7 @@ impl IndexState {
 }
 
 /// Result of a task as a whole.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 #[serde(rename_all = "snake_case")]
 pub enum TaskOutcome {
     Succeeded,

@@ -1,12 +1,13 @@
 //! Changes of a job after its submission: other settings, a requeue, or a signal. Out of scope: whether
 //! the state allows them (`state/apply/job_change.rs`).
 
-use super::job_spec::{FOREVER, JobSpec, NO_END_VARIABLE, TaskCommon};
+use super::job_spec::{FOREVER, JobSpec, TaskCommon};
 use crate::ids::TaskNo;
 use crate::time::Stamp;
 use crate::values::duration::Millis;
 use crate::values::size::Size;
 use crate::workers::resources::{GpuAmount, GpuRequest};
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 pub const NOTES_MAX: usize = 20;
 
 /// A change of a job, a task or an index.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum JobChange {
     Update(JobUpdate),
     /// Evicts the live attempts, so that their indices wait again.
@@ -36,7 +37,7 @@ impl JobChange {
 }
 
 /// New settings. `None` keeps one.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct JobUpdate {
     pub priority: Option<u8>,
     pub queue: Option<String>,
@@ -90,11 +91,7 @@ impl JobUpdate {
     fn change(&self, common: &mut TaskCommon) {
         if let Some(timeout_ms) = self.timeout_ms {
             common.timeout_ms = timeout_ms;
-            if timeout_ms.is_some() {
-                common.env.remove(NO_END_VARIABLE);
-            } else {
-                common.env.insert(NO_END_VARIABLE.to_owned(), FOREVER.to_owned());
-            }
+            common.process.has_no_end = timeout_ms.is_none();
         }
         let resources = &mut common.resources;
         resources.memory = self.memory.unwrap_or(resources.memory);
@@ -135,7 +132,7 @@ pub fn requests_text(common: &TaskCommon) -> Option<String> {
     let parts = [
         common.resources.gpus.as_ref().map(|gpus| format!("GPUs {}", gpus_text(gpus))),
         common.timeout_ms.map(|ms| format!("time limit {}", Millis(ms))),
-        common.has_no_end().then(|| format!("time limit {FOREVER}")),
+        common.process.has_no_end.then(|| format!("time limit {FOREVER}")),
     ];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
     (!parts.is_empty()).then(|| parts.join(", "))
@@ -214,7 +211,7 @@ impl UpdatedLimits {
 }
 
 /// An entry of the timeline about a change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct JobNote {
     /// Consecutive in the job, from 1.
     pub number: u64,

@@ -8,44 +8,34 @@
 
 use std::collections::BTreeMap;
 
+use super::after::Condition;
+use super::batch::Batch;
+use super::process::ProcessSpec;
+use crate::artifacts::reuse::{ParamAxis, Reuse};
+use crate::artifacts::task_artifacts::{PinnedInput, TaskArtifacts};
+use crate::automation::{approval::Approval, notify::Subscription, run_facts::RunFacts, slo::Objective};
+use crate::ids::JobId;
+use crate::services::service_rows::Deploy;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 pub use super::array_spec::{ArraySpec, Axis, IndexRange, Indices};
 use super::gang::Gang;
 use super::retry::RetryPolicy;
-use crate::access::secret::{SECRETS_VARIABLE, SecretUse, read_namespace, read_uses, write_namespace};
 use crate::artifacts::blob::BlobId;
 use crate::cost::budget::Budget;
 use crate::ids::TaskNo;
-use crate::services::service::ReplicaOf;
+use crate::services::service::{ReplicaOf, ServiceSpec};
 pub use crate::values::json_text::JsonText;
 use crate::values::plain_text;
 use crate::values::string_list::Words;
 use crate::workers::resources::Resources;
 
-/// The environment variable with the CPUs of a task. The specification contains it only if the user
-/// wrote `cpus: 1`, which is otherwise the same as no `cpus`.
-pub const CPUS_VARIABLE: &str = "MUSTER_CPUS";
-/// The environment variable that carries `checkpoint.exit_zero`, because released formats have no
-/// field for it.
-pub const EXIT_ZERO_VARIABLE: &str = "MUSTER_EXIT_ZERO";
-/// Its value if exit code 0 is a success even after an order to stop.
-pub const EXIT_ZERO_DONE: &str = "done";
-/// The environment variable that carries `lease` of a task in milliseconds, because released
-/// formats have no field for it. The leader replaces it in a start order by the variable for the
-/// granted lease.
-pub const LEASE_VARIABLE: &str = "MUSTER_LEASE";
-/// The environment variable that marks a task with `timeout: forever`, because released formats have no
-/// field for it.
-pub const NO_END_VARIABLE: &str = "MUSTER_RUNS";
-/// Its value, and the `timeout` of such a task.
+/// The `timeout` of a task without an end.
 pub const FOREVER: &str = "forever";
-/// The environment variable with the user who submitted the job. The leader adds it to each start order,
-/// and jobs cannot set it.
-pub const SUBMITTER_VARIABLE: &str = "MUSTER_SUBMITTER";
 
 /// A submitted job after validation and resolution.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct JobSpec {
     /// `[a-z0-9-]`, at most 63 characters.
     pub name: String,
@@ -70,13 +60,36 @@ pub struct JobSpec {
     pub commons: Vec<TaskCommon>,
     /// The tasks in file order; `TaskNo` is the position.
     pub tasks: Vec<TaskSpec>,
-    /// Set in the job of a replica. Released formats have no field for it, so it follows the encoded job.
+    /// Set in the job of a replica.
     #[serde(skip)]
     pub replica: Option<Box<ReplicaOf>>,
+    /// The ID and the name of the job that has deployed this replica. Its templates get them as `job`.
+    #[serde(skip)]
+    pub deployed_by: Option<(JobId, Box<str>)>,
+    /// Whether the replicas that the job deploys get its priority.
+    #[serde(skip)]
+    pub passes_priority: bool,
+    /// What the job waits for. One condition of each group must hold.
+    #[serde(skip)]
+    pub after: Vec<Vec<Condition>>,
+    #[serde(skip)]
+    pub batch: Option<Box<Batch>>,
+    /// The shared directory in which the tasks start.
+    #[serde(skip)]
+    pub directory: Option<String>,
+    #[serde(skip)]
+    pub subscriptions: Vec<Subscription>,
+    #[serde(skip)]
+    pub objectives: Vec<Objective>,
+    /// `None` if the job is from a file and its templates do not use `run`.
+    #[serde(skip)]
+    pub run: Option<Box<RunFacts>>,
+    #[serde(skip)]
+    pub param_axes: Vec<ParamAxis>,
 }
 
 /// One task of the DAG: one command with one or many indices.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct TaskSpec {
     /// `[A-Za-z0-9_-]`, at most 128 characters, unique in the job.
     pub name: Box<str>,
@@ -91,7 +104,7 @@ pub struct TaskSpec {
 }
 
 /// The command of a task; its text may be a template.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Run {
     /// A script for `/bin/sh -c`.
     Shell(Box<str>),
@@ -120,7 +133,7 @@ impl Run {
 }
 
 /// An edge of the DAG.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Need {
     /// The task to wait for.
     pub task: TaskNo,
@@ -129,7 +142,7 @@ pub struct Need {
 }
 
 /// Which result of a needed task satisfies the edge.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum NeedWhen {
     /// Not specified in the job file: only the trigger rule decides.
     Unsaid,
@@ -144,7 +157,9 @@ pub enum NeedWhen {
 }
 
 /// How the results of all needed tasks together decide whether a task runs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored,
+)]
 pub enum TriggerRule {
     /// All succeeded.
     #[default]
@@ -183,7 +198,7 @@ impl TriggerRule {
 }
 
 /// Settings that many tasks have in common.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub struct TaskCommon {
     /// When the task may run.
     pub rule: TriggerRule,
@@ -205,25 +220,40 @@ pub struct TaskCommon {
     pub gang: Option<Box<Gang>>,
     /// Deadline of the task. It decides between spot and on-demand workers.
     pub deadline: Option<Box<Deadline>>,
+    #[serde(skip)]
+    pub process: ProcessSpec,
+    #[serde(skip)]
+    pub reuse: Reuse,
+    /// The lease that the task asks for.
+    #[serde(skip)]
+    pub lease_ms: Option<u64>,
+    #[serde(skip)]
+    pub approval: Option<Box<Approval>>,
+    /// `None` if the task neither has inputs from outside nor publishes.
+    #[serde(skip)]
+    pub artifacts: Option<Box<TaskArtifacts>>,
+    /// Set if the task deploys a service instead of running an attempt.
+    #[serde(skip)]
+    pub deploy: Option<Box<Deploy>>,
 }
 
 impl TaskCommon {
+    /// The service that the task deploys.
+    #[must_use]
+    pub fn service(&self) -> Option<&ServiceSpec> {
+        self.deploy.as_ref().map(|deploy| &deploy.service)
+    }
+
+    /// The inputs from collections, other jobs and buckets, by name.
+    #[must_use]
+    pub fn pinned_inputs(&self) -> &[PinnedInput] {
+        self.artifacts.as_ref().map_or(&[], |artifacts| &artifacts.inputs)
+    }
+
     /// Whether an attempt may have this number of seats.
     #[must_use]
     pub fn takes_seats(&self, seats: usize) -> bool {
         self.gang.as_ref().map_or(seats == 1, |gang| gang.takes(seats))
-    }
-
-    /// Whether an evicted attempt that exits with 0 is done. By default, it is queued again.
-    #[must_use]
-    pub fn exit_zero_is_done(&self) -> bool {
-        self.env.get(EXIT_ZERO_VARIABLE).is_some_and(|value| value == EXIT_ZERO_DONE)
-    }
-
-    /// Whether the task runs until a user stops it. No reservation waits for its end.
-    #[must_use]
-    pub fn has_no_end(&self) -> bool {
-        self.env.contains_key(NO_END_VARIABLE)
     }
 
     /// The time limit with the grace period that follows it, ms. `None` without a time limit.
@@ -231,34 +261,10 @@ impl TaskCommon {
     pub fn longest_ms(&self) -> Option<u64> {
         self.timeout_ms.map(|ms| ms.saturating_add(self.stop.grace_ms))
     }
-
-    /// The lease that the task asks for, ms.
-    #[must_use]
-    pub fn lease_ms(&self) -> Option<u64> {
-        self.env.get(LEASE_VARIABLE)?.parse().ok()
-    }
-
-    /// The names of the secrets that the task gets, and in which form.
-    pub fn secrets(&self) -> impl Iterator<Item = (&str, SecretUse)> {
-        read_uses(self.env.get(SECRETS_VARIABLE).map_or("", String::as_str))
-    }
-
-    /// The namespace of these secrets. `None` if it is that of the job's queue.
-    #[must_use]
-    pub fn secrets_namespace(&self) -> Option<&str> {
-        read_namespace(self.env.get(SECRETS_VARIABLE)?)
-    }
-
-    /// Sets the namespace of the secrets, if the task has any.
-    pub fn set_secrets_namespace(&mut self, namespace: &str) {
-        if let Some(uses) = self.env.get_mut(SECRETS_VARIABLE) {
-            write_namespace(uses, namespace);
-        }
-    }
 }
 
 /// Deadline and expected run time of a task.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub struct Deadline {
     /// Deadline in milliseconds from the submission of the job.
     pub within_ms: u64,
@@ -267,7 +273,7 @@ pub struct Deadline {
 }
 
 /// How a running attempt is asked to stop before it is killed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub struct StopSpec {
     /// Number of the first signal (Linux).
     pub signal: i32,
@@ -283,7 +289,7 @@ impl Default for StopSpec {
 }
 
 /// How the progress of a task is saved.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub struct CheckpointSpec {
     /// Milliseconds between two requests to save, sent as [`StopSpec::signal`] unless that is
     /// SIGTERM. `None` if the task decides when to save.
@@ -304,7 +310,7 @@ impl Default for CheckpointSpec {
 }
 
 /// Settings that only few tasks have.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct TaskExtra {
     /// Set if the task has many indices.
     pub array: Option<ArraySpec>,
@@ -317,7 +323,7 @@ pub struct TaskExtra {
 }
 
 /// An artifact that a task reads. `$MUSTER_INPUT_<NAME>` is its path.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct InputSpec {
     /// Name of the input, unique in the task.
     pub name: Box<str>,
@@ -329,7 +335,7 @@ pub struct InputSpec {
 }
 
 /// An artifact that a task must produce.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct OutputSpec {
     /// Name of the output, unique in the task.
     pub name: Box<str>,
@@ -338,6 +344,12 @@ pub struct OutputSpec {
 }
 
 impl TaskSpec {
+    /// Whether the task has no command, so that it succeeds with its approval.
+    #[must_use]
+    pub fn is_only_a_gate(&self) -> bool {
+        matches!(&self.run, Run::Shell(command) if command.is_empty())
+    }
+
     #[must_use]
     pub fn array(&self) -> Option<&ArraySpec> {
         self.extra.as_ref()?.array.as_ref()
@@ -373,6 +385,66 @@ impl TaskSpec {
 }
 
 impl JobSpec {
+    #[must_use]
+    pub fn is_batch(&self) -> bool {
+        self.batch.is_some()
+    }
+
+    /// Whether a task deploys a service.
+    #[must_use]
+    pub fn deploys(&self) -> bool {
+        self.commons.iter().any(|common| common.deploy.is_some())
+    }
+
+    /// Whether a task has inputs from outside or publishes.
+    #[must_use]
+    pub fn uses_catalog(&self) -> bool {
+        self.commons.iter().any(|common| common.artifacts.is_some())
+    }
+
+    /// Sets the artifacts of these tasks.
+    pub fn set_artifacts(&mut self, of_tasks: &BTreeMap<TaskNo, TaskArtifacts>) {
+        if !of_tasks.is_empty() {
+            self.edit_tasks(
+                |no| of_tasks.get(&no),
+                |new, common| common.artifacts = Some(Box::new((*new).clone())),
+            );
+        }
+    }
+
+    /// Binds the secrets to this namespace, unless they are bound. They stay there if the queue moves.
+    pub fn bind_secrets(&mut self, namespace: &str) {
+        for common in self.commons.iter_mut().filter(|common| !common.process.secrets.is_empty()) {
+            common.process.secrets_namespace.get_or_insert_with(|| namespace.to_owned());
+        }
+    }
+
+    /// Changes the settings of each task for which `mark` returns a value. Tasks share settings, so the list
+    /// is built again, without unused or equal entries.
+    pub fn edit_tasks<M: Ord>(
+        &mut self,
+        mark: impl Fn(TaskNo) -> Option<M>,
+        change: impl Fn(&M, &mut TaskCommon),
+    ) {
+        let old = std::mem::take(&mut self.commons);
+        let mut by_value: BTreeMap<TaskCommon, u32> = BTreeMap::new();
+        let mut by_origin: BTreeMap<(u32, Option<M>), u32> = BTreeMap::new();
+        let commons = &mut self.commons;
+        for (no, task) in (0..).zip(&mut self.tasks) {
+            let origin = (task.common, mark(TaskNo(no)));
+            task.common = *by_origin.entry(origin).or_insert_with_key(|(origin, mark)| {
+                let mut common = old[*origin as usize].clone();
+                if let Some(mark) = mark {
+                    change(mark, &mut common);
+                }
+                *by_value.entry(common.clone()).or_insert_with(|| {
+                    commons.push(common);
+                    commons.len() as u32 - 1
+                })
+            });
+        }
+    }
+
     /// The task at position `no`.
     #[must_use]
     pub fn task(&self, no: TaskNo) -> Option<&TaskSpec> {
@@ -427,16 +499,6 @@ mod tests {
         assert_eq!(Run::Shell(escaped.as_str().into()).typed(), "{{.Names}}");
         assert_eq!(Run::Exec(["docker", &escaped].into_iter().collect()).typed(), "docker {{.Names}}");
         assert_eq!(Run::Shell("echo {{ index }}".into()).typed(), "echo {{ index }}");
-    }
-
-    #[test]
-    fn exit_zero_is_read_from_the_environment() {
-        let with = |value: &str| TaskCommon {
-            env: BTreeMap::from([(EXIT_ZERO_VARIABLE.to_owned(), value.to_owned())]),
-            ..TaskCommon::default()
-        };
-        assert!(with("done").exit_zero_is_done());
-        assert!(!with("evicted").exit_zero_is_done() && !TaskCommon::default().exit_zero_is_done());
     }
 
     #[test]

@@ -1,13 +1,14 @@
 //! Placement of an attempt: shares of devices, and a seat for each rank.
 
 use crate::ids::WorkerId;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// A whole device in thousandths.
 pub const WHOLE: u16 = 1_000;
 
 /// The part of a device that an attempt uses.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub struct Share {
     /// Device number on the worker.
     pub device: u16,
@@ -49,7 +50,7 @@ impl Share {
 
 /// The worker and devices of one rank of an attempt. The rank is the position among the seats. Each
 /// seat is on another worker.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub struct Seat {
     pub worker: WorkerId,
     pub devices: Vec<Share>,
@@ -64,7 +65,7 @@ impl Seat {
 }
 
 /// The used part of a device.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct DeviceUse {
     /// Sum of the shares in thousandths, at most 1000.
     pub milli: u16,

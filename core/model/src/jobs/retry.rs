@@ -3,10 +3,11 @@
 //! The attempt's cause decides that, and evictions, lost workers, device faults and launch failures
 //! are never charged.
 
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// How often and after which failures a task is tried again.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub struct RetryPolicy {
     /// Maximum number of attempts that may end through the task's own fault, at least 1. With 1
     /// there is no retry.
@@ -27,7 +28,7 @@ impl Default for RetryPolicy {
 }
 
 /// Charged failures that are tried again while attempts are left.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub struct RetryOn {
     /// Exit codes that are tried again. Signal n counts as 128 + n. `None` for all codes.
     pub exit_codes: Option<Vec<i32>>,
@@ -45,7 +46,7 @@ impl Default for RetryOn {
 }
 
 /// Action for log lines that match an expression.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub struct LogRule {
     /// A regular expression.
     pub matches: String,
@@ -53,7 +54,7 @@ pub struct LogRule {
 }
 
 /// Action for a matching log line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub enum LogAction {
     /// The task fails without a retry.
     Fail,
@@ -81,7 +82,7 @@ pub enum ChargedEnd {
 }
 
 /// The delay before attempt n + 1: `initial × factor^(n-1)`, at most `max`, randomized by `jitter`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub struct Backoff {
     /// Delay before the second attempt in milliseconds.
     pub initial_ms: u64,

@@ -13,9 +13,6 @@ pub const TASKS_VARIABLE: &str = "SLURM_NTASKS";
 /// The number of GPUs for each of them, if the script has requested GPUs in this way.
 pub const GPUS_PER_TASK: &str = "SLURM_GPUS_PER_TASK";
 
-/// The time limit of a batch job in seconds.
-pub const LIMIT_VARIABLE: &str = "MUSTER_BATCH_SECONDS";
-
 /// Slurm gives each index of an array an ID of its own. Here it is this number, plus the job and then seven digits:
 /// the index plus the [`shift`] of the job.
 const FIRST_OF_INDICES: u64 = 1_000_000_000_000;
@@ -97,7 +94,7 @@ impl SlurmProcess<'_> {
             all.push(("SLURM_ARRAY_JOB_ID", job));
             all.extend(self.of_array(array));
         }
-        if let Some(batch) = Batch::of(self.spec) {
+        if let Some(batch) = self.spec.batch.as_deref() {
             let own = self.of_batch(&batch, cpus);
             let requested = [TASKS_VARIABLE, "SLURM_NPROCS", "SLURM_NTASKS_PER_NODE", "SLURM_CPUS_PER_TASK"];
             let is_of_node = !batch.all_memory
@@ -113,7 +110,6 @@ impl SlurmProcess<'_> {
 
     /// The variables in which a batch job differs. As on Slurm, some exist only if the script has their option.
     fn of_batch(&self, batch: &Batch, cpus: u64) -> Vec<(&'static str, String)> {
-        let common = self.spec.common(self.task);
         let workers = u32::try_from(self.workers).unwrap_or(u32::MAX).max(1);
         let tasks = batch.tasks(workers);
         let (each, more) = (tasks / workers, tasks % workers);
@@ -159,7 +155,6 @@ impl SlurmProcess<'_> {
             ("SLURM_JOB_CONSTRAINTS", batch.constraint.clone()),
             ("SLURM_JOB_DEPENDENCY", batch.dependency.clone()),
             ("ENVIRONMENT", Some("BATCH".to_owned())),
-            (LIMIT_VARIABLE, common.timeout_ms.map(|ms| (ms / 1_000).to_string())),
         ];
         all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
     }

@@ -1,30 +1,31 @@
 //! `SpecBytes`: the encoding of a resolved job in messages, in the log and on disk. It consists of
-//! a version byte and postcard data that is compressed with lz4. An array of a million indices
+//! a version byte and the job, compressed with lz4. An array of a million indices
 //! takes a few hundred bytes, and 100,000 explicit tasks about a megabyte.
 
+use crate::compat;
+use muster_format::Stored;
+use muster_format::{Format, Kind, Reader, TAGGED, Unreadable, Writer};
 use serde::{Deserialize, Serialize};
 
 use crate::jobs::job_spec::JobSpec;
 
-/// The version that is written.
-const VERSION: u8 = 1;
 /// Maximum size of the decoded data in bytes. No valid job is nearly as large, so a larger length
 /// in the data is wrong.
 const DECODED_BYTES: usize = 512 << 20;
 
 /// An encoded [`JobSpec`].
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 #[serde(transparent)]
 pub struct SpecBytes(#[serde(with = "as_bytes")] pub Vec<u8>);
 
 /// Why an encoded job is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpecBytesError {
     /// There is no data.
     #[error("the specification is empty")]
     Empty,
     /// The data has an unsupported version.
-    #[error("the specification has version {0}; this program reads 1")]
+    #[error("the specification has version {0}; this program reads versions up to {TAGGED}")]
     Version(u8),
     /// The stated length is above the limit for a job.
     #[error("the specification would have {0} bytes; the maximum is {DECODED_BYTES}")]
@@ -33,27 +34,37 @@ pub enum SpecBytesError {
     #[error("the specification cannot be decompressed")]
     Compression,
     /// The data is not a job.
-    #[error("the specification cannot be decoded")]
-    Encoding,
+    #[error("the specification cannot be decoded: {0}")]
+    Encoding(#[from] Unreadable),
     /// References in the job do not exist.
     #[error("the specification is inconsistent")]
     Unsound,
 }
 
 impl SpecBytes {
-    /// Encodes a job.
-    ///
-    /// # Panics
-    /// Never: every field of a job has an encoding.
+    /// Encodes a job in the newest format.
     #[must_use]
     pub fn encode(spec: &JobSpec) -> Self {
-        let mut plain = postcard::to_stdvec(spec).expect("a job encodes");
-        if let Some(replica) = &spec.replica {
-            plain.extend(postcard::to_stdvec(replica).expect("a replica encodes"));
-        }
-        let mut bytes = vec![VERSION];
+        Self::encode_as(spec, Format::Tagged)
+    }
+
+    /// Encodes what this format has of a job.
+    #[must_use]
+    pub fn encode_as(spec: &JobSpec, format: Format) -> Self {
+        let (version, plain) = match format {
+            Format::Tagged => (TAGGED, Writer::append(Vec::with_capacity(256), spec)),
+            Format::Positional => (Kind::Message as u8, compat::job::write(spec)),
+        };
+        let mut bytes = vec![version];
         bytes.extend(lz4_flex::block::compress_prepend_size(&plain));
         Self(bytes)
+    }
+
+    /// Encodes a job. `None` if the format lacks one of its settings.
+    #[must_use]
+    pub fn whole(spec: &JobSpec, format: Format) -> Option<Self> {
+        let bytes = Self::encode_as(spec, format);
+        (format == Format::Tagged || bytes.decode().is_ok_and(|read| read == *spec)).then_some(bytes)
     }
 
     /// Decodes the job and checks that it is sound.
@@ -62,7 +73,7 @@ impl SpecBytes {
     /// The data was not created by `encode`. Never panics.
     pub fn decode(&self) -> Result<JobSpec, SpecBytesError> {
         let (&version, rest) = self.0.split_first().ok_or(SpecBytesError::Empty)?;
-        if version != VERSION {
+        if version != TAGGED && version != Kind::Message as u8 {
             return Err(SpecBytesError::Version(version));
         }
         let (size, data) =
@@ -73,11 +84,8 @@ impl SpecBytes {
             return Err(SpecBytesError::TooLarge(size));
         }
         let plain = lz4_flex::block::decompress(data, size).map_err(|_| SpecBytesError::Compression)?;
-        let (mut spec, rest): (JobSpec, &[u8]) =
-            postcard::take_from_bytes(&plain).map_err(|_| SpecBytesError::Encoding)?;
-        if !rest.is_empty() {
-            spec.replica = Some(postcard::from_bytes(rest).map_err(|_| SpecBytesError::Encoding)?);
-        }
+        let mut spec: JobSpec =
+            if version == TAGGED { Reader::whole(&plain)? } else { compat::job::read(&plain)? };
         // The job stays in memory, so release the unused capacity that decoding left for up to
         // twice as many tasks.
         spec.tasks.shrink_to_fit();
@@ -139,6 +147,6 @@ mod tests {
         assert!(matches!(SpecBytes(bomb).decode(), Err(SpecBytesError::TooLarge(_))));
         let mut noise = vec![1];
         noise.extend(lz4_flex::block::compress_prepend_size(&[255; 40]));
-        assert_eq!(SpecBytes(noise).decode(), Err(SpecBytesError::Encoding));
+        assert!(matches!(SpecBytes(noise).decode(), Err(SpecBytesError::Encoding(_))));
     }
 }

@@ -2,6 +2,7 @@
 
 use super::in_use::InUse;
 use crate::time::Tick;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// 1 in the fixed-point numbers of this file.
@@ -27,7 +28,7 @@ const AHEAD_MS: u128 = 60_000;
 pub const WHOLE_SHARE: u64 = 1_000_000_000_000;
 
 /// The use of a queue until `at`, each resource multiplied by its time in milliseconds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct PastUse {
     pub at: Tick,
     /// Thousandths of CPUs.

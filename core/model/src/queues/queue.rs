@@ -6,6 +6,7 @@ use crate::values::duration::Millis;
 use crate::values::name::{NAME_MAX, is_name};
 use crate::values::size::Size;
 use crate::workers::lease::{LEASE_MAX_MS, LEASE_MS, within_limits};
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -28,7 +29,7 @@ pub const HALF_LIVES_MS: std::ops::RangeInclusive<u64> = 3_600_000..=365 * 24 * 
 pub const MIN_RUN_MS: u64 = 30_000;
 
 /// A resource that quotas and limits count.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum Counted {
     /// In thousandths.
     Cpus,
@@ -158,7 +159,7 @@ impl Quota {
 
 /// One setting of a queue. Rows contain a list of them, so a new setting does not change the layout of
 /// stored ones. `None` removes a setting.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum QueueSetting {
     /// The queue above it. Empty for a queue at the top.
     Parent(String),
@@ -374,7 +375,7 @@ impl QueueSpec {
 }
 
 /// A change of the queues.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum QueueChange {
     /// Changes these settings, and creates the queue if it has none. [`ALL_QUEUES`] stands for all queues.
     Set { queue: String, settings: Vec<QueueSetting> },
@@ -393,7 +394,7 @@ impl QueueChange {
 }
 
 /// Why a change of a queue or a submission to it is rejected.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, Stored)]
 pub enum QueueFault {
     #[error("no queue {0:?} has settings")]
     Unknown(String),

@@ -2,20 +2,16 @@
 //! themselves (`muster_scheduler`).
 
 use crate::jobs::job_spec::TaskCommon;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// Default length of a time slice, ms.
 pub const SLICE_MS: u64 = 360_000;
 /// The shortest and the longest time slice, ms: a second and a week.
 pub const SLICES_MS: std::ops::RangeInclusive<u64> = 1_000..=7 * 24 * 3_600_000;
-/// The environment variable that carries `gpu_speeds` in thousandths, as in `K80=1000,V100=3500`, because
-/// released formats have no field for it.
-pub const SPEEDS_VARIABLE: &str = "MUSTER_GPU_SPEEDS";
-/// The environment variable that carries `expected` of a task without a deadline, ms.
-pub const EXPECTED_VARIABLE: &str = "MUSTER_EXPECTED_MS";
 
 /// The order of tasks with the same priority in a queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum QueueOrder {
     /// Older jobs first, without time slices.
     Age,
@@ -43,25 +39,14 @@ impl QueueOrder {
     }
 }
 
-/// The value of [`SPEEDS_VARIABLE`] for these models and speeds.
-#[must_use]
-pub fn write_speeds<'a>(speeds: impl Iterator<Item = (&'a str, f64)>) -> String {
-    let entries = speeds.map(|(model, speed)| format!("{model}={}", (speed * 1_000.0).round() as u64));
-    entries.collect::<Vec<String>>().join(",")
-}
-
 /// The GPU models that the task names, and its speed on each in thousandths.
 pub fn stated_speeds(common: &TaskCommon) -> impl Iterator<Item = (&str, u64)> {
-    let entries = common.env.get(SPEEDS_VARIABLE).map_or("", String::as_str).split(',');
-    entries.filter_map(|entry| {
-        let (model, speed) = entry.split_once('=')?;
-        Some((model, speed.parse().ok()?))
-    })
+    common.process.gpu_speeds.iter().map(|(model, speed)| (model.as_str(), *speed))
 }
 
 /// The run time that the task states, ms.
 #[must_use]
 pub fn stated_run_ms(common: &TaskCommon) -> Option<u64> {
     let of_deadline = common.deadline.as_ref().map(|deadline| deadline.work_ms);
-    of_deadline.or_else(|| common.env.get(EXPECTED_VARIABLE)?.parse().ok())
+    of_deadline.or(common.process.expected_ms)
 }

@@ -2,6 +2,7 @@
 //! scope: the reservations of waiting tasks, which the scheduler makes (`scheduler/backfill.rs`).
 
 use crate::time::{Stamp, Tick, Wall};
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const RESERVATIONS_MAX: u32 = 100;
 
 /// Workers that are reserved for some time. Ticks decide, and the wall-clock times are for display.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Reservation {
     /// Names, because a worker that is removed and joins again has another ID.
     pub workers: BTreeSet<String>,
@@ -34,7 +35,7 @@ impl Reservation {
 }
 
 /// The start or the end of a new reservation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum ReservedTime {
     At(Wall),
     /// Milliseconds from now for a start, and from the start for an end.
@@ -42,7 +43,7 @@ pub enum ReservedTime {
 }
 
 /// A reservation as an operator asks for it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct NewReservation {
     pub workers: BTreeSet<String>,
     /// Workers that have all these labels now are reserved too.
@@ -54,7 +55,7 @@ pub struct NewReservation {
 }
 
 /// Why a reservation is not created or deleted.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, Stored)]
 pub enum ReservationFault {
     #[error("there is no reservation {0:?}")]
     Unknown(String),

@@ -5,6 +5,7 @@
 use super::service::ServiceId;
 use crate::cost::month::Month;
 use crate::time::{Tick, Wall};
+use muster_format::Stored;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -33,7 +34,7 @@ pub const KEY_PREFIX: &str = "mk_";
 pub const PICO: f64 = 1e12;
 
 /// What a call of a tier costs, in pico-USD.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Stored)]
 #[schemars(rename = "TierPrice")]
 pub struct Price {
     /// For each request.
@@ -60,7 +61,7 @@ impl Price {
 
 /// The lowest confidence of an answer that is accepted. Without `header` and `field`, the confidence is the
 /// mean of the log probabilities in an answer of the OpenAI API.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Stored)]
 #[schemars(rename = "TierConfidence")]
 pub struct Confidence {
     /// A header of the answer.
@@ -72,7 +73,7 @@ pub struct Confidence {
 }
 
 /// A service of a route, and when a request goes to the next one.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Stored)]
 #[schemars(rename = "RouteTier")]
 pub struct Tier {
     /// Its name in the header `muster-tier` and in the ledger.
@@ -96,7 +97,7 @@ pub struct Tier {
 }
 
 /// A service that gets each request first, and answers with the name of a tier.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Stored)]
 #[schemars(rename = "RouteClassifier")]
 pub struct Classifier {
     /// A service in the namespace of the route.
@@ -110,7 +111,7 @@ pub struct Classifier {
 }
 
 /// The content of a route file.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Stored)]
 pub struct RouteSpec {
     /// Whether a request needs a key. `None`: if one of the services needs one.
     pub needs_key: Option<bool>,
@@ -129,7 +130,7 @@ impl RouteSpec {
 }
 
 /// A stored route.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Route {
     pub spec: RouteSpec,
     pub user: String,
@@ -137,7 +138,7 @@ pub struct Route {
 }
 
 /// At most `requests` in each `per_ms`, which may all come at once.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Stored)]
 #[schemars(rename = "KeyRate")]
 pub struct Rate {
     /// Number of requests.
@@ -166,7 +167,7 @@ impl std::fmt::Display for Rate {
 }
 
 /// What a key allows.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Stored)]
 pub struct KeyLimits {
     /// Names of services and routes in its namespace. Empty for all of them.
     pub scope: Vec<String>,
@@ -179,7 +180,7 @@ pub struct KeyLimits {
 }
 
 /// A key of a client of gateways.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct ClientKey {
     /// See [`key_hash`].
     pub hash: String,
@@ -203,7 +204,9 @@ pub fn key_hash(key: &str) -> String {
 }
 
 /// Whose use a row of the ledger has.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, JsonSchema, Stored,
+)]
 pub struct UsageOf {
     /// The namespace of the target and of the key.
     pub namespace: String,
@@ -216,7 +219,7 @@ pub struct UsageOf {
 }
 
 /// The numbers of a row of the ledger.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Stored)]
 #[schemars(rename = "UsageTally")]
 pub struct Tally {
     /// Calls whose answer the client got.
@@ -256,7 +259,7 @@ impl Tally {
 }
 
 /// A row of a batch.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Stored)]
 pub struct UsageRow {
     /// Whose use it is.
     pub of: UsageOf,
@@ -265,7 +268,7 @@ pub struct UsageRow {
 }
 
 /// The use at one gateway since its last batch.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema, Stored)]
 pub struct UsageCounts {
     /// Number of the batch in this run of the gateway, from 1. A number counts once.
     pub sequence: u64,
@@ -274,7 +277,7 @@ pub struct UsageCounts {
 }
 
 /// A change of routes, keys or their ledger. Routes and keys are named like services.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum RoutingChange {
     PutRoute {
         id: ServiceId,
@@ -302,19 +305,8 @@ pub enum RoutingChange {
     },
 }
 
-impl RoutingChange {
-    /// An upper limit of its encoded size, bytes.
-    #[must_use]
-    pub fn weight(&self) -> usize {
-        match self {
-            Self::Count { usage, .. } => 256 + usage.rows.len() * 340,
-            _ => 16 << 10,
-        }
-    }
-}
-
 /// Key of a row.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum RoutingKey {
     /// Absent until the first route or key.
     Generation,
@@ -326,7 +318,7 @@ pub enum RoutingKey {
 }
 
 /// Value of a row.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum RoutingRow {
     Generation(u64),
     Route(Route),
@@ -337,7 +329,7 @@ pub enum RoutingRow {
 }
 
 /// Why a route or a key cannot be read or changed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, Stored)]
 pub enum RoutingFault {
     #[error("no route {0:?}")]
     NoRoute(String),

@@ -3,6 +3,7 @@
 
 use crate::ids::{JobId, TaskNo};
 use crate::time::{Stamp, Tick};
+use muster_format::Stored;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
@@ -19,14 +20,16 @@ pub const REVISIONS_KEPT: usize = 10;
 pub const GATEWAY_PORTS: RangeInclusive<u16> = 9_000..=9_999;
 
 /// The name of a service.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub struct ServiceId {
     pub namespace: String,
     pub name: String,
 }
 
 /// What the replicas speak.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema, Stored,
+)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "ServiceProtocol")]
 #[schemars(extend("x-enum-varnames" = ["PROTOCOL_HTTP", "PROTOCOL_GRPC", "PROTOCOL_TCP"]))]
@@ -41,7 +44,7 @@ pub enum Protocol {
 }
 
 /// How a worker finds out that a replica can take requests.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub struct HealthCheck {
     /// For HTTP a path that must answer with 2xx, for gRPC the name for its health service. Without it,
     /// the port must accept connections.
@@ -56,7 +59,7 @@ pub struct HealthCheck {
 }
 
 /// What the worker of a replica has to know.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub struct Listening {
     /// `None` if the worker chooses a free port.
     pub port: Option<u16>,
@@ -67,7 +70,7 @@ pub struct Listening {
 }
 
 /// How the number of replicas follows the load. The largest result of the rules counts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub struct Scaling {
     pub min: u32,
     pub max: u32,
@@ -83,7 +86,7 @@ pub struct Scaling {
 }
 
 /// A higher minimum for some time after each date of a cron expression.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub struct ScheduledMinimum {
     pub cron: String,
     pub timezone: String,
@@ -92,7 +95,9 @@ pub struct ScheduledMinimum {
 }
 
 /// How gateways pass on the requests of a service.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema, Stored,
+)]
 #[schemars(rename = "ServiceTraffic")]
 pub struct Traffic {
     /// Longest wait for the head of an answer, and for each further part of a body.
@@ -114,7 +119,7 @@ pub struct Traffic {
 }
 
 /// A time in which a new revision is compared with the stable one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub struct Canary {
     /// Percent of the requests.
     pub weight: u32,
@@ -126,7 +131,7 @@ pub struct Canary {
 }
 
 /// How the replicas of the stable revision are replaced.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum Strategy {
     /// A few at a time, with at most `surge` more replicas than wanted and `unavailable` fewer.
     Rolling { surge: u32, unavailable: u32 },
@@ -135,7 +140,7 @@ pub enum Strategy {
 }
 
 /// `deploy` of a task.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub struct RolloutPlan {
     pub canary: Option<Canary>,
     pub strategy: Strategy,
@@ -148,7 +153,7 @@ pub struct RolloutPlan {
 }
 
 /// `service` and `deploy` of a task.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub struct ServiceSpec {
     pub name: String,
     pub listening: Listening,
@@ -158,7 +163,7 @@ pub struct ServiceSpec {
 }
 
 /// Marks the job of a replica.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct ReplicaOf {
     pub service: ServiceId,
     pub revision: u32,
@@ -166,7 +171,7 @@ pub struct ReplicaOf {
 }
 
 /// What the worker of a replica reports when it changes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Health {
     /// It has given no good answer yet. `detail` says what the last check found.
     Starting { detail: String },
@@ -181,7 +186,7 @@ pub enum Health {
 }
 
 /// A replica whose job has not ended.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Replica {
     pub revision: u32,
     pub created: Stamp,
@@ -194,7 +199,7 @@ pub struct Replica {
 }
 
 /// The state of a revision.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Verdict {
     RollingOut,
     /// It became the stable revision, and may have been replaced since.
@@ -205,7 +210,7 @@ pub enum Verdict {
 }
 
 /// A version of a service. The job from which its replicas are made is in a row of its own.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Revision {
     pub spec: ServiceSpec,
     /// The task that has deployed it.
@@ -221,10 +226,13 @@ pub struct Revision {
     pub last_failure: Option<(Stamp, String)>,
     /// Time from the creation of its newest ready replica until it was ready.
     pub start_ms: Option<u64>,
+    /// The replica of the last failure.
+    #[serde(skip)]
+    pub failed_replica: Option<JobId>,
 }
 
 /// The part of a rollout.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Phase {
     /// The first new replicas start, and get no requests.
     Starting,
@@ -235,7 +243,7 @@ pub enum Phase {
 }
 
 /// The change from the stable revision to another one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Rollout {
     /// Number among the rollouts of the service, from 1. Gateways count requests for each number.
     pub number: u32,
@@ -250,7 +258,7 @@ pub struct Rollout {
 }
 
 /// A service without its revisions and replicas.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Service {
     /// Log position of the last change of the service, its revisions or its replicas.
     pub generation: u64,
@@ -267,7 +275,7 @@ pub struct Service {
 }
 
 /// A decision of the leader.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Step {
     Want {
         replicas: u32,
@@ -297,7 +305,7 @@ pub enum Step {
 }
 
 /// A change of a service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum ServiceChange {
     /// Decisions of the leader. They are rejected unless `based_on` is the generation of the service.
     Steps { based_on: u64, steps: Vec<Step> },

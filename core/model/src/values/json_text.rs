@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -12,7 +13,7 @@ use serde_json::value::RawValue;
 /// A number is stored as the user wrote it: `2.10`, `1e3`. A number or truth value in a notation
 /// that JSON lacks (`0x1F`, `.5`, `True`) is stored as a string whose first character is escaped:
 /// `"\u0030x1F"`. Members without this rule read the string, which has the correct text.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 #[serde(transparent)]
 pub struct JsonText(pub Box<str>);
 

@@ -8,5 +8,6 @@ pub mod plain_text;
 pub mod ranges;
 pub mod rfc3339;
 mod schema;
+pub mod shell;
 pub mod size;
 pub mod string_list;

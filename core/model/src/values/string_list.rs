@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use muster_format::{Decode, Encode, Read, Reader, Writer};
 use serde::de::{Deserializer, SeqAccess, Visitor};
 use serde::ser::{SerializeSeq, Serializer};
 use serde::{Deserialize, Serialize};
@@ -77,6 +78,19 @@ impl<'de> Deserialize<'de> for Words {
             }
         }
         deserializer.deserialize_seq(V)
+    }
+}
+
+impl Encode for Words {
+    fn put(&self, to: &mut Writer) {
+        to.array(self.iter().count());
+        self.iter().for_each(|word| word.put(to));
+    }
+}
+
+impl Decode for Words {
+    fn take(from: &mut Reader<'_>) -> Read<Self> {
+        (0..from.array()?).map(|_| from.text()).collect()
     }
 }
 

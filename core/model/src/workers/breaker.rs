@@ -13,8 +13,9 @@
 //! 2, each fast failure counted.
 
 use crate::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
-use crate::jobs::container_fault::{is_container_fault, is_engine_error};
+use crate::jobs::cause_kind::{Blame, Unstarted};
 use crate::time::{Stamp, Tick};
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -49,15 +50,15 @@ pub const COMMAND_OPEN_LAST_MS: u64 = 60_000;
 const FAILURES_KEPT: usize = 16;
 
 /// The worker or command that a breaker belongs to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum BreakerKey {
     Worker(WorkerId),
     /// The first eight bytes of the digest of queue, job name, command and workdir.
     Command(u64),
 }
 
-/// A failure that counts. `cause` is for display, and tells the faults of containers from others.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A failure that counts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Failure {
     /// A fast failure. `other` is the command in a worker's breaker, and the worker in a command's
     /// breaker.
@@ -65,9 +66,9 @@ pub enum Failure {
     /// The worker was lost.
     Lost { tick: Tick },
     /// A fast failure on a worker that the command itself may have caused. It does not count until
-    /// the command has worked on another worker. Written from cluster version 2 on.
-    Suspected { tick: Tick, command: u64, at: IndexRef, works_elsewhere: bool, cause: String },
-    /// Like [`Self::Fast`], with its cause. Written from cluster version 2 on.
+    /// the command has worked on another worker.
+    Suspected { tick: Tick, command: u64, at: IndexRef, works_elsewhere: bool, cause: Unstarted },
+    /// Like [`Self::Fast`], with its cause.
     Explained { tick: Tick, other: u64, cause: String },
 }
 
@@ -114,7 +115,7 @@ impl Gate {
 }
 
 /// The durable row of a breaker. It does not exist while there are no failures.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Breaker {
     /// The failures, oldest first.
     pub failures: Vec<Failure>,
@@ -166,10 +167,10 @@ impl Breaker {
         for (position, failure) in self.failures.iter().enumerate() {
             match failure {
                 Failure::Suspected { command: of, cause, .. }
-                    if *of != command || is_container_fault(cause) => {}
+                    if *of != command || cause.kind.meaning().blame == Blame::Needs => {}
                 Failure::Suspected { works_elsewhere: true, .. } => is_counted = true,
                 Failure::Suspected { at, cause, .. }
-                    if task == Some((at.job, at.task)) && !is_engine_error(cause) =>
+                    if task == Some((at.job, at.task)) && cause.kind.meaning().blame != Blame::Engine =>
                 {
                     of_task.push(position);
                 }
@@ -279,9 +280,8 @@ impl Breaker {
     /// The most frequent cause of the failures that count, as the end of a reason. Empty if none is known.
     fn main_cause(&self) -> String {
         let causes = self.failures.iter().filter_map(|failure| match failure {
-            Failure::Suspected { cause, works_elsewhere: true, .. } | Failure::Explained { cause, .. } => {
-                Some(cause.as_str())
-            }
+            Failure::Suspected { cause: Unstarted { detail: cause, .. }, works_elsewhere: true, .. }
+            | Failure::Explained { cause, .. } => Some(cause.as_str()),
             _ => None,
         });
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
@@ -339,7 +339,13 @@ mod tests {
             let at = IndexRef::new(JobId(*job), TaskNo(0), n);
             let tick = Tick(u64::from(n));
             let cause = "exit code 1".to_owned();
-            let failure = Failure::Suspected { tick, command: *command, at, works_elsewhere: false, cause };
+            let failure = Failure::Suspected {
+                tick,
+                command: *command,
+                at,
+                works_elsewhere: false,
+                cause: Unstarted::of_message(&cause),
+            };
             assert!(!breaker.failed(WORKER, failure, stamp(tick.0), true));
         }
         breaker

@@ -1,6 +1,7 @@
 //! Device events, as workers report them, and the leader's verdict on each. Out of scope: the
 //! policy that maps error codes to verdicts (`health`).
 
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -8,7 +9,7 @@ use std::fmt;
 pub const DETAIL_MAX: usize = 200;
 
 /// One event of a device, reported by its worker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct DeviceEvent {
     /// Sequence number within the worker's incarnation. 0 until the agent has assigned it. An event
     /// that was already applied changes nothing.
@@ -22,7 +23,7 @@ pub struct DeviceEvent {
 }
 
 /// Type of a device event.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum DeviceEventKind {
     /// The driver logged this XID error.
     Xid(u32),
@@ -58,7 +59,7 @@ impl DeviceEventKind {
 
 /// Why a device is out of service. This is the text between the parentheses of the cause
 /// `device(…)`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 #[serde(rename_all = "snake_case")]
 pub enum Fault {
     Xid(u32),
@@ -86,7 +87,7 @@ impl fmt::Display for Fault {
 }
 
 /// Who can end a quarantine.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 #[serde(rename_all = "snake_case")]
 pub enum Returns {
     /// Only an operator: the device needs a reset, a reboot or a replacement.
@@ -96,7 +97,7 @@ pub enum Returns {
 }
 
 /// What to do about an event. The leader decides this by its policy, so that apply needs no policy.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Verdict {
     /// Only record the event in the device's history.
     Note,
@@ -107,7 +108,7 @@ pub enum Verdict {
 }
 
 /// An event and its verdict, as recorded in the log.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Judged {
     pub event: DeviceEvent,
     pub verdict: Verdict,

@@ -4,6 +4,7 @@
 use super::device_event::{Fault, Returns};
 use crate::ids::{IndexRef, WorkerId};
 use crate::time::Stamp;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ pub const RETURN_AFTER_MS: u64 = 30_000;
 pub const NOTES_MAX: usize = 32;
 
 /// Health of a device: healthy ⇄ quarantined.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub enum DeviceHealth {
     #[default]
     Healthy,
@@ -25,7 +26,7 @@ pub enum DeviceHealth {
 }
 
 /// Why a device is out of service, and who can return it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Quarantine {
     pub fault: Fault,
     /// Description for display.
@@ -35,7 +36,7 @@ pub struct Quarantine {
 }
 
 /// One entry of a device's history.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct DeviceNote {
     pub at: Stamp,
     /// The event in one word: the fault's code, `recovered`, `returned` or `quarantined`.
@@ -47,7 +48,7 @@ pub struct DeviceNote {
 
 /// The durable row of a device. It does not exist until the device has an event or an ended
 /// attempt.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct DeviceRecord {
     /// The worker that last reported the device.
     pub worker: WorkerId,

@@ -6,6 +6,7 @@ use super::lease::leader_lease_ms;
 use super::worker::Incarnation;
 use crate::ids::Token;
 use crate::time::{Stamp, Wall};
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of remembered incarnations that have ended. A machine does not reboot that often
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 const ENDED_MAX: usize = 16;
 
 /// The earlier incarnations of a worker.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct EarlierIncarnations {
     /// Incarnations that ended with earlier boots of the machine, oldest first. A registration of them
     /// was delayed, and is rejected.
@@ -25,7 +26,7 @@ pub struct EarlierIncarnations {
 
 /// A registration that another incarnation has replaced. Its attempts have the tokens above `after`
 /// and up to `last`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Replaced {
     pub incarnation: Incarnation,
     pub after: Token,

@@ -9,25 +9,26 @@ use super::lease::{LEASE_DEFAULT_MS, LEASE_MAX_MS, within_limits};
 use super::offer::{Offer, differences};
 use super::worker::WorkerSpec;
 use crate::time::Tick;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// All pools by name, and their common limits.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Fleet {
     pub pools: BTreeMap<String, PoolSpec>,
     pub limits: Limits,
-    /// Leases by pool, for pools that set them. Released formats have no field for them, so they
-    /// have their own command and kind of row.
+    /// Leases by pool, for pools that set them. They have their own command.
     #[serde(skip)]
     pub leases: BTreeMap<String, PoolLease>,
-    /// What the workers of each pool with a template really offer, as far as it is known. Stored
-    /// like `leases`, but without a command: it follows from the workers that join.
+    /// What the workers of each pool with a template really offer, as far as it is known. It
+    /// follows from the workers that join.
     #[serde(skip)]
     pub offers: BTreeMap<String, Offer>,
     /// By pool, for pools that have such settings. Only in a member's configuration and never in the
     /// state, because only the leader's decisions depend on them.
     #[serde(skip)]
+    #[stored(skip)]
     pub savings: BTreeMap<String, PoolSavings>,
 }
 
@@ -73,7 +74,7 @@ impl Fleet {
 }
 
 /// Leases of the attempts in a pool.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct PoolLease {
     /// The lease of attempts whose tasks do not set one, ms.
     pub default_ms: Option<u64>,
@@ -82,7 +83,7 @@ pub struct PoolLease {
 }
 
 /// Limits on all pools together.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Limits {
     /// Maximum price of all pools in millionths of a USD per hour.
     pub micro_usd_per_hour: Option<u64>,
@@ -92,7 +93,7 @@ pub struct Limits {
 }
 
 /// Configuration of one pool.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct PoolSpec {
     /// Minimum and maximum number of workers; `min <= max`.
     pub min: u32,
@@ -114,7 +115,7 @@ pub struct PoolSpec {
 }
 
 /// How fast a pool scales.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct PoolTiming {
     /// Minimum idle time of a worker before a scale-in, and minimum time since the last scale-out,
     /// ms.
@@ -146,7 +147,7 @@ impl Default for PoolTiming {
 }
 
 /// Progress of a pool's scaling. It is in the log, so that a new leader repeats no order.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct PoolScale {
     /// Desired capacity: number of workers.
     pub desired: u32,

@@ -1,9 +1,10 @@
 //! Policy for attempts whose GPUs are idle.
 
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// Action when all GPUs of an attempt were idle for too long.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 #[serde(rename_all = "snake_case")]
 pub enum IdleAction {
     /// Log a warning, once.

@@ -1,17 +1,23 @@
 //! Instructions to workers. They come from comparing the state with the worker's last report, so any of them
 //! may arrive twice or never, and each is safe to repeat.
 
+use super::lease::LEASE_MS;
 use crate::artifacts::artifact::InputOrder;
 use crate::artifacts::blob::BlobId;
+use crate::artifacts::task_artifacts::PinnedInput;
+use crate::ids::JobId;
 use crate::ids::{IndexRef, Token};
 use crate::jobs::checkpoint::{Part, Verdict};
 use crate::jobs::job_spec::CheckpointSpec;
+use crate::jobs::{batch::Batch, process::ProcessSpec};
+use crate::services::service::Listening;
 use crate::workers::device_event::DeviceEvent;
 use crate::workers::notice::Notice;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// An instruction to a worker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub enum Instruction {
     /// Start this attempt under this token.
     Start(Box<StartOrder>),
@@ -41,17 +47,15 @@ pub enum Instruction {
     /// A drill: report this device event as if it had happened.
     Drill(DeviceEvent),
     /// Like `Stop`, for an attempt from which no other one resumes: the worker does not wait until
-    /// its last save is committed. Workers before [`crate::version::SAVES_ARE_AWAITED`] never wait,
-    /// and get `Stop`.
+    /// its last save is committed.
     StopNow { token: Token, signal: i32, grace_ms: u64, within_ms: Option<u64> },
     /// Send a user's signal to the processes of the attempt. The leader never repeats it, and the worker
-    /// ignores a `number` that is not higher than the last one. Only for workers from
-    /// [`crate::version::JOB_CHANGES`] on.
+    /// ignores a `number` that is not higher than the last one.
     Signal { token: Token, signal: i32, number: u64 },
 }
 
 /// Everything that an attempt needs, with rendered templates.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct StartOrder {
     pub at: IndexRef,
     pub number: u32,
@@ -63,12 +67,12 @@ pub struct StartOrder {
     pub rank: u32,
     /// The devices by UUID, because their numbers can change when the agent restarts.
     pub devices: Vec<DeviceOrder>,
-    /// Data for the executor. The agent's rules do not use it.
+    #[serde(with = "crate::compat::order")]
     pub launch: LaunchOrder,
 }
 
 /// A device of the worker, or a part of one.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct DeviceOrder {
     pub uuid: String,
     /// Thousandths of the device, from 1 to 1000.
@@ -78,7 +82,7 @@ pub struct DeviceOrder {
 }
 
 /// The part of a start order for the executor: names, command, environment, resources, inputs and outputs.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct LaunchOrder {
     pub job_name: String,
     pub task_name: String,
@@ -90,6 +94,7 @@ pub struct LaunchOrder {
     pub shell: Option<String>,
     /// Program and arguments, executed without a shell if `shell` is `None`.
     pub argv: Vec<String>,
+    /// The variables of the user, and those of Slurm and of a service.
     pub env: Vec<(String, String)>,
     pub cpu_milli: u64,
     pub memory: u64,
@@ -108,10 +113,63 @@ pub struct LaunchOrder {
     pub grace_ms: u64,
     /// The workers of all ranks of a gang.
     pub gang: Option<GangOrder>,
+    #[serde(skip)]
+    pub process: ProcessSpec,
+    /// Set if the lease is longer than the shortest one.
+    #[serde(skip)]
+    pub terms: Option<Terms>,
+    #[serde(skip)]
+    pub submitter: String,
+    /// The shared directory in which the task starts.
+    #[serde(skip)]
+    pub directory: Option<String>,
+    #[serde(skip)]
+    pub batch: Option<Box<Batch>>,
+    /// The time limit of a batch job.
+    #[serde(skip)]
+    pub batch_seconds: Option<u64>,
+    /// The inputs that are objects in buckets of users.
+    #[serde(skip)]
+    pub objects: Vec<PinnedInput>,
+    /// Set for the replica of a service.
+    #[serde(skip)]
+    pub listening: Option<Listening>,
+    /// The job that has deployed the replica. Its image has the version of that job.
+    #[serde(skip)]
+    pub service_job: Option<JobId>,
+}
+
+/// What a worker enforces by itself while it has no leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Stored)]
+pub struct Terms {
+    pub lease_ms: u64,
+    pub timeout_ms: Option<u64>,
+}
+
+impl LaunchOrder {
+    #[must_use]
+    pub fn lease_ms(&self) -> u64 {
+        self.terms.map_or(LEASE_MS, |terms| terms.lease_ms)
+    }
+
+    /// The variables that tell a program about its settings.
+    pub fn variables(&self) -> impl Iterator<Item = (String, String)> + use<> {
+        let text = |number: Option<u64>| number.map(|number| number.to_string());
+        let own = [
+            ("MUSTER_LEASE_MS", text(self.terms.map(|terms| terms.lease_ms))),
+            ("MUSTER_TIMEOUT_MS", text(self.terms.and_then(|terms| terms.timeout_ms))),
+            ("MUSTER_SUBMITTER", Some(self.submitter.clone()).filter(|user| !user.is_empty())),
+            ("MUSTER_DIRECTORY", self.directory.clone()),
+            ("MUSTER_BATCH_SECONDS", text(self.batch_seconds)),
+            ("MUSTER_SERVICE_JOB", text(self.service_job.map(|job| job.0))),
+        ];
+        let all = own.into_iter().chain(self.process.variables());
+        all.filter_map(|(name, value)| value.map(|value| (name.to_owned(), value)))
+    }
 }
 
 /// A committed checkpoint from which an attempt resumes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct ResumeOrder {
     pub step: u64,
     /// Token of the attempt that created the checkpoint.
@@ -122,7 +180,7 @@ pub struct ResumeOrder {
 }
 
 /// The connection data of a gang.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct GangOrder {
     /// The hosts in the order of the ranks.
     pub hosts: Vec<GangHost>,
@@ -131,7 +189,7 @@ pub struct GangOrder {
 }
 
 /// The host of a rank.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct GangHost {
     /// Name or address at which the other ranks reach the host.
     pub address: String,

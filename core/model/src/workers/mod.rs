@@ -16,6 +16,6 @@ pub mod pool;
 pub mod resources;
 pub mod spot;
 pub mod telemetry;
-pub mod terms;
+
 pub mod used_resources;
 pub mod worker;

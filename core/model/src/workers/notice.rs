@@ -2,11 +2,23 @@
 //! reclaimed.
 
 use crate::time::{Stamp, Tick};
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// Source of a notice.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, schemars::JsonSchema,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    schemars::JsonSchema,
+    Stored,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum NoticeSource {
@@ -37,7 +49,7 @@ impl NoticeSource {
 }
 
 /// Type of a notice.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 #[serde(rename_all = "snake_case")]
 pub enum NoticeKind {
     /// The instance will be reclaimed: running attempts are evicted, and nothing is placed on the
@@ -69,7 +81,7 @@ impl NoticeKind {
 }
 
 /// A notice as reported by a worker or an operator.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Notice {
     pub source: NoticeSource,
     pub kind: NoticeKind,
@@ -82,7 +94,7 @@ pub struct Notice {
 }
 
 /// The current notice of a worker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Noticed {
     pub notice: Notice,
     /// When the notice was recorded.

@@ -7,6 +7,7 @@
 use super::resources::model_matches;
 use super::worker::{Device, WorkerSpec};
 use crate::time::Tick;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -19,7 +20,7 @@ const TRIED_AGAIN_MS: u64 = 86_400_000;
 pub const JOINED_WITHIN_MS: u64 = 3_600_000;
 
 /// The largest machine of a pool since its template has changed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Offer {
     /// The template, reduced to what workers have.
     pub machine: Box<WorkerSpec>,

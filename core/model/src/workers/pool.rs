@@ -2,6 +2,7 @@
 //! workers.
 
 use crate::time::Tick;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// Worker time after which older observations count half, ms: 2,000 worker-hours.
@@ -12,7 +13,7 @@ pub const WINDOW_MS: u64 = 2_000 * 3_600_000;
 pub const SEEN_MIN_MS: u64 = 3_600_000;
 
 /// Observations of one pool.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct PoolRecord {
     /// Number of workers that are not lost.
     pub present: u32,

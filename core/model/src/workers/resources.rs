@@ -4,10 +4,11 @@
 use std::fmt;
 
 use crate::jobs::placement::WHOLE;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// Resources that one index of a task needs on one worker.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub struct Resources {
     /// Thousandths of a CPU.
     pub cpu_milli: u64,
@@ -35,7 +36,7 @@ impl Resources {
 }
 
 /// How many GPUs of one worker, or how much of one.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub enum GpuAmount {
     /// Number of whole GPUs, at least 1.
     Whole(u32),
@@ -82,7 +83,7 @@ impl Default for GpuAmount {
 }
 
 /// A request for GPUs of one worker.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub struct GpuRequest {
     /// Number of GPUs, or part of one.
     pub amount: GpuAmount,
@@ -97,7 +98,9 @@ pub struct GpuRequest {
 }
 
 /// Required connection between the GPUs of one task.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored,
+)]
 pub enum GpuLink {
     /// Any devices of the worker.
     #[default]
@@ -109,7 +112,7 @@ pub enum GpuLink {
 }
 
 /// A comparison such as `>=8.0` against a device's compute capability.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub struct CapabilityRule {
     pub compare: Compare,
     pub major: u16,
@@ -117,7 +120,7 @@ pub struct CapabilityRule {
 }
 
 /// A comparison of two versions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub enum Compare {
     /// `==`
     Equal,

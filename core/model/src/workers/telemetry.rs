@@ -2,10 +2,11 @@
 //! measurement of each worker in memory. A value that the device or driver does not provide is
 //! `None`, never zero.
 
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// One measurement of a worker.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Telemetry {
     /// Time on the worker's clock, milliseconds since 1970-01-01 UTC. For display.
     pub at: i64,
@@ -14,7 +15,7 @@ pub struct Telemetry {
 }
 
 /// Telemetry of the machine.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct MachineSample {
     /// CPU utilization of all cores since the previous measurement, in thousandths.
     pub cpu_permille: u32,
@@ -32,7 +33,7 @@ pub struct MachineSample {
 
 /// Telemetry of one device. For a MIG instance, memory and processes are its own, and all other
 /// values are those of its GPU.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct DeviceSample {
     pub uuid: String,
     /// Why the device is unusable. `None` if it is usable.
@@ -68,7 +69,7 @@ pub struct DeviceSample {
 }
 
 /// Rows of device memory that were replaced by spare rows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct RemappedRows {
     pub correctable: u32,
     pub uncorrectable: u32,
@@ -79,7 +80,7 @@ pub struct RemappedRows {
 }
 
 /// A process with a compute context on a device.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct DeviceProcess {
     pub pid: u32,
     /// Bytes of device memory. `None` if the driver does not report them.

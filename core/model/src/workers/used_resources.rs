@@ -3,12 +3,13 @@
 use super::resources::Resources;
 use crate::jobs::attempt::Attempt;
 use crate::jobs::placement::{DeviceUse, Seat, Share, WHOLE};
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Resources that the live attempts of a worker use.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Used {
     pub cpu_milli: u64,
     pub memory: u64,

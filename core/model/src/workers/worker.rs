@@ -4,11 +4,12 @@ use super::earlier_incarnations::{EarlierIncarnations, Replaced};
 use super::notice::{NoticeKind, NoticeSource, Noticed};
 use crate::ids::{Token, WorkerId};
 use crate::time::{Stamp, Tick};
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// State of a worker: joining → ready ⇄ draining → drained; any → lost → ready.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 #[serde(rename_all = "snake_case")]
 pub enum WorkerState {
     Ready,
@@ -31,7 +32,7 @@ impl WorkerState {
 }
 
 /// One GPU as reported by the worker. Its position in the worker's list is its device number.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Device {
     pub uuid: String,
     pub model: String,
@@ -54,7 +55,7 @@ pub struct Device {
 }
 
 /// The connection from one device of a worker to another.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 pub struct Link {
     /// Number of the other device.
     pub peer: u16,
@@ -64,7 +65,7 @@ pub struct Link {
 }
 
 /// Type of a connection between two devices, the fastest first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkClass {
     Nvlink,
@@ -107,7 +108,7 @@ pub const IMAGE_LABEL: &str = "image";
 pub const ARCH_LABEL: &str = "muster_arch";
 
 /// A worker's description of itself when it registers.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct WorkerSpec {
     pub name: String,
     pub pool: String,
@@ -141,7 +142,7 @@ pub struct WorkerSpec {
 /// one. Incarnations have no order, because nothing that survives a wiped machine could define one.
 /// So a new incarnation ends attempts only if it proves that the machine has rebooted; see
 /// `state/apply/worker.rs`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, Stored)]
 pub struct Incarnation(pub String);
 
 impl Incarnation {
@@ -164,12 +165,6 @@ impl Incarnation {
 const CHANGES_DIRECTORY: &str = "0.1.";
 
 impl WorkerSpec {
-    /// Whether the worker is too old to give secrets to tasks.
-    #[must_use]
-    pub fn lacks_secrets(&self) -> bool {
-        self.version.starts_with("0.1.")
-    }
-
     /// The backend for groups of processes, without what follows.
     #[must_use]
     pub fn cgroup(&self) -> &str {
@@ -199,7 +194,7 @@ impl WorkerSpec {
 }
 
 /// The removal of a worker by an operator.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct RemovedWorker {
     pub at: Stamp,
     /// The user who removed it.
@@ -207,7 +202,7 @@ pub struct RemovedWorker {
 }
 
 /// A requested drain.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Drain {
     /// When the remaining attempts are evicted. `None` if they may finish.
     pub deadline: Option<Tick>,
@@ -222,7 +217,7 @@ pub const DRAIN_REASON_DEFAULT: &str = "drained by an operator";
 
 /// The durable row of a worker. Used resources are not stored, because they are the sum over the
 /// worker's live attempts.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Worker {
     pub id: WorkerId,
     pub spec: WorkerSpec,
@@ -238,14 +233,13 @@ pub struct Worker {
     pub notice: Option<Noticed>,
     pub joined: Stamp,
     pub changed: Stamp,
-    /// Released formats have no field for them, so a worker that has any has its own kind of row.
+
     #[serde(skip)]
     pub earlier: EarlierIncarnations,
-    /// Whether the disk of the worker has no space for new tasks. Stored like `earlier`.
+    /// Whether the disk of the worker has no space for new tasks.
     #[serde(skip)]
     pub disk_full: bool,
     /// Whether a shim of the worker does not answer, so that it can neither start nor stop tasks.
-    /// Stored like `earlier`.
     #[serde(skip)]
     pub shim_hangs: bool,
 }

@@ -6,7 +6,6 @@ use crate::workers::feasible::{accepts, can_take, fits_empty, gpu_memory};
 use crate::workers::spot::{ON_DEMAND, SPOT};
 use muster_expr::expr::Expressions;
 use muster_expr::expr_facts::WorkerValue;
-use muster_model::access::secret::GIVES_SECRETS;
 use muster_model::jobs::container::{ANY_RUNTIME, Runtime};
 use muster_model::jobs::directory::SHARES;
 use muster_model::jobs::job_spec::TaskCommon;
@@ -97,7 +96,6 @@ fn unsatisfied(constraint: &str) -> String {
     match constraint {
         SPOT => "the task has `spot: require`, and the worker is no spot machine".to_owned(),
         ON_DEMAND => "the task has `spot: avoid`, and the worker is a spot machine".to_owned(),
-        GIVES_SECRETS => "the task has secrets, and the worker is too old for them".to_owned(),
         ANY_RUNTIME => "the task has a container, and the worker cannot run any".to_owned(),
         text if text.starts_with(SHARES) => {
             format!("the worker does not share the directory {}", &text[SHARES.len()..])
@@ -174,7 +172,7 @@ pub(crate) fn obstacle(
 
 /// The fixed port of a replica, if another replica has it on this worker.
 pub(super) fn taken_port(state: &State, worker: &Worker, job: &Job) -> Option<Obstacle> {
-    let port = |job: &Job| job.spec.replica()?.listening.port;
+    let port = |job: &Job| job.spec.replica.as_deref()?.listening.port;
     let own = port(job)?;
     let attempts = state.tokens_of(worker.id).into_iter().filter_map(|token| state.attempt(token));
     let mut others = attempts.filter(|it| !it.is_storing()).filter_map(|it| state.job(it.at.job));

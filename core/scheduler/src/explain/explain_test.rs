@@ -2,16 +2,18 @@
 
 use crate::workers::worker_group::kind_key;
 use crate::{Reasons, could_ever_fit, explain, explain_to, nearest};
-use muster_model::access::secret::GIVES_SECRETS;
 use muster_model::command::{Command, Report, ReportKind};
+use muster_model::compat::GIVES_SECRETS;
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::jobs::container::{RUNTIMES_LABEL, Runtime};
 use muster_model::time::Tick;
-use muster_model::version::CURRENT;
 use muster_model::workers::device_event::{DeviceEvent, DeviceEventKind};
 use muster_model::workers::fleet::{Fleet, PoolSpec};
-use muster_model::workers::health::{STORE_DENIES, XidPolicy};
+use muster_model::workers::health::XidPolicy;
 use muster_model::workers::resources::{GpuAmount, GpuRequest, Resources};
 use muster_model::workers::worker::{ARCH_LABEL, Incarnation, WorkerSpec};
 use muster_state::Job;
@@ -122,7 +124,10 @@ fn explain_names_a_paused_worker_with_room() {
     test.apply(Command::SetVersion { version: CURRENT });
     for name in ["a", "b", "c"] {
         let job = test.submit(&TestJob::new().named(name).task(&[]));
-        test.run(at(job, 0, 0), Outcome::Launch("fork: No space left on device (os error 28)".to_owned()));
+        test.run(
+            at(job, 0, 0),
+            Outcome::Launch(Unstarted::of_message("fork: No space left on device (os error 28)")),
+        );
     }
     let holder = test.submit(&TestJob::new().task(&[]).cpus(8_000));
     test.place_on(2, at(holder, 0, 0), &[]).expect("placed");
@@ -155,7 +160,7 @@ fn explain_names_the_store_outage_that_a_task_waits_for() {
     let mut test = TestState::with_worker(0);
     test.apply(Command::SetVersion { version: CURRENT });
     let job = test.submit(&TestJob::new().task(&[]));
-    test.run(at(job, 0, 0), Outcome::Launch(format!("{STORE_DENIES}: ExpiredToken")));
+    test.run(at(job, 0, 0), Outcome::Launch(CauseKind::StoreDenied.because("ExpiredToken")));
     let reason = "its files cannot be read: the store denies access; the next attempt starts in 30 s";
     assert_eq!(why(&test, job), (vec![blocker(reason, 1, &[])], None));
     assert!(test.state.breakers().is_empty(), "neither the worker nor the command is the cause");

@@ -168,14 +168,18 @@ pub(super) fn endless(
     sees: &dyn Fn(&Job) -> bool,
 ) -> Option<String> {
     // This saves a look at every attempt.
-    if !state.jobs().any(|job| job.live > 0 && job.spec.commons.iter().any(TaskCommon::has_no_end)) {
+    if !state
+        .jobs()
+        .any(|job| job.live > 0 && job.spec.commons.iter().any(|common| common.process.has_no_end))
+    {
         return None;
     }
     let (mut able, busy) = free_and_busy(state, common, now);
     let mut blocked: Vec<Vec<JobId>> = Vec::new();
     for worker in busy {
-        let stays =
-            |attempt: &Attempt, job: &Job| attempt.stop.is_none() && job.common(attempt.at.task).has_no_end();
+        let stays = |attempt: &Attempt, job: &Job| {
+            attempt.stop.is_none() && job.common(attempt.at.task).process.has_no_end
+        };
         let mut all = attempts_on(state, worker);
         all.order_by_key(|&(attempt, job)| stays(attempt, job));
         let Some(count) = ends_needed(state, worker, common, &all) else { continue };

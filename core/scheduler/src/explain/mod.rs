@@ -38,14 +38,13 @@ use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::sort::Order;
 use muster_model::time::Tick;
 use muster_model::workers::breaker::Gate;
-use muster_model::workers::health::store_outage;
 use muster_model::workers::worker::Worker;
 use muster_state::{Job, Phase, State, command_key};
 use queue::{FullModels, lacks_model, models, of_queue, preempted};
 use reserved::Reserved;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use suggestion::{WAIT_FOR, smallest};
+use suggestion::smallest;
 
 /// Maximum number of jobs or parents that a blocker names.
 const NAMED_MAX: usize = 20;
@@ -148,9 +147,9 @@ pub fn explain_to(
         }
         // To wait for the end of an attempt is bad advice if it is preempted before, or has no end.
         let change = match suggested() {
-            Some(change) if !change.starts_with(WAIT_FOR) => Some(change),
+            Some(change) if !change.is_wait => Some(change.text),
             _ if preemption.is_some() || awaits_slice(state, job, no, now) => None,
-            wait => endless(state, common, now, sees).or(wait),
+            wait => endless(state, common, now, sees).or(wait.map(|wait| wait.text)),
         };
         if let Some((wait_s, jobs)) = preemption.filter(|(wait_s, _)| *wait_s > 0) {
             notes.push(format!(
@@ -160,7 +159,7 @@ pub fn explain_to(
         change
     } else {
         // The end of an attempt may not lift a quota, and is not needed while victims are stopping.
-        suggested().filter(|change| only_lacks_room || !change.starts_with(WAIT_FOR))
+        suggested().filter(|change| only_lacks_room || !change.is_wait).map(|change| change.text)
     };
     if is_short && found.may_end {
         notes.extend(lacks_model(state, job, no));
@@ -399,12 +398,14 @@ fn of_job(
         return Some((vec![Blocker::new(format!("the task is on hold{why}"), 1)], release(name)));
     }
     match run.phase {
-        Phase::Waiting if spec.needs.is_empty() && job.spec.has_after() => return one(cluster.awaited(job)?),
+        Phase::Waiting if spec.needs.is_empty() && !job.spec.after.is_empty() => {
+            return one(cluster.awaited(job)?);
+        }
         Phase::Waiting => return Some((parents(cluster, job, no), None)),
         Phase::Asking => return one("the `when:` condition is being evaluated".to_owned()),
         Phase::Looking(_) => return one("earlier results are being looked up".to_owned()),
         Phase::Gated => {
-            let blocker = Blocker::new(job.common(no).approval()?.reason(), 1);
+            let blocker = Blocker::new(job.common(no).approval.as_deref()?.reason(), 1);
             return Some((vec![blocker], Some(format!("muster approve {}.{}", job.id, spec.name))));
         }
         Phase::Deploying => return Some(rollout::blockers(cluster, job, no, now)),
@@ -435,7 +436,7 @@ fn of_job(
     let is_all = index.is_some() || late.len() as u32 == count(IndexState::Pending);
     if let Some((ms, cause)) = late.iter().min_by_key(|(ms, _)| *ms).filter(|_| is_all) {
         let least = ms.div_ceil(1000);
-        let reason = match cause.and_then(store_outage) {
+        let reason = match cause.and_then(|cause| cause.kind().outage()) {
             Some(why) => format!("{why}; the next attempt starts in {least} s"),
             None => format!("the next attempt after a failure starts in {least} s"),
         };

@@ -177,9 +177,9 @@ mod tests {
     use super::*;
     use crate::Reasons;
     use muster_model::command::Command;
+    use muster_model::compat::version::CURRENT;
     use muster_model::ids::JobId;
     use muster_model::time::Tick;
-    use muster_model::version::CURRENT;
     use muster_model::workers::fleet::{Limits, PoolScale};
     use muster_state::test_state::{TestJob, TestState, at, worker_spec};
 

@@ -108,10 +108,10 @@ mod tests {
     use crate::Reasons;
     use crate::explain::explain;
     use muster_model::command::Command;
+    use muster_model::compat::version::CURRENT;
     use muster_model::ids::{JobId, TaskNo};
     use muster_model::queues::queue::{Counted, QueueChange, QueueSetting};
     use muster_model::time::Tick;
-    use muster_model::version::CURRENT;
     use muster_state::test_state::{TestJob, TestState, at};
 
     #[test]

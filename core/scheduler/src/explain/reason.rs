@@ -226,8 +226,8 @@ fn failure(job: &Job) -> Option<String> {
 mod tests {
     use super::*;
     use muster_model::command::{Command, Report, ReportKind};
+    use muster_model::compat::version::CURRENT;
     use muster_model::ids::{JobId, Token};
-    use muster_model::version::CURRENT;
     use muster_state::test_state::{TestJob, TestState, at, whole};
 
     fn reason(test: &TestState, job: u64) -> Option<String> {

@@ -6,7 +6,7 @@ use super::needed;
 use crate::workers::feasible::fits_empty;
 use crate::workers::spot::{ON_DEMAND, SPOT};
 use muster_expr::expr::Expressions;
-use muster_model::access::secret::GIVES_SECRETS;
+use muster_model::compat::GIVES_SECRETS;
 use muster_model::cost::accounting::price::{PRICE_LABEL, micro_usd_per_hour};
 use muster_model::jobs::container::{ANY_RUNTIME, Runtime};
 use muster_model::jobs::directory::SHARES;
@@ -106,7 +106,6 @@ fn constraint(workers: &[&WorkerSpec], common: &TaskCommon) -> Option<(&'static 
     Some(match open[..] {
         [SPOT] => ("spot", "has `spot: require`, and no worker is a spot machine".to_owned()),
         [ON_DEMAND] => ("spot", "has `spot: avoid`, and all workers are spot machines".to_owned()),
-        [GIVES_SECRETS] => ("secrets", "waits: all workers are too old for secrets".to_owned()),
         [ANY_RUNTIME] => ("container", "waits: no worker can run containers".to_owned()),
         [text] if text.starts_with(SHARES) => {
             ("directory", format!("waits: no worker shares the directory {}", &text[SHARES.len()..]))

@@ -16,7 +16,6 @@ use muster_model::sort::Order;
 use muster_model::time::Tick;
 use muster_model::values::duration::Millis;
 use muster_model::values::rfc3339::rfc3339;
-use muster_model::version::RESERVATIONS;
 use muster_model::workers::worker::Worker;
 use muster_state::{Job, Phase, State};
 use std::cell::OnceCell;
@@ -40,7 +39,7 @@ pub fn task_reservations(state: &State, now: Tick, kept: &[KeptReservation]) -> 
     let waits = |job: &Job| {
         job.tasks().iter().any(|run| run.phase == Phase::Open && run.indices.count(IndexState::Pending) > 0)
     };
-    if state.version() < RESERVATIONS || !state.jobs().filter(|job| job.open > 0).any(waits) {
+    if !state.jobs().filter(|job| job.open > 0).any(waits) {
         return Vec::new();
     }
     if !is_small(state) {

@@ -10,7 +10,7 @@ use muster_state::{Job, State};
 /// The state of the task's rollout, and the command that shows more.
 pub(super) fn blockers(state: &State, job: &Job, no: TaskNo, now: Tick) -> (Vec<Blocker>, Option<String>) {
     let Some((id, rollout)) = state.rollout_of(job.id, no) else {
-        let name = job.common(no).service().map(|service| service.name).unwrap_or_default();
+        let name = job.common(no).service().map(|service| service.name.as_str()).unwrap_or_default();
         return (vec![Blocker::new(format!("deploys service {name}"), 1)], None);
     };
     let new = || state.replicas(id).filter(|(_, replica)| replica.revision == rollout.to);

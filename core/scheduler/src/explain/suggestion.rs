@@ -5,7 +5,6 @@ use super::{away, pool_order};
 use crate::workers::feasible::{fit, fits_empty, gpus};
 use crate::workers::spot::{ON_DEMAND, SPOT};
 use muster_expr::expr::Expressions;
-use muster_model::access::secret::GIVES_SECRETS;
 use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::container::{ANY_RUNTIME, Runtime};
@@ -13,7 +12,6 @@ use muster_model::jobs::directory::SHARES;
 use muster_model::jobs::gang::RANKS_MAX;
 use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::time::Tick;
-use muster_model::version::WORKER_FAILURES_NEED_PROOF;
 use muster_model::workers::resources::{GpuAmount, GpuRequest, Resources, model_matches};
 use muster_model::workers::used_resources::Used;
 use muster_model::workers::worker::{Device, Worker, WorkerSpec};
@@ -21,8 +19,16 @@ use muster_state::{Job, State};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-/// How the advice to wait for the end of an attempt begins.
-pub(super) const WAIT_FOR: &str = "wait for";
+/// What would let a task start.
+pub(super) struct Suggestion {
+    pub text: String,
+    /// Whether the user only has to wait for the end of an attempt.
+    pub is_wait: bool,
+}
+
+fn change(text: String) -> Suggestion {
+    Suggestion { text, is_wait: false }
+}
 
 /// An attempt, and a worker that would have room for a task after its end.
 pub(super) type End<'a> = (&'a Attempt, &'a Worker);
@@ -91,7 +97,7 @@ pub(super) fn smallest<'a>(
     now: Tick,
     sees: &dyn Fn(&Job) -> bool,
     decisive: &dyn Fn(Vec<End<'a>>) -> Option<End<'a>>,
-) -> Option<String> {
+) -> Option<Suggestion> {
     let mut expressions = Expressions::new();
     let found: Vec<(&Worker, Option<Obstacle>)> =
         state.workers().map(|w| (w, obstacle(state, w, common, now, &mut expressions))).collect();
@@ -101,10 +107,10 @@ pub(super) fn smallest<'a>(
     if large().all(|w| away::is_replaced(state, w))
         && let Some(candidate) = pool_order::candidate(state, common)
     {
-        return Some(format!("muster pool show {}", candidate.pool));
+        return Some(change(format!("muster pool show {}", candidate.pool)));
     }
     if found.is_empty() {
-        return Some("add a worker: the cluster has none".to_owned());
+        return Some(change("add a worker: the cluster has none".to_owned()));
     }
     if found.iter().any(|(_, o)| o.is_none()) {
         return None;
@@ -120,7 +126,7 @@ pub(super) fn smallest<'a>(
         } else {
             "ask for less, or add a worker that is large enough"
         };
-        return nearest.or_else(|| Some(larger.to_owned()));
+        return nearest.or_else(|| Some(larger.to_owned())).map(change);
     }
     // A task on several workers needs more than a change for one of them.
     if common.gang.as_ref().is_some_and(|gang| gang.min > 1) {
@@ -128,15 +134,13 @@ pub(super) fn smallest<'a>(
     }
     // 2. A paused or draining worker that an operator can return to service.
     let is_paused = |o: &Option<Obstacle>| matches!(o, Some(Obstacle::Breaker(_)));
-    if state.version() >= WORKER_FAILURES_NEED_PROOF
-        && let Some((worker, _)) = found.iter().find(|(_, o)| is_paused(o))
-    {
-        return Some(format!("muster worker undrain {}", worker.spec.name));
+    if let Some((worker, _)) = found.iter().find(|(_, o)| is_paused(o)) {
+        return Some(change(format!("muster worker undrain {}", worker.spec.name)));
     }
     for (worker, _) in found.iter().filter(|(_, o)| *o == Some(Obstacle::Draining)) {
         let broken = broken_constraints(&worker.spec, common, &mut expressions);
         if fits_now(state, worker, resources) && broken.is_empty() {
-            return Some(format!("muster worker undrain {}", worker.spec.name));
+            return Some(change(format!("muster worker undrain {}", worker.spec.name)));
         }
     }
     // 3. A lost worker, if no other one fits. Lost spot workers rarely return.
@@ -147,7 +151,7 @@ pub(super) fn smallest<'a>(
         && let Some((worker, _)) =
             found.iter().find(|(w, o)| is_lost(w, o) && away::fits(w, common, &mut expressions))
     {
-        return Some(away::hint(state, worker));
+        return Some(change(away::hint(state, worker)));
     }
     // 4. A constraint that can be removed.
     for (worker, blocked) in &found {
@@ -158,10 +162,9 @@ pub(super) fn smallest<'a>(
             ..common.clone()
         };
         if obstacle(state, worker, &without, now, &mut expressions).is_none() {
-            return Some(match text.as_str() {
+            return Some(change(match text.as_str() {
                 SPOT => "start a worker with `--spot`, or write `spot: allow`".to_owned(),
                 ON_DEMAND => "start a worker without `--spot`, or write `spot: allow`".to_owned(),
-                GIVES_SECRETS => format!("upgrade worker {}", worker.spec.name),
                 ANY_RUNTIME => install("podman", worker),
                 text if text.starts_with(SHARES) => format!(
                     "mount the directory on worker {}, or list it in its `worker.shared`",
@@ -174,7 +177,7 @@ pub(super) fn smallest<'a>(
                         worker.spec.name
                     ),
                 },
-            });
+            }));
         }
     }
     // 5. A smaller request on a worker without another obstacle.
@@ -185,7 +188,7 @@ pub(super) fn smallest<'a>(
         found.iter().filter(move |(w, o)| ok(o) && paused(state, w, now).is_none()).map(|(w, _)| *w)
     };
     if let Some(less) = less(state, resources, able()) {
-        return Some(less);
+        return Some(change(less));
     }
     // 6. An attempt that has to end.
     let ends: Vec<End<'a>> = able().filter_map(|w| Some((single_end(state, w, resources)?, w))).collect();
@@ -194,10 +197,10 @@ pub(super) fn smallest<'a>(
         let at = attempt.at;
         let is_seen = state.job(at.job).is_some_and(sees);
         let task = if is_seen { name(state, at) } else { "a task of another namespace".to_owned() };
-        return Some(format!(
-            "{WAIT_FOR} {task} on {} to end: that frees enough resources",
-            worker.spec.name
-        ));
+        return Some(Suggestion {
+            text: format!("wait for {task} on {} to end: that frees enough resources", worker.spec.name),
+            is_wait: true,
+        });
     }
     // 7. A quarantined device that has to return to service.
     let quarantined = found.iter().filter(|(_, o)| *o == Some(Obstacle::Quarantined));
@@ -206,27 +209,30 @@ pub(super) fn smallest<'a>(
             state.is_quarantined(&d.uuid) && resources.gpus.as_ref().is_some_and(|g| is_accepted(g, d))
         };
         if let Some(device) = worker.spec.devices.iter().find(is_out) {
-            return Some(format!(
+            return Some(change(format!(
                 "repair {} on {}, then return it to service with `muster gpus return`",
                 device.uuid, worker.spec.name
-            ));
+            )));
         }
     }
     // 8. A disk that needs space.
     if let Some((worker, _)) = found.iter().find(|(_, o)| *o == Some(Obstacle::DiskFull)) {
-        return Some(format!("free space on the disk of worker {}", worker.spec.name));
+        return Some(change(format!("free space on the disk of worker {}", worker.spec.name)));
     }
     // 9. A shim that has to answer.
     if let Some((worker, _)) = found.iter().find(|(_, o)| *o == Some(Obstacle::ShimHangs)) {
         let name = &worker.spec.name;
-        return Some(format!(
+        return Some(change(format!(
             "if the shim of worker {name} does not recover, kill it; its tasks start again"
-        ));
+        )));
     }
     // 10. A driver that has to answer.
     let (worker, _) = found.iter().find(|(_, o)| *o == Some(Obstacle::Unknown))?;
     let device = worker.spec.devices.iter().find(|device| device.absent)?;
-    Some(format!("repair the GPU driver of {}: see `muster gpus show {}`", worker.spec.name, device.uuid))
+    Some(change(format!(
+        "repair the GPU driver of {}: see `muster gpus show {}`",
+        worker.spec.name, device.uuid
+    )))
 }
 
 /// The advice for a container that a worker cannot run.

@@ -3,15 +3,14 @@
 use super::{Accuracy, Estimate, Forecast, NoEstimate, RunTimes, Snapshot};
 use crate::{Policy, View, explain, plan};
 use muster_model::command::{Command, Report, ReportKind};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
-use muster_model::jobs::job_spec::{FOREVER, NO_END_VARIABLE};
 use muster_model::jobs::retry::mix;
 use muster_model::queues::queue::{ALL_QUEUES, QueueChange, QueueSetting};
 use muster_model::queues::queue_order::QueueOrder;
 use muster_model::reply::Reply;
 use muster_model::time::{Stamp, Tick};
-use muster_model::version::CURRENT;
 use muster_model::workers::worker::Incarnation;
 use muster_state::test_state::{TestJob, TestState, at, stored};
 use muster_state::{Applied, Job};
@@ -163,7 +162,7 @@ fn estimate_names_the_holder_whose_end_is_unknown() {
 fn estimate_is_missing_behind_a_task_without_an_end() {
     let test = TestState::with_worker(1);
     let mut spec = gpus(1).task(&[0]).bytes().decode().expect("a job");
-    spec.commons[0].env.insert(NO_END_VARIABLE.to_owned(), FOREVER.to_owned());
+    spec.commons[0].process.has_no_end = true;
     let job = Job::new(JobId(99), Arc::new(spec), String::new(), "ann".to_owned(), Stamp::default());
     let forecast = Forecast::of(&mut snapshot(&test).with_job(&job));
     let start = |no| forecast.estimate(&test.state, &job, TaskNo(no), None).map(|found| found.expected);

@@ -69,7 +69,8 @@ impl<'a> Progress<'a> {
                 match verdict(job.common(child).rule, needs, parents) {
                     Verdict::Wait => continue,
                     // The time of an answer or a rollout is unknown.
-                    Verdict::Run if job.common(child).needs_approval() || job.common(child).deploys() => {}
+                    Verdict::Run
+                        if job.common(child).approval.is_some() || job.common(child).deploy.is_some() => {}
                     Verdict::Run => ready.push(opened(job, child)),
                     Verdict::Skip => ended.push((child, TaskOutcome::Skipped)),
                 }

@@ -54,10 +54,10 @@ mod tests {
     use super::*;
     use crate::forecast::RunTimes;
     use muster_model::command::Command;
+    use muster_model::compat::version::CURRENT;
     use muster_model::queues::after_change;
     use muster_model::queues::queue::{Counted, QueueChange, QueueSetting};
     use muster_model::time::Tick;
-    use muster_model::version::CURRENT;
     use muster_state::test_state::{TestJob, TestState, at};
 
     const QUOTA: QueueSetting = QueueSetting::Nominal(Counted::Gpus, Some(1_000));

@@ -79,7 +79,7 @@ impl RunTimes {
         let common = spec.common(task);
         let own = self.tasks.get(&key(spec, &task.name)).map_or(0, |known| known.parts.len());
         let is_tested = own >= PARTS_MIN || self.parts.len() >= CLUSTER_PARTS_MANY;
-        common.longest_ms().filter(|_| !is_tested && !common.has_no_end())
+        common.longest_ms().filter(|_| !is_tested && !common.process.has_no_end)
     }
 
     /// A possible whole run time of an attempt that has run for `ran_ms`, ms. The random number `chance`
@@ -87,7 +87,7 @@ impl RunTimes {
     pub(super) fn draw(&self, spec: &JobSpec, no: TaskNo, ran_ms: u64, chance: u64) -> Option<u64> {
         let task = spec.task(no)?;
         let common = spec.common(task);
-        if common.has_no_end() {
+        if common.process.has_no_end {
             return None;
         }
         let known = self.tasks.get(&key(spec, &task.name));

@@ -15,7 +15,6 @@ use muster_model::jobs::placement::{Seat, Share};
 use muster_model::jobs::retry::mix;
 use muster_model::queues::PastUse;
 use muster_model::time::{Stamp, Tick};
-use muster_model::version::QUEUES;
 use muster_model::workers::lease::LEASE_MS;
 use muster_state::{Delta, LiveDelta};
 use std::collections::{BTreeMap, BTreeSet};
@@ -287,7 +286,7 @@ impl Scenario<'_> {
         };
         let Some(left_ms) = left_ms else {
             let holder =
-                Holder { job: at.job, task: at.task, has_no_end: common.has_no_end(), since: self.now };
+                Holder { job: at.job, task: at.task, has_no_end: common.process.has_no_end, since: self.now };
             self.outcome.unknown_of.entry(at.job).or_insert(holder);
             for seat in &attempt.seats {
                 self.outcome.unknown_on.entry((seat.worker, !seat.devices.is_empty())).or_insert(holder);
@@ -303,7 +302,7 @@ impl Scenario<'_> {
         let (view, now) = (&mut self.view, self.now);
         let Some(queue) = view.jobs.get(&job).map(|job| &job.spec.queue) else { return };
         let past = view.past_use.get(queue);
-        if view.version < QUEUES || past.is_some_and(|past| past.at == now) {
+        if past.is_some_and(|past| past.at == now) {
             return;
         }
         let past = match past {

@@ -2,12 +2,12 @@
 
 use crate::{Policy, Preemption, View, plan};
 use muster_model::command::{Command, Report, ReportKind, Request};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::JobId;
 use muster_model::jobs::attempt::{Attempt, Outcome};
 use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueSetting};
 use muster_model::reply::Reply;
 use muster_model::time::Tick;
-use muster_model::version::CURRENT;
 use muster_model::workers::worker::Incarnation;
 use muster_state::test_state::{TestJob, TestState, worker_spec};
 

@@ -2,13 +2,13 @@
 
 use crate::{Policy, View, plan};
 use muster_model::command::{Command, Report, ReportKind, Request};
+use muster_model::compat::version::CURRENT;
 use muster_model::event::Event;
 use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::queues::PastUse;
 use muster_model::queues::queue::{HALF_LIFE_MS, QueueChange, QueueSetting};
 use muster_model::time::Tick;
-use muster_model::version::CURRENT;
 use muster_model::workers::worker::Incarnation;
 use muster_state::test_state::{TestJob, TestState};
 use std::collections::BTreeSet;

@@ -253,9 +253,9 @@ pub struct Waiting<'a> {
 mod tests {
     use super::*;
     use muster_model::command::Command;
+    use muster_model::compat::version::CURRENT;
     use muster_model::ids::WorkerId;
     use muster_model::queues::queue::{QueueChange, QueueSetting};
-    use muster_model::version::CURRENT;
     use muster_state::test_state::{TestJob, TestState};
 
     #[test]

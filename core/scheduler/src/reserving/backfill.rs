@@ -19,7 +19,6 @@ use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::jobs::placement::Share;
 use muster_model::queues::{InUse, QueueTree};
 use muster_model::time::Tick;
-use muster_model::version::RESERVATIONS;
 use muster_model::workers::resources::Resources;
 use muster_model::workers::used_resources::Used;
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,7 +110,7 @@ impl View {
 /// The end of an attempt that began at this time. `None` for a task without an end.
 fn end_of(common: &TaskCommon, began: Tick) -> Option<End> {
     let end = common.longest_ms().map_or(End::Unknown, |ms| End::At(began.plus(ms)));
-    (!common.has_no_end()).then_some(end)
+    (!common.process.has_no_end).then_some(end)
 }
 
 pub(crate) fn ranks(common: &TaskCommon) -> u32 {
@@ -156,7 +155,7 @@ impl Cycle {
         let was_firm = self.release(view, board, asker.class).is_some();
         let is_first = self.searches.tried.insert(request);
         let before = self.reservations.of_tasks.iter().filter(|held| held.binds(asker)).count();
-        if view.version < RESERVATIONS || !(is_first || was_firm) || before >= HOLDERS_MAX {
+        if !(is_first || was_firm) || before >= HOLDERS_MAX {
             return;
         }
         let is_old =

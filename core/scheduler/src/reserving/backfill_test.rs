@@ -3,13 +3,13 @@
 use super::backfill::PATIENCE_MS;
 use crate::{Explanation, Plan, Policy, View, explain, plan};
 use muster_model::command::{Command, Placement, Report, ReportKind};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::retry::mix;
 use muster_model::queues::queue::{Counted, QueueChange, QueueSetting};
 use muster_model::reply::Reply;
 use muster_model::time::Tick;
-use muster_model::version::CURRENT;
 use muster_model::workers::worker::Incarnation;
 use muster_state::test_state::{TestJob, TestState, at, whole};
 use std::collections::BTreeMap;

@@ -4,6 +4,7 @@
 use super::reservations::{Asker, Need, TaskReservation};
 use crate::view::View;
 use crate::workers::ranking::Ask;
+use muster_format::Stored;
 use muster_model::ids::{IndexRef, WorkerId};
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::time::Tick;
@@ -14,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A [`TaskReservation`] without the parts that the state has.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct KeptReservation {
     pub(crate) at: IndexRef,
     borrows: bool,

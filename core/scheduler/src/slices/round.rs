@@ -131,7 +131,7 @@ impl View {
             let standing = standing(common, attempt.seats.len() as u64, worked_ms);
             // A replica has no slices, even if it commits checkpoints.
             let is_usable = self.workers.get(&attempt.first_worker()).is_some_and(Self::is_usable)
-                && job.spec.replica().is_none();
+                && job.spec.replica.is_none();
             let is_preempted =
                 self.asked.contains_key(token) || attempt.stop.is_some_and(StopReason::is_preemption);
             if !is_usable || !(is_preempted || tasks.slicing.may_end(attempt, common, &live.kept, now)) {

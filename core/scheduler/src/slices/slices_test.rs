@@ -2,15 +2,15 @@
 
 use crate::{Plan, Policy, Preemption, View, plan};
 use muster_model::command::Command;
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::Token;
 use muster_model::jobs::attempt::{EXIT_SAVED, Outcome, StopReason};
 use muster_model::jobs::job_change::{JobChange, JobUpdate};
 use muster_model::queues::queue::{Counted, QueueChange, QueueSetting};
-use muster_model::queues::queue_order::{QueueOrder, SPEEDS_VARIABLE};
+use muster_model::queues::queue_order::QueueOrder;
 use muster_model::queues::reservation::{NewReservation, ReservedTime};
 use muster_model::reply::Reply;
 use muster_model::time::Tick;
-use muster_model::version::CURRENT;
 use muster_model::workers::resources::{GpuAmount, GpuRequest};
 use muster_model::workers::worker::Incarnation;
 use muster_state::Applied;
@@ -396,8 +396,8 @@ fn slices_count_the_time_from_before_they_were_switched_on() {
 #[test]
 fn slices_exchange_models_for_the_task_that_gains_more() {
     let mut test = two_models();
-    let little = run(&mut test, &saving().variable(SPEEDS_VARIABLE, "H100=1100,T4=1000"), 1);
-    let much = run(&mut test, &saving().variable(SPEEDS_VARIABLE, "H100=4000,T4=1000"), 2);
+    let little = run(&mut test, &saving().speeds(&[("H100", 1100), ("T4", 1000)]), 1);
+    let much = run(&mut test, &saving().speeds(&[("H100", 4000), ("T4", 1000)]), 2);
     save(&mut test, much);
     test.tick = 60_000;
     assert_eq!(cycle(&mut test), (vec![], vec![]), "the task on the H100 has no checkpoint");
@@ -414,7 +414,7 @@ fn slices_exchange_models_for_the_task_that_gains_more() {
 fn slices_move_no_task_to_a_worker_that_is_reserved_for_others() {
     for (queue, moves) in [(None, false), (Some("lab"), false), (Some("default"), true)] {
         let mut test = two_models();
-        let slow = run(&mut test, &saving().variable(SPEEDS_VARIABLE, "H100=4000,T4=1000"), 2);
+        let slow = run(&mut test, &saving().speeds(&[("H100", 4000), ("T4", 1000)]), 2);
         save(&mut test, slow);
         let new = NewReservation {
             workers: BTreeSet::from(["w1".to_owned()]),
@@ -440,7 +440,7 @@ fn slices_use_the_model_that_an_update_asks_for() {
     };
     for is_rerun in [false, true] {
         let mut test = two_models();
-        let job = test.submit(&saving().variable(SPEEDS_VARIABLE, "H100=4000,T4=1000"));
+        let job = test.submit(&saving().speeds(&[("H100", 4000), ("T4", 1000)]));
         let mut view = view_of(&test);
         assert_eq!(workers(&mut view), [1]);
 

@@ -132,7 +132,12 @@ impl Apply<'_> {
                 self.once(request, &asked, |a| a.submit(request, spec, *parts, *forecast_micro_usd))
             }
             Command::SubmitHeld { request, spec, parts, forecast_micro_usd } => {
-                let asked = self.asked_on_hold(request, spec, *parts);
+                let asked = Command::SubmitHeld {
+                    request: request.clone(),
+                    spec: spec.clone(),
+                    parts: *parts,
+                    forecast_micro_usd: None,
+                };
                 self.once(request, &asked, |a| a.submit_held(request, spec, *parts, *forecast_micro_usd))
             }
             Command::Cancel { request, target } => self.once(request, command, |a| a.cancel(target)),
@@ -209,6 +214,10 @@ impl Apply<'_> {
             }
             Command::Cache(change) => self.change_cache(change),
             Command::CountOutage => self.count_outage(),
+            Command::RewriteRows { keys } => {
+                self.changes.rewritten.clone_from(keys);
+                Ok(Reply::Done)
+            }
             Command::Settle => self.look_at_budgets(),
             Command::SetVersion { version } => {
                 if *version > self.state.version() {
@@ -276,20 +285,6 @@ impl Apply<'_> {
         }
     }
 
-    /// The command that identifies a submission on hold. Without the hold, it is another request. In the
-    /// first cluster version, a member has written it as a submission and a hold.
-    fn asked_on_hold(&self, request: &Request, spec: &SpecBytes, parts: u32) -> Command {
-        let plain = asked(request, spec, parts);
-        let known = self.state.requests.get(&RequestKey::of(request));
-        if known.is_some_and(|row| row.digest == digest(&plain))
-            && self.state.answer_to(&request.of_hold()).is_some()
-        {
-            return plain;
-        }
-        let (request, spec) = (request.clone(), spec.clone());
-        Command::SubmitHeld { request, spec, parts, forecast_micro_usd: None }
-    }
-
     /// Sends a row to the leader's view again, although it did not change.
     fn show_again(&mut self, key: Key) {
         self.changes.keys.push(key);
@@ -307,7 +302,7 @@ impl Apply<'_> {
         let key = RequestKey::of(request);
         let digest = digest(command);
         if let Some(row) = self.state.requests.get(&key) {
-            return if row.digest == digest {
+            return if row.digest == digest || crate::compat::is_repeated(self.state, command, &row.digest) {
                 self.is_repeated = true;
                 Ok(row.reply.clone())
             } else {
@@ -336,5 +331,5 @@ impl State {
 
 /// The digest by which a repeated command is recognized.
 fn digest(command: &Command) -> [u8; 32] {
-    *blake3::hash(&postcard::to_extend(command, Vec::with_capacity(256)).unwrap_or_default()).as_bytes()
+    *blake3::hash(&muster_format::compat::hashed(command)).as_bytes()
 }

@@ -10,7 +10,6 @@ use muster_model::jobs::attempt::{STOP_SLACK_MS, TERM_TO_KILL_MS};
 use muster_model::queues::reservation::Reservation;
 use muster_model::reply::Reply;
 use muster_model::time::{Stamp, Tick, Wall};
-use muster_model::version::PROMISED_TIMES_ARE_KEPT;
 use muster_model::workers::worker::{Worker, WorkerState};
 
 /// Shorter differences between ticks and the wall clock are no outage, ms.
@@ -20,7 +19,7 @@ impl State {
     /// Whether `Command::CountOutage` could move a time.
     #[must_use]
     pub fn has_promised_times(&self) -> bool {
-        self.version() >= PROMISED_TIMES_ARE_KEPT
+        self.rules().promised_times_are_kept()
             && (!self.reservations.is_empty() || self.workers().any(|w| promised(w, self.tick()).is_some()))
     }
 }

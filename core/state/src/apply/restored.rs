@@ -8,7 +8,6 @@ use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::Attempt;
 use muster_model::reply::Reply;
 use muster_model::time::Wall;
-use muster_model::version::LEASE_LENGTHS;
 use muster_model::workers::worker::{Incarnation, WorkerState};
 
 /// Number of tokens to skip: more than any cluster grants between two backups. At 10,000 grants per
@@ -29,7 +28,7 @@ impl Apply<'_> {
         self.state.meta.edit().last_token = last.saturating_add(TOKENS_SKIPPED);
         let workers: Vec<(WorkerId, Incarnation)> =
             self.state.workers.values().map(|worker| (worker.id, worker.incarnation.clone())).collect();
-        let keeps_leases = self.state.version() >= LEASE_LENGTHS;
+        let keeps_leases = self.state.rules().lease_lengths();
         for (id, incarnation) in &workers {
             if keeps_leases {
                 self.leave_behind(*id);
@@ -76,6 +75,6 @@ impl State {
     /// skips that many tokens.
     #[must_use]
     pub fn is_from_backup(&self, token: Token) -> bool {
-        self.version() >= LEASE_LENGTHS && self.last_token().0.saturating_sub(token.0) >= TOKENS_SKIPPED
+        self.rules().lease_lengths() && self.last_token().0.saturating_sub(token.0) >= TOKENS_SKIPPED
     }
 }

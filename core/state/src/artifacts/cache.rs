@@ -8,9 +8,8 @@ use crate::store::State;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::cache::{CHUNK, CacheKey, CacheRow, CachedResult, Found, LastKey, RESULTS_MAX};
 use muster_model::artifacts::cache_key::{Digest, Shared};
-use muster_model::artifacts::contract::CONTRACTS_VARIABLE;
-use muster_model::artifacts::reuse::FILES_VARIABLE;
 use muster_model::change_tracking::Table;
+use muster_model::compat::settings::contracts_text;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::job::IndexState;
 use muster_model::row_key::Key;
@@ -135,16 +134,17 @@ impl State {
         let task = &spec.tasks[no.0 as usize];
         let version = |id| self.secrets().get(&id).map(|secret| (secret.version, secret.changed));
         let versions: Vec<_> = self.secrets_of(&spec.queue, common).map(version).collect();
-        let uses: Vec<(&str, u8)> = common.secrets().map(|(name, how)| (name, how as u8)).collect();
+        let uses: Vec<(&str, u8)> =
+            common.process.secrets.iter().map(|(name, how)| (name.as_str(), *how as u8)).collect();
         Shared {
             owner: Digest::of(&(self.access().namespace_of(&spec.queue), &task.name)),
-            code: match common.env.get(FILES_VARIABLE) {
-                Some(files) => Digest::of(files),
+            code: match common.reuse.files {
+                Some(files) => Digest::of(&files.to_string()),
                 None => Digest::of(&spec.workdir),
             },
             inputs: inputs_digest(job, no),
-            outputs: Digest::of(&(task.outputs(), common.env.get(CONTRACTS_VARIABLE))),
-            secrets: Digest::of(&(uses, common.secrets_namespace(), versions)),
+            outputs: Digest::of(&(task.outputs(), common.process.contracts.as_ref().map(contracts_text))),
+            secrets: Digest::of(&(uses, common.process.secrets_namespace.as_deref(), versions)),
             hardware: Digest::of(&(&common.resources.gpus, &common.constraints, &common.gang)),
         }
     }

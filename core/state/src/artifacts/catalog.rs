@@ -7,7 +7,6 @@ use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::catalog::{CatalogKey, CatalogRow, Collection, CollectionId, Version};
 use muster_model::change_tracking::Table;
 use muster_model::ids::JobId;
-use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::row_key::Key;
 use muster_model::values::nearest::nearest;
 use std::collections::{BTreeMap, BTreeSet};
@@ -163,7 +162,7 @@ impl State {
     pub fn version_readers(&self) -> Readers {
         let mut readers = Readers::new();
         for job in self.jobs().filter(|job| job.open > 0 || job.live > 0) {
-            for artifacts in job.spec.commons.iter().filter_map(TaskCommon::artifacts) {
+            for artifacts in job.spec.commons.iter().filter_map(|common| common.artifacts.as_deref()) {
                 for (name, number) in artifacts.inputs.iter().filter_map(|input| input.version()) {
                     let id = CollectionId { namespace: artifacts.namespace.clone(), name };
                     readers.entry((id, number)).or_default().insert(job.id);

@@ -102,8 +102,7 @@ impl Sources {
     fn graph(&self, root: Option<JobId>) -> Graph {
         let mut graph = Graph::default();
         let mut wanted: BTreeSet<JobId> = root.into_iter().collect();
-        for (id, spec) in self.jobs.iter().filter(|(_, spec)| spec.uses_catalog() && spec.replica().is_none())
-        {
+        for (id, spec) in self.jobs.iter().filter(|(_, spec)| spec.uses_catalog() && spec.replica.is_none()) {
             wanted.insert(*id);
             for task in &spec.tasks {
                 for input in spec.common(task).pinned_inputs() {

@@ -10,12 +10,12 @@ use muster_model::automation::definition::{
 };
 use muster_model::automation::run_facts::RunFacts;
 use muster_model::command::Command;
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::JobId;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::reply::{Rejection, Reply};
 use muster_model::time::{Tick, Wall};
-use muster_model::version::CURRENT;
 
 const STALE: Reply = Reply::Rejected(Rejection::Definition(DefinitionFault::Stale));
 
@@ -190,7 +190,7 @@ fn trigger_chain_is_bounded() {
     let mut test = Test::with("a", on(&[after("x", None)]));
     for (job, depth) in [(1, CHAIN_MAX - 1), (2, CHAIN_MAX)] {
         let mut spec = TestJob::new().named("x").task(&[]).bytes().decode().expect("a job");
-        RunFacts { depth, ..RunFacts::default() }.write(&mut spec);
+        spec.run = Some(Box::new(RunFacts { depth, ..RunFacts::default() }));
         let (request, spec) = (test.0.request(), SpecBytes::encode(&spec));
         test.0.apply(Command::Submit { request, spec, parts: 0, forecast_micro_usd: None });
         test.end(job, 0);
@@ -279,7 +279,7 @@ fn backfill_knows_a_run_by_the_date_that_its_job_had() {
     let (hour, time) = (3_600_000, "1970-01-02T00:00:00+01:00");
     test.due(0, 23 * hour);
     let mut spec = TestJob::new().named("a").task(&[]).bytes().decode().expect("a job");
-    RunFacts::parse(time).expect("a time").write(&mut spec);
+    spec.run = Some(Box::new(RunFacts::parse(time).expect("a time")));
     let number = test.0.state.definitions().ready(&id("a")).next().expect("a run");
     let (user, spec) = ("ann".to_owned(), SpecBytes::encode(&spec).0);
     test.step(FiringStep::Submit { id: id("a"), number, user, spec, forecast_micro_usd: None });

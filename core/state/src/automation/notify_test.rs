@@ -9,13 +9,13 @@ use muster_model::automation::notify::{
 };
 use muster_model::automation::open_lineage::LineageSinks;
 use muster_model::command::Command;
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::job::TaskOutcome;
 use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::reply::Reply;
 use muster_model::time::{Stamp, Tick, Wall};
-use muster_model::version::CURRENT;
 
 fn cluster() -> TestState {
     let mut test = TestState::with_worker(0);
@@ -203,7 +203,7 @@ fn subscribe_eva(test: &mut TestState) {
 fn ask(test: &mut TestState, own: &[Subscription]) -> Vec<String> {
     let text = b"tasks: {a: {approve: {by: operator}}}";
     let mut spec = load(text, Format::Yaml, "x.yaml", &[] as &[&str]).expect("a job").1.spec;
-    spec.set_subscriptions(own);
+    spec.subscriptions = own.to_vec();
     let (request, spec) = (test.request(), SpecBytes::encode(&spec));
     test.apply(Command::Submit { request, spec, parts: 0, forecast_micro_usd: None });
     deliver(test)

@@ -3,6 +3,7 @@
 
 use crate::test_state::{TestJob, TestState, at, stored, worker_spec};
 use muster_model::command::{Command, Placement, Report, ReportKind};
+use muster_model::compat::version::CURRENT;
 use muster_model::cost::accounting::{Amount, Class};
 use muster_model::cost::month::Month;
 use muster_model::ids::{JobId, Token, WorkerId};
@@ -11,7 +12,6 @@ use muster_model::jobs::job::IndexState;
 use muster_model::jobs::placement::{Seat, Share};
 use muster_model::reply::Reply;
 use muster_model::time::{Stamp, Tick, Wall};
-use muster_model::version::CURRENT;
 use muster_model::workers::fleet::{Fleet, PoolSpec};
 use muster_model::workers::resources::GpuAmount;
 use muster_model::workers::worker::{Incarnation, WorkerSpec};

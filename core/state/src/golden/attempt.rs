@@ -6,6 +6,8 @@ use crate::History;
 use muster_golden::variants;
 use muster_model::ids::{JobId, Token};
 use muster_model::jobs::attempt::{Attempt, AttemptState, Cause, Outcome, RankState, StopReason};
+use muster_model::jobs::cause_kind::BadOutput;
+use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::workers::device_event::Fault;
 use muster_model::workers::lease::LEASE_MS;
 
@@ -53,8 +55,8 @@ pub fn causes() -> Vec<(&'static str, Cause)> {
         Cause::Timeout,
         Cause::Evicted(StopReason::Drain),
         Cause::Lost,
-        Cause::Launch("no such image".to_owned()),
-        Cause::Contract("model".to_owned()),
+        Cause::Launch(Unstarted::of_message("no such image")),
+        Cause::Contract(BadOutput::of_message("model")),
         Cause::Cancelled,
         Cause::Device(Fault::Xid(79)),
         Cause::Saved,
@@ -92,8 +94,8 @@ pub fn outcomes() -> Vec<(&'static str, Outcome)> {
         Outcome::Exit(4),
         Outcome::Signal(15),
         Outcome::Oom,
-        Outcome::Launch("no such program".to_owned()),
-        Outcome::ContractOutput("report".to_owned()),
+        Outcome::Launch(Unstarted::of_message("no such program")),
+        Outcome::ContractOutput(BadOutput::of_message("report")),
         Outcome::Fenced,
         Outcome::Evicted,
         Outcome::BadCheckpoint { step: 71, reason: "gone".to_owned() },

@@ -9,6 +9,7 @@ use muster_golden::variants;
 use muster_model::command::{Batch, Command, EmptyClaim, Placement, Report, ReportKind, Request, Target};
 use muster_model::ids::{JobId, MemberId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::{Outcome, StopReason};
+use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::jobs::job_change::{JobChange, JobUpdate};
 use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::time::Tick;
@@ -65,7 +66,7 @@ fn of_jobs() -> Vec<Command> {
             job: JobId(1_024),
             task: TaskNo(1_025),
             run: true,
-            reason: "lr is 0".to_owned(),
+            reason: Unstarted::of_message("lr is 0"),
         },
         Command::ApplyPlan { placements: vec![Placement { at: index_ref(), seats: seats(), port: 20_002 }] },
         Command::Stop { tokens: vec![Token(1_026)], reason: StopReason::Hold },
@@ -84,7 +85,8 @@ fn of_jobs() -> Vec<Command> {
         },
         Command::IdleAttempts { tokens: vec![Token(1_031)], action: IdleAction::Kill, after_ms: 1_032 },
         Command::Settle,
-        Command::SetVersion { version: muster_model::version::ClusterVersion(1_033) },
+        Command::RewriteRows { keys: vec![muster_model::row_key::Key::Meta] },
+        Command::SetVersion { version: muster_model::compat::version::ClusterVersion(1_033) },
         Command::SubmitHeld {
             request: request(),
             spec: SpecBytes(vec![7, 8, 9]),
@@ -182,6 +184,7 @@ fn job_changes() -> Vec<(&'static str, JobChange)> {
 fn commands() -> Vec<(&'static str, Command)> {
     variants!(
         Command {
+            RewriteRows,
             SubmitPart,
             Submit,
             Cancel,

@@ -42,6 +42,7 @@ fn launch_order() -> LaunchOrder {
             hosts: vec![GangHost { address: "10.0.0.1".to_owned(), slots: 1_111 }],
             port: 20_003,
         }),
+        ..LaunchOrder::default()
     }
 }
 

@@ -21,6 +21,7 @@ pub fn meta() -> Meta {
 
 pub fn job_row() -> JobRow {
     JobRow {
+        notes: Vec::new(),
         request: "ada/r1".to_owned(),
         user: "ada".to_owned(),
         submitted: stamp(711),

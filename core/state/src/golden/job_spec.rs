@@ -54,13 +54,14 @@ pub fn job_spec() -> JobSpec {
         workdir: Some(blob(4)),
         params: BTreeMap::from([("lr".to_owned(), JsonText("0.5".into()))]),
         compat_slurm: true,
-        replica: None,
+
         budget: Some(budget()),
         commons: vec![TaskCommon::default(), task_common()],
         tasks: vec![
             task("prepare", exec, Vec::new(), 0, None),
             task("fit", shell, vec![need], 1, Some(extra)),
         ],
+        ..JobSpec::default()
     }
 }
 

@@ -7,6 +7,7 @@ use crate::rows::EventsRow;
 use muster_golden::variants;
 use muster_model::access::identity::IdentityRow;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
+use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::jobs::job_change::JobNote;
 use muster_model::jobs::spec_bytes::SpecBytes;
 use muster_model::time::{Tick, Wall};
@@ -34,7 +35,7 @@ fn failures() -> Vec<(&'static str, Failure)> {
             command: 909,
             at,
             works_elsewhere: true,
-            cause: "signal 7".to_owned(),
+            cause: Unstarted::of_message("signal 7"),
         },
         Failure::Explained { tick: Tick(913), other: 914, cause: "exit code 1".to_owned() },
     ];
@@ -67,7 +68,7 @@ fn rows() -> Vec<(&'static str, Row)> {
         Row::Tab(Box::new(ledger::tab())),
         Row::Spent(Box::new(ledger::job_books())),
         Row::Budget(Box::new(budget::row())),
-        Row::Version(muster_model::version::ClusterVersion(828)),
+        Row::Version(muster_model::compat::version::ClusterVersion(828)),
         Row::Leased(Box::new(attempt::attempt()), 829),
         Row::FleetLeases(Box::new(pool::fleet()), pool::leases()),
         Row::RemovedWorker(RemovedWorker { at: stamp(829), by: "ann".to_owned() }),

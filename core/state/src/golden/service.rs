@@ -98,6 +98,7 @@ fn rows() -> [ServiceRow; 3] {
         has_served: true,
         failures: 3_155,
         last_failure: Some((stamp(3_156), text("oom"))),
+        failed_replica: None,
         start_ms: Some(3_158),
     };
     [ServiceRow::Head(head), ServiceRow::Revision(Box::new(revision)), replica_row()]
@@ -162,6 +163,6 @@ fn service_encoding_is_stable() {
     golden.variants("fault", &variants!(ServiceFault { Unknown, Stale, Refused }, all));
     golden.value("replica_of", &ReplicaOf { service: id(), revision: 3_175, listening: spec().listening });
     // Tasks store it as JSON, so the names of its fields must stay too.
-    golden.bytes("variable", spec().write().as_bytes());
+    golden.bytes("variable", &serde_json::to_vec(&spec()).expect("JSON"));
     golden.finish();
 }

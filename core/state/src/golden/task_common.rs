@@ -49,6 +49,7 @@ pub fn task_common() -> TaskCommon {
             prefer: vec!["zone".to_owned()],
         })),
         deadline: Some(Box::new(Deadline { within_ms: 533, work_ms: 534 })),
+        ..TaskCommon::default()
     }
 }
 

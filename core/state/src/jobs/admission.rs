@@ -23,9 +23,9 @@ impl State {
 mod tests {
     use crate::test_state::{TestJob, TestState};
     use muster_model::command::Command;
+    use muster_model::compat::version::CURRENT;
     use muster_model::queues::queue::{QueueChange, QueueFault, QueueSetting};
     use muster_model::reply::{Rejection, Reply};
-    use muster_model::version::CURRENT;
 
     #[test]
     fn admission_has_the_rules_of_the_queues() {

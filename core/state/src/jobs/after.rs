@@ -94,7 +94,7 @@ pub(crate) enum Standing {
 /// The tasks of a job that wait for its conditions: those without parents.
 pub(crate) fn gated(job: &Job) -> impl Iterator<Item = TaskNo> {
     let tasks = (0..).map(TaskNo).zip(job.tasks().iter().zip(&job.spec.tasks));
-    let tasks = tasks.take(if job.spec.has_after() { usize::MAX } else { 0 });
+    let tasks = tasks.take(if !job.spec.after.is_empty() { usize::MAX } else { 0 });
     tasks.filter(|(_, (run, task))| run.phase == Phase::Waiting && task.needs.is_empty()).map(|(no, _)| no)
 }
 
@@ -119,7 +119,7 @@ impl State {
     /// Evaluates all conditions. `wakes` gets everything that can change the result.
     pub(crate) fn standing(&self, job: &Job, wakes: &mut Vec<Wake>) -> Standing {
         let mut result = Standing::Holds;
-        for group in job.spec.after() {
+        for group in &job.spec.after {
             let is_alone = group.len() == 1;
             let all: Vec<Standing> =
                 group.iter().map(|one| self.condition(job, *one, is_alone, wakes)).collect();

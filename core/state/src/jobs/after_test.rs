@@ -3,7 +3,7 @@
 use crate::test_state::{TestJob, TestState, at, whole};
 use muster_model::command::Command;
 use muster_model::ids::JobId;
-use muster_model::jobs::after::{AFTER_VARIABLE, AfterWhen, Condition};
+use muster_model::jobs::after::{AfterWhen, Condition};
 use muster_model::jobs::attempt::{Cause, Outcome};
 use muster_model::jobs::job::IndexState;
 use muster_model::time::Tick;
@@ -13,7 +13,7 @@ fn on(job: u64, when: AfterWhen) -> Condition {
 }
 
 fn submit(test: &mut TestState, job: TestJob, groups: &[&[Condition]]) -> u64 {
-    test.submit(&job.job_variable(AFTER_VARIABLE, &serde_json::to_string(groups).unwrap()))
+    test.submit(&job.after(groups.iter().map(|group| group.to_vec()).collect()))
 }
 
 fn one() -> TestJob {
@@ -92,7 +92,7 @@ fn after_can_wait_for_indices() {
 fn batch_job_ends_with_its_script_on_the_first_worker() {
     let mut test = TestState::with_worker(0);
     test.register("w2", 0, "a", &[]);
-    let index = at(test.submit(&one().workers(2, 2).batch("{}")), 0, 0);
+    let index = at(test.submit(&one().workers(2, 2).batch(false)), 0, 0);
     let token = test.gang(index, &[1, 2]).expect("placed");
     assert_eq!(test.end_rank(1, token, 0, index, Outcome::Exit(0)), None);
     assert_eq!(test.end_rank(2, token, 1, index, Outcome::Signal(15)), Some(Cause::Exit(0)));
@@ -101,10 +101,9 @@ fn batch_job_ends_with_its_script_on_the_first_worker() {
 
 #[test]
 fn batch_job_without_requeue_fails_at_an_eviction() {
-    for (settings, expected) in [("{}", IndexState::Pending), (r#"{"no_requeue":true}"#, IndexState::Failed)]
-    {
+    for (no_requeue, expected) in [(false, IndexState::Pending), (true, IndexState::Failed)] {
         let mut test = TestState::with_worker(0);
-        let index = at(test.submit(&one().batch(settings)), 0, 0);
+        let index = at(test.submit(&one().batch(no_requeue)), 0, 0);
         let token = test.place(index, &[]).expect("placed");
         test.start(1, token, index);
         test.end(token, index, Outcome::Evicted);

@@ -10,7 +10,6 @@ use crate::store::State;
 use muster_model::cost::budget::Scope;
 use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::row_key::Key;
-use muster_model::version::FINISHED_JOBS_ARCHIVED;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -37,7 +36,7 @@ impl State {
             }
         }
         let surplus = self.finished.len().saturating_sub(IN_MEMORY_MAX).min(ARCHIVED_AT_ONCE);
-        if surplus == 0 || self.version() < FINISHED_JOBS_ARCHIVED {
+        if surplus == 0 || !self.rules().finished_jobs_archived() {
             return;
         }
         for _ in 0..surplus {

@@ -4,11 +4,11 @@ use super::archive::{IN_MEMORY_MAX, unarchive};
 use crate::rows::Changes;
 use crate::test_state::{TestJob, TestState, whole};
 use muster_model::command::{Command, Target};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::job::{IndexState, JobState};
 use muster_model::time::Tick;
-use muster_model::version::CURRENT;
 
 const HOUR: u64 = 3_600_000;
 

@@ -2,6 +2,7 @@
 
 use crate::jobs::job::Job;
 use crate::rows::Row;
+use muster_format::Stored;
 use muster_model::ids::JobId;
 use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::job::JobState;
@@ -14,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub type Archive = Vec<(Key, Row)>;
 
 /// An archived job in memory.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct ArchivedJob {
     pub name: String,
     pub queue: String,

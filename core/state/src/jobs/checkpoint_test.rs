@@ -5,6 +5,7 @@ use crate::test_state::{TestJob, TestState, at, stored, whole};
 use muster_model::command::Command;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{Cause, Outcome, StopReason};
+use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::jobs::checkpoint::{Saved, Verdict};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::saving::known;
@@ -197,7 +198,7 @@ fn checkpoint_that_is_unusable_is_removed() {
     let (mut test, token) = one();
     test.save(1, token, 0, AT, stored(10, 1));
     test.save(1, token, 0, AT, stored(20, 2));
-    test.end(token, AT, Outcome::Launch("no cgroup".to_owned()));
+    test.end(token, AT, Outcome::Launch(Unstarted::of_message("no cgroup")));
     let bad = |step| Outcome::BadCheckpoint { step, reason: "w.bin is gone".to_owned() };
     let begin = |test: &mut TestState| {
         test.tick += 60_000;
@@ -207,7 +208,7 @@ fn checkpoint_that_is_unusable_is_removed() {
     // A report about another step than the one resumed from is ignored.
     let other = begin(&mut test);
     let cause = test.end(other, AT, bad(10)).expect("ended");
-    assert_eq!(cause, Cause::Launch("checkpoint of step 10: w.bin is gone".to_owned()));
+    assert_eq!(cause, Cause::Launch(Unstarted::of_message("checkpoint of step 10: w.bin is gone")));
     assert_eq!(test.kept(AT), [10, 20]);
 
     for (step, left, then) in [

@@ -3,11 +3,11 @@
 
 use crate::test_state::{TestJob, TestState, at};
 use muster_model::command::{Command, Placement, Report, ReportKind, Target};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, Token, WorkerId};
 use muster_model::jobs::attempt::{AttemptState, Cause, Outcome, RankState, StopReason};
 use muster_model::jobs::job::IndexState::{Cancelled, Failed, Live, Pending, Succeeded};
 use muster_model::jobs::placement::{Seat, Share};
-use muster_model::version::CURRENT;
 use muster_model::workers::resources::GpuAmount;
 use muster_model::workers::worker::{Incarnation, WorkerState};
 

@@ -4,13 +4,13 @@ use crate::Applied;
 use crate::test_state::{TestJob, TestState, at, whole};
 use muster_model::access::grants::AccessChange;
 use muster_model::command::{Command, Target};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::attempt::{Cause, Outcome, StopReason};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_change::{JobChange, JobUpdate, requests_text};
 use muster_model::queues::queue::{QueueChange, QueueSetting};
 use muster_model::reply::Reply;
-use muster_model::version::CURRENT;
 use muster_model::workers::resources::{GpuAmount, GpuRequest};
 
 fn cluster(gpus: usize) -> TestState {
@@ -141,7 +141,7 @@ fn signal_is_ordered_once_and_not_by_a_new_leader() {
 /// The time limit of the first task of job 1, and whether it has no end.
 fn limit(test: &TestState) -> (Option<u64>, bool) {
     let common = test.state.job(JobId(1)).expect("the job").common(TaskNo(0));
-    (common.timeout_ms, common.has_no_end())
+    (common.timeout_ms, common.process.has_no_end)
 }
 
 fn time(timeout_ms: Option<u64>) -> JobUpdate {

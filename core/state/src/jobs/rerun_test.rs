@@ -2,12 +2,12 @@
 
 use crate::test_state::{TestJob, TestState, at, stored, whole};
 use muster_model::command::{Command, Report, ReportKind, Target};
+use muster_model::compat::version::{CURRENT, ClusterVersion, FIRST};
 use muster_model::ids::{JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{Cause, Outcome, StopReason};
 use muster_model::jobs::job::IndexState::{Cancelled, Failed, Live, Pending, Skipped, Succeeded};
 use muster_model::jobs::job_spec::TriggerRule;
 use muster_model::reply::{Rejection, Reply};
-use muster_model::version::{CURRENT, ClusterVersion, FIRST};
 
 /// A sweep of two indices, a summary of it and a report of the summary. The second index of the sweep
 /// fails, and the summary runs nevertheless.

@@ -2,13 +2,13 @@
 
 use crate::test_state::{TestJob, TestState, at, whole};
 use muster_model::command::{Command, Placement, Request};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, WorkerId};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::job_change::{JobChange, JobUpdate};
 use muster_model::jobs::placement::Seat;
 use muster_model::queues::queue::{ALL_QUEUES, Counted, QueueChange, QueueFault, QueueSetting};
 use muster_model::reply::{Rejection, Reply};
-use muster_model::version::CURRENT;
 use std::collections::BTreeSet;
 
 fn cluster(gpus: usize) -> TestState {

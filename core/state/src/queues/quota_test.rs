@@ -2,13 +2,13 @@
 
 use crate::test_state::{TestJob, TestState, at, whole};
 use muster_model::command::{Command, Placement};
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::job_change::{JobChange, JobUpdate};
 use muster_model::jobs::placement::Seat;
 use muster_model::queues::queue::{Counted, QueueChange, QueueSetting};
 use muster_model::reply::Reply;
-use muster_model::version::CURRENT;
 
 /// The first queue is above the others.
 const QUEUES: [&str; 3] = ["lab", "a", "b"];

@@ -4,6 +4,7 @@ pub(crate) mod routing;
 
 use crate::rows::Row;
 use crate::store::State;
+use muster_format::Format;
 use muster_model::change_tracking::Table;
 use muster_model::ids::{IndexRef, JobId, TaskNo};
 use muster_model::jobs::attempt::Attempt;
@@ -61,7 +62,7 @@ impl State {
     /// The rollout that a task waits for.
     #[must_use]
     pub fn rollout_of(&self, job: JobId, no: TaskNo) -> Option<(&ServiceId, &Rollout)> {
-        self.job(job).filter(|job| job.common(no).deploys())?;
+        self.job(job).filter(|job| job.common(no).deploy.is_some())?;
         let mut all = self.services().filter_map(|(id, service)| Some((id, service.rollout.as_ref()?)));
         all.find(|(_, rollout)| rollout.waiting == Some((job, no)))
     }
@@ -90,7 +91,7 @@ impl State {
     /// The replica with this job. `None` if the job has ended, or is no replica.
     #[must_use]
     pub fn replica(&self, job: JobId) -> Option<&Replica> {
-        let of = self.job(job)?.spec.replica()?;
+        let of = self.job(job)?.spec.replica.as_deref()?;
         self.services.replicas.get(&(of.service.clone(), job))
     }
 
@@ -112,14 +113,14 @@ impl State {
 }
 
 impl Services {
-    pub(crate) fn row(&self, key: &ServiceKey) -> Option<Row> {
+    pub(crate) fn row(&self, key: &ServiceKey, format: Format) -> Option<Row> {
         let row = match key.clone() {
             ServiceKey::Head(id) => ServiceRow::Head(self.heads.get(&id)?.clone()),
             ServiceKey::Revision(id, n) => {
                 ServiceRow::Revision(Box::new(self.revisions.get(&(id, n))?.clone()))
             }
             ServiceKey::Template(id, n) => {
-                return Some(Row::Spec(SpecBytes::encode(self.templates.get(&(id, n))?)));
+                return Some(Row::Spec(SpecBytes::encode_as(self.templates.get(&(id, n))?, format)));
             }
             ServiceKey::Replica(id, job) => ServiceRow::Replica(self.replicas.get(&(id, job))?.clone()),
         };

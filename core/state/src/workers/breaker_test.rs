@@ -4,12 +4,14 @@
 
 use crate::test_state::{TestJob, TestState, at};
 use muster_model::command::{Command, Report, ReportKind};
+use muster_model::compat::version::{CURRENT, ClusterVersion, FIRST};
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::BadOutput;
+use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::jobs::job::IndexState;
 use muster_model::reply::Reply;
 use muster_model::time::Tick;
-use muster_model::version::{CURRENT, ClusterVersion, FIRST};
 use muster_model::workers::breaker::{BreakerKey, FAST_MS, Gate, OPEN_FIRST_MS, TASKS_MAX};
 
 const NAMES: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
@@ -79,8 +81,8 @@ fn breaker_stays_closed_for_the_failures_of_a_user() {
         Outcome::Exit(1),
         Outcome::Signal(11),
         Outcome::Oom,
-        Outcome::ContractOutput("out".to_owned()),
-        Outcome::Launch("program \"pyhton\" not found".to_owned()),
+        Outcome::ContractOutput(BadOutput::of_message("out")),
+        Outcome::Launch(Unstarted::of_message("program \"pyhton\" not found")),
     ];
     let mut test = cluster(CURRENT, 2);
     for (name, outcome) in NAMES.iter().zip(outcomes.iter().cycle()) {
@@ -174,7 +176,7 @@ fn breaker_of_a_command_opens_for_failed_launches_with_attempts_left() {
     let job = array(&mut test, "typo", 6);
     for index in 0..6 {
         assert_eq!(command_gate(&test), Gate::Closed, "{index}");
-        let outcome = Outcome::Launch("program \"pyhton\" not found".to_owned());
+        let outcome = Outcome::Launch(Unstarted::of_message("program \"pyhton\" not found"));
         try_index(&mut test, u64::from(index) % 3 + 1, job, index, outcome);
     }
     assert_eq!(command_gate(&test), Gate::Open(Tick(test.tick + OPEN_FIRST_MS)));
@@ -209,7 +211,7 @@ fn breaker_stays_closed_for_the_image_or_mount_of_one_job() {
             if index == 7 {
                 try_index(&mut test, 2, job, index, Outcome::Exit(0));
             } else {
-                try_index(&mut test, 1, job, index, Outcome::Launch(reason.to_owned()));
+                try_index(&mut test, 1, job, index, Outcome::Launch(Unstarted::of_message(reason)));
             }
         }
         assert_eq!(gate(&test, 1), Gate::Closed, "{reason}");
@@ -222,7 +224,7 @@ fn breaker_opens_for_a_broken_engine_but_not_for_many_missing_images() {
         let mut test = cluster(CURRENT, 2);
         for name in &NAMES[..=TASKS_MAX] {
             let job = array(&mut test, name, 2);
-            try_index(&mut test, 1, job, 0, Outcome::Launch(reason.to_owned()));
+            try_index(&mut test, 1, job, 0, Outcome::Launch(Unstarted::of_message(reason)));
             try_index(&mut test, 2, job, 1, Outcome::Exit(0));
         }
         assert_eq!(gate(&test, 1) != Gate::Closed, opens, "{reason}");
@@ -237,7 +239,7 @@ fn missing_image_fails_an_index_only_if_its_task_runs_nowhere() {
     test.start(2, token, at(job, 0, 1));
     let refuse = |test: &mut TestState| {
         test.tick += 60_000;
-        try_index(test, 1, job, 0, Outcome::Launch(NO_IMAGE.to_owned()));
+        try_index(test, 1, job, 0, Outcome::Launch(Unstarted::of_message(NO_IMAGE)));
         test.index_state(at(job, 0, 0))
     };
     for _ in 0..5 {
@@ -292,7 +294,7 @@ fn breaker_opens_at_once_for_faults_of_the_machine() {
     let mut test = cluster(CURRENT, 2);
     for name in &NAMES[..3] {
         let full = "fork: No space left on device (os error 28)";
-        run(&mut test, 1, name, Outcome::Launch(full.to_owned()));
+        run(&mut test, 1, name, Outcome::Launch(Unstarted::of_message(full)));
     }
     assert!(matches!(gate(&test, 1), Gate::Open(_)));
 }
@@ -361,7 +363,7 @@ fn breaker_stays_closed_while_the_worker_runs_others_that_started_with_the_failu
 fn breaker_opens_for_a_full_disk_under_a_single_array() {
     let mut test = cluster(CURRENT, 2);
     let job = array(&mut test, "array", 10);
-    let full = || Outcome::Launch("fork: No space left on device (os error 28)".to_owned());
+    let full = || Outcome::Launch(Unstarted::of_message("fork: No space left on device (os error 28)"));
     for index in 0..8 {
         try_index(&mut test, 1, job, index, full());
     }

@@ -3,10 +3,10 @@
 
 use crate::test_state::{TestJob, TestState, stored, whole};
 use muster_model::command::Command;
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{EXIT_SAVED, Outcome, StopReason};
 use muster_model::jobs::job::IndexState;
-use muster_model::version::CURRENT;
 
 const AT: IndexRef = IndexRef { job: JobId(1), task: TaskNo(0), index: 0 };
 const SECOND: u64 = 1_000;

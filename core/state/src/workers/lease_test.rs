@@ -2,11 +2,11 @@
 
 use crate::test_state::{TestJob, TestState, at, worker_spec};
 use muster_model::command::Command;
+use muster_model::compat::version::{CURRENT, ClusterVersion, FIRST};
 use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::{Cause, Outcome};
 use muster_model::jobs::job::IndexState;
 use muster_model::reply::{Rejection, Reply};
-use muster_model::version::{CURRENT, ClusterVersion, FIRST};
 use muster_model::workers::worker::{Incarnation, WorkerState};
 
 /// A running attempt with this lease on worker 1, which is then lost.

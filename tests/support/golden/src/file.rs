@@ -1,6 +1,7 @@
 //! [`Golden`]: one file of golden bytes, and the samples that are compared with it.
 
 use crate::hex;
+use muster_format::{Decode, Encode, Reader, Writer};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
@@ -49,23 +50,43 @@ impl Golden {
         Self { path, released, names: BTreeSet::new(), missing: Vec::new(), faults: Vec::new() }
     }
 
-    /// Checks a value that is written as plain postcard.
-    pub fn value<T: Serialize + DeserializeOwned>(&mut self, name: &str, sample: &T) {
+    /// Checks a value in both formats. The line of the tagged one ends with `@3`.
+    pub fn value<T: Serialize + DeserializeOwned + Encode + Decode>(&mut self, name: &str, sample: &T) {
+        let tagged = Codec::<T> {
+            encode: |value| Writer::append(Vec::new(), value),
+            decode: |bytes| Reader::whole(bytes).map_err(|error| error.to_string()),
+        };
+        self.coded(&format!("{name}@3"), sample, &tagged);
+        // An added variant has no positional form.
+        if let Ok(bytes) = postcard::to_stdvec(sample) {
+            self.positional(name, sample);
+            let read = (tagged.decode)(&(tagged.encode)(sample));
+            assert_eq!(read.map(|read| encode(&read)), Ok(bytes), "{name} changes in the tagged format");
+        }
+    }
+
+    /// Checks each sample of an enum in both formats; `named` is the result of [`variants!`](crate::variants).
+    pub fn variants<T: Serialize + DeserializeOwned + Encode + Decode>(
+        &mut self,
+        kind: &str,
+        named: &[(&str, T)],
+    ) {
+        lines(kind, named).for_each(|(name, sample)| self.value(&name, sample));
+    }
+
+    /// Checks a value that is only written as plain postcard.
+    pub fn positional<T: Serialize + DeserializeOwned>(&mut self, name: &str, sample: &T) {
         self.coded(name, sample, &Codec { encode, decode });
     }
 
-    /// Checks each sample of an enum; `named` is the result of [`variants!`](crate::variants).
-    pub fn variants<T: Serialize + DeserializeOwned>(&mut self, kind: &str, named: &[(&str, T)]) {
+    /// The same for each sample of an enum.
+    pub fn positional_variants<T: Serialize + DeserializeOwned>(&mut self, kind: &str, named: &[(&str, T)]) {
         self.coded_variants(kind, named, &Codec { encode, decode });
     }
 
     /// Checks each sample of an enum that has an encoding of its own.
     pub fn coded_variants<T>(&mut self, kind: &str, named: &[(&str, T)], codec: &Codec<T>) {
-        for (position, (variant, sample)) in named.iter().enumerate() {
-            let number = 1 + named[..position].iter().filter(|(before, _)| before == variant).count();
-            let suffix = if number > 1 { format!(".{number}") } else { String::new() };
-            self.coded(&format!("{kind}.{variant}{suffix}"), sample, codec);
-        }
+        lines(kind, named).for_each(|(name, sample)| self.coded(&name, sample, codec));
     }
 
     /// Checks a value with its own encoding: today's bytes must equal the released ones, and the released
@@ -152,8 +173,7 @@ impl Golden {
 
     fn fault(&mut self, name: &str, what: &str) {
         self.faults.push(format!(
-            "{name}: {what}\n  Released data would be misread or refused. Restore the layout, and add the new field or variant in a new \
-             version of the format, with a migration from this one."
+            "{name}: {what}\n  Released data would be misread or refused. Restore the layout, and add the new field or variant at the end."
         ));
     }
 
@@ -169,6 +189,15 @@ impl Golden {
         let written = std::fs::create_dir_all(folder).and_then(|()| std::fs::write(&self.path, text));
         written.unwrap_or_else(|error| panic!("cannot write {}: {error}", self.path.display()));
     }
+}
+
+/// The samples with the names of their lines.
+fn lines<'a, T>(kind: &str, named: &'a [(&str, T)]) -> impl Iterator<Item = (String, &'a T)> {
+    named.iter().enumerate().map(move |(position, (variant, sample))| {
+        let number = 1 + named[..position].iter().filter(|(before, _)| before == variant).count();
+        let suffix = if number > 1 { format!(".{number}") } else { String::new() };
+        (format!("{kind}.{variant}{suffix}"), sample)
+    })
 }
 
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {

@@ -5,11 +5,12 @@
 /// test.
 #[macro_export]
 macro_rules! variants {
-    ($kind:ident { $($variant:ident),+ $(,)? }, $samples:expr) => {{
+    ($kind:ident { $($variant:ident),+ $(,)? } $(but $unsent:ident)?, $samples:expr) => {{
         let mut named: Vec<(&'static str, $kind)> = Vec::new();
         for sample in $samples {
             let name = match &sample {
                 $($kind::$variant { .. } => stringify!($variant),)+
+                $($kind::$unsent { .. } => unreachable!("it is never encoded"),)?
             };
             named.push((name, sample));
         }

@@ -6,6 +6,8 @@ use crate::container::program::Record;
 use crate::run::prepare::Preparer;
 use crate::shim::client::{AttemptDirs, Exit, ExitStatus};
 use muster_model::jobs::attempt::{EXIT_SAVED, Outcome};
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::cause_kind::Unstarted;
 use std::io::{Read, Seek, SeekFrom};
 
 /// The part of the log of an engine that is searched for the reason of its failure.
@@ -28,7 +30,9 @@ pub(super) fn recorded(preparer: &Preparer, exit: Exit) -> (Exit, Option<Outcome
         if let Some(containers) = &preparer.containers {
             containers.images.forget();
         }
-        let reason = record.failure.unwrap_or_else(|| failure(&dirs, exit.status));
+        let (kind, program) = record.kind.unwrap_or((CauseKind::Launch, None));
+        let own = record.failure.map(|detail| Unstarted { program, ..kind.because(detail) });
+        let reason = own.unwrap_or_else(|| CauseKind::Engine.because(failure(&dirs, exit.status)));
         return (exit, Some(Outcome::Launch(reason)));
     }
     (merged(exit, &record), None)

@@ -4,26 +4,30 @@ use super::unstarted;
 use crate::contract::Verdict;
 use crate::run::attempt::Local;
 use crate::shim::client::AttemptDirs;
-use muster_model::artifacts::contract::{violation_cause, violation_of};
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::BadOutput;
+use muster_model::jobs::cause_kind::CauseKind;
 
 /// The outcome after the checks. A violation gets a line in the log of the task.
 pub(super) fn outcome(local: &mut Local, dirs: &AttemptDirs, ended: Outcome) -> Outcome {
     let first = local.kept.outputs.first().filter(|_| ended == Outcome::Exit(0));
     match first.and_then(|(name, _)| Verdict::of(&dirs.root, name)) {
         None | Some(Verdict::Holds) => ended,
-        Some(Verdict::Missing(output)) => Outcome::ContractOutput(output),
+        Some(Verdict::Missing(output)) => Outcome::ContractOutput(BadOutput::Missing { output }),
         Some(Verdict::Unstarted(failure)) => {
-            Outcome::Launch(unstarted::reason(&failure, dirs).chars().take(1_000).collect())
+            let detail: String = unstarted::reason(&failure, dirs).chars().take(1_000).collect();
+            // The task can write the verdict, so it is no evidence against the machine.
+            let why = unstarted::cause(&failure, detail);
+            Outcome::Launch(if why.is_by_machine() { CauseKind::Launch.because(why.detail) } else { why })
         }
         Some(Verdict::Violated { output, violation }) => {
             local.remark = Some(format!("muster: output {output} violates its contract: {violation}"));
-            Outcome::ContractOutput(violation_cause(&output, &violation))
+            Outcome::ContractOutput(BadOutput::Violated { output, violation })
         }
     }
 }
 
 /// Whether the outputs of an attempt with this outcome are stored as rejected.
 pub(super) fn is_violation(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::ContractOutput(cause) if violation_of(cause).is_some())
+    matches!(outcome, Outcome::ContractOutput(BadOutput::Violated { .. }))
 }

@@ -1,6 +1,7 @@
 //! Journal actions of the shell: reads the journal at startup, and writes the records of a turn.
 
 use super::ActionRunner;
+use crate::compat::{read_record, write_record};
 use crate::journal::Record;
 use crate::replica::was_ready;
 use crate::run::attempt::{Kept, KeptMore, Local, Phase, Result3, read_kept};
@@ -20,7 +21,7 @@ impl ActionRunner {
                 self.shim.kill(entry.token);
                 continue;
             };
-            let result = entry.result.as_ref().and_then(|bytes| postcard::from_bytes::<Result3>(bytes).ok());
+            let result = entry.result.as_ref().and_then(|bytes| read_record::<Result3>(bytes).ok());
             let phase = if result.is_some() { Phase::Over } else { Phase::Launched };
             journaled.push(kept.journaled(entry.token, result));
             let preparer = &self.preparer;
@@ -114,19 +115,14 @@ impl ActionRunner {
             self.devices.granted(&alone.collect::<Vec<_>>());
             let replica = order.and_then(|order| self.choose_port(order));
             let kept = (Kept::new(journaled, order, held), KeptMore { replica, ..KeptMore::new(order) });
-            records.push(Record::Started { token, attempt: encode(&kept) });
+            records.push(Record::Started { token, attempt: write_record(self.format, &kept) });
             let phase = if order.is_some() { Phase::Launched } else { Phase::Over };
             let preparer = &self.preparer;
             let local = Local::new(kept, token, phase, &preparer.dirs, preparer.log_cap, &preparer.savers);
             self.attempts.insert(token, local);
         }
         if let Some(result) = &journaled.result {
-            records.push(Record::Finished { token, result: encode(result) });
+            records.push(Record::Finished { token, result: write_record(self.format, result) });
         }
     }
-}
-
-/// Encodes plain data into memory, which cannot fail.
-fn encode(value: &impl serde::Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).unwrap_or_default()
 }

@@ -34,13 +34,14 @@ use muster_agent::{Action, Input, StartOrder};
 use muster_blobs::Store;
 use muster_devices::Devices;
 use muster_failpoint::{Point, pass};
+use muster_format::Format;
 use muster_host::clock::boot_ms;
 use muster_isolation::disk;
 use muster_model::command::Report;
 use muster_model::ids::Token;
 use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::Saved;
-use muster_model::workers::health::DISK_FULL;
 use muster_proto::convert::pack;
 use muster_proto::worker::worker_message::Kind as Up;
 use muster_proto::worker::{DeviceEvents, Heartbeat, NoticeMessage};
@@ -130,6 +131,8 @@ pub struct ActionRunner {
     uploads: Arc<Semaphore>,
     prepare_permits: Arc<Semaphore>,
     term: u64,
+    /// The format of the cluster. A worker that goes back to its version can read the journal.
+    pub format: Format,
     uploading: bool,
     stopping: bool,
     /// When to measure the disk space of attempts again. `None` while it is being measured.
@@ -177,6 +180,7 @@ impl ActionRunner {
             prepare_permits: Arc::new(Semaphore::new(PREPARING_MAX)),
             term,
             uploading: false,
+            format: Format::Positional,
             stopping: false,
             measure_disk_at: Some(Instant::now()),
         }
@@ -247,7 +251,7 @@ impl ActionRunner {
                 }
                 Action::DeviceEvents(events) => {
                     if let Some(outbox) = outbox {
-                        outbox.send(Up::DeviceEvents(DeviceEvents { events: pack(&events) }));
+                        outbox.send(Up::DeviceEvents(DeviceEvents { events: pack(self.format, &events) }));
                     }
                 }
                 Action::Probe { uuids } => turn.inputs.extend(self.look_again(&uuids)),
@@ -258,7 +262,7 @@ impl ActionRunner {
                 }
                 Action::Notice(notice) => {
                     if let Some(outbox) = outbox {
-                        outbox.send(Up::Notice(NoticeMessage { notice: pack(&notice) }));
+                        outbox.send(Up::Notice(NoticeMessage { notice: pack(self.format, &notice) }));
                     }
                 }
                 Action::Verdict { token, step, verdict } => {
@@ -280,9 +284,11 @@ impl ActionRunner {
     fn launch(&mut self, mut order: Box<StartOrder>, deadline: u64, turn: &mut Turn) {
         let token = order.token.0;
         if self.stopping {
-            turn.inputs.extend(self.ended(token, Outcome::Launch("the worker is stopping".into())));
+            turn.inputs.extend(
+                self.ended(token, Outcome::Launch(CauseKind::Launch.because("the worker is stopping"))),
+            );
         } else if let Err(reason) = self.give_port(&mut order) {
-            turn.inputs.extend(self.ended(token, Outcome::Launch(reason)));
+            turn.inputs.extend(self.ended(token, Outcome::Launch(CauseKind::Launch.because(reason))));
         } else if is_quick(&order) {
             match self.preparer.prepare_quick(&order) {
                 Ok(launch) => {
@@ -373,8 +379,8 @@ impl ActionRunner {
     pub fn launch_failed(&mut self, token: u64, reason: &LaunchFailure) -> Option<Input> {
         self.waiting.unstarted.remove(&token);
         let dirs = self.preparer.dirs.of(token);
-        let reason = isolated::reason(reason, &dirs).unwrap_or_else(|| unstarted::reason(reason, &dirs));
-        self.ended(token, Outcome::Launch(reason))
+        let text = isolated::reason(reason, &dirs).unwrap_or_else(|| unstarted::reason(reason, &dirs));
+        self.ended(token, unstarted::cause(reason, text).into())
     }
 
     /// Handles the exit of an attempt, whose processes have ended. Its outputs and logs are stored
@@ -540,7 +546,11 @@ impl ActionRunner {
     fn unwritten(&self) -> Outcome {
         let reason = "the worker cannot write its journal";
         let is_full = !self.preparer.dirs.has_space();
-        Outcome::Launch(if is_full { format!("{DISK_FULL}: {reason}") } else { reason.to_owned() })
+        Outcome::Launch(if is_full {
+            super::prepare::disk_full(reason)
+        } else {
+            CauseKind::Machine.because(reason)
+        })
     }
 
     /// Stops all tasks because the worker ends.

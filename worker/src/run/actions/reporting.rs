@@ -8,7 +8,6 @@ use super::ActionRunner;
 use crate::session::Outbox;
 use muster_failpoint::{Point, pass};
 use muster_model::command::{Report, ReportKind};
-use muster_proto::convert::reports_message;
 use muster_proto::worker::worker_message::Kind as Up;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -73,7 +72,7 @@ impl ActionRunner {
         if reports.iter().any(|report| matches!(report.kind, ReportKind::Ended { .. })) {
             pass(Point::ResultJournaled);
         }
-        outbox.send(Up::Reports(reports_message(reports)));
+        outbox.send(Up::Reports(muster_proto::worker::Reports::new(self.format, &reports)));
         pass(Point::ResultSent);
     }
 }

@@ -6,13 +6,12 @@ use crate::run::attempt::Phase;
 use muster_agent::{Input, StartOrder};
 use muster_model::ids::Token;
 use muster_model::services::service::{Health, Listening};
-use muster_model::workers::terms::listening;
 use tokio_util::task::AbortOnDropHandle;
 
 impl ActionRunner {
     /// How the replica of an order listens, and its port: 0 if none is free. `None` for other attempts.
     pub(super) fn choose_port(&self, order: &StartOrder) -> Option<(Listening, u16)> {
-        let listening = listening(order)?;
+        let listening = order.launch.listening.clone()?;
         let taken: Vec<u16> =
             self.attempts.values().filter_map(|local| Some(local.more.replica.as_ref()?.1)).collect();
         let port = listening.port.or_else(|| self.ports.free(order.token.0, &taken));

@@ -1,6 +1,9 @@
 //! Why an attempt could not be started, in the words for its user.
 
+use crate::compat::shim_errno;
 use crate::shim::client::{AttemptDirs, LaunchFailure};
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::cause_kind::Unstarted;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -8,6 +11,25 @@ use std::path::Path;
 /// The part of a script that the kernel searches for the name of the interpreter
 /// (`BINPRM_BUF_SIZE`).
 const FIRST_LINE_MAX: u64 = 256;
+
+/// The cause for this failure, with its text.
+pub fn cause(failure: &LaunchFailure, detail: String) -> Unstarted {
+    // A text with more than the name of the program has its own advice.
+    let named = |program: &str| (detail == failure.to_string()).then(|| program.into());
+    let (kind, program, errno) = match failure {
+        LaunchFailure::NotFound { program } => (CauseKind::Program, named(program), None),
+        LaunchFailure::NotExecutable { program } if named(program).is_some() => {
+            (CauseKind::NotExecutable, named(program), None)
+        }
+        LaunchFailure::NoShim { .. } => (CauseKind::NoShim, None, None),
+        LaunchFailure::Cgroup { error } => (CauseKind::Machine, None, shim_errno(error)),
+        LaunchFailure::System { error, .. } | LaunchFailure::Directory { error, .. } => {
+            (CauseKind::Launch, None, shim_errno(error))
+        }
+        _ => (CauseKind::Launch, None, None),
+    };
+    Unstarted { kind, detail, errno, program }
+}
 
 /// The text for this failure. The kernel takes a carriage return as a part of the interpreter's name,
 /// so the interpreter of a script with Windows line endings seems to be missing.

@@ -7,7 +7,7 @@ use crate::shim::client::{Exit, ExitStatus};
 use muster_agent::Input;
 use muster_host::clock::{boot_ms, wall_ms};
 use muster_model::jobs::attempt::Outcome;
-use muster_model::workers::health::AGENT_RESTARTED;
+use muster_model::jobs::cause_kind::CauseKind;
 
 impl ActionRunner {
     /// A shim does not answer, or does so again. `single`: its only attempt, if it has only one.
@@ -52,7 +52,12 @@ impl ActionRunner {
         }
         let has_run = local.started.is_some() || !local.logs.is_empty() || self.preparer.dirs.is_lost(token);
         if !has_run && (!may_have_run || self.preparer.dirs.is_preparing(token)) {
-            return self.ended(token, Outcome::Launch(format!("{AGENT_RESTARTED} before the start")));
+            return self.ended(
+                token,
+                CauseKind::AgentRestarted
+                    .because("the agent of the worker restarted before the start")
+                    .into(),
+            );
         }
         // The next agent finds a shim that never had the attempt.
         self.preparer.dirs.mark_lost(token);

@@ -12,7 +12,6 @@ use super::launch::AttemptDirs;
 use crate::secrets::DIR_VARIABLE;
 use crate::shim::protocol::Token;
 use muster_host::environ::Environ;
-use muster_model::jobs::job_spec::CPUS_VARIABLE;
 use muster_srun::{OWN_STARTUP, SlurmEnv};
 
 /// Variables that are always passed on from the worker.
@@ -75,6 +74,8 @@ pub struct TaskEnv {
     pub slurm: Option<SlurmEnv>,
     /// Granted CPU cores in thousandths. 0 if the task asked for none.
     pub cpu_millis: u32,
+    /// Whether the user has written that number.
+    pub has_stated_cpus: bool,
     /// Memory limit in bytes. 0 without a limit.
     pub memory_bytes: u64,
     /// The user's variables.
@@ -249,7 +250,10 @@ fn resources(task: &TaskEnv, env: &mut Environment) {
     // for each GPU, and each process starts this many threads.
     // Slurm does not set it, so a batch job has only the value of its submitter.
     let is_batch = task.slurm.as_ref().is_some_and(|slurm| slurm.is_batch);
-    if !is_batch && asks_for_cpus(task.cpu_millis, &task.user) && env.0.get("OMP_NUM_THREADS").is_none() {
+    if !is_batch
+        && asks_for_cpus(task.cpu_millis, task.has_stated_cpus)
+        && env.0.get("OMP_NUM_THREADS").is_none()
+    {
         env.set("OMP_NUM_THREADS", (cpus / task.gpus.len().max(1) as u64).max(1));
     }
 }
@@ -257,8 +261,8 @@ fn resources(task: &TaskEnv, env: &mut Environment) {
 /// Whether the user has stated the number of CPUs. A task without that can use all of them: one CPU
 /// is only what the scheduler reserves for it.
 #[must_use]
-pub fn asks_for_cpus(cpu_millis: u32, user: &[(String, String)]) -> bool {
-    cpu_millis > 0 && (cpu_millis != CPU_DEFAULT || user.iter().any(|(name, _)| name == CPUS_VARIABLE))
+pub fn asks_for_cpus(cpu_millis: u32, is_stated: bool) -> bool {
+    cpu_millis > 0 && (cpu_millis != CPU_DEFAULT || is_stated)
 }
 
 fn places(task: &TaskEnv, env: &mut Environment) {
@@ -520,7 +524,9 @@ mod tests {
         assert_eq!(limits(1500, 0, &[]), ["2", "2", "1073741824"]);
         assert_eq!(limits(32_000, 8, &[]), ["32", "4", "1073741824"]);
         assert_eq!(limits(1000, 2, &[]), ["1", "", "1073741824"], "the default, not a request");
-        assert_eq!(limits(1000, 0, &[(CPUS_VARIABLE, "1")]), ["1", "1", "1073741824"]);
+        let stated =
+            build(&TaskEnv { cpu_millis: 1000, has_stated_cpus: true, ..task() }, &HostEnv::default());
+        assert_eq!(get(&stated, "OMP_NUM_THREADS").unwrap_or_default(), "1");
         assert_eq!(limits(0, 0, &[]), ["", "", "1073741824"]);
         assert_eq!(limits(2000, 4, &[]), ["2", "1", "1073741824"]);
         assert_eq!(limits(4000, 0, &[("OMP_NUM_THREADS", "1")]), ["4", "1", "1073741824"]);

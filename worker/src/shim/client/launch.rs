@@ -420,7 +420,8 @@ fn is_single_command(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_model::access::secret::{SECRETS_VARIABLE, SecretValue};
+    use muster_model::access::secret::SecretUse;
+    use muster_model::access::secret::SecretValue;
 
     #[test]
     fn attempt_directories_are_reused_only_if_untouched() {
@@ -480,7 +481,7 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         let all = Dirs::open(top.path()).unwrap();
         let root = all.prepare(1).unwrap().root;
-        let env = [(SECRETS_VARIABLE.to_owned(), "KEY".to_owned())];
+        let env = [("KEY".to_owned(), SecretUse::File)].into();
         let values = vec![("KEY".to_owned(), SecretValue::new(b"canary".to_vec()))];
         let files = secrets::give(&env, values, &root, None).unwrap().dir.unwrap();
         assert!(files.join("KEY").exists());

@@ -24,7 +24,6 @@ use super::scope;
 use crate::shim::protocol::{Event, Frames, NEWEST, OLDEST, Request, Token, write_frame};
 use crate::shim::{READY, socket};
 use muster_isolation::cgroup::Probed;
-use muster_model::workers::health::NO_SHIM;
 
 /// First and last delay between attempts to get a shim back. The delay is short because the shim is
 /// local. It grows so that retries do not burden a machine that is short of processes.
@@ -333,7 +332,7 @@ fn refuse_launches(
     while let Ok(request) = requests.try_recv() {
         match request.launched() {
             Some(token) => {
-                let reason = LaunchFailure::System { step: NO_SHIM.into(), error: error.to_string() };
+                let reason = LaunchFailure::NoShim { error: error.to_string() };
                 let _ = events.send(ShimEvent::LaunchFailed { token, reason });
             }
             None => known.asked(&request),

@@ -18,7 +18,8 @@ use muster_host::clock::{boot_ms, wall_ms};
 use muster_isolation::Sandbox;
 use muster_isolation::cgroup::Group;
 use muster_model::jobs::attempt::EXIT_SAVED;
-use muster_model::jobs::job_spec::{EXIT_ZERO_DONE, EXIT_ZERO_VARIABLE};
+use muster_model::jobs::process::EXIT_ZERO_VARIABLE;
+use muster_model::jobs::process::ExitZero;
 use rustix::fs::OFlags;
 use rustix::pipe::{PipeFlags, pipe_with};
 
@@ -182,7 +183,7 @@ impl Server {
             receivers: Vec::new(),
             left: 0,
             out_of_memory: false,
-            zero_is_done: launch.env.get(EXIT_ZERO_VARIABLE) == Some(EXIT_ZERO_DONE),
+            zero_is_done: launch.env.get(EXIT_ZERO_VARIABLE) == Some(ExitZero::Done.name()),
             is_cut: false,
             is_contained: contained.is_some(),
             is_stopped_idle: false,

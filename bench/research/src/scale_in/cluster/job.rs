@@ -44,8 +44,8 @@ pub fn job(machines: u32, grace_ms: u64) -> JobSpec {
         workdir: None,
         params: BTreeMap::new(),
         compat_slurm: false,
-        replica: None,
         commons: TASKS.iter().map(common).collect(),
         tasks: (0..).zip(&TASKS).map(task).collect(),
+        ..JobSpec::default()
     }
 }

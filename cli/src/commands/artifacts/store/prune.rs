@@ -43,11 +43,7 @@ impl Args {
             output::talk(if doc.dry_run { "would be deleted:" } else { "deleted:" });
             output::data(&kinds(&doc.kinds))?;
         }
-        if let Some(reason) = doc.blobs_kept {
-            output::talk(&format!(
-                "warning: job directories and artifacts were kept, because {reason}; upgrade or remove it first"
-            ));
-        }
+
         Ok(DONE)
     }
 }

@@ -120,7 +120,7 @@ mod tests {
         let (_, mut checked) = load(file, Format::Yaml, "x.yaml", &[] as &[&str]).expect("a job");
         let (state, task) = (State::new(), &mut checked.spec.commons[0]);
         let of_queue: Vec<SecretId> = state.secrets_of("default", task).collect();
-        task.set_secrets_namespace("vision");
+        task.process.secrets_namespace = Some("vision".into());
         let of_submission: Vec<SecretId> = state.secrets_of("default", task).collect();
         let id = |namespace: &str| SecretId { namespace: namespace.to_owned(), name: "KEY".to_owned() };
         assert_eq!([of_queue, of_submission], [vec![id("default")], vec![id("vision")]]);

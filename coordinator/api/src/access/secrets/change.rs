@@ -13,11 +13,9 @@ use muster_model::command::{Command, Request};
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::reply::Rejection;
 use muster_model::values::nearest::nearest;
-use muster_model::version::SECRETS;
 use muster_node::audit;
 use muster_node::error::ApiError;
 use muster_node::forward::PAUSE;
-use muster_node::membership::versions;
 use muster_security::access::{Forbidden, call};
 use muster_security::sealing::{Sealer, digest};
 use muster_state::State;
@@ -73,7 +71,6 @@ impl Service {
         }
         self.await_authority().await;
         // During an upgrade, the version is the reason for a missing CA. A new cluster has both now.
-        versions::require(&self.forward, SECRETS).await?;
         let digest = digest(&self.gate.secret(), &request, &value);
         let mut tries = 1;
         loop {
@@ -208,10 +205,9 @@ impl Service {
     /// # Errors
     /// [`ApiError::NoSecret`], a member or worker of an earlier version, or there is no leader.
     pub(crate) async fn check_secrets(&self, spec: &JobSpec) -> Result<(), ApiError> {
-        if spec.commons.iter().all(|common| common.secrets().next().is_none()) {
+        if spec.commons.iter().all(|common| common.process.secrets.is_empty()) {
             return Ok(());
         }
-        versions::require(&self.forward, SECRETS).await?;
         let check = |state: &State| self.secrets.check(state, spec);
         if self.forward.read(check).is_ok() {
             return Ok(());

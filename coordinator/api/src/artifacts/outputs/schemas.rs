@@ -3,29 +3,29 @@
 use crate::service::Service;
 use muster_contract::{FILE_BYTES, Schema};
 use muster_job_file::{SpecCode, SpecError};
-use muster_model::artifacts::contract::{CONTRACTS_VARIABLE, SchemaSource, contracts_of};
+use muster_model::artifacts::contract::SchemaSource;
+use muster_model::artifacts::contract::TaskContracts;
 use muster_model::artifacts::tree::{EntryKind, Tree};
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::sort::Order;
-use muster_model::version::CONTRACTS;
 use muster_node::error::ApiError;
-use muster_node::membership::versions;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Service {
     /// Rejects a job with a schema that is none.
     ///
     /// # Errors
-    /// Also if the cluster is too old for contracts, or the store cannot be read.
+    /// Also if the store cannot be read.
     pub(crate) async fn check_contracts(&self, spec: &JobSpec) -> Result<(), ApiError> {
-        if spec.commons.iter().all(|common| !common.env.contains_key(CONTRACTS_VARIABLE)) {
+        if spec.commons.iter().all(|common| common.process.contracts.is_none()) {
             return Ok(());
         }
-        versions::require(&self.forward, CONTRACTS).await?;
         let (mut commons, mut sources, mut schemas) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
         for task in spec.tasks.iter().filter(|task| commons.insert(task.common)) {
-            let Some(files) = spec.common(task).code_tree().or(spec.workdir) else { continue };
-            for (name, contract) in contracts_of(spec.common(task)) {
+            let Some(files) = spec.common(task).reuse.tree.or(spec.workdir) else { continue };
+            for (name, contract) in
+                spec.common(task).process.contracts.iter().flat_map(TaskContracts::by_output)
+            {
                 let new = contract.schema.filter(|source| sources.insert((files, format!("{source:?}"))));
                 let field = format!("tasks.{}.outputs.{name}.schema", task.name);
                 schemas.extend(new.map(|source| (files, field, source)));

@@ -18,9 +18,7 @@ use muster_model::automation::run_facts::RunFacts;
 use muster_model::command::{Command, Request};
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::time::Wall;
-use muster_model::version::DEFINITIONS;
 use muster_node::error::ApiError;
-use muster_node::membership::versions::require;
 use muster_storage::util::clock::wall_ms;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -105,7 +103,6 @@ impl Service {
         let Storable { file, json, spec, backfill } =
             checked.map_err(|error| ApiError::Stopped(error.to_string()))??;
         self.forward.catch_up().await?;
-        require(&self.forward, DEFINITIONS).await?;
         let queue = file.queue.as_deref().unwrap_or("default");
         self.forward.read(|state| check_queue(state, queue))?;
         self.check_created(queue)?;
@@ -120,7 +117,7 @@ impl Service {
             let faults = [
                 self.check_secrets(spec).await.err(),
                 self.refuse_impossible(spec).err(),
-                spec.subscriptions().iter_mut().try_for_each(|one| self.admit_subscription(one)).err(),
+                spec.subscriptions.clone().iter_mut().try_for_each(|one| self.admit_subscription(one)).err(),
             ];
             warnings.extend(faults.iter().flatten().map(super::firings::reason));
         }
@@ -292,7 +289,7 @@ impl Service {
             let times = calendar.with_days(&times);
             Ok::<_, ApiError>((calendar, times))
         });
-        let (calendar, times) = dates.await.map_err(|error| ApiError::Stopped(error.to_string()))??;
+        let (calendar, times) = dates.await??;
         let dates: Vec<BackfillDateDoc> = self.forward.read(|state| {
             let plan = times.iter().zip(state.definitions().backfill_plan(&id, &times, reprocess));
             plan.map(|(date, (runs, earlier))| {

@@ -185,8 +185,8 @@ mod tests {
     use super::*;
     use muster_metrics::Format;
     use muster_model::command::{Command, Request};
+    use muster_model::compat::version::CURRENT;
     use muster_model::time::Stamp;
-    use muster_model::version::CURRENT;
     use muster_model::workers::worker::{Incarnation, WorkerSpec};
     use muster_state::Entry;
 

@@ -153,7 +153,7 @@ impl Service {
         let (history, job, task, position) = (self.history.clone(), scope.job, scope.task, scope.position);
         let ended = tokio::task::spawn_blocking(move || history.all(job, task, position));
         let now = wall_ms();
-        for ended in ended.await.map_err(|error| ApiError::Stopped(error.to_string()))?? {
+        for ended in ended.await?? {
             if scope.holds(ended.at, ended.number) {
                 let ones = scope.ended(&ended, now).into_iter();
                 all.extend(ones.map(|one| ((one.at, one.number, one.rank), one)));

@@ -195,7 +195,7 @@ impl PagedLog {
             })?;
             Ok::<_, std::io::Error>(ones)
         });
-        let ended = ended.await.map_err(|error| ApiError::Stopped(error.to_string()))??;
+        let ended = ended.await??;
         // An attempt that ended after the look counts as live once more.
         let all = ended.into_iter().map(|one| (one, true)).chain(live);
         let mut ranks: BTreeMap<Key, Rank> = BTreeMap::new();

@@ -71,7 +71,7 @@ impl Service {
         let ended = tokio::task::spawn_blocking(move || {
             history.all(one.at.job, Some(one.at.task), Some(one.at.index))
         });
-        let ended = ended.await.map_err(|error| ApiError::Stopped(error.to_string()))??;
+        let ended = ended.await??;
         Ok(ended.into_iter().find(|ended| ended.token == one.token).map(|ended| ended.cause))
     }
 }

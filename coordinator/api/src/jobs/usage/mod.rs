@@ -193,7 +193,7 @@ impl Service {
             })?;
             Ok::<_, std::io::Error>(ended)
         });
-        let ended = ended.await.map_err(|error| ApiError::Stopped(error.to_string()))??;
+        let ended = ended.await??;
         all.extend(ended.into_iter().map(|ran| ((ran.at, ran.number), ran)));
         Ok(all.into_values().collect())
     }

@@ -340,7 +340,7 @@ async fn list_jobs(
     let mut doc = service.list_jobs(&filter).await?;
     let more = page::cut(&mut doc.jobs, limit, None::<fn(&_) -> bool>).unwrap_or_default();
     let last = doc.jobs.last().filter(|_| more).map(|job| job.id);
-    // Members of 0.1.0 do not know `after`, and the next request may reach one.
+
     Ok(page::linked(Doc(doc), &uri, last.map(|last| ("before", last))))
 }
 

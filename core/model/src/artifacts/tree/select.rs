@@ -38,8 +38,9 @@ impl Tree {
         let mut hasher = blake3::Hasher::new();
         for entry in &self.entries {
             let is_program = matches!(entry.kind, EntryKind::File { .. }) && entry.mode & 0o100 != 0;
-            let value = (&entry.path, is_program, &entry.kind, entry.target());
-            hasher.update(&postcard::to_extend(&value, Vec::new()).unwrap_or_default());
+            let target = entry.target();
+            let value = (&entry.path, is_program, &entry.kind, target.as_deref());
+            hasher.update(&muster_format::compat::hashed(&value));
         }
         BlobId(*hasher.finalize().as_bytes())
     }

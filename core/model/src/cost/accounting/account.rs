@@ -3,6 +3,7 @@
 
 use super::amount::Amounts;
 use crate::cost::month::Month;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -18,7 +19,7 @@ pub const LABELS_MAX: usize = 256;
 pub const OTHER: &str = "other";
 
 /// Key of an account.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, Stored)]
 pub struct AccountKey {
     pub month: Month,
     /// Pool of the worker.
@@ -30,7 +31,7 @@ pub struct AccountKey {
     pub labels: BTreeMap<String, String>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Account {
     pub key: AccountKey,
     pub amounts: Amounts,

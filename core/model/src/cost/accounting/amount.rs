@@ -8,6 +8,7 @@
 //! The whole fleet at 100 USD per hour costs 9e27 attoUSD a year; a `u128` holds 3e38.
 
 use super::class::Class;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::ops::{AddAssign, SubAssign};
 
@@ -17,7 +18,7 @@ pub const PER_GPU_SECOND: u128 = 1_000_000;
 pub const PER_MICRO_USD: u128 = 1_000_000_000_000;
 
 /// An amount of time, and its cost.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Amount {
     /// Thousandths of a GPU × ms. 0 on a worker without GPUs.
     pub time: u128,
@@ -73,7 +74,7 @@ impl SubAssign for Amount {
 }
 
 /// One amount for each class.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Amounts([Amount; 8]);
 
 impl Amounts {

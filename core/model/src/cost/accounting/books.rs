@@ -7,17 +7,18 @@ use super::meter::{Meter, Tab};
 use super::month::split;
 use super::price::rate;
 use crate::change_tracking::{Single, Table};
+use crate::compat::version::ClusterVersion;
 use crate::cost::budget::{BudgetRow, Scope};
 use crate::cost::month::Month;
 use crate::ids::{JobId, Token, WorkerId};
 use crate::time::{Stamp, Tick};
-use crate::version::{ACCOUNTS_KEEP_OWNERS, ClusterVersion};
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Totals of the ledger. Capacity is counted when workers join, leave or change, and classes when
 /// time is booked. Neither is derived from the other, so they can be checked against each other.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Totals {
     /// Time up to which `capacity` is counted.
     pub at: Tick,
@@ -87,7 +88,7 @@ impl<'a> Owner<'a> {
 }
 
 /// Amounts booked for a job, and its forecast cost at submission in millionths of a USD.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct JobBooks {
     pub amounts: Amounts,
     pub forecast: Option<u64>,
@@ -152,7 +153,7 @@ impl Ledger {
 
     /// The cluster has this version from now on.
     pub fn set_version(&mut self, version: ClusterVersion) {
-        self.keeps_owners = version >= ACCOUNTS_KEEP_OWNERS;
+        self.keeps_owners = version.rules().accounts_keep_owners();
     }
 
     /// Books an amount that accumulated over the last `ms`.
@@ -260,6 +261,7 @@ impl Ledger {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compat::version::CURRENT;
     use crate::time::Wall;
 
     fn amount(time: u128) -> Amount {
@@ -285,7 +287,7 @@ mod tests {
     #[test]
     fn accounts_beyond_the_limit_lose_labels_before_their_owner() {
         let mut ledger = Ledger::default();
-        ledger.set_version(ACCOUNTS_KEEP_OWNERS);
+        ledger.set_version(CURRENT);
         let month = Month(202_611);
         let mut post = |user: &str, run: &str| {
             let labels = BTreeMap::from([("run".to_owned(), run.to_owned())]);

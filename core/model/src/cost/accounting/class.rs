@@ -1,9 +1,10 @@
 //! The eight classes of time. Every thousandth of a device is in exactly one class at any moment.
 
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// The use of a part of a worker.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 #[serde(rename_all = "snake_case")]
 #[repr(u8)]
 pub enum Class {

@@ -21,11 +21,12 @@ use crate::jobs::placement::{Seat, WHOLE};
 use crate::time::{Stamp, Tick};
 use crate::workers::used_resources::Used;
 use crate::workers::worker::Worker;
+use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 
 /// The unused units of a worker. A lost worker has no meter, and neither has a worker without GPUs
 /// and without a price.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Meter {
     /// Time up to which the unused units are booked.
     pub at: Tick,
@@ -119,7 +120,7 @@ pub fn class_of(attempt: &Attempt, rank: u32) -> Class {
 }
 
 /// A number of units of a seat that were idle for a time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct EmptyPart {
     pub units: u64,
     pub from: Tick,
@@ -127,7 +128,7 @@ pub struct EmptyPart {
 }
 
 /// The spells of a live attempt by rank.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Tab {
     pub spells: Vec<Spell>,
     /// When the attempt was last reported as idle for too long.
@@ -135,7 +136,7 @@ pub struct Tab {
 }
 
 /// The use of one seat since its last change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct Spell {
     pub class: Class,
     /// Number of units. 0 while the worker has no meter.

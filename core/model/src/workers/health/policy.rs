@@ -3,6 +3,7 @@
 use super::recovery::{RECOVERY_CHANGED, is_read_by};
 use crate::workers::device_event::{DeviceEvent, DeviceEventKind, Fault, Judged, Returns, Verdict, cut};
 use crate::workers::worker::WorkerSpec;
+use muster_format::Stored;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -14,7 +15,7 @@ const SHIPPED: &str = include_str!("xid.toml");
 static READ: LazyLock<XidPolicy> = LazyLock::new(XidPolicy::read);
 
 /// Cause of an event.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Stored)]
 #[serde(rename_all = "snake_case")]
 pub enum Class {
     Application,
@@ -25,7 +26,7 @@ pub enum Class {
 }
 
 /// Action for an event.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Stored)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
     Note,
@@ -33,7 +34,7 @@ pub enum Action {
 }
 
 /// Who can end a quarantine.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Stored)]
 #[serde(rename_all = "snake_case")]
 pub enum Ends {
     /// Only an operator.
@@ -68,7 +69,7 @@ fn operator() -> Ends {
 
 /// An XID and its rule. The fields are repeated here, because serde's `flatten` loses the position
 /// of errors in the file.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Stored)]
 #[serde(deny_unknown_fields)]
 struct Row {
     code: u32,

@@ -146,7 +146,7 @@ impl<'a> Search<'a> {
         } else {
             None
         };
-        let source = common.kept_from().and_then(|id| state.job(id)).filter(|old| is_same(job, old, no));
+        let source = common.reuse.kept_from.and_then(|id| state.job(id)).filter(|old| is_same(job, old, no));
         Self { state, job, no, shared: state.shared_parts(job, no), obstacle, source }
     }
 
@@ -158,11 +158,11 @@ impl<'a> Search<'a> {
         {
             return (Found::Kept(old.id), old.task(self.no).indices.artifacts(i));
         }
-        if !common.is_cached() {
-            return (common.kept_from().map_or(Found::Unasked, Found::NotKept), &[]);
+        if !common.reuse.is_cached {
+            return (common.reuse.kept_from.map_or(Found::Unasked, Found::NotKept), &[]);
         }
         let Some(own) = own else { return (self.obstacle.unwrap_or(Found::Unpinned), &[]) };
-        if common.refreshes_cache() {
+        if common.reuse.refreshes {
             return (Found::Forced, &[]);
         }
         let index = written_index(self.job, self.no, i);
@@ -190,7 +190,7 @@ fn is_same(job: &Job, old: &Job, no: TaskNo) -> bool {
             Some(TaskOutcome::Succeeded) => kept() == run.indices.len() as usize,
             Some(TaskOutcome::Skipped) => old.task(parent).outcome() == Some(TaskOutcome::Skipped),
             // The rule of the task does not wait for this parent.
-            None => job.common(parent).kept_from().is_some(),
+            None => job.common(parent).reuse.kept_from.is_some(),
             Some(_) => false,
         }
     };

@@ -6,7 +6,7 @@ use muster_model::artifacts::artifact_name::{Selector, check_alias, check_collec
 use muster_model::artifacts::catalog::{CATALOG_MAX, CatalogChange, CollectionId, Retention, Version};
 use muster_model::ids::{IndexRef, JobId, Token};
 use muster_model::jobs::job_change::{JobNote, NOTES_MAX};
-use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
+use muster_model::jobs::job_spec::JobSpec;
 use muster_model::reply::{Rejection, Reply};
 
 /// Maximum number of jobs or aliases in a message.
@@ -155,7 +155,7 @@ impl Apply<'_> {
 
     /// Checks that each pinned version of a new job still exists. From then on the job protects it.
     pub(crate) fn check_artifacts(&self, spec: &JobSpec) -> Result<(), Rejection> {
-        for artifacts in spec.commons.iter().filter_map(TaskCommon::artifacts) {
+        for artifacts in spec.commons.iter().filter_map(|common| common.artifacts.as_deref()) {
             if artifacts.namespace.is_empty() || artifacts.inputs.iter().any(|input| input.digest.is_empty())
             {
                 return Err(Rejection::BadSpec("its artifacts are not pinned".to_owned()));

@@ -6,15 +6,15 @@ use crate::jobs::job::Phase;
 use muster_model::automation::approval::Gate;
 use muster_model::automation::notify::JobEventKind as Kind;
 use muster_model::ids::{JobId, TaskNo};
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_change::{JobNote, NOTES_MAX};
-use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::reply::{Rejection, Reply};
 
 impl Apply<'_> {
     /// Whether a task that could open needs an approval first. It is requested only once.
     pub(crate) fn waits_at_gate(&mut self, id: JobId, no: TaskNo) -> bool {
-        let Some(approval) = self.state.jobs.get(&id).and_then(|job| job.common(no).approval()) else {
+        let Some(approval) = self.state.jobs.get(&id).and_then(|job| job.common(no).approval.clone()) else {
             return false;
         };
         let known = self.state.notify.gates.get(&(id, no)).copied();
@@ -32,8 +32,11 @@ impl Apply<'_> {
 
     /// Requests the approvals of a new job's tasks without parents.
     pub(crate) fn ask_first_gates(&mut self, id: JobId) {
-        let job =
-            self.state.jobs.get(&id).filter(|job| job.spec.commons.iter().any(TaskCommon::needs_approval));
+        let job = self
+            .state
+            .jobs
+            .get(&id)
+            .filter(|job| job.spec.commons.iter().any(|common| common.approval.is_some()));
         let tasks = job.into_iter().flat_map(|job| (0..).map(TaskNo).zip(job.tasks()));
         let gated: Vec<TaskNo> =
             tasks.filter(|(_, run)| run.phase == Phase::Gated).map(|(no, _)| no).collect();
@@ -62,7 +65,7 @@ impl Apply<'_> {
         let Some(gate) = gate.filter(|gate| asked.is_none_or(|asked| asked == gate.asked)) else {
             let why = match (gate, job.task(no).phase) {
                 (Some(_), _) => "asks for approval again, so this request has ended",
-                _ if !job.common(no).needs_approval() => "needs no approval",
+                _ if !job.common(no).approval.is_some() => "needs no approval",
                 (_, Phase::Waiting | Phase::Asking) => {
                     "does not ask for approval yet: it waits for other tasks"
                 }
@@ -84,7 +87,7 @@ impl Apply<'_> {
         notes.push(JobNote { number, at, verb: verb.to_owned(), text });
         if !approves {
             self.forget_gate(id, no);
-            self.fail(id, no, &reason);
+            self.fail(id, no, CauseKind::Rejected, &reason);
         } else if is_only_a_gate {
             self.end_waiting(id, no, IndexState::Succeeded, Some(&reason));
         } else {

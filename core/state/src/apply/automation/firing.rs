@@ -102,10 +102,10 @@ impl Apply<'_> {
 
     /// Stores the logical time that the job has got, so that a later schedule does not date the run again.
     fn record_time(&mut self, id: &DefinitionId, number: u64, job: JobId) {
-        let Some(facts) = self.state.job(job).and_then(|job| RunFacts::of(&job.spec)) else { return };
+        let Some(facts) = self.state.job(job).and_then(|job| job.spec.run.as_deref()) else { return };
         let Some(run) = self.state.definitions.firing(id, number).cloned() else { return };
         let time = parse_rfc3339(&facts.time).map_or(run.time, Wall);
-        let inherited = Some((facts.time, facts.previous_time));
+        let inherited = Some((facts.time.clone(), facts.previous_time.clone()));
         self.store_firing(id, number, Firing { time, inherited, ..run });
     }
 
@@ -154,12 +154,13 @@ impl Apply<'_> {
         let Some(found) = self.state.job(job).filter(|_| self.state.definitions.run_of(job).is_none()) else {
             return;
         };
-        let Some(facts) = RunFacts::of(&found.spec) else { return };
+        let Some(facts) = found.spec.run.as_deref() else { return };
         let Some((name, _)) = facts.definition.split_once('@') else { return };
         let namespace = self.state.access().namespace_of(&found.spec.queue).to_owned();
         let id = DefinitionId { namespace, name: name.to_owned() };
         let time = parse_rfc3339(&facts.time).map_or(self.stamp.wall, Wall);
-        let (inherited, state) = (Some((facts.time, facts.previous_time)), FiringState::Running(job));
+        let (inherited, state) =
+            (Some((facts.time.clone(), facts.previous_time.clone())), FiringState::Running(job));
         self.add_firing(&id, Firing { inherited, state, ..Firing::pending(Reason::Manual, time) });
     }
 
@@ -215,7 +216,7 @@ impl Apply<'_> {
         if listeners.is_empty() {
             return;
         }
-        let facts = source.and_then(|job| RunFacts::of(&self.state.job(job)?.spec));
+        let facts = source.and_then(|job| self.state.job(job)?.spec.run.as_deref());
         let time =
             facts.as_ref().and_then(|facts| parse_rfc3339(&facts.time).ok()).map_or(self.stamp.wall, Wall);
         let depth = facts.as_ref().map_or(0, |facts| facts.depth).saturating_add(1);
@@ -228,7 +229,8 @@ impl Apply<'_> {
                 if parsed.date() == alias { String::new() } else { parsed.previous_time },
             ))
         });
-        let inherited = named.or_else(|| facts.map(|facts| (facts.time, facts.previous_time)));
+        let inherited =
+            named.or_else(|| facts.map(|facts| (facts.time.clone(), facts.previous_time.clone())));
         let state = skipped.map_or(FiringState::Pending, FiringState::Skipped);
         let run =
             Firing { event: event.to_owned(), inherited, depth, state, ..Firing::pending(reason, time) };

@@ -16,7 +16,6 @@ use muster_model::jobs::job::{JobState, TaskOutcome};
 use muster_model::reply::{Rejection, Reply};
 use muster_model::time::Tick;
 use muster_model::values::duration::Millis;
-use muster_model::version::NOTIFICATIONS;
 use std::collections::BTreeMap;
 
 /// Maximum length of the text of an event, in characters.
@@ -111,7 +110,7 @@ impl Apply<'_> {
     /// Turns what the command has caused into events of jobs. Only whole jobs and evictions have events, so
     /// other tasks cost nothing.
     pub(crate) fn announce_events(&mut self) {
-        if self.state.version() < NOTIFICATIONS {
+        if !self.state.rules().notifications() {
             return;
         }
         for id in std::mem::take(&mut self.started_jobs) {
@@ -188,7 +187,7 @@ impl Apply<'_> {
 
     fn event_of(&self, id: JobId, kind: Kind, task: Option<TaskNo>, text: &str) -> Option<JobEvent> {
         // No user has submitted a replica, and replicas come and go with the load.
-        let job = self.state.jobs.get(&id).filter(|job| job.spec.replica().is_none())?;
+        let job = self.state.jobs.get(&id).filter(|job| job.spec.replica.is_none())?;
         let task = task.and_then(|no| Some((no, job.spec.task(no)?.name.to_string())));
         let of_task = task.as_ref().map_or_else(String::new, |(_, name)| format!("task {name} of "));
         Some(JobEvent {
@@ -231,7 +230,8 @@ impl Apply<'_> {
         event.text =
             event.text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(TEXT_MAX).collect();
         let gate = event.job.zip(event.task.as_ref()).filter(|_| event.kind == Kind::Approval);
-        let approval = gate.and_then(|(id, (no, _))| self.state.jobs.get(&id)?.common(*no).approval());
+        let approval =
+            gate.and_then(|(id, (no, _))| self.state.jobs.get(&id)?.common(*no).approval.as_deref());
         let namespace = self.state.access.namespace_of(&event.queue);
         let mut receivers: BTreeMap<Receiver, bool> = BTreeMap::new();
         for wanted in subscriptions.into_iter().filter(|wanted| wanted.events.contains(&event.kind)) {
@@ -259,7 +259,7 @@ impl Apply<'_> {
     fn subscriptions_of(&self, id: JobId) -> Vec<(Subscription, Tick)> {
         let Some(job) = self.state.jobs.get(&id) else { return Vec::new() };
         let mut found = self.subscribed(&job.spec.queue, Some(&job.user));
-        for mut own in job.spec.subscriptions() {
+        for mut own in job.spec.subscriptions.clone() {
             if own.author.is_none() {
                 // Whatever submitted the job had this role.
                 own.grants.push(Grant::everywhere(Role::Submitter));

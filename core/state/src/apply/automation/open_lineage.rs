@@ -6,13 +6,11 @@ use crate::{Job, State};
 use muster_documents::EndFacts;
 use muster_model::artifacts::artifact_name::publication;
 use muster_model::artifacts::catalog::CollectionId;
-use muster_model::artifacts::contract::contracts_of;
 use muster_model::artifacts::task_artifacts::PinnedInput;
 use muster_model::automation::notify::{Message, Receiver};
 use muster_model::automation::open_lineage::{
     Dataset, LINEAGE_LIST_MAX, LineageEvent, LineageRun, LineageSinks, LineageTask,
 };
-use muster_model::automation::run_facts::RunFacts;
 use muster_model::event::Event;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::job::{IndexState, JobState, TaskOutcome};
@@ -119,7 +117,7 @@ impl Apply<'_> {
             params: params
                 .map(|(name, value)| (name.clone(), value.plain().chars().take(VALUE_MAX).collect()))
                 .collect(),
-            nominal: RunFacts::of(&job.spec).map(|facts| facts.time),
+            nominal: job.spec.run.as_deref().map(|facts| facts.time.clone()),
             workdir: job.spec.workdir,
             error: error.map(|text| text.chars().take(ERROR_MAX).collect()),
             micro_usd: (no.is_none() && end.is_some())
@@ -167,7 +165,8 @@ fn datasets(state: &State, job: &Job, no: TaskNo, output: &str) -> Vec<Dataset> 
     let artifacts = job.task(no).indices.artifacts(0);
     let artifact =
         artifacts.iter().find(|artifact| artifact.name == output).filter(|_| task.array().is_none());
-    let columns = contracts_of(common).remove(output).into_iter().flat_map(|contract| contract.columns);
+    let contract = common.process.contracts.as_ref().and_then(|all| all.by_output().remove(output));
+    let columns = contract.into_iter().flat_map(|contract| contract.columns);
     let columns = columns.map(|(name, rules)| (name, rules.kind.map(|kind| kind.to_string())));
     let plain = Dataset {
         bucket: None,
@@ -176,7 +175,7 @@ fn datasets(state: &State, job: &Job, no: TaskNo, output: &str) -> Vec<Dataset> 
         bytes: artifact.map(|artifact| artifact.size),
         columns: columns.take(LINEAGE_LIST_MAX).collect(),
     };
-    let wanted = common.artifacts().unwrap_or_default();
+    let wanted = common.artifacts.clone().unwrap_or_default();
     let names = wanted.outputs.iter().filter(|one| one.output == output).flat_map(|one| &one.names);
     let collections: BTreeMap<&str, Option<&str>> = names.filter_map(|name| publication(name).ok()).collect();
     if collections.is_empty() {

@@ -107,7 +107,7 @@ impl Apply<'_> {
     /// Begins to measure a new job.
     pub(crate) fn watch_run(&mut self, id: JobId) {
         let Some(job) = self.state.jobs.get(&id) else { return };
-        let objectives = job.spec.objectives();
+        let objectives = job.spec.objectives.clone();
         if objectives.is_empty() && self.state.notify.levels.is_empty() {
             return;
         }
@@ -118,7 +118,7 @@ impl Apply<'_> {
         if !objectives.is_empty() {
             let namespace = self.state.access.namespace_of(&queue).to_owned();
             let own = SloId::Job { namespace, name: job.spec.name.clone() };
-            let run = Some((id, job.user.clone(), job.spec.subscriptions()));
+            let run = Some((id, job.user.clone(), job.spec.subscriptions.clone()));
             self.put_level(&own, &objectives, Level { queue, run, objectives: Vec::new() });
             ids.push(own);
         }

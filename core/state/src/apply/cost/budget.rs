@@ -13,7 +13,6 @@ use muster_model::jobs::attempt::StopReason;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::reply::{Rejection, Reply};
 use muster_model::time::Stamp;
-use muster_model::version::BUDGET_MONTHS_ONLY_ADVANCE;
 use std::collections::BTreeMap;
 
 /// Maximum number of queues with a budget, because all budgets are checked once a minute.
@@ -64,7 +63,7 @@ impl Apply<'_> {
     /// The month of the budgets of queues.
     fn this_month(&self) -> Month {
         let now = Month::of(self.stamp.wall);
-        if self.state.version() < BUDGET_MONTHS_ONLY_ADVANCE {
+        if !self.state.rules().budget_months_only_advance() {
             return now;
         }
         let months = self.state.ledger.queue_budgets().filter_map(|(_, row)| row.month);

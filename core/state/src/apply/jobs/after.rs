@@ -50,7 +50,7 @@ impl Apply<'_> {
     /// Cancels the indices that did not succeed in a job of `same_index`.
     fn cancel_unmatched(&mut self, id: JobId, no: TaskNo) {
         let Some(job) = self.state.job(id) else { return };
-        let (spec, groups) = (job.spec.clone(), job.spec.after());
+        let (spec, groups) = (job.spec.clone(), job.spec.after.clone());
         if !groups
             .iter()
             .flatten()

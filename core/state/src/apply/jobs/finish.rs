@@ -1,22 +1,19 @@
 //! The end of an attempt: its cause, whether another attempt follows, and its history row.
 
-use super::untried::{is_untried, is_without_shim};
 use crate::apply::Apply;
 use crate::jobs::job::{Job, Phase};
 use crate::rows::History;
 use muster_model::artifacts::artifact::Artifact;
+use muster_model::compat::version::Rules;
 use muster_model::event::Event;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, Cause, EXIT_SAVED, Outcome, StopReason};
-use muster_model::jobs::batch::Batch;
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::cause_kind::Retry;
 use muster_model::jobs::checkpoint::next_resume;
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::retry::ChargedEnd;
 use muster_model::time::Stamp;
-use muster_model::version::{
-    CANCELLED_ATTEMPTS_COUNT, ClusterVersion, RERUNS_INCLUDE_DEPENDENTS, STORE_OUTAGES_FAIL_NO_TASK,
-};
-use muster_model::workers::health::store_outage;
 use muster_model::workers::worker::WorkerState;
 
 /// Number of consecutive launch failures after which the index fails, because the user's command is
@@ -50,8 +47,8 @@ impl Apply<'_> {
     /// it.
     pub(crate) fn end(&mut self, token: Token, cause: Cause, artifacts: &[Artifact], ran_ms: Option<u64>) {
         let cause = self.cause_after_rerun(token, cause);
-        let version = self.state.version();
-        let keeps_number = version >= RERUNS_INCLUDE_DEPENDENTS;
+        let rules = self.state.rules();
+        let keeps_number = rules.reruns_include_dependents();
         self.count_end_of(token, &cause);
         if let Some(job) = self.state.live.get(&token).map(|attempt| attempt.at.job) {
             self.book_queue(job);
@@ -59,7 +56,7 @@ impl Apply<'_> {
         let Some(attempt) = self.state.unlink(token) else { return };
         self.count_ended(&attempt);
         let at = attempt.at;
-        let counts_cancelled = version >= CANCELLED_ATTEMPTS_COUNT;
+        let counts_cancelled = rules.cancelled_attempts_count();
         let has_saved = attempt.progress.committed.is_some();
         let cause = if cause == Cause::Exit(EXIT_SAVED) && has_saved { Cause::Saved } else { cause };
         let doubt = self.doubt(&attempt, &cause);
@@ -74,7 +71,7 @@ impl Apply<'_> {
         let failed = doubt.as_ref().and_then(|doubt| doubt.failed).filter(|_| !job.cancelled);
         let next = match failed {
             Some(step) => try_other(job, &attempt, step, resumes),
-            None => next_of(job, &attempt, &cause, resumes, by_cluster, starts_elsewhere, version),
+            None => next_of(job, &attempt, &cause, resumes, by_cluster, starts_elsewhere, rules),
         };
         let retried = next.state == IndexState::Pending;
         // The memory of a failed index names the failure.
@@ -227,7 +224,7 @@ fn next_of(
     resumes: Option<u64>,
     by_cluster: bool,
     starts_elsewhere: bool,
-    version: ClusterVersion,
+    rules: Rules,
 ) -> Next {
     let plain = |state| Next { state, wait_ms: 0, reason: None };
     match cause {
@@ -239,14 +236,14 @@ fn next_of(
     let task = at.task.0 as usize;
     let memory = job.remember(at.task, at.index);
     memory.attempts = attempt.number;
-    if is_untried(cause, version) {
+    let kind = rules.retry(cause.kind());
+    if kind == Retry::Untried {
         // Nothing was tried, so this neither adds to earlier failures nor ends their series.
         let state = if job.cancelled { IndexState::Cancelled } else { IndexState::Pending };
         return Next { state, wait_ms: LAUNCH_BACKOFF_MS, reason: None };
     }
     memory.charged += u32::from(cause.is_charged());
-    let lacks_store = |cause: &Cause| version >= STORE_OUTAGES_FAIL_NO_TASK && store_outage(cause).is_some();
-    let waits_for_store = lacks_store(cause);
+
     let got_on = attempt.progress.committed.is_some();
     memory.lost = match cause {
         cause if cause.is_lost() && !got_on => memory.lost + u8::from(!by_cluster),
@@ -254,9 +251,8 @@ fn next_of(
     };
     // Launches that lacked the store or the shim are counted apart from others, and never fail the
     // index.
-    let lacked_shim = is_without_shim(cause, version);
-    let kind = |cause: &Cause| (lacks_store(cause), is_without_shim(cause, version));
-    let is_same_kind = memory.cause.as_ref().map(kind).unwrap_or_default() == (waits_for_store, lacked_shim);
+    let apart = |kind: Retry| matches!(kind, Retry::AfterStore | Retry::Endless).then_some(kind);
+    let is_same_kind = memory.cause.as_ref().and_then(|last| apart(rules.retry(last.kind()))) == apart(kind);
     memory.launch = match cause {
         Cause::Launch(_) if is_same_kind => memory.launch.saturating_add(1),
         Cause::Launch(_) => 1,
@@ -271,7 +267,7 @@ fn next_of(
     let is_interrupted = cause.is_lost() || matches!(cause, Cause::Evicted(_) | Cause::Device(_));
     if is_interrupted
         && attempt.started.is_some()
-        && Batch::of(&job.spec).is_some_and(|batch| batch.no_requeue)
+        && job.spec.batch.as_deref().is_some_and(|batch| batch.no_requeue)
     {
         let reason = Some("the script has --no-requeue, so it does not start again".to_owned());
         return Next { state: IndexState::Failed, wait_ms: 0, reason };
@@ -283,11 +279,11 @@ fn next_of(
         Cause::Oom => retry.tries_again(ChargedEnd::Oom, charged),
         Cause::Timeout | Cause::Idle => retry.tries_again(ChargedEnd::Timeout, charged),
         Cause::Contract(_) => retry.tries_again(ChargedEnd::Contract, charged),
-        Cause::Launch(_) if waits_for_store => {
+        Cause::Launch(_) if kind == Retry::AfterStore => {
             let doublings = launch.saturating_sub(1).min(STORE_DOUBLINGS);
             return Next { state: IndexState::Pending, wait_ms: STORE_BACKOFF_MS << doublings, reason: None };
         }
-        Cause::Launch(_) if launch >= LAUNCHES_MAX && !lacked_shim && !starts_elsewhere => false,
+        Cause::Launch(_) if launch >= LAUNCHES_MAX && kind != Retry::Endless && !starts_elsewhere => false,
         Cause::Launch(_) => {
             return Next {
                 state: IndexState::Pending,
@@ -343,7 +339,7 @@ fn next_of(
 /// The cause of an end, from the reported outcome and the requested stop. A cancel that was
 /// acknowledged while a process ran overrides any result (I10). A success overrides every other
 /// requested stop.
-pub(crate) fn cause_of(outcome: &Outcome, attempt: &Attempt) -> Cause {
+pub(crate) fn cause_of(outcome: &Outcome, attempt: &Attempt, rules: Rules) -> Cause {
     match (attempt.stop, outcome) {
         (Some(StopReason::Cancel), Outcome::Exit(0)) if attempt.is_kept() => Cause::Exit(0),
         (Some(StopReason::Cancel), _) => Cause::Cancelled,
@@ -373,8 +369,8 @@ pub(crate) fn cause_of(outcome: &Outcome, attempt: &Attempt) -> Cause {
         (None, Outcome::Fenced) => Cause::Lost,
         (None, Outcome::ShimEnded) => Cause::ShimEnded,
         (None, Outcome::Evicted) => Cause::Evicted(StopReason::Notice),
-        (None, Outcome::BadCheckpoint { step, reason }) => {
-            Cause::Launch(format!("checkpoint of step {step}: {reason}"))
-        }
+        (None, Outcome::BadCheckpoint { step, reason }) => Cause::Launch(
+            rules.kept(CauseKind::Launch.because(format!("checkpoint of step {step}: {reason}"))),
+        ),
     }
 }

@@ -11,7 +11,6 @@ use muster_model::command::Placement;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{AttemptState, Cause, RankState, StopReason};
 use muster_model::jobs::placement::GANG_PORTS;
-use muster_model::version::FAILED_RANKS_ARE_RECORDED;
 use std::collections::BTreeSet;
 
 impl Apply<'_> {
@@ -39,7 +38,7 @@ impl Apply<'_> {
         artifacts: &[Artifact],
         ran_ms: Option<u64>,
     ) {
-        let records_rank = self.state.version() >= FAILED_RANKS_ARE_RECORDED;
+        let records_rank = self.state.rules().failed_ranks_are_recorded();
         let job = self.state.live.get(&token).and_then(|attempt| self.state.jobs.get(&attempt.at.job));
         let is_batch = job.is_some_and(|job| job.spec.is_batch());
         let Some(attempt) = self.state.live.get_mut(&token) else { return };

@@ -7,7 +7,6 @@ use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::StopReason;
 use muster_model::jobs::job::IndexState;
 use muster_model::reply::{Rejection, Reply};
-use muster_model::version::EXACT_HOLD_COUNTS;
 
 impl Apply<'_> {
     /// The tasks that a target includes.
@@ -87,7 +86,7 @@ impl Apply<'_> {
     pub(crate) fn hold(&mut self, target: &Target) -> Answer {
         let tasks = self.tasks_of(target)?;
         self.refuse_finished(target, "held")?;
-        let is_exact = self.state.version() >= EXACT_HOLD_COUNTS;
+        let is_exact = self.state.rules().exact_hold_counts();
         let mut indices = 0;
         if target.task.is_none() {
             self.job_mut(target.job).facts_mut().held = true;
@@ -114,7 +113,7 @@ impl Apply<'_> {
     pub(crate) fn release(&mut self, target: &Target) -> Answer {
         let tasks = self.tasks_of(target)?;
         self.refuse_finished(target, "released")?;
-        let is_exact = self.state.version() >= EXACT_HOLD_COUNTS;
+        let is_exact = self.state.rules().exact_hold_counts();
         let job_was_held = self.state.jobs[&target.job].held;
         let mut indices = 0;
         if target.task.is_none() {

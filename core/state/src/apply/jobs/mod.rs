@@ -13,5 +13,4 @@ mod rerun;
 mod retire;
 mod submit;
 mod task_transitions;
-pub(super) mod untried;
 mod when_condition;

@@ -14,7 +14,6 @@ use muster_model::jobs::job::IndexState;
 use muster_model::jobs::placement::{Seat, Share};
 use muster_model::reply::Reply;
 use muster_model::row_key::Key;
-use muster_model::version::LEASE_LENGTHS;
 use muster_model::workers::lease::LEASE_MS;
 use muster_model::workers::resources::Resources;
 use muster_model::workers::used_resources::Used;
@@ -141,12 +140,12 @@ impl Apply<'_> {
     /// The lease of a new attempt, ms: that of its task, or else of its queue or its pools. All ranks of a
     /// gang have the same one.
     fn lease_of(&self, placement: &Placement) -> u64 {
-        if self.state.version() < LEASE_LENGTHS {
+        if !self.state.rules().lease_lengths() {
             return LEASE_MS;
         }
         let job = self.state.jobs.get(&placement.at.job);
         let queue = job.map_or("", |job| job.spec.queue.as_str());
-        let wish_ms = job.and_then(|job| job.common(placement.at.task).lease_ms());
+        let wish_ms = job.and_then(|job| job.common(placement.at.task).lease_ms);
         let workers = placement.seats.iter().filter_map(|seat| self.state.workers.get(&seat.worker));
         self.state.lease_ms(queue, wish_ms, workers.map(|worker| worker.spec.pool.as_str()))
     }
@@ -201,7 +200,7 @@ impl Apply<'_> {
     pub(crate) fn outlives_cancel(&self, attempt: &Attempt) -> bool {
         let is_done = || {
             let job = self.state.jobs.get(&attempt.at.job);
-            job.is_some_and(|job| job.common(attempt.at.task).exit_zero_is_done())
+            job.is_some_and(|job| job.common(attempt.at.task).process.exit_zero_is_done())
         };
         attempt.is_storing() && (!attempt.is_cut() || attempt.failed.is_none() && is_done())
     }

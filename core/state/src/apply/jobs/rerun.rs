@@ -10,7 +10,6 @@ use muster_model::jobs::dag::Parents;
 use muster_model::jobs::job::{IndexState, TaskOutcome};
 use muster_model::reply::{Rejection, Reply};
 use muster_model::time::Tick;
-use muster_model::version::{RERUNS_INCLUDE_DEPENDENTS, RERUNS_INCLUDE_STOPPING, RERUNS_KEEP_FAILURES};
 
 impl Apply<'_> {
     /// Runs failed, skipped and cancelled indices again. Each resumes from its newest kept
@@ -22,7 +21,7 @@ impl Apply<'_> {
     pub(crate) fn rerun(&mut self, target: &Target) -> Answer {
         let tasks = self.tasks_of(target)?;
         crate::apply::services::replica::refuse_replica(&self.state.jobs[&target.job].spec)?;
-        let includes_dependents = self.state.version() >= RERUNS_INCLUDE_DEPENDENTS;
+        let includes_dependents = self.state.rules().reruns_include_dependents();
         let stopping = self.requeue_stopping(target);
         let mut repeated: Vec<TaskNo> = stopping.iter().map(|at| at.task).collect();
         let mut indices = stopping.len() as u64;
@@ -62,7 +61,7 @@ impl Apply<'_> {
             indices += self.rerun_dependents(target.job, &repeated, &stopping);
         }
         self.retry_kept(target);
-        let keeps_failures = self.state.version() >= RERUNS_KEEP_FAILURES;
+        let keeps_failures = self.state.rules().reruns_keep_failures();
         let job = self.job_mut(target.job);
         let failure = if keeps_failures { remaining_failure(job) } else { failure_of_ended_task(job) };
         job.facts_mut().first_failure = failure;
@@ -80,7 +79,7 @@ impl Apply<'_> {
     /// Replaces the cancel of attempts that still stop, so that their indices are queued again at the
     /// end. Returns these indices, in order.
     fn requeue_stopping(&mut self, target: &Target) -> Vec<IndexRef> {
-        if self.state.version() < RERUNS_INCLUDE_STOPPING {
+        if !self.state.rules().reruns_include_stopping() {
             return Vec::new();
         }
         let is_cancelled = |a: &&Attempt| a.stop == Some(StopReason::Cancel) && !a.is_kept();

@@ -7,7 +7,6 @@ use crate::jobs::archive::{FAILED_FACTOR, IN_MEMORY_MAX};
 use muster_model::ids::JobId;
 use muster_model::reply::Reply;
 use muster_model::time::Tick;
-use muster_model::version::FINISHED_JOBS_ARCHIVED;
 
 /// Minimum time for which a request is stored if it has no job, or if its job was removed, ms.
 pub const REQUEST_MS: u64 = 24 * 3600 * 1000;
@@ -23,7 +22,7 @@ pub const FINISHED_CAP: usize = 500_000;
 impl Apply<'_> {
     /// Removes jobs that ended before `before`, and the oldest ones if there are too many.
     pub(crate) fn retire(&mut self, before: Tick) -> Answer {
-        let gone = if self.state.version() < FINISHED_JOBS_ARCHIVED {
+        let gone = if !self.state.rules().finished_jobs_archived() {
             self.old_in_memory(before)
         } else {
             self.old_finished(before)

@@ -62,7 +62,7 @@ impl Apply<'_> {
         let free =
             (0..).zip(job.tasks()).filter(|(_, run)| run.phase != Phase::Waiting).map(|(no, _)| TaskNo(no));
         free.for_each(|no| self.changes.reread(id, no));
-        if job.spec.has_after() {
+        if !job.spec.after.is_empty() {
             self.state.waiters.wake(id);
         }
         self.state.jobs.insert(job);

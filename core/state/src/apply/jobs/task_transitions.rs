@@ -6,6 +6,7 @@ use crate::jobs::job::Phase;
 use muster_model::event::Event;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::attempt::Cause;
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::dag::{Verdict, verdict};
 use muster_model::jobs::job::{IndexState, TaskOutcome};
 
@@ -13,7 +14,7 @@ impl Apply<'_> {
     /// Checks whether a waiting task can open or has to be skipped.
     pub(crate) fn consider(&mut self, id: JobId, no: TaskNo) {
         let Some(job) = self.state.jobs.get(&id) else { return };
-        if job.spec.has_after() && job.spec.tasks[no.0 as usize].needs.is_empty() {
+        if !job.spec.after.is_empty() && job.spec.tasks[no.0 as usize].needs.is_empty() {
             self.state.waiters.wake(id);
         } else {
             self.consider_now(id, no);
@@ -46,7 +47,7 @@ impl Apply<'_> {
             return;
         }
         let Some(job) = self.state.jobs.get_mut(id) else { return };
-        if job.common(no).looks_up() {
+        if job.common(no).reuse.looks_up() {
             job.task_mut(no).phase = Phase::Looking(0);
             self.changes.reread(id, no);
         } else {
@@ -57,7 +58,7 @@ impl Apply<'_> {
     /// Lets the indices of the task be placed, or the task deploy its service.
     pub(crate) fn make_ready(&mut self, id: JobId, no: TaskNo) {
         let Some(job) = self.state.jobs.get_mut(id) else { return };
-        let deploys = job.common(no).deploys();
+        let deploys = job.common(no).deploy.is_some();
         job.task_mut(no).phase = if deploys { Phase::Deploying } else { Phase::Open };
         self.changes.reread(id, no);
         if !deploys {
@@ -71,11 +72,11 @@ impl Apply<'_> {
     }
 
     /// Fails all indices of the task that have not started.
-    pub(crate) fn fail(&mut self, id: JobId, no: TaskNo, reason: &str) {
+    pub(crate) fn fail(&mut self, id: JobId, no: TaskNo, kind: CauseKind, reason: &str) {
+        let cause = Cause::Launch(self.state.rules().kept(kind.because(reason)));
         let Some(job) = self.state.jobs.get_mut(id) else { return };
         let first = job.task(no).indices.runs().into_iter().find(|run| waits(run.2));
         if let Some((first, ..)) = first {
-            let cause = Cause::Launch(reason.to_owned());
             job.remember(no, first).cause = Some(cause.clone());
             self.note_failure(id, &cause);
         }

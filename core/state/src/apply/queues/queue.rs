@@ -7,7 +7,6 @@ use muster_model::jobs::job_spec::JobSpec;
 use muster_model::queues::queue::{ALL_QUEUES, QueueChange, QueueFault, QueueSpec};
 use muster_model::queues::{InUse, PastUse, QueueTree, after_change};
 use muster_model::reply::{Rejection, Reply};
-use muster_model::version::QUEUES;
 
 impl Apply<'_> {
     pub(crate) fn change_queue(&mut self, change: &QueueChange) -> Answer {
@@ -49,7 +48,7 @@ impl Apply<'_> {
         if let Some(fault) = self.wrong_priority(job) {
             return Some(fault);
         }
-        let leases = job.commons.iter().filter_map(|common| common.lease_ms());
+        let leases = job.commons.iter().filter_map(|common| common.lease_ms);
         if let Some(max_ms) = specs.inherited(&queue, |spec| spec.lease_max_ms)
             && let Some(lease_ms) = leases.max().filter(|lease_ms| *lease_ms > max_ms)
         {
@@ -98,7 +97,7 @@ impl Apply<'_> {
     /// Books what the queue of a job has used until now. Called before its use changes.
     pub(crate) fn book_queue(&mut self, job: JobId) {
         let now = self.stamp.tick;
-        let Some(job) = self.state.jobs.get(&job).filter(|_| self.state.version() >= QUEUES) else { return };
+        let Some(job) = self.state.jobs.get(&job).filter(|_| self.state.rules().queues()) else { return };
         let queues = &self.state.queues;
         let past = queues.past.get(&job.spec.queue);
         if past.is_some_and(|past| past.at == now) {

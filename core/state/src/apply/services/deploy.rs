@@ -2,22 +2,16 @@
 
 use crate::apply::Apply;
 use crate::jobs::job::{Job, Phase};
-use muster_model::artifacts::reuse::{AXES_VARIABLE, KEEP_VARIABLE};
-use muster_model::artifacts::task_artifacts::{ARTIFACTS_VARIABLE, PinnedInput};
-use muster_model::automation::approval::APPROVE_VARIABLE;
-use muster_model::automation::notify::NOTIFY_VARIABLE;
-use muster_model::automation::slo::SLO_VARIABLE;
+use muster_model::artifacts::task_artifacts::PinnedInput;
 use muster_model::ids::{JobId, TaskNo};
-use muster_model::jobs::after::AFTER_VARIABLE;
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::job::IndexState;
-use muster_model::jobs::job_spec::{FOREVER, JobSpec, NO_END_VARIABLE, TaskCommon, TaskSpec, TriggerRule};
+use muster_model::jobs::job_spec::{JobSpec, TaskCommon, TaskSpec, TriggerRule};
 use muster_model::reply::Rejection;
 use muster_model::services::service::{
     REVISIONS_KEPT, ReplicaOf, Revision, SERVICES_MAX, Service, ServiceId, ServiceSpec, Verdict,
 };
-use muster_model::services::service_rows::{
-    DEPLOY_VARIABLE, DEPLOYED_BY_VARIABLE, NOT_DEPLOYED, OWN_PRIORITY_VARIABLE, ServiceFault,
-};
+use muster_model::services::service_rows::ServiceFault;
 use muster_model::values::name::NAME_MAX;
 use std::sync::Arc;
 
@@ -29,7 +23,7 @@ impl Apply<'_> {
     pub(crate) fn check_services(&self, spec: &JobSpec) -> Result<(), Rejection> {
         super::replica::refuse_replica(spec)?;
         for service in spec.commons.iter().filter_map(TaskCommon::service) {
-            self.check_fit(&self.service_id(spec, &service), &service).map_err(Rejection::Service)?;
+            self.check_fit(&self.service_id(spec, service), service).map_err(Rejection::Service)?;
         }
         Ok(())
     }
@@ -88,7 +82,7 @@ impl Apply<'_> {
         ready.retain(|(job, no)| self.state.rollout_of(*job, *no).is_none());
         for (job, no) in &ready {
             if let Err(why) = self.deploy(*job, *no) {
-                self.fail(*job, *no, &why);
+                self.fail(*job, *no, CauseKind::NotDeployed, &why);
             }
         }
         !ready.is_empty()
@@ -97,9 +91,9 @@ impl Apply<'_> {
     /// Makes a revision from the task and starts its rollout. An error is the reason why the task fails.
     fn deploy(&mut self, job_id: JobId, no: TaskNo) -> Result<(), String> {
         let Some(job) = self.state.jobs.get(&job_id).filter(|job| may_deploy(job, no)) else { return Ok(()) };
-        let spec = job.common(no).service().ok_or_else(|| format!("{NOT_DEPLOYED}cannot be read"))?;
+        let Some(spec) = job.common(no).service().cloned() else { return Ok(()) };
         let id = self.service_id(&job.spec, &spec);
-        let failed = |why: String| format!("{NOT_DEPLOYED}{} was not deployed: {why}", id.name);
+        let failed = |why: String| format!("service {} was not deployed: {why}", id.name);
         self.check_fit(&id, &spec).map_err(|fault| failed(format!("{fault}; {}", fault.hint())))?;
         let number = self.state.revisions(&id).next_back().map_or(1, |(last, _)| last.saturating_add(1));
         let of = ReplicaOf { service: id.clone(), revision: number, listening: spec.listening.clone() };
@@ -125,6 +119,7 @@ impl Apply<'_> {
             has_served: false,
             failures: 0,
             last_failure: None,
+            failed_replica: None,
             start_ms: None,
         };
         services.revisions.insert((id.clone(), number), revision);
@@ -177,7 +172,7 @@ fn may_deploy(job: &Job, no: TaskNo) -> bool {
 fn replica_job(job: &Job, no: TaskNo, of: ReplicaOf) -> Result<JobSpec, String> {
     let (spec, task) = (&job.spec, &job.spec.tasks[no.0 as usize]);
     let mut common = TaskCommon { rule: TriggerRule::default(), timeout_ms: None, ..job.common(no).clone() };
-    let mut artifacts = common.artifacts().unwrap_or_default();
+    let mut artifacts = common.artifacts.clone().unwrap_or_default();
     for input in task.inputs() {
         let source = format!("{}.{}", spec.tasks[input.task.0 as usize].name, input.output);
         let made = job.task(input.task).indices.artifacts(0).iter().find(|made| *made.name == *input.output);
@@ -196,16 +191,10 @@ fn replica_job(job: &Job, no: TaskNo, of: ReplicaOf) -> Result<JobSpec, String> 
         if artifacts.namespace.is_empty() {
             artifacts.namespace.clone_from(&of.service.namespace);
         }
-        common.env.insert(ARTIFACTS_VARIABLE.to_owned(), artifacts.write());
+        common.artifacts = Some(artifacts);
     }
-    let mut env = spec.env.clone();
-    let of_deployment =
-        [AFTER_VARIABLE, APPROVE_VARIABLE, AXES_VARIABLE, KEEP_VARIABLE, NOTIFY_VARIABLE, SLO_VARIABLE];
-    for env in [&mut env, &mut common.env] {
-        env.retain(|name, _| !name.starts_with(DEPLOY_VARIABLE) && !of_deployment.contains(&name.as_str()));
-    }
-    env.insert(DEPLOYED_BY_VARIABLE.to_owned(), format!("{} {}", job.id, spec.name));
-    common.env.insert(NO_END_VARIABLE.to_owned(), FOREVER.to_owned());
+    (common.deploy, common.approval, common.reuse.kept_from) = (None, None, None);
+    common.process.has_no_end = true;
     let mut labels = spec.labels.clone();
     labels.insert("service".to_owned(), of.service.name.clone());
     labels.insert("revision".to_owned(), of.revision.to_string());
@@ -215,15 +204,19 @@ fn replica_job(job: &Job, no: TaskNo, of: ReplicaOf) -> Result<JobSpec, String> 
     Ok(JobSpec {
         name: name + &suffix,
         queue: spec.queue.clone(),
-        priority: if spec.env.contains_key(OWN_PRIORITY_VARIABLE) { spec.priority } else { PRIORITY },
+        priority: if spec.passes_priority { spec.priority } else { PRIORITY },
         labels,
-        env,
+        env: spec.env.clone(),
         workdir: spec.workdir,
         params: spec.params.clone(),
         compat_slurm: spec.compat_slurm,
-        budget: None,
+
         commons: vec![common],
         tasks: vec![TaskSpec { needs: Box::default(), common: 0, extra: None, ..task.clone() }],
         replica: Some(Box::new(of)),
+        deployed_by: Some((job.id, spec.name.as_str().into())),
+        directory: spec.directory.clone(),
+        run: spec.run.clone(),
+        ..JobSpec::default()
     })
 }

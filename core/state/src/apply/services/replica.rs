@@ -18,7 +18,7 @@ const ALL_REPLICAS_MAX: usize = 3 * REPLICAS_MAX as usize;
 
 /// Refuses to submit, rerun or update the job of a replica. Only its service makes such jobs.
 pub(crate) fn refuse_replica(spec: &JobSpec) -> Result<(), Rejection> {
-    let Some(of) = spec.replica() else { return Ok(()) };
+    let Some(of) = spec.replica.as_deref() else { return Ok(()) };
     Err(Rejection::Unchangeable {
         why: format!("the job is a replica of service {}, which replaces it by itself", of.service.name),
         hint: "use `muster service scale`, or submit the job file again for a new revision".to_owned(),
@@ -27,12 +27,12 @@ pub(crate) fn refuse_replica(spec: &JobSpec) -> Result<(), Rejection> {
 
 impl Apply<'_> {
     pub(crate) fn is_replica(&self, job: JobId) -> bool {
-        self.state.jobs.get(&job).is_some_and(|job| job.spec.replica().is_some())
+        self.state.jobs.get(&job).is_some_and(|job| job.spec.replica.is_some())
     }
 
     /// The key of the row of a replica, and its revision. `None` for other jobs.
     fn replica_key(&self, job: JobId) -> Option<((ServiceId, JobId), u32)> {
-        let of = self.state.jobs.get(&job)?.spec.replica()?;
+        let of = self.state.jobs.get(&job)?.spec.replica.as_deref()?;
         let key = (of.service.clone(), job);
         self.state.services.replicas.contains_key(&key).then_some((key, of.revision))
     }
@@ -56,6 +56,7 @@ impl Apply<'_> {
                 return self.count_replica_failure(
                     id,
                     revision,
+                    None,
                     &format!("no replica can be submitted: {why}"),
                 );
             }
@@ -75,7 +76,7 @@ impl Apply<'_> {
             return;
         }
         if let Some(failure) = failure {
-            self.count_replica_failure(id, revision, failure);
+            self.count_replica_failure(id, revision, Some(job), failure);
         }
         if self.cancel(&Target { job, task: None, index: None }).is_ok() {
             let why = failure.unwrap_or("it no longer needs this replica");
@@ -84,11 +85,12 @@ impl Apply<'_> {
         }
     }
 
-    fn count_replica_failure(&mut self, id: &ServiceId, revision: u32, cause: &str) {
-        let now = self.stamp;
+    fn count_replica_failure(&mut self, id: &ServiceId, revision: u32, replica: Option<JobId>, cause: &str) {
+        let (now, replica) = (self.stamp, replica.filter(|_| self.state.rules().is_tagged()));
         if let Some(revision) = self.revision_mut(id, revision) {
             revision.failures = revision.failures.saturating_add(1);
             revision.last_failure = Some((now, short(cause)));
+            revision.failed_replica = replica;
         }
     }
 
@@ -182,7 +184,7 @@ impl Apply<'_> {
         self.state.services.replicas.remove(&key);
         self.touch(&key.0);
         if let Some(failure) = failure {
-            self.count_replica_failure(&key.0, revision, &failure);
+            self.count_replica_failure(&key.0, revision, Some(id), &failure);
         }
         self.trim_revisions(&key.0);
     }

@@ -3,12 +3,13 @@
 use crate::apply::{Answer, Apply};
 use muster_model::command::Target;
 use muster_model::ids::{JobId, TaskNo};
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::job::IndexState;
 use muster_model::reply::{Rejection, Reply};
 use muster_model::services::service::{
     Phase, REPLICAS_MAX, Revision, Rollout, Service, ServiceChange, ServiceId, Step, Verdict,
 };
-use muster_model::services::service_rows::{NOT_DEPLOYED, ServiceFault};
+use muster_model::services::service_rows::ServiceFault;
 
 /// Maximum length of a stored reason, in characters.
 const REASON_MAX: usize = 800;
@@ -204,7 +205,8 @@ impl Apply<'_> {
             self.fail(
                 job,
                 no,
-                &format!("{NOT_DEPLOYED}{}: revision {to} was rolled back: {reason}", id.name),
+                CauseKind::NotDeployed,
+                &format!("service {}: revision {to} was rolled back: {reason}", id.name),
             );
         }
         self.set_verdict(id, Some(to), Verdict::RolledBack { reason });

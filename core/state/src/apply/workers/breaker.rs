@@ -17,7 +17,7 @@ pub(crate) fn workers_of(seats: &[Seat]) -> Vec<WorkerId> {
 impl Apply<'_> {
     /// Whether the attempt is a replica of a service.
     pub(crate) fn is_of_replica(&self, attempt: &Attempt) -> bool {
-        self.state.jobs.get(&attempt.at.job).is_some_and(|job| job.spec.replica().is_some())
+        self.state.jobs.get(&attempt.at.job).is_some_and(|job| job.spec.replica.is_some())
     }
 
     /// Whether no breaker blocks this placement.

@@ -12,7 +12,6 @@ use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
 use muster_model::jobs::placement::Share;
 use muster_model::reply::{Rejection, Reply};
-use muster_model::version::UNLISTED_GPU_EVENTS;
 use muster_model::workers::device_event::{DeviceEventKind, Fault, Judged, Returns, Verdict, cut};
 use muster_model::workers::device_record::{
     DeviceHealth, DeviceNote, DeviceRecord, Quarantine, RETURN_AFTER_MS,
@@ -49,8 +48,8 @@ impl Apply<'_> {
         let uuid = &judged.event.uuid;
         // The worker may list the device later, because a restarted driver only lists devices that
         // respond. The quarantine must apply then.
-        let keeps = self.state.version() >= UNLISTED_GPU_EVENTS
-            && matches!(judged.verdict, Verdict::Quarantine { .. });
+        let keeps =
+            self.state.rules().unlisted_gpu_events() && matches!(judged.verdict, Verdict::Quarantine { .. });
         let named = self.state.workers[&id].spec.devices.iter().any(|d| d.uuid == *uuid);
         if !keeps && !named && self.state.devices.get(uuid).is_none_or(|d| d.worker != id) {
             return;

@@ -12,7 +12,6 @@ use crate::jobs::job::Job;
 use muster_model::ids::IndexRef;
 use muster_model::jobs::attempt::{Attempt, Cause, EXIT_SAVED};
 use muster_model::jobs::checkpoint::{FAILS_WITHOUT, LOADED_MS, next_resume};
-use muster_model::version::OLDER_CHECKPOINTS_ARE_TRIED;
 
 /// What an index remembers of the attempts that failed with its checkpoints.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,7 +28,7 @@ impl Apply<'_> {
     /// checkpoint.
     pub(crate) fn doubt(&self, attempt: &Attempt, cause: &Cause) -> Option<Doubt> {
         let (at, resumed) = (attempt.at, attempt.progress.resumed);
-        if attempt.progress.committed.is_some() || self.state.version() < OLDER_CHECKPOINTS_ARE_TRIED {
+        if attempt.progress.committed.is_some() || !self.state.rules().older_checkpoints_are_tried() {
             return None;
         }
         let (job, kept) = (self.state.jobs.get(&at.job)?, self.state.checkpoints(at));
@@ -79,7 +78,7 @@ impl Apply<'_> {
         let memory = job.and_then(|job| job.task(at.task).indices.memory(at.index));
         let is_doubtful = memory.and_then(|memory| memory.cause.as_ref()).and_then(doubted).is_some();
         if is_doubtful
-            && self.state.version() >= OLDER_CHECKPOINTS_ARE_TRIED
+            && self.state.rules().older_checkpoints_are_tried()
             && let Some(job) = self.state.jobs.get_mut(at.job)
         {
             job.remember(at.task, at.index).cause = None;

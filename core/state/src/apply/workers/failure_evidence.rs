@@ -21,17 +21,15 @@
 
 use super::breaker::workers_of;
 use crate::apply::Apply;
-use crate::apply::jobs::untried::is_untried;
 use crate::workers::command_key::command_key;
 use muster_model::event::Event;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, AttemptState, Cause, Outcome};
-use muster_model::jobs::container_fault::is_container_fault;
+use muster_model::jobs::cause_kind::Blame;
+use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::jobs::job::IndexState;
 use muster_model::time::Tick;
-use muster_model::version::WORKER_FAILURES_NEED_PROOF;
 use muster_model::workers::breaker::{Breaker, BreakerKey, FAST_MS, Failure, Gate, TASKS_MAX};
-use muster_model::workers::health::{is_machine_fault, store_outage};
 
 /// Minimum time after which a running attempt has passed the point where another one failed, ms.
 const PASSED_MIN_MS: u64 = 1_000;
@@ -64,20 +62,19 @@ pub(crate) fn measured(outcome: &Outcome, ran_ms: u64) -> Option<u64> {
 }
 
 fn is_by_machine(cause: &Cause) -> bool {
-    matches!(cause, Cause::Launch(reason) if is_machine_fault(reason))
+    matches!(cause, Cause::Launch(reason) if reason.is_by_machine())
 }
 
 fn is_by_container(cause: &Cause) -> bool {
-    matches!(cause, Cause::Launch(reason) if is_container_fault(reason))
+    cause.kind().meaning().blame == Blame::Needs
 }
 
 /// The cause as the reason of a pause names it, such as `No space left on device (os error 28)`. Failures of
 /// different files or directories have the same text.
 fn short_cause(cause: &Cause) -> String {
     let text = match cause {
-        // Its beginning keeps it from counting.
-        Cause::Launch(reason) if is_container_fault(reason) => reason.clone(),
-        Cause::Launch(reason) => {
+        Cause::Launch(why) if is_by_container(cause) => why.detail.clone(),
+        Cause::Launch(Unstarted { detail: reason, .. }) => {
             let error = reason.rsplit_once(": ").map(|(_, error)| error);
             error.filter(|error| error.contains("(os error ")).unwrap_or(reason).to_owned()
         }
@@ -97,7 +94,7 @@ fn runs_for(attempt: &Attempt, now: Tick) -> Option<u64> {
 impl Apply<'_> {
     /// Whether the rules of this file apply.
     pub(crate) fn needs_proof(&self) -> bool {
-        self.state.version() >= WORKER_FAILURES_NEED_PROOF
+        self.state.rules().worker_failures_need_proof()
     }
 
     /// Counts the end of an attempt. A requested stop is evidence against neither the worker nor
@@ -124,7 +121,7 @@ impl Apply<'_> {
         }
         // An outage of the store concerns all workers and commands, a full disk is known by itself,
         // and a restarted agent works again.
-        let is_own = store_outage(cause).is_none() && !is_untried(cause, self.state.version());
+        let is_own = cause.kind().meaning().blame != Blame::Nothing;
         let is_launch = matches!(cause, Cause::Launch(_)) && is_own;
         let counts = is_fast && (cause.is_charged() || is_launch);
         let command = if counts { self.digest_of(attempt.at) } else { None };
@@ -263,12 +260,13 @@ impl Apply<'_> {
         self.compare_running(worker, passed_after(ran));
         let may_open = self.may_open(key) && !self.starts_others(worker, passed_after(ran));
         let is_known = |breaker: &Breaker| breaker.failures.iter().any(|f| f.other() == Some(command));
-        let cause = short_cause(cause);
+        let (kind, cause) = (cause.kind(), short_cause(cause));
         // A single command may have filled its own disk on all workers, so its other faults need the
         // same proof as any failure.
         let failure = if by_machine && !self.state.breakers.get(&key).is_some_and(is_known) {
             Failure::Explained { tick, other: command, cause }
         } else {
+            let cause = self.state.rules().kept(kind.because(cause));
             Failure::Suspected { tick, command, at: attempt.at, works_elsewhere: false, cause }
         };
         self.count_failure(key, attempt.token, failure, may_open);

@@ -5,7 +5,6 @@ use crate::apply::{Answer, Apply};
 use muster_model::event::Event;
 use muster_model::ids::WorkerId;
 use muster_model::reply::{Rejection, Reply};
-use muster_model::version::POOL_OFFERS;
 use muster_model::workers::breaker::BreakerKey;
 use muster_model::workers::fleet::{Fleet, PoolLease, PoolScale, REMOVED};
 use muster_model::workers::offer::Offer;
@@ -14,8 +13,8 @@ use std::collections::BTreeMap;
 
 impl Apply<'_> {
     pub(crate) fn set_fleet(&mut self, fleet: &Fleet) -> Answer {
-        // The encoding of a fleet does not contain its leases and offers, but the leader applies its
-        // own copy. An offer is only valid for the template with which it was compared.
+        // The command has no leases and offers.
+        // An offer is only valid for the template with which it was compared.
         let old: &Fleet = &self.state.fleet;
         let (leases, mut offers) = (old.leases.clone(), old.offers.clone());
         offers.retain(|pool, _| {
@@ -40,7 +39,7 @@ impl Apply<'_> {
     pub(crate) fn note_offer(&mut self, worker: &WorkerSpec, is_new: bool) {
         let fleet: &Fleet = &self.state.fleet;
         let template = fleet.pools.get(&worker.pool).and_then(|pool| pool.template.as_deref());
-        let Some(template) = template.filter(|_| self.state.version() >= POOL_OFFERS) else { return };
+        let Some(template) = template.filter(|_| self.state.rules().pool_offers()) else { return };
         let now = self.stamp.tick;
         let known = fleet.offers.get(&worker.pool);
         let offer = match known {

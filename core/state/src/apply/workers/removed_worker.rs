@@ -4,7 +4,6 @@
 use crate::apply::{Answer, Apply};
 use muster_model::ids::WorkerId;
 use muster_model::reply::Rejection;
-use muster_model::version::REMOVED_WORKERS_STAY_REMOVED;
 use muster_model::workers::worker::{Incarnation, RemovedWorker, Worker};
 
 /// Maximum number of remembered removals. Above it, the oldest one is forgotten.
@@ -33,7 +32,7 @@ impl Apply<'_> {
     }
 
     fn remember_removal(&mut self, worker: &Worker, user: &str) {
-        if self.state.version() < REMOVED_WORKERS_STAY_REMOVED {
+        if !self.state.rules().removed_workers_stay_removed() {
             return;
         }
         let removed = &mut self.state.removed_workers;
@@ -61,8 +60,8 @@ mod tests {
     use super::*;
     use crate::test_state::TestState;
     use muster_model::command::Command;
+    use muster_model::compat::version::{CURRENT, ClusterVersion, FIRST};
     use muster_model::reply::Reply;
-    use muster_model::version::{CURRENT, ClusterVersion, FIRST};
 
     const BEFORE: &str = "boot1-00000001aaaaaaaa";
     /// The same directory after a reboot.

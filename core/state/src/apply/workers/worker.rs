@@ -6,7 +6,6 @@ use muster_model::event::Event;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::reply::{Rejection, Reply};
 use muster_model::row_key::Key;
-use muster_model::version::REBOOTS_ARE_REMEMBERED;
 use muster_model::workers::breaker::BreakerKey;
 use muster_model::workers::earlier_incarnations::{EarlierIncarnations, Replaced};
 use muster_model::workers::worker::{Drain, Incarnation, Worker, WorkerSpec, WorkerState};
@@ -112,7 +111,7 @@ impl Apply<'_> {
         ended: &[Incarnation],
     ) -> EarlierIncarnations {
         let mut earlier = old.map_or_else(EarlierIncarnations::default, |old| old.earlier.clone());
-        if self.state.version() < REBOOTS_ARE_REMEMBERED {
+        if !self.state.rules().reboots_are_remembered() {
             return earlier;
         }
         earlier.end(ended.iter().filter(|ended| *ended != incarnation));

@@ -5,15 +5,9 @@ use crate::apply::{Answer, Apply};
 use muster_model::event::Event;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::attempt::{Attempt, Cause};
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::reply::{Rejection, Reply};
-use muster_model::version::{ClusterVersion, WORKER_DISKS_ARE_KNOWN};
-use muster_model::workers::health::lacks_disk;
 use muster_model::workers::worker::Incarnation;
-
-/// Whether the attempt never started, because the disk of its worker is full.
-pub(crate) fn is_refused(cause: &Cause, version: ClusterVersion) -> bool {
-    version >= WORKER_DISKS_ARE_KNOWN && lacks_disk(cause)
-}
 
 impl Apply<'_> {
     pub(crate) fn set_worker_disk(&mut self, id: WorkerId, incarnation: &Incarnation, full: bool) -> Answer {
@@ -28,7 +22,10 @@ impl Apply<'_> {
     /// A worker refused to start the attempt because its disk is full. Its next heartbeat reports the
     /// same, but other tasks would be placed there until then.
     pub(crate) fn note_refusal(&mut self, attempt: &Attempt, cause: &Cause) {
-        if let ([seat], true) = (&attempt.seats[..], is_refused(cause, self.state.version())) {
+        if let ([seat], true) = (
+            &attempt.seats[..],
+            (cause.kind() == CauseKind::DiskFull && self.state.rules().worker_disks_are_known()),
+        ) {
             self.mark_disk(seat.worker, true);
         }
     }
@@ -49,10 +46,9 @@ mod tests {
     use super::*;
     use crate::test_state::{TestJob, TestState, at};
     use muster_model::command::Command;
+    use muster_model::compat::version::CURRENT;
     use muster_model::jobs::attempt::Outcome;
     use muster_model::jobs::job::IndexState;
-    use muster_model::version::CURRENT;
-    use muster_model::workers::health::DISK_FULL;
 
     #[test]
     fn full_worker_disk_keeps_tasks_waiting_and_fails_none() {
@@ -64,7 +60,7 @@ mod tests {
         let incarnation = Incarnation("a".to_owned());
         for _ in 0..5 {
             let token = test.place(index, &[]).expect("placed");
-            test.end(token, index, Outcome::Launch(format!("{DISK_FULL}: 1 MiB is left")));
+            test.end(token, index, Outcome::Launch(CauseKind::DiskFull.because("1 MiB is left")));
             test.tick += 1_000;
             assert_eq!((test.index_state(index), test.place(index, &[])), (IndexState::Pending, None));
             // The worker has space again.

@@ -28,7 +28,7 @@ mod tests {
     use super::*;
     use crate::test_state::{TestJob, TestState, at};
     use muster_model::command::Command;
-    use muster_model::version::CURRENT;
+    use muster_model::compat::version::CURRENT;
 
     #[test]
     fn hanging_shim_of_a_worker_keeps_new_tasks_away_until_it_answers() {

@@ -1,6 +1,7 @@
 //! The indices of one task. A single index is stored inline. Arrays are stored in blocks of 4,096
 //! indices, which only exist after a first change.
 
+use muster_format::Stored;
 use muster_model::artifacts::artifact::Artifact;
 use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::job::IndexState;
@@ -21,7 +22,7 @@ pub fn block_of(i: u32) -> u32 {
 }
 
 /// Data of an index in addition to its state. Most indices have none, which saves memory.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct Memory {
     /// Number of attempts so far.
     pub attempts: u32,
@@ -161,7 +162,7 @@ pub enum Indices {
 
 /// The stored form of a block: runs of equal states, and memories. Live indices are stored as
 /// pending, because the table of live attempts has them.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
 pub struct BlockRow {
     pub runs: Vec<(u16, u8)>,
     pub memories: Vec<(u16, Memory)>,

@@ -4,6 +4,7 @@
 pub mod indices;
 
 use self::indices::{Indices, Memory, block_of};
+use muster_format::Stored;
 use muster_model::artifacts::artifact::Artifact;
 use muster_model::artifacts::cache::{CacheKey, Lookup};
 use muster_model::ids::{JobId, TaskNo};
@@ -21,7 +22,7 @@ use std::sync::Arc;
 
 /// Phase of a task: waiting → (asking →) (looking →) open → done. In `Asking` the parents allow the task to
 /// run, but its `when:` condition is not evaluated yet.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
 pub enum Phase {
     Waiting,
     Asking,
@@ -38,11 +39,11 @@ pub enum Phase {
 /// The phase of a task after the submission.
 pub(crate) fn first_phase(spec: &JobSpec, task: &TaskSpec) -> Phase {
     match verdict(spec.common(task).rule, &task.needs, &Parents::default()) {
-        _ if task.needs.is_empty() && spec.has_after() => Phase::Waiting,
+        _ if task.needs.is_empty() && !spec.after.is_empty() => Phase::Waiting,
         Verdict::Run if task.when().is_some() => Phase::Asking,
-        Verdict::Run if spec.common(task).needs_approval() => Phase::Gated,
-        Verdict::Run if spec.common(task).looks_up() => Phase::Looking(0),
-        Verdict::Run if spec.common(task).deploys() => Phase::Deploying,
+        Verdict::Run if spec.common(task).approval.is_some() => Phase::Gated,
+        Verdict::Run if spec.common(task).reuse.looks_up() => Phase::Looking(0),
+        Verdict::Run if spec.common(task).deploy.is_some() => Phase::Deploying,
         Verdict::Run => Phase::Open,
         Verdict::Wait | Verdict::Skip => Phase::Waiting,
     }

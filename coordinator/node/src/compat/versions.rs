@@ -2,12 +2,17 @@
 //! that do not.
 
 use super::new_cluster::{Start, allow_preemption};
+use crate::core_machine::CoreMachine;
 use crate::error::ApiError;
 use crate::forward::Forward;
+use crate::peers::Peers;
+use muster_format::Format;
 use muster_model::command::Command;
-use muster_model::version::{CURRENT, ClusterVersion, needed_by, understood_by};
+use muster_model::compat::version::OLDEST;
+use muster_model::compat::version::{CURRENT, understood_by};
 use muster_model::workers::worker::WorkerState;
 use muster_proto::member::StandingRequest;
+use muster_raft::Node;
 use muster_raft::{Member, Role};
 use muster_storage::util::clock::wall_ms;
 use std::time::Duration;
@@ -40,7 +45,7 @@ impl std::fmt::Display for Outdated {
 }
 
 /// Raises the cluster version while this member leads, until it is the newest one that this program
-/// knows. `is_upgraded`: a program of the first cluster version has created the cluster.
+/// knows, and migrates the rows. `is_upgraded`: 0.1.0 has created the cluster.
 pub async fn run(forward: Forward, is_upgraded: bool) {
     // The first check follows the election at once, so that a new cluster has the newest version
     // before its first job.
@@ -57,19 +62,24 @@ pub async fn run(forward: Forward, is_upgraded: bool) {
         if role == Role::Leader && known >= CURRENT {
             // The member that raised the version may have stopped before it could do this.
             allow_preemption(&forward, start).await;
+            match super::rewrite::all(&forward).await {
+                Ok(rows) => return tracing::info!(rows, "all rows have the newest format"),
+                Err(error) => tracing::debug!(%error, "the migration of the rows pauses"),
+            }
+            continue;
         }
-        if role == Role::Stopped || known >= CURRENT {
+        if role == Role::Stopped {
             return;
         }
         // A joining member has not reported its version yet.
         let joins = forward.read(|state| !state.admissions().is_empty());
-        if role != Role::Leader || joins || !outdated(&forward, CURRENT).await.is_empty() {
+        if role != Role::Leader || joins || !outdated(&forward).await.is_empty() {
             continue;
         }
         match forward.propose_here(vec![Command::SetVersion { version: CURRENT }]).await {
             Ok(_) => {
                 tracing::info!(from = known.0, to = CURRENT.0, "cluster version raised");
-                allow_preemption(&forward, start).await;
+                pause = Duration::ZERO;
             }
             Err(error) => {
                 tracing::debug!(%error, "cannot raise the cluster version yet");
@@ -79,15 +89,12 @@ pub async fn run(forward: Forward, is_upgraded: bool) {
     }
 }
 
-/// The members and workers that do not support this version. Lost workers do not count.
-pub async fn outdated(forward: &Forward, needed: ClusterVersion) -> Vec<Outdated> {
-    let members = forward.node().status().borrow().members.clone();
-    let others = members.iter().filter(|member| member.id != forward.member());
-    let asked = others.map(async |member| (member, program_of(forward, member).await));
-    let members = futures::future::join_all(asked).await.into_iter().map(|(member, program)| Outdated {
-        name: format!("member {} ({})", member.id, member.address),
-        program,
-    });
+/// The members and workers that do not support the newest version. Lost workers do not count.
+pub async fn outdated(forward: &Forward) -> Vec<Outdated> {
+    if forward.read(|state| state.version()) >= CURRENT {
+        return Vec::new();
+    }
+    let members = other_members(forward.node(), forward.peers()).await.into_iter();
     let workers: Vec<Outdated> = forward.read(|state| {
         let there = state.workers().filter(|worker| worker.state != WorkerState::Lost);
         let named = there.map(|worker| Outdated {
@@ -97,14 +104,50 @@ pub async fn outdated(forward: &Forward, needed: ClusterVersion) -> Vec<Outdated
         named.collect()
     });
     let is_old =
-        |one: &Outdated| one.program.as_deref().is_none_or(|program| understood_by(program) < needed);
+        |one: &Outdated| one.program.as_deref().is_none_or(|program| understood_by(program) < CURRENT);
     members.chain(workers).filter(is_old).collect()
+}
+
+async fn other_members(node: &Node<CoreMachine>, peers: &Peers) -> Vec<Outdated> {
+    let status = node.status().borrow().clone();
+    let asked =
+        status.members.iter().filter(|member| member.id != status.member).map(async |member| Outdated {
+            name: format!("member {} ({})", member.id, member.address),
+            program: program_of(peers, member).await,
+        });
+    futures::future::join_all(asked).await
+}
+
+/// A member beside which this one must not run, because it could not read this one's first entry.
+pub async fn unsupported(node: &Node<CoreMachine>, peers: &Peers) -> Option<Outdated> {
+    if node.machine().read().state().version() >= OLDEST {
+        return None;
+    }
+    let mut members = other_members(node, peers).await.into_iter();
+    members.find(|one| one.program.as_deref().is_some_and(|program| understood_by(program) < OLDEST))
+}
+
+/// Waits until such a member answers.
+pub async fn until_unsupported(node: &Node<CoreMachine>, peers: &Peers) -> Outdated {
+    while node.machine().read().state().version() < OLDEST {
+        if let Some(member) = unsupported(node, peers).await {
+            return member;
+        }
+        tokio::time::sleep(4 * AGAIN_AFTER).await;
+    }
+    std::future::pending().await
+}
+
+/// Refuses a worker, or a member that joins, whose program is too old for a rolling upgrade.
+pub fn check_program(program: &str) -> Result<(), ApiError> {
+    let named = if program.is_empty() { "0.1.0" } else { program };
+    if understood_by(program) < OLDEST { Err(ApiError::ProgramTooOld(named.to_owned())) } else { Ok(()) }
 }
 
 /// The program version of a member. `None` if it does not respond, or if another member responds at
 /// its address.
-async fn program_of(forward: &Forward, member: &Member) -> Option<String> {
-    let mut peer = forward.peers().at(&member.address).ok()?;
+async fn program_of(peers: &Peers, member: &Member) -> Option<String> {
+    let mut peer = peers.at(&member.address).ok()?;
     let asked = peer.standing(StandingRequest::default());
     let reply = tokio::time::timeout(ANSWER_WITHIN, asked).await.ok()?.ok()?.into_inner();
     (reply.member == member.id).then_some(reply.version)
@@ -115,22 +158,18 @@ async fn program_of(forward: &Forward, member: &Member) -> Option<String> {
 /// # Errors
 /// [`ApiError::ClusterTooOld`] with the name of an outdated member or worker.
 pub async fn check(forward: &Forward, commands: &[Command]) -> Result<(), ApiError> {
-    require(forward, commands.iter().map(needed_by).max().unwrap_or_default()).await
-}
-
-/// Rejects a call that a member or worker of the cluster does not support yet.
-///
-/// # Errors
-/// [`ApiError::ClusterTooOld`] with the name of an outdated member or worker.
-pub async fn require(forward: &Forward, needed: ClusterVersion) -> Result<(), ApiError> {
-    let version = forward.read(|state| state.version());
-    if needed <= version {
+    if forward.format() == Format::Tagged || muster_format::compat::fits(&commands) {
         return Ok(());
     }
     // Boxed, or every proposal would have the size of this rare case.
-    let oldest = Box::pin(outdated(forward, needed)).await.into_iter().next();
+    Err(Box::pin(too_old(forward)).await)
+}
+
+/// The refusal of something that only the newest version has.
+pub async fn too_old(forward: &Forward) -> ApiError {
+    let oldest = outdated(forward).await.into_iter().next();
     let reason = oldest.map_or_else(|| "the upgrade is not finished".to_owned(), |one| one.to_string());
-    Err(ApiError::ClusterTooOld { needed, version, reason })
+    ApiError::ClusterTooOld { needed: CURRENT, version: forward.read(|state| state.version()), reason }
 }
 
 #[cfg(test)]

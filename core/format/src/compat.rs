@@ -1,0 +1,30 @@
+//! The positional layout of 0.1.0 and 0.2.0: postcard of the `serde` derives. It is frozen, so a later
+//! field or variant of a released type has `#[serde(skip)]`, and is called *added*. Stored data and
+//! hashes need this module for ever.
+
+use crate::{Encode, Writer};
+use serde::Serialize;
+
+/// Appends a value without its added fields.
+///
+/// # Panics
+/// The value has an added variant. The cluster version keeps those from this format.
+pub fn append<T: Serialize + ?Sized>(bytes: Vec<u8>, value: &T) -> Vec<u8> {
+    postcard::to_extend(value, bytes).expect("a released variant")
+}
+
+/// Whether the positional layout has all of this value.
+pub fn fits(value: &dyn Encode) -> bool {
+    !Writer::of(Vec::new(), value).has_added
+}
+
+/// The bytes from which a stored hash is computed. They are those of 0.2.0 until an added field is set.
+pub fn hashed<T: Encode + Serialize>(value: &T) -> Vec<u8> {
+    let tagged = Writer::of(Vec::with_capacity(256), value);
+    let (has_added, mut bytes) = (tagged.has_added, tagged.into_bytes());
+    if has_added {
+        return bytes;
+    }
+    bytes.clear();
+    append(bytes, value)
+}

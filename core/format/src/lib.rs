@@ -1,0 +1,70 @@
+//! How values are stored and sent: a version byte, then CBOR with a tag for each field (format 3), or
+//! the positional layout of earlier releases ([`compat`]).
+//!
+//! `#[derive(Stored)]` numbers fields and variants in their order, so a new one is the last. After a
+//! removed one, `#[stored(tag = N)]` continues with N. `#[stored(skip)]` keeps a field in memory only.
+//!
+//! A field that is zero, false, empty or `None` is *unset*, and is left out. So a value keeps its bytes
+//! when its type gets a field, and members with different programs have equal rows. A reader skips
+//! unknown fields. An unknown variant, and a missing field that cannot be unset, are errors.
+
+pub mod compat;
+mod reader;
+mod standard;
+mod writer;
+
+pub use muster_format_derive::Stored;
+pub use reader::{Decode, Read, Reader, Unreadable};
+pub use writer::{Encode, Writer};
+
+use serde::{Serialize, de::DeserializeOwned};
+
+/// The version byte of the tagged format.
+pub const TAGGED: u8 = 3;
+
+/// The format that a program writes. The cluster version decides on it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    Positional,
+    Tagged,
+}
+
+/// What a value is. Each kind has its own version byte in the positional format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Message = 1,
+    Row = 2,
+}
+
+impl Format {
+    /// The format of a value that could be read.
+    #[must_use]
+    pub fn of(bytes: &[u8]) -> Self {
+        if bytes.first() == Some(&TAGGED) { Self::Tagged } else { Self::Positional }
+    }
+
+    /// The version byte and the value.
+    pub fn encode<T: Encode + Serialize + ?Sized>(self, kind: Kind, value: &T) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(256);
+        bytes.push(if self == Self::Tagged { TAGGED } else { kind as u8 });
+        match self {
+            Self::Tagged => Writer::append(bytes, &value),
+            Self::Positional => compat::append(bytes, value),
+        }
+    }
+}
+
+/// Reads what [`Format::encode`] has written in any format.
+///
+/// # Errors
+/// The format is unknown, or the bytes are no such value.
+pub fn decode<T: Decode + DeserializeOwned>(kind: Kind, bytes: &[u8]) -> Read<T> {
+    match bytes.split_first() {
+        Some((&TAGGED, rest)) => Reader::whole(rest),
+        Some((version, rest)) if *version == kind as u8 => {
+            postcard::from_bytes(rest).map_err(Unreadable::new)
+        }
+        Some((version, _)) => Err(Unreadable::format(*version)),
+        None => Err(Unreadable::new("the value is empty")),
+    }
+}

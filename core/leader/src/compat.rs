@@ -1,0 +1,35 @@
+//! Workers of 0.2.0, which can also join or return after the cluster version has risen. Ends with 0.4.0.
+
+use crate::{Leader, SessionId};
+use muster_format::Format;
+use muster_model::compat::{order, version::understood_by};
+use muster_model::ids::WorkerId;
+use muster_model::workers::instruction::LaunchOrder;
+
+impl Leader {
+    /// The format of the instructions in this session. The worker answers in the same one.
+    #[must_use]
+    pub fn format_of(&self, session: SessionId) -> Format {
+        let program = self.sessions.get(session).map_or("", |session| self.program_of(session.worker));
+        understood_by(program).min(self.view.version).rules().format()
+    }
+
+    /// Refuses an order with a setting that the worker would ignore.
+    pub(crate) fn check_understood(&self, worker: WorkerId, launch: &LaunchOrder) -> Result<(), String> {
+        let (program, own) = (self.program_of(worker), env!("CARGO_PKG_VERSION"));
+
+        if understood_by(program).rules().is_tagged() || order::fits(launch) {
+            return Ok(());
+        }
+        let invalid = launch.process.container.as_ref().and_then(|container| container.fault());
+        Err(invalid.unwrap_or_else(|| {
+            format!(
+                "the worker runs version {program}, which lacks a setting of this job; upgrade it to {own}"
+            )
+        }))
+    }
+
+    fn program_of(&self, worker: WorkerId) -> &str {
+        self.view.workers.get(&worker).map_or("", |row| &row.worker.spec.version)
+    }
+}

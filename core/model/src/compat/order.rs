@@ -1,0 +1,53 @@
+//! A start order from or to a program of 0.2.0: its settings are variables. Ends with 0.4.0.
+
+use super::settings::{Variables, from_json, json, parsed};
+use crate::artifacts::task_artifacts::TaskArtifacts;
+use crate::ids::JobId;
+use crate::workers::instruction::{LaunchOrder, Terms};
+use muster_format::{Read, compat::append};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
+use std::collections::BTreeMap;
+
+pub(crate) fn serialize<S: Serializer>(order: &LaunchOrder, to: S) -> Result<S::Ok, S::Error> {
+    lower(order).serialize(to)
+}
+
+pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<LaunchOrder, D::Error> {
+    lift(LaunchOrder::deserialize(from)?).map_err(D::Error::custom)
+}
+
+/// Whether a worker of 0.2.0 knows all settings of this order, whose variables are sorted.
+#[must_use]
+pub fn fits(order: &LaunchOrder) -> bool {
+    let sent = postcard::from_bytes(&append(Vec::new(), &lower(order)));
+    sent.is_ok_and(|sent| lift(sent).is_ok_and(|read| read == *order))
+}
+
+fn lower(order: &LaunchOrder) -> LaunchOrder {
+    let mut all: BTreeMap<String, String> = order.env.iter().cloned().chain(order.variables()).collect();
+    let mut env = Variables(&mut all);
+    let objects = TaskArtifacts { inputs: order.objects.clone(), ..TaskArtifacts::default() };
+    env.lower_process(&order.process, false);
+    env.set("ARTIFACTS", (!order.objects.is_empty()).then(|| json(&objects)));
+    env.set("BATCH", order.batch.as_ref().map(json));
+    env.set("LISTENING", order.listening.as_ref().map(json));
+    LaunchOrder { env: all.into_iter().collect(), ..order.clone() }
+}
+
+fn lift(mut order: LaunchOrder) -> Read<LaunchOrder> {
+    let mut all: BTreeMap<String, String> = order.env.drain(..).collect();
+    let mut env = Variables(&mut all);
+    env.lift_process(&mut order.process, false)?;
+    // The leader has sent it, but no worker has read it.
+    env.text("AFTER");
+    let timeout_ms = env.take("TIMEOUT_MS", parsed)?;
+    order.terms = env.take("LEASE_MS", parsed)?.map(|lease_ms| Terms { lease_ms, timeout_ms });
+    order.objects = env.take("ARTIFACTS", from_json::<TaskArtifacts>)?.unwrap_or_default().inputs;
+    order.batch = env.take("BATCH", from_json)?;
+    order.batch_seconds = env.take("BATCH_SECONDS", parsed)?;
+    order.directory = env.text("DIRECTORY");
+    order.listening = env.take("LISTENING", from_json)?;
+    order.service_job = env.take("SERVICE_JOB", parsed)?.map(JobId);
+    order.submitter = env.text("SUBMITTER").unwrap_or_default();
+    Ok(LaunchOrder { env: all.into_iter().collect(), ..order })
+}

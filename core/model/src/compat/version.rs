@@ -1,0 +1,175 @@
+//! The cluster version: the commands, formats and rules that every member supports.
+//!
+//! A change that older programs cannot read, or would apply differently, waits until the last of them has
+//! been replaced. Then the leader raises the version in the log, and all members change their behaviour at
+//! the same entry. Code outside of `compat` asks [`Rules`], and names no version.
+
+use crate::jobs::cause_kind::{CauseKind, Retry, Unstarted};
+use muster_format::{Format, Stored};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// A cluster version. A newer version includes all changes of the older ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
+pub struct ClusterVersion(pub u32);
+
+/// The version of 0.1.0, and of an empty log.
+pub const FIRST: ClusterVersion = ClusterVersion(1);
+/// The oldest version of a running member or worker. A leader raises older data to it in its first entry.
+pub const OLDEST: ClusterVersion = ClusterVersion(2);
+/// The newest version that this program supports.
+pub const CURRENT: ClusterVersion = ClusterVersion(3);
+/// The next step for a program that is too old to run beside this one.
+pub const UPGRADE_FIRST: &str = "upgrade all members and workers to 0.2.0 first";
+
+/// The first program version of each cluster version, newest first.
+const PROGRAMS: [((u64, u64, u64), u32); 2] = [((0, 3, 0), 3), ((0, 2, 0), 2)];
+
+/// What holds in a cluster version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Rules(ClusterVersion);
+
+macro_rules! rules {
+    ($($since:literal: { $($(#[$doc:meta])* $name:ident,)* })*) => {
+        impl Rules {$($(
+            $(#[$doc])*
+            #[must_use]
+            #[inline]
+            pub fn $name(self) -> bool {
+                self.0.0 >= $since
+            }
+        )*)*}
+    };
+}
+
+rules! {
+    2: {
+        /// A fast failure only counts against its worker if the command works on another
+        /// one, an undrain closes the circuit breaker, and the last worker that takes work is never paused.
+        worker_failures_need_proof,
+        /// Events of GPUs that the worker does not list at the moment are stored.
+        unlisted_gpu_events,
+        /// Holds and releases count only the indices that they change.
+        exact_hold_counts,
+        /// Attempts that a cancel ended count, so that a rerun continues their numbers.
+        cancelled_attempts_count,
+        /// Accounts beyond the limit of a month lose their labels before their owner.
+        accounts_keep_owners,
+        /// A wall clock that steps back at the beginning of a month does not open the last month's budgets again.
+        budget_months_only_advance,
+        /// An attempt resumes from an older checkpoint if the last one failed right
+        /// after it had resumed from a watched one. Such a failure does not count as a retry.
+        older_checkpoints_are_tried,
+        /// A rerun also runs the tasks again that depend on a repeated index.
+        reruns_include_dependents,
+        /// A job still fails after a rerun of only some failed indices of an array.
+        reruns_keep_failures,
+        /// A rerun includes cancelled attempts whose processes still stop.
+        reruns_include_stopping,
+        /// A task fails if its `when:` condition cannot be evaluated.
+        undecided_conditions_fail,
+        /// Attempts can have longer leases than 10 s.
+        lease_lengths,
+        /// A worker that an operator removed cannot register again.
+        removed_workers_stay_removed,
+        /// The log has a list of what happened to the cluster.
+        cluster_events,
+        /// Finished jobs beyond the limit of those in memory are archived, not removed.
+        finished_jobs_archived,
+        /// Work that went on while the cluster had no leader counts.
+        work_without_a_leader,
+        /// Attempts whose leases ended because no leader could renew them do not hold their
+        /// index.
+        outages_hold_no_task,
+        /// The log records to which incarnation of a worker an attempt was granted, and
+        /// rejects delayed registrations from before a reboot.
+        reboots_are_remembered,
+        /// Nothing is placed on a worker whose disk is full, and a start that it refused
+        /// for this reason is no failure.
+        worker_disks_are_known,
+        /// An attempt of a gang records which rank failed first.
+        failed_ranks_are_recorded,
+        /// Jobs have events, notifications, approvals and service levels.
+        notifications,
+        /// Queues have settings and past use, and tasks can be preempted.
+        queues,
+        /// The log records what the workers of a pool offer compared with its template.
+        pool_offers,
+        /// An outage does not postpone the deadline of a drain or a reservation.
+        promised_times_are_kept,
+    }
+    3: {
+        /// Rows, log entries and messages have tags, so settings are fields, and causes have their kind.
+        is_tagged,
+    }
+}
+
+impl Rules {
+    /// The format that is written.
+    #[must_use]
+    pub fn format(self) -> Format {
+        if self.is_tagged() { Format::Tagged } else { Format::Positional }
+    }
+
+    /// Whether another attempt follows. 0.1.0 has limited all failed starts alike.
+    #[must_use]
+    pub fn retry(self, kind: CauseKind) -> Retry {
+        match kind.meaning().retry {
+            Retry::Untried | Retry::Endless | Retry::AfterStore if self.0 == FIRST => Retry::Limited,
+            retry => retry,
+        }
+    }
+
+    /// A cause that `apply` has made, as each member has it, also after a restart.
+    #[must_use]
+    pub fn kept(self, why: Unstarted) -> Unstarted {
+        if self.is_tagged() { why } else { Unstarted::of_message(&why.detail) }
+    }
+}
+
+impl ClusterVersion {
+    #[must_use]
+    #[inline]
+    pub fn rules(self) -> Rules {
+        Rules(self)
+    }
+}
+
+impl Default for ClusterVersion {
+    fn default() -> Self {
+        FIRST
+    }
+}
+
+impl fmt::Display for ClusterVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The newest cluster version that a program of this version supports.
+#[must_use]
+pub fn understood_by(program: &str) -> ClusterVersion {
+    let mut parts = program.split(['.', '-', '+']).map(|part| part.parse().unwrap_or(0));
+    let mut next = || parts.next().unwrap_or(0);
+    let program = (next(), next(), next());
+    PROGRAMS
+        .iter()
+        .find(|(first, _)| program >= *first)
+        .map_or(FIRST, |(_, version)| ClusterVersion(*version))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cluster_version_follows_from_the_program_version() {
+        assert_eq!(understood_by(env!("CARGO_PKG_VERSION")), CURRENT, "add the program version to PROGRAMS");
+        for (program, version) in
+            [("", 1), ("0.1.0", 1), ("0.1.9", 1), ("0.2.0", 2), ("0.2.1-rc1", 2), ("0.3.0", 3), ("1.0", 3)]
+        {
+            assert_eq!(understood_by(program), ClusterVersion(version), "{program}");
+        }
+    }
+}

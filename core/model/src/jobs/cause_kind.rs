@@ -1,0 +1,209 @@
+//! The kinds of causes, and what follows from each. The place of an error sets its kind; messages quote
+//! users, so no decision reads them. Blame and retry are replicated, so a change needs a cluster version.
+
+use muster_format::Stored;
+use serde::{Deserialize, Serialize};
+use std::error::Error;
+use std::fmt;
+
+/// Numbers of Linux errors that do not depend on the command: I/O error, no free processes, memory or
+/// descriptors, full disk, read-only file system.
+pub(crate) const MACHINE_ERRORS: [i32; 7] = [5, 11, 12, 23, 24, 28, 30];
+
+/// The kind of the end of an attempt: `cause_kind` in documents.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, Stored)]
+#[serde(rename_all = "snake_case")]
+pub enum CauseKind {
+    Success,
+    Exit,
+    Signal,
+    Oom,
+    Timeout,
+    Idle,
+    Evicted,
+    Lost,
+    Cancelled,
+    Device,
+    Saved,
+    Checkpoint,
+    OutputMissing,
+    OutputUnstored,
+    Contract,
+    /// The program was not found. With this kind and all later ones, it did not start.
+    Program,
+    NotExecutable,
+    /// Another reason that the job may have caused.
+    Launch,
+    Machine,
+    DiskFull,
+    StoreSilent,
+    StoreDenied,
+    /// The agent was replaced before the start, or had already ended the attempt.
+    AgentRestarted,
+    NoShim,
+    /// The image, or the login for its registry.
+    Image,
+    /// A mount of the container, or the shared directory of the job.
+    Mount,
+    Engine,
+    /// `when:` cannot be evaluated.
+    Condition,
+    NotDeployed,
+    /// A user has refused its approval.
+    Rejected,
+    /// In a document of a member with another version.
+    #[default]
+    #[serde(other)]
+    #[stored(tag = 255)]
+    Unknown,
+}
+
+/// What a fast failure counts against.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Blame {
+    /// The command, and the worker once the command has worked on another one.
+    Command,
+    /// The command. The worker needs such failures of several commands.
+    Engine,
+    /// Only the command: the worker lacks what this one needs, and can run others.
+    Needs,
+    /// The worker, at once.
+    Machine,
+    Nothing,
+}
+
+/// Whether another attempt follows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Retry {
+    /// It counts against `retry.attempts`.
+    Charged,
+    /// The work was interrupted, and continues.
+    Free,
+    /// A few starts in a row are tried.
+    Limited,
+    /// Starts are tried until one works.
+    Endless,
+    /// The same, with the longer pauses for an outage of the store.
+    AfterStore,
+    /// Nothing was tried, so it neither adds to earlier failures nor ends their series.
+    Untried,
+    Never,
+}
+
+/// What follows from a kind of cause.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Meaning {
+    pub blame: Blame,
+    pub retry: Retry,
+    /// The next step. `None` if the message or the output of the program tells more.
+    pub hint: Option<&'static str>,
+}
+
+impl CauseKind {
+    #[must_use]
+    pub fn meaning(self) -> Meaning {
+        use Blame::{Command, Engine, Machine, Needs, Nothing};
+        use Retry::{AfterStore, Charged, Endless, Free, Limited, Never, Untried};
+        const DOCTOR: &str = "`muster doctor` on the worker checks its machine";
+        const OUTPUT: &str = "write the file to $MUSTER_OUTPUT_DIR, not to the current directory";
+        let (blame, retry, hint) = match self {
+            Self::Exit | Self::Signal | Self::Idle | Self::OutputUnstored | Self::Contract => {
+                (Command, Charged, "")
+            }
+            Self::Oom => (Command, Charged, "raise its memory (`--memory` or `resources.memory`)"),
+            Self::Timeout => (Command, Charged, "raise its time limit (`--time` or `timeout`)"),
+            Self::OutputMissing => (Command, Charged, OUTPUT),
+            Self::Program => (Command, Limited, "check the spelling, or install the program"),
+            Self::NotExecutable => (Command, Limited, "make the program executable, or name its interpreter"),
+            Self::Launch | Self::Condition | Self::NotDeployed | Self::Rejected | Self::Unknown => {
+                (Command, Limited, "")
+            }
+            Self::Image | Self::Mount => (Needs, Limited, ""),
+            Self::Engine => (Engine, Limited, ""),
+            Self::Machine => (Machine, Limited, DOCTOR),
+            Self::NoShim => (Machine, Endless, DOCTOR),
+            Self::DiskFull | Self::AgentRestarted => (Nothing, Untried, ""),
+            Self::StoreSilent | Self::StoreDenied => (Nothing, AfterStore, ""),
+            Self::Evicted | Self::Lost | Self::Device | Self::Saved | Self::Checkpoint => (Nothing, Free, ""),
+            Self::Success | Self::Cancelled => (Nothing, Never, ""),
+        };
+        Meaning { blame, retry, hint: (!hint.is_empty()).then_some(hint) }
+    }
+
+    /// Whether the program started, so that it may have written something.
+    #[must_use]
+    pub fn has_run(self) -> bool {
+        self != Self::Checkpoint
+            && matches!(self.meaning().retry, Retry::Charged | Retry::Free | Retry::Never)
+    }
+
+    /// What the task waits for after this cause. Its message begins with that.
+    #[must_use]
+    pub const fn outage(self) -> Option<&'static str> {
+        match self {
+            Self::StoreSilent => Some("its files cannot be read: the store does not answer"),
+            Self::StoreDenied => Some("its files cannot be read: the store denies access"),
+            _ => None,
+        }
+    }
+
+    /// A failed start of this kind.
+    pub fn because(self, detail: impl Into<String>) -> Unstarted {
+        Unstarted { kind: self, detail: detail.into(), errno: None, program: None }
+    }
+}
+
+/// Why a task or an attempt did not start.
+#[derive(Debug, Clone, PartialEq, Eq, Stored)]
+pub struct Unstarted {
+    pub kind: CauseKind,
+    /// For users.
+    pub detail: String,
+    /// The error of the kernel.
+    pub errno: Option<i32>,
+    /// The program that was not found or is not executable.
+    pub program: Option<Box<str>>,
+}
+
+impl Unstarted {
+    /// Adds the error of the kernel that has caused this one.
+    #[must_use]
+    pub fn by(self, error: &(dyn Error + 'static)) -> Self {
+        let mut causes = std::iter::successors(Some(error), |error| (*error).source());
+        Self {
+            errno: causes.find_map(|error| error.downcast_ref::<std::io::Error>()?.raw_os_error()),
+            ..self
+        }
+    }
+
+    /// Whether the machine has failed, whatever was tried.
+    #[must_use]
+    pub fn is_by_machine(&self) -> bool {
+        self.kind.meaning().blame == Blame::Machine
+            || self.errno.is_some_and(|errno| MACHINE_ERRORS.contains(&errno))
+    }
+}
+
+impl fmt::Display for Unstarted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.detail)
+    }
+}
+
+/// Why an output does not count.
+#[derive(Debug, Clone, PartialEq, Eq, Stored)]
+pub enum BadOutput {
+    Missing { output: String },
+    Unstored { output: String, reason: String },
+    Violated { output: String, violation: String },
+}
+
+impl fmt::Display for BadOutput {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Missing { output } => f.write_str(output),
+            Self::Unstored { output, reason } => write!(f, "{output}: {reason}"),
+            Self::Violated { output, violation } => write!(f, "{output}: violated: {violation}"),
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The settings of a task that its worker gets. The leader copies them into each start order.
+
+use super::container::Container;
+use crate::access::secret::SecretUse;
+use crate::artifacts::contract::TaskContracts;
+use muster_format::Stored;
+use std::collections::BTreeMap;
+
+/// The variable with which a user can set [`ExitZero`] too, and from which programs learn it.
+pub const EXIT_ZERO_VARIABLE: &str = "MUSTER_EXIT_ZERO";
+
+/// A new field counts for the cache where it is set, unless [`crate::artifacts::cache_key`] excludes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Stored)]
+pub struct ProcessSpec {
+    pub container: Option<Box<Container>>,
+    /// The names of the secrets that the task gets, and in which form.
+    pub secrets: BTreeMap<String, SecretUse>,
+    /// The namespace of these secrets. `None` if it is that of the job's queue.
+    pub secrets_namespace: Option<String>,
+    pub contracts: Option<TaskContracts>,
+    pub exit_zero: Option<ExitZero>,
+    /// Whether the CPUs are a limit even if their number is the default.
+    pub has_stated_cpus: bool,
+    /// Whether the task runs until a user stops it. No reservation waits for its end.
+    pub has_no_end: bool,
+    /// GPU models, and the speed of the task on each in thousandths.
+    pub gpu_speeds: Vec<(String, u64)>,
+    /// The run time that a task without a deadline states.
+    pub expected_ms: Option<u64>,
+}
+
+/// What exit code 0 means after an order to stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Stored)]
+pub enum ExitZero {
+    Done,
+    Evicted,
+}
+
+impl ExitZero {
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Done => "done",
+            Self::Evicted => "evicted",
+        }
+    }
+
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        [Self::Done, Self::Evicted].into_iter().find(|known| known.name() == name)
+    }
+}
+
+impl ProcessSpec {
+    /// Whether an evicted attempt that exits with 0 is done. By default, it is queued again.
+    #[must_use]
+    pub fn exit_zero_is_done(&self) -> bool {
+        self.exit_zero == Some(ExitZero::Done)
+    }
+
+    /// The variables that tell a program about these settings.
+    pub(crate) fn variables(&self) -> [(&'static str, Option<String>); 4] {
+        let speeds = self.gpu_speeds.iter().map(|(model, speed)| format!("{model}={speed}"));
+        [
+            (EXIT_ZERO_VARIABLE, self.exit_zero.map(|it| it.name().to_owned())),
+            ("MUSTER_RUNS", self.has_no_end.then(|| "forever".to_owned())),
+            ("MUSTER_GPU_SPEEDS", speeds.reduce(|all, next| format!("{all},{next}"))),
+            ("MUSTER_EXPECTED_MS", self.expected_ms.map(|ms| ms.to_string())),
+        ]
+    }
+}

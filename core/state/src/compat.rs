@@ -1,0 +1,69 @@
+//! Rows and request IDs of the positional format. They stay for ever, as stored data and logs have them.
+
+use crate::State;
+use crate::rows::{JobRow, Row};
+use muster_format::{Format, compat::hashed};
+use muster_model::command::{Command, Request};
+use muster_model::jobs::attempt::Attempt;
+use muster_model::jobs::spec_bytes::SpecBytes;
+use muster_model::workers::fleet::Fleet;
+use muster_model::workers::lease::LEASE_MS;
+use muster_model::workers::worker::Worker;
+use serde::{Deserialize, Deserializer};
+
+/// The row for the positional format, which has own variants for the fields that 0.2.0 has added.
+pub(crate) fn lower(row: Row) -> Row {
+    match row {
+        Row::Live(it) if it.lease_ms > LEASE_MS => Row::Leased(it.clone(), it.lease_ms),
+        Row::Job(it) if !it.notes.is_empty() => Row::ChangedJob(it.clone(), it.notes),
+        Row::Worker(it) if it.earlier != Default::default() || it.disk_full || it.shim_hangs => {
+            Row::ExtendedWorker(it.clone(), it.earlier, it.disk_full, it.shim_hangs)
+        }
+        Row::Fleet(it) if !it.offers.is_empty() => Row::FleetOffers(it.clone(), it.leases, it.offers),
+        Row::Fleet(it) if !it.leases.is_empty() => Row::FleetLeases(it.clone(), it.leases),
+        row => row,
+    }
+}
+
+/// The row without these variants.
+#[must_use]
+pub fn lift(row: Row) -> Row {
+    match row {
+        Row::Leased(it, lease_ms) => Row::Live(Box::new(Attempt { lease_ms, ..*it })),
+        Row::ChangedJob(it, notes) => Row::Job(Box::new(JobRow { notes, ..*it })),
+        Row::ExtendedWorker(it, earlier, disk_full, shim_hangs) => {
+            Row::Worker(Box::new(Worker { earlier, disk_full, shim_hangs, ..*it }))
+        }
+        Row::FleetOffers(it, leases, offers) => Row::Fleet(Box::new(Fleet { leases, offers, ..*it })),
+        Row::FleetLeases(it, leases) => Row::Fleet(Box::new(Fleet { leases, ..*it })),
+        row => row,
+    }
+}
+
+/// Reads the field that 0.2.0 has appended to a row. `None` at the end of the row.
+pub(crate) fn or_end<'de, D: Deserializer<'de>>(row: D) -> Result<Option<u32>, D::Error> {
+    Ok(Option::deserialize(row).unwrap_or_default())
+}
+
+/// Whether an earlier version has written this submission as the command with that digest.
+pub(crate) fn is_repeated(state: &State, command: &Command, digest: &[u8; 32]) -> bool {
+    let (Command::Submit { request, spec, parts, .. } | Command::SubmitHeld { request, spec, parts, .. }) =
+        command
+    else {
+        return false;
+    };
+    let is_held = matches!(command, Command::SubmitHeld { .. });
+    // 0.1.0 has written a submission and a hold.
+    let hold = Request { id: format!("{}:hold", request.id), user: request.user.clone() };
+    let is_same = |spec: SpecBytes| {
+        let (parts, forecast_micro_usd) = (*parts, None);
+        let plain =
+            Command::Submit { request: request.clone(), spec: spec.clone(), parts, forecast_micro_usd };
+        let held = Command::SubmitHeld { request: request.clone(), spec, parts, forecast_micro_usd };
+        let has = |command: Command| blake3::hash(&hashed(&command)) == *digest;
+        if is_held { has(held) || (has(plain) && state.answer_to(&hold).is_some()) } else { has(plain) }
+    };
+    let other = if Format::of(&spec.0) == Format::Tagged { Format::Positional } else { Format::Tagged };
+    let job = spec.decode().ok().filter(|_| state.rules().is_tagged());
+    is_same(spec.clone()) || job.and_then(|job| SpecBytes::whole(&job, other)).is_some_and(is_same)
+}
