@@ -70,6 +70,12 @@ report "lines over 100 columns" "$(
     ' | LC_ALL=C.UTF-8 grep -E '^[^:]+:[0-9]+:.{101}' | cut -c 1-100
 )"
 
+# 6. Only `compat` compares cluster versions. Other code asks `Rules`.
+report "add a rule to core/model/src/compat/version.rs instead" "$(
+    git grep --untracked -nE '\.version(\(\))? (<|<=|>=|>) (version::)?(FIRST|OLDEST|CURRENT|ClusterVersion)' -- \
+        '*.rs' ':!*/compat/*' ':!*/compat.rs'
+)"
+
 long=$(git ls-files -co --exclude-standard -- '*.rs' | xargs -r -d '\n' wc -l 2>/dev/null | awk '$2 != "total" && $1 > 500 {print "  " $1 " " $2}' | sort -rn)
 [ -z "$long" ] || printf 'rules: warning: files over 500 lines: does each still have one purpose?\n%s\n' "$long"
 

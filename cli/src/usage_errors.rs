@@ -9,6 +9,7 @@ use clap::Parser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use muster_client::failure::Failure;
 use muster_model::values::nearest::nearest;
+use muster_model::values::shell::quoted;
 use muster_proto::convert::TargetName;
 use std::error::Error;
 use std::ffi::OsString;
@@ -291,16 +292,6 @@ fn not_a_number(error: &clap::Error, verb: &Verb<'_>) -> Option<Failure> {
     // The only positional numbers are the IDs of members.
     let is_member = !argument.starts_with('-') && verb.first() == "cluster";
     Some(if is_member { failure.hint("`muster cluster status` lists the member IDs") } else { failure })
-}
-
-/// The word as in a shell, with quotes if it needs them.
-fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_./:=,@%+".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
 }
 
 /// The first example in `help` that has the `missing` options, which are listed as in `--label <KEY>`.

@@ -19,6 +19,7 @@ use crate::api::services_client::ServicesClient;
 use crate::api::slurm_jobs_client::SlurmJobsClient;
 use crate::api::tasks_client::TasksClient;
 use crate::api::usage_client::UsageClient;
+use crate::api::{CallRequest, Document};
 use crate::channel::{Bearer, ChannelError, MESSAGE_BYTES_MAX, Tls, dial};
 use crate::tls::Fault;
 use retry::Failed;
@@ -43,6 +44,7 @@ type Connection = InterceptedService<Channel, Headers>;
 #[derive(Debug, Clone)]
 pub struct Api {
     api: ApiClient<Connection>,
+    calls: tonic::client::Grpc<Connection>,
     /// Users, roles, tokens, and the audit log.
     pub access: AccessClient<Connection>,
     pub artifacts: ArtifactsClient<Connection>,
@@ -58,6 +60,15 @@ pub struct Api {
     pub usage: UsageClient<Connection>,
     pub secrets: SecretsClient<Connection>,
     pub tasks: TasksClient<Connection>,
+}
+
+impl Api {
+    /// Sends the call of the table with this name.
+    pub async fn table_call(&mut self, name: &str, call: CallRequest) -> Result<Response<Document>, Status> {
+        self.calls.ready().await.map_err(|error| Status::unknown(error.to_string()))?;
+        let path = format!("/muster.api.v1.Calls/{name}").parse().expect("the name of a type");
+        self.calls.unary(Request::new(call), path, crate::codec::SmallBuffers::default()).await
+    }
 }
 
 impl Deref for Api {
@@ -233,6 +244,8 @@ impl Caller {
         let api = ApiClient::with_interceptor(channel.clone(), headers.clone());
         let access = AccessClient::with_interceptor(channel.clone(), headers.clone());
         Ok(Api {
+            calls: tonic::client::Grpc::new(InterceptedService::new(channel.clone(), headers.clone()))
+                .max_decoding_message_size(MESSAGE_BYTES_MAX),
             api: api.max_decoding_message_size(MESSAGE_BYTES_MAX),
             access: access.max_decoding_message_size(MESSAGE_BYTES_MAX),
             artifacts: ArtifactsClient::with_interceptor(channel.clone(), headers.clone())

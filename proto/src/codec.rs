@@ -12,7 +12,7 @@ const BUFFER_BYTES: usize = 1 << 10;
 const BATCH_BYTES: usize = 32 << 10;
 
 /// Encodes `T` and decodes `U`.
-pub(crate) struct SmallBuffers<T, U>(PhantomData<(T, U)>);
+pub struct SmallBuffers<T, U>(PhantomData<(T, U)>);
 
 impl<T, U> Default for SmallBuffers<T, U> {
     fn default() -> Self {

@@ -8,7 +8,7 @@
 
 pub mod caller;
 pub mod channel;
-mod codec;
+pub mod codec;
 pub mod compat;
 pub mod connections;
 pub mod convert;
@@ -29,6 +29,12 @@ pub const CALLS: &[&str] = include!(concat!(env!("OUT_DIR"), "/calls.rs"));
 pub mod api {
     #![allow(clippy::all, missing_docs, rustdoc::all)]
     tonic::include_proto!("muster.api.v1");
+
+    impl From<u64> for MutationReply {
+        fn from(indices: u64) -> Self {
+            Self { indices }
+        }
+    }
 }
 /// Session of a worker.
 pub mod worker {

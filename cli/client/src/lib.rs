@@ -25,7 +25,8 @@ pub mod view;
 use crate::context::Context;
 use crate::failure::{Failure, UNREACHABLE};
 use crate::global::Global;
-use muster_proto::api::Document;
+use muster_calls::{Call, Effect};
+use muster_proto::api::{CallRequest, Document};
 use muster_proto::caller::{CallError, Caller};
 use muster_proto::channel::{ChannelError, Tls};
 use muster_security::access::user_token;
@@ -175,6 +176,20 @@ impl Client {
         if let Some(hint) = &failure.hint {
             output::talk(&format!("hint: {hint}"));
         }
+    }
+
+    /// Makes a call of the table. Returns its reply as the received text and as a value.
+    ///
+    /// # Errors
+    /// As for [`Client::document`] and [`Client::change`].
+    pub async fn ask<C: Call>(&mut self, call: C) -> Result<(String, C::Reply), Failure> {
+        let (names, query, body) = call.write();
+        let request = CallRequest { request_id: request_id(None), user: user(), names, query, body };
+        let send = async |api: &mut Api| api.table_call(C::NAME, request.clone()).await;
+        let json =
+            if C::RULE.effect == Effect::Read { self.read(send).await } else { self.change(send).await }?
+                .json;
+        parse(&json).map(|reply| (json, reply))
     }
 
     /// Fetches one read view, as the received text and as a parsed value.

@@ -11,6 +11,7 @@ use muster_client::jobs::batch::Batch;
 use muster_client::output;
 use muster_job_file::SpecErrors;
 use muster_job_file::slurm::tools::Allocation;
+use muster_model::values::shell::in_quotes;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -68,10 +69,6 @@ fn read(words: &[String]) -> Result<Allocation, Failure> {
     Ok(Allocation::read(words).map_err(SpecErrors::from)?)
 }
 
-fn quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
-
 /// Submits the job for a call, which runs `command`.
 async fn submit(
     cluster: &mut Cluster,
@@ -79,7 +76,7 @@ async fn submit(
     name: &str,
     command: &[String],
 ) -> Result<u64, Failure> {
-    let script: Vec<String> = command.iter().map(|word| quoted(word)).collect();
+    let script: Vec<String> = command.iter().map(|word| in_quotes(word)).collect();
     let mut words = vec![format!("--job-name={name}")];
     words.extend(call.job.iter().cloned());
     words.extend(call.is_quiet.then(|| "--quiet".to_owned()));

@@ -44,7 +44,7 @@ pub struct Args {
 
 impl Args {
     /// # Errors
-    /// `--since` is invalid, the members are too old, or no coordinator is reachable.
+    /// `--since` is invalid, or no coordinator is reachable.
     pub async fn run(self, global: &Global) -> Done {
         let since = self.since.as_deref().map(|text| Since::parse(text, time::now_ms())).transpose()?;
         let default = if since.is_some() { EVENTS_MAX } else { LISTED };

@@ -7,6 +7,7 @@
 pub mod access;
 pub mod artifacts;
 pub mod automation;
+pub mod calls;
 pub mod change;
 pub mod cluster;
 pub mod guard;

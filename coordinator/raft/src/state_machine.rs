@@ -145,6 +145,7 @@ impl<M: Machine, R: AsyncRuntime, D: Disk> StateMachine<M, R, D> {
             true
         })?;
         compare(disk.get(Table::Meta, DIGEST)?, digest)?;
+        tracing::info!(index, %digest, "state read");
         machine.restore(&self.rows, index).map_err(|error| io::Error::other(error.to_string()))?;
         self.progress.send_replace(index);
         Ok(())

@@ -7,7 +7,7 @@ mod error;
 mod identity;
 mod last_end;
 mod port;
-mod public;
+
 mod routes;
 #[cfg(test)]
 pub mod rules_test;
@@ -505,7 +505,10 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
         shared_secret: shared_secret.clone(),
     };
     let stop = CancellationToken::new();
-    let (router, for_users) = (public::router(&service, &stop), public::services(&service));
+    let (router, for_users) = (
+        muster_http::rest::router(service.clone()).merge(muster_web::router(service.clone(), stop.clone())),
+        muster_http::grpc::services(&service),
+    );
     let mut for_machines = GrpcServices::default();
     for_machines
         .serve(TunnelCalls::server(workers.clone()))

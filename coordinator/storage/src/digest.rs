@@ -83,6 +83,12 @@ fn wide(hash: &blake3::Hash) -> u128 {
     u128::from_be_bytes(bytes)
 }
 
+impl std::fmt::Display for Digest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:032x}/{}", self.sum, self.rows.len())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

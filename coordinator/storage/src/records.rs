@@ -97,26 +97,10 @@ fn masked(sum: u32) -> u32 {
 
 /// CRC-32C (Castagnoli) over the kind and the body.
 fn crc32c(kind: u8, body: &[u8]) -> u32 {
-    const TABLE: [u32; 256] = table();
-    let step = |sum: u32, byte: u8| TABLE[usize::from(sum.to_le_bytes()[0] ^ byte)] ^ (sum >> 8);
-    !body.iter().fold(step(!0, kind), |sum, byte| step(sum, *byte))
-}
-
-const fn table() -> [u32; 256] {
-    let mut table = [0; 256];
-    let mut at = 0;
-    while at < 256 {
-        #[allow(clippy::cast_possible_truncation)] // below 256
-        let mut sum = at as u32;
-        let mut bit = 0;
-        while bit < 8 {
-            sum = if sum & 1 == 1 { (sum >> 1) ^ 0x82f6_3b78 } else { sum >> 1 };
-            bit += 1;
-        }
-        table[at] = sum;
-        at += 1;
-    }
-    table
+    let mut sum = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+    sum.update(&[kind]);
+    sum.update(body);
+    u32::try_from(sum.finalize()).expect("32 bits")
 }
 
 /// Appends a record in RocksDB's format, split at the ends of blocks.

@@ -12,8 +12,9 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use maud::{Markup, html};
 use muster_api::change::Wanted;
-use muster_api::jobs::job_change::Settings;
+use muster_api::jobs::job_change;
 use muster_api::service::{Verb, request};
+use muster_calls::jobs::JobUpdate;
 use muster_documents::{JobDoc, WorkerDoc};
 use muster_http::rest::{self, Problem};
 use muster_model::values::duration::Millis;
@@ -267,7 +268,10 @@ async fn change(visit: &Visit, action: Action, fields: &Fields) -> Result<Vec<(S
             return Ok(failed.collect());
         }
         Action::Priority => {
-            let change = Settings { priority: fields.number("priority")?, ..Settings::default() }.change()?;
+            let change = job_change::update(JobUpdate {
+                priority: fields.number("priority")?,
+                ..JobUpdate::default()
+            })?;
             service.change_job(by, &ids[0], change).await
         }
         Action::Drain => {

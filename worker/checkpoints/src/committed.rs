@@ -8,6 +8,7 @@
 use crate::listing::{Entry, Kind, Listing};
 use crate::manifest::sha256;
 use muster_blobs::Warning;
+use muster_host::replace::replace;
 use muster_model::jobs::checkpoint::Sha256;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -76,9 +77,9 @@ fn shorten(root: &Path, file: &Path) {
     let last: BTreeMap<String, (String, u64)> = rows.collect();
     let text: String =
         last.iter().map(|(path, (digest, step))| format!("{path}\0{digest}\0{step}\0")).collect();
-    let fresh = file.with_extension("new");
+
     // If this fails, the file only stays long.
-    let _ = std::fs::write(&fresh, text).and_then(|()| std::fs::rename(&fresh, file));
+    let _ = replace(file, text);
 }
 
 /// The committed paths and the digests of their last committed content.

@@ -1,6 +1,7 @@
 //! `$MUSTER_DEADLINE_FILE`: tells a task when it must have ended.
 
 use muster_host::clock::{boot_ms, wall_ms};
+use muster_host::replace::replace;
 use std::io;
 use std::path::Path;
 
@@ -14,9 +15,7 @@ pub fn write(file: &Path, deadline: u64) -> io::Result<()> {
     let left = deadline.saturating_sub(boot_ms());
     let at = i64::try_from(wall_ms().saturating_add(left)).unwrap_or(i64::MAX);
     let at = jiff::Timestamp::from_millisecond(at).map_err(io::Error::other)?;
-    let fresh = file.with_extension("new");
-    std::fs::write(&fresh, format!("{at:.3}\n"))?;
-    std::fs::rename(&fresh, file)
+    replace(file, format!("{at:.3}\n"))
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@
 use crate::nvml::Listed;
 use crate::{Device, Driver, Link};
 use muster_host::ballast::with_space;
+use muster_host::replace::replace;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -56,10 +57,9 @@ impl Known {
 
     /// Writes the list for the next agent.
     pub fn save(&self, dir: &Path) {
-        let (path, next) = (dir.join(FILE), dir.join(format!("{FILE}.next")));
+        let path = dir.join(FILE);
         let text = serde_json::to_vec(self).unwrap_or_default();
-        let write = || std::fs::write(&next, &text).and_then(|()| std::fs::rename(&next, &path));
-        if let Err(error) = with_space(dir, write) {
+        if let Err(error) = with_space(dir, || replace(&path, &text)) {
             tracing::warn!(%error, file = %path.display(),
                 "cannot store the list of GPUs; if the driver does not answer after a restart, they are missing");
         }

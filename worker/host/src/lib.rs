@@ -8,5 +8,6 @@ pub mod file_id;
 pub mod own_job;
 pub mod peer;
 pub mod processes;
+pub mod replace;
 pub mod running_stderr;
 pub mod supervising;

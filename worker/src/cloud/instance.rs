@@ -8,6 +8,7 @@
 //! (`notice.sources`).
 
 use crate::config::WorkerConfig;
+use muster_host::replace::replace;
 use muster_model::workers::notice::NoticeSource;
 use muster_model::workers::worker::{IMAGE_LABEL, INSTANCE_LABEL};
 use muster_notices::config::endpoint;
@@ -160,9 +161,7 @@ fn read(file: &Path) -> Option<Kept> {
 
 /// Writes the file. After a failure, the next start asks the metadata service again.
 fn keep(file: &Path, kept: &Kept) {
-    let next = file.with_extension("toml.next");
-    let text = toml::to_string(kept).unwrap_or_default();
-    if let Err(error) = std::fs::write(&next, text).and_then(|()| std::fs::rename(&next, file)) {
+    if let Err(error) = replace(file, toml::to_string(kept).unwrap_or_default()) {
         tracing::warn!(file = %file.display(), %error,
             "cannot save the instance labels; the next start reads them again");
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use muster_host::replace::replace;
 use muster_model::jobs::container::Runtime;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -146,10 +147,8 @@ impl Pulled {
     }
 
     fn write(&self, entries: &[Entry]) {
-        let new = self.file.with_extension("new");
         let text = serde_json::to_vec(entries).map_err(std::io::Error::from);
-        let written = text.and_then(|text| std::fs::write(&new, text));
-        if let Err(error) = written.and_then(|()| std::fs::rename(&new, &self.file)) {
+        if let Err(error) = text.and_then(|text| replace(&self.file, text)) {
             tracing::warn!(%error, "cannot write the record of pulled images");
         }
     }

@@ -46,6 +46,14 @@ impl OutputArgs {
     pub fn is_json(self) -> bool {
         self.output == Format::Json
     }
+
+    /// Prints a document, or the text for people.
+    ///
+    /// # Errors
+    /// The output cannot be written.
+    pub fn show(self, json: &str, text: impl FnOnce() -> String) -> Result<(), Failure> {
+        if self.is_json() { document(json) } else { data(&text()) }
+    }
 }
 
 /// Whether errors are printed as JSON: `--output json` or `-o json` before any `--`. Reads the raw

@@ -6,7 +6,7 @@ use muster_client::Client;
 use muster_client::failure::{DONE, Done, Failure, UNREACHABLE};
 use muster_client::global::Global;
 use muster_client::output::table::Table;
-use muster_client::output::{self, OutputArgs, time};
+use muster_client::output::{OutputArgs, time};
 use muster_documents::{ClusterDoc, MemberDoc};
 use muster_model::compat::version::understood_by;
 use muster_model::values::rfc3339::parse_rfc3339;
@@ -38,11 +38,7 @@ impl Args {
     /// No coordinator is reachable.
     pub async fn run(self, global: &Global) -> Done {
         let (json, cluster) = ask(&mut Client::new(global)?).await?;
-        if self.output.is_json() {
-            output::document(&json)?;
-        } else {
-            output::data(&text(&cluster, time::now_ms()))?;
-        }
+        self.output.show(&json, || text(&cluster, time::now_ms()))?;
         Ok(if cluster.no_majority().is_some() { UNREACHABLE } else { DONE })
     }
 }

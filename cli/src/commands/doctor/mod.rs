@@ -101,11 +101,9 @@ impl Args {
         findings.push(token::check(global).await);
         drop(line);
         let state = worst(&findings);
-        if self.output.is_json() {
-            output::document(&json!({"state": state, "checks": findings}).to_string())?;
-        } else {
-            output::data(&text(&findings, Screen::stdout()))?;
-        }
+        self.output.show(&json!({"state": state, "checks": findings}).to_string(), || {
+            text(&findings, Screen::stdout())
+        })?;
         Ok(state.exit())
     }
 

@@ -50,6 +50,8 @@ pub struct Outcome {
     pub state: String,
     pub cause: Option<String>,
     #[serde(skip)]
+    pub has_run: bool,
+    #[serde(skip)]
     pub ended: Option<i64>,
     pub gpus: u64,
     /// The newest step that the attempt committed.
@@ -85,8 +87,7 @@ impl Outcome {
     /// Whether the end counts as the task's own failure.
     #[must_use]
     pub fn is_charged(&self) -> bool {
-        let is_platform = |cause: &String| cause.starts_with("launch(");
-        self.state == "failed" && !self.cause.as_ref().is_some_and(is_platform)
+        self.state == "failed" && self.has_run
     }
 
     /// Time from the end of the attempt until a later one ran, ms.
@@ -124,6 +125,7 @@ pub fn outcome(doc: &JobDoc, held: &Held, commits: &Commits) -> Option<Outcome> 
         worker: hit.worker.clone(),
         state: hit.state.clone(),
         cause: hit.cause.clone(),
+        has_run: hit.cause.is_none() || hit.kind().0.has_run(),
         ended,
         gpus: hit.devices.len() as u64,
         committed_step: saved.map(|(step, _)| step),

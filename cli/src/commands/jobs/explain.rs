@@ -7,10 +7,10 @@ use muster_client::global::Global;
 use muster_client::jobs::job_name::resolve;
 use muster_client::jobs::mutate::target;
 use muster_client::jobs::waiting::line;
+use muster_client::output::OutputArgs;
 use muster_client::output::plural::plural;
 use muster_client::output::visible::visible;
 use muster_client::output::zone::{localized, stamp};
-use muster_client::output::{self, OutputArgs};
 use muster_documents::{EndDoc, ExplainDoc, RunningDoc, TaskExplainDoc};
 use muster_proto::api::{ExplainAtRequest, GetRequest};
 use std::fmt::Write;
@@ -52,11 +52,7 @@ impl Args {
         }
         let ask = GetRequest { id };
         let (json, doc) = client.document::<ExplainDoc>(async |api| api.explain(ask.clone()).await).await?;
-        if self.output.is_json() {
-            output::document(&json)?;
-        } else {
-            output::data(&text(&doc))?;
-        }
+        self.output.show(&json, || text(&doc))?;
         Ok(DONE)
     }
 }

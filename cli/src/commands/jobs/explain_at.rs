@@ -7,7 +7,7 @@ use muster_client::jobs::waiting::line;
 use muster_client::output::plural::plural;
 use muster_client::output::table::Table;
 use muster_client::output::zone::{localized, stamp};
-use muster_client::output::{self, OutputArgs, time};
+use muster_client::output::{OutputArgs, time};
 use muster_documents::{ExplainDoc, PastDoc};
 use muster_model::values::rfc3339::rfc3339;
 use muster_proto::api::ExplainAtRequest;
@@ -30,11 +30,7 @@ pub fn moment(text: &str) -> Result<String, Failure> {
 /// The job does not exist, the members cannot explain that time, or none is reachable.
 pub async fn run(client: &mut Client, ask: ExplainAtRequest, format: OutputArgs) -> Done {
     let (json, doc) = client.document::<ExplainDoc>(async |api| api.explain_at(ask.clone()).await).await?;
-    if format.is_json() {
-        output::document(&json)?;
-    } else {
-        output::data(&text(&doc))?;
-    }
+    format.show(&json, || text(&doc))?;
     Ok(DONE)
 }
 

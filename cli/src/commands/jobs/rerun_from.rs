@@ -71,11 +71,7 @@ impl Changes {
         };
         let json = client.change(async |api| api.reruns.rerun_from(request.clone()).await).await?.json;
         let doc: RerunDoc = parse(&json)?;
-        if args.output.is_json() {
-            output::document(&json)?;
-        } else {
-            output::data(&doc.job.to_string())?;
-        }
+        args.output.show(&json, || doc.job.to_string())?;
         lines(&doc).iter().for_each(|line| output::talk(line));
         Ok(doc.job)
     }

@@ -3,9 +3,9 @@
 use muster_client::Client;
 use muster_client::failure::{DONE, Done, Failure};
 use muster_client::global::Global;
+use muster_client::output::OutputArgs;
 use muster_client::output::plural::plural;
 use muster_client::output::table::Table;
-use muster_client::output::{self, OutputArgs};
 use muster_documents::{QueueDoc, QueueLimitDoc, QueuesDoc};
 use muster_model::queues::queue::DEPTH_MAX;
 use muster_model::values::size::Size;
@@ -38,11 +38,7 @@ impl Args {
             let message = format!("no queue {:?}", self.queue);
             return Err(Failure::new("QUEUE_NOT_FOUND", message).hint("`muster queue list` lists the queues"));
         };
-        if self.output.is_json() {
-            output::document(&serde_json::to_string(queue).unwrap_or_default())?;
-        } else {
-            output::data(&text(queue, &all))?;
-        }
+        self.output.show(&serde_json::to_string(queue).unwrap_or_default(), || text(queue, &all))?;
         Ok(DONE)
     }
 }

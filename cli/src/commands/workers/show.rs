@@ -8,7 +8,7 @@ use muster_client::global::Global;
 use muster_client::output::devices::{Devices, ranges};
 use muster_client::output::screen::Screen;
 use muster_client::output::table::Table;
-use muster_client::output::{self, OutputArgs, time, zone};
+use muster_client::output::{OutputArgs, time, zone};
 use muster_documents::{GpuDoc, WorkerDoc};
 use muster_proto::api::GetRequest;
 use std::fmt::Write;
@@ -32,11 +32,7 @@ impl Args {
         let (json, worker) = client
             .document::<WorkerDoc>(async |api| api.get_worker(GetRequest { id: self.id.clone() }).await)
             .await?;
-        if self.output.is_json() {
-            output::document(&json)?;
-        } else {
-            output::data(&text(&worker))?;
-        }
+        self.output.show(&json, || text(&worker))?;
         Ok(DONE)
     }
 }

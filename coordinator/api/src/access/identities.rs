@@ -152,6 +152,20 @@ fn document(id: &str, token: &JoinToken, now: Tick, ended: Option<Tick>) -> Join
     }
 }
 
+impl NewJoinToken {
+    /// # Errors
+    /// The role is unknown.
+    pub fn of(role: &str, pool: Option<String>, uses: Option<u32>, valid_ms: u64) -> Result<Self, ApiError> {
+        let unknown = || ApiError::BadRequest(format!("no machine joins as {role:?}; use member or worker"));
+        Ok(Self {
+            role: JoinRole::named(role).ok_or_else(unknown)?,
+            pool,
+            uses,
+            valid: Duration::from_millis(valid_ms),
+        })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -24,6 +24,7 @@ impl Service {
         address: &str,
         replace: Option<u64>,
     ) -> Result<PrepareMemberReply, ApiError> {
+        muster_security::access::call::changes(address);
         self.forward.catch_up().await?;
         let members = self.forward.node().status().borrow().members.clone();
         // Without an address, the token is for a worker.
@@ -65,6 +66,7 @@ impl Service {
         force: bool,
         user: String,
     ) -> Result<ChangeMembersReply, ApiError> {
+        muster_security::access::call::changes(format!("member {member}"));
         self.forward.change_members(Change::Remove(RemoveChange { member, force }), user).await
     }
 

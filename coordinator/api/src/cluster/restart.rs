@@ -26,6 +26,7 @@ impl Service {
         started_ms: Option<u64>,
         user: String,
     ) -> Result<(), ApiError> {
+        muster_security::access::call::changes(format!("member {member}"));
         let members = self.forward.node().status().borrow().members.clone();
         let Some(known) = members.into_iter().find(|known| known.id == member) else {
             return Err(MembershipError::NotAMember { member }.into());

@@ -3,6 +3,7 @@
 
 use crate::access::visible::{check_job, check_queue};
 use crate::service::{Service, changed, find};
+use muster_calls::jobs::JobUpdate as Settings;
 use muster_job_file::{Format, signal_number};
 use muster_model::command::{Command, Request, Target};
 use muster_model::ids::{JobId, TaskNo};
@@ -13,59 +14,46 @@ use muster_proto::convert::TargetName;
 use muster_state::State;
 use serde_json::json;
 
-/// The settings of an update, as users write them. `None` keeps one.
-#[derive(Debug, Clone, Default)]
-pub struct Settings {
-    pub priority: Option<u32>,
-    pub queue: Option<String>,
-    pub time: Option<String>,
-    pub memory: Option<String>,
-    pub gpus: Option<String>,
-}
-
-impl Settings {
-    /// Reads the values as fields of a job file, so that they have the same forms and limits.
-    ///
-    /// # Errors
-    /// A value is invalid, or there is none.
-    pub fn change(&self) -> Result<JobChange, ApiError> {
-        let mut file = json!({ "name": "update", "tasks": { "update": { "run": "true", "resources": {} } } });
-        if let Some(priority) = self.priority {
-            file["priority"] = json!(priority);
-        }
-        if let Some(queue) = &self.queue {
-            file["queue"] = json!(queue);
-        }
-        if let Some(time) = &self.time {
-            file["tasks"]["update"]["timeout"] = json!(time);
-        }
-        for (field, text) in [("memory", &self.memory), ("gpus", &self.gpus)] {
-            if let Some(text) = text {
-                file["tasks"]["update"]["resources"][field] = json!(text);
-            }
-        }
-        let loaded =
-            muster_job_file::load(file.to_string().as_bytes(), Format::Json, "update", &[] as &[&str]);
-        let (_, checked) = loaded.map_err(|errors| {
-            let error = errors.first();
-            let hint = error.hint.as_ref().map_or_else(String::new, |hint| format!("; {hint}"));
-            ApiError::BadRequest(format!("{}{hint}", error.message))
-        })?;
-        let spec = checked.spec;
-        let task = spec.commons.first().cloned().unwrap_or_default();
-        let update = JobUpdate {
-            priority: self.priority.map(|_| spec.priority),
-            queue: self.queue.as_ref().map(|_| spec.queue.clone()),
-            timeout_ms: self.time.as_ref().map(|_| task.timeout_ms),
-            memory: self.memory.as_ref().map(|_| task.resources.memory),
-            gpus: self.gpus.as_ref().map(|_| task.resources.gpus.clone()),
-        };
-        if update == JobUpdate::default() {
-            let message = "the update changes nothing: set priority, queue, time, memory or gpus";
-            return Err(ApiError::BadRequest(message.to_owned()));
-        }
-        Ok(JobChange::Update(update))
+/// Reads the values as fields of a job file, so that they have the same forms and limits.
+///
+/// # Errors
+/// A value is invalid, or there is none.
+pub fn update(asked: Settings) -> Result<JobChange, ApiError> {
+    let mut file = json!({ "name": "update", "tasks": { "update": { "run": "true", "resources": {} } } });
+    if let Some(priority) = asked.priority {
+        file["priority"] = json!(priority);
     }
+    if let Some(queue) = &asked.queue {
+        file["queue"] = json!(queue);
+    }
+    if let Some(time) = &asked.time {
+        file["tasks"]["update"]["timeout"] = json!(time);
+    }
+    for (field, text) in [("memory", &asked.memory), ("gpus", &asked.gpus)] {
+        if let Some(text) = text {
+            file["tasks"]["update"]["resources"][field] = json!(text);
+        }
+    }
+    let loaded = muster_job_file::load(file.to_string().as_bytes(), Format::Json, "update", &[] as &[&str]);
+    let (_, checked) = loaded.map_err(|errors| {
+        let error = errors.first();
+        let hint = error.hint.as_ref().map_or_else(String::new, |hint| format!("; {hint}"));
+        ApiError::BadRequest(format!("{}{hint}", error.message))
+    })?;
+    let spec = checked.spec;
+    let task = spec.commons.first().cloned().unwrap_or_default();
+    let update = JobUpdate {
+        priority: asked.priority.map(|_| spec.priority),
+        queue: asked.queue.as_ref().map(|_| spec.queue.clone()),
+        timeout_ms: asked.time.as_ref().map(|_| task.timeout_ms),
+        memory: asked.memory.as_ref().map(|_| task.resources.memory),
+        gpus: asked.gpus.as_ref().map(|_| task.resources.gpus.clone()),
+    };
+    if update == JobUpdate::default() {
+        let message = "the update changes nothing: set priority, queue, time, memory or gpus";
+        return Err(ApiError::BadRequest(message.to_owned()));
+    }
+    Ok(JobChange::Update(update))
 }
 
 /// The change that sends the signal with this name or number.
@@ -142,10 +130,10 @@ mod tests {
             gpus: Some(None),
             ..JobUpdate::default()
         };
-        assert_eq!(asked.change().expect("valid"), JobChange::Update(expected));
+        assert_eq!(update(asked).expect("valid"), JobChange::Update(expected));
         let forever = JobChange::Update(JobUpdate { timeout_ms: Some(None), ..JobUpdate::default() });
         assert_eq!(
-            Settings { time: text("forever"), ..Settings::default() }.change().expect("valid"),
+            update(Settings { time: text("forever"), ..Settings::default() }).expect("valid"),
             forever
         );
         for bad in [
@@ -155,7 +143,7 @@ mod tests {
             Settings { time: text("soon"), ..Settings::default() },
             Settings { memory: text("8XB"), ..Settings::default() },
         ] {
-            assert!(bad.change().is_err(), "{bad:?}");
+            assert!(update(bad.clone()).is_err(), "{bad:?}");
         }
     }
 

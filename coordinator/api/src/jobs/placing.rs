@@ -16,7 +16,7 @@ impl Service {
     /// Rejects a job that could never start.
     ///
     /// # Errors
-    /// No worker shares its directory, it waits for a job that does not exist, or the cluster is too old.
+    /// No worker shares its directory, or it waits for a job that does not exist.
     pub(crate) async fn check_placing(&self, spec: &JobSpec) -> Result<(), ApiError> {
         if spec.after.is_empty() && !spec.is_batch() && spec.directory.is_none() {
             return Ok(());

@@ -1,8 +1,8 @@
 //! A rerun with changes, which is a new job. `muster_leader::rerun` decides which tasks keep their results.
 
-use super::job_change::Settings;
 use crate::automation::notify::{caller_as_author, has_lapsed};
 use crate::service::Service;
+use muster_calls::jobs::JobUpdate as Settings;
 use muster_documents::{AffectedDoc, RerunDoc};
 use muster_job_file::with_params;
 use muster_leader::rerun::{Changes, UNLESS_CACHED, Why, is_renamed, plan};
@@ -175,7 +175,7 @@ fn with_memory(
     } else {
         from.iter().copied().collect()
     };
-    match (Settings { memory, ..Settings::default() }).change()? {
+    match super::job_change::update(Settings { memory, ..Settings::default() })? {
         JobChange::Update(update) if !tasks.is_empty() => Ok(update.applied_to(spec, &tasks)),
         _ => Err(refused(
             format!("no task of job {} has failed, so the new memory applies to none", old.id),

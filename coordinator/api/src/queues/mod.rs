@@ -3,6 +3,7 @@
 pub mod checks;
 pub(crate) mod kept_reservations;
 pub(crate) mod reservations;
+pub(crate) mod written;
 
 use crate::service::Service;
 use checks::{model_warnings, removal_fault};

@@ -3,55 +3,39 @@
 use super::views::service_doc;
 use super::{ServiceName, range, refused};
 use crate::service::Service;
+use muster_calls::services::ServiceRange;
 use muster_documents::services::service::{ServiceChangedDoc, ServiceDoc};
 use muster_model::command::{Command, Request};
 use muster_model::services::service::{REPLICAS_MAX, Service as Head, ServiceChange, ServiceId};
 use muster_node::error::ApiError;
 use muster_state::State;
-use schemars::JsonSchema;
-use serde::Deserialize;
 
 /// Maximum length of the reason of a rollback, in characters.
 const REASON_MAX: usize = 200;
 
-/// The range of replicas until the next deployment.
-#[derive(Debug, Clone, Copy, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
-#[schemars(rename = "ServiceRange")]
-pub struct Range {
-    /// Fewest replicas. Default: as before, and at most `max`.
-    pub min: Option<u32>,
-    /// Most replicas. Default: as before, and at least `min`.
-    pub max: Option<u32>,
-    /// Return to the range of the job file, instead of setting one.
-    pub auto: bool,
-}
-
-impl Range {
-    /// The new range. `None` for that of the job file.
-    fn after(self, (min, max): (u32, u32)) -> Result<Option<(u32, u32)>, ApiError> {
-        let bad = |why: String| Err(ApiError::BadRequest(why));
-        let (min, max) = match (self.min, self.max, self.auto) {
-            (None, None, true) => return Ok(None),
-            (Some(min), Some(max), false) => (min, max),
-            (Some(min), None, false) => (min, max.max(min)),
-            (None, Some(max), false) => (min.min(max), max),
-            _ => return bad("give either `min`, `max` or both, or `auto`".to_owned()),
-        };
-        if min > max {
-            return bad(format!("the minimum of {min} replicas is above the maximum of {max}"));
-        }
-        if max > REPLICAS_MAX {
-            return bad(format!("{max} replicas are too many; a service can have {REPLICAS_MAX}"));
-        }
-        Ok(Some((min, max)))
+/// The new range. `None` for that of the job file.
+fn range_after(asked: ServiceRange, (min, max): (u32, u32)) -> Result<Option<(u32, u32)>, ApiError> {
+    let bad = |why: String| Err(ApiError::BadRequest(why));
+    let (min, max) = match (asked.min, asked.max, asked.auto) {
+        (None, None, true) => return Ok(None),
+        (Some(min), Some(max), false) => (min, max),
+        (Some(min), None, false) => (min, max.max(min)),
+        (None, Some(max), false) => (min.min(max), max),
+        _ => return bad("give either `min`, `max` or both, or `auto`".to_owned()),
+    };
+    if min > max {
+        return bad(format!("the minimum of {min} replicas is above the maximum of {max}"));
     }
+    if max > REPLICAS_MAX {
+        return bad(format!("{max} replicas are too many; a service can have {REPLICAS_MAX}"));
+    }
+    Ok(Some((min, max)))
 }
 
 /// A change as a user asks for it.
 #[derive(Debug, Clone)]
 pub enum Asked {
-    Scale(Range),
+    Scale(ServiceRange),
     RollOut(Option<u32>),
     Promote,
     /// The revision, and the reason or nothing.
@@ -69,7 +53,7 @@ impl Asked {
         user: &str,
     ) -> Result<Option<ServiceChange>, ApiError> {
         Ok(Some(match self {
-            Self::Scale(asked) => match asked.after(range(state, id, head))? {
+            Self::Scale(asked) => match range_after(asked, range(state, id, head))? {
                 range if range == head.range => return Ok(None),
                 range => ServiceChange::Scale { range },
             },
@@ -145,11 +129,12 @@ impl Service {
 
 #[cfg(test)]
 mod tests {
-    use super::Range;
+    use super::ServiceRange;
+    use crate::services::change::range_after;
 
     #[test]
     fn service_scale_moves_the_other_limit_only_if_it_must() {
-        let after = |min, max, auto| Range { min, max, auto }.after((2, 4)).ok();
+        let after = |min, max, auto| range_after(ServiceRange { min, max, auto }, (2, 4)).ok();
         assert_eq!(after(Some(0), None, false), Some(Some((0, 4))));
         assert_eq!(after(Some(6), None, false), Some(Some((6, 6))));
         assert_eq!(after(None, Some(1), false), Some(Some((1, 1))));

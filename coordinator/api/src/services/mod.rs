@@ -8,7 +8,7 @@ pub mod routing;
 pub(crate) mod scoring;
 mod views;
 
-pub use change::{Asked, Range};
+pub use change::Asked;
 pub(crate) use views::service_doc;
 
 use muster_model::access::grants::DEFAULT_NAMESPACE;

@@ -3,6 +3,8 @@
 
 use crate::access::users::checked;
 use crate::service::Service;
+use muster_calls::services::KeySettings;
+use muster_calls::services::UsageFilter;
 use muster_documents::services::route::{
     ClientKeyDoc, ClientKeysDoc, RouteDoc, RouteUsageDoc, RoutesDoc, RoutingRemovedDoc,
 };
@@ -19,96 +21,59 @@ use muster_model::time::Wall;
 use muster_node::error::ApiError;
 use muster_security::access::{Forbidden, call};
 use muster_storage::util::clock::wall_ms;
-use schemars::JsonSchema;
-use serde::Deserialize;
 
 /// Maximum number of names in the scope of a key.
 const SCOPE_MAX: usize = 64;
 /// A larger budget is a mistake, USD.
 const BUDGET_MAX: f64 = 1e6;
 
-/// Limits of a key. An update changes only those that are given.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct KeySettings {
-    /// Names of services and routes. Default: all in the namespace.
-    pub scope: Option<Vec<String>>,
-    /// Most requests at each gateway, as in `10/s`, `600/m` or `1000/h`.
-    pub rate: Option<String>,
-    /// Most open requests at each gateway.
-    pub concurrency: Option<u32>,
-    /// Most cost in a calendar month (UTC).
-    pub budget_usd: Option<f64>,
-    /// Limits to remove: `scope`, `rate`, `concurrency` and `budget`.
-    pub unset: Option<Vec<String>>,
-}
-
-impl KeySettings {
-    fn applied_to(self, mut limits: KeyLimits) -> Result<KeyLimits, RoutingFault> {
-        let invalid = |message: String, hint: &str| Err(RoutingFault::invalid(message, hint));
-        for name in self.unset.unwrap_or_default() {
-            match name.as_str() {
-                "scope" => limits.scope.clear(),
-                "rate" => limits.rate = None,
-                "concurrency" => limits.concurrency = None,
-                "budget" => limits.budget = None,
-                _ => {
-                    return invalid(
-                        format!("a key has no limit {name:?}"),
-                        "write scope, rate, concurrency or budget",
-                    );
-                }
-            }
-        }
-        if let Some(scope) = self.scope.filter(|scope| !scope.is_empty()) {
-            if let Some(name) = scope.iter().find(|name| !is_route_name(name)) {
-                let hint = "write its name without the namespace, which is that of the key";
-                return invalid(format!("{name:?} cannot be a service or a route"), hint);
-            }
-            if scope.len() > SCOPE_MAX {
-                let hint = format!("name at most {SCOPE_MAX}, or none for the whole namespace");
-                return invalid(format!("the key is for {} services and routes", scope.len()), &hint);
-            }
-            limits.scope = scope;
-        }
-        if let Some(text) = self.rate {
-            limits.rate = Rate::parse(&text);
-            if limits.rate.is_none() {
+fn applied(settings: KeySettings, mut limits: KeyLimits) -> Result<KeyLimits, RoutingFault> {
+    let invalid = |message: String, hint: &str| Err(RoutingFault::invalid(message, hint));
+    for name in settings.unset.unwrap_or_default() {
+        match name.as_str() {
+            "scope" => limits.scope.clear(),
+            "rate" => limits.rate = None,
+            "concurrency" => limits.concurrency = None,
+            "budget" => limits.budget = None,
+            _ => {
                 return invalid(
-                    format!("invalid rate {text:?}"),
-                    "write a number from 1, as in 10/s, 600/m or 1000/h",
+                    format!("a key has no limit {name:?}"),
+                    "write scope, rate, concurrency or budget",
                 );
             }
         }
-        if self.concurrency == Some(0) {
-            return invalid("a concurrency of 0 allows no request".to_owned(), "write 1 or more");
-        }
-        limits.concurrency = self.concurrency.or(limits.concurrency);
-        if let Some(usd) = self.budget_usd {
-            if !(0.0..=BUDGET_MAX).contains(&usd) {
-                return invalid(
-                    format!("invalid budget {usd}"),
-                    &format!("write USD from 0 to {BUDGET_MAX}"),
-                );
-            }
-            limits.budget = Some((usd * PICO).round() as u64);
-        }
-        Ok(limits)
     }
-}
-
-/// Which rows of the ledger are wanted.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct UsageFilter {
-    /// Only this namespace.
-    pub namespace: Option<String>,
-    /// Only this route or service.
-    pub target: Option<String>,
-    /// Only the key with this name.
-    pub key: Option<String>,
-    /// As in `2026-11`. Default: the current month (UTC).
-    pub month: Option<String>,
+    if let Some(scope) = settings.scope.filter(|scope| !scope.is_empty()) {
+        if let Some(name) = scope.iter().find(|name| !is_route_name(name)) {
+            let hint = "write its name without the namespace, which is that of the key";
+            return invalid(format!("{name:?} cannot be a service or a route"), hint);
+        }
+        if scope.len() > SCOPE_MAX {
+            let hint = format!("name at most {SCOPE_MAX}, or none for the whole namespace");
+            return invalid(format!("the key is for {} services and routes", scope.len()), &hint);
+        }
+        limits.scope = scope;
+    }
+    if let Some(text) = settings.rate {
+        limits.rate = Rate::parse(&text);
+        if limits.rate.is_none() {
+            return invalid(
+                format!("invalid rate {text:?}"),
+                "write a number from 1, as in 10/s, 600/m or 1000/h",
+            );
+        }
+    }
+    if settings.concurrency == Some(0) {
+        return invalid("a concurrency of 0 allows no request".to_owned(), "write 1 or more");
+    }
+    limits.concurrency = settings.concurrency.or(limits.concurrency);
+    if let Some(usd) = settings.budget_usd {
+        if !(0.0..=BUDGET_MAX).contains(&usd) {
+            return invalid(format!("invalid budget {usd}"), &format!("write USD from 0 to {BUDGET_MAX}"));
+        }
+        limits.budget = Some((usd * PICO).round() as u64);
+    }
+    Ok(limits)
 }
 
 fn this_month() -> Month {
@@ -223,7 +188,7 @@ impl Service {
         settings: KeySettings,
     ) -> Result<ClientKeyDoc, ApiError> {
         let id = allowed(namespace, checked("key", name)?)?;
-        let limits = settings.applied_to(KeyLimits::default())?;
+        let limits = applied(settings, KeyLimits::default())?;
         let is_hash =
             |hash: &String| hash.len() == 64 && hash.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
         if !hash.as_ref().is_none_or(is_hash) {
@@ -261,7 +226,7 @@ impl Service {
     ) -> Result<ClientKeyDoc, ApiError> {
         let id = allowed(namespace, name.to_owned())?;
         self.forward.catch_up().await?;
-        let limits = settings.applied_to(self.client_key(&id)?.limits)?;
+        let limits = applied(settings, self.client_key(&id)?.limits)?;
         self.change_routing(request, RoutingChange::LimitKey { id: id.clone(), limits }).await?;
         self.client_key_doc(&id)
     }
@@ -319,14 +284,14 @@ mod tests {
         let settings =
             KeySettings { budget_usd: Some(0.5), unset: Some(vec!["rate".into()]), ..Default::default() };
         let expected = KeyLimits { rate: None, budget: Some(500_000_000_000), ..old.clone() };
-        assert_eq!(settings.applied_to(old), Ok(expected));
+        assert_eq!(applied(settings, old), Ok(expected));
         for bad in [
             KeySettings { rate: Some("0/s".into()), ..Default::default() },
             KeySettings { concurrency: Some(0), ..Default::default() },
             KeySettings { budget_usd: Some(f64::NAN), ..Default::default() },
             KeySettings { scope: Some(vec!["chat.vision".into()]), ..Default::default() },
         ] {
-            assert!(bad.applied_to(KeyLimits::default()).is_err());
+            assert!(applied(bad, KeyLimits::default()).is_err());
         }
     }
 }

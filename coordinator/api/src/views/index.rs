@@ -5,6 +5,7 @@ use muster_expr::template::Renderer;
 use muster_model::ids::{IndexRef, TaskNo};
 use muster_model::jobs::job_spec::{JobSpec, Run};
 use muster_model::values::plain_text;
+use muster_model::values::shell::quoted;
 use muster_state::Job;
 use std::collections::BTreeMap;
 
@@ -15,16 +16,6 @@ pub(super) fn command(run: &Run) -> String {
         Run::Exec(words) => {
             words.iter().map(|word| quoted(&plain_text::typed(word))).collect::<Vec<_>>().join(" ")
         }
-    }
-}
-
-/// The word as in a shell, with quotes if it needs them.
-fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_./:=,@%+".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
     }
 }
 

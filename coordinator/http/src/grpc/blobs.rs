@@ -62,3 +62,8 @@ pub async fn put(store: &Store, mut blobs: Streaming<Blob>) -> Result<Response<B
     store.put_blobs(batch).await.map_err(ApiError::from)?;
     Ok(Response::new(BlobIds { ids }))
 }
+
+/// The working directory of a request. `None` if it has none.
+pub(super) fn workdir(id: &[u8]) -> Result<Option<BlobId>, Status> {
+    Ok(if id.is_empty() { None } else { Some(blob_id(id)?) })
+}

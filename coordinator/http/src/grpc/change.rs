@@ -1,8 +1,8 @@
 //! The call `Change`: cancels, holds, releases or reruns many jobs, tasks or indices.
 
-use super::{named, user_of};
+use super::methods::by;
 use muster_api::change::{Selection, Wanted};
-use muster_api::service::{Service, Verb, request};
+use muster_api::service::{Service, Verb};
 use muster_api::views::JobFilter;
 use muster_node::error::ApiError;
 use muster_proto::api::{ChangeReply, ChangeRequest, ChangeResult};
@@ -17,12 +17,11 @@ pub async fn change(
     service: &Service,
     call: Request<ChangeRequest>,
 ) -> Result<Response<ChangeReply>, Status> {
-    let caller = user_of(&call);
     let ChangeRequest { request_id, user, verb, targets, selection } = call.into_inner();
     let verb = Verb::named(&verb).ok_or_else(|| {
         ApiError::BadRequest(format!("{verb:?} is not a change; use cancel, hold, release or rerun"))
     })?;
-    let request = request(request_id, named(user, caller))?;
+    let request = by(request_id, user)?;
     let wanted = match selection {
         Some(_) if !targets.is_empty() => {
             let message = "a change has either targets or a selection, not both";

@@ -1,6 +1,7 @@
 //! The stream of `Logs`: captured output of a job.
 
-use super::{accepts_stale, timeout};
+use super::timeout;
+use crate::grpc::methods::accepts_stale;
 use futures::{Stream, StreamExt};
 use muster_api::jobs::logs::{LogItem, LogQuery};
 use muster_api::service::Service;

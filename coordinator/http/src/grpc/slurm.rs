@@ -1,7 +1,6 @@
-//! The gRPC adapters of `muster.api.v1.SlurmJobs`, for users, and of `muster.worker.v1.OwnJob`, with which a
-//! job for Slurm acts on itself.
+//! The gRPC adapter of `muster.worker.v1.OwnJob`, with which a job for Slurm acts on itself.
 
-use super::{accepts_stale, document, read};
+use super::methods::document;
 use muster_api::jobs::job_change::signal;
 use muster_api::service::{Service, Verb, request};
 use muster_api::views::SlurmFilter;
@@ -11,8 +10,7 @@ use muster_model::ids::Token;
 use muster_model::jobs::job_change::JobChange;
 use muster_model::reply::Rejection;
 use muster_node::error::ApiError;
-use muster_proto::api::slurm_jobs_server::{SlurmJobs, SlurmJobsServer};
-use muster_proto::api::{Document, SlurmJobsRequest};
+use muster_proto::api::Document;
 use muster_proto::worker::own_job_server::{OwnJob, OwnJobServer};
 use muster_proto::worker::{OwnJobReply, OwnJobRequest};
 use muster_security::access::call::{Call, Identity, within};
@@ -21,29 +19,8 @@ use muster_state::State;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
-/// Maximum size of a request in bytes. The IDs of jobs take the most space.
+/// Maximum size of a request in bytes.
 const REQUEST_BYTES_MAX: usize = 256 << 10;
-
-/// The service for users.
-pub struct SlurmCalls(Service);
-
-impl SlurmCalls {
-    /// Creates the service in a form that can be added to a server. The guard admits its calls.
-    #[must_use]
-    pub fn server(service: Service) -> SlurmJobsServer<Self> {
-        SlurmJobsServer::new(Self(service)).max_decoding_message_size(REQUEST_BYTES_MAX)
-    }
-}
-
-impl SlurmJobs for SlurmCalls {
-    async fn list(&self, call: Request<SlurmJobsRequest>) -> Result<Response<Document>, Status> {
-        let accepts_stale = accepts_stale(&call);
-        let SlurmJobsRequest { jobs, users, names, ended_since_ms, from_job, from_position } =
-            call.into_inner();
-        let filter = SlurmFilter { jobs, users, names, ended_since_ms, from: (from_job, from_position) };
-        read(accepts_stale, self.0.slurm_jobs(&filter)).await
-    }
-}
 
 /// The service for workers.
 pub struct OwnJobCalls(Service, Workers);

@@ -2,13 +2,13 @@
 //! any other document one line for each field. The layout may change, so programs read JSON.
 
 use super::accept::preferred;
-use super::problem::PROBLEM_JSON;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::HeaderValue;
 use axum::http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE};
 use axum::middleware::Next;
 use axum::response::Response;
+use muster_calls::operation::PROBLEM_JSON;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use std::fmt;
 

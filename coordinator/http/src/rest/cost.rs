@@ -1,16 +1,15 @@
-//! `/v1/cost` and `/v1/budgets`: used time and money, and budgets. Budgets are set with
-//! `muster budget set`.
+//! `/v1/cost`: used time and money.
 
 use super::artifacts::transfer::live;
 use super::doc::Doc;
 use super::extract::Query;
 use super::openapi::Api;
-use super::operation::Operation;
 use super::problem::Problem;
 use axum::extract::State;
 use axum::response::Response;
 use muster_api::service::Service;
-use muster_documents::{BudgetsDoc, CostDoc};
+use muster_calls::operation::Operation;
+use muster_documents::CostDoc;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -34,16 +33,11 @@ struct Asked {
 pub(super) fn routes(api: Api) -> Api {
     let cost = "GPU time and cost.\nCounted up to the last log entry, which is at most a minute old. The \
         total of a row is the sum of its classes.";
-    let budgets = "Budgets, with the amount spent of each.";
+
     api.get(
         "/v1/cost",
         get_cost,
         Operation::new("scaling", "getCost", cost).query::<Asked>().answers::<CostDoc>("The cost report"),
-    )
-    .get(
-        "/v1/budgets",
-        list_budgets,
-        Operation::new("scaling", "listBudgets", budgets).answers::<BudgetsDoc>("The budgets"),
     )
 }
 
@@ -59,8 +53,4 @@ async fn get_cost(State(service): State<Service>, Query(asked): Query<Asked>) ->
     }
     let doc = service.cost(by, label, asked.from.as_deref(), asked.to.as_deref()).await?;
     Ok(live(Doc(doc)))
-}
-
-async fn list_budgets(State(service): State<Service>) -> Result<Doc<BudgetsDoc>, Problem> {
-    Ok(Doc(service.budgets().await?))
 }

@@ -1,11 +1,10 @@
-//! Responses: a document as JSON, and the result of a mutation.
+//! A document as a response.
 
 use axum::body::Body;
 use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use muster_node::stale;
-use schemars::JsonSchema;
 use serde::Serialize;
 
 /// A document in a response.
@@ -19,11 +18,4 @@ impl<T: Serialize> IntoResponse for Doc<T> {
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         response
     }
-}
-
-/// The result of a mutation.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
-pub struct Changed {
-    /// Number of changed task indices or attempts. 0 if there was nothing to change.
-    pub changed: u64,
 }

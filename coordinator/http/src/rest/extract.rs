@@ -9,6 +9,8 @@ use axum::extract::{FromRequest, FromRequestParts, Path, Request};
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
+use muster_calls::operation::IDEMPOTENCY_KEY;
+use muster_calls::operation::USER;
 use muster_job_file::read_text;
 use muster_model::values::rfc3339::parse_rfc3339;
 use muster_node::error::ApiError;
@@ -17,11 +19,6 @@ use muster_security::access::call::{self, Call};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
-/// The header with the ID of a mutation.
-pub const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
-/// The header with the user on whose behalf a program calls. A token is often shared, and the command line
-/// also sends the name of its user.
-pub const USER: &str = "Muster-User";
 /// Maximum length of the values of these headers, in characters.
 const HEADER_MAX: usize = 128;
 
@@ -112,34 +109,43 @@ impl<T: DeserializeOwned + Default, S: Send + Sync> FromRequest<S> for Json<T> {
     type Rejection = Problem;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Problem> {
-        let media = media_type(request.headers());
-        let bytes = read_body(request, state).await?;
-        if bytes.is_empty() {
-            return Ok(Self(T::default()));
-        }
-        match media.as_deref() {
-            Some("application/json") => {}
-            other => return Err(unsupported(other, "application/json")),
-        }
-        // Names UTF-16, which some programs write.
-        let text = read_text(&bytes, "").map_err(|errors| {
-            let reason = errors.first().message.replace("the file", "the body");
-            Problem::bad_request(reason).hint("send the body as UTF-8")
-        })?;
-        // serde would also accept a list, with one element for each field.
-        if !text.trim_start().starts_with('{') {
-            let problem = Problem::bad_request("the body is not a JSON object");
-            return Err(problem.hint("send an object in braces, or no body"));
-        }
-        let mut deserializer = serde_json::Deserializer::from_str(&text);
-        let read = serde_path_to_error::deserialize(&mut deserializer);
-        let value = read.map_err(|error| {
-            let path = error.path().to_string();
-            invalid::problem(Place::Body, &path, &error.into_inner().to_string(), None)
-        })?;
-        deserializer.end().map_err(|error| Problem::bad_request(format!("cannot read the body: {error}")))?;
-        Ok(Self(value))
+        read_json(request, state).await?.map_or_else(|| Ok(T::default()), |text| parse_json(&text)).map(Self)
     }
+}
+
+/// The text of a body in JSON. `None` if it is empty.
+pub async fn read_json<S: Send + Sync>(request: Request, state: &S) -> Result<Option<String>, Problem> {
+    let media = media_type(request.headers());
+    let bytes = read_body(request, state).await?;
+    if bytes.is_empty() {
+        return Ok(None);
+    }
+    match media.as_deref() {
+        Some("application/json") => {}
+        other => return Err(unsupported(other, "application/json")),
+    }
+    // Names UTF-16, which some programs write.
+    let text = read_text(&bytes, "").map_err(|errors| {
+        let reason = errors.first().message.replace("the file", "the body");
+        Problem::bad_request(reason).hint("send the body as UTF-8")
+    })?;
+    Ok(Some(text.to_string()))
+}
+
+pub fn parse_json<T: DeserializeOwned>(text: &str) -> Result<T, Problem> {
+    // serde would also accept a list, with one element for each field.
+    if !text.trim_start().starts_with('{') {
+        let problem = Problem::bad_request("the body is not a JSON object");
+        return Err(problem.hint("send an object in braces, or no body"));
+    }
+    let mut deserializer = serde_json::Deserializer::from_str(text);
+    let read = serde_path_to_error::deserialize(&mut deserializer);
+    let value = read.map_err(|error| {
+        let path = error.path().to_string();
+        invalid::problem(Place::Body, &path, &error.into_inner().to_string(), None)
+    })?;
+    deserializer.end().map_err(|error| Problem::bad_request(format!("cannot read the body: {error}")))?;
+    Ok(value)
 }
 
 /// Reads a body, up to the size limit of its route.

@@ -1,7 +1,8 @@
 //! REST: the use cases of [`muster_api::service`] over HTTP, on the same port as gRPC, and their OpenAPI
 //! document.
 //!
-//! Each resource has one file with its routes, their descriptions and their handlers. [`openapi`]
+//! `table` serves the calls of `muster_calls`. Streams, files and pages have their own files.
+//! [`openapi`]
 //! combines them, `problem` contains all errors, and `extract` contains the extractors.
 //!
 //! Architecture invariant: every call except `/healthz` and `/readyz` needs a token whose roles allow
@@ -23,18 +24,19 @@ mod hints;
 mod invalid;
 mod jobs;
 pub mod openapi;
-mod operation;
+
 mod page;
 mod problem;
 mod query;
-mod services;
+mod routing;
+pub(crate) mod table;
 mod undeclared;
 mod workers;
 
 pub use access::certificate::refuse_without_certificate;
 use access::{behind_proxy, browsers, cookies, login, session};
 use artifacts::{outputs, publish, transfer};
-use automation::{approvals, definitions, notify, slo};
+use automation::{approvals, definitions};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, MatchedPath, Request, State};
@@ -44,21 +46,20 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use cluster::{events, health, metrics};
 pub use connections::{Held, Seated, refuse_surplus};
-use jobs::{changes, checkpoints, indices, job_change, logs, rerun, usage, workdirs};
+use jobs::{changes, indices, logs, rerun, usage, workdirs};
 use muster_api::guard::{Denied, Guard, address, caller};
 use muster_api::handler::Handler;
 use muster_api::service::Service;
+use muster_calls::operation::Operation;
 use muster_node::error::ApiError;
 use muster_node::stale;
 use muster_security::{TokenError, token_in};
 use openapi::Api;
-use operation::Operation;
 pub use problem::Problem;
 use serde_json::{Map, Value};
-use services::routing;
 use std::sync::Arc;
 pub use workers::machines::Machines;
-use workers::{autoscale, devices, pools};
+use workers::{autoscale, devices};
 
 // The dashboard has the same sessions, and treats proxies and compression in the same way.
 pub use access::behind_proxy::{on_request as for_proxy, prefix};
@@ -69,7 +70,7 @@ pub use artifacts::transfer::reduce;
 pub use extract::read_body;
 
 /// Default size limit of a body in bytes. Most bodies have only a few fields.
-const BODY_BYTES_MAX: usize = 64 << 10;
+pub(crate) const BODY_BYTES_MAX: usize = 64 << 10;
 
 /// The routes of all calls.
 fn api() -> Api {
@@ -78,9 +79,8 @@ fn api() -> Api {
         jobs::routes,
         indices::routes,
         changes::routes,
-        job_change::routes,
         definitions::routes,
-        services::routes,
+        table::routes,
         rerun::routes,
         logs::routes,
         outputs::routes,
@@ -88,18 +88,14 @@ fn api() -> Api {
         artifacts::routes,
         routing::routes,
         workdirs::routes,
-        checkpoints::routes,
         workers::routes,
         devices::routes,
-        pools::routes,
         autoscale::routes,
         cost::routes,
         usage::routes,
         cluster::routes,
         events::routes,
-        notify::routes,
         approvals::routes,
-        slo::routes,
         login::routes,
         session::routes,
         metrics::routes,

@@ -3,7 +3,6 @@
 //! written (`schemars`, as for job files). OpenAPI 3.1 uses JSON Schema 2020-12.
 
 use super::client_schema::ForClients;
-use super::operation::Operation;
 use super::problem::ProblemDoc;
 use super::undeclared;
 use axum::Router;
@@ -11,6 +10,7 @@ use axum::handler::Handler;
 use axum::middleware;
 use axum::routing::{MethodRouter, get, post};
 use muster_api::service::Service;
+use muster_calls::operation::Operation;
 use schemars::generate::SchemaSettings;
 use schemars::transform::{RecursiveTransform, Transform};
 use schemars::{Schema, SchemaGenerator};
@@ -216,6 +216,7 @@ const TAGS: &[(&str, &str)] = &[
     ("routes", "Routes, keys of the clients of gateways, and their ledger"),
     ("workers", "Machines and their devices"),
     ("scaling", "Pools and their desired number of workers, cost and budgets"),
+    ("access", "Users, roles, tokens and secrets"),
     ("cluster", "Members, queues, health and metrics"),
 ];
 
@@ -223,7 +224,7 @@ const TAGS: &[(&str, &str)] = &[
 mod tests {
     use super::*;
     use crate::rest::document;
-    use crate::rest::query::NEVER_EMPTY;
+    use muster_calls::operation::NEVER_EMPTY;
     use std::collections::BTreeMap;
 
     /// The file in the repository must equal the served document.
@@ -375,9 +376,12 @@ mod tests {
                 "listQueues",
                 "listReservations",
                 "listRoutes",
+                "listSecrets",
                 "listServices",
                 "listSlos",
-                "listSubscriptions"
+                "listSubscriptions",
+                "listTokens",
+                "listUsers"
             ]
         );
         assert_eq!(
@@ -385,11 +389,21 @@ mod tests {
             [
                 "answerApprovalLink",
                 "callHook",
+                "causeFault",
                 "closeSession",
+                "confirmBackup",
+                "createBackup",
+                "createDashboardLink",
                 "openSession",
                 "planJob",
+                "prepareMember",
+                "pruneStore",
                 "publishOutput",
-                "uploadWorkdir"
+                "removeMember",
+                "restartMember",
+                "transferLeader",
+                "uploadWorkdir",
+                "verifyAudit"
             ]
         );
     }

@@ -6,12 +6,8 @@ use super::problem::Problem;
 use axum::http::header::LINK;
 use axum::http::{HeaderValue, Uri};
 use axum::response::{IntoResponse, Response};
-use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
-use serde_json::{Value, json};
-use std::borrow::Cow;
 use std::fmt::Display;
-use std::marker::PhantomData;
 
 /// Maximum number of entries in a page.
 pub const PAGE_MAX: u32 = 1_000;
@@ -51,34 +47,6 @@ struct Paged<'a, T, N> {
     next: Option<&'a N>,
 }
 
-/// The schema of a page of the list `T`, whose position parameter is an `N`. It has the name of the
-/// list.
-pub struct Page<T, N>(PhantomData<(T, N)>);
-
-impl<T: JsonSchema, N: JsonSchema> JsonSchema for Page<T, N> {
-    fn schema_name() -> Cow<'static, str> {
-        T::schema_name()
-    }
-
-    fn schema_id() -> Cow<'static, str> {
-        format!("Page<{}, {}>", T::schema_id(), N::schema_id()).into()
-    }
-
-    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        let mut next = generator.subschema_for::<Option<N>>();
-        let about = "The value of `after` for the next page. `null` on the last page.";
-        next.insert("description".to_owned(), about.into());
-        let mut schema = T::json_schema(generator);
-        if let Some(fields) = schema.get_mut("properties").and_then(Value::as_object_mut) {
-            fields.insert("next".to_owned(), next.to_value());
-        }
-        if let Some(required) = schema.ensure_object().entry("required").or_insert(json!([])).as_array_mut() {
-            required.push("next".into());
-        }
-        schema
-    }
-}
-
 /// Adds the next page, if there is one: the value of its position parameter in the field `next`,
 /// and its address in the header `Link` (RFC 8288).
 pub fn linked<T: Serialize, N: Serialize + Display>(
@@ -104,6 +72,7 @@ pub fn linked<T: Serialize, N: Serialize + Display>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::{Value, json};
 
     #[test]
     fn pages_are_consecutive() {

@@ -7,6 +7,7 @@ use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use muster_api::guard::Denied;
+use muster_calls::operation::PROBLEM_JSON;
 use muster_job_file::{SpecCode, SpecErrors};
 use muster_model::reply::Rejection;
 use muster_node::error::ApiError;
@@ -16,8 +17,6 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tonic::Code;
 
-/// The content type of a problem document.
-pub const PROBLEM_JSON: &str = "application/problem+json";
 /// `Retry-After` in seconds if there is no leader. An election takes about one second.
 const RETRY_SOON: u16 = 1;
 /// `Retry-After` in seconds if a disk is full. An operator has to free space.

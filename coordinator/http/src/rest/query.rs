@@ -4,12 +4,10 @@
 use super::invalid::{self, NO_NUMBER, NO_TRUTH, Place};
 use super::page::PAGE_MAX;
 use super::problem::Problem;
+use muster_calls::operation::NEVER_EMPTY;
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 
-/// Parameters that an empty value would silently turn off. With an empty `after`, a program that
-/// reads page after page would begin again without end.
-pub const NEVER_EMPTY: [&str; 8] = ["after", "attempt", "before", "index", "limit", "rank", "since", "tail"];
 /// Maximum of a 64-bit number. The document describes these numbers as `int64`, and many languages
 /// have no greater ones.
 const NUMBER_MAX: u64 = u64::MAX >> 1;

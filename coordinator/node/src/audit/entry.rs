@@ -10,8 +10,7 @@ use muster_security::access::call::{self, Call};
 use muster_state::State;
 
 /// The command that adds the current call to the audit log, in the same log entry as `commands`, which
-/// carry it out. `None` if there is no call that changes something, or while an older member could not
-/// read the command.
+/// carry it out. `None` if there is no call that changes something.
 #[must_use]
 pub fn announced(state: &State, commands: &[Command]) -> Option<Command> {
     let call = call::current().filter(|call| call.rule.effect == Effect::Change)?;

@@ -4,8 +4,8 @@
 //! is no limit. Such a stream belongs to an object that was checked when it was opened; the guard ends it
 //! when the caller loses the role, or when its job moves to a namespace in which the caller has none.
 
-use super::rule::Rule;
 use super::user_token::LOGIN_LETTER;
+use muster_calls::Rule;
 use muster_model::access::grants::{Grant, Role};
 use muster_model::ids::JobId;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -116,6 +116,12 @@ pub fn has(role: Role, namespace: Option<&str>) -> bool {
 #[must_use]
 pub fn sees(namespace: &str) -> bool {
     has(Role::Viewer, Some(namespace))
+}
+
+/// Who makes the current call.
+#[must_use]
+pub fn caller() -> Identity {
+    CURRENT.try_with(|call| call.caller.clone()).unwrap_or_else(|_| Identity::unknown())
 }
 
 /// Whether the caller may see everything.

@@ -1,10 +1,11 @@
 //! API documents for `squeue`, `sacct` and `scontrol`: jobs with the states and reasons of Slurm.
 
 use crate::BatchDoc;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// One page of jobs, newest first. A large array continues on the next page.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SlurmJobsDoc {
     pub jobs: Vec<SlurmJobDoc>,
@@ -13,7 +14,7 @@ pub struct SlurmJobsDoc {
 }
 
 /// A job.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SlurmJobDoc {
     pub id: u64,
@@ -33,7 +34,7 @@ pub struct SlurmJobDoc {
 }
 
 /// A job, an index that has started, or indices that have not.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SlurmRowDoc {
     /// The first and the last index of each range. Empty without an array.

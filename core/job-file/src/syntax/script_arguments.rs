@@ -2,6 +2,7 @@
 //! the first command of the script.
 
 use crate::error::{SpecCode, SpecError};
+use muster_model::values::shell::in_quotes;
 
 /// Shells with `set -- WORD…`.
 const SHELLS: [&str; 6] = ["sh", "bash", "dash", "zsh", "ksh", "mksh"];
@@ -19,7 +20,7 @@ pub(crate) fn with_arguments(text: &str, arguments: &[String]) -> Result<String,
         _ => ("", text),
     };
     let program = interpreter(first);
-    let words: Vec<String> = arguments.iter().map(|word| quoted(word)).collect();
+    let words: Vec<String> = arguments.iter().map(|word| in_quotes(word)).collect();
     let words = words.join(" ");
     if !SHELLS.contains(&program) {
         let message = format!("only a script for a shell can have arguments, and not one for {program}");
@@ -41,11 +42,6 @@ fn interpreter(line: &str) -> &str {
         return program;
     }
     words.find(|word| !word.starts_with('-') && !word.contains('=')).unwrap_or("sh")
-}
-
-/// A word that the shell does not change.
-fn quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 use super::roles::Roles;
 use super::seen::Seen;
 use muster_host::clock::wall_ms;
+use muster_host::replace::replace;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -78,11 +79,9 @@ pub fn write(root: &Path, seen: &Seen) {
     }
     let (sizes, ends) = (sizes.clone(), ends.clone());
     let remembered = Remembered { saves: last.iter().filter_map(save).collect(), sizes, ends };
-    let fresh = file.with_extension("new");
-    let written = serde_json::to_vec(&remembered)
-        .map_err(io::Error::other)
-        .and_then(|bytes| std::fs::write(&fresh, bytes))
-        .and_then(|()| std::fs::rename(&fresh, &file));
+
+    let written =
+        serde_json::to_vec(&remembered).map_err(io::Error::other).and_then(|bytes| replace(&file, bytes));
     if let Err(error) = written {
         tracing::debug!(path = %file.display(), %error, "cannot record the files of a committed save");
     }

@@ -6,7 +6,7 @@ use clap::builder::NonEmptyStringValueParser;
 use muster_client::Client;
 use muster_client::failure::{DONE, Done, Failure, REFUSED};
 use muster_client::global::Global;
-use muster_client::output::{self, OutputArgs};
+use muster_client::output::OutputArgs;
 use muster_documents::CanIDoc;
 use muster_model::values::nearest::nearest;
 use muster_proto::api::CanIRequest;
@@ -40,11 +40,7 @@ impl Args {
         let mut client = Client::new(global)?;
         let ask = async |api: &mut muster_client::Api| api.access.can_i(request.clone()).await;
         let (json, doc) = client.document::<CanIDoc>(ask).await?;
-        if self.output.is_json() {
-            output::document(&json)?;
-        } else {
-            output::data(&answer(&doc))?;
-        }
+        self.output.show(&json, || answer(&doc))?;
         Ok(if doc.allowed { DONE } else { REFUSED })
     }
 }

@@ -70,11 +70,7 @@ pub async fn put(
     let json = client.change(async |api| api.definitions.put(request.clone()).await).await?.json;
     let DefinitionChangedDoc { definition: doc, changed } = parsed(&json)?;
     let (name, version) = (&doc.name, doc.version);
-    if format.is_json() {
-        output::document(&json)?;
-    } else {
-        output::data(&format!("{name}@{version}"))?;
-    }
+    format.show(&json, || format!("{name}@{version}"))?;
     let mut when: Vec<String> = doc.next.iter().map(|next| format!("next at {next}")).collect();
     when.extend(doc.triggers.iter().map(|trigger| format!("on {trigger}")));
     let runs = match when.as_slice() {

@@ -6,7 +6,7 @@ use muster_client::global::Global;
 use muster_client::jobs::job_name::resolve;
 use muster_client::jobs::mutate::target;
 use muster_client::output::table::Table;
-use muster_client::output::{self, OutputArgs, time};
+use muster_client::output::{OutputArgs, time};
 use muster_documents::{CheckpointDoc, CheckpointsDoc};
 use muster_proto::api::GetRequest;
 
@@ -37,11 +37,7 @@ impl Args {
         let (json, found) = client
             .document::<CheckpointsDoc>(async |api| api.list_checkpoints(request.clone()).await)
             .await?;
-        if self.output.is_json() {
-            output::document(&json)?;
-        } else {
-            output::data(&table(&found.checkpoints, time::now_ms()))?;
-        }
+        self.output.show(&json, || table(&found.checkpoints, time::now_ms()))?;
         Ok(DONE)
     }
 }

@@ -4,9 +4,9 @@ use super::list::{purpose, times};
 use muster_client::Client;
 use muster_client::failure::{DONE, Done, Failure};
 use muster_client::global::Global;
+use muster_client::output::OutputArgs;
 use muster_client::output::plural::plural;
 use muster_client::output::visible::visible;
-use muster_client::output::{self, OutputArgs};
 use muster_documents::{ReservationDoc, ReservationsDoc};
 use muster_proto::api::ListRequest;
 
@@ -34,11 +34,7 @@ impl Args {
             let failure = Failure::new("RESERVATION_NOT_FOUND", message);
             return Err(failure.hint("`muster reservation list` lists the reservations"));
         };
-        if self.output.is_json() {
-            output::document(&serde_json::json!(doc).to_string())?;
-        } else {
-            output::data(&text(doc))?;
-        }
+        self.output.show(&serde_json::json!(doc).to_string(), || text(doc))?;
         Ok(DONE)
     }
 }

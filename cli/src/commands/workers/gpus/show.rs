@@ -7,7 +7,7 @@ use muster_client::failure::{DONE, Done};
 use muster_client::global::Global;
 use muster_client::output::screen::Screen;
 use muster_client::output::table::Table;
-use muster_client::output::{self, OutputArgs, time, zone};
+use muster_client::output::{OutputArgs, time, zone};
 use muster_documents::DeviceDoc;
 use muster_proto::api::GetRequest;
 use std::fmt::Write;
@@ -31,11 +31,7 @@ impl Args {
         let ask = GetRequest { id: self.uuid.clone() };
         let (json, device) =
             client.document::<DeviceDoc>(async |api| api.get_device(ask.clone()).await).await?;
-        if self.output.is_json() {
-            output::document(&json)?;
-        } else {
-            output::data(&text(&device))?;
-        }
+        self.output.show(&json, || text(&device))?;
         Ok(DONE)
     }
 }

@@ -4,11 +4,11 @@ use super::list::{drained, driver, provider_failure, quarantined};
 use muster_client::Client;
 use muster_client::failure::{DONE, Done};
 use muster_client::global::Global;
+use muster_client::output::OutputArgs;
 use muster_client::output::money::usd;
 use muster_client::output::plural::plural;
 use muster_client::output::time::span;
 use muster_client::output::zone::localized;
-use muster_client::output::{self, OutputArgs};
 use muster_documents::{PoolDoc, PoolSignalDoc};
 use muster_proto::api::GetRequest;
 use std::fmt::Write;
@@ -31,11 +31,7 @@ impl Args {
         let mut client = Client::new(global)?;
         let ask = GetRequest { id: self.name.clone() };
         let (json, pool) = client.document::<PoolDoc>(async |api| api.get_pool(ask.clone()).await).await?;
-        if self.output.is_json() {
-            output::document(&json)?;
-        } else {
-            output::data(&text(&pool))?;
-        }
+        self.output.show(&json, || text(&pool))?;
         Ok(DONE)
     }
 }

@@ -5,6 +5,7 @@ use super::{Named, caller_as_owner};
 use crate::access::visible::check_queue;
 use crate::jobs::submit::{OfDefinition, Submission, Submitted};
 use crate::service::{Service, changed};
+use muster_calls::automation::Backfill;
 use muster_documents::{BackfillDateDoc, BackfillDoc, DefinitionChangedDoc, DefinitionDoc};
 use muster_expr::calendar::Calendar;
 use muster_job_file::parse;
@@ -37,26 +38,6 @@ pub struct Manual {
     pub hold: bool,
     /// Run the tasks with `cache: true` in any case.
     pub no_cache: bool,
-}
-
-/// Past dates to run.
-#[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
-pub struct Backfill {
-    /// The first day in the time zone of the schedule, or a time in RFC 3339. Required without `cancel`.
-    pub from: Option<String>,
-    /// The last day or time. Default: now.
-    pub to: Option<String>,
-    /// Number of jobs that run at once. Default: 4.
-    pub max_running: Option<u32>,
-    /// Run the newest date first.
-    pub reverse: bool,
-    /// Which dates with a job run again: `none`, `failed` or `all`. Default: `none`.
-    pub reprocess: Option<String>,
-    /// Only list the dates.
-    pub dry_run: bool,
-    /// Drop the runs that still wait, instead of adding some.
-    pub cancel: bool,
 }
 
 /// A job file that can be stored.

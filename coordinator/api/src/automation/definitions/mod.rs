@@ -6,7 +6,7 @@ pub mod firings;
 mod hooks;
 mod views;
 
-pub use change::{Backfill, Manual};
+pub use change::Manual;
 pub use hooks::HookCall;
 
 use muster_model::access::grants::Role;

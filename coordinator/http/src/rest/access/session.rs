@@ -3,7 +3,6 @@
 use super::cookies::{self, Kind};
 use crate::rest::doc::Doc;
 use crate::rest::openapi::Api;
-use crate::rest::operation::Operation;
 use crate::rest::problem::Problem;
 use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, SET_COOKIE};
@@ -11,6 +10,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::delete;
 use muster_api::service::{Service, request};
+use muster_calls::operation::Operation;
 use muster_documents::SessionDoc;
 use muster_model::values::duration::Millis;
 use muster_security::access::call::{self, Call};

@@ -1,4 +1,4 @@
-//! `/v1/artifacts` and `/v1/lineage`. A name is a parameter and not a part of the path, because it has
+//! `/v1/artifacts` . A name is a parameter and not a part of the path, because it has
 //! slashes, which proxies decode.
 
 pub(super) mod outputs;
@@ -7,9 +7,8 @@ pub(super) mod transfer;
 
 use super::access::behind_proxy;
 use super::doc::Doc;
-use super::extract::{Json, Mutation, Query, media_type, unsupported};
+use super::extract::{Mutation, Query, media_type, unsupported};
 use super::openapi::Api;
-use super::operation::Operation;
 use super::page;
 use super::problem::Problem;
 use axum::extract::{Request, State};
@@ -17,9 +16,11 @@ use axum::http::{HeaderMap, HeaderValue, Uri};
 use axum::response::Response;
 use axum::routing::put;
 use futures::StreamExt;
-use muster_api::artifacts::{ArtifactPage, Limits, Named};
+use muster_api::artifacts::{ArtifactPage, Named};
 use muster_api::service::Service;
-use muster_documents::{ArtifactChangeDoc, ArtifactDoc, ArtifactsDoc, LineageDoc};
+use muster_calls::artifacts::Which;
+use muster_calls::operation::Operation;
+use muster_documents::{ArtifactChangeDoc, ArtifactDoc, ArtifactsDoc};
 use muster_node::error::ApiError;
 use outputs::{ARCHIVE, FILE, send};
 use schemars::JsonSchema;
@@ -49,18 +50,6 @@ struct Listed {
     /// `next` of the previous page.
     #[schemars(length(min = 1))]
     after: Option<String>,
-}
-
-/// The query that names an artifact.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct Which {
-    /// As in `models/digits@prod`, `models/digits@3` or `42.train.model`.
-    #[schemars(length(min = 1))]
-    name: String,
-    /// Namespace of the collection. Default: the caller's only one, else `default`.
-    #[schemars(length(min = 1))]
-    namespace: Option<String>,
 }
 
 /// The query of a download.
@@ -93,65 +82,10 @@ struct Sent {
     file: Option<String>,
 }
 
-/// A change of an alias.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-#[schemars(rename = "ArtifactAlias")]
-struct AliasBody {
-    /// The version, as in `models/digits@3`.
-    name: String,
-    /// Namespace of the collection. Default: the caller's only one, else `default`.
-    namespace: Option<String>,
-    /// The alias that the version gets.
-    alias: String,
-}
-
-/// An alias to remove.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-#[schemars(rename = "ArtifactUnalias")]
-struct UnaliasBody {
-    /// The collection and the alias, as in `models/digits@prod`.
-    name: String,
-    /// Namespace of the collection. Default: the caller's only one, else `default`.
-    namespace: Option<String>,
-}
-
-/// Versions to delete.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-#[schemars(rename = "ArtifactDeletion")]
-struct DeleteBody {
-    /// A version by its number, as in `models/digits@3`, or with `all` a collection.
-    name: String,
-    /// Namespace of the collection. Default: the caller's only one, else `default`.
-    namespace: Option<String>,
-    /// Deletes all versions and aliases of the collection.
-    all: Option<bool>,
-}
-
-/// The limits of a collection. They replace the earlier ones.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-#[schemars(rename = "ArtifactLimits")]
-struct KeepBody {
-    /// The collection.
-    name: String,
-    /// Its namespace. Default: the caller's only one, else `default`.
-    namespace: Option<String>,
-    /// Maximum number of versions.
-    #[schemars(range(min = 1))]
-    versions: Option<u32>,
-    /// Maximum total size, such as `50GiB`.
-    size: Option<String>,
-    /// Maximum age of a version, such as `90d`.
-    age: Option<String>,
-}
-
 pub(super) fn routes(api: Api) -> Api {
     let call = |id, about| Operation::new("artifacts", id, about).refuses(&[404]);
     let change = |id, about| call(id, about).mutation().answers::<ArtifactChangeDoc>("The result");
-    let json = ["application/json"];
+
     let about = "Artifacts.\nThe newest version of each collection, the versions of one collection, or the \
         outputs of a job.";
     let list_them = call("listArtifacts", about)
@@ -172,26 +106,12 @@ pub(super) fn routes(api: Api) -> Api {
     let about = "Upload a new version.\nThe body is a tar archive, which may be compressed with gzip, or with \
         `file` one file. Content that the name has already adds no version.";
     let upload_it = change("uploadArtifact", about).query::<Sent>().binary();
-    let alias_it = change("aliasArtifact", "Set or move an alias.").bodies::<AliasBody>(&json);
-    let unalias_it = change("unaliasArtifact", "Remove an alias.").bodies::<UnaliasBody>(&json);
-    let about = "Delete a version or a collection.\nVersions that unfinished jobs read cannot be deleted.";
-    let delete_it = change("deleteArtifact", about).bodies::<DeleteBody>(&json);
-    let about = "Limit a collection.\nThe oldest versions are deleted, except for the newest one, those with \
-        an alias, and those that unfinished jobs read.";
-    let keep_them = change("keepArtifacts", about).bodies::<KeepBody>(&json);
-    let about = "What an artifact was made from, and what was made from it.\nThe name may also be a job, a \
-        task such as `42.train`, or the URL of an input.";
-    let follow_it = call("getLineage", about).query::<Which>().answers::<LineageDoc>("The graph");
+
     api.get("/v1/artifacts", list, list_them)
         .get("/v1/artifacts/info", show, show_it)
         .get("/v1/artifacts/content", download, download_it)
         // The body has no size limit, because it is not held in memory.
         .private("put", "/v1/artifacts/content", put(upload), &upload_it)
-        .post("/v1/artifacts/alias", alias, alias_it)
-        .post("/v1/artifacts/unalias", unalias, unalias_it)
-        .post("/v1/artifacts/delete", delete, delete_it)
-        .post("/v1/artifacts/keep", keep, keep_them)
-        .get("/v1/lineage", lineage, follow_it)
 }
 
 async fn list(
@@ -259,44 +179,4 @@ async fn upload(
         None => service.store_artifact_archive(body).await?,
     };
     Ok(Doc(service.put_artifact(call, &named, manifest).await?))
-}
-
-async fn alias(
-    State(service): State<Service>,
-    Mutation(call): Mutation,
-    Json(AliasBody { name, namespace, alias }): Json<AliasBody>,
-) -> Result<Doc<ArtifactChangeDoc>, Problem> {
-    Ok(Doc(service.alias_artifact(call, &Named { name, namespace }, Some(alias)).await?))
-}
-
-async fn unalias(
-    State(service): State<Service>,
-    Mutation(call): Mutation,
-    Json(UnaliasBody { name, namespace }): Json<UnaliasBody>,
-) -> Result<Doc<ArtifactChangeDoc>, Problem> {
-    Ok(Doc(service.alias_artifact(call, &Named { name, namespace }, None).await?))
-}
-
-async fn delete(
-    State(service): State<Service>,
-    Mutation(call): Mutation,
-    Json(DeleteBody { name, namespace, all }): Json<DeleteBody>,
-) -> Result<Doc<ArtifactChangeDoc>, Problem> {
-    Ok(Doc(service.delete_artifact(call, &Named { name, namespace }, all.unwrap_or(false)).await?))
-}
-
-async fn keep(
-    State(service): State<Service>,
-    Mutation(call): Mutation,
-    Json(KeepBody { name, namespace, versions, size, age }): Json<KeepBody>,
-) -> Result<Doc<ArtifactChangeDoc>, Problem> {
-    let limits = Limits { versions: versions.map(u64::from), size, age };
-    Ok(Doc(service.keep_artifacts(call, &Named { name, namespace }, &limits).await?))
-}
-
-async fn lineage(
-    State(service): State<Service>,
-    Query(Which { name, namespace }): Query<Which>,
-) -> Result<Doc<LineageDoc>, Problem> {
-    Ok(Doc(service.lineage(&Named { name, namespace }).await?))
 }

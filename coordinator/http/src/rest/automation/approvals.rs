@@ -1,11 +1,8 @@
-//! `/v1/approvals`, `/v1/jobs/{id}/approve` and `reject`, and the page of a signed link. A `GET` of a link
+//! The page of a signed link for an approval. A `GET` of a link
 //! changes nothing, because mail filters and chat programs open links by themselves.
 
-use crate::rest::doc::Doc;
-use crate::rest::extract::{Id, Json, Mutation};
-use crate::rest::jobs::target_schema;
+use crate::rest::extract::Id;
 use crate::rest::openapi::Api;
-use crate::rest::operation::Operation;
 use crate::rest::problem::Problem;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -14,73 +11,30 @@ use axum::response::{IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
 use muster_api::guard::address;
 use muster_api::service::Service;
-use muster_documents::{AnswerDoc, ApprovalsDoc};
+use muster_calls::operation::Operation;
 use muster_model::automation::approval::APPROVAL_TEXT_MAX;
-use schemars::JsonSchema;
-use serde::Deserialize;
 use serde_json::json;
 
 const LINK: &str = "/v1/approvals/{link}";
 /// Maximum size of the form in bytes.
 const FORM_MAX: usize = 16 << 10;
 
-/// An answer to a request for approval.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
-#[schemars(rename = "ApprovalAnswer")]
-struct AnswerBody {
-    /// One line for the timeline of the job.
-    comment: String,
-}
-
 pub(crate) fn routes(api: Api) -> Api {
-    let answer = |id, about| {
-        Operation::new("jobs", id, about)
-            .path("id", "ID of a task, or of a job of which one task waits", target_schema())
-            .mutation()
-            .body::<AnswerBody>()
-            .answers::<AnswerDoc>("The answer is recorded")
-    };
     let link = |id, about| {
         Operation::new("jobs", id, about)
             .path("link", "The signed part of a link in a notification", json!({ "type": "string" }))
             .text("A page for people", "text/html")
             .refuses(&[400, 404, 409])
     };
-    let list_it = Operation::new("jobs", "listApprovals", "The tasks that wait for approval.");
+
     let answer_it = "Answer with a signed link.\nThe body is a form with `answer=approve` or `answer=reject`, and \
         an optional `comment`.";
-    api.get("/v1/approvals", list, list_it.answers::<ApprovalsDoc>("The tasks"))
-        .post("/v1/jobs/{id}/approve", approve, answer("approveTask", "Let a task pass its approval gate."))
-        .post("/v1/jobs/{id}/reject", reject, answer("rejectTask", "Fail a task that waits for approval."))
-        .get_public(
-            LINK,
-            show_link,
-            link("getApprovalLink", "The question of a signed link.\nChanges nothing."),
-        )
-        .post_public(LINK, answer_link, link("answerApprovalLink", answer_it))
-}
-
-async fn list(State(service): State<Service>) -> Result<Doc<ApprovalsDoc>, Problem> {
-    Ok(Doc(service.list_approvals().await?))
-}
-
-async fn approve(
-    State(service): State<Service>,
-    Id(id): Id,
-    Mutation(call): Mutation,
-    Json(body): Json<AnswerBody>,
-) -> Result<Doc<AnswerDoc>, Problem> {
-    Ok(Doc(service.answer_approval(call, &id, true, &body.comment).await?))
-}
-
-async fn reject(
-    State(service): State<Service>,
-    Id(id): Id,
-    Mutation(call): Mutation,
-    Json(body): Json<AnswerBody>,
-) -> Result<Doc<AnswerDoc>, Problem> {
-    Ok(Doc(service.answer_approval(call, &id, false, &body.comment).await?))
+    api.get_public(
+        LINK,
+        show_link,
+        link("getApprovalLink", "The question of a signed link.\nChanges nothing."),
+    )
+    .post_public(LINK, answer_link, link("answerApprovalLink", answer_it))
 }
 
 fn ended() -> Problem {

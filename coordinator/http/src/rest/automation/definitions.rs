@@ -4,20 +4,21 @@ use crate::rest::doc::Doc;
 use crate::rest::extract::{Id, Json, Mutation, Query, read_body};
 use crate::rest::jobs::{JOB_FILES, SubmittedDoc, created, format_of};
 use crate::rest::openapi::Api;
-use crate::rest::operation::Operation;
 use crate::rest::problem::Problem;
 use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::{delete, post};
-use muster_api::automation::definitions::{Backfill, HookCall, Manual, Named};
+use axum::routing::post;
+use muster_api::automation::definitions::{HookCall, Manual, Named};
 use muster_api::service::Service;
-use muster_documents::{BackfillDoc, DefinitionChangedDoc, DefinitionDetailsDoc, DefinitionsDoc};
+use muster_calls::automation::DEFINITION;
+use muster_calls::automation::InNamespace;
+use muster_calls::operation::Operation;
+use muster_documents::DefinitionChangedDoc;
 use muster_job_file::JobFile;
 use muster_model::access::grants::DEFAULT_NAMESPACE;
 use muster_model::artifacts::blob::BlobId;
-use muster_model::automation::definition::{DefinitionChange, FILE_BYTES_MAX};
-use muster_model::command;
+use muster_model::automation::definition::FILE_BYTES_MAX;
 use muster_security::access::call;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -26,20 +27,6 @@ use serde_json::json;
 /// Maximum size of the body of a webhook's call, bytes.
 const HOOK_BYTES_MAX: usize = 1 << 20;
 const HOOK_HEADERS: [&str; 3] = ["webhook-id", "webhook-timestamp", "webhook-signature"];
-
-/// The query that chooses a namespace.
-#[derive(Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct InNamespace {
-    /// The namespace. Default: all that the caller sees, and `default` for a webhook.
-    namespace: Option<String>,
-}
-
-impl InNamespace {
-    fn named(self, name: String) -> Named {
-        Named { name, namespace: self.namespace.unwrap_or_default() }
-    }
-}
 
 /// The query of a new version.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -58,20 +45,6 @@ struct HookDoc {
 }
 
 pub(crate) fn routes(api: Api) -> Api {
-    let one = |id, about| {
-        Operation::new("jobs", id, about)
-            .path(
-                "name",
-                "Name of a definition, optionally with a version as in `nightly@3`",
-                json!({"type": "string"}),
-            )
-            .query::<InNamespace>()
-    };
-    let change = |id, about| one(id, about).mutation().answers::<DefinitionChangedDoc>("The definition");
-    let list_them =
-        Operation::new("jobs", "listDefinitions", "Stored jobs with their schedules and triggers.")
-            .query::<InNamespace>()
-            .answers::<DefinitionsDoc>("The definitions");
     let about =
         "Store a job file under its name.\nA changed file becomes a new version, and the caller its owner.";
     let put_it = Operation::new("jobs", "putDefinition", about)
@@ -79,17 +52,14 @@ pub(crate) fn routes(api: Api) -> Api {
         .mutation()
         .bodies::<JobFile>(&JOB_FILES.iter().map(|(media, _)| *media).collect::<Vec<_>>())
         .answers::<DefinitionChangedDoc>("The definition");
-    let get_it = one("getDefinition", "A definition with its file, its versions and its runs.")
-        .answers::<DefinitionDetailsDoc>("The definition");
-    let submit_it = one("submitDefinition", "Submit a job of a definition now.")
+    let submit_it = Operation::new("jobs", "submitDefinition", "Submit a job of a definition now.")
+        .path("name", DEFINITION.0, DEFINITION.1())
+        .query::<InNamespace>()
         .mutation()
         .body::<Manual>()
         .status(201)
         .answers::<SubmittedDoc>("The job");
-    let backfill_it = one("backfillDefinition", "Let the cluster run past dates of a definition.")
-        .mutation()
-        .body::<Backfill>()
-        .answers::<BackfillDoc>("The dates");
+
     let about = "Trigger the definitions that have this webhook.\nThe call has no token, but a signature as in \
                  Standard Webhooks. Calls with the same ID fire once.";
     let text = || json!({"type": "string"});
@@ -103,32 +73,14 @@ pub(crate) fn routes(api: Api) -> Api {
         .binary()
         .refuses(&[401, 503])
         .answers::<HookDoc>("The call is stored");
-    let delete_it = change("deleteDefinition", "Delete a definition with all its versions.");
-    api.get("/v1/definitions", list, list_them)
-        .private("post", "/v1/definitions", post(put).layer(DefaultBodyLimit::max(FILE_BYTES_MAX)), &put_it)
-        .get("/v1/definitions/{name}", show, get_it)
-        .private("delete", "/v1/definitions/{name}", delete(remove), &delete_it)
-        .post(
-            "/v1/definitions/{name}/pause",
-            pause,
-            change("pauseDefinition", "Stop the schedule and the triggers."),
-        )
-        .post("/v1/definitions/{name}/resume", resume, change("resumeDefinition", "End a pause."))
+    api.private("post", "/v1/definitions", post(put).layer(DefaultBodyLimit::max(FILE_BYTES_MAX)), &put_it)
         .post("/v1/definitions/{name}/submit", submit, submit_it)
-        .post("/v1/definitions/{name}/backfill", backfill, backfill_it)
         .private(
             "post",
             "/v1/hooks/{name}",
             post(hook).layer(DefaultBodyLimit::max(HOOK_BYTES_MAX)),
             &hook_it,
         )
-}
-
-async fn list(
-    State(service): State<Service>,
-    Query(of): Query<InNamespace>,
-) -> Result<Doc<DefinitionsDoc>, Problem> {
-    Ok(Doc(service.list_definitions(&of.namespace.unwrap_or_default()).await?))
 }
 
 async fn put(
@@ -145,52 +97,6 @@ async fn put(
     Ok(Doc(service.put_definition(call, (job, format), workdir).await?))
 }
 
-async fn show(
-    State(service): State<Service>,
-    Id(name): Id,
-    Query(of): Query<InNamespace>,
-) -> Result<Doc<DefinitionDetailsDoc>, Problem> {
-    Ok(Doc(service.get_definition(&of.named(name)).await?))
-}
-
-type Changed = Result<Doc<DefinitionChangedDoc>, Problem>;
-
-async fn change(
-    service: &Service,
-    call: command::Request,
-    named: Named,
-    change: DefinitionChange,
-) -> Changed {
-    Ok(Doc(service.change_definition(call, &named, change).await?))
-}
-
-async fn remove(
-    State(service): State<Service>,
-    Id(name): Id,
-    Query(of): Query<InNamespace>,
-    Mutation(call): Mutation,
-) -> Changed {
-    change(&service, call, of.named(name), DefinitionChange::Delete).await
-}
-
-async fn pause(
-    State(service): State<Service>,
-    Id(name): Id,
-    Query(of): Query<InNamespace>,
-    Mutation(call): Mutation,
-) -> Changed {
-    change(&service, call, of.named(name), DefinitionChange::Pause).await
-}
-
-async fn resume(
-    State(service): State<Service>,
-    Id(name): Id,
-    Query(of): Query<InNamespace>,
-    Mutation(call): Mutation,
-) -> Changed {
-    change(&service, call, of.named(name), DefinitionChange::Resume).await
-}
-
 async fn submit(
     State(service): State<Service>,
     Id(name): Id,
@@ -198,17 +104,8 @@ async fn submit(
     Mutation(call): Mutation,
     Json(manual): Json<Manual>,
 ) -> Result<Response, Problem> {
-    Ok(created(service.submit_definition(call, &of.named(name), manual).await?))
-}
-
-async fn backfill(
-    State(service): State<Service>,
-    Id(name): Id,
-    Query(of): Query<InNamespace>,
-    Mutation(call): Mutation,
-    Json(asked): Json<Backfill>,
-) -> Result<Doc<BackfillDoc>, Problem> {
-    Ok(Doc(service.backfill(call, &of.named(name), asked).await?))
+    let named = Named { name, namespace: of.namespace.unwrap_or_default() };
+    Ok(created(service.submit_definition(call, &named, manual).await?))
 }
 
 async fn hook(

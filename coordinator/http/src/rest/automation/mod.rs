@@ -2,5 +2,3 @@
 
 pub(super) mod approvals;
 pub(super) mod definitions;
-pub(super) mod notify;
-pub(super) mod slo;

@@ -2,11 +2,11 @@
 //! certificate.
 
 use crate::rest::openapi::Api;
-use crate::rest::operation::Operation;
 use crate::rest::problem::Problem;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use muster_api::service::Service;
+use muster_calls::operation::Operation;
 
 /// The paths of the probes.
 pub(crate) const PATHS: [&str; 2] = ["/healthz", "/readyz"];

@@ -4,12 +4,12 @@
 use crate::rest::accept::preferred;
 use crate::rest::artifacts::transfer::live;
 use crate::rest::openapi::Api;
-use crate::rest::operation::Operation;
 use axum::extract::State;
 use axum::http::HeaderValue;
 use axum::http::header::{CONTENT_TYPE, HeaderMap};
 use axum::response::Response;
 use muster_api::service::Service;
+use muster_calls::operation::Operation;
 use muster_metrics::Format;
 
 /// The only path for tokens with the role `metrics`.

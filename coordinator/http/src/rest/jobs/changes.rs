@@ -3,13 +3,13 @@
 use crate::rest::doc::Doc;
 use crate::rest::extract::{Json, Mutation};
 use crate::rest::openapi::Api;
-use crate::rest::operation::Operation;
 use crate::rest::problem::Problem;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::routing::post;
 use muster_api::change::{Selection, Wanted};
 use muster_api::service::{Service, Verb};
 use muster_api::views::JobFilter;
+use muster_calls::operation::Operation;
 use muster_documents::JobStateWord;
 use muster_job_file::null_is_absent;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};

@@ -1,9 +1,7 @@
 //! `/v1/jobs`: submission of jobs, and their status.
 
 pub(super) mod changes;
-pub(super) mod checkpoints;
 pub(super) mod indices;
-pub(super) mod job_change;
 pub(super) mod log_events;
 mod log_text;
 pub(super) mod logs;
@@ -13,10 +11,9 @@ pub(super) mod usage;
 pub(super) mod wait;
 pub(super) mod workdirs;
 
-use super::doc::{Changed, Doc};
+use super::doc::Doc;
 use super::extract::{Id, Mutation, Query, media_type, read_body, since_ms, unsupported};
 use super::openapi::Api;
-use super::operation::Operation;
 use super::page;
 use super::problem::Problem;
 use axum::extract::{DefaultBodyLimit, Request, State};
@@ -27,6 +24,9 @@ use axum::routing::post;
 use muster_api::jobs::submit::{Submission, Submitted};
 use muster_api::service::{Service, Verb};
 use muster_api::views::{JobFilter, TaskPage};
+use muster_calls::Changed;
+use muster_calls::jobs::target_schema;
+use muster_calls::operation::Operation;
 use muster_documents::{ExplainDoc, JobDoc, JobStateWord, JobsDoc, PlanDoc, TaskDoc};
 use muster_job_file::{Format, JobFile};
 use muster_model::artifacts::blob::BlobId;
@@ -191,12 +191,6 @@ struct TasksDoc {
 /// The schema of a job's ID in a path.
 pub(super) fn id_schema() -> Value {
     json!({ "type": "integer", "format": "uint64", "minimum": 0, "maximum": u64::MAX })
-}
-
-/// The schema of a job, a task or an index in a path. It has no type, so that generated clients
-/// accept both the number of a job and a text.
-pub(super) fn target_schema() -> Value {
-    json!({ "pattern": "^[0-9]{1,19}(\\.[a-zA-Z0-9_-]{1,128}(\\[[0-9]{1,9}\\])?)?$", "examples": [42, "42.train", "42.train[7]"] })
 }
 
 pub(super) fn routes(api: Api) -> Api {

@@ -1,19 +1,18 @@
-//! Measurements over time: of the attempts of a job, of a worker, and the tasks that have used little.
+//! Measurements of the attempts of a job.
 
 use super::{id_schema, job_id};
 use crate::rest::doc::Doc;
 use crate::rest::extract::{Names, Query};
 use crate::rest::openapi::Api;
-use crate::rest::operation::Operation;
 use crate::rest::page;
 use crate::rest::problem::Problem;
 use axum::extract::State;
 use muster_api::jobs::usage::UsageQuery;
 use muster_api::service::Service;
-use muster_documents::{UnusedDoc, UsageDoc, WorkerSamplesDoc};
+use muster_calls::operation::Operation;
+use muster_documents::UsageDoc;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::json;
 
 /// The query of the measurements of a job.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -42,10 +41,7 @@ struct Asked {
 pub(crate) fn routes(api: Api) -> Api {
     let of_job = "What the attempts of a job have used, and their metrics.\nHas the last attempt of each \
         index. An attempt that ran for less than 10 seconds and reported no metric is left out.";
-    let of_worker = "Samples of a worker in the last 30 minutes.\nA worker that is not connected has none.";
-    let unused = "Tasks that have used little of their GPUs or their memory.\nEach has the request that would \
-        have been enough. Covers the newest jobs.";
-    let worker = json!({ "type": "string", "minLength": 1, "examples": ["7", "w1"] });
+
     api.get(
         "/v1/jobs/{id}/usage",
         get_usage,
@@ -53,18 +49,6 @@ pub(crate) fn routes(api: Api) -> Api {
             .path("id", "ID of the job", id_schema())
             .query::<Asked>()
             .answers::<UsageDoc>("The measurements"),
-    )
-    .get(
-        "/v1/workers/{id}/samples",
-        get_samples,
-        Operation::new("workers", "getWorkerSamples", of_worker)
-            .path("id", "ID or name of the worker", worker)
-            .answers::<WorkerSamplesDoc>("The samples"),
-    )
-    .get(
-        "/v1/cost/unused",
-        get_unused,
-        Operation::new("scaling", "getUnused", unused).answers::<UnusedDoc>("The tasks"),
     )
 }
 
@@ -91,15 +75,4 @@ async fn get_usage(
         limit: u32::try_from(page::limit(asked.limit)?).unwrap_or(u32::MAX),
     };
     Ok(Doc(service.usage(&query).await?))
-}
-
-async fn get_samples(
-    State(service): State<Service>,
-    Names(id): Names<String>,
-) -> Result<Doc<WorkerSamplesDoc>, Problem> {
-    Ok(Doc(service.worker_samples(&id).await?))
-}
-
-async fn get_unused(State(service): State<Service>) -> Result<Doc<UnusedDoc>, Problem> {
-    Ok(Doc(service.unused().await?))
 }

@@ -3,7 +3,6 @@
 use crate::rest::doc::Doc;
 use crate::rest::extract::{media_type, unsupported};
 use crate::rest::openapi::Api;
-use crate::rest::operation::Operation;
 use crate::rest::problem::Problem;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
@@ -11,6 +10,7 @@ use axum::routing::put;
 use futures::StreamExt;
 use muster_api::jobs::workdir::UploadError;
 use muster_api::service::Service;
+use muster_calls::operation::Operation;
 use muster_model::artifacts::tree::BadTree;
 use muster_node::error::ApiError;
 use muster_node::limits::CutOff;

@@ -2,20 +2,19 @@
 
 use crate::rest::artifacts::transfer::live;
 use crate::rest::doc::Doc;
-use crate::rest::extract::{Id, Query};
+use crate::rest::extract::Query;
 use crate::rest::openapi::Api;
-use crate::rest::operation::Operation;
 use crate::rest::page;
 use crate::rest::problem::Problem;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
 use muster_api::service::Service;
+use muster_calls::operation::Operation;
 use muster_documents::{DeviceDoc, DevicesDoc};
 use muster_node::error::ApiError;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::json;
 
 /// The query of a list of devices.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -31,7 +30,7 @@ struct Listed {
 pub(crate) fn routes(api: Api) -> Api {
     let list = "Devices by worker and number.\nDevices that no longer belong to a worker are last. The \
         header `Link` contains the next page.";
-    let uuid = json!({ "type": "string", "minLength": 1, "examples": ["GPU-2f1c"] });
+
     api.get(
         "/v1/devices",
         list_devices,
@@ -39,13 +38,6 @@ pub(crate) fn routes(api: Api) -> Api {
             .query::<Listed>()
             .pages::<DevicesDoc, String>("A page of devices")
             .refuses(&[404]),
-    )
-    .get(
-        "/v1/devices/{uuid}",
-        get,
-        Operation::new("workers", "getDevice", "A device with its history.")
-            .path("uuid", "UUID of the device, or a unique prefix of it", uuid)
-            .answers::<DeviceDoc>("The device"),
     )
 }
 
@@ -62,8 +54,4 @@ async fn list_devices(
         .ok_or_else(|| ApiError::NoDevice(asked.after.unwrap_or_default()))?;
     let last = doc.devices.last().filter(|_| more).map(|device| device.uuid.clone());
     Ok(live(page::linked(Doc(doc), &uri, last.as_deref().map(|last| ("after", last)))))
-}
-
-async fn get(State(service): State<Service>, Id(uuid): Id) -> Result<Response, Problem> {
-    Ok(live(Doc(service.get_device(&uuid).await?)))
 }

@@ -3,25 +3,24 @@
 pub(super) mod autoscale;
 pub(super) mod devices;
 pub(super) mod machines;
-pub(super) mod pools;
 
 use super::artifacts::transfer::live;
 use super::doc::Doc;
 use super::extract::{Id, Json, Mutation, Query};
 use super::openapi::Api;
-use super::operation::Operation;
 use super::page;
 use super::problem::Problem;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
 use muster_api::service::Service;
-use muster_documents::{WorkerDoc, WorkersDoc};
+use muster_calls::operation::Operation;
+use muster_calls::workers::WORKER;
+use muster_documents::WorkersDoc;
 use muster_job_file::null_is_absent;
 use muster_node::error::ApiError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use std::time::Duration;
 
 /// Maximum deadline of a drain: a year. A longer one has the same effect as none.
@@ -114,17 +113,12 @@ impl KindWord {
     }
 }
 
-fn id_schema() -> Value {
-    json!({ "type": "string", "minLength": 1, "examples": ["7", "w1"] })
-}
-
 pub(super) fn routes(api: Api) -> Api {
-    let a_worker = "ID or name of the worker";
     let list = "Workers by ID.\nIncludes lost workers until they are removed. The header `Link` contains the \
         next page.";
     let changed = |id, about| {
         Operation::new("workers", id, about)
-            .path("id", a_worker, id_schema())
+            .path("id", WORKER.0, WORKER.1())
             .mutation()
             .answers::<ChangedDoc>("The worker before and after the change")
     };
@@ -138,13 +132,6 @@ pub(super) fn routes(api: Api) -> Api {
         Operation::new("workers", "listWorkers", list)
             .query::<Listed>()
             .pages::<WorkersDoc, u64>("A page of workers"),
-    )
-    .get(
-        "/v1/workers/{id}",
-        get,
-        Operation::new("workers", "getWorker", "A worker with its devices and leases.")
-            .path("id", a_worker, id_schema())
-            .answers::<WorkerDoc>("The worker"),
     )
     .post("/v1/workers/{id}/drain", drain, changed("drainWorker", drain_it).body::<DrainBody>())
     .post(
@@ -172,12 +159,6 @@ async fn list_workers(
     service.drills.mark(&mut doc.workers);
     let last = doc.workers.last().filter(|_| more).map(|worker| worker.id);
     Ok(live(page::linked(Doc(doc), &uri, last.map(|last| ("after", last)))))
-}
-
-async fn get(State(service): State<Service>, Id(id): Id) -> Result<Response, Problem> {
-    let mut doc = service.get_worker(&id).await?;
-    service.drills.mark(std::slice::from_mut(&mut doc));
-    Ok(live(Doc(doc)))
 }
 
 /// Converts a number of seconds to milliseconds.

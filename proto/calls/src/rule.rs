@@ -1,12 +1,6 @@
-//! The form of a rule, and how the rule of a call is found.
+//! Who may make a call, and whether it is in the audit log.
 
-use super::table::RULES;
 use muster_model::access::grants::{Grant, Role};
-use std::collections::HashMap;
-use std::sync::LazyLock;
-
-/// Package of the services for users. Their calls are named without it.
-const API_PACKAGE: &str = "muster.api.v1.";
 
 /// What the caller needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,34 +99,21 @@ impl Rule {
 /// The rule for calls that do not exist. Only users learn that.
 pub static UNKNOWN: Rule = Rule { verbs: &[], needs: Needs::Login, effect: Effect::Read, calls: &[] };
 
-/// The rules by call, and the names of the calls.
-static BY_CALL: LazyLock<HashMap<&'static str, &'static Rule>> = LazyLock::new(|| {
-    RULES.iter().flat_map(|rule| rule.calls.iter().map(move |call| (*call, rule))).collect()
-});
-
-/// The name of a call in the table and its rule. `path`: as gRPC sends it, or method and route of REST,
-/// such as `GET /v1/jobs/{id}`. `None` if there is no such call.
-#[must_use]
-pub fn rule_of(path: &str) -> Option<(&'static str, &'static Rule)> {
-    let path = path.strip_prefix('/').unwrap_or(path);
-    let path = path.strip_prefix(API_PACKAGE).unwrap_or(path);
-    BY_CALL.get_key_value(path).map(|(name, rule)| (*name, *rule))
-}
-
-/// The rule for a verb of `muster`, such as `worker drain`.
-#[must_use]
-pub fn rule_of_verb(verb: &str) -> Option<&'static Rule> {
-    RULES.iter().find(|rule| rule.verbs.contains(&verb))
-}
-
-/// All verbs with a rule.
-pub fn verbs() -> impl Iterator<Item = &'static str> {
-    RULES.iter().flat_map(|rule| rule.verbs.iter().copied())
-}
+pub(crate) const VIEW: Needs = Needs::InNamespace(&[Role::Viewer]);
+pub(crate) const SUBMIT: Needs = Needs::InNamespace(&[Role::Submitter]);
+/// Workers, GPUs and members belong to no namespace, but each user may see them.
+pub(crate) const SEE_MACHINES: Needs = Needs::InNamespace(&[Role::Viewer, Role::Autoscaler]);
+pub(crate) const SCALE: Needs = Needs::InCluster(&[Role::Autoscaler, Role::Viewer]);
+pub(crate) const OPERATE: Needs = Needs::InCluster(&[Role::Operator]);
+pub(crate) const GOVERN: Needs = Needs::InNamespace(&[Role::Admin]);
+pub(crate) const ADMINISTER: Needs = Needs::InCluster(&[Role::Admin]);
+pub(crate) const OPERATE_OWN: Needs = Needs::InNamespace(&[Role::Operator]);
+pub(crate) const LOGIN: Needs = Needs::Login;
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{rule_of, rule_of_verb};
 
     const VIEW: Rule = Rule {
         verbs: &[],

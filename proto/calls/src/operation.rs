@@ -1,11 +1,22 @@
-//! The description of one call in the OpenAPI document. It is created beside the handler, from the
-//! handler's types. [`super::openapi`] contains the routing.
+//! The description of one call in the OpenAPI document.
 
-use super::extract::{IDEMPOTENCY_KEY, USER};
-use super::page::Page;
-use super::query::NEVER_EMPTY;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
+use std::borrow::Cow;
+use std::marker::PhantomData;
+
+/// The header with the ID of a mutation.
+pub const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
+
+/// The header with the user on whose behalf a program calls. A token is often shared, and the command line
+/// also sends the name of its user.
+pub const USER: &str = "Muster-User";
+/// Parameters that an empty value would silently turn off. With an empty `after`, a program that
+/// reads page after page would begin again without end.
+pub const NEVER_EMPTY: [&str; 8] = ["after", "attempt", "before", "index", "limit", "rank", "since", "tail"];
+/// The content type of a problem document.
+pub const PROBLEM_JSON: &str = "application/problem+json";
 
 /// Generates the schema of a type.
 type Make = fn(&mut SchemaGenerator) -> Schema;
@@ -41,6 +52,12 @@ pub struct Operation {
     links: Map<String, Value>,
     refusals: Vec<u16>,
     public: bool,
+    /// Whether the answer has measurements or ages, so that it differs each time.
+    pub is_live: bool,
+    /// Whether an empty body is the default value, even if that lacks required fields.
+    pub has_default: bool,
+    /// Maximum size of the body, if the usual one is too small.
+    pub body_bytes: Option<usize>,
 }
 
 /// The description of an error status.
@@ -76,7 +93,7 @@ impl Operation {
         let (summary, description) = about.split_once('\n').unwrap_or((about, ""));
         Self {
             id,
-            summary: summary.trim_end_matches('.'),
+            summary: summary.trim().trim_end_matches('.'),
             description: description.trim(),
             tag,
             path: Vec::new(),
@@ -91,6 +108,9 @@ impl Operation {
             links: Map::new(),
             refusals: Vec::new(),
             public: false,
+            is_live: false,
+            has_default: false,
+            body_bytes: None,
         }
     }
 
@@ -156,6 +176,23 @@ impl Operation {
     pub fn body<T: JsonSchema>(mut self) -> Self {
         self.body.push(("application/json", schema_of::<T>));
         self.refuses(&[400, 408, 413, 415])
+    }
+
+    /// Sets the type of a JSON body, which is required if it has a required field.
+    pub(crate) fn json<T: JsonSchema + DeserializeOwned>(self) -> Self {
+        Self { body_required: serde_json::from_str::<T>("{}").is_err(), ..self.body::<T>() }
+    }
+
+    pub(crate) fn or_default(self, body_required: bool) -> Self {
+        Self { has_default: true, body_required, ..self }
+    }
+
+    pub(crate) fn up_to(self, bytes: usize) -> Self {
+        Self { body_bytes: Some(bytes), ..self }
+    }
+
+    pub(crate) fn live(self) -> Self {
+        Self { is_live: true, ..self }
     }
 
     /// Sets the type of a required body and its possible content types.
@@ -238,7 +275,7 @@ impl Operation {
 
     /// The call's part of the document. `inputs` generates schemas of requests, `outputs` those of
     /// responses. A field with a default is optional in a request and always present in a response.
-    pub(super) fn doc(&self, inputs: &mut SchemaGenerator, outputs: &mut SchemaGenerator) -> Value {
+    pub fn doc(&self, inputs: &mut SchemaGenerator, outputs: &mut SchemaGenerator) -> Value {
         let mut parameters = self.path.clone();
         if let Some(make) = self.query {
             parameters.extend(query_parameters(make, inputs));
@@ -268,19 +305,19 @@ impl Operation {
             let problem = json!({ "$ref": "#/components/schemas/Problem" });
             let mut refusal = json!({ "description": reason(*status) });
             if *status >= 400 {
-                refusal["content"] = json!({ super::problem::PROBLEM_JSON: { "schema": problem } });
+                refusal["content"] = json!({ PROBLEM_JSON: { "schema": problem } });
             }
             responses.insert(status.to_string(), refusal);
         }
 
         let mut doc = json!({
-            "operationId": self.id,
+            "operationId": self.id[..1].to_lowercase() + &self.id[1..],
             "summary": self.summary,
             "tags": [self.tag],
             "responses": responses,
         });
         if !self.description.is_empty() {
-            doc["description"] = self.description.into();
+            doc["description"] = self.description.replace("\n ", " ").into();
         }
         if !parameters.is_empty() {
             doc["parameters"] = parameters.into();
@@ -341,4 +378,32 @@ fn query_parameters(make: Make, inputs: &mut SchemaGenerator) -> Vec<Value> {
         json!({ "name": name, "in": "query", "required": is_required, "description": about, "schema": schema })
     };
     fields.into_iter().map(parameter).collect()
+}
+
+/// The schema of a page of the list `T`, whose position parameter is an `N`. It has the name of the
+/// list.
+struct Page<T, N>(PhantomData<(T, N)>);
+
+impl<T: JsonSchema, N: JsonSchema> JsonSchema for Page<T, N> {
+    fn schema_name() -> Cow<'static, str> {
+        T::schema_name()
+    }
+
+    fn schema_id() -> Cow<'static, str> {
+        format!("Page<{}, {}>", T::schema_id(), N::schema_id()).into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let mut next = generator.subschema_for::<Option<N>>();
+        let about = "The value of `after` for the next page. `null` on the last page.";
+        next.insert("description".to_owned(), about.into());
+        let mut schema = T::json_schema(generator);
+        if let Some(fields) = schema.get_mut("properties").and_then(Value::as_object_mut) {
+            fields.insert("next".to_owned(), next.to_value());
+        }
+        if let Some(required) = schema.ensure_object().entry("required").or_insert(json!([])).as_array_mut() {
+            required.push("next".into());
+        }
+        schema
+    }
 }

@@ -1,0 +1,55 @@
+//! Handlers for users, roles, tokens and secrets.
+
+use super::millis;
+use crate::access::secrets::secret_id;
+use crate::access::users::{can_i, grant};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use muster_calls::access::*;
+use muster_model::access::secret::SecretValue;
+use muster_model::command::Request;
+use muster_node::error::ApiError;
+use muster_security::access::call::caller;
+
+handle! { |service, by|
+    ListUsers {} => service.list_users().await?,
+    RemoveUser { name } => service.remove_user(own(by), &name).await?,
+    GrantRole { name, body } =>
+        service.grant_role(own(by), &name, grant(&body.role, body.namespace.as_deref())?).await?,
+    RevokeRole { name, body } =>
+        service.revoke_role(own(by), &name, grant(&body.role, body.namespace.as_deref())?).await?,
+    ListTokens {} => service.list_user_tokens(&caller().user).await?,
+    CreateToken { body } => {
+        let grant = grant(&body.role, body.namespace.as_deref())?;
+        let token = service.create_user_token(own(by), &body.user, grant, body.ttl_seconds.map(millis))
+            .await?;
+        CreatedToken { id: token.id, token: token.text }
+    },
+    RevokeToken { id } => service.revoke_user_token(own(by), &id).await?,
+    CanI { query } => can_i(&caller(), &query.verb, query.namespace.as_deref())?,
+    CreateDashboardLink {} => service.dashboard_link(&caller()),
+    VerifyAudit { body } => service.verify_audit(&body.heads.unwrap_or_default()).await?,
+    ListSecrets { query } => service.list_secrets(query.namespace.as_deref()).await?,
+    SetSecret { name, query, body } =>
+        SecretVersion { version: service.set_secret(by, secret_id(query.namespace, name)?, value(body)?)
+            .await? },
+    DeleteSecret { name, query } =>
+        service.delete_secret(by, secret_id(query.namespace, name)?, query.force == Some(true)).await?,
+    RotateSecretsKey {} => service.rotate_secrets_key(by).await?,
+}
+
+/// Rights depend on the user of these calls, so it is that of the token, also if people share the token.
+fn own(by: Request) -> Request {
+    Request { user: caller().user, ..by }
+}
+
+fn value(body: SecretRequest) -> Result<SecretValue, ApiError> {
+    let bytes = match (body.value, body.base64) {
+        (Some(text), None) => Ok(text.into_bytes()),
+        // The tool `base64` wraps its lines.
+        (None, Some(text)) => {
+            BASE64_STANDARD.decode(text.replace(['\r', '\n'], "")).or(Err("`base64` is not valid Base64"))
+        }
+        _ => Err("give either `value` or `base64`"),
+    };
+    bytes.map(SecretValue::new).map_err(|why| ApiError::BadRequest(why.to_owned()))
+}

@@ -1,0 +1,88 @@
+//! Calls about jobs.
+
+use crate::entry::{Changed, Name};
+use crate::rule::{SUBMIT, VIEW};
+use muster_documents::{CheckpointsDoc, SlurmJobsDoc};
+use serde_json::{Value, json};
+
+const TARGET: Name = ("ID of a job, a task or an index", target_schema);
+
+/// The schema of a job, a task or an index in a path. It has no type, so that generated clients
+/// accept both the number of a job and a text.
+#[must_use]
+pub fn target_schema() -> Value {
+    json!({ "pattern": "^[0-9]{1,19}(\\.[a-zA-Z0-9_-]{1,128}(\\[[0-9]{1,9}\\])?)?$", "examples": [42, "42.train", "42.train[7]"] })
+}
+
+calls! {
+    "jobs" {
+        /// Change settings of a job or a task.
+        /// Running attempts keep their queue, time and resources.
+        UpdateJob(id: TARGET) body(JobUpdate) -> Changed, "Number of affected indices",
+            change "POST /v1/jobs/{id}/update" SUBMIT ["update"] ["Api/Update"];
+        /// Evict running attempts.
+        /// They can save, and wait again. This does not count as a retry.
+        RequeueJob(id: TARGET) -> Changed, "Number of affected indices",
+            change "POST /v1/jobs/{id}/requeue" SUBMIT ["requeue"] ["Api/Requeue"];
+        /// Send a signal to running attempts.
+        /// It is delivered at most once.
+        SignalJob(id: TARGET) body(JobSignal) -> Changed, "Number of affected indices",
+            change "POST /v1/jobs/{id}/signal" SUBMIT ["signal"] ["Api/Signal"] .or_default(false);
+        /// Checkpoints of a job, a task or an index.
+        /// Sorted by task, index and age, oldest first. Returns at most 10,000 checkpoints; `omitted` is the
+        /// number of others.
+        ListCheckpoints query(OfJob) -> CheckpointsDoc, "The checkpoints",
+            read "GET /v1/checkpoints" VIEW ["checkpoint list"] ["Api/ListCheckpoints"] .refuses(&[404]);
+        /// Jobs in the words of Slurm, newest first.
+        GetSlurmJobs query(SlurmSelection) -> SlurmJobsDoc, "A page of jobs",
+            read "GET /v1/slurm/jobs" VIEW [] ["SlurmJobs/List"];
+    }
+}
+
+inputs! {
+    /// New settings. At least one is required, and the others stay.
+    #[serde(default)]
+    #[derive(Debug)]
+    pub struct JobUpdate {
+        /// Priority of the job.
+        #[schemars(range(min = 0, max = 100))]
+        pub priority: Option<u32>,
+        /// Queue of the job, in the same namespace.
+        pub queue: Option<String>,
+        /// Time limit of each attempt, such as `2h`.
+        pub time: Option<String>,
+        /// Memory, such as `8GiB`.
+        pub memory: Option<String>,
+        /// GPUs, such as `2` or `2xH100`.
+        pub gpus: Option<String>,
+    }
+
+    /// The signal to send.
+    pub struct JobSignal {
+        /// Its name or number, such as `USR1` or `10`.
+        pub signal: String,
+    }
+
+    /// The query of a list of checkpoints.
+    pub struct OfJob {
+        /// The ID of a job, a task or an index: `42`, `42.train`, `42.train[7]`.
+        #[schemars(regex(pattern = "^[0-9]{1,19}(\\.[a-zA-Z0-9_-]{1,128}(\\[[0-9]{1,9}\\])?)?$"))]
+        pub job: String,
+    }
+
+    /// The query of a list for Slurm.
+    pub struct SlurmSelection {
+        /// Only this job.
+        pub job: Option<u64>,
+        /// Only the jobs of this user.
+        pub user: Option<String>,
+        /// Only the jobs with this name.
+        pub name: Option<String>,
+        /// Also what has ended since this time, RFC 3339.
+        pub since: Option<String>,
+        /// The first part of `next` of the previous page.
+        pub from_job: Option<u64>,
+        /// Its second part.
+        pub from_position: Option<u32>,
+    }
+}

@@ -1,0 +1,64 @@
+//! Calls about workers, their devices, and pools.
+
+use crate::entry::{Changed, Name};
+use crate::rule::{ADMINISTER, OPERATE, SEE_MACHINES};
+use muster_documents::{DeviceDoc, PoolDoc, PoolsDoc, WorkerDoc, WorkerSamplesDoc};
+use serde_json::json;
+
+pub const WORKER: Name =
+    ("ID or name of the worker", || json!({ "type": "string", "minLength": 1, "examples": ["7", "w1"] }));
+const DEVICE: Name = (
+    "UUID of the device, or a unique prefix of it",
+    || json!({ "type": "string", "minLength": 1, "examples": ["GPU-2f1c"] }),
+);
+const POOL: Name = ("Name of the pool", || json!({ "type": "string", "minLength": 1 }));
+
+calls! {
+    "workers" {
+        /// A worker with its devices and leases.
+        GetWorker(id: WORKER) -> WorkerDoc, "The worker",
+            read "GET /v1/workers/{id}" SEE_MACHINES ["worker show"] ["Api/GetWorker"] .live();
+        /// Samples of a worker in the last 30 minutes.
+        /// A worker that is not connected has none.
+        GetWorkerSamples(id: WORKER) -> WorkerSamplesDoc, "The samples",
+            read "GET /v1/workers/{id}/samples" SEE_MACHINES [] ["Usage/OfWorker"];
+        /// Remove a drained or lost worker.
+        RemoveWorker(id: WORKER) query(WorkerRemoval) -> Changed, "The worker is removed",
+            change "DELETE /v1/workers/{id}" OPERATE ["worker remove"] ["Api/RemoveWorker"];
+        /// Revoke the credentials of a worker.
+        RevokeWorker(id: WORKER) -> Changed, "The credentials are revoked",
+            change "POST /v1/workers/{id}/revoke" ADMINISTER ["worker revoke"] ["Api/RevokeWorker"];
+        /// A device with its history.
+        GetDevice(uuid: DEVICE) -> DeviceDoc, "The device",
+            read "GET /v1/devices/{uuid}" SEE_MACHINES ["gpus show"] ["Api/GetDevice"] .live();
+        /// Take a device out of service.
+        QuarantineDevice(uuid: DEVICE) body(DeviceReason) -> Changed, "The device is out of service",
+            change "POST /v1/devices/{uuid}/quarantine" OPERATE ["gpus quarantine"] ["Api/QuarantineDevice"];
+        /// Return a device to service.
+        ReturnDevice(uuid: DEVICE) body(DeviceReason) -> Changed, "The device is in service",
+            change "POST /v1/devices/{uuid}/return" OPERATE ["gpus return"] ["Api/ReturnDevice"];
+    }
+    "scaling" {
+        /// Pools by name.
+        /// Includes configured pools and pools that only workers name. `signal` is missing while the leader
+        /// has not computed it.
+        ListPools -> PoolsDoc, "The pools",
+            read "GET /v1/pools" SEE_MACHINES ["pool list"] ["Api/ListPools"];
+        /// A pool.
+        GetPool(name: POOL) -> PoolDoc, "The pool",
+            read "GET /v1/pools/{name}" SEE_MACHINES ["pool show"] ["Api/GetPool"];
+    }
+}
+
+inputs! {
+    /// The query of a removal.
+    pub struct WorkerRemoval {
+        /// Confirms that the machine of a lost worker is off, so that its tasks start elsewhere at once.
+        pub lost: Option<bool>,
+    }
+
+    /// Why the state of a device changes.
+    pub struct DeviceReason {
+        pub reason: Option<String>,
+    }
+}
