@@ -76,6 +76,9 @@ pub struct JobFile {
     /// With `slurm`, tasks also get the `SLURM_*` variables.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compat: Option<CompatFile>,
+    /// With `true`, a text in `run` fails at its first failed command, also in a pipe. It needs bash.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub strict: Option<bool>,
     /// Maximum cost of the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub budget: Option<BudgetFile>,

@@ -174,7 +174,10 @@ impl Preparer {
             Some(text) => Run::Shell(text),
             None => Run::Exec(&what.argv),
         };
-        let argv = argv(run, &dirs).map_err(|e| refused("its script", e))?;
+        let mut argv = argv(run, &dirs).map_err(|e| refused("its script", e))?;
+        if what.process.is_strict && matches!(run, Run::Shell(_)) {
+            argv.splice(..1, ["bash", "-e", "-o", "pipefail"].map(str::to_owned));
+        }
         let cwd = text_of(files.workdir.as_ref().unwrap_or(&dirs.scratch).clone());
         let (stdout, stderr) = (text_of(dirs.stdout()), text_of(dirs.stderr()));
         let cpu_millis = u32::try_from(what.cpu_milli).unwrap_or(u32::MAX);

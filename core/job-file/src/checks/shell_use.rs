@@ -36,7 +36,16 @@ pub(crate) fn warnings(job: &JobFile) -> Vec<SpecWarning> {
                 found.push(unrendered(format!("tasks.{name}.array.matrix.{axis}")));
             }
         }
-        if task.run.as_ref().is_some_and(hides_exit_code) {
+        let strict_text = match &task.run {
+            Some(RunFile::Shell(text)) if job.strict == Some(true) => Some(text),
+            _ => None,
+        };
+        if strict_text.is_some_and(|text| text.starts_with("#!") && !text.contains("pipefail")) {
+            let message = "`strict` does not apply to a script with a `#!` line: remove that line, or write \
+                           `set -eo pipefail` in a shell script";
+            found.push(SpecWarning { field: format!("tasks.{name}.run"), message: message.to_owned() });
+        }
+        if strict_text.is_none() && task.run.as_ref().is_some_and(hides_exit_code) {
             let message = "the exit code is that of `tee`, so a failure of the program before it counts as a \
                            success: leave `tee` out, because `muster logs` has the output, or use bash with \
                            `set -o pipefail`";

@@ -27,6 +27,8 @@ pub struct ProcessSpec {
     pub gpu_speeds: Vec<(String, u64)>,
     /// The run time that a task without a deadline states.
     pub expected_ms: Option<u64>,
+    /// Whether a text in `run` ends at its first failed command.
+    pub is_strict: bool,
 }
 
 /// What exit code 0 means after an order to stop.

@@ -122,3 +122,21 @@ tasks:
     let _ = cluster.cli.run(&["cancel", &id.to_string()]).ok();
     assert_eq!(kept(&format!("{id}.fit.1-1/output/model.pt")), "weights\n");
 }
+
+#[test]
+fn strict_job_ends_at_its_first_failed_command_and_has_its_own_cached_results() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let tasks = r"tasks:
+  line: {cache: true, run: 'false; true'}
+  pipe: {cache: true, run: 'false | tee log'}
+  list: {run: [sh, -c, 'false; true']}";
+    for (strict, state) in [(false, "succeeded"), (true, "failed")] {
+        let ran =
+            cluster.cli.run(&["submit", &cluster.file("j.yaml", &format!("strict: {strict}\n{tasks}"))]);
+        assert_eq!(ran.stderr.contains("that of `tee`"), !strict, "{ran:?}");
+        let doc = cluster.finished(ran.ok().trim().parse().unwrap(), Duration::from_secs(60));
+        assert_eq!([0, 1, 2].map(|at| &doc["tasks"][at]["state"]), [state, state, "succeeded"], "{doc:#}");
+    }
+    let script = cluster.file("s.yaml", "strict: true\ntasks: {t: {run: \"#!/bin/sh\\nfalse; true\"}}");
+    assert!(cluster.cli.run(&["submit", &script]).stderr.contains("`strict` does not apply"));
+}
