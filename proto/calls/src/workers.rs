@@ -2,7 +2,7 @@
 
 use crate::entry::{Changed, Name};
 use crate::rule::{ADMINISTER, OPERATE, SEE_MACHINES};
-use muster_documents::{DeviceDoc, PoolDoc, PoolsDoc, WorkerDoc, WorkerSamplesDoc};
+use muster_documents::{DeviceDoc, EventsDoc, PoolDoc, PoolsDoc, WorkerDoc, WorkerSamplesDoc};
 use serde_json::json;
 
 pub const WORKER: Name =
@@ -22,6 +22,10 @@ calls! {
         /// A worker that is not connected has none.
         GetWorkerSamples(id: WORKER) -> WorkerSamplesDoc, "The samples",
             read "GET /v1/workers/{id}/samples" SEE_MACHINES [] ["Usage/OfWorker"];
+        /// What happened to a worker and its GPUs, oldest first.
+        /// A removed worker is found by its name. The cluster keeps its last 10,000 events.
+        GetWorkerHistory(id: WORKER) -> EventsDoc, "The events",
+            read "GET /v1/workers/{id}/history" SEE_MACHINES ["worker history"] [];
         /// Remove a drained or lost worker.
         RemoveWorker(id: WORKER) query(WorkerRemoval) -> Changed, "The worker is removed",
             change "DELETE /v1/workers/{id}" OPERATE ["worker remove"] ["Api/RemoveWorker"];

@@ -5,6 +5,7 @@ pub mod certificate;
 pub mod drain;
 mod drained;
 pub mod gpus;
+mod history;
 pub mod list;
 pub mod notice;
 pub mod pool;
@@ -37,6 +38,7 @@ pub struct Args {
 #[derive(Debug, clap::Subcommand)]
 enum Verb {
     Show(show::Args),
+    History(history::Args),
     Drain(drain::Args),
     Notice(notice::Args),
     Undrain(undrain::Args),
@@ -52,6 +54,7 @@ impl Args {
         match self.verb {
             None => self.daemon.run(),
             Some(Verb::Show(args)) => block_on(args.run(global)),
+            Some(Verb::History(args)) => block_on(args.run(global)),
             Some(Verb::Drain(args)) => block_on(args.run(global)),
             Some(Verb::Notice(args)) => block_on(args.run(global)),
             Some(Verb::Undrain(args)) => block_on(args.run(global)),

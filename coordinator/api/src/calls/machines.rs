@@ -4,9 +4,13 @@ use super::millis;
 use crate::access::identities::NewJoinToken;
 use crate::access::secure::Step;
 use crate::queues::written::new_reservation;
+use crate::{cluster::events::event_doc, service::Service};
 use muster_calls::{cluster::*, queues::*, workers::*};
+use muster_documents::EventsDoc;
+use muster_model::cluster_event::{ClusterEventKind, Happened};
 use muster_model::queues::queue::{ALL_QUEUES, QueueChange};
 use muster_node::error::ApiError;
+use muster_node::membership::record::fold_events;
 use muster_proto::api::{DeviceXid, LeaderDeath, WorkerSilence, drill_request::Fault};
 
 handle! { |service, by|
@@ -32,6 +36,7 @@ handle! { |service, by|
         doc
     },
     GetWorkerSamples { id } => service.worker_samples(&id).await?,
+    GetWorkerHistory { id } => worker_history(service, id).await?,
     RemoveWorker { id, query } => service.remove_worker(by, &id, query.lost == Some(true)).await.and(Ok(1))?,
     RevokeWorker { id } => service.revoke_worker(by, &id).await.and(Ok(1))?,
     GetDevice { uuid } => service.get_device(&uuid).await?,
@@ -87,5 +92,34 @@ fn fault(asked: DrillFault) -> Result<Fault, ApiError> {
         _ => {
             Err(ApiError::BadRequest("give `leader`, `worker` with `seconds`, or `device` with `xid`".into()))
         }
+    }
+}
+
+async fn worker_history(service: &Service, id: String) -> Result<EventsDoc, ApiError> {
+    let (name, gpus, unknown) = match service.get_worker(&id).await {
+        Ok(worker) => (worker.name, worker.gpus.into_iter().map(|gpu| gpu.uuid).collect(), None),
+        Err(unknown @ ApiError::NoWorker(_)) => (id, Vec::new(), Some(unknown)),
+        Err(error) => return Err(error),
+    };
+    let (doc, ..) =
+        fold_events(&service.forward, (EventsDoc::default(), name, gpus), |(doc, name, gpus), event| {
+            doc.last = event.number;
+            doc.events.extend(is_about(&event.what, name, gpus).then(|| event_doc(event)));
+        })
+        .await?;
+    unknown.filter(|_| doc.events.is_empty()).map_or(Ok(doc), Err)
+}
+
+/// A pool or a member can have the same name as a worker.
+fn is_about(Happened { kind, subject, .. }: &Happened, worker: &str, gpus: &[String]) -> bool {
+    use ClusterEventKind::*;
+    match kind {
+        GpuQuarantined | GpuReturned => gpus.contains(subject),
+        BreakerOpened | BreakerClosed => subject.strip_prefix("worker ") == Some(worker),
+        WorkerJoined | WorkerLost | WorkerReturned | WorkerRestarted | WorkerRemoved | WorkerReplaced
+        | WorkerRejected | WorkerRevoked | WorkerOff | WorkerDiskFull | WorkerDiskFree | LossConfirmed
+        | DrainStarted | DrainEnded | PreemptionAnnounced | PreemptionWithdrawn | AgentStarted
+        | ShimEnded | ShimHangs | ShimAnswers => subject == worker,
+        _ => false,
     }
 }

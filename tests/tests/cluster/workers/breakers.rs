@@ -54,3 +54,23 @@ fn failed_commands_of_a_user_pause_no_worker() {
         assert_eq!((ran.code, ran.stderr.as_str()), (Some(0), expected));
     }
 }
+
+#[test]
+fn history_of_a_worker_has_its_own_events_also_after_its_removal() {
+    let cluster = Cluster::start(1, 2, &["--gpus", "1xH100-80GB"]);
+    for name in ["w1", "w2"] {
+        let worker = cluster.cli.json(&["worker", "show", name]).unwrap();
+        let _ = cluster
+            .cli
+            .run(&["gpus", "quarantine", worker["devices"][0]["uuid"].as_str().unwrap(), "--reason", "hot"])
+            .ok();
+        let _ = cluster.cli.run(&["worker", "drain", name]).ok();
+    }
+    let doc = cluster.cli.json(&["worker", "history", "w1"]).unwrap();
+    let kinds: Vec<_> = doc["events"].as_array().unwrap().iter().map(|event| &event["kind"]).collect();
+    assert_eq!(kinds, ["worker_joined", "gpu_quarantined", "drain_started"]);
+    let _ = cluster.cli.run(&["worker", "remove", "w1"]).ok();
+    let text = cluster.cli.run(&["worker", "history", "w1"]).ok();
+    assert!(text.contains("w1 was removed") && !text.contains("w2"), "{text}");
+    assert_eq!(cluster.cli.run(&["worker", "history", "w9"]).code, Some(1));
+}
