@@ -377,6 +377,7 @@ async fn start_member(config: CoordinatorConfig) -> Result<Running, StartError> 
     let is_upgraded = authority.get().is_none_or(|authority| !authority.record().isolates);
     muster_proto::tasks::spawn(muster_node::store::cache_retention::run(forward.clone(), keep));
     muster_proto::tasks::spawn(versions::run(forward.clone(), is_upgraded));
+    until_stopped(&forward, versions::mark_directory(forward.clone(), dir.clone()));
     muster_proto::tasks::spawn(leaderless::run(forward.clone(), dir.clone()));
     muster_proto::tasks::spawn(outages::run(forward.clone(), clock));
     muster_proto::tasks::spawn(absences::run(forward.clone()));

@@ -9,8 +9,10 @@ use crate::error::StorageError;
 use muster_failpoint::{Point, hit};
 use serde::{Deserialize, Serialize};
 
-/// The newest data format that this binary reads, and the one that it writes.
+/// The format of a new directory, which all released programs open.
 pub const FORMAT: u32 = 1;
+/// The format of a directory with tagged values, and the newest one that this program reads.
+const TAGGED: u32 = muster_format::TAGGED as u32;
 
 /// The identity of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,8 +58,8 @@ impl MemberFile {
             reason: error.message().to_owned(),
         };
         let Format { format } = toml::from_str(&text).map_err(bad)?;
-        if format > FORMAT {
-            return Err(StorageError::NewerFormat { path, found: format, known: FORMAT });
+        if format > TAGGED {
+            return Err(StorageError::NewerFormat { path, found: format, known: TAGGED });
         }
         let file: Self = toml::from_str(&text).map_err(bad)?;
         if file.checksum != file.sum() {
@@ -103,6 +105,15 @@ impl MemberFile {
     pub fn start(mut self, dir: &Path) -> Result<(), StorageError> {
         self.started = true;
         self.write(dir)
+    }
+
+    /// Makes earlier programs refuse the directory. They would take its values for damage.
+    ///
+    /// # Errors
+    /// Disk errors.
+    pub fn mark_tagged(dir: &Path) -> Result<(), StorageError> {
+        let unmarked = Self::read(dir)?.filter(|file| file.format < TAGGED);
+        unmarked.map_or(Ok(()), |file| Self { format: TAGGED, ..file }.write(dir))
     }
 
     fn sum(&self) -> String {
@@ -152,9 +163,9 @@ mod tests {
     #[test]
     fn member_file_of_a_newer_format_is_refused() {
         let dir = tempfile::tempdir().expect("dir");
-        fs::write(dir.path().join("member.toml"), "format = 2\nsomething = \"new\"\n").expect("write");
+        fs::write(dir.path().join("member.toml"), "format = 4\nsomething = \"new\"\n").expect("write");
         let error = MemberFile::claim(dir.path(), "c1", 1).expect_err("newer");
-        assert!(matches!(error, StorageError::NewerFormat { found: 2, known: 1, .. }), "{error}");
+        assert!(matches!(error, StorageError::NewerFormat { found: 4, known: 3, .. }), "{error}");
     }
 
     #[test]

@@ -8,7 +8,12 @@
 //! when its type gets a field, and members with different programs have equal rows. A reader skips
 //! unknown fields. An unknown variant, and a missing field that cannot be unset, are errors.
 
+#[cfg(test)]
+extern crate self as muster_format;
+
 pub mod compat;
+#[cfg(test)]
+mod format_test;
 mod reader;
 mod standard;
 mod writer;

@@ -55,7 +55,12 @@ tasks:
 "#;
 
 pub(crate) fn yaml(text: &str) -> Result<JobSpec, SpecErrors> {
-    load(text.as_bytes(), Format::Yaml, "job.yaml", &[] as &[&str]).map(|(_, checked)| checked.spec)
+    let (file, checked) = load(text.as_bytes(), Format::Yaml, "job.yaml", &[] as &[&str])?;
+    // Each job of any test must also survive both stored formats, unless it has a later field.
+    let read = |format| SpecBytes::encode_as(&checked.spec, format).decode().expect("readable");
+    assert_eq!(read(muster_format::Format::Tagged), checked.spec);
+    assert_eq!(read(muster_format::Format::Positional) == checked.spec, file.strict != Some(true), "{text}");
+    Ok(checked.spec)
 }
 
 /// A job whose only task has these lines.
@@ -497,4 +502,25 @@ fn timeout_forever_marks_a_task_without_an_end() {
     let of = |no: usize| spec.common(&spec.tasks[no]);
     assert_eq!((of(0).process.has_no_end, of(0).timeout_ms), (true, None));
     assert_eq!((of(1).process.has_no_end, of(1).timeout_ms), (false, Some(1_000)));
+}
+
+#[test]
+fn env_has_only_what_the_user_wrote() {
+    let job = "after: [{singleton: true}]
+date: 2026-12-01
+env: {A: '1'}
+tasks:
+  a: {run: x, lease: 2m, cache: true, secrets: {KEY: env}, resources: {cpus: 1}, env: {B: '2'}}";
+    for strict in [false, true] {
+        let spec = yaml(&format!("strict: {strict}\n{job}")).unwrap();
+        assert_eq!(spec.env.keys().chain(spec.commons[0].env.keys()).collect::<Vec<_>>(), ["A", "B"]);
+    }
+}
+
+#[test]
+fn stored_setting_that_cannot_be_read_is_an_error() {
+    let mut spec = yaml(&task("")).unwrap();
+    spec.commons[0].env.insert("MUSTER_LEASE".into(), "soon".into());
+    let error = SpecBytes::encode_as(&spec, muster_format::Format::Positional).decode().unwrap_err();
+    assert!(error.to_string().contains("MUSTER_LEASE has an invalid value"), "{error}");
 }

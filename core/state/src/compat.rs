@@ -67,3 +67,29 @@ pub(crate) fn is_repeated(state: &State, command: &Command, digest: &[u8; 32]) -
     let job = spec.decode().ok().filter(|_| state.rules().is_tagged());
     is_same(spec.clone()) || job.and_then(|job| SpecBytes::whole(&job, other)).is_some_and(is_same)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use crate::test_state::{TestJob, TestState};
+    use muster_model::compat::version::{CURRENT, OLDEST};
+    use muster_model::reply::Reply;
+
+    #[test]
+    fn submission_that_is_repeated_after_the_migration_creates_no_second_job() {
+        let mut test = TestState::new();
+        test.apply(Command::SetVersion { version: OLDEST });
+        let request = test.request();
+        let submit = |name: &str, format| {
+            let spec =
+                SpecBytes::encode_as(&TestJob::new().named(name).task(&[]).bytes().decode().unwrap(), format);
+            Command::Submit { request: request.clone(), spec, parts: 0, forecast_micro_usd: None }
+        };
+        let first = test.apply(submit("a", Format::Positional)).reply;
+        assert!(matches!(first, Reply::Submitted { .. }));
+        test.apply(Command::SetVersion { version: CURRENT });
+        assert_eq!(test.apply(submit("a", Format::Tagged)).reply, first);
+        assert!(matches!(test.apply(submit("b", Format::Tagged)).reply, Reply::Rejected(_)));
+    }
+}

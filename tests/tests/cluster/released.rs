@@ -1,6 +1,8 @@
 //! Data of a released version can be used by the current version. `tests/released/COMMIT/data` has
 //! the data and the output of the released command line about it.
 
+mod migration;
+
 use muster_tests::cluster::kill_all_under;
 use muster_tests::documents::keeps;
 use muster_tests::{Cli, free_port, in_checkout, until};
@@ -273,26 +275,36 @@ fn released_backup_of_0_1_restores_to_a_cluster() {
 }
 
 fn check_backup(release: &Release) {
+    let (mut copy, address) = restored(release, &release.file("backup.muster"));
+    copy.start("c1", &["coordinator", "--data-dir", &copy.path("c1"), "--listen", &address]);
+    start_new_workers(&mut copy, &address);
+    check_dev_data(release, &copy);
+}
+
+/// Restores a backup of the released data to `c1`, and returns the address of that member.
+fn restored(release: &Release, backup: &Path) -> (DataCopy, String) {
     // A backup does not contain the store.
-    let mut copy = DataCopy::of(release, "dev-data.tar.gz");
+    let copy = DataCopy::of(release, "dev-data.tar.gz");
     std::fs::rename(copy.dir.path().join("data/store"), copy.dir.path().join("store")).unwrap();
-    let file = release.file("backup.muster").display().to_string();
+    let file = backup.display().to_string();
     let (data, store) = (copy.path("c1"), format!("file://{}", copy.path("store")));
     let address = format!("127.0.0.1:{}", free_port());
-    let at = ["--data-dir", &data, "--listen", &address];
     let key = release.recovery_key.map(|name| copy.path(name));
-    let mut restore = [&["cluster", "restore", &file, "--store-url", &store], &at[..]].concat();
+    let mut restore =
+        vec!["cluster", "restore", &file, "--store-url", &store, "--data-dir", &data, "--listen", &address];
     if let Some(key) = &key {
         restore.extend(["--recovery-key", key.as_str()]);
     }
     let _ = copy.cli.run(&restore).ok();
-    copy.start("c1", &[&["coordinator"], &at[..]].concat());
+    (copy, address)
+}
+
+fn start_new_workers(copy: &mut DataCopy, address: &str) {
     let token = copy.path("c1/join-token");
     for name in ["w1", "w2"] {
         let more = ["--cpus", "8", "--gpus", "8xH100-80GB", "--join-token-file", &token];
-        copy.start_worker(name, &address, &more);
+        copy.start_worker(name, address, &more);
     }
-    check_dev_data(release, &copy);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Rolling upgrades: members and workers of a released program and of the current program in one
 //! cluster.
 
+use crate::{access::secrets, services::serving};
 use muster_tests::process::binary;
 use muster_tests::{Cluster, job_ids, until};
 use nix::sys::signal::{Signal, kill};
@@ -11,20 +12,21 @@ use std::time::Duration;
 const WITHIN: Duration = Duration::from_secs(60);
 const WORKER: [&str; 4] = ["--cpus", "8", "--notice-sources", ""];
 
+/// A job with a field that 0.2.0 lacks.
+const STRICT: &str = "strict: true\ntasks: {t: {run: 'false; true'}}";
+
 /// The cluster version of the current program.
-const CLUSTER_VERSION: u64 = 2;
+const CLUSTER_VERSION: u64 = 3;
 
 /// The old side of an upgrade.
 struct Release {
     commit: &'static str,
     version: &'static str,
     cluster_version: u64,
-    /// Whether its agents and shims serve `muster exec`.
-    has_exec: bool,
 }
 
-const V0_1: Release = Release { commit: "931d86d", version: "0.1.0", cluster_version: 1, has_exec: false };
-const V0_2: Release = Release { commit: "93e3b41", version: "0.2.0", cluster_version: 2, has_exec: true };
+const V0_1: Release = Release { commit: "931d86d", version: "0.1.0", cluster_version: 1 };
+const V0_2: Release = Release { commit: "93e3b41", version: "0.2.0", cluster_version: 2 };
 
 impl Release {
     /// The released program. Reports the test as skipped if it is not in the cache.
@@ -48,19 +50,21 @@ impl Release {
 
 #[test]
 fn rolling_upgrade_loses_no_job_and_keeps_running_tasks() {
-    check_rolling_upgrade(&V0_2);
-}
-
-#[test]
-fn rolling_upgrade_from_0_1_loses_no_job_and_keeps_running_tasks() {
-    check_rolling_upgrade(&V0_1);
-}
-
-fn check_rolling_upgrade(old: &Release) {
+    let old = &V0_2;
     let Some(released) = old.program() else { return };
     let mut cluster = Cluster::start_with(&released, 3, 2, &WORKER);
     let long = ["w1", "w2"].map(|worker| start_long_task(&cluster, worker));
     let dir = cluster.dir.path().display().to_string();
+    let text = format!(
+        "tasks: {{t: {{workers: 2, run: 'touch {dir}/rank$MUSTER_RANK; until test -e {dir}/end-w2; do sleep 0.1; done'}}}}"
+    );
+    let gang = cluster.submit(&cluster.file("gang.yaml", &text));
+    until("the gang", WITHIN, || std::fs::metadata(format!("{dir}/rank1")));
+    serving::deploy(&cluster, "model", "one", "", "");
+    secrets::set(&cluster, "KEY", "only-an-example");
+    let schedule = "schedule: {cron: '* * * * *'}\ntasks: {t: {secrets: {KEY: env}, run: 'test $KEY = only-an-example'}}";
+    let _ = cluster.cli.run(&["job", "put", &cluster.file("often.yaml", schedule)]).ok();
+    assert_eq!(run_cached(&cluster), 1);
     // The lock fails a task while another attempt of it runs.
     let locked = format!("exec flock -n -E 99 {dir}/lock-$MUSTER_JOB_ID-$MUSTER_INDEX sh -c");
     let line = format!("echo $MUSTER_JOB_ID $MUSTER_INDEX $MUSTER_ATTEMPT >> {dir}/ledger");
@@ -80,9 +84,17 @@ fn check_rolling_upgrade(old: &Release) {
     wait_versions(&cluster, old, &[0, 1], &["w1", "w2"]);
     transfer_leader(&cluster, 2);
     submissions.wait_more(6);
+    assert_eq!(run_cached(&cluster), 1);
+    let refused = cluster.cli.run(&[
+        "submit",
+        &cluster.file("strict.yaml", STRICT),
+        "--address",
+        &cluster.member_address(2),
+    ]);
+    assert!(refused.stderr.contains("runs version 0.2.0"), "{refused:?}");
     upgrade_worker(&mut cluster, "w1");
     wait_versions(&cluster, old, &[0, 1], &["w2"]);
-    check_exec(&cluster, old, long[1], "runs version 0.1.0");
+    check_exec(&cluster, long[1]);
     submissions.wait_more(6);
 
     transfer_leader(&cluster, 0);
@@ -96,8 +108,22 @@ fn check_rolling_upgrade(old: &Release) {
     restart_member(&mut cluster, 0);
     wait_versions(&cluster, old, &[], &[]);
     submissions.wait_more(6);
-    check_exec(&cluster, old, long[1], "shim of an earlier version");
+    check_exec(&cluster, long[1]);
     end_long_task(&cluster, "w2", long[1]);
+
+    assert_eq!(run_cached(&cluster), 1);
+    let service = serving::wait_service(&cluster, "model", "its replica", |doc| doc["service"]["ready"] == 1);
+    assert_eq!(service["replicas"].as_array().map(Vec::len), Some(1), "{service:#}");
+    let replica = cluster.cli.json(&["show", &service["replicas"][0]["job"].to_string()]).unwrap();
+    let run = cluster.cli.run(&["schedule", "run", "often"]).ok().trim().parse().unwrap();
+    for (doc, state) in [
+        (replica, "running"),
+        (cluster.finished(gang, WITHIN), "succeeded"),
+        (cluster.finished(run, WITHIN), "succeeded"),
+    ] {
+        assert!(doc["state"] == state && doc["tasks"][0]["attempts"][1].is_null(), "{doc:#}");
+    }
+    let _ = cluster.cli.run(&["audit", "verify"]).ok();
 
     // Each of these commands has waited for the end of its job.
     let acknowledged = submissions.end();
@@ -121,18 +147,7 @@ fn check_rolling_upgrade(old: &Release) {
 #[test]
 fn old_shim_with_the_same_protocol_runs_new_tasks() {
     let Some(released) = V0_2.program() else { return };
-    check_shim_after_upgrade(&released, &released);
-}
-
-#[test]
-fn old_shim_is_replaced_when_its_last_task_has_ended() {
-    let Some(released) = V0_1.program() else { return };
-    check_shim_after_upgrade(&released, &binary());
-}
-
-/// Upgrades a busy worker. In the end, its tasks must run under a shim of the program `expected`.
-fn check_shim_after_upgrade(released: &Path, expected: &Path) {
-    let mut cluster = Cluster::start_with(released, 1, 1, &WORKER);
+    let mut cluster = Cluster::start_with(&released, 1, 1, &WORKER);
     cluster.program = binary();
     restart_member(&mut cluster, 0);
     let long = start_long_task(&cluster, "w1");
@@ -152,7 +167,7 @@ fn check_shim_after_upgrade(released: &Path, expected: &Path) {
 
     // The parent of a task is its shim.
     let text = format!("name: shim\ntasks: {{t: {{run: 'readlink /proc/$PPID/exe > {dir}/shim'}}}}\n");
-    let (file, expected) = (cluster.file("shim.yaml", &text), expected.canonicalize().unwrap());
+    let (file, expected) = (cluster.file("shim.yaml", &text), released.canonicalize().unwrap());
     until(&format!("a task under the shim {}", expected.display()), WITHIN, || {
         let doc = cluster.finished(cluster.submit(&file), WITHIN);
         assert_eq!(doc["state"], "succeeded", "{doc:#}{}", cluster.logs());
@@ -164,16 +179,8 @@ fn check_shim_after_upgrade(released: &Path, expected: &Path) {
 }
 
 #[test]
-fn upgraded_cluster_of_the_same_version_accepts_old_workers_and_members() {
-    check_joins_after_upgrade(&V0_2);
-}
-
-#[test]
 fn upgraded_cluster_accepts_old_workers_and_rejects_old_members() {
-    check_joins_after_upgrade(&V0_1);
-}
-
-fn check_joins_after_upgrade(old: &Release) {
+    let old = &V0_2;
     let Some(released) = old.program() else { return };
     let mut cluster = Cluster::start_with(&released, 1, 0, &[]);
     cluster.program = binary();
@@ -190,38 +197,84 @@ fn check_joins_after_upgrade(old: &Release) {
 
     cluster.program = released;
     let late = cluster.join_member(None, &[]);
-    if old.cluster_version == CLUSTER_VERSION {
-        cluster.wait_voters(&[1, 2, 3]);
-    } else {
-        assert_eq!(cluster.ended_member(late), Some(1));
-        let log = cluster.member_log(late);
-        let reason =
-            format!("program version {} cannot join: the cluster has version {CLUSTER_VERSION}", old.version);
-        assert!(log.contains(&reason), "{log}");
-    }
+
+    assert_eq!(cluster.ended_member(late), Some(1));
+    let log = cluster.member_log(late);
+    let reason =
+        format!("program version {} cannot join: the cluster has version {CLUSTER_VERSION}", old.version);
+    assert!(log.contains(&reason), "{log}");
 
     cluster.add_worker("w1", &WORKER);
     let job = cluster.submit(&cluster.file("j.yaml", "name: j\ntasks: {t: {run: 'true'}}\n"));
     let doc = cluster.finished(job, WITHIN);
     assert_eq!(doc["state"], "succeeded", "{doc:#}{}", cluster.logs());
     assert_eq!(cluster.status().unwrap()["cluster_version"], CLUSTER_VERSION);
+
+    // That worker gets the settings that it knows, and ignores no other one.
+    secrets::set(&cluster, "KEY", "only-an-example");
+    assert_eq!(run_cached(&cluster), 1);
+    let job = cluster.submit(&cluster.file("strict.yaml", STRICT));
+    let doc = cluster.finished(job, WITHIN).to_string();
+    assert!(doc.contains("runs version 0.2.0, which lacks a setting"), "{doc}");
+
+    // The old program refuses migrated data, and leaves it whole.
+    assert_eq!(cluster.stop_member(new), Some(0));
+    cluster.restart_member(new);
+    assert_eq!(cluster.ended_member(new), Some(1));
+    assert!(cluster.member_log(new).contains("has format 3"), "{}", cluster.member_log(new));
+    cluster.program = binary();
+    cluster.restart_member(new);
+    cluster.wait_voters(&[1, 2]);
+}
+
+#[test]
+fn programs_of_0_1_are_refused_with_the_next_step() {
+    let Some(released) = V0_1.program() else { return };
+    let mut cluster = Cluster::start_with(&released, 3, 1, &WORKER);
+    cluster.program = binary();
+    assert_eq!(cluster.stop_member(2), Some(0));
+    cluster.restart_member(2);
+    assert_eq!(cluster.ended_member(2), Some(1));
+    assert!(cluster.member_log(2).contains("to 0.2.0 first"), "{}", cluster.member_log(2));
+
+    // All members together can skip a release, but the worker has to follow.
+    (0..2).for_each(|at| cluster.kill_member(at));
+    (0..3).for_each(|at| cluster.restart_member(at));
+    until("the refusal of the worker", WITHIN, || {
+        let log = std::fs::read_to_string(cluster.dir.path().join("w1.log")).unwrap();
+        log.contains("to 0.2.0 first").then_some(()).ok_or(log)
+    });
+}
+
+/// Runs a job whose cache key depends on several settings. Returns how often its task has ever run.
+fn run_cached(cluster: &Cluster) -> usize {
+    let runs = cluster.dir.path().join("runs");
+    let text = format!(
+        "env: {{A: '1'}}
+tasks:
+  t:
+    cache: true
+    lease: 1m
+    secrets: {{KEY: env}}
+    resources: {{cpus: 1}}
+    run: test $KEY = only-an-example && echo >> {}",
+        runs.display()
+    );
+    let doc = cluster.finished(cluster.submit(&cluster.file("cached.yaml", &text)), WITHIN);
+    assert_eq!(doc["state"], "succeeded", "{doc:#}{}", cluster.logs());
+    std::fs::read(runs).unwrap().len()
 }
 
 /// Enters a task that the old release has started, through the member that is upgraded first.
-/// `refusal` is the expected error if that release has no `muster exec`.
-fn check_exec(cluster: &Cluster, old: &Release, job: u64, refusal: &str) {
+fn check_exec(cluster: &Cluster, job: u64) {
     let (upgraded, job) = (cluster.member_address(2), job.to_string());
     let enter = || cluster.cli.run(&["exec", "--address", &upgraded, &job, "--", "echo", "entered"]);
-    if old.has_exec {
-        // The worker may still be connecting after the restart of a member.
-        until("a command in the old task", WITHIN, || {
-            let ran = enter();
-            (ran.code == Some(0) && ran.stdout == "entered\n").then_some(()).ok_or_else(|| format!("{ran:?}"))
-        });
-    } else {
-        let refused = enter().stderr;
-        assert!(refused.contains(refusal), "{refused}");
-    }
+
+    // The worker may still be connecting after the restart of a member.
+    until("a command in the old task", WITHIN, || {
+        let ran = enter();
+        (ran.code == Some(0) && ran.stdout == "entered\n").then_some(()).ok_or_else(|| format!("{ran:?}"))
+    });
 }
 
 /// Submits a job with this task, first through the member at position `first`, and waits for its end.

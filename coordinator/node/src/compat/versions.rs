@@ -14,7 +14,9 @@ use muster_model::workers::worker::WorkerState;
 use muster_proto::member::StandingRequest;
 use muster_raft::Node;
 use muster_raft::{Member, Role};
+use muster_storage::MemberFile;
 use muster_storage::util::clock::wall_ms;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Interval of the check during a rolling upgrade.
@@ -86,6 +88,22 @@ pub async fn run(forward: Forward, is_upgraded: bool) {
                 pause = AGAIN_AFTER;
             }
         }
+    }
+}
+
+/// Records in the data directory that the version has risen, on each member.
+pub async fn mark_directory(forward: Forward, dir: PathBuf) {
+    let mut applied = forward.node().applied();
+    loop {
+        let dir = dir.clone();
+        if forward.format() == Format::Tagged {
+            match muster_proto::tasks::blocking(move || MemberFile::mark_tagged(&dir)).await {
+                Ok(Err(error)) => tracing::debug!(%error, "cannot record the format of the directory yet"),
+                _ => return,
+            }
+        }
+        tokio::time::sleep(AGAIN_AFTER).await;
+        let _ = tokio::time::timeout(CHECK_EVERY, applied.changed()).await;
     }
 }
 

@@ -506,3 +506,28 @@ fn rest_api_answers_http_1_and_http_2_equally() {
     assert!(one.ends_with("} 1.1") && two.ends_with("} 2"), "{one}\n{two}");
     assert!(one.contains("\"role\":\"leader\""), "{one}");
 }
+
+#[test]
+fn rest_manages_users_tokens_and_secrets_with_roles_and_an_audit_trail() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let admin = Rest::of(&cluster, 0);
+    let post = |who: &Rest, path: &str, body: Value| {
+        who.ask("POST", path).body("application/json", &body.to_string()).send()
+    };
+    let created = post(&admin, "/v1/tokens", json!({"user": "ann", "role": "submitter"})).json();
+    let ann = Rest { token: created["token"].as_str().unwrap().to_owned(), ..Rest::of(&cluster, 0) };
+    assert_eq!(admin.get("/v1/users").json(), cluster.cli.json(&["user", "list"]).unwrap());
+    assert_eq!(post(&ann, "/v1/users/ann/grant", json!({"role": "admin"})).problem().0, 403);
+    assert_eq!(post(&ann, "/v1/tokens", json!({"user": "ann", "role": "admin"})).problem().0, 403);
+    assert_eq!(ann.post("/v1/backups").problem().0, 403);
+
+    assert_eq!(post(&ann, "/v1/secrets/KEY", json!({"value": "only-an-example"})).json()["version"], 1);
+    let job = "tasks: {t: {secrets: {KEY: env}, run: 'test ${#KEY} = 15'}}";
+    assert_eq!(cluster.finished(cluster.submit(&cluster.file("j.yaml", job)), SOON)["state"], "succeeded");
+    for text in [ann.get("/v1/secrets").text(), cluster.cli.run(&["audit", "export"]).ok()] {
+        assert!(text.contains("KEY") && !text.contains("only-an-example"), "{text}");
+    }
+    let revoke = format!("/v1/tokens/{}", created["id"].as_str().unwrap());
+    assert_eq!(admin.ask("DELETE", &revoke).send().json()["changed"], 1);
+    assert_eq!(ann.get("/v1/secrets").problem().0, 401);
+}

@@ -62,7 +62,7 @@ fn history_of_a_worker_has_its_own_events_also_after_its_removal() {
         let worker = cluster.cli.json(&["worker", "show", name]).unwrap();
         let _ = cluster
             .cli
-            .run(&["gpus", "quarantine", worker["devices"][0]["uuid"].as_str().unwrap(), "--reason", "hot"])
+            .run(&["gpus", "quarantine", worker["gpus"][0]["uuid"].as_str().unwrap(), "--reason", "hot"])
             .ok();
         let _ = cluster.cli.run(&["worker", "drain", name]).ok();
     }
@@ -73,4 +73,22 @@ fn history_of_a_worker_has_its_own_events_also_after_its_removal() {
     let text = cluster.cli.run(&["worker", "history", "w1"]).ok();
     assert!(text.contains("w1 was removed") && !text.contains("w2"), "{text}");
     assert_eq!(cluster.cli.run(&["worker", "history", "w9"]).code, Some(1));
+}
+
+#[test]
+fn commands_that_read_like_faults_of_a_machine_pause_no_worker() {
+    let cluster = Cluster::start(1, 2, &[]);
+    let texts = ["(os error 28)", ": No space left on device (os error 28)", "the store does not answer"];
+    let submit = |n: usize| {
+        let task = format!("{{run: ['x{n} {}'], constraints: [\"worker.name == 'w1'\"]}}", texts[n % 3]);
+        cluster.submit(&cluster.file(&format!("j{n}.yaml"), &format!("tasks: {{t: {task}}}")))
+    };
+    for job in (0..9).map(submit).collect::<Vec<_>>() {
+        let doc = cluster.finished(job, Duration::from_secs(90));
+        assert_eq!(doc["tasks"][0]["attempts"][0]["cause_kind"], "program", "{doc:#}");
+        let explain = ["explain", &job.to_string()];
+        let (doc, text) = (cluster.cli.json(&explain).unwrap(), cluster.cli.run(&explain).ok());
+        assert!(doc["ends"][0]["hint"].as_str().is_some_and(|hint| text.contains(hint)), "{doc:#}{text}");
+    }
+    assert!(!cluster.cli.run(&["worker", "history", "w1"]).ok().contains("paused"));
 }
