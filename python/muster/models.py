@@ -168,12 +168,15 @@ class AttemptDoc(TypedDict):
 
     asked_to_stop: str | None
     cause: str | None
+    cause_kind: str | None
+    cause_subject: NotRequired[str | None]
     cause_text: str | None
     checkpoint_step: int | None
     devices: list[str]
     ended: str | None
     failed_rank: NotRequired[int | None]
     index: int | None
+    limit_updated: NotRequired[bool]
     number: int
     placed: NotRequired[str | None]
     ranks: NotRequired[list[RankDoc]]
@@ -218,6 +221,34 @@ AuditEntryDoc = TypedDict("AuditEntryDoc", {
     "time": "str",
     "user": "str",
 })
+
+
+class AuditHeadDoc(TypedDict):
+    """A signed entry of the audit log, and the last line of `muster audit export`. Its hash covers all entries up to it, so it proves what the log contained."""
+
+    cluster: str
+    hash: str
+    number: int
+    signature: str
+    time: str
+
+
+class AuditHeads(TypedDict):
+    """What the audit log must still contain."""
+
+    heads: NotRequired[list[str] | None]
+
+
+class AuditVerifiedDoc(TypedDict):
+    """Output of `muster audit verify` for one member."""
+
+    compared: int
+    fault: str | None
+    first: int
+    hash: str
+    head: AuditHeadDoc | None
+    last: int
+    member: int
 
 
 AuthFile: TypeAlias = "Literal['none', 'key']"
@@ -266,6 +297,14 @@ class BackoffFile(TypedDict):
     initial: NotRequired[Duration | None]
     jitter: NotRequired[float | None]
     max: NotRequired[Duration | None]
+
+
+class BackupConfirmation(TypedDict):
+    """What `muster cluster backup --output json` prints about a backup."""
+
+    bytes: int
+    checksum: str
+    last_applied: int
 
 
 class Batch(TypedDict):
@@ -333,6 +372,15 @@ class BlockerDoc(TypedDict):
     reason: str
 
 
+class BorrowedDoc(TypedDict):
+    """What a queue uses above its quota."""
+
+    in_use: str
+    jobs: list[int]
+    queue: str
+    quota: str
+
+
 class BreakerDoc(TypedDict):
     """A circuit breaker that is not closed."""
 
@@ -360,10 +408,29 @@ class BudgetFile(TypedDict):
     usd: float
 
 
+class BudgetRequest(TypedDict):
+    """A limit of cost."""
+
+    on_exceed: NotRequired[str | None]
+    usd: float
+
+
 class BudgetsDoc(TypedDict):
     """Output of `muster budget show`."""
 
     budgets: list[BudgetDoc]
+
+
+class CanIDoc(TypedDict):
+    """Output of `muster auth can-i`."""
+
+    allowed: bool
+    keeps_roles: bool
+    namespace: str | None
+    needs: str
+    roles: list[GrantDoc]
+    user: str
+    verb: str
 
 
 CanaryFile = TypedDict("CanaryFile", {
@@ -591,6 +658,20 @@ class CountsDoc(TypedDict):
 Cpus: TypeAlias = "float | str"
 
 
+class CreatedToken(TypedDict):
+    """A new token. Lists have only its ID."""
+
+    id: str
+    token: str
+
+
+class DashboardLinkDoc(TypedDict):
+    """Output of `muster dashboard`."""
+
+    expires: str
+    url: str
+
+
 DataFormat: TypeAlias = "Literal['csv', 'json', 'jsonl', 'parquet', 'arrow']"
 
 
@@ -762,6 +843,12 @@ class DeviceNoteDoc(TypedDict):
     time: str
 
 
+class DeviceReason(TypedDict):
+    """Why the state of a device changes."""
+
+    reason: NotRequired[str | None]
+
+
 class DevicesDoc(TypedDict):
     """Output of `muster gpus`."""
 
@@ -774,6 +861,17 @@ class Drain(TypedDict):
 
     deadline_seconds: NotRequired[float | None]
     reason: NotRequired[str | None]
+
+
+class DrillFault(TypedDict):
+    """One fault: `leader`, `worker` with `seconds`, or `device` with `xid`."""
+
+    confirmed: NotRequired[bool | None]
+    device: NotRequired[str | None]
+    leader: NotRequired[int | None]
+    seconds: NotRequired[int | None]
+    worker: NotRequired[str | None]
+    xid: NotRequired[int | None]
 
 
 Duration: TypeAlias = "str"
@@ -791,7 +889,9 @@ class EndDoc(TypedDict):
 
     attempt: str
     cause: str
+    cause_kind: NotRequired[str | None]
     checkpoint_step: NotRequired[int | None]
+    hint: NotRequired[str | None]
     indices: NotRequired[list[int]]
     text: str
 
@@ -813,6 +913,13 @@ class EventsDoc(TypedDict):
 
     events: list[EventDoc]
     last: int
+
+
+class EventsDoc2(TypedDict):
+    """Output of `muster events`."""
+
+    events: list[EventDoc]
+    last: int
     next: int | None
 
 
@@ -826,10 +933,12 @@ class ExplainDoc(TypedDict):
     chain: NotRequired[list[ChainDoc]]
     earliest_start: NotRequired[str | None]
     ends: NotRequired[list[EndDoc]]
+    ends_without_attempt: NotRequired[list[TaskEndDoc]]
     estimate_note: NotRequired[str | None]
     estimated_start: str | None
     id: str
     latest_start: NotRequired[str | None]
+    more_failed: NotRequired[int | None]
     part_state: NotRequired[str | None]
     past: NotRequired[PastDoc | None]
     past_estimates: NotRequired[PastEstimatesDoc | None]
@@ -1054,6 +1163,7 @@ class JobFile(TypedDict):
     schedule: NotRequired[ScheduleFile | None]
     slo: NotRequired[SloFile | None]
     slurm: NotRequired[Batch | None]
+    strict: NotRequired[bool | None]
     tasks: dict[str, TaskFile]
     workdir: NotRequired[Workdir | None]
 
@@ -1108,6 +1218,37 @@ class JobsDoc(TypedDict):
     jobs: list[JobSummary]
     next: int | None
     omitted: NotRequired[int | None]
+
+
+class JoinTokenDoc(TypedDict):
+    """A join token whose uses are counted. The token itself is only printed when it is created."""
+
+    by: str
+    created: str
+    expires: str
+    id: str
+    pool: str | None
+    role: str
+    state: str
+    uses: int
+    uses_left: int | None
+
+
+class JoinTokenRequest(TypedDict):
+    """A new join token."""
+
+    pool: NotRequired[str | None]
+    role: str
+    ttl_seconds: int
+    uses: NotRequired[int | None]
+
+
+class Joining(TypedDict):
+    """What a machine needs to join."""
+
+    id: str | None
+    members: list[str]
+    token: str
 
 
 class KeySettings(TypedDict):
@@ -1223,6 +1364,14 @@ class MeasuredDoc(TypedDict):
     summary: UsageSummaryDoc
 
 
+class MemberChange(TypedDict):
+    """The result of a change of the members."""
+
+    changed: bool
+    member: int
+    warning: str | None
+
+
 class MemberDoc(TypedDict):
     """One member."""
 
@@ -1268,6 +1417,19 @@ class NeedTable(TypedDict):
 
 
 Needs: TypeAlias = "str | NeedTable | list[Need]"
+
+
+class NewLeader(TypedDict):
+    """The next leader."""
+
+    to: NotRequired[int | None]
+
+
+class NewMember(TypedDict):
+    """A member that is about to join."""
+
+    address: str
+    replace: NotRequired[int | None]
 
 
 class Notice(TypedDict):
@@ -1483,6 +1645,15 @@ class PublishedOutput(TypedDict):
     url: str
 
 
+class QueueChangeDoc(TypedDict):
+    """The effect of a change of a queue."""
+
+    borrowed: list[BorrowedDoc]
+    dry_run: bool
+    queue: str
+    warnings: NotRequired[list[str]]
+
+
 class QueueDoc(TypedDict):
     """A queue: `default`, every queue that a job in memory uses, and those with settings or a namespace."""
 
@@ -1508,6 +1679,34 @@ class QueueLimitDoc(TypedDict):
     quota: float
     resource: str
     user_max: float | None
+
+
+class QueueMove(TypedDict):
+    """Where a queue moves."""
+
+    namespace: str
+
+
+class QueueUpdate(TypedDict):
+    """The options of `muster queue set` and `muster quota set`. Others stay, and `none` removes one."""
+
+    borrow: NotRequired[list[str] | None]
+    create: NotRequired[str | None]
+    half_life: NotRequired[str | None]
+    lease: NotRequired[str | None]
+    lease_max: NotRequired[str | None]
+    lend: NotRequired[list[str] | None]
+    min_run: NotRequired[str | None]
+    order: NotRequired[str | None]
+    parent: NotRequired[str | None]
+    preemption: NotRequired[str | None]
+    priorities: NotRequired[str | None]
+    quota: NotRequired[list[str] | None]
+    slice: NotRequired[str | None]
+    submitters: NotRequired[str | None]
+    user_jobs: NotRequired[str | None]
+    user_limit: NotRequired[list[str] | None]
+    weight: NotRequired[int | None]
 
 
 class QueuesDoc(TypedDict):
@@ -1572,6 +1771,18 @@ class ReservationDoc(TypedDict):
     workers: list[str]
 
 
+class ReservationRequest(TypedDict):
+    """A new reservation. It needs `end` or `duration`."""
+
+    duration: NotRequired[str | None]
+    end: NotRequired[str | None]
+    labels: NotRequired[list[str] | None]
+    queue: NotRequired[str | None]
+    reason: NotRequired[str | None]
+    start: NotRequired[str | None]
+    workers: NotRequired[list[str] | None]
+
+
 class ReservationsDoc(TypedDict):
     """Output of `muster reservation list`."""
 
@@ -1614,6 +1825,13 @@ class ReuseDoc(TypedDict):
     reused: bool
     task: str
     total: int
+
+
+class RoleRequest(TypedDict):
+    """A role."""
+
+    namespace: NotRequired[str | None]
+    role: str
 
 
 class RouteClassifierFile(TypedDict):
@@ -1793,7 +2011,69 @@ ScheduledFile = TypedDict("ScheduledFile", {
 SchemaSource: TypeAlias = "str | dict[str, Any]"
 
 
+class SecretDoc(TypedDict):
+    """A secret without its value."""
+
+    changed: str
+    changed_by: str
+    jobs: list[int]
+    name: str
+    namespace: str
+    readable: bool
+    version: int
+
+
+class SecretRequest(TypedDict):
+    """The value of a secret: either `value`, or its bytes in `base64`."""
+
+    base64: NotRequired[str | None]
+    value: NotRequired[str | None]
+
+
+class SecretVersion(TypedDict):
+    """A secret that was set."""
+
+    version: int
+
+
 Secrets: TypeAlias = "str | list[str] | TextMap"
+
+
+class SecretsDoc(TypedDict):
+    """Output of `muster secret list`."""
+
+    secrets: list[SecretDoc]
+
+
+class SecurityDoc(TypedDict):
+    """The output of `muster cluster secure`."""
+
+    settings: list[SecuritySettingDoc]
+    steps: list[SecurityStepDoc]
+
+
+class SecuritySettingDoc(TypedDict):
+    """An open point that depends on a setting, or on a decision of the operator."""
+
+    about: str
+    name: str
+    next: str
+
+
+class SecurityStep(TypedDict):
+    """A step of `GET /v1/security`."""
+
+    recovery_key: NotRequired[str | None]
+    step: str
+
+
+class SecurityStepDoc(TypedDict):
+    """A protection that an upgraded cluster may lack, or a secret that can be replaced."""
+
+    about: str
+    ends: NotRequired[list[str]]
+    is_open: bool
+    name: str
 
 
 class ServiceCanaryDoc(TypedDict):
@@ -2021,7 +2301,88 @@ class SlosDoc(TypedDict):
     objectives: list[SloDoc]
 
 
+class SlurmJobDoc(TypedDict):
+    """A job."""
+
+    batch: BatchDoc
+    id: int
+    max_running: int | None
+    priority: int
+    queue: str
+    rows: list[SlurmRowDoc]
+    submitted_ms: int
+    task: str
+    user: str
+
+
+class SlurmJobsDoc(TypedDict):
+    """One page of jobs, newest first. A large array continues on the next page."""
+
+    jobs: list[SlurmJobDoc]
+    next: list[Any] | None
+
+
+class SlurmRowDoc(TypedDict):
+    """A job, an index that has started, or indices that have not."""
+
+    ended_ms: int | None
+    exit_code: int
+    indices: list[list[Any]]
+    nodes: list[str]
+    pool: str | None
+    reason: str
+    restarts: int
+    signal: int
+    started_ms: int | None
+    state: str
+
+
 SpotFile: TypeAlias = "Literal['allow', 'require', 'avoid']"
+
+
+class StoreJobDoc(TypedDict):
+    """The data of one job. Job directories are not included, because jobs share their files."""
+
+    artifacts: int
+    checkpoints: int
+    job: int
+    logs: int
+    name: str | None
+    state: str | None
+
+
+class StoreKindDoc(TypedDict):
+    """Objects of one kind."""
+
+    kind: str
+    objects: int
+    size: int
+
+
+class StorePruneDoc(TypedDict):
+    """Output of `muster store prune`."""
+
+    blobs_kept: str | None
+    dry_run: bool
+    kinds: list[StoreKindDoc]
+
+
+class StorePruning(TypedDict):
+    """What to delete from the store."""
+
+    dry_run: NotRequired[bool | None]
+    older_than_seconds: int
+
+
+class StoreUsageDoc(TypedDict):
+    """Output of `muster store usage`."""
+
+    check_seconds: float
+    free: int | None
+    jobs: list[StoreJobDoc]
+    kinds: list[StoreKindDoc]
+    omitted: int
+    url: str
 
 
 StrategyFile: TypeAlias = "Literal['rolling', 'blue_green']"
@@ -2077,6 +2438,7 @@ class TaskDoc(TypedDict):
     attempts: list[AttemptDoc]
     attempts_omitted: int
     blocker: str | None
+    cause_kind: NotRequired[str | None]
     counts: CountsDoc
     failed: NotRequired[list[int]]
     image: NotRequired[str | None]
@@ -2093,6 +2455,14 @@ class TaskDoc(TypedDict):
     selected: NotRequired[IndexDoc | None]
     state: Literal['waiting', 'ready', 'held', 'starting', 'running', 'stopping', 'succeeded', 'failed', 'skipped', 'cancelled']
     variables: NotRequired[list[str]]
+
+
+class TaskEndDoc(TypedDict):
+    """A task that ended without an attempt, such as a deployment that was rolled back."""
+
+    cause_kind: str | None
+    reason: str
+    task: str
 
 
 class TaskExplainDoc(TypedDict):
@@ -2182,6 +2552,38 @@ class TimelineDoc(TypedDict):
 
 
 Timeout: TypeAlias = "str"
+
+
+class TokenDoc(TypedDict):
+    """A token of a user, without its secret part."""
+
+    created: str
+    created_by: str
+    expires: str | None
+    id: str
+    last_used: str | None
+    login: str | None
+    namespace: str | None
+    role: str
+    roles: list[GrantDoc]
+    state: str
+    user: str
+
+
+class TokenRequest(TypedDict):
+    """A new token."""
+
+    namespace: NotRequired[str | None]
+    role: str
+    ttl_seconds: NotRequired[int | None]
+    user: str
+
+
+class TokensDoc(TypedDict):
+    """Output of `muster token list`."""
+
+    join_tokens: list[JoinTokenDoc]
+    tokens: list[TokenDoc]
 
 
 class TopologyFile(TypedDict):
@@ -2284,6 +2686,21 @@ class UseDoc(TypedDict):
     load: float | None
     queue_wait_seconds: float
     waiting: int
+
+
+class UserDoc(TypedDict):
+    """A user."""
+
+    name: str
+    roles: list[GrantDoc]
+    since: str | None
+    tokens: int
+
+
+class UsersDoc(TypedDict):
+    """Output of `muster user list`."""
+
+    users: list[UserDoc]
 
 
 class WebhookSecretDoc(TypedDict):
