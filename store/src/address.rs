@@ -63,14 +63,6 @@ impl StoreConfig {
     }
 }
 
-/// Checks that `url` is a valid store URL, without access to disk or network.
-///
-/// # Errors
-/// [`StoreError::BadUrl`].
-pub fn check_url(url: &str) -> Result<(), StoreError> {
-    Address::parse(url).map(drop)
-}
-
 /// The cloud whose protocol the store uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cloud {
@@ -277,7 +269,7 @@ mod tests {
     #[test]
     fn invalid_store_url_lists_the_forms_once() {
         for url in ["/path", "ftp://host/x", "file://relative"] {
-            let error = check_url(url).unwrap_err();
+            let error = Address::parse(url).map(drop).unwrap_err();
             let text = format!("{error}; {}", error.hint());
             assert_eq!(text.matches("s3://bucket/prefix").count(), 1, "{text}");
         }

@@ -37,7 +37,7 @@ mod store;
 mod target;
 mod upload;
 
-pub use address::{StoreConfig, StoreOptions, check_url};
+pub use address::{StoreConfig, StoreOptions};
 pub use calls::Calls;
 pub use digest::{Digest, Digests};
 pub use error::StoreError;

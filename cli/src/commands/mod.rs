@@ -1,5 +1,19 @@
 //! The verbs, one file each. Verbs that call a coordinator run on one thread, with one connection.
 
+/// Declares the verbs of a group, and `run` for the `Args` beside them, whose field `verb` has one.
+macro_rules! verbs {
+    ($($(#[$attribute:meta])* $name:ident($args:ty),)*) => {
+        #[derive(Debug, clap::Subcommand)]
+        enum Verb { $($(#[$attribute])* $name($args),)* }
+
+        impl Args {
+            pub async fn run(self, global: &muster_client::global::Global) -> muster_client::failure::Done {
+                match self.verb { $(Verb::$name(args) => args.run(global).await,)* }
+            }
+        }
+    };
+}
+
 pub(crate) mod access;
 pub mod artifacts;
 pub(crate) mod automation;

@@ -250,26 +250,7 @@ impl Serialize for Cpus {
 
 impl<'de> Deserialize<'de> for Cpus {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct V;
-        impl Visitor<'_> for V {
-            type Value = Cpus;
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a number of CPUs such as 2 or 0.5")
-            }
-            fn visit_str<E: de::Error>(self, v: &str) -> Result<Cpus, E> {
-                Cpus::parse(v).map_err(E::custom)
-            }
-            fn visit_u64<E: de::Error>(self, v: u64) -> Result<Cpus, E> {
-                self.visit_str(&v.to_string())
-            }
-            fn visit_i64<E: de::Error>(self, v: i64) -> Result<Cpus, E> {
-                self.visit_str(&v.to_string())
-            }
-            fn visit_f64<E: de::Error>(self, v: f64) -> Result<Cpus, E> {
-                self.visit_str(&v.to_string())
-            }
-        }
-        deserializer.deserialize_any(V)
+        muster_model::values::scalar::read(deserializer, "a number of CPUs such as 2 or 0.5", Self::parse)
     }
 }
 

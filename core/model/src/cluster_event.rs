@@ -5,6 +5,7 @@
 use crate::time::Stamp;
 use muster_format::Stored;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 /// Number of events that are kept. The oldest ones are removed.
 pub const EVENTS_MAX: u64 = 10_000;
@@ -14,7 +15,8 @@ pub const EVENTS_MAX: u64 = 10_000;
 pub const STARTED_AFTER: &str = "after ";
 
 /// What happened. New kinds are added at the end.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum ClusterEventKind {
     LeaderElected,
     LeaderTransferred,
@@ -92,54 +94,7 @@ impl ClusterEventKind {
     /// The name for programs.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::LeaderElected => "leader_elected",
-            Self::LeaderTransferred => "leader_transferred",
-            Self::MemberAdded => "member_added",
-            Self::MemberRemoved => "member_removed",
-            Self::WorkerJoined => "worker_joined",
-            Self::WorkerLost => "worker_lost",
-            Self::WorkerReturned => "worker_returned",
-            Self::WorkerRestarted => "worker_restarted",
-            Self::WorkerRemoved => "worker_removed",
-            Self::DrainStarted => "drain_started",
-            Self::DrainEnded => "drain_ended",
-            Self::PreemptionAnnounced => "preemption_announced",
-            Self::PreemptionWithdrawn => "preemption_withdrawn",
-            Self::GpuQuarantined => "gpu_quarantined",
-            Self::GpuReturned => "gpu_returned",
-            Self::PoolsChanged => "pools_changed",
-            Self::BreakerOpened => "breaker_opened",
-            Self::BreakerClosed => "breaker_closed",
-            Self::VersionRaised => "version_raised",
-            Self::ClusterRestored => "cluster_restored",
-            Self::NoMajority => "no_majority",
-            Self::StoreFailed => "store_failed",
-            Self::StoreReturned => "store_returned",
-            Self::ResultsGivenUp => "results_given_up",
-            Self::MemberSilent => "member_silent",
-            Self::MemberAnswers => "member_answers",
-            Self::PoolWarning => "pool_warning",
-            Self::WorkerReplaced => "worker_replaced",
-            Self::WorkerDiskFull => "worker_disk_full",
-            Self::WorkerDiskFree => "worker_disk_free",
-            Self::ShimEnded => "shim_ended",
-            Self::AgentStarted => "agent_started",
-            Self::WorkerRejected => "worker_rejected",
-            Self::MemberStarted => "member_started",
-            Self::LeaderLeaves => "leader_leaves",
-            Self::MemberDiskFull => "member_disk_full",
-            Self::MemberDiskFree => "member_disk_free",
-            Self::ShimHangs => "shim_hangs",
-            Self::ShimAnswers => "shim_answers",
-            Self::LossConfirmed => "loss_confirmed",
-            Self::BackupWritten => "backup_written",
-            Self::WorkerOff => "worker_off",
-            Self::PoolAnswers => "pool_answers",
-            Self::BudgetSpent => "budget_spent",
-            Self::WorkerRevoked => "worker_revoked",
-            Self::MachineTerminated => "machine_terminated",
-        }
+        self.into()
     }
 }
 

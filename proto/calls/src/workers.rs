@@ -2,7 +2,7 @@
 
 use crate::entry::{Changed, Name};
 use crate::rule::{ADMINISTER, OPERATE, SEE_MACHINES};
-use muster_documents::{DeviceDoc, EventsDoc, PoolDoc, PoolsDoc, WorkerDoc, WorkerSamplesDoc};
+use muster_documents::{DeviceDoc, EventDoc, PoolDoc, PoolsDoc, WorkerDoc, WorkerSamplesDoc};
 use serde_json::json;
 
 pub const WORKER: Name =
@@ -24,7 +24,7 @@ calls! {
             read "GET /v1/workers/{id}/samples" SEE_MACHINES [] ["Usage/OfWorker"];
         /// What happened to a worker and its GPUs, oldest first.
         /// A removed worker is found by its name. The cluster keeps its last 10,000 events.
-        GetWorkerHistory(id: WORKER) -> EventsDoc, "The events",
+        GetWorkerHistory(id: WORKER) -> WorkerHistory, "The events",
             read "GET /v1/workers/{id}/history" SEE_MACHINES ["worker history"] [];
         /// Remove a drained or lost worker.
         RemoveWorker(id: WORKER) query(WorkerRemoval) -> Changed, "The worker is removed",
@@ -65,4 +65,12 @@ inputs! {
     pub struct DeviceReason {
         pub reason: Option<String>,
     }
+}
+
+/// What happened to a worker.
+#[derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+pub struct WorkerHistory {
+    /// Its name.
+    pub worker: String,
+    pub events: Vec<EventDoc>,
 }

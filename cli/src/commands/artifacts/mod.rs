@@ -9,7 +9,7 @@ mod show;
 pub mod store;
 
 use muster_client::Client;
-use muster_client::failure::{Done, Failure};
+use muster_client::failure::Failure;
 use muster_client::global::Global;
 use muster_client::jobs::job_name;
 
@@ -24,8 +24,7 @@ pub struct Args {
     verb: Verb,
 }
 
-#[derive(Debug, clap::Subcommand)]
-enum Verb {
+verbs! {
     List(list::Args),
     Show(show::Args),
     Get(get::Args),
@@ -33,22 +32,6 @@ enum Verb {
     Alias(change::AliasArgs),
     Delete(change::DeleteArgs),
     Keep(change::KeepArgs),
-}
-
-impl Args {
-    /// # Errors
-    /// The verb fails.
-    pub async fn run(self, global: &Global) -> Done {
-        match self.verb {
-            Verb::List(args) => args.run(global).await,
-            Verb::Show(args) => args.run(global).await,
-            Verb::Get(args) => args.run(global).await,
-            Verb::Put(args) => args.run(global).await,
-            Verb::Alias(args) => args.run(global).await,
-            Verb::Delete(args) => args.run(global).await,
-            Verb::Keep(args) => args.run(global).await,
-        }
-    }
 }
 
 /// Replaces the name of a job, as in `last.train.model`, by its number. The name of a collection has no dot.

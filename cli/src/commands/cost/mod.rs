@@ -5,9 +5,6 @@ pub mod month;
 pub mod report;
 mod unused;
 
-use muster_client::failure::Done;
-use muster_client::global::Global;
-
 /// Shows how GPU time and money were spent.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  muster cost report --by queue")]
@@ -16,17 +13,6 @@ pub struct Args {
     verb: Verb,
 }
 
-#[derive(Debug, clap::Subcommand)]
-enum Verb {
+verbs! {
     Report(report::Args),
-}
-
-impl Args {
-    /// # Errors
-    /// The verb fails.
-    pub async fn run(self, global: &Global) -> Done {
-        match self.verb {
-            Verb::Report(args) => args.run(global).await,
-        }
-    }
 }

@@ -17,8 +17,6 @@ mod report;
 mod spot;
 mod xid;
 
-use muster_client::failure::Done;
-use muster_client::global::Global;
 use muster_client::output::OutputArgs;
 use muster_model::values::duration::Millis;
 
@@ -37,8 +35,7 @@ pub struct Args {
     verb: Verb,
 }
 
-#[derive(Debug, clap::Subcommand)]
-enum Verb {
+verbs! {
     Spot(spot::Args),
     KillLeader(kill_leader::Args),
     LoseWorker(lose_worker::Args),
@@ -57,18 +54,4 @@ struct Common {
     within: Millis,
     #[command(flatten)]
     output: OutputArgs,
-}
-
-impl Args {
-    /// # Errors
-    /// The verb fails.
-    pub async fn run(self, global: &Global) -> Done {
-        match self.verb {
-            Verb::Spot(args) => args.run(global).await,
-            Verb::KillLeader(args) => args.run(global).await,
-            Verb::LoseWorker(args) => args.run(global).await,
-            Verb::Xid(args) => args.run(global).await,
-            Verb::Cut(args) => args.run(global).await,
-        }
-    }
 }

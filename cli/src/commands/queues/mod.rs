@@ -8,8 +8,6 @@ pub mod set;
 pub mod show;
 pub(super) mod unknown;
 
-use muster_client::failure::Done;
-use muster_client::global::Global;
 use muster_documents::QueueChangeDoc;
 use std::fmt::Write;
 
@@ -21,25 +19,11 @@ pub struct Args {
     verb: Verb,
 }
 
-#[derive(Debug, clap::Subcommand)]
-enum Verb {
+verbs! {
     List(list::Args),
     Show(show::Args),
     Set(Box<set::Args>),
     Delete(delete::Args),
-}
-
-impl Args {
-    /// # Errors
-    /// The verb fails.
-    pub async fn run(self, global: &Global) -> Done {
-        match self.verb {
-            Verb::List(args) => args.run(global).await,
-            Verb::Show(args) => args.run(global).await,
-            Verb::Set(args) => args.run(global).await,
-            Verb::Delete(args) => args.run(global).await,
-        }
-    }
 }
 
 /// What a change means for running tasks. `done` is what was done, unless the change was only calculated.

@@ -6,7 +6,7 @@ use crate::access::secure::Step;
 use crate::queues::written::new_reservation;
 use crate::{cluster::events::event_doc, service::Service};
 use muster_calls::{cluster::*, queues::*, workers::*};
-use muster_documents::EventsDoc;
+
 use muster_model::cluster_event::{ClusterEventKind, Happened};
 use muster_model::queues::queue::{ALL_QUEUES, QueueChange};
 use muster_node::error::ApiError;
@@ -95,18 +95,17 @@ fn fault(asked: DrillFault) -> Result<Fault, ApiError> {
     }
 }
 
-async fn worker_history(service: &Service, id: String) -> Result<EventsDoc, ApiError> {
+async fn worker_history(service: &Service, id: String) -> Result<WorkerHistory, ApiError> {
     let (name, gpus, unknown) = match service.get_worker(&id).await {
         Ok(worker) => (worker.name, worker.gpus.into_iter().map(|gpu| gpu.uuid).collect(), None),
         Err(unknown @ ApiError::NoWorker(_)) => (id, Vec::new(), Some(unknown)),
         Err(error) => return Err(error),
     };
-    let (doc, ..) =
-        fold_events(&service.forward, (EventsDoc::default(), name, gpus), |(doc, name, gpus), event| {
-            doc.last = event.number;
-            doc.events.extend(is_about(&event.what, name, gpus).then(|| event_doc(event)));
-        })
-        .await?;
+    let doc = WorkerHistory { worker: name, events: Vec::new() };
+    let (doc, _) = fold_events(&service.forward, (doc, gpus), |(doc, gpus), event| {
+        doc.events.extend(is_about(&event.what, &doc.worker, gpus).then(|| event_doc(event)));
+    })
+    .await?;
     unknown.filter(|_| doc.events.is_empty()).map_or(Ok(doc), Err)
 }
 

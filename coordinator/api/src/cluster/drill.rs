@@ -6,6 +6,7 @@
 
 use crate::service::Service;
 use muster_documents::WorkerDoc;
+use muster_leader::Input;
 use muster_model::ids::WorkerId;
 use muster_model::workers::device_event::{DeviceEvent, DeviceEventKind};
 use muster_node::drills::{Death, Silences};
@@ -96,7 +97,7 @@ impl Drills {
                 let event: DeviceEvent = unpack(&event)?;
                 let (device, kind) = (&event.uuid, &event.kind);
                 tracing::warn!(worker, device, ?kind, user, "drill: a simulated device fault is reported");
-                self.leader.send(ToLeader::Drill { worker: WorkerId(worker), event });
+                self.leader.send(ToLeader::Input(Input::Drill { worker: WorkerId(worker), event }));
             }
             None => return Err(ApiError::BadRequest("the drill names no fault".to_owned())),
         }

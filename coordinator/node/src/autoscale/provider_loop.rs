@@ -10,6 +10,7 @@ use crate::leader::thread::{LeaderHandle, ToLeader};
 use crate::peers::Leadership;
 use futures::future::BoxFuture;
 use muster_drivers::{Driver, DriverError, Group, silence_hint};
+use muster_leader::Input;
 use muster_scheduler::autoscale::{FailedRequest, GroupReport, Order};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -99,8 +100,8 @@ async fn tell_fleet(pools: PoolsConfig, leader: LeaderHandle, mut leadership: wa
         };
         let news = (term, fleet, faults);
         if leads && sent.as_ref() != Some(&news) {
-            leader.send(ToLeader::Fleet(Box::new(news.1.clone())));
-            leader.send(ToLeader::PriceFaults(news.2.clone()));
+            leader.send(ToLeader::Input(Input::Fleet(Box::new(news.1.clone()))));
+            leader.send(ToLeader::Input(Input::PriceFaults(news.2.clone())));
             sent = Some(news);
         }
         tokio::select! {
@@ -217,11 +218,11 @@ impl Line {
                 self.log_warnings(&group.warnings);
                 let orders_fail = self.order_failed.is_some();
                 let report = GroupReport { orders_fail, ..report(group, self.driver.protects()) };
-                ToLeader::Group { pool: self.pool.clone(), report }
+                ToLeader::Input(Input::Group { pool: self.pool.clone(), report })
             }
             Ok(None) => {
                 let orders_fail = self.order_failed.is_some();
-                ToLeader::Unseen { pool: self.pool.clone(), orders_fail }
+                ToLeader::Input(Input::Unseen { pool: self.pool.clone(), orders_fail })
             }
             Err(error) => {
                 self.due = Instant::now() + self.failed(&error);
@@ -263,7 +264,8 @@ impl Line {
                             Order::Protect(_) => self.care_failures = 0,
                             Order::Terminate(instance) | Order::Release(instance) => {
                                 let pool = self.pool.clone();
-                                self.leader.send(ToLeader::TerminationAccepted { pool, instance });
+                                self.leader
+                                    .send(ToLeader::Input(Input::TerminationAccepted { pool, instance }));
                             }
                             Order::Hold(_) => {}
                         }
@@ -349,7 +351,7 @@ impl Line {
             "the provider did not terminate a machine, so it still runs; the order is repeated later"
         );
         let (pool, reason) = (self.pool.clone(), error.to_string());
-        self.leader.send(ToLeader::NotTerminated { pool, instance, reason });
+        self.leader.send(ToLeader::Input(Input::NotTerminated { pool, instance, reason }));
         self.due = self.due.min(Instant::now() + LOOK_AFTER_ORDER);
     }
 
@@ -414,7 +416,7 @@ impl Line {
     fn report_failure(&self, reason: String, hint: &'static str, for_ms: u64) {
         let ago_ms = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
         let request = FailedRequest { reason, hint, ago_ms, for_ms };
-        self.leader.send(ToLeader::Trouble { pool: self.pool.clone(), request });
+        self.leader.send(ToLeader::Input(Input::Trouble { pool: self.pool.clone(), request }));
     }
 
     /// Logs each warning once, and again if it returns.

@@ -59,7 +59,7 @@ async fn run(rejects: bool, orders: &[u64], seconds: u64) -> (Vec<(u64, &'static
     tokio::time::sleep_until(start + Duration::from_secs(seconds)).await;
     line.abort();
     let reports = messages.try_iter().filter_map(|message| match message {
-        ToLeader::Group { report, .. } => Some(report),
+        ToLeader::Input(Input::Group { report, .. }) => Some(report),
         _ => None,
     });
     (fake.calls.lock().clone(), reports.collect())
@@ -103,8 +103,8 @@ async fn machine_that_is_not_terminated_does_not_delay_other_orders() {
     let calls = fake.calls.lock().clone();
     assert_eq!(calls, [(0, "describe"), (1, "terminate"), (1, "terminate"), (1, "set")]);
     let failures = messages.try_iter().filter_map(|message| match message {
-        ToLeader::NotTerminated { instance, .. } => Some(instance),
-        ToLeader::Trouble { request, .. } => Some(request.reason),
+        ToLeader::Input(Input::NotTerminated { instance, .. }) => Some(instance),
+        ToLeader::Input(Input::Trouble { request, .. }) => Some(request.reason),
         _ => None,
     });
     assert_eq!(failures.collect::<Vec<_>>(), ["stuck"]);
@@ -147,7 +147,7 @@ async fn order_that_was_carried_out_after_its_timeout_is_no_lasting_failure() {
     tokio::time::sleep(Duration::from_secs(20)).await;
     line.abort();
     let reports = messages.try_iter().filter_map(|message| match message {
-        ToLeader::Group { report, .. } => Some((report.desired, report.orders_fail)),
+        ToLeader::Input(Input::Group { report, .. }) => Some((report.desired, report.orders_fail)),
         _ => None,
     });
     assert_eq!(reports.last(), Some((3, false)));
@@ -185,7 +185,7 @@ async fn silent_provider_is_reported_once_while_its_request_runs() {
     tokio::time::sleep(Duration::from_secs(90)).await;
     line.abort();
     let failures = messages.try_iter().filter_map(|message| match message {
-        ToLeader::Trouble { request, .. } => Some(request),
+        ToLeader::Input(Input::Trouble { request, .. }) => Some(request),
         _ => None,
     });
     let failures: Vec<_> = failures.map(|f| (f.reason, f.hint, f.ago_ms / 1_000, f.for_ms)).collect();

@@ -1,6 +1,6 @@
 //! Golden bytes of row keys in the database.
 
-use muster_golden::{Codec, variants};
+use muster_golden::{Codec, every_variant};
 use muster_model::access::identity::IdentityKey;
 use muster_model::access::secret::SecretId;
 use muster_model::artifacts::catalog::{CatalogKey, CollectionId};
@@ -75,55 +75,7 @@ fn samples() -> Vec<Key> {
 #[test]
 fn golden_encoding_of_row_keys() {
     let mut golden = super::open("key");
-    let named = variants!(
-        Key {
-            Meta,
-            Spec,
-            Job,
-            Task,
-            Block,
-            Artifacts,
-            Worker,
-            Live,
-            Request,
-            Part,
-            Members,
-            Device,
-            Breaker,
-            Checkpoints,
-            Pool,
-            Fleet,
-            Scale,
-            Ledger,
-            Account,
-            Meter,
-            Tab,
-            Spent,
-            Budget,
-            Version,
-            RemovedWorker,
-            Events,
-            Archived,
-            Identity,
-            User,
-            UserToken,
-            Namespace,
-            Audit,
-            SecretsKey,
-            Secret,
-            Routing,
-            Service,
-            Login,
-            Queue,
-            PastUse,
-            Reservation,
-            Catalog,
-            Cache,
-            Notify,
-            Definition
-        },
-        samples()
-    );
+    let named = every_variant(samples());
     let stored = Codec::<Key> {
         encode: keys::encode,
         decode: |bytes| keys::decode(bytes).ok_or_else(|| "it is no key".to_owned()),

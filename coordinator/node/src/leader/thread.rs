@@ -110,42 +110,8 @@ pub enum ToLeader {
         batch: u64,
         ok: bool,
     },
-    /// A drill: the worker must report this device event.
-    Drill {
-        worker: WorkerId,
-        event: DeviceEvent,
-    },
-    /// The pools in this member's configuration, with current prices.
-    Fleet(Box<Fleet>),
-    /// A provider's description of a pool's group.
-    Group {
-        pool: String,
-        report: GroupReport,
-    },
-    /// The provider of the pool accepts orders but cannot describe the group. `orders_fail`: the
-    /// last order for another size failed.
-    Unseen {
-        pool: String,
-        orders_fail: bool,
-    },
-    /// The provider rejected a call, failed or does not answer.
-    Trouble {
-        pool: String,
-        request: FailedRequest,
-    },
-    /// The provider did not terminate a machine. It still receives other orders.
-    NotTerminated {
-        pool: String,
-        instance: String,
-        reason: String,
-    },
-    /// The provider has accepted the termination of a machine.
-    TerminationAccepted {
-        pool: String,
-        instance: String,
-    },
-    /// Why the current prices of these pools cannot be read.
-    PriceFaults(BTreeMap<String, String>),
+    /// News of a provider or a drill, which needs no translation.
+    Input(Input),
     /// The result of a proposal. `replies` is `None` if it is unknown whether the proposal was
     /// committed.
     Proposed {
@@ -427,16 +393,7 @@ impl<H: SideEffects> Thread<H> {
                 return count;
             }
             ToLeader::Confirmed { batch, ok } => Input::Confirmed { batch, ok },
-            ToLeader::Drill { worker, event } => Input::Drill { worker, event },
-            ToLeader::Fleet(fleet) => Input::Fleet(fleet),
-            ToLeader::Group { pool, report } => Input::Group { pool, report },
-            ToLeader::Unseen { pool, orders_fail } => Input::Unseen { pool, orders_fail },
-            ToLeader::Trouble { pool, request } => Input::Trouble { pool, request },
-            ToLeader::NotTerminated { pool, instance, reason } => {
-                Input::NotTerminated { pool, instance, reason }
-            }
-            ToLeader::TerminationAccepted { pool, instance } => Input::TerminationAccepted { pool, instance },
-            ToLeader::PriceFaults(faults) => Input::PriceFaults(faults),
+            ToLeader::Input(input) => input,
             ToLeader::Proposed { id, replies } => Input::Proposed { id, replies },
             ToLeader::Refused { id } => Input::Refused { id },
             ToLeader::MajorityLost => Input::MajorityLost,

@@ -44,25 +44,10 @@ impl Serialize for TimeoutFile {
 
 impl<'de> Deserialize<'de> for TimeoutFile {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Visitor;
-        impl de::Visitor<'_> for Visitor {
-            type Value = TimeoutFile;
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a duration with its unit, such as `30s` or `2h`")
-            }
-            fn visit_str<E: de::Error>(self, v: &str) -> Result<TimeoutFile, E> {
-                TimeoutFile::parse(v).map_err(E::custom)
-            }
-            fn visit_u64<E: de::Error>(self, v: u64) -> Result<TimeoutFile, E> {
-                self.visit_str(&v.to_string())
-            }
-            fn visit_i64<E: de::Error>(self, v: i64) -> Result<TimeoutFile, E> {
-                self.visit_str(&v.to_string())
-            }
-            fn visit_f64<E: de::Error>(self, v: f64) -> Result<TimeoutFile, E> {
-                self.visit_str(&v.to_string())
-            }
-        }
-        deserializer.deserialize_any(Visitor)
+        muster_model::values::scalar::read(
+            deserializer,
+            "a duration with its unit, such as `30s` or `2h`",
+            Self::parse,
+        )
     }
 }

@@ -6,6 +6,7 @@ use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
+use strum::IntoStaticStr;
 
 /// The namespace of all queues that were not moved to another one.
 pub const DEFAULT_NAMESPACE: &str = "default";
@@ -14,7 +15,10 @@ pub const DEFAULT_NAMESPACE: &str = "default";
 pub const FIRST_USER: &str = "admin";
 
 /// What a user or a program may do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored, IntoStaticStr,
+)]
+#[strum(serialize_all = "snake_case")]
 pub enum Role {
     Viewer,
     Submitter,
@@ -44,15 +48,7 @@ impl Role {
 
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Viewer => "viewer",
-            Self::Submitter => "submitter",
-            Self::Operator => "operator",
-            Self::Admin => "admin",
-            Self::Autoscaler => "autoscaler",
-            Self::Metrics => "metrics",
-            Self::Gateway => "gateway",
-        }
+        self.into()
     }
 
     /// What the role allows, for people.

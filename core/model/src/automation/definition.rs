@@ -7,6 +7,7 @@ use crate::time::Wall;
 use muster_format::Stored;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 /// Maximum number of definitions in a cluster.
 pub const DEFINITIONS_MAX: usize = 1_000;
@@ -157,7 +158,8 @@ pub struct DefinitionVersion {
 }
 
 /// What caused a run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Reason {
     Manual,
     Schedule,
@@ -171,14 +173,7 @@ impl Reason {
     /// The value of `run.trigger`.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Manual => "manual",
-            Self::Schedule => "schedule",
-            Self::Backfill => "backfill",
-            Self::Artifact => "artifact",
-            Self::Job => "job",
-            Self::Webhook => "webhook",
-        }
+        self.into()
     }
 }
 

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
+use strum::IntoStaticStr;
 
 /// Number of job events that members keep for streams.
 pub const JOB_EVENTS_MAX: u64 = 100_000;
@@ -32,7 +33,10 @@ const URL_MAX: usize = 2_048;
 const ADDRESS_MAX: usize = 254;
 
 /// What happened to a job. New kinds are added at the end.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored, IntoStaticStr,
+)]
+#[strum(serialize_all = "snake_case")]
 pub enum JobEventKind {
     Submitted,
     Started,
@@ -67,20 +71,7 @@ impl JobEventKind {
     /// The name for users and programs.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Submitted => "submitted",
-            Self::Started => "started",
-            Self::Succeeded => "succeeded",
-            Self::Failed => "failed",
-            Self::Cancelled => "cancelled",
-            Self::Evicted => "evicted",
-            Self::Budget => "budget",
-            Self::WaitingLong => "waiting_long",
-            Self::Approval => "approval",
-            Self::Approved => "approved",
-            Self::Rejected => "rejected",
-            Self::Slo => "slo",
-        }
+        self.into()
     }
 }
 

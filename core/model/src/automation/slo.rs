@@ -6,6 +6,7 @@ use crate::time::{Stamp, Tick};
 use crate::values::duration::Millis;
 use muster_format::Stored;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 /// Maximum number of jobs and queues with a service level.
 pub const LEVELS_MAX: usize = 10_000;
@@ -24,7 +25,8 @@ pub enum SloId {
 }
 
 /// What is measured.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Measure {
     /// Longest time from the submission to the first placement, ms.
     QueueWait(u64),
@@ -42,12 +44,7 @@ impl Measure {
     /// The field in a job file.
     #[must_use]
     pub fn name(&self) -> &'static str {
-        match self {
-            Self::QueueWait(_) => "queue_wait",
-            Self::Duration(_) => "duration",
-            Self::SuccessRate => "success_rate",
-            Self::Freshness { .. } => "freshness",
-        }
+        self.into()
     }
 }
 

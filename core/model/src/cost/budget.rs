@@ -7,6 +7,7 @@ use muster_format::Stored;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use strum::IntoStaticStr;
 
 /// Percentages of a budget that trigger an alert, once each.
 pub const ALERTS: [u8; 3] = [50, 80, 100];
@@ -26,7 +27,9 @@ pub const ALERTS: [u8; 3] = [50, 80, 100];
     Deserialize,
     JsonSchema,
     Stored,
+    IntoStaticStr,
 )]
+#[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
 pub enum OnExceed {
     /// Hold the job. Its running attempts are evicted, with their grace period to save.
@@ -42,11 +45,7 @@ impl OnExceed {
     /// The name in job files and API documents.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Hold => "hold",
-            Self::Cancel => "cancel",
-            Self::Warn => "warn",
-        }
+        self.into()
     }
 
     /// The action with this name.

@@ -1,6 +1,7 @@
 //! The container of a task: its image, the program that runs it, and what it sees of the machine.
 
 use muster_format::Stored;
+use strum::IntoStaticStr;
 
 /// The label of a worker that lists the programs with which it can run containers, as in
 /// `podman,docker`. The worker sets it.
@@ -15,7 +16,8 @@ pub const MOUNTS_MAX: usize = 32;
 const WHOLE_IMAGE: &str = "it would replace all files of the image";
 
 /// A program that runs containers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Stored)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Stored, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Runtime {
     Podman,
     Docker,
@@ -29,11 +31,7 @@ impl Runtime {
     /// The name in job files, which is also that of the program.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Podman => "podman",
-            Self::Docker => "docker",
-            Self::Apptainer => "apptainer",
-        }
+        self.into()
     }
 
     #[must_use]

@@ -2,10 +2,14 @@
 
 use muster_format::Stored;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 /// State of a job: pending → running → succeeded | failed | cancelled. Held while none of its tasks
 /// may be placed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored, IntoStaticStr,
+)]
+#[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
 pub enum JobState {
     Pending,
@@ -20,14 +24,7 @@ impl JobState {
     /// The name for display and the API.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Pending => "pending",
-            Self::Running => "running",
-            Self::Held => "held",
-            Self::Succeeded => "succeeded",
-            Self::Failed => "failed",
-            Self::Cancelled => "cancelled",
-        }
+        self.into()
     }
 
     /// Whether the job has ended. Only a rerun changes it after that.

@@ -10,12 +10,14 @@ use crate::workers::resources::{GpuAmount, GpuRequest};
 use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use strum::IntoStaticStr;
 
 /// Number of changes that the timeline of a job keeps. The oldest ones are removed.
 pub const NOTES_MAX: usize = 20;
 
 /// A change of a job, a task or an index.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Stored, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum JobChange {
     Update(JobUpdate),
     /// Evicts the live attempts, so that their indices wait again.
@@ -28,11 +30,7 @@ impl JobChange {
     /// The name on the command line.
     #[must_use]
     pub fn verb(&self) -> &'static str {
-        match self {
-            Self::Update(_) => "update",
-            Self::Requeue => "requeue",
-            Self::Signal(_) => "signal",
-        }
+        self.into()
     }
 }
 

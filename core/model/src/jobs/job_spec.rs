@@ -18,6 +18,7 @@ use crate::ids::JobId;
 use crate::services::service_rows::Deploy;
 use muster_format::Stored;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 pub use super::array_spec::{ArraySpec, Axis, IndexRange, Indices};
 use super::gang::Gang;
@@ -158,8 +159,21 @@ pub enum NeedWhen {
 
 /// How the results of all needed tasks together decide whether a task runs.
 #[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored,
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    Stored,
+    IntoStaticStr,
 )]
+#[strum(serialize_all = "snake_case")]
 pub enum TriggerRule {
     /// All succeeded.
     #[default]
@@ -183,17 +197,8 @@ pub enum TriggerRule {
 impl TriggerRule {
     /// The rule's name in a job file.
     #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::AllSuccess => "all_success",
-            Self::AllDone => "all_done",
-            Self::AllFailed => "all_failed",
-            Self::OneSuccess => "one_success",
-            Self::OneFailed => "one_failed",
-            Self::NoneFailed => "none_failed",
-            Self::NoneFailedMinOneSuccess => "none_failed_min_one_success",
-            Self::Always => "always",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 }
 

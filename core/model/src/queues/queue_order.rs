@@ -4,6 +4,7 @@
 use crate::jobs::job_spec::TaskCommon;
 use muster_format::Stored;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 /// Default length of a time slice, ms.
 pub const SLICE_MS: u64 = 360_000;
@@ -11,7 +12,8 @@ pub const SLICE_MS: u64 = 360_000;
 pub const SLICES_MS: std::ops::RangeInclusive<u64> = 1_000..=7 * 24 * 3_600_000;
 
 /// The order of tasks with the same priority in a queue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Stored, IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum QueueOrder {
     /// Older jobs first, without time slices.
     Age,
@@ -24,12 +26,8 @@ pub enum QueueOrder {
 impl QueueOrder {
     /// The name in `muster queue set`.
     #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Age => "age",
-            Self::LeastAttained => "least_attained",
-            Self::LeastRemaining => "least_remaining",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 
     /// The order with this name.

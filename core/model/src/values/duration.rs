@@ -147,26 +147,7 @@ impl Serialize for Millis {
 
 impl<'de> Deserialize<'de> for Millis {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Visitor;
-        impl de::Visitor<'_> for Visitor {
-            type Value = Millis;
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a duration with its unit, such as `30s` or `2h`")
-            }
-            fn visit_str<E: de::Error>(self, v: &str) -> Result<Millis, E> {
-                Millis::parse(v).map_err(E::custom)
-            }
-            fn visit_u64<E: de::Error>(self, v: u64) -> Result<Millis, E> {
-                self.visit_str(&v.to_string())
-            }
-            fn visit_i64<E: de::Error>(self, v: i64) -> Result<Millis, E> {
-                self.visit_str(&v.to_string())
-            }
-            fn visit_f64<E: de::Error>(self, v: f64) -> Result<Millis, E> {
-                self.visit_str(&v.to_string())
-            }
-        }
-        deserializer.deserialize_any(Visitor)
+        super::scalar::read(deserializer, "a duration with its unit, such as `30s` or `2h`", Self::parse)
     }
 }
 

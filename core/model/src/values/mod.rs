@@ -7,6 +7,7 @@ pub mod nearest;
 pub mod plain_text;
 pub mod ranges;
 pub mod rfc3339;
+pub mod scalar;
 mod schema;
 pub mod shell;
 pub mod size;

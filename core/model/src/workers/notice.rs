@@ -4,6 +4,7 @@
 use crate::time::{Stamp, Tick};
 use muster_format::Stored;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 /// Source of a notice.
 #[derive(
@@ -19,7 +20,9 @@ use serde::{Deserialize, Serialize};
     Deserialize,
     schemars::JsonSchema,
     Stored,
+    IntoStaticStr,
 )]
+#[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
 pub enum NoticeSource {
     Aws,
@@ -36,20 +39,15 @@ impl NoticeSource {
     /// The name in the configuration and for display.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Aws => "aws",
-            Self::Gcp => "gcp",
-            Self::Azure => "azure",
-            Self::Systemd => "systemd",
-            Self::File => "file",
-            Self::Sigterm => "sigterm",
-            Self::Operator => "operator",
-        }
+        self.into()
     }
 }
 
 /// Type of a notice.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored, IntoStaticStr,
+)]
+#[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
 pub enum NoticeKind {
     /// The instance will be reclaimed: running attempts are evicted, and nothing is placed on the
@@ -66,11 +64,7 @@ impl NoticeKind {
     /// The name in the protocol and for display.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Preemption => "preemption",
-            Self::Advice => "advice",
-            Self::Withdrawn => "withdrawn",
-        }
+        self.into()
     }
 
     /// The type with this name.

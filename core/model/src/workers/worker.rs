@@ -7,9 +7,13 @@ use crate::time::{Stamp, Tick};
 use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use strum::IntoStaticStr;
 
 /// State of a worker: joining → ready ⇄ draining → drained; any → lost → ready.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored, IntoStaticStr,
+)]
+#[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
 pub enum WorkerState {
     Ready,
@@ -22,12 +26,7 @@ impl WorkerState {
     /// The name for display and the API.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Ready => "ready",
-            Self::Draining => "draining",
-            Self::Drained => "drained",
-            Self::Lost => "lost",
-        }
+        self.into()
     }
 }
 
@@ -65,7 +64,10 @@ pub struct Link {
 }
 
 /// Type of a connection between two devices, the fastest first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored, IntoStaticStr,
+)]
+#[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
 pub enum LinkClass {
     Nvlink,
@@ -87,15 +89,7 @@ impl LinkClass {
     /// The name for display and the API.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Nvlink => "nvlink",
-            Self::Board => "board",
-            Self::Switch => "switch",
-            Self::Switches => "switches",
-            Self::HostBridge => "host_bridge",
-            Self::Node => "node",
-            Self::System => "system",
-        }
+        self.into()
     }
 }
 

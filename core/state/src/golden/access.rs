@@ -1,7 +1,7 @@
 //! Golden samples of users, roles and tokens, and of the audit log.
 
 use super::basic::stamp;
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::access::audit::{AuditCommand, AuditEntry, AuditHead, AuditRow, AuditedCall};
 use muster_model::access::grants::{AccessChange, Grant, Login, Role, User, UserToken};
 use muster_model::time::Wall;
@@ -30,9 +30,9 @@ pub fn login() -> Login {
     Login { provider: "company".to_owned(), grants: user().grants, parent: Some("4f9a2c1e".to_owned()) }
 }
 
-pub fn changes() -> Vec<(&'static str, AccessChange)> {
+pub fn changes() -> Vec<(String, AccessChange)> {
     let (id, user) = ("4f9a2c1e".to_owned(), "bob".to_owned());
-    let samples = [
+    every_variant([
         AccessChange::AddToken {
             id: id.clone(),
             user: user.clone(),
@@ -52,11 +52,7 @@ pub fn changes() -> Vec<(&'static str, AccessChange)> {
             ttl_ms: 1_113,
             login: login(),
         },
-    ];
-    variants!(
-        AccessChange { AddToken, RevokeToken, GrantRole, RevokeRole, RemoveUser, SetNamespace, AddLogin },
-        samples
-    )
+    ])
 }
 
 fn call() -> AuditedCall {
@@ -72,22 +68,18 @@ pub fn audit_head() -> AuditHead {
     AuditHead { last: 1_105, hash: [13; 32], removed: 1_106, removed_hash: [14; 32] }
 }
 
-pub fn audit_commands() -> Vec<(&'static str, AuditCommand)> {
-    let samples = [
+pub fn audit_commands() -> Vec<(String, AuditCommand)> {
+    every_variant([
         AuditCommand::Call { call: call(), commands: 1_107 },
         AuditCommand::Record { call: call(), error: "FORBIDDEN".to_owned(), count: 1_108 },
         AuditCommand::Remove { last: 1_109, hash: [15; 32] },
-    ];
-    variants!(AuditCommand { Call, Record, Remove }, samples)
+    ])
 }
 
 #[test]
 fn access_encoding_is_stable() {
     let mut golden = super::open("access");
-    golden.variants(
-        "role",
-        &variants!(Role { Viewer, Submitter, Operator, Admin, Autoscaler, Metrics, Gateway }, Role::ALL),
-    );
+    golden.variants("role", &every_variant(Role::ALL));
     golden.variants("change", &changes());
     golden.variants("audit", &audit_commands());
     let entry = AuditEntry { at: Wall(1_110), call: call(), error: String::new(), count: 1_111 };

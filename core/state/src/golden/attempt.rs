@@ -3,7 +3,7 @@
 use super::basic::{artifact, index_ref, seats, stamp};
 use super::checkpoint::progress;
 use crate::History;
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::ids::{JobId, Token};
 use muster_model::jobs::attempt::{Attempt, AttemptState, Cause, Outcome, RankState, StopReason};
 use muster_model::jobs::cause_kind::BadOutput;
@@ -11,8 +11,8 @@ use muster_model::jobs::cause_kind::Unstarted;
 use muster_model::workers::device_event::Fault;
 use muster_model::workers::lease::LEASE_MS;
 
-pub fn stop_reasons() -> Vec<(&'static str, StopReason)> {
-    let samples = [
+pub fn stop_reasons() -> Vec<(String, StopReason)> {
+    every_variant([
         StopReason::Cancel,
         StopReason::Timeout,
         StopReason::Drain,
@@ -26,29 +26,11 @@ pub fn stop_reasons() -> Vec<(&'static str, StopReason)> {
         StopReason::Preemption(JobId(503)),
         StopReason::Slice,
         StopReason::Move,
-    ];
-    variants!(
-        StopReason {
-            Cancel,
-            Timeout,
-            Drain,
-            Hold,
-            Notice,
-            Device,
-            Budget,
-            Idle,
-            IdleTooLong,
-            Rerun,
-            Preemption,
-            Slice,
-            Move
-        },
-        samples
-    )
+    ])
 }
 
-pub fn causes() -> Vec<(&'static str, Cause)> {
-    let samples = [
+pub fn causes() -> Vec<(String, Cause)> {
+    every_variant([
         Cause::Exit(3),
         Cause::Signal(9),
         Cause::Oom,
@@ -65,32 +47,11 @@ pub fn causes() -> Vec<(&'static str, Cause)> {
         Cause::ShimEnded,
         Cause::ConfirmedLost("ada".to_owned()),
         Cause::NoLeader,
-    ];
-    variants!(
-        Cause {
-            Exit,
-            Signal,
-            Oom,
-            Timeout,
-            Evicted,
-            Lost,
-            Launch,
-            Contract,
-            Cancelled,
-            Device,
-            Saved,
-            BadCheckpoint,
-            Idle,
-            ShimEnded,
-            ConfirmedLost,
-            NoLeader
-        },
-        samples
-    )
+    ])
 }
 
-pub fn outcomes() -> Vec<(&'static str, Outcome)> {
-    let samples = [
+pub fn outcomes() -> Vec<(String, Outcome)> {
+    every_variant([
         Outcome::Exit(4),
         Outcome::Signal(15),
         Outcome::Oom,
@@ -100,11 +61,7 @@ pub fn outcomes() -> Vec<(&'static str, Outcome)> {
         Outcome::Evicted,
         Outcome::BadCheckpoint { step: 71, reason: "gone".to_owned() },
         Outcome::ShimEnded,
-    ];
-    variants!(
-        Outcome { Exit, Signal, Oom, Launch, ContractOutput, Fenced, Evicted, BadCheckpoint, ShimEnded },
-        samples
-    )
+    ])
 }
 
 /// A gang of two that is stopping.
@@ -151,10 +108,10 @@ fn attempt_encoding_is_stable() {
     let mut golden = super::open("attempt");
     let states =
         [AttemptState::Starting, AttemptState::Running, AttemptState::Stopping, AttemptState::Storing];
-    golden.variants("state", &variants!(AttemptState { Starting, Running, Stopping, Storing }, states));
+    golden.variants("state", &every_variant(states));
     let ranks =
         [RankState::Starting, RankState::Running, RankState::Ended, RankState::Storing, RankState::Failed];
-    golden.variants("rank", &variants!(RankState { Starting, Running, Ended, Storing, Failed }, ranks));
+    golden.variants("rank", &every_variant(ranks));
     golden.variants("stop_reason", &stop_reasons());
     golden.variants("cause", &causes());
     golden.variants("outcome", &outcomes());

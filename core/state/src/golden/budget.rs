@@ -1,7 +1,7 @@
 //! Golden samples of budgets and their scopes.
 
 use super::basic::stamp;
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::cost::budget::{Budget, BudgetRow, OnExceed, Scope};
 use muster_model::cost::month::Month;
 use muster_model::ids::JobId;
@@ -10,9 +10,8 @@ pub fn budget() -> Budget {
     Budget { micro_usd: 401, on_exceed: OnExceed::Cancel }
 }
 
-pub fn scopes() -> Vec<(&'static str, Scope)> {
-    let samples = [Scope::Queue("research".to_owned()), Scope::Job(JobId(402))];
-    variants!(Scope { Queue, Job }, samples)
+pub fn scopes() -> Vec<(String, Scope)> {
+    every_variant([Scope::Queue("research".to_owned()), Scope::Job(JobId(402))])
 }
 
 pub fn row() -> BudgetRow {
@@ -30,7 +29,7 @@ pub fn row() -> BudgetRow {
 fn budget_encoding_is_stable() {
     let mut golden = super::open("budget");
     let actions = [OnExceed::Hold, OnExceed::Cancel, OnExceed::Warn];
-    golden.variants("on_exceed", &variants!(OnExceed { Hold, Cancel, Warn }, actions));
+    golden.variants("on_exceed", &every_variant(actions));
     golden.variants("scope", &scopes());
     golden.value("row", &row());
     golden.finish();

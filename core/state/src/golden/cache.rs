@@ -1,6 +1,6 @@
 //! Golden samples of the cache.
 
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::artifacts::artifact::Artifact;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::cache::{
@@ -41,9 +41,9 @@ pub fn commands() -> Vec<Command> {
 fn cache_encoding_is_stable() {
     let mut golden = super::open("cache");
     let commands = [look_up(), CacheCommand::Forget { before: Wall(2_407) }];
-    golden.variants("command", &variants!(CacheCommand { LookUp, Forget }, commands));
+    golden.variants("command", &every_variant(commands));
     let keys = [CacheKey::Result(Digest([10; 16])), CacheKey::Last(Digest([11; 16])), key()];
-    golden.variants("key", &variants!(CacheKey { Result, Last, Lookup }, keys));
+    golden.variants("key", &every_variant(keys));
     let job = JobId(2_408);
     let artifacts = vec![Artifact { name: "model".to_owned(), manifest: BlobId([12; 32]), size: 2_409 }];
     let rows = [
@@ -51,7 +51,7 @@ fn cache_encoding_is_stable() {
         CacheRow::Last(Wall(2_413), LastKey { job, shared: SHARED, own: OWN }),
         row(),
     ];
-    golden.variants("row", &variants!(CacheRow { Result, Last, Lookup }, rows));
+    golden.variants("row", &every_variant(rows));
     let found = [
         Found::Reused(job),
         Found::Kept(job),
@@ -65,22 +65,7 @@ fn cache_encoding_is_stable() {
         Found::NotKept(job),
         Found::Unasked,
     ];
-    let found = variants!(
-        Found {
-            Reused,
-            Kept,
-            Differs,
-            Forgotten,
-            New,
-            Forced,
-            Unpinned,
-            InputsOpen,
-            ExternalSecret,
-            NotKept,
-            Unasked
-        },
-        found
-    );
+    let found = every_variant(found);
     golden.variants("found", &found);
     // Another digest would make every stored result unreachable.
     golden.bytes("digest", &SHARED.key(Some(14), &OWN).0);

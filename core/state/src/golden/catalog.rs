@@ -1,7 +1,7 @@
 //! Golden samples of the catalog of artifacts.
 
 use super::basic::stamp;
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::artifacts::artifact_fault::ArtifactFaultKind;
 use muster_model::artifacts::artifact_name::Selector;
 use muster_model::artifacts::blob::BlobId;
@@ -48,15 +48,15 @@ fn catalog_encoding_is_stable() {
     let mut golden = super::open("catalog");
     let keys =
         [CatalogKey::Collection(id()), CatalogKey::Version(id(), 1_511), CatalogKey::Alias(id(), prod())];
-    golden.variants("key", &variants!(CatalogKey { Collection, Version, Alias }, keys));
+    golden.variants("key", &every_variant(keys));
     let rows = [
         CatalogRow::Collection(Collection { last: 1_512, keep: KEEP }),
         CatalogRow::Version(Box::new(version())),
         CatalogRow::Alias(1_513),
     ];
-    golden.variants("row", &variants!(CatalogRow { Collection, Version, Alias }, rows));
+    golden.variants("row", &every_variant(rows));
     let selectors = [Selector::Latest, Selector::Number(1_514), Selector::Alias(prod())];
-    golden.variants("selector", &variants!(Selector { Latest, Number, Alias }, selectors));
+    golden.variants("selector", &every_variant(selectors));
     let changes = [
         CatalogChange::Put { manifest: BlobId([17; 32]), size: 1_515, alias: Some(prod()) },
         CatalogChange::SetAlias { alias: prod(), to: Selector::Number(1_516) },
@@ -65,8 +65,7 @@ fn catalog_encoding_is_stable() {
         CatalogChange::DeleteAll,
         CatalogChange::Keep(KEEP),
     ];
-    let changes =
-        variants!(CatalogChange { Put, SetAlias, RemoveAlias, DeleteVersion, DeleteAll, Keep }, changes);
+    let changes = every_variant(changes);
     golden.variants("change", &changes);
     let kinds = [
         ArtifactFaultKind::Invalid,
@@ -74,6 +73,6 @@ fn catalog_encoding_is_stable() {
         ArtifactFaultKind::InUse,
         ArtifactFaultKind::TooMany,
     ];
-    golden.variants("fault", &variants!(ArtifactFaultKind { Invalid, Unknown, InUse, TooMany }, kinds));
+    golden.variants("fault", &every_variant(kinds));
     golden.finish();
 }

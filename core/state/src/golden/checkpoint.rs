@@ -1,7 +1,7 @@
 //! Golden samples of checkpoints: reports of ranks, committed checkpoints, and answers.
 
 use super::basic::stamp;
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::ids::Token;
 use muster_model::jobs::checkpoint::{Checkpoint, Part, Progress, Saved, Sha256, Verdict};
 
@@ -29,13 +29,12 @@ pub fn progress() -> Progress {
     Progress { resumed: Some(82), committed: Some(83), offers: vec![(1, saved())] }
 }
 
-pub fn verdicts() -> Vec<(&'static str, Verdict)> {
-    let samples = [
+pub fn verdicts() -> Vec<(String, Verdict)> {
+    every_variant([
         Verdict::Committed { kept: vec![checkpoint()] },
         Verdict::Waits,
         Verdict::Refused("steps only grow".to_owned()),
-    ];
-    variants!(Verdict { Committed, Waits, Refused }, samples)
+    ])
 }
 
 #[test]

@@ -1,15 +1,15 @@
 //! Golden samples of the cluster's events, which are rows of the history.
 
 use super::basic::stamp;
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::cluster_event::{ClusterEvent, ClusterEventKind as Kind, Happened};
 
 pub fn happened() -> Happened {
     Happened::new(Kind::DrainStarted, "w1", "new disk")
 }
 
-fn kinds() -> Vec<(&'static str, Kind)> {
-    let samples = [
+fn kinds() -> Vec<(String, Kind)> {
+    every_variant([
         Kind::LeaderElected,
         Kind::LeaderTransferred,
         Kind::MemberAdded,
@@ -56,58 +56,7 @@ fn kinds() -> Vec<(&'static str, Kind)> {
         Kind::BudgetSpent,
         Kind::WorkerRevoked,
         Kind::MachineTerminated,
-    ];
-    variants!(
-        Kind {
-            LeaderElected,
-            LeaderTransferred,
-            MemberAdded,
-            MemberRemoved,
-            WorkerJoined,
-            WorkerLost,
-            WorkerReturned,
-            WorkerRestarted,
-            WorkerRemoved,
-            DrainStarted,
-            DrainEnded,
-            PreemptionAnnounced,
-            PreemptionWithdrawn,
-            GpuQuarantined,
-            GpuReturned,
-            PoolsChanged,
-            BreakerOpened,
-            BreakerClosed,
-            VersionRaised,
-            ClusterRestored,
-            NoMajority,
-            StoreFailed,
-            StoreReturned,
-            ResultsGivenUp,
-            MemberSilent,
-            MemberAnswers,
-            PoolWarning,
-            WorkerReplaced,
-            WorkerDiskFull,
-            WorkerDiskFree,
-            ShimEnded,
-            AgentStarted,
-            WorkerRejected,
-            MemberStarted,
-            LeaderLeaves,
-            MemberDiskFull,
-            MemberDiskFree,
-            ShimHangs,
-            ShimAnswers,
-            LossConfirmed,
-            BackupWritten,
-            WorkerOff,
-            PoolAnswers,
-            BudgetSpent,
-            WorkerRevoked,
-            MachineTerminated
-        },
-        samples
-    )
+    ])
 }
 
 #[test]

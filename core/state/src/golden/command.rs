@@ -5,7 +5,7 @@ use super::{
     access, attempt, budget, checkpoint, cluster_event, device, identity, ledger, notice, pool, queue,
     secret, worker,
 };
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::command::{Batch, Command, EmptyClaim, Placement, Report, ReportKind, Request, Target};
 use muster_model::ids::{JobId, MemberId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::{Outcome, StopReason};
@@ -35,7 +35,7 @@ fn reports() -> Vec<Report> {
     }));
     kinds.push(ReportKind::Storing);
     kinds.push(ReportKind::Health(muster_model::services::service::Health::Draining));
-    let kinds = variants!(ReportKind { Running, Saved, Ended, Storing, Health }, kinds);
+    let kinds = every_variant(kinds);
     let report = |(_, kind)| Report { token: Token(1_012), rank: 1_013, at: index_ref(), kind };
     kinds.into_iter().map(report).collect()
 }
@@ -169,7 +169,7 @@ fn of_users() -> Vec<Command> {
     changes.chain(audit).collect()
 }
 
-fn job_changes() -> Vec<(&'static str, JobChange)> {
+fn job_changes() -> Vec<(String, JobChange)> {
     let update = JobUpdate {
         priority: Some(71),
         queue: Some("night".to_owned()),
@@ -177,73 +177,11 @@ fn job_changes() -> Vec<(&'static str, JobChange)> {
         memory: Some(1_072),
         gpus: Some(Some(GpuRequest::default())),
     };
-    let samples = [JobChange::Update(update), JobChange::Requeue, JobChange::Signal(10)];
-    variants!(JobChange { Update, Requeue, Signal }, samples)
+    every_variant([JobChange::Update(update), JobChange::Requeue, JobChange::Signal(10)])
 }
 
-fn commands() -> Vec<(&'static str, Command)> {
-    variants!(
-        Command {
-            RewriteRows,
-            SubmitPart,
-            Submit,
-            Cancel,
-            Hold,
-            Release,
-            Rerun,
-            ResolveWhen,
-            ApplyPlan,
-            Reports,
-            Register,
-            LoseWorker,
-            Stop,
-            Drain,
-            Undrain,
-            Retire,
-            AdmitMember,
-            CloseAdmission,
-            Notice,
-            DeviceEvents,
-            QuarantineDevice,
-            ReturnDevice,
-            SetFleet,
-            Scale,
-            ScaleIn,
-            Forget,
-            Restored,
-            HeldEmpty,
-            SetBudget,
-            IdleAttempts,
-            Settle,
-            SetVersion,
-            SubmitHeld,
-            EndLeases,
-            RegisterAfterReboot,
-            SetPoolLeases,
-            ForgetLost,
-            RecordEvent,
-            StopRenewals,
-            SetWorkerDisk,
-            SetWorkerShim,
-            ChangeIdentity,
-            UseJoinToken,
-            ChangeAccess,
-            Audit,
-            ChangeSecret,
-            ChangeQueue,
-            Preempt,
-            ChargeMachine,
-            ChangeJob,
-            ChangeReservation,
-            CountOutage,
-            ChangeCatalog,
-            Cache,
-            ChangeRouting,
-            ChangeService,
-            ChangeNotify,
-            ChangeDefinition,
-            Fire
-        },
+fn commands() -> Vec<(String, Command)> {
+    every_variant(
         [
             of_jobs(),
             of_workers(),
@@ -257,10 +195,10 @@ fn commands() -> Vec<(&'static str, Command)> {
             super::definition::commands(),
             super::reservation::commands(),
             vec![super::notify::command()],
-            queue::commands()
+            queue::commands(),
         ]
         .into_iter()
-        .flatten()
+        .flatten(),
     )
 }
 
@@ -270,7 +208,7 @@ fn command_encoding_is_stable() {
     golden.variants("command", &commands());
     golden.variants("job_change", &job_changes());
     let actions = [IdleAction::Warn, IdleAction::Requeue, IdleAction::Kill];
-    golden.variants("idle_action", &variants!(IdleAction { Warn, Requeue, Kill }, actions));
+    golden.variants("idle_action", &every_variant(actions));
     golden.value("batch", &Batch { stamp: stamp(1_061), commands: vec![Command::Settle, Command::Restored] });
     let newer = reports().into_iter().filter(is_newer);
     let (health, others): (Vec<_>, Vec<_>) = newer.partition(|it| matches!(it.kind, ReportKind::Health(_)));

@@ -1,6 +1,6 @@
 //! Golden samples of job definitions.
 
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::automation::definition::{
     Automation, BackfillDate, CatchUp, Definition, DefinitionChange, DefinitionFault, DefinitionId,
@@ -57,21 +57,20 @@ pub fn commands() -> Vec<Command> {
     ]
 }
 
-fn rows() -> Vec<(&'static str, DefinitionRow)> {
+fn rows() -> Vec<(String, DefinitionRow)> {
     let (file, workdir) = (text("{}"), Some(BlobId([7; 32])));
     let version = DefinitionVersion { file, workdir, user: text("ada"), created: Wall(2_605) };
     let inherited = Some((text("2026-01-02T00:00:00Z"), text("2026-01-01T00:00:00Z")));
     let firing =
         Firing { event: text("7"), inherited, depth: 3, ..Firing::pending(Reason::Job, Wall(2_606)) };
-    let samples = [head(), DefinitionRow::Version(version), DefinitionRow::Firing(firing)];
-    variants!(DefinitionRow { Head, Version, Firing }, samples)
+    every_variant([head(), DefinitionRow::Version(version), DefinitionRow::Firing(firing)])
 }
 
-fn changes() -> Vec<(&'static str, DefinitionChange)> {
+fn changes() -> Vec<(String, DefinitionChange)> {
     let day = Some((text("1970-01-01"), Wall(2_600), Wall(2_699)));
     let (times, workdir) = (vec![BackfillDate { time: Wall(2_607), day }], Some(BlobId([8; 32])));
     let (automation, backfill) = (automation(), times.clone());
-    let samples = [
+    every_variant([
         DefinitionChange::Put { file: text("{}"), workdir, owner: owner(), automation, backfill },
         DefinitionChange::Delete,
         DefinitionChange::Pause,
@@ -83,23 +82,21 @@ fn changes() -> Vec<(&'static str, DefinitionChange)> {
             owner: owner(),
         },
         DefinitionChange::CancelBackfill,
-    ];
-    variants!(DefinitionChange { Put, Delete, Pause, Resume, Backfill, CancelBackfill }, samples)
+    ])
 }
 
-fn steps() -> Vec<(&'static str, FiringStep)> {
+fn steps() -> Vec<(String, FiringStep)> {
     let (missed, times, spec) = (Some((Wall(2_610), Wall(2_611))), vec![Wall(2_612)], vec![1, 2]);
-    let samples = [
+    every_variant([
         FiringStep::Due { id: id(), version: 4, after: Wall(2_609), missed, times },
         FiringStep::Submit { id: id(), number: 2_613, user: text("ada"), spec, forecast_micro_usd: Some(5) },
         FiringStep::Refuse { id: id(), number: 2_614, reason: text("no secret") },
         FiringStep::Hook { namespace: text("vision"), name: text("hook"), call: text("msg_1") },
-    ];
-    variants!(FiringStep { Due, Submit, Refuse, Hook }, samples)
+    ])
 }
 
-fn states() -> Vec<(&'static str, FiringState)> {
-    let samples = [
+fn states() -> Vec<(String, FiringState)> {
+    every_variant([
         FiringState::Pending,
         FiringState::Running(JobId(2_615)),
         FiringState::Succeeded(JobId(2_616)),
@@ -107,30 +104,29 @@ fn states() -> Vec<(&'static str, FiringState)> {
         FiringState::Cancelled(JobId(2_618)),
         FiringState::Skipped(text("paused")),
         FiringState::Refused(text("no secret")),
-    ];
-    variants!(FiringState { Pending, Running, Succeeded, Failed, Cancelled, Skipped, Refused }, samples)
+    ])
 }
 
 #[test]
 fn definition_encoding_is_stable() {
     let mut golden = super::open("definition");
     let keys = [DefinitionKey::Head(id()), DefinitionKey::Version(id(), 3), DefinitionKey::Firing(id(), 4)];
-    golden.variants("key", &variants!(DefinitionKey { Head, Version, Firing }, keys));
+    golden.variants("key", &every_variant(keys));
     golden.variants("row", &rows());
     golden.variants("change", &changes());
     golden.variants("step", &steps());
     golden.variants("state", &states());
     let all =
         [Reason::Manual, Reason::Schedule, Reason::Backfill, Reason::Artifact, Reason::Job, Reason::Webhook];
-    golden.variants("reason", &variants!(Reason { Manual, Schedule, Backfill, Artifact, Job, Webhook }, all));
+    golden.variants("reason", &every_variant(all));
     let all = [Overlap::Skip, Overlap::Queue, Overlap::Allow, Overlap::Replace];
-    golden.variants("overlap", &variants!(Overlap { Skip, Queue, Allow, Replace }, all));
+    golden.variants("overlap", &every_variant(all));
     let all = [CatchUp::Last, CatchUp::All, CatchUp::None];
-    golden.variants("catch_up", &variants!(CatchUp { Last, All, None }, all));
+    golden.variants("catch_up", &every_variant(all));
     let all = [Reprocess::None, Reprocess::Failed, Reprocess::All];
-    golden.variants("reprocess", &variants!(Reprocess { None, Failed, All }, all));
+    golden.variants("reprocess", &every_variant(all));
     let all =
         [DefinitionFault::Unknown(text("a")), DefinitionFault::invalid("b", "c"), DefinitionFault::Stale];
-    golden.variants("fault", &variants!(DefinitionFault { Unknown, Invalid, Stale }, all));
+    golden.variants("fault", &every_variant(all));
     golden.finish();
 }

@@ -1,7 +1,7 @@
 //! Golden samples of devices: events, verdicts and records.
 
 use super::basic::{index_ref, stamp};
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::ids::WorkerId;
 use muster_model::workers::device_event::{DeviceEvent, DeviceEventKind, Fault, Judged, Returns, Verdict};
 use muster_model::workers::device_record::{DeviceHealth, DeviceNote, DeviceRecord, Quarantine};
@@ -60,10 +60,7 @@ fn device_event_encoding_is_stable() {
         DeviceEventKind::NotClean("4 GiB in use".to_owned()),
         DeviceEventKind::Recovered,
     ];
-    let kinds = variants!(
-        DeviceEventKind { Xid, EccUncorrected, LostFromBus, Thermal, DriverHung, NotClean, Recovered },
-        kinds
-    );
+    let kinds = every_variant(kinds);
     golden.variants("kind", &kinds);
     let faults = [
         Fault::Xid(32),
@@ -74,14 +71,11 @@ fn device_event_encoding_is_stable() {
         Fault::NotClean,
         Fault::Operator,
     ];
-    let faults = variants!(
-        Fault { Xid, EccUncorrected, LostFromBus, Thermal, DriverHung, NotClean, Operator },
-        faults
-    );
+    let faults = every_variant(faults);
     golden.variants("fault", &faults);
-    golden.variants("returns", &variants!(Returns { Operator, Probe }, [Returns::Operator, Returns::Probe]));
+    golden.variants("returns", &every_variant([Returns::Operator, Returns::Probe]));
     let verdicts = [Verdict::Note, verdict(), Verdict::Recover];
-    golden.variants("verdict", &variants!(Verdict { Note, Quarantine, Recover }, verdicts));
+    golden.variants("verdict", &every_variant(verdicts));
     golden.value("judged", &judged());
     golden.finish();
 }
@@ -90,7 +84,7 @@ fn device_event_encoding_is_stable() {
 fn device_record_encoding_is_stable() {
     let mut golden = super::open("device_record");
     let health = [DeviceHealth::Healthy, record().health];
-    golden.variants("health", &variants!(DeviceHealth { Healthy, Quarantined }, health));
+    golden.variants("health", &every_variant(health));
     golden.value("record", &record());
     golden.finish();
 }

@@ -1,7 +1,7 @@
 //! Golden samples of the identity of machines: the CA, join tokens, revoked workers and the shared secret.
 
 use super::basic::stamp;
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::access::identity::{
     Authority, IdentityChange, IdentityKey, IdentityRow, JoinRole, JoinToken, JoinTokenFault, SharedSecret,
 };
@@ -36,8 +36,8 @@ fn secret() -> SharedSecret {
     SharedSecret { id: "5ec1".to_owned(), replaced: stamp(1_110), has_previous: true }
 }
 
-fn changes() -> Vec<(&'static str, IdentityChange)> {
-    let samples = [
+fn changes() -> Vec<(String, IdentityChange)> {
+    every_variant([
         IdentityChange::CreateAuthority(Box::new(authority())),
         IdentityChange::RequireCertificates(true),
         IdentityChange::CreateToken {
@@ -58,22 +58,7 @@ fn changes() -> Vec<(&'static str, IdentityChange)> {
         },
         IdentityChange::EndPreviousSecret,
         IdentityChange::UseProof { id: "9b1d".to_owned(), expires: Wall(1_109) },
-    ];
-    variants!(
-        IdentityChange {
-            CreateAuthority,
-            RequireCertificates,
-            CreateToken,
-            RevokeToken,
-            RevokeWorker,
-            ReplaceRecoveryKey,
-            ReplaceDataKey,
-            ReplaceSecret,
-            EndPreviousSecret,
-            UseProof
-        },
-        samples
-    )
+    ])
 }
 
 pub fn commands() -> Vec<Command> {
@@ -92,30 +77,28 @@ pub fn commands() -> Vec<Command> {
     ]
 }
 
-fn keys() -> Vec<(&'static str, IdentityKey)> {
-    let samples = [
+fn keys() -> Vec<(String, IdentityKey)> {
+    every_variant([
         IdentityKey::Authority,
         IdentityKey::RevokedWorker("w1".to_owned()),
         IdentityKey::JoinToken("7f3a".to_owned()),
         IdentityKey::Secret,
         IdentityKey::UsedProof("9b1d".to_owned()),
-    ];
-    variants!(IdentityKey { Authority, RevokedWorker, JoinToken, Secret, UsedProof }, samples)
+    ])
 }
 
-fn rows() -> Vec<(&'static str, IdentityRow)> {
-    let samples = [
+fn rows() -> Vec<(String, IdentityRow)> {
+    every_variant([
         IdentityRow::Authority(authority()),
         IdentityRow::RevokedWorker(1_107),
         IdentityRow::JoinToken(token()),
         IdentityRow::Secret(secret()),
         IdentityRow::UsedProof(Wall(1_111)),
-    ];
-    variants!(IdentityRow { Authority, RevokedWorker, JoinToken, Secret, UsedProof }, samples)
+    ])
 }
 
-fn faults() -> Vec<(&'static str, JoinTokenFault)> {
-    let samples = [
+fn faults() -> Vec<(String, JoinTokenFault)> {
+    every_variant([
         JoinTokenFault::Unknown,
         JoinTokenFault::Expired,
         JoinTokenFault::Used,
@@ -123,8 +106,7 @@ fn faults() -> Vec<(&'static str, JoinTokenFault)> {
         JoinTokenFault::OtherPool { of: "spot".to_owned(), asked: "owned".to_owned() },
         JoinTokenFault::TooMany { limit: 1_108 },
         JoinTokenFault::ProofUsed,
-    ];
-    variants!(JoinTokenFault { Unknown, Expired, Used, OtherRole, OtherPool, TooMany, ProofUsed }, samples)
+    ])
 }
 
 #[test]

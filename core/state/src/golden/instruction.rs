@@ -2,7 +2,7 @@
 
 use super::basic::{blob, index_ref};
 use super::{checkpoint, device, notice, task_common};
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::artifacts::artifact::InputOrder;
 use muster_model::ids::Token;
 use muster_model::workers::instruction::{
@@ -59,7 +59,7 @@ fn start_order() -> StartOrder {
     }
 }
 
-fn instructions() -> Vec<(&'static str, Instruction)> {
+fn instructions() -> Vec<(String, Instruction)> {
     let mut samples = vec![
         Instruction::Start(Box::new(start_order())),
         Instruction::Stop { token: Token(1_131), signal: 15, grace_ms: 1_132, within_ms: Some(1_133) },
@@ -81,25 +81,7 @@ fn instructions() -> Vec<(&'static str, Instruction)> {
         step: 1_141,
         verdict,
     }));
-    variants!(
-        Instruction {
-            Start,
-            Stop,
-            Kill,
-            Settled,
-            Heard,
-            EventsSettled,
-            Checkpoint,
-            NoticeHeard,
-            Notice,
-            Probe,
-            Renewed,
-            Drill,
-            StopNow,
-            Signal
-        },
-        samples
-    )
+    every_variant(samples)
 }
 
 #[test]

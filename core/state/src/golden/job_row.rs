@@ -6,7 +6,7 @@ use crate::Phase;
 use crate::jobs::archived_job::ArchivedJob;
 use crate::jobs::job::indices::{BlockRow, Memory};
 use crate::rows::{Admission, JobRow, MembersRow, Meta, PartRow, RequestRow, TaskRow};
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::ids::{JobId, MemberId};
 use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::dag::Parents;
@@ -116,7 +116,7 @@ fn job_row_encoding_is_stable() {
     let mut golden = super::open("job_row");
     let outcomes =
         [TaskOutcome::Succeeded, TaskOutcome::Failed, TaskOutcome::Skipped, TaskOutcome::Cancelled];
-    let outcomes = variants!(TaskOutcome { Succeeded, Failed, Skipped, Cancelled }, outcomes);
+    let outcomes = every_variant(outcomes);
     golden.variants("outcome", &outcomes);
     let states = [
         JobState::Pending,
@@ -126,7 +126,7 @@ fn job_row_encoding_is_stable() {
         JobState::Failed,
         JobState::Cancelled,
     ];
-    let states = variants!(JobState { Pending, Running, Held, Succeeded, Failed, Cancelled }, states);
+    let states = every_variant(states);
     golden.variants("job_state", &states);
     let phases = [
         Phase::Waiting,
@@ -137,12 +137,8 @@ fn job_row_encoding_is_stable() {
         Phase::Gated,
         Phase::Deploying,
     ];
-    golden.variants(
-        "phase",
-        &variants!(Phase { Waiting, Asking, Open, Done, Looking, Gated, Deploying }, phases),
-    );
-    let states =
-        variants!(IndexState { Pending, Live, Held, Succeeded, Failed, Skipped, Cancelled }, IndexState::ALL);
+    golden.variants("phase", &every_variant(phases));
+    let states = every_variant(IndexState::ALL);
     golden.variants("index_state", &states);
     // Blocks store states as numbers.
     golden.bytes("index_state_numbers", &IndexState::ALL.map(|state| state as u8));

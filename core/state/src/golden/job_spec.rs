@@ -3,7 +3,7 @@
 use super::basic::blob;
 use super::budget::budget;
 use super::task_common::task_common;
-use muster_golden::{Codec, variants};
+use muster_golden::{Codec, every_variant};
 use muster_model::ids::TaskNo;
 use muster_model::jobs::array_spec::{ArraySpec, Axis, IndexRange, Indices};
 use muster_model::jobs::job_spec::{
@@ -12,19 +12,18 @@ use muster_model::jobs::job_spec::{
 use muster_model::jobs::spec_bytes::SpecBytes;
 use std::collections::BTreeMap;
 
-fn indices() -> Vec<(&'static str, Indices)> {
+fn indices() -> Vec<(String, Indices)> {
     let axes = vec![Axis {
         name: "lr".to_owned(),
         values: vec![JsonText("0.1".into()), JsonText("\"auto\"".into())],
     }];
-    let samples = [Indices::Ranges(vec![IndexRange { first: 10, count: 3, step: 2 }]), Indices::Matrix(axes)];
-    variants!(Indices { Ranges, Matrix }, samples)
+    every_variant([Indices::Ranges(vec![IndexRange { first: 10, count: 3, step: 2 }]), Indices::Matrix(axes)])
 }
 
-fn runs() -> Vec<(&'static str, Run)> {
+fn runs() -> Vec<(String, Run)> {
     let samples =
         [Run::Shell("python train.py".into()), Run::Exec(["python", "eval.py"].into_iter().collect())];
-    variants!(Run { Shell, Exec }, samples)
+    every_variant(samples)
 }
 
 fn task(name: &str, run: Run, needs: Vec<Need>, common: u32, extra: Option<TaskExtra>) -> TaskSpec {
@@ -72,7 +71,7 @@ fn job_spec_encoding_is_stable() {
     golden.variants("run", &runs());
     let whens =
         [NeedWhen::Unsaid, NeedWhen::Succeeded, NeedWhen::Failed, NeedWhen::Finished, NeedWhen::Skipped];
-    golden.variants("when", &variants!(NeedWhen { Unsaid, Succeeded, Failed, Finished, Skipped }, whens));
+    golden.variants("when", &every_variant(whens));
     golden.value("job_spec", &job_spec());
     // With version byte and compression, as in the log.
     let stored = Codec::<JobSpec> {

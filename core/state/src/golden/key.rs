@@ -2,18 +2,18 @@
 
 use super::basic::index_ref;
 use super::budget::scopes;
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::access::identity::IdentityKey;
 use muster_model::automation::notify::NotifyKey;
 use muster_model::ids::{JobId, TaskNo, Token, WorkerId};
 use muster_model::row_key::Key;
 use muster_model::workers::breaker::BreakerKey;
 
-fn breaker_keys() -> Vec<(&'static str, BreakerKey)> {
-    variants!(BreakerKey { Worker, Command }, [BreakerKey::Worker(WorkerId(801)), BreakerKey::Command(802)])
+fn breaker_keys() -> Vec<(String, BreakerKey)> {
+    every_variant([BreakerKey::Worker(WorkerId(801)), BreakerKey::Command(802)])
 }
 
-pub fn keys() -> Vec<(&'static str, Key)> {
+pub fn keys() -> Vec<(String, Key)> {
     let text = str::to_owned;
     let mut samples = vec![
         Key::Meta,
@@ -63,55 +63,7 @@ pub fn keys() -> Vec<(&'static str, Key)> {
     ];
     samples.extend(breaker_keys().into_iter().map(|(_, key)| Key::Breaker(key)));
     samples.extend(scopes().into_iter().map(|(_, scope)| Key::Budget(scope)));
-    variants!(
-        Key {
-            Meta,
-            Spec,
-            Job,
-            Task,
-            Block,
-            Artifacts,
-            Worker,
-            Live,
-            Request,
-            Part,
-            Members,
-            Device,
-            Breaker,
-            Checkpoints,
-            Pool,
-            Fleet,
-            Scale,
-            Ledger,
-            Account,
-            Meter,
-            Tab,
-            Spent,
-            Budget,
-            Version,
-            RemovedWorker,
-            Events,
-            Archived,
-            Identity,
-            User,
-            UserToken,
-            Namespace,
-            Audit,
-            SecretsKey,
-            Secret,
-            Routing,
-            Service,
-            Login,
-            Queue,
-            PastUse,
-            Reservation,
-            Catalog,
-            Cache,
-            Notify,
-            Definition
-        },
-        samples
-    )
+    every_variant(samples)
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Golden samples of the ledger: accounts, meters and tabs.
 
 use super::basic::stamp;
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::cost::accounting::{
     Account, AccountKey, Amount, Amounts, Class, EmptyPart, JobBooks, Meter, Spell, Tab, Totals,
 };
@@ -79,10 +79,7 @@ pub fn empty_part() -> EmptyPart {
 #[test]
 fn ledger_encoding_is_stable() {
     let mut golden = super::open("ledger");
-    let classes = variants!(
-        Class { Useful, Idle, HeldEmpty, WaitingForPeers, Starting, Restarting, Lost, Unhealthy },
-        Class::ALL
-    );
+    let classes = every_variant(Class::ALL);
     golden.variants("class", &classes);
     golden.value("totals", &totals());
     golden.value("account", &account());

@@ -1,7 +1,7 @@
 //! Golden samples of preemption notices.
 
 use super::basic::stamp;
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::time::Tick;
 use muster_model::workers::notice::{Notice, NoticeKind, NoticeSource, Noticed};
 
@@ -31,10 +31,10 @@ fn notice_encoding_is_stable() {
         NoticeSource::Sigterm,
         NoticeSource::Operator,
     ];
-    let sources = variants!(NoticeSource { Aws, Gcp, Azure, Systemd, File, Sigterm, Operator }, sources);
+    let sources = every_variant(sources);
     golden.variants("source", &sources);
     let kinds = [NoticeKind::Preemption, NoticeKind::Advice, NoticeKind::Withdrawn];
-    golden.variants("kind", &variants!(NoticeKind { Preemption, Advice, Withdrawn }, kinds));
+    golden.variants("kind", &every_variant(kinds));
     golden.value("noticed", &noticed());
     golden.finish();
 }

@@ -1,7 +1,7 @@
 //! Golden samples of notifications and approvals.
 
 use super::basic::stamp;
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::access::grants::{Author, Grant, Role};
 use muster_model::automation::approval::Gate;
 use muster_model::automation::notify::{
@@ -83,7 +83,7 @@ fn run() -> LineageRun {
     }
 }
 
-fn messages() -> Vec<(&'static str, Message)> {
+fn messages() -> Vec<(String, Message)> {
     let input = Dataset {
         bucket: Some(text("s3://data")),
         name: text("raw"),
@@ -120,24 +120,23 @@ fn messages() -> Vec<(&'static str, Message)> {
     };
     let samples =
         [Message::Event { event: Box::new(event()), has_link: false }, Message::Lineage(lineage.into())];
-    variants!(Message { Event, Lineage }, samples)
+    every_variant(samples)
 }
 
-fn receivers() -> Vec<(&'static str, Receiver)> {
-    let samples = [
+fn receivers() -> Vec<(String, Receiver)> {
+    every_variant([
         Receiver::Webhook(text("https://h.example/a")),
         Receiver::Slack(text("https://h.example/b")),
         Receiver::Email(text("ada@example.org")),
         Receiver::Program(text("kafka")),
         Receiver::LineageHttp,
         Receiver::LineageFile,
-    ];
-    variants!(Receiver { Webhook, Slack, Email, Program, LineageHttp, LineageFile }, samples)
+    ])
 }
 
-fn changes() -> Vec<(&'static str, NotifyChange)> {
+fn changes() -> Vec<(String, NotifyChange)> {
     let failed = Some(FailedTry { delivery: 1_506, error: text("refused"), is_final: true });
-    let samples = [
+    every_variant([
         NotifyChange::Subscribe {
             of: Subscriber::User(text("ada")),
             name: text("mine"),
@@ -155,12 +154,11 @@ fn changes() -> Vec<(&'static str, NotifyChange)> {
         },
         NotifyChange::SetLineage(LineageSinks { http: true, file: false }),
         NotifyChange::SetLevel { of: SloId::Queue(text("night")), objectives: objectives() },
-    ];
-    variants!(NotifyChange { Subscribe, Tried, Retry, Look, Answer, SetLineage, SetLevel }, samples)
+    ])
 }
 
-fn keys() -> Vec<(&'static str, NotifyKey)> {
-    let samples = [
+fn keys() -> Vec<(String, NotifyKey)> {
+    every_variant([
         NotifyKey::Head,
         NotifyKey::Subscription(Subscriber::Queue(text("night")), text("team")),
         NotifyKey::Waiting(1_511),
@@ -170,11 +168,10 @@ fn keys() -> Vec<(&'static str, NotifyKey)> {
         NotifyKey::Run(JobId(1_530), Some(TaskNo(2))),
         NotifyKey::Level(SloId::Job { namespace: text("vision"), name: text("digits") }),
         NotifyKey::Pending(JobId(1_531)),
-    ];
-    variants!(NotifyKey { Head, Subscription, Waiting, Failed, Due, Gate, Run, Level, Pending }, samples)
+    ])
 }
 
-fn rows() -> Vec<(&'static str, NotifyRow)> {
+fn rows() -> Vec<(String, NotifyRow)> {
     let delivery = Delivery {
         receiver: Receiver::Program(text("kafka")),
         message: Message::Event { event: Box::new(event()), has_link: true },
@@ -182,7 +179,7 @@ fn rows() -> Vec<(&'static str, NotifyRow)> {
         tries: 4,
         error: text("refused"),
     };
-    let samples = [
+    every_variant([
         NotifyRow::Head(NotifyHead {
             last_event: 1_517,
             last_delivery: 1_518,
@@ -206,8 +203,7 @@ fn rows() -> Vec<(&'static str, NotifyRow)> {
             measure: Measure::SuccessRate,
             until: Some(Tick(1_532)),
         }]),
-    ];
-    variants!(NotifyRow { Head, Subscription, Delivery, Due, Gate, Run, Level, Pending }, samples)
+    ])
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Golden samples of queues: their settings, past use and changes.
 
 use super::basic::index_ref;
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::command::{Command, Request};
 use muster_model::ids::Token;
 use muster_model::queues::PastUse;
@@ -14,13 +14,12 @@ pub fn past_use() -> PastUse {
     PastUse { at: Tick(1_301), cpu: 1_302, memory: 1_303, gpu: 1_304 }
 }
 
-fn counted() -> Vec<(&'static str, Counted)> {
-    let samples = [Counted::Cpus, Counted::Memory, Counted::Gpus, Counted::Model("H100".to_owned())];
-    variants!(Counted { Cpus, Memory, Gpus, Model }, samples)
+fn counted() -> Vec<(String, Counted)> {
+    every_variant([Counted::Cpus, Counted::Memory, Counted::Gpus, Counted::Model("H100".to_owned())])
 }
 
-pub fn settings() -> Vec<(&'static str, QueueSetting)> {
-    let samples = [
+pub fn settings() -> Vec<(String, QueueSetting)> {
+    every_variant([
         QueueSetting::Parent("lab".to_owned()),
         QueueSetting::Weight(1_311),
         QueueSetting::Nominal(Counted::Gpus, Some(1_312)),
@@ -38,36 +37,13 @@ pub fn settings() -> Vec<(&'static str, QueueSetting)> {
         QueueSetting::Create(Some(false)),
         QueueSetting::Order(Some(QueueOrder::LeastRemaining)),
         QueueSetting::Slice(Some(1_391)),
-    ];
-    variants!(
-        QueueSetting {
-            Parent,
-            Weight,
-            Nominal,
-            Borrow,
-            Lend,
-            Priorities,
-            Lease,
-            LeaseMax,
-            UserLimit,
-            UserJobs,
-            Submitters,
-            Preemption,
-            MinRun,
-            HalfLife,
-            Create,
-            Order,
-            Slice
-        },
-        samples
-    )
+    ])
 }
 
-fn changes() -> Vec<(&'static str, QueueChange)> {
+fn changes() -> Vec<(String, QueueChange)> {
     let queue = || "night".to_owned();
     let settings = vec![QueueSetting::Weight(1_321)];
-    let samples = [QueueChange::Set { queue: queue(), settings }, QueueChange::Delete { queue: queue() }];
-    variants!(QueueChange { Set, Delete }, samples)
+    every_variant([QueueChange::Set { queue: queue(), settings }, QueueChange::Delete { queue: queue() }])
 }
 
 pub fn commands() -> Vec<Command> {
@@ -79,10 +55,10 @@ pub fn commands() -> Vec<Command> {
     ]
 }
 
-fn faults() -> Vec<(&'static str, QueueFault)> {
+fn faults() -> Vec<(String, QueueFault)> {
     let text = str::to_owned;
     let queue = || "night".to_owned();
-    let samples = [
+    every_variant([
         QueueFault::Unknown(queue()),
         QueueFault::Invalid(text("odd")),
         QueueFault::Cycle { path: text("a") },
@@ -98,27 +74,7 @@ fn faults() -> Vec<(&'static str, QueueFault)> {
         QueueFault::UserJobs { queue: queue(), user: text("bob"), jobs: 1_336, limit: 1_337 },
         QueueFault::TooLarge { queue: queue(), task: text("fit"), asked: text("b"), limit: text("c") },
         QueueFault::NotCreated(queue()),
-    ];
-    variants!(
-        QueueFault {
-            Unknown,
-            Invalid,
-            Cycle,
-            TooDeep,
-            TooMany,
-            HasJobs,
-            HasChildren,
-            InUse,
-            SmallParent,
-            Priority,
-            Lease,
-            Submitter,
-            UserJobs,
-            TooLarge,
-            NotCreated
-        },
-        samples
-    )
+    ])
 }
 
 #[test]

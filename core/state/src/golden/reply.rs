@@ -1,6 +1,6 @@
 //! Golden samples of replies, which are sent between members, and stored for repeated requests.
 
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::access::identity::JoinTokenFault;
 use muster_model::access::secret::SecretFault;
 use muster_model::artifacts::artifact_fault::ArtifactFault;
@@ -9,8 +9,8 @@ use muster_model::queues::queue::QueueFault;
 use muster_model::queues::reservation::ReservationFault;
 use muster_model::reply::{Rejection, Reply};
 
-pub fn replies() -> Vec<(&'static str, Reply)> {
-    let samples = [
+pub fn replies() -> Vec<(String, Reply)> {
+    every_variant([
         Reply::Done,
         Reply::Changed { indices: 601 },
         Reply::Submitted { job: JobId(602), tasks: 603, indices: 604 },
@@ -20,16 +20,12 @@ pub fn replies() -> Vec<(&'static str, Reply)> {
         Reply::Rejected(Rejection::NoJob(JobId(610))),
         Reply::Admitted { member: MemberId(611) },
         Reply::ArtifactVersion { number: 1_518, is_new: true },
-    ];
-    variants!(
-        Reply { Done, Changed, Submitted, Registered, Placed, Reported, Rejected, Admitted, ArtifactVersion },
-        samples
-    )
+    ])
 }
 
-fn rejections() -> Vec<(&'static str, Rejection)> {
+fn rejections() -> Vec<(String, Rejection)> {
     let text = str::to_owned;
-    let samples = [
+    every_variant([
         Rejection::NoJob(JobId(621)),
         Rejection::NoTask { job: JobId(622), task: 623 },
         Rejection::NoIndex { job: JobId(624), task: text("fit"), index: 625, last: 626 },
@@ -69,45 +65,7 @@ fn rejections() -> Vec<(&'static str, Rejection)> {
         Rejection::NoRule { why: text("none"), hint: text("list them") },
         Rejection::Definition(muster_model::automation::definition::DefinitionFault::Stale),
         Rejection::Reservation(ReservationFault::TooMany { limit: 647 }),
-    ];
-    variants!(
-        Rejection {
-            NoJob,
-            NoTask,
-            NoIndex,
-            NoWorker,
-            NoDevice,
-            RequestIdReused,
-            WrongState,
-            BadSpec,
-            MissingParts,
-            OldIncarnation,
-            Fenced,
-            TooManyAdmissions,
-            WorkerInUse,
-            WorkerLeaves,
-            OldScale,
-            ReplacedAlready,
-            BudgetExceeded,
-            TooManyBudgets,
-            WorkerRemoved,
-            BadJoinToken,
-            NoUser,
-            NoUserToken,
-            Routing,
-            Service,
-            LastAdmin,
-            TooManyTokens,
-            Secret,
-            Queue,
-            Unchangeable,
-            Reservation,
-            Artifact,
-            NoRule,
-            Definition
-        },
-        samples
-    )
+    ])
 }
 
 #[test]

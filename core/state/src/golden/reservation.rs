@@ -1,7 +1,7 @@
 //! Golden samples of reservations.
 
 use super::basic::stamp;
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::command::{Command, Request};
 use muster_model::queues::reservation::{NewReservation, Reservation, ReservationFault, ReservedTime};
 use muster_model::time::Wall;
@@ -34,16 +34,15 @@ pub fn commands() -> Vec<Command> {
     ]
 }
 
-fn faults() -> Vec<(&'static str, ReservationFault)> {
+fn faults() -> Vec<(String, ReservationFault)> {
     let text = str::to_owned;
-    let samples = [
+    every_variant([
         ReservationFault::Unknown(text("fans")),
         ReservationFault::Exists(text("fans")),
         ReservationFault::Overlaps { other: text("fans"), worker: text("w1"), count: 1_407 },
         ReservationFault::TooMany { limit: 1_408 },
         ReservationFault::Invalid { message: text("no workers"), hint: text("add one") },
-    ];
-    variants!(ReservationFault { Unknown, Exists, Overlaps, TooMany, Invalid }, samples)
+    ])
 }
 
 #[test]

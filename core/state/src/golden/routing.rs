@@ -1,6 +1,6 @@
 //! Golden samples of routes, keys of clients and their ledger.
 
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::command::{Command, Request};
 use muster_model::cost::month::Month;
 use muster_model::services::route::{
@@ -69,7 +69,7 @@ fn routing_encoding_is_stable() {
         RoutingKey::Usage(Month(202_611), of()),
         RoutingKey::Reporter(text("g1")),
     ];
-    golden.variants("key", &variants!(RoutingKey { Generation, Route, Key, Usage, Reporter }, all));
+    golden.variants("key", &every_variant(all));
     let (created, spent) = (Wall(3_221), (Month(202_611), 3_222));
     let all = [
         RoutingRow::Generation(3_223),
@@ -78,7 +78,7 @@ fn routing_encoding_is_stable() {
         RoutingRow::Usage(TALLY),
         RoutingRow::Reporter(3_225, Tick(3_226)),
     ];
-    golden.variants("row", &variants!(RoutingRow { Generation, Route, Key, Usage, Reporter }, all));
+    golden.variants("row", &every_variant(all));
     let usage = UsageCounts { sequence: 3_227, rows: vec![UsageRow { of: of(), tally: TALLY }] };
     let all = [
         RoutingChange::PutRoute { id: id(), spec: spec() },
@@ -88,7 +88,7 @@ fn routing_encoding_is_stable() {
         RoutingChange::RevokeKey { id: id() },
         RoutingChange::Count { gateway: text("g1"), usage },
     ];
-    let all = variants!(RoutingChange { PutRoute, DeleteRoute, CreateKey, LimitKey, RevokeKey, Count }, all);
+    let all = every_variant(all);
     golden.variants("change", &all);
     let all = [
         RoutingFault::NoRoute(text("a")),
@@ -96,6 +96,6 @@ fn routing_encoding_is_stable() {
         RoutingFault::invalid(text("c"), "d"),
         RoutingFault::Conflict { message: text("e"), hint: text("f") },
     ];
-    golden.variants("fault", &variants!(RoutingFault { NoRoute, NoKey, Invalid, Conflict }, all));
+    golden.variants("fault", &every_variant(all));
     golden.finish();
 }

@@ -4,7 +4,7 @@ use super::basic::{artifact, stamp};
 use super::{access, attempt, budget, checkpoint, device, job_row, ledger, pool, queue, secret, worker};
 use crate::Row;
 use crate::rows::EventsRow;
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::access::identity::IdentityRow;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::cause_kind::Unstarted;
@@ -25,9 +25,9 @@ fn breaker() -> Breaker {
     }
 }
 
-fn failures() -> Vec<(&'static str, Failure)> {
+fn failures() -> Vec<(String, Failure)> {
     let at = IndexRef::new(JobId(910), TaskNo(911), 912);
-    let samples = [
+    every_variant([
         Failure::Fast { tick: Tick(901), other: 902 },
         Failure::Lost { tick: Tick(903) },
         Failure::Suspected {
@@ -38,12 +38,11 @@ fn failures() -> Vec<(&'static str, Failure)> {
             cause: Unstarted::of_message("signal 7"),
         },
         Failure::Explained { tick: Tick(913), other: 914, cause: "exit code 1".to_owned() },
-    ];
-    variants!(Failure { Fast, Lost, Suspected, Explained }, samples)
+    ])
 }
 
-fn rows() -> Vec<(&'static str, Row)> {
-    let samples = [
+fn rows() -> Vec<(String, Row)> {
+    every_variant([
         Row::Meta(job_row::meta()),
         // The encoding of the specification itself is tested in `job_spec`.
         Row::Spec(SpecBytes(vec![1, 2, 3])),
@@ -97,61 +96,7 @@ fn rows() -> Vec<(&'static str, Row)> {
         Row::Definition(Box::new(super::definition::head())),
         Row::Reservation(Box::new(super::reservation::reservation())),
         Row::Notify(Box::new(muster_model::automation::notify::NotifyRow::Head(Default::default()))),
-    ];
-    variants!(
-        Row {
-            Meta,
-            Spec,
-            Job,
-            Task,
-            Block,
-            Artifacts,
-            Worker,
-            Live,
-            Request,
-            Part,
-            Members,
-            Device,
-            Breaker,
-            Checkpoints,
-            Pool,
-            Fleet,
-            Scale,
-            Ledger,
-            Account,
-            Meter,
-            Tab,
-            Spent,
-            Budget,
-            Version,
-            Leased,
-            FleetLeases,
-            RemovedWorker,
-            Events,
-            Archived,
-            ExtendedWorker,
-            Identity,
-            User,
-            UserToken,
-            Namespace,
-            Audit,
-            SecretsKey,
-            Secret,
-            Routing,
-            Service,
-            Login,
-            Queue,
-            PastUse,
-            FleetOffers,
-            ChangedJob,
-            Reservation,
-            Catalog,
-            Cache,
-            Notify,
-            Definition
-        },
-        samples
-    )
+    ])
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Golden samples of secrets and their key.
 
 use super::basic::stamp;
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::access::secret::{Sealed, Secret, SecretChange, SecretFault, SecretId, SecretsKey};
 use muster_model::command::{Command, Request};
 use std::collections::BTreeMap;
@@ -22,8 +22,8 @@ pub fn secret() -> Secret {
     Secret { version: 1_203, sealed: sealed(), changed: stamp(1_204), by: "ada".to_owned() }
 }
 
-fn changes() -> Vec<(&'static str, SecretChange)> {
-    let samples = [
+fn changes() -> Vec<(String, SecretChange)> {
+    every_variant([
         SecretChange::Set {
             id: id(),
             version: 1_205,
@@ -33,8 +33,7 @@ fn changes() -> Vec<(&'static str, SecretChange)> {
         },
         SecretChange::Delete { id: id() },
         SecretChange::ReplaceKey { key: key(), data_keys: BTreeMap::from([(id(), (1_206, vec![8, 9]))]) },
-    ];
-    variants!(SecretChange { Set, Delete, ReplaceKey }, samples)
+    ])
 }
 
 pub fn commands() -> Vec<Command> {
@@ -42,14 +41,13 @@ pub fn commands() -> Vec<Command> {
     vec![Command::ChangeSecret { request, change: Box::new(SecretChange::Delete { id: id() }) }]
 }
 
-fn faults() -> Vec<(&'static str, SecretFault)> {
-    let samples = [
+fn faults() -> Vec<(String, SecretFault)> {
+    every_variant([
         SecretFault::Unknown(id()),
         SecretFault::Outdated,
         SecretFault::TooMany { limit: 1_207 },
         SecretFault::TooLarge { limit: 1_208 },
-    ];
-    variants!(SecretFault { Unknown, Outdated, TooMany, TooLarge }, samples)
+    ])
 }
 
 #[test]

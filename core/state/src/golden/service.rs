@@ -1,7 +1,7 @@
 //! Golden samples of services.
 
 use super::basic::stamp;
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::command::{Command, Request};
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::services::service::{
@@ -112,14 +112,14 @@ pub fn command() -> Command {
 #[test]
 fn service_encoding_is_stable() {
     let mut golden = super::open("service");
-    golden.variants("row", &variants!(ServiceRow { Head, Revision, Replica }, rows()));
+    golden.variants("row", &every_variant(rows()));
     let all = [
         ServiceKey::Head(id()),
         ServiceKey::Revision(id(), 3_160),
         ServiceKey::Template(id(), 3_161),
         ServiceKey::Replica(id(), JobId(3_162)),
     ];
-    golden.variants("key", &variants!(ServiceKey { Head, Revision, Template, Replica }, all));
+    golden.variants("key", &every_variant(all));
     let all = [
         ServiceChange::Steps { based_on: 3_163, steps: vec![Step::Promote] },
         ServiceChange::Scale { range: Some((3_164, 3_165)) },
@@ -128,10 +128,7 @@ fn service_encoding_is_stable() {
         ServiceChange::RollBack { revision: Some(3_167), reason: text("slow") },
         ServiceChange::Delete,
     ];
-    golden.variants(
-        "change",
-        &variants!(ServiceChange { Steps, Scale, PassCanary, RollOut, RollBack, Delete }, all),
-    );
+    golden.variants("change", &every_variant(all));
     let all = [
         Step::Want { replicas: 3_168, because: text("load") },
         Step::Start { revision: 3_169, count: 3_170 },
@@ -141,7 +138,7 @@ fn service_encoding_is_stable() {
         Step::RollBack { reason: text("slow") },
         Step::Forgive { revision: 3_172 },
     ];
-    golden.variants("step", &variants!(Step { Want, Start, Stop, Enter, Promote, RollBack, Forgive }, all));
+    golden.variants("step", &every_variant(all));
     let all = [
         Health::Starting { detail: text("refused") },
         Health::Ready { address: text("w1:8000") },
@@ -149,18 +146,18 @@ fn service_encoding_is_stable() {
         Health::Draining,
         Health::Failed { detail: text("silent") },
     ];
-    golden.variants("health", &variants!(Health { Starting, Ready, Unhealthy, Draining, Failed }, all));
+    golden.variants("health", &every_variant(all));
     let all = [Verdict::RollingOut, Verdict::Promoted, Verdict::RolledBack { reason: text("slow") }];
-    golden.variants("verdict", &variants!(Verdict { RollingOut, Promoted, RolledBack }, all));
+    golden.variants("verdict", &every_variant(all));
     let all = [Phase::Starting, Phase::Canary, Phase::Rolling];
-    golden.variants("phase", &variants!(Phase { Starting, Canary, Rolling }, all));
+    golden.variants("phase", &every_variant(all));
     let all = [Protocol::Http, Protocol::Grpc, Protocol::Tcp];
-    golden.variants("protocol", &variants!(Protocol { Http, Grpc, Tcp }, all));
+    golden.variants("protocol", &every_variant(all));
     let all = [Strategy::Rolling { surge: 3_173, unavailable: 3_174 }, Strategy::BlueGreen];
-    golden.variants("strategy", &variants!(Strategy { Rolling, BlueGreen }, all));
+    golden.variants("strategy", &every_variant(all));
     let refused = ServiceFault::Refused { why: text("taken"), hint: text("choose") };
     let all = [ServiceFault::Unknown(id()), ServiceFault::Stale, refused];
-    golden.variants("fault", &variants!(ServiceFault { Unknown, Stale, Refused }, all));
+    golden.variants("fault", &every_variant(all));
     golden.value("replica_of", &ReplicaOf { service: id(), revision: 3_175, listening: spec().listening });
     // Tasks store it as JSON, so the names of its fields must stay too.
     golden.bytes("variable", &serde_json::to_vec(&spec()).expect("JSON"));

@@ -1,7 +1,7 @@
 //! Golden samples of the settings that tasks share: trigger rule, resources, retries and
 //! checkpoints.
 
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::jobs::gang::Gang;
 use muster_model::jobs::job_spec::{CheckpointSpec, Deadline, StopSpec, TaskCommon, TriggerRule};
 use muster_model::jobs::retry::{Backoff, LogAction, LogRule, RetryOn, RetryPolicy};
@@ -57,13 +57,13 @@ pub fn task_common() -> TaskCommon {
 fn task_common_encoding_is_stable() {
     let mut golden = super::open("task_common");
     let amounts = [GpuAmount::Whole(2), GpuAmount::Fraction(250), GpuAmount::Mig("1g.10gb".to_owned(), 3)];
-    golden.variants("gpu_amount", &variants!(GpuAmount { Whole, Fraction, Mig }, amounts));
+    golden.variants("gpu_amount", &every_variant(amounts));
     let links = [GpuLink::Any, GpuLink::SameNuma, GpuLink::Nvlink];
-    golden.variants("gpu_link", &variants!(GpuLink { Any, SameNuma, Nvlink }, links));
+    golden.variants("gpu_link", &every_variant(links));
     let compares = [Compare::Equal, Compare::AtLeast, Compare::Above, Compare::AtMost, Compare::Below];
-    golden.variants("compare", &variants!(Compare { Equal, AtLeast, Above, AtMost, Below }, compares));
+    golden.variants("compare", &every_variant(compares));
     let actions = [LogAction::Fail, LogAction::Retry, LogAction::ExcludeWorker];
-    golden.variants("log_action", &variants!(LogAction { Fail, Retry, ExcludeWorker }, actions));
+    golden.variants("log_action", &every_variant(actions));
     let rules = [
         TriggerRule::AllSuccess,
         TriggerRule::AllDone,
@@ -74,19 +74,7 @@ fn task_common_encoding_is_stable() {
         TriggerRule::NoneFailedMinOneSuccess,
         TriggerRule::Always,
     ];
-    let rules = variants!(
-        TriggerRule {
-            AllSuccess,
-            AllDone,
-            AllFailed,
-            OneSuccess,
-            OneFailed,
-            NoneFailed,
-            NoneFailedMinOneSuccess,
-            Always
-        },
-        rules
-    );
+    let rules = every_variant(rules);
     golden.variants("rule", &rules);
     golden.value("task_common", &task_common());
     golden.finish();

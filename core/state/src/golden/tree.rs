@@ -1,7 +1,7 @@
 //! Golden samples of manifests of working directories and artifacts.
 
 use super::basic::blob;
-use muster_golden::{Codec, variants};
+use muster_golden::{Codec, every_variant};
 use muster_model::artifacts::tree::times::Times;
 use muster_model::artifacts::tree::{Entry, EntryKind, Manifest, Tree};
 
@@ -33,7 +33,7 @@ fn manifest_encoding_is_stable() {
     };
     golden.coded("single_file", &single, &manifest);
     let kinds = tree().entries.into_iter().map(|entry| entry.kind);
-    golden.variants("kind", &variants!(EntryKind { Dir, File, Symlink }, kinds));
+    golden.variants("kind", &every_variant(kinds));
     let parts = Codec::<Manifest> {
         encode: |manifest| match manifest {
             Manifest::Whole(tree) => tree.encode().expect("the sample is a sound tree"),

@@ -2,7 +2,7 @@
 
 use super::basic::stamp;
 use super::notice::noticed;
-use muster_golden::variants;
+use muster_golden::every_variant;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::time::Tick;
 use muster_model::workers::earlier_incarnations::{EarlierIncarnations, Replaced};
@@ -95,10 +95,10 @@ fn worker_encoding_is_stable() {
         LinkClass::Node,
         LinkClass::System,
     ];
-    let classes = variants!(LinkClass { Nvlink, Board, Switch, Switches, HostBridge, Node, System }, classes);
+    let classes = every_variant(classes);
     golden.variants("link", &classes);
     let states = [WorkerState::Ready, WorkerState::Draining, WorkerState::Drained, WorkerState::Lost];
-    golden.variants("state", &variants!(WorkerState { Ready, Draining, Drained, Lost }, states));
+    golden.variants("state", &every_variant(states));
     golden.value("spec", &spec());
     golden.value("worker", &worker());
     golden.finish();

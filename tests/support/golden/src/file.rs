@@ -69,7 +69,7 @@ impl Golden {
     pub fn variants<T: Serialize + DeserializeOwned + Encode + Decode>(
         &mut self,
         kind: &str,
-        named: &[(&str, T)],
+        named: &[(impl AsRef<str>, T)],
     ) {
         lines(kind, named).for_each(|(name, sample)| self.value(&name, sample));
     }
@@ -80,12 +80,16 @@ impl Golden {
     }
 
     /// The same for each sample of an enum.
-    pub fn positional_variants<T: Serialize + DeserializeOwned>(&mut self, kind: &str, named: &[(&str, T)]) {
+    pub fn positional_variants<T: Serialize + DeserializeOwned>(
+        &mut self,
+        kind: &str,
+        named: &[(impl AsRef<str>, T)],
+    ) {
         self.coded_variants(kind, named, &Codec { encode, decode });
     }
 
     /// Checks each sample of an enum that has an encoding of its own.
-    pub fn coded_variants<T>(&mut self, kind: &str, named: &[(&str, T)], codec: &Codec<T>) {
+    pub fn coded_variants<T>(&mut self, kind: &str, named: &[(impl AsRef<str>, T)], codec: &Codec<T>) {
         lines(kind, named).for_each(|(name, sample)| self.coded(&name, sample, codec));
     }
 
@@ -192,9 +196,10 @@ impl Golden {
 }
 
 /// The samples with the names of their lines.
-fn lines<'a, T>(kind: &str, named: &'a [(&str, T)]) -> impl Iterator<Item = (String, &'a T)> {
+fn lines<'a, T>(kind: &str, named: &'a [(impl AsRef<str>, T)]) -> impl Iterator<Item = (String, &'a T)> {
     named.iter().enumerate().map(move |(position, (variant, sample))| {
-        let number = 1 + named[..position].iter().filter(|(before, _)| before == variant).count();
+        let variant = variant.as_ref();
+        let number = 1 + named[..position].iter().filter(|(before, _)| before.as_ref() == variant).count();
         let suffix = if number > 1 { format!(".{number}") } else { String::new() };
         (format!("{kind}.{variant}{suffix}"), sample)
     })

@@ -16,3 +16,4 @@ mod hex;
 mod samples;
 
 pub use file::{Codec, Golden};
+pub use samples::every_variant;

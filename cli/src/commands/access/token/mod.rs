@@ -5,9 +5,6 @@ mod join;
 pub mod list;
 pub mod revoke;
 
-use muster_client::failure::Done;
-use muster_client::global::Global;
-
 /// Manages the tokens of users, programs and new machines.
 #[derive(Debug, clap::Args)]
 #[command(
@@ -18,21 +15,8 @@ pub struct Args {
     verb: Verb,
 }
 
-#[derive(Debug, clap::Subcommand)]
-enum Verb {
+verbs! {
     Create(create::Args),
     List(list::Args),
     Revoke(revoke::Args),
-}
-
-impl Args {
-    /// # Errors
-    /// The verb fails.
-    pub async fn run(self, global: &Global) -> Done {
-        match self.verb {
-            Verb::Create(args) => args.run(global).await,
-            Verb::List(args) => args.run(global).await,
-            Verb::Revoke(args) => args.run(global).await,
-        }
-    }
 }

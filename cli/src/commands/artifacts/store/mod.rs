@@ -3,8 +3,6 @@
 pub mod prune;
 pub mod usage;
 
-use muster_client::failure::Done;
-use muster_client::global::Global;
 use muster_client::output::table::Table;
 use muster_client::output::time;
 use muster_documents::StoreKindDoc;
@@ -19,21 +17,9 @@ pub struct Args {
     verb: Verb,
 }
 
-#[derive(Debug, clap::Subcommand)]
-enum Verb {
+verbs! {
     Usage(usage::Args),
     Prune(prune::Args),
-}
-
-impl Args {
-    /// # Errors
-    /// The verb fails.
-    pub async fn run(self, global: &Global) -> Done {
-        match self.verb {
-            Verb::Usage(args) => args.run(global).await,
-            Verb::Prune(args) => args.run(global).await,
-        }
-    }
 }
 
 /// One line for each kind of object.

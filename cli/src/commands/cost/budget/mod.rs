@@ -3,9 +3,6 @@
 pub mod set;
 pub mod show;
 
-use muster_client::failure::Done;
-use muster_client::global::Global;
-
 /// Sets and shows budgets: limits on what a queue or job may cost.
 #[derive(Debug, clap::Args)]
 #[command(
@@ -16,19 +13,7 @@ pub struct Args {
     verb: Verb,
 }
 
-#[derive(Debug, clap::Subcommand)]
-enum Verb {
+verbs! {
     Set(set::Args),
     Show(show::Args),
-}
-
-impl Args {
-    /// # Errors
-    /// The verb fails.
-    pub async fn run(self, global: &Global) -> Done {
-        match self.verb {
-            Verb::Set(args) => args.run(global).await,
-            Verb::Show(args) => args.run(global).await,
-        }
-    }
 }

@@ -2,9 +2,13 @@
 
 use muster_format::Stored;
 use serde::{Deserialize, Serialize};
+use strum::IntoStaticStr;
 
 /// The use of a part of a worker.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Stored, IntoStaticStr,
+)]
+#[strum(serialize_all = "snake_case")]
 #[serde(rename_all = "snake_case")]
 #[repr(u8)]
 pub enum Class {
@@ -41,17 +45,8 @@ impl Class {
 
     /// The name in API documents and metrics.
     #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Useful => "useful",
-            Self::Idle => "idle",
-            Self::HeldEmpty => "held_empty",
-            Self::WaitingForPeers => "waiting_for_peers",
-            Self::Starting => "starting",
-            Self::Restarting => "restarting",
-            Self::Lost => "lost",
-            Self::Unhealthy => "unhealthy",
-        }
+    pub fn as_str(self) -> &'static str {
+        self.into()
     }
 }
 
