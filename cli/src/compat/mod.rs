@@ -1,3 +1,4 @@
 //! What exists only for an older release.
 
+pub mod installed;
 pub mod log_targets;

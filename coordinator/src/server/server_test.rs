@@ -82,6 +82,7 @@ async fn play_worker(member: &Running, join_token: &str, code: i32) -> tokio::ta
         cpu_milli: 4_000,
         memory: 1 << 30,
         disk: 1 << 30,
+        version: env!("CARGO_PKG_VERSION").into(),
         ..WorkerSpec::default()
     };
     send_message(worker_message::Kind::Register(Register {

@@ -77,8 +77,9 @@ pub struct JobFile {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compat: Option<CompatFile>,
     /// With `true`, a text in `run` fails at its first failed command, also in a pipe. It needs bash.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub strict: Option<bool>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "null_is_absent")]
+    #[schemars(with = "Option<bool>")]
+    pub strict: bool,
     /// Maximum cost of the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub budget: Option<BudgetFile>,

@@ -178,7 +178,8 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
         objectives,
         ..JobSpec::default()
     };
-    spec.commons.iter_mut().for_each(|common| common.process.is_strict = file.strict == Some(true));
+    spec.commons.iter_mut().for_each(|common| common.process.is_strict = file.strict);
+    spec.commons.iter_mut().for_each(muster_model::compat::order::keep_from_old_workers);
     spec.set_artifacts(&artifacts);
     crate::fields::placing::resolve(file, &mut spec)?;
     crate::fields::service::complete(file, &mut spec).map_err(|error| SpecErrors(vec![*error]))?;

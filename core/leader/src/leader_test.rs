@@ -4,11 +4,11 @@
 use crate::{Input, Leader, Output, SessionId, Signals};
 use muster_model::command::{Command, Report, ReportKind};
 use muster_model::ids::{Token, WorkerId};
-use muster_model::jobs::attempt::{AttemptState, Outcome, StopReason};
+use muster_model::jobs::attempt::{AttemptState, Outcome};
 use muster_model::time::Tick;
 use muster_model::workers::instruction::Instruction;
 use muster_model::workers::lease::LEADER_LEASE_MS;
-use muster_model::workers::worker::{Incarnation, WorkerSpec};
+use muster_model::workers::worker::Incarnation;
 use muster_scheduler::autoscale::Order;
 use muster_state::test_state::{TestJob, TestState, at, worker_spec};
 
@@ -404,43 +404,6 @@ fn lease_of_a_new_incarnation_is_renewed_while_the_old_loss_is_pending() {
     rig.open(3, "a");
     rig.beat(3, &[]);
     assert!(!renewed(&rig, 3), "{:?}", rig.told);
-}
-
-/// Workers of version 0.1.0 report a program that exits with 0 after a stop as a success.
-#[test]
-fn success_of_an_old_worker_after_a_stop_is_an_eviction() {
-    for (version, expected) in [("0.1.0", Outcome::Evicted), ("0.2.0", Outcome::Exit(0))] {
-        let mut test = TestState::new();
-        let spec = WorkerSpec { version: version.to_owned(), ..worker_spec("w1", 8, 0) };
-        let incarnation = Incarnation("a".to_owned());
-        test.apply(Command::Register {
-            spec: Box::new(spec),
-            incarnation: incarnation.clone(),
-            held: Vec::new(),
-        });
-        let job = test.submit(&TestJob::new().task(&[]).timeout(1_000));
-        let token = Token(test.place(at(job, 0, 0), &[]).expect("placed"));
-        test.apply(Command::Stop { tokens: vec![token], reason: StopReason::Timeout });
-        let mut leader = Leader::new();
-        leader.step(0, Input::Elected { term: 1, state: Box::new(test.state.full_delta()) });
-        let (session, worker, held) = (SessionId(1), WorkerId(1), vec![token]);
-        leader.step(0, Input::SessionOpened { session, worker, incarnation, held });
-        let kind = ReportKind::Ended { outcome: Outcome::Exit(0), artifacts: Vec::new(), ran_ms: 5 };
-        let report = Report { token, rank: 0, at: at(job, 0, 0), kind };
-        leader.step(0, Input::Reports { session, reports: vec![report] });
-        let proposed = leader.step(0, Input::Tick).into_iter().find_map(|output| match output {
-            Output::Propose { commands, .. } => commands.into_iter().find_map(|command| match command {
-                Command::Reports { mut reports, .. } => reports.pop(),
-                _ => None,
-            }),
-            _ => None,
-        });
-        let outcome = proposed.map(|report| match report.kind {
-            ReportKind::Ended { outcome, .. } => outcome,
-            other => panic!("{other:?}"),
-        });
-        assert_eq!(outcome, Some(expected), "{version}");
-    }
 }
 
 /// The report of the start is lost with an old leader, or the program ends before it is committed.

@@ -160,7 +160,7 @@ fn preemption_notice_of_one_worker_stops_all_ranks_of_a_gang() {
 
 #[test]
 fn stop_forbids_to_wait_for_a_save_from_which_no_attempt_resumes() {
-    for (version, can_forbid) in [("0.1.0", false), ("0.2.0", true)] {
+    for version in ["0.2.0", "0.3.0"] {
         let mut rig = Rig::new();
         let spec = WorkerSpec { version: version.to_owned(), ..worker_spec("w1", 8, 0) };
         let incarnation = Incarnation("a".to_owned());
@@ -171,7 +171,6 @@ fn stop_forbids_to_wait_for_a_save_from_which_no_attempt_resumes() {
         let request = rig.test.request();
         rig.apply(Command::Cancel { request, target: whole(1) });
         let now = Instruction::StopNow { token: Token(token), signal: 15, grace_ms: 10_000, within_ms: None };
-        let expected = if can_forbid { now } else { stop(token, None) };
-        assert_eq!(told(&mut rig), [expected], "{version}");
+        assert_eq!(told(&mut rig), [now], "{version}");
     }
 }

@@ -18,6 +18,7 @@ use crate::workers::spot_pools::Outlook;
 use muster_expr::expr::Expressions;
 use muster_expr::expr_facts::{WorkerFacts, WorkerValue};
 use muster_model::command::Placement;
+use muster_model::compat::order::{KNOWS_FIELDS, knows_fields};
 use muster_model::ids::{IndexRef, WorkerId};
 use muster_model::jobs::directory::Traits;
 use muster_model::jobs::job_spec::TaskCommon;
@@ -506,6 +507,9 @@ pub(crate) fn satisfies(
     spec: &WorkerSpec,
     value: &WorkerValue,
 ) -> bool {
+    if text == KNOWS_FIELDS {
+        return knows_fields(&spec.version);
+    }
     let gpu_model = spec.devices.first().map_or("", |device| device.model.as_str());
     let traits = Traits { pool: &spec.pool, labels: &spec.labels, gpu_model };
     traits.satisfy(text).unwrap_or_else(|| expressions.constraint(text, value).unwrap_or(false))

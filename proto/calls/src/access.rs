@@ -50,7 +50,7 @@ calls! {
         ListSecrets query(OfNamespace) -> SecretsDoc, "The secrets",
             read "GET /v1/secrets" SUBMIT ["secret list"] ["Secrets/List"];
         /// Set the value of a secret.
-        /// Attempts that start later get it.
+        /// Attempts that start later get it. A caller with only one namespace need not name it.
         SetSecret(name: SECRET) query(OneNamespace) body(SecretRequest) -> SecretVersion, "Its version",
             change "POST /v1/secrets/{name}" SUBMIT ["secret set"] ["Secrets/Set"] .up_to(7 * VALUE_BYTES);
         /// Delete a secret.
@@ -78,8 +78,10 @@ inputs! {
         pub role: String,
         /// Default: the whole cluster.
         pub namespace: Option<String>,
-        /// Default: it does not expire.
+        /// Default: 90 days.
         pub ttl_seconds: Option<u32>,
+        /// Without `ttl_seconds`, the token never expires.
+        pub forever: Option<bool>,
     }
 
     /// The query about a right.
@@ -104,7 +106,7 @@ inputs! {
 
     /// The query of a removal.
     pub struct SecretRemoval {
-        /// Default: `default`.
+        /// Default: the only one of the caller, else `default`.
         pub namespace: Option<String>,
         /// Also if unfinished jobs use the secret.
         pub force: Option<bool>,

@@ -80,7 +80,7 @@ inputs! {
         pub to: Option<u64>,
     }
 
-    /// What `muster cluster backup --output json` prints about a backup.
+    /// The header `Muster-Last-Applied` of the download, and the size and a hash (SHA-256) of the file.
     pub struct BackupConfirmation {
         pub last_applied: u64,
         pub bytes: u64,
@@ -107,9 +107,10 @@ inputs! {
         pub role: String,
         /// Only for workers of this pool.
         pub pool: Option<String>,
-        /// Default: any number, which needs `pool`.
+        /// Default: 1, and any number with `pool`.
         pub uses: Option<u32>,
-        pub ttl_seconds: u32,
+        /// Default: 1 hour, and 90 days with `pool`.
+        pub ttl_seconds: Option<u32>,
     }
 
     /// A step of `GET /v1/security`.

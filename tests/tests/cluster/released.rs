@@ -275,17 +275,20 @@ fn released_backup_of_0_1_restores_to_a_cluster() {
 }
 
 fn check_backup(release: &Release) {
-    let (mut copy, address) = restored(release, &release.file("backup.muster"));
+    let (mut copy, address) = restored(release, &release.file("backup.muster"), None);
     copy.start("c1", &["coordinator", "--data-dir", &copy.path("c1"), "--listen", &address]);
     start_new_workers(&mut copy, &address);
     check_dev_data(release, &copy);
 }
 
 /// Restores a backup of the released data to `c1`, and returns the address of that member.
-fn restored(release: &Release, backup: &Path) -> (DataCopy, String) {
+fn restored(release: &Release, backup: &Path, marker: Option<&str>) -> (DataCopy, String) {
     // A backup does not contain the store.
     let copy = DataCopy::of(release, "dev-data.tar.gz");
     std::fs::rename(copy.dir.path().join("data/store"), copy.dir.path().join("store")).unwrap();
+    if let Some(marker) = marker {
+        std::fs::copy(marker, copy.path("store/.muster-store")).unwrap();
+    }
     let file = backup.display().to_string();
     let (data, store) = (copy.path("c1"), format!("file://{}", copy.path("store")));
     let address = format!("127.0.0.1:{}", free_port());

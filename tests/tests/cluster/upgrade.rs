@@ -85,13 +85,11 @@ fn rolling_upgrade_loses_no_job_and_keeps_running_tasks() {
     transfer_leader(&cluster, 2);
     submissions.wait_more(6);
     assert_eq!(run_cached(&cluster), 1);
-    let refused = cluster.cli.run(&[
-        "submit",
-        &cluster.file("strict.yaml", STRICT),
-        "--address",
-        &cluster.member_address(2),
-    ]);
-    assert!(refused.stderr.contains("runs version 0.2.0"), "{refused:?}");
+    let (strict, upgraded) = (cluster.file("strict.yaml", STRICT), cluster.member_address(2));
+    for verb in [&["submit"][..], &["plan"], &["job", "put"]] {
+        let refused = cluster.cli.run(&[verb, &[&strict, "--address", &upgraded]].concat());
+        assert!(refused.stderr.contains("runs version 0.2.0"), "{refused:?}");
+    }
     upgrade_worker(&mut cluster, "w1");
     wait_versions(&cluster, old, &[0, 1], &["w2"]);
     check_exec(&cluster, long[1]);
@@ -198,7 +196,7 @@ fn upgraded_cluster_accepts_old_workers_and_rejects_old_members() {
     cluster.program = released;
     let late = cluster.join_member(None, &[]);
 
-    assert_eq!(cluster.ended_member(late), Some(1));
+    assert_eq!(cluster.ended_member(late), Some(4));
     let log = cluster.member_log(late);
     let reason =
         format!("program version {} cannot join: the cluster has version {CLUSTER_VERSION}", old.version);
@@ -214,8 +212,9 @@ fn upgraded_cluster_accepts_old_workers_and_rejects_old_members() {
     secrets::set(&cluster, "KEY", "only-an-example");
     assert_eq!(run_cached(&cluster), 1);
     let job = cluster.submit(&cluster.file("strict.yaml", STRICT));
-    let doc = cluster.finished(job, WITHIN).to_string();
-    assert!(doc.contains("runs version 0.2.0, which lacks a setting"), "{doc}");
+    let why = cluster.cli.run(&["explain", &job.to_string()]).ok();
+    assert!(why.contains("too old for a field") && why.contains("upgrade worker w1"), "{why}");
+    assert_eq!(cluster.status().unwrap()["outdated"][0], "worker w1 runs version 0.2.0");
 
     // The old program refuses migrated data, and leaves it whole.
     assert_eq!(cluster.stop_member(new), Some(0));
@@ -225,6 +224,8 @@ fn upgraded_cluster_accepts_old_workers_and_rejects_old_members() {
     cluster.program = binary();
     cluster.restart_member(new);
     cluster.wait_voters(&[1, 2]);
+    upgrade_worker(&mut cluster, "w1");
+    assert_eq!(cluster.finished(job, WITHIN)["tasks"][0]["attempts"][0]["cause"], "exit(1)");
 }
 
 #[test]

@@ -176,7 +176,7 @@ impl Preparer {
         };
         let mut argv = argv(run, &dirs).map_err(|e| refused("its script", e))?;
         if what.process.is_strict && matches!(run, Run::Shell(_)) {
-            argv.splice(..1, ["bash", "-e", "-o", "pipefail"].map(str::to_owned));
+            argv.splice(..1, ["bash", "-eo", "pipefail", "-O", "inherit_errexit"].map(str::to_owned));
         }
         let cwd = text_of(files.workdir.as_ref().unwrap_or(&dirs.scratch).clone());
         let (stdout, stderr) = (text_of(dirs.stdout()), text_of(dirs.stderr()));

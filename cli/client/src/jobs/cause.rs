@@ -224,7 +224,7 @@ fn lines(job: u64, task: &TaskDoc, attempt: &AttemptDoc, written: &Written) -> V
 
 /// The cause as a sentence.
 pub fn cause(attempt: &AttemptDoc) -> String {
-    attempt.cause_text.clone().unwrap_or_default()
+    attempt.cause_text.clone().or_else(|| attempt.cause.clone()).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -241,7 +241,8 @@ mod tests {
             index,
             ..AttemptDoc::default()
         };
-        let task = TaskDoc { name: "main".into(), state: "failed".into(), ..TaskDoc::default() };
+        let image = cause.contains("container").then(|| "python".into());
+        let task = TaskDoc { name: "main".into(), state: "failed".into(), image, ..TaskDoc::default() };
         lines(36, &task, &attempt, written)
     }
 

@@ -146,7 +146,7 @@ async fn serve(config: CoordinatorConfig, name: String, compare: impl Fn() -> Re
     let has_own_context =
         muster_client::context::directory().is_ok_and(|dir| dir.starts_with(&config.data_dir));
     let creates_context = config.bootstrap || has_own_context;
-    let start = systemd::Start::begin();
+    let (start, dir) = (systemd::Start::begin(), config.data_dir.clone());
     // The start waits for ports, disks and other members, so a signal must end it too.
     let mut running = tokio::select! {
         running = muster_coordinator::start(config) => running.map_err(member_failure)?,
@@ -155,7 +155,7 @@ async fn serve(config: CoordinatorConfig, name: String, compare: impl Fn() -> Re
     introduce(&running, &name, creates_context)?;
     start.without_limit().ends_after(running.caught_up(systemd::PATIENCE));
     muster_proto::tasks::spawn(follow(running.user_tokens.clone(), running.node_status()));
-    let (death, restart) = (running.asked_to_die(), restart::asked(running.restart_requests(), compare));
+    let (death, restart) = (running.asked_to_die(), restart::asked(running.restart_requests(), dir, compare));
     let mut restarts = false;
     let failed = tokio::select! {
         how = asked_to_stop() => {

@@ -19,9 +19,13 @@ const ANSWER_MAX: usize = 1_000;
 
 /// Completes when this process has to restart. Rejects requests while the installed program would
 /// not start, or while `compare` finds a setting that must not change.
-pub async fn asked(mut requests: Receiver<RestartRequest>, compare: impl Fn() -> Result<(), String>) {
+pub async fn asked(
+    mut requests: Receiver<RestartRequest>,
+    dir: PathBuf,
+    compare: impl Fn() -> Result<(), String>,
+) {
     while let Some(request) = requests.recv().await {
-        let checked = check().await.and_then(|()| compare());
+        let checked = check(&dir).await.and_then(|()| compare());
         let restarts = checked.is_ok();
         if let Err(reason) = &checked {
             tracing::warn!(reason, "an operator asked for a restart, but this process would not start again");
@@ -35,10 +39,10 @@ pub async fn asked(mut requests: Receiver<RestartRequest>, compare: impl Fn() ->
 }
 
 /// Checks the configuration with the installed program.
-async fn check() -> Result<(), String> {
+async fn check(dir: &std::path::Path) -> Result<(), String> {
     let program = installed();
     let place = program.display().to_string();
-    let mut command = tokio::process::Command::new(program);
+    let mut command = tokio::process::Command::new(&program);
     command.args(std::env::args_os().skip(1)).arg("--check-config");
     command.stdin(Stdio::null()).kill_on_drop(true);
     let ran = match tokio::time::timeout(CHECK_WITHIN, command.output()).await {
@@ -52,7 +56,7 @@ async fn check() -> Result<(), String> {
         }
     };
     if ran.status.success() {
-        return Ok(());
+        return crate::compat::installed::check_reads(&program, dir).await;
     }
     let messages = String::from_utf8_lossy(&ran.stderr);
     let messages: String = messages.trim().chars().take(ANSWER_MAX).collect();

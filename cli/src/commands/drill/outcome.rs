@@ -50,7 +50,7 @@ pub struct Outcome {
     pub state: String,
     pub cause: Option<String>,
     #[serde(skip)]
-    pub has_run: bool,
+    pub is_unstarted: bool,
     #[serde(skip)]
     pub ended: Option<i64>,
     pub gpus: u64,
@@ -87,7 +87,7 @@ impl Outcome {
     /// Whether the end counts as the task's own failure.
     #[must_use]
     pub fn is_charged(&self) -> bool {
-        self.state == "failed" && self.has_run
+        self.state == "failed" && !self.is_unstarted
     }
 
     /// Time from the end of the attempt until a later one ran, ms.
@@ -125,7 +125,7 @@ pub fn outcome(doc: &JobDoc, held: &Held, commits: &Commits) -> Option<Outcome> 
         worker: hit.worker.clone(),
         state: hit.state.clone(),
         cause: hit.cause.clone(),
-        has_run: hit.cause.is_none() || hit.kind().0.has_run(),
+        is_unstarted: hit.cause.is_some() && !hit.kind().0.has_run(),
         ended,
         gpus: hit.devices.len() as u64,
         committed_step: saved.map(|(step, _)| step),

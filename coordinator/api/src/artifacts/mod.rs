@@ -48,7 +48,7 @@ struct Located {
 }
 
 /// The namespace of a call, if the caller may make the call there.
-fn namespace(given: Option<&str>) -> Result<String, ApiError> {
+pub(crate) fn namespace(given: Option<&str>) -> Result<String, ApiError> {
     let only = || {
         let call = call::current()?;
         let first = call.caller.grants.first()?.namespace.clone()?;

@@ -36,7 +36,7 @@ fn approval_doc(state: &State, (id, no): (JobId, TaskNo), gate: &Gate) -> Option
         name: job.spec.name.clone(),
         user: job.user.clone(),
         by: approval.by.iter().map(|role| role.as_str().to_owned()).collect(),
-        may_answer: may_answer(state, job, &approval),
+        may_answer: may_answer(state, job, approval),
         message: approval.message.clone(),
         since: rfc3339(gate.since.wall.0),
     })

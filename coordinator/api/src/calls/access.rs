@@ -1,8 +1,9 @@
 //! Handlers for users, roles, tokens and secrets.
 
-use super::millis;
+use super::{QUARTER, millis};
 use crate::access::secrets::secret_id;
 use crate::access::users::{can_i, grant};
+use crate::artifacts::namespace;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use muster_calls::access::*;
 use muster_model::access::secret::SecretValue;
@@ -20,8 +21,8 @@ handle! { |service, by|
     ListTokens {} => service.list_user_tokens(&caller().user).await?,
     CreateToken { body } => {
         let grant = grant(&body.role, body.namespace.as_deref())?;
-        let token = service.create_user_token(own(by), &body.user, grant, body.ttl_seconds.map(millis))
-            .await?;
+        let ttl = body.ttl_seconds.or((body.forever != Some(true)).then_some(QUARTER));
+        let token = service.create_user_token(own(by), &body.user, grant, ttl.map(millis)).await?;
         CreatedToken { id: token.id, token: token.text }
     },
     RevokeToken { id } => service.revoke_user_token(own(by), &id).await?,
@@ -29,11 +30,14 @@ handle! { |service, by|
     CreateDashboardLink {} => service.dashboard_link(&caller()),
     VerifyAudit { body } => service.verify_audit(&body.heads.unwrap_or_default()).await?,
     ListSecrets { query } => service.list_secrets(query.namespace.as_deref()).await?,
-    SetSecret { name, query, body } =>
-        SecretVersion { version: service.set_secret(by, secret_id(query.namespace, name)?, value(body)?)
-            .await? },
-    DeleteSecret { name, query } =>
-        service.delete_secret(by, secret_id(query.namespace, name)?, query.force == Some(true)).await?,
+    SetSecret { name, query, body } => {
+        let id = secret_id(Some(namespace(query.namespace.as_deref())?), name)?;
+        SecretVersion { version: service.set_secret(by, id, value(body)?).await? }
+    },
+    DeleteSecret { name, query } => {
+        let id = secret_id(Some(namespace(query.namespace.as_deref())?), name)?;
+        service.delete_secret(by, id, query.force == Some(true)).await?
+    },
     RotateSecretsKey {} => service.rotate_secrets_key(by).await?,
 }
 

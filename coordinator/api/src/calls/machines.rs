@@ -1,6 +1,6 @@
 //! Handlers for queues, workers and members.
 
-use super::millis;
+use super::{QUARTER, millis};
 use crate::access::identities::NewJoinToken;
 use crate::access::secure::Step;
 use crate::queues::written::new_reservation;
@@ -41,13 +41,18 @@ handle! { |service, by|
     RevokeWorker { id } => service.revoke_worker(by, &id).await.and(Ok(1))?,
     GetDevice { uuid } => service.get_device(&uuid).await?,
     QuarantineDevice { uuid, body } =>
-        service.quarantine_device(by, &uuid, body.reason.unwrap_or_default()).await?,
-    ReturnDevice { uuid, body } => service.return_device(by, &uuid, body.reason.unwrap_or_default()).await?,
+        service.quarantine_device(by, &uuid, body.reason.unwrap_or("by an operator".into())).await?,
+    ReturnDevice { uuid, body } =>
+        service.return_device(by, &uuid, body.reason.unwrap_or("by an operator".into())).await?,
     ListPools {} => service.list_pools().await?,
     GetPool { name } => service.get_pool(&name).await?,
 
     GetCluster {} => service.cluster().await,
     PrepareMember { body } => {
+        let (host, port) = body.address.rsplit_once(':').unwrap_or_default();
+        if host.is_empty() || port.parse::<u16>().is_err() {
+            return Err(ApiError::BadRequest(format!("invalid address {:?}: write HOST:PORT", body.address)));
+        }
         let done = service.prepare_member(&body.address, body.replace).await?;
         Joining { token: done.join_token, id: None, members: done.members }
     },
@@ -66,7 +71,9 @@ handle! { |service, by|
     CauseFault { body } =>
         service.drill(body.confirmed == Some(true), by.user, Some(fault(body)?)).await.and(Ok(1))?,
     CreateJoinToken { body } => {
-        let wanted = NewJoinToken::of(&body.role, body.pool, body.uses, millis(body.ttl_seconds))?;
+        let (uses, ttl) = if body.pool.is_some() { (None, QUARTER) } else { (Some(1), 3_600) };
+        let valid = millis(body.ttl_seconds.unwrap_or(ttl));
+        let wanted = NewJoinToken::of(&body.role, body.pool, body.uses.or(uses), valid)?;
         let done = service.create_join_token(by, wanted).await?;
         Joining { token: done.token, id: Some(done.id), members: done.members }
     },

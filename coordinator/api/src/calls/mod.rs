@@ -30,6 +30,9 @@ mod access;
 mod machines;
 mod work;
 
+/// The default life of a token, in seconds.
+const QUARTER: u32 = 90 * 86_400;
+
 fn millis(seconds: u32) -> u64 {
     u64::from(seconds) * 1_000
 }

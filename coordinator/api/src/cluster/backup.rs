@@ -23,11 +23,11 @@ const BYTES_PER_S: u64 = 32 << 20;
 
 impl Service {
     /// Copies the state of this member after it has caught up, and reads the copy. Returns the
-    /// approximate size of the file and its bytes.
+    /// approximate size of the file, its bytes and its last log entry.
     ///
     /// # Errors
     /// There is no leader within 5 s, or disk errors.
-    pub async fn backup(&self) -> Result<(u64, mpsc::Receiver<io::Result<Bytes>>), ApiError> {
+    pub async fn backup(&self) -> Result<(u64, mpsc::Receiver<io::Result<Bytes>>, u64), ApiError> {
         self.forward.catch_up().await?;
         let Copy { files, index, term } = self.forward.node().copy_state().await.map_err(ApiError::Backup)?;
         let head = Head {
@@ -62,7 +62,7 @@ impl Service {
         })
         .map_err(ApiError::Backup)?;
         // If an error occurs before the first byte, the stream contains only this error.
-        Ok((size.await.unwrap_or_default(), receive))
+        Ok((size.await.unwrap_or_default(), receive, index))
     }
 }
 
@@ -71,7 +71,7 @@ impl Service {
     /// a repeated call adds no second event.
     ///
     /// # Errors
-    /// There is no leader, or the checksum is too long.
+    /// There is no leader, or the values are impossible.
     pub async fn confirm_backup(
         &self,
         last_applied: u64,
@@ -80,6 +80,11 @@ impl Service {
         user: String,
     ) -> Result<(), ApiError> {
         let request = request(format!("backup-{checksum}"), user)?;
+        self.forward.catch_up().await?;
+        if bytes == 0 || checksum.is_empty() || last_applied > *self.forward.node().applied().borrow() {
+            let values = format!("{bytes} bytes, log entry {last_applied} and checksum {checksum:?}");
+            return Err(ApiError::BadRequest(format!("no backup has {values}: give those of a download")));
+        }
 
         let event = Happened::new(Kind::BackupWritten, last_applied.to_string(), size(bytes));
         self.forward.propose(vec![Command::RecordEvent { request, event }]).await?;

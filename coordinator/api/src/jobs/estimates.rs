@@ -235,7 +235,7 @@ fn may_start(job: &Job, no: TaskNo, index: Option<u32>) -> bool {
     let needs_answer = job.common(no).approval.is_some() && run.phase != Phase::Open;
     is_pending
         && !needs_answer
-        && !job.common(no).deploy.is_some()
+        && job.common(no).deploy.is_none()
         && !job.held
         && !run.held
         && run.outcome().is_none()

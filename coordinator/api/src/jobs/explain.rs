@@ -254,6 +254,7 @@ fn causes(job: u64, task: &TaskDoc) -> Vec<EndDoc> {
                 attempt: format!("{job}.{}{index}#{}", task.name, attempt.number),
                 cause: cause.clone(),
                 cause_kind: attempt.cause_kind,
+                cause_subject: attempt.cause_subject.clone(),
                 hint: Some(next_step(job, &format!("{job}.{}{index}", task.name), attempt)),
                 text: text.clone(),
                 checkpoint_step: attempt.checkpoint_step.or(attempt.resumed_step),

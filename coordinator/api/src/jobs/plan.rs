@@ -45,6 +45,7 @@ impl Service {
             common.artifacts = None;
         }
         self.refuse_impossible(&spec)?;
+        let (spec, _) = self.encode_job(spec).await?;
         let forecast_micro_usd = self.forecast(&spec);
         let (mut copy, tick) = self.forward.read_now(|state, now| (state.for_admission(), now));
         // The copy refuses what the queue and the budgets would refuse.

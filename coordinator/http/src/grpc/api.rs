@@ -232,7 +232,7 @@ impl api_server::Api for Grpc {
     type BackupStream = Pin<Box<dyn Stream<Item = Result<BackupChunk, Status>> + Send>>;
 
     async fn backup(&self, call: Request<BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
-        let (total, chunks) = self.0.backup().await?;
+        let (total, chunks, _) = self.0.backup().await?;
         let chunks = ReceiverStream::new(chunks).map(move |data| match data {
             Ok(data) => Ok(BackupChunk { data, total }),
             Err(error) => Err(ApiError::Backup(error).into()),

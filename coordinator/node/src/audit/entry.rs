@@ -92,7 +92,7 @@ mod tests {
             };
             within(call(path), look).await
         };
-        assert_eq!(ask(&state, "Api/Undrain").await, None, "an older member could not read it");
+
         let command = Command::SetVersion { version: CURRENT };
         state.apply(Entry { index: 1, stamp: Stamp::default(), command: &command });
         assert_eq!(ask(&state, "Api/ListWorkers").await, None, "it only reads");

@@ -109,10 +109,9 @@ pub async fn mark_directory(forward: Forward, dir: PathBuf) {
 
 /// The members and workers that do not support the newest version. Lost workers do not count.
 pub async fn outdated(forward: &Forward) -> Vec<Outdated> {
-    if forward.read(|state| state.version()) >= CURRENT {
-        return Vec::new();
-    }
-    let members = other_members(forward.node(), forward.peers()).await.into_iter();
+    // Workers can return after the version has risen.
+    let is_raised = forward.read(|state| state.version()) >= CURRENT;
+    let members = if is_raised { Vec::new() } else { other_members(forward.node(), forward.peers()).await };
     let workers: Vec<Outdated> = forward.read(|state| {
         let there = state.workers().filter(|worker| worker.state != WorkerState::Lost);
         let named = there.map(|worker| Outdated {
@@ -123,7 +122,7 @@ pub async fn outdated(forward: &Forward) -> Vec<Outdated> {
     });
     let is_old =
         |one: &Outdated| one.program.as_deref().is_none_or(|program| understood_by(program) < CURRENT);
-    members.chain(workers).filter(is_old).collect()
+    members.into_iter().chain(workers).filter(is_old).collect()
 }
 
 async fn other_members(node: &Node<CoreMachine>, peers: &Peers) -> Vec<Outdated> {

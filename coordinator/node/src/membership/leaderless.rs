@@ -73,10 +73,13 @@ async fn look(forward: &Forward, note: &Path) {
     let mut last: Option<Moment> = noted.map(|wall| Moment::now().noted(wall));
     let mut noted_at = i64::MIN;
     let mut writing = muster_proto::tasks::spawn(async {});
+    let began = tokio::time::Instant::now();
     loop {
         tokio::time::sleep(LOOK).await;
         let is_ready = forward.leadership().borrow().is_ready;
-        let Some(heard) = led(forward.node(), is_ready) else { continue };
+        // A restarted member remembers its leader, and counts the silence from its own start.
+        let heard = led(forward.node(), is_ready).filter(|ago| *ago < began.elapsed());
+        let Some(heard) = heard else { continue };
         let now = Moment::now();
         let found = last.and_then(|last| Some((last.wall, missing(last, now)?)));
         if is_ready && let Some((since, event)) = found {

@@ -114,6 +114,9 @@ pub struct EndDoc {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub cause_kind: Option<CauseKind>,
+    /// The program or the output that the cause is about.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause_subject: Option<String>,
     /// The next step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,

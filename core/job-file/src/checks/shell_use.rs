@@ -37,7 +37,7 @@ pub(crate) fn warnings(job: &JobFile) -> Vec<SpecWarning> {
             }
         }
         let strict_text = match &task.run {
-            Some(RunFile::Shell(text)) if job.strict == Some(true) => Some(text),
+            Some(RunFile::Shell(text)) if job.strict => Some(text),
             _ => None,
         };
         if strict_text.is_some_and(|text| text.starts_with("#!") && !text.contains("pipefail")) {

@@ -3,8 +3,7 @@
 use crate::value::duration;
 use muster_model::jobs::job_spec::FOREVER;
 use muster_model::values::duration::Millis;
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-use std::fmt;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// `timeout` as written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

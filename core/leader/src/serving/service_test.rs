@@ -153,7 +153,7 @@ fn service_task_deploys_only_after_its_release_and_approval() {
     let request = test.0.request();
     test.0.apply(Command::Release { request, target: whole(1) });
 
-    assert!(!test.0.state.revision_job(&id(), 1).expect("deployed").commons[0].approval.is_some());
+    assert!(test.0.state.revision_job(&id(), 1).expect("deployed").commons[0].approval.is_none());
 }
 
 #[test]

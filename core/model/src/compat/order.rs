@@ -1,8 +1,10 @@
 //! A start order from or to a program of 0.2.0: its settings are variables. Ends with 0.4.0.
 
 use super::settings::{Variables, from_json, json, parsed};
+use super::version::understood_by;
 use crate::artifacts::task_artifacts::TaskArtifacts;
 use crate::ids::JobId;
+use crate::jobs::{job_spec::TaskCommon, process::ProcessSpec};
 use crate::workers::instruction::{LaunchOrder, Terms};
 use muster_format::{Read, compat::append};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
@@ -21,6 +23,25 @@ pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<LaunchOr
 pub fn fits(order: &LaunchOrder) -> bool {
     let sent = postcard::from_bytes(&append(Vec::new(), &lower(order)));
     sent.is_ok_and(|sent| lift(sent).is_ok_and(|read| read == *order))
+}
+
+/// The constraint of a task with a setting that 0.2.0 lacks. It is a part of stored cache keys.
+pub const KNOWS_FIELDS: &str = "worker of version 0.3.0";
+
+/// Adds that constraint if the task needs it.
+pub fn keep_from_old_workers(task: &mut TaskCommon) {
+    let (mut all, mut read) = (BTreeMap::new(), ProcessSpec::default());
+    let mut env = Variables(&mut all);
+    env.lower_process(&task.process, true);
+    if env.lift_process(&mut read, true).is_ok() && read != task.process {
+        task.constraints.push(KNOWS_FIELDS.to_owned());
+    }
+}
+
+/// Whether a worker with this program satisfies it. The template of a pool names no program.
+#[must_use]
+pub fn knows_fields(program: &str) -> bool {
+    program.is_empty() || understood_by(program).rules().is_tagged()
 }
 
 fn lower(order: &LaunchOrder) -> LaunchOrder {

@@ -95,7 +95,7 @@ impl SlurmProcess<'_> {
             all.extend(self.of_array(array));
         }
         if let Some(batch) = self.spec.batch.as_deref() {
-            let own = self.of_batch(&batch, cpus);
+            let own = self.of_batch(batch, cpus);
             let requested = [TASKS_VARIABLE, "SLURM_NPROCS", "SLURM_NTASKS_PER_NODE", "SLURM_CPUS_PER_TASK"];
             let is_of_node = !batch.all_memory
                 && !["SLURM_MEM_PER_CPU", "SLURM_MEM_PER_GPU"]

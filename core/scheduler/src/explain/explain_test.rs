@@ -3,7 +3,7 @@
 use crate::workers::worker_group::kind_key;
 use crate::{Reasons, could_ever_fit, explain, explain_to, nearest};
 use muster_model::command::{Command, Report, ReportKind};
-use muster_model::compat::GIVES_SECRETS;
+use muster_model::compat::order::KNOWS_FIELDS;
 use muster_model::compat::version::CURRENT;
 use muster_model::ids::{JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::Outcome;
@@ -86,17 +86,17 @@ fn explain_names_the_missing_program_for_containers() {
 }
 
 #[test]
-fn secrets_keep_a_task_away_from_a_worker_of_the_first_release() {
+fn new_field_keeps_a_task_away_from_an_old_worker() {
     let register = |test: &mut TestState, name: &str, version: &str| {
         let spec = Box::new(WorkerSpec { version: version.to_owned(), ..worker_spec(name, 8, 0) });
         test.apply(Command::Register { spec, incarnation: Incarnation("a".to_owned()), held: Vec::new() });
     };
     let mut test = TestState::new();
-    register(&mut test, "w1", "0.1.0");
-    let job = test.submit(&TestJob::new().task(&[]).constraint(GIVES_SECRETS));
-    let expected = vec![blocker("the task has secrets, and the worker is too old for them", 1, &[])];
+    register(&mut test, "w1", "0.2.0");
+    let job = test.submit(&TestJob::new().task(&[]).constraint(KNOWS_FIELDS));
+    let expected = vec![blocker("the worker is too old for a field of the job", 1, &[])];
     assert_eq!(why(&test, job), (expected, Some("upgrade worker w1".to_owned())));
-    register(&mut test, "w2", "0.2.0");
+    register(&mut test, "w2", "0.3.0");
     assert_eq!(why(&test, job), (Vec::new(), None));
     // The scheduler evaluates a constraint once for each kind.
     let kinds: Vec<String> = test.state.workers().map(|worker| kind_key(&worker.spec)).collect();
@@ -188,6 +188,9 @@ fn explain_suggests_a_request_that_fits_now() {
     assert_eq!(why(&test, job), (busy, Some(change.to_owned())));
 
     let one = test.submit(&TestJob::new().task(&[]).gpus(1));
+    assert_eq!(why(&test, one), (vec![blocker("the free resources are reserved for job 2", 1, &[])], None));
+    let request = test.request();
+    test.apply(Command::Cancel { request, target: whole(job) });
     assert_eq!(why(&test, one), (vec![], None));
     let cpus = test.submit(&TestJob::new().task(&[]).cpus(8_000));
     let change = "ask for at most 7 CPUs: worker w1 has room for that now";

@@ -30,7 +30,7 @@ pub(crate) fn kind_key(spec: &WorkerSpec) -> String {
     // The instance ID is left out, because otherwise each worker would be a kind of its own.
     let labels: BTreeMap<_, _> = spec.labels.iter().filter(|(name, _)| *name != INSTANCE_LABEL).collect();
     let amounts = (spec.cpu_milli, spec.memory, spec.disk, spec.spot, &spec.cuda, &spec.driver);
-    format!("{:?}", (&spec.pool, labels, amounts, devices))
+    format!("{:?}", (&spec.pool, labels, amounts, devices, &spec.version))
 }
 
 /// The key of a group: kind, used CPUs, memory and disk, used devices, devices with foreign processes,

@@ -4,6 +4,7 @@
 use super::basic::stamp;
 use super::{budget, job_row, job_spec, ledger, pool, worker};
 use crate::{Entry, Row, State, command_key};
+use muster_format::compat::append;
 use muster_model::command::{Command, Request};
 use muster_model::cost::budget::Scope;
 use muster_model::ids::{TaskNo, WorkerId};
@@ -26,7 +27,9 @@ fn state() -> State {
 #[test]
 fn digest_is_stable() {
     let mut golden = super::open("digest");
-    golden.bytes("state", &state().digest());
+    let rows = state();
+    let positional = |bytes, key| append(bytes, &(&key, rows.row(&key).map(crate::compat::lower)));
+    golden.bytes("state", blake3::hash(&rows.keys().into_iter().fold(Vec::new(), positional)).as_bytes());
     let BreakerKey::Command(number) = command_key(&job_spec::job_spec(), TaskNo(1)) else {
         panic!("a command has the breaker of a command");
     };

@@ -520,6 +520,19 @@ fn rest_manages_users_tokens_and_secrets_with_roles_and_an_audit_trail() {
     assert_eq!(post(&ann, "/v1/users/ann/grant", json!({"role": "admin"})).problem().0, 403);
     assert_eq!(post(&ann, "/v1/tokens", json!({"user": "ann", "role": "admin"})).problem().0, 403);
     assert_eq!(ann.post("/v1/backups").problem().0, 403);
+    let tokens = ann.get("/v1/tokens").json();
+    assert!(tokens["tokens"][0]["expires"].is_string(), "{tokens}");
+    let bob =
+        post(&admin, "/v1/tokens", json!({"user": "bob", "role": "submitter", "namespace": "va"})).json();
+    let bob = Rest { token: bob["token"].as_str().unwrap().to_owned(), ..Rest::of(&cluster, 0) };
+    assert_eq!(post(&bob, "/v1/secrets/OWN", json!({"value": "of-the-team"})).status, 200);
+    assert_eq!(post(&admin, "/v1/members", json!({"address": ""})).status, 400);
+    assert_eq!(post(&admin, "/v1/join-tokens", json!({"role": "worker"})).status, 200);
+    let entry: u64 = admin.post("/v1/backups").header("muster-last-applied").parse().unwrap();
+    for (entry, status) in [(entry + 9_999, 400), (entry, 200)] {
+        let body = json!({"last_applied": entry, "bytes": 9, "checksum": "ab"});
+        assert_eq!(post(&admin, "/v1/backups/confirm", body).status, status);
+    }
 
     assert_eq!(post(&ann, "/v1/secrets/KEY", json!({"value": "only-an-example"})).json()["version"], 1);
     let job = "tasks: {t: {secrets: {KEY: env}, run: 'test ${#KEY} = 15'}}";

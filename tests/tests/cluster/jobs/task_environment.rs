@@ -127,7 +127,7 @@ tasks:
 fn strict_job_ends_at_its_first_failed_command_and_has_its_own_cached_results() {
     let cluster = Cluster::start(1, 1, &[]);
     let tasks = r"tasks:
-  line: {cache: true, run: 'false; true'}
+  line: {cache: true, run: 'x=$(false; true); true'}
   pipe: {cache: true, run: 'false | tee log'}
   list: {run: [sh, -c, 'false; true']}";
     for (strict, state) in [(false, "succeeded"), (true, "failed")] {

@@ -64,7 +64,7 @@ impl Members {
 
 #[test]
 fn migration_survives_kills_full_disks_snapshots_and_backups() {
-    let (copy, first) = restored(&V0_2, &V0_2.file("backup.muster"));
+    let (copy, first) = restored(&V0_2, &V0_2.file("backup.muster"), None);
     let other = || format!("127.0.0.1:{}", free_port());
     let mut all = Members { copy, addresses: [first.clone(), other(), other()], running: [None, None, None] };
     let points: Vec<Point> = Point::of(Place::Migration).collect();
@@ -74,6 +74,12 @@ fn migration_survives_kills_full_disks_snapshots_and_backups() {
     // Full disks keep the rows in both formats. A restored member has no old log, so it sends snapshots.
     all.restart(0, &FULL, &[]);
     all.wait_voters(1);
+    let (marker, status) =
+        (all.copy.path("store/.muster-store"), all.copy.cli.json(&["cluster", "status"]).unwrap());
+    until("the takeover of the store", WITHIN, || {
+        let text = std::fs::read_to_string(&marker).unwrap_or_default();
+        text.contains(status["cluster_id"].as_str().unwrap()).then_some(()).ok_or(text)
+    });
     for at in [1, 2] {
         all.restart(at, &[&FULL[..], &["--join", &first]].concat(), &[]);
         all.wait_voters(at + 1);
@@ -102,7 +108,7 @@ fn migration_survives_kills_full_disks_snapshots_and_backups() {
     start_new_workers(&mut all.copy, &first);
     check_dev_data(&V0_2, &all.copy);
 
-    let (mut copy, address) = restored(&V0_2, Path::new(&backup));
+    let (mut copy, address) = restored(&V0_2, Path::new(&backup), Some(&marker));
     drop(all);
     copy.start("c1", &["coordinator", "--data-dir", &copy.path("c1"), "--listen", &address]);
     start_new_workers(&mut copy, &address);

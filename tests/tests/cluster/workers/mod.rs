@@ -21,11 +21,10 @@ use std::time::Duration;
 pub(crate) const SOON: Duration = Duration::from_secs(60);
 pub(crate) const WORKER: [&str; 4] = ["--cpus", "4", "--notice-sources", ""];
 
-/// Removed workers are remembered from cluster version 2 on.
 pub(crate) fn wait_upgraded(cluster: &Cluster) {
-    until("cluster version 2", SOON, || {
+    until("the newest cluster version", SOON, || {
         let status = cluster.status()?;
-        (status["cluster_version"] == 2).then_some(()).ok_or_else(|| status.to_string())
+        (status["cluster_version"] == 3).then_some(()).ok_or_else(|| status.to_string())
     });
 }
 

@@ -92,6 +92,12 @@ impl Service {
             Some(id) if !self.has_workdir(id).await? => return Err(ApiError::NoWorkdir),
             _ => {}
         }
+        match &spec {
+            _ if self.forward.format() == muster_format::Format::Tagged => {}
+            Some(spec) => drop(self.encode_job(spec.clone()).await?),
+            None if file.strict => return Err(muster_node::compat::versions::too_old(&self.forward).await),
+            None => {}
+        }
         // Secrets and workers may come before the first run.
         let mut warnings = Vec::new();
         if let Some(spec) = &spec {

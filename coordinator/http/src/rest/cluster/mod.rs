@@ -29,8 +29,8 @@ pub(super) fn routes(api: Api) -> Api {
 const BYTES: &str = "application/octet-stream";
 
 async fn backup(State(service): State<Service>) -> Result<Response, Problem> {
-    let chunks = ReceiverStream::new(service.backup().await?.1)
-        .map_err(|error| tonic::Status::from(ApiError::Backup(error)));
+    let (_, chunks, index) = service.backup().await?;
+    let chunks = ReceiverStream::new(chunks).map_err(|error| tonic::Status::from(ApiError::Backup(error)));
     let body = Body::from_stream(service.guard.limited(call::current(), chunks));
-    Ok(([(CONTENT_TYPE, BYTES)], body).into_response())
+    Ok(([(CONTENT_TYPE, BYTES)], [("muster-last-applied", index)], body).into_response())
 }

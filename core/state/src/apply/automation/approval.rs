@@ -65,7 +65,7 @@ impl Apply<'_> {
         let Some(gate) = gate.filter(|gate| asked.is_none_or(|asked| asked == gate.asked)) else {
             let why = match (gate, job.task(no).phase) {
                 (Some(_), _) => "asks for approval again, so this request has ended",
-                _ if !job.common(no).approval.is_some() => "needs no approval",
+                _ if job.common(no).approval.is_none() => "needs no approval",
                 (_, Phase::Waiting | Phase::Asking) => {
                     "does not ask for approval yet: it waits for other tasks"
                 }

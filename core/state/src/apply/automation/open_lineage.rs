@@ -141,7 +141,7 @@ fn task_facts(state: &State, job: &Job, no: TaskNo, end: Option<TaskOutcome>) ->
     let task = &job.spec.tasks[no.0 as usize];
     let name = |no: u32| job.spec.tasks[no as usize].name.to_string();
     let own = task.inputs().iter().flat_map(|input| datasets(state, job, input.task, &input.output));
-    let external = job.common(no).pinned_inputs().into_iter().flat_map(|input| pinned(state, &input));
+    let external = job.common(no).pinned_inputs().iter().flat_map(|input| pinned(state, input));
     let outputs = task.outputs().iter().flat_map(|output| datasets(state, job, no, &output.name));
     let reused = end.map_or(0, |_| job.found(no).filter(|(_, found)| found.origin().is_some()).count());
     LineageTask {
