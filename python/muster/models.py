@@ -300,7 +300,7 @@ class BackoffFile(TypedDict):
 
 
 class BackupConfirmation(TypedDict):
-    """What `muster cluster backup --output json` prints about a backup."""
+    """The header `Muster-Last-Applied` of the download, and the size and a hash (SHA-256) of the file."""
 
     bytes: int
     checksum: str
@@ -890,6 +890,7 @@ class EndDoc(TypedDict):
     attempt: str
     cause: str
     cause_kind: NotRequired[str | None]
+    cause_subject: NotRequired[str | None]
     checkpoint_step: NotRequired[int | None]
     hint: NotRequired[str | None]
     indices: NotRequired[list[int]]
@@ -909,13 +910,6 @@ class EventDoc(TypedDict):
 
 
 class EventsDoc(TypedDict):
-    """Output of `muster events`."""
-
-    events: list[EventDoc]
-    last: int
-
-
-class EventsDoc2(TypedDict):
     """Output of `muster events`."""
 
     events: list[EventDoc]
@@ -1239,7 +1233,7 @@ class JoinTokenRequest(TypedDict):
 
     pool: NotRequired[str | None]
     role: str
-    ttl_seconds: int
+    ttl_seconds: NotRequired[int | None]
     uses: NotRequired[int | None]
 
 
@@ -2573,6 +2567,7 @@ class TokenDoc(TypedDict):
 class TokenRequest(TypedDict):
     """A new token."""
 
+    forever: NotRequired[bool | None]
     namespace: NotRequired[str | None]
     role: str
     ttl_seconds: NotRequired[int | None]
@@ -2768,6 +2763,13 @@ class WorkerDoc(TypedDict):
     used_gpus: int
     used_memory: int
     version: str
+
+
+class WorkerHistory(TypedDict):
+    """What happened to a worker."""
+
+    events: list[EventDoc]
+    worker: str
 
 
 class WorkerSamplesDoc(TypedDict):
