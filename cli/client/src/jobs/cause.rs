@@ -239,6 +239,7 @@ mod tests {
             cause_text: Some(text.into()),
             worker: "w1".into(),
             index,
+            limit_updated: text.contains("the limit is now"),
             ..AttemptDoc::default()
         };
         let image = cause.contains("container").then(|| "python".into());

@@ -123,15 +123,17 @@ fn messages() -> Vec<(String, Message)> {
     every_variant(samples)
 }
 
-fn receivers() -> Vec<(String, Receiver)> {
-    every_variant([
+/// Their `Debug` hides the variant with the address.
+fn receivers() -> Vec<(&'static str, Receiver)> {
+    let samples = [
         Receiver::Webhook(text("https://h.example/a")),
         Receiver::Slack(text("https://h.example/b")),
         Receiver::Email(text("ada@example.org")),
         Receiver::Program(text("kafka")),
         Receiver::LineageHttp,
         Receiver::LineageFile,
-    ])
+    ];
+    muster_golden::variants!(Receiver { Webhook, Slack, Email, Program, LineageHttp, LineageFile }, samples)
 }
 
 fn changes() -> Vec<(String, NotifyChange)> {

@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn equal_bytes_pass() {
-        let mut golden = golden(&[("pair", "0107")]);
+        let mut golden = golden(&[("pair", "0107"), ("pair@3", "82f507")]);
         golden.value("pair", &(true, 7_u8));
         golden.finish();
     }
