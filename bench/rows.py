@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the start of a member with a million rows in the released binary and in ours.
 
-The released one writes held jobs with a row for each task, and ours migrates a copy. Then both start in turns,
+The released one writes jobs with a row for each task, and ours migrates a copy. Then both start in turns,
 from the page cache, until they answer a read.
 """
 
@@ -65,10 +65,13 @@ def main() -> None:
         for name in [name for name in os.environ if name.startswith("MUSTER_")]:
             del os.environ[name]
         os.environ["MUSTER_CONFIG_DIR"] = f"{folder}/config"
-        Path("job.json").write_text(json.dumps({"tasks": {f"t{n}": {"run": f"echo {n}"} for n in range(TASKS)}}))
+        # A task gets its row when its state changes. These are skipped, and the last one keeps the job in memory.
+        tasks = {f"t{n}": {"run": f"echo {n}", "needs": "first"} for n in range(TASKS - 2)}
+        Path("job.json").write_text(json.dumps({"tasks": {"first": {"run": "x"}, **tasks, "last": {"run": "x"}}}))
         with member(released, "released", port, "--bootstrap", "--store-url", f"file://{folder}/store"):
-            for _ in range(args.jobs):
-                subprocess.run([released, "submit", "--hold", "job.json"], stdout=subprocess.DEVNULL, check=True)
+            for job in range(1, args.jobs + 1):
+                for words in (["submit", "job.json"], ["cancel", f"{job}.first"]):
+                    subprocess.run([released, *words], capture_output=True, check=True)
         shutil.copytree("released", "ours")
         with member(args.ours, "ours", port) as first:
             began = time.perf_counter()
