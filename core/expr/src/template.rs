@@ -96,6 +96,33 @@ fn is_unclosed(text: &str) -> bool {
     false
 }
 
+/// The engine needs stack for each bracket and operator of an expression, and ends the process without it.
+fn check_size(place: &str, text: &str) -> Result<(), TemplateError> {
+    let (mut rest, mut operators, mut depth, mut quote) = (text.as_bytes(), None::<u32>, 0_u32, None);
+    let is_word =
+        |rest: &[u8]| ["if", "in", "is", "or", "and", "not"].iter().any(|it| rest.starts_with(it.as_bytes()));
+    while let [byte, after @ ..] = rest {
+        let mut step = 1;
+        match (&mut operators, quote, byte, after.first()) {
+            (None, _, b'{', Some(b'{')) => (operators, step) = (Some(0), 2),
+            (_, Some(_), b'\\', Some(_)) => step = 2,
+            (None, ..) | (_, Some(_), ..) => quote = quote.filter(|open| open != byte),
+            (_, _, b'"' | b'\'', _) => quote = Some(*byte),
+            (_, _, b'}', Some(b'}')) if depth == 0 => operators = None,
+            (_, _, b')' | b']' | b'}', _) => depth = depth.saturating_sub(1),
+            (Some(count), _, b'(' | b'[' | b'{', _) => (*count, depth) = (*count + 1, depth + 1),
+            (Some(count), ..) => *count += u32::from(b".|+-*/%~<>=".contains(byte) || is_word(rest)),
+        }
+        if operators > Some(300) || depth > 32 || *byte == 0 || text.len() > 2 * limits::RENDERED_BYTES {
+            let reason =
+                "it has a NUL byte, over 8 MiB, or an expression with over 300 operators or 32 levels";
+            return Err(TemplateError::Evaluate { place: place.to_owned(), reason: reason.to_owned() });
+        }
+        rest = &rest[step..];
+    }
+    Ok(())
+}
+
 /// Renders templates. Reuse it, because it contains the template engine and the parameters of
 /// recent jobs.
 pub struct Renderer {
@@ -195,6 +222,7 @@ impl Renderer {
     }
 
     fn text(&self, place: &str, text: &str, context: &Value) -> Result<String, TemplateError> {
+        check_size(place, text)?;
         let fault = |e: &Error| TemplateError::Evaluate {
             place: place.to_owned(),
             reason: number_reason(e, text, context).unwrap_or_else(|| reason(e)),
@@ -335,6 +363,7 @@ impl<'a> Checker<'a> {
         array: Option<&ArraySpec>,
     ) -> Result<String, TemplateError> {
         let fault = |e: &Error| TemplateError::Evaluate { place: place.to_owned(), reason: reason(e) };
+        check_size(place, text)?;
         let template = self.renderer.engine.template_from_str(text).map_err(|e| {
             if is_unclosed(text) { TemplateError::Unclosed { place: place.to_owned() } } else { fault(&e) }
         })?;
@@ -351,8 +380,9 @@ impl<'a> Checker<'a> {
 
     /// Whether the template uses a name such as `job.id`.
     pub fn uses(&self, text: &str, name: &str) -> bool {
-        let template = self.renderer.engine.template_from_str(text);
-        template.is_ok_and(|template| template.undeclared_variables(true).contains(name))
+        let template = || self.renderer.engine.template_from_str(text);
+        check_size("", text).is_ok()
+            && template().is_ok_and(|it| it.undeclared_variables(true).contains(name))
     }
 
     /// The hint for an unknown `name`, such as `params.epochs`. `None` if the name exists in a task

@@ -104,3 +104,17 @@ fn fuzz_expression() {
         format!("{} {}", with("when", json!(text)), with("constraints", json!([text])))
     });
 }
+
+#[test]
+fn template_of_any_depth_is_rendered_or_refused() {
+    let is_accepted = |expression: String| {
+        let job = serde_json::json!({"tasks": {"a": {"run": format!("it's {{{{ {expression} }}}}")}}});
+        crate::load(job.to_string().as_bytes(), crate::Format::Json, "job", &[""; 0]).is_ok()
+    };
+    for (step, most) in [("1+", 300), ("not ", 300), ("-", 300), ("1 if 1 else ", 300), ("'\\'}}'~", 300)] {
+        assert!(is_accepted(step.repeat(most) + "1"), "{step}");
+        assert!(!is_accepted(step.repeat(100_000) + "1"), "{step}");
+    }
+    assert!(is_accepted("[0][".repeat(32) + "0" + &"]".repeat(32)));
+    assert!(!is_accepted("p[".repeat(500)));
+}
