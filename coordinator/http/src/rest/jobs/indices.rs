@@ -34,8 +34,9 @@ struct Listed {
 }
 
 /// A state of an index.
-#[derive(Debug, Clone, Copy, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, Deserialize, JsonSchema, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 #[schemars(inline)]
 enum IndexWord {
     Waiting,
@@ -48,23 +49,6 @@ enum IndexWord {
     Failed,
     Skipped,
     Cancelled,
-}
-
-impl IndexWord {
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Waiting => "waiting",
-            Self::Ready => "ready",
-            Self::Held => "held",
-            Self::Starting => "starting",
-            Self::Running => "running",
-            Self::Stopping => "stopping",
-            Self::Succeeded => "succeeded",
-            Self::Failed => "failed",
-            Self::Skipped => "skipped",
-            Self::Cancelled => "cancelled",
-        }
-    }
 }
 
 /// The schema of a task's name in a path.
@@ -91,7 +75,7 @@ async fn list(
     Query(asked): Query<Listed>,
 ) -> Result<Response, Problem> {
     let wanted = IndexPage {
-        states: asked.state.iter().map(|state| state.as_str()).collect(),
+        states: asked.state.iter().map(<&str>::from).collect(),
         index: asked.index,
         after: asked.after,
         limit: page::limit(asked.limit)?,
