@@ -3,7 +3,7 @@
 //! older text that `promtool check metrics` reads, and the other crates do not support OpenMetrics.
 
 use crate::histogram::Snapshot;
-use std::fmt::Write;
+use std::borrow::Cow;
 
 /// The format of a scrape.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -124,13 +124,12 @@ impl Family<'_> {
         let all = labels.iter().copied().chain(le.iter().map(|le| ("le", le.as_str())));
         for (at, (name, value)) in all.enumerate() {
             self.text.push(if at == 0 { '{' } else { ',' });
-            // Writing to a string cannot fail.
-            let _ = write!(self.text, "{name}=\"{}\"", escaped(value));
+            self.text.extend([name, "=\"", &*escaped(value), "\""]);
         }
         if !labels.is_empty() || le.is_some() {
             self.text.push('}');
         }
-        let _ = writeln!(self.text, " {}", number(value));
+        self.text.extend([" ", number(value).as_str(), "\n"]);
         self
     }
 }
@@ -139,8 +138,12 @@ fn number(value: f64) -> String {
     if value == f64::INFINITY { "+Inf".to_owned() } else { value.to_string() }
 }
 
-fn escaped(value: &str) -> String {
-    value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+fn escaped(value: &str) -> Cow<'_, str> {
+    // A large cluster has millions of labels, and hardly one needs a copy.
+    if !value.bytes().any(|byte| matches!(byte, b'\\' | b'"' | b'\n')) {
+        return value.into();
+    }
+    value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").into()
 }
 
 #[cfg(test)]
