@@ -9,6 +9,7 @@ use muster_model::workers::worker::WorkerSpec;
 use muster_proto::channel::{Bearer, dial_lazy};
 use muster_proto::worker::JoinRequest;
 use muster_proto::worker::worker_api_client::WorkerApiClient;
+use serde_json::{Value, json};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -29,6 +30,8 @@ pub struct Fleet {
     target: Target,
     connections: Vec<Connections>,
     gate: Gate,
+    /// GPUs of each slot.
+    gpus: u16,
     pub tally: Arc<Tally>,
     pub workers: Vec<Arc<Worker>>,
     modes: Vec<watch::Sender<Mode>>,
@@ -40,7 +43,7 @@ impl Fleet {
     ///
     /// # Errors
     /// The join token is missing, or the certificates are invalid.
-    pub fn new(target: &Target, join_token_file: &Path, connections: usize) -> Result<Self> {
+    pub fn new(target: &Target, join_token_file: &Path, connections: usize, gpus: u16) -> Result<Self> {
         let join_token = std::fs::read_to_string(join_token_file).context("no join token")?;
         let channel = dial_lazy(&target.addresses[0], target.tls.as_ref())?;
         let shared = |_| Connections::shared(&target.addresses, target.tls.as_ref());
@@ -52,6 +55,7 @@ impl Fleet {
             target: target.clone(),
             connections,
             gate: Gate { channel, token: join_token.trim().to_owned() },
+            gpus,
             tally: Arc::new(Tally::new()),
             workers: Vec::new(),
             modes: Vec::new(),
@@ -77,7 +81,7 @@ impl Fleet {
             let number = self.workers.len();
             let seen = Arc::new(Worker { number, ..Worker::default() });
             let config = Config {
-                spec: spec(number),
+                spec: spec(number, self.gpus),
                 token,
                 gate: self.gate.clone(),
                 addresses: addresses.clone(),
@@ -125,6 +129,12 @@ impl Fleet {
             }
             tokio::time::sleep(LOOK).await;
         }
+    }
+
+    /// The `resources` of a task that fills a slot.
+    #[must_use]
+    pub fn slot(&self) -> Value {
+        if self.gpus == 0 { json!({}) } else { json!({"gpus": self.gpus}) }
     }
 
     /// Number of tasks that occupy a slot, over all workers.
@@ -188,7 +198,7 @@ pub fn name(number: usize, machine: u32) -> String {
     format!("h{number:05}-{machine}")
 }
 
-fn spec(number: usize) -> WorkerSpec {
+fn spec(number: usize, gpus: u16) -> WorkerSpec {
     let slots = if number == 0 { BIG_SLOTS } else { 1 };
     WorkerSpec {
         name: name(number, 1),
@@ -196,6 +206,7 @@ fn spec(number: usize) -> WorkerSpec {
         cpu_milli: slots * 1_000,
         memory: 1 << 40,
         disk: 1 << 40,
+        devices: super::gpus::devices(&name(number, 1), slots as u16 * gpus),
         isolation: "simulated".to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         host: "herd".to_owned(),

@@ -17,7 +17,8 @@ use std::time::Instant;
 /// # Errors
 /// The gang is rejected, or does not start or end.
 pub async fn measure(fleet: &Fleet, api: &mut Api, ranks: u32, record: &mut Recorder) -> Result<()> {
-    let file = json!({"name": "gang", "tasks": {"t": {"run": HOLD, "workers": ranks, "lease": "10s"}}});
+    let task = json!({"run": HOLD, "workers": ranks, "lease": "10s", "resources": fleet.slot()});
+    let file = json!({"name": "gang", "tasks": {"t": task}});
     let (harm, unheard, began) = (fleet.tally.harm(), fleet.tally.unheard.load(Relaxed), Instant::now());
     let job = client::submit(api, &file.to_string(), false).await?.job;
     until("the start of all ranks", LIMIT, || (fleet.holds() >= u64::from(ranks)).then_some(())).await?;

@@ -20,9 +20,10 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 /// An array whose indices occupy their slots.
 #[must_use]
-pub fn holding(count: usize) -> String {
+pub fn holding(fleet: &Fleet, count: usize) -> String {
     let range = format!("0-{}", count.saturating_sub(1));
-    json!({"name": "hold", "tasks": {"t": {"run": HOLD, "array": range, "lease": "10s"}}}).to_string()
+    let task = json!({"run": HOLD, "array": range, "lease": "10s", "resources": fleet.slot()});
+    json!({"name": "hold", "tasks": {"t": task}}).to_string()
 }
 
 /// Loses `lost` workers in each round until there are `samples` results. Returns seconds, sorted.
@@ -49,7 +50,7 @@ pub async fn measure(fleet: &Fleet, api: &mut Api, samples: usize, lost: usize) 
 async fn round(fleet: &Fleet, api: &mut Api, lost: usize) -> Result<Vec<f64>> {
     // 1. Let each of the workers run its own task.
     let before = fleet.holds();
-    let job = client::submit(api, &holding(lost), false).await?.job;
+    let job = client::submit(api, &holding(fleet, lost), false).await?.job;
     let id = JobId(job);
     let first = until("every task running", LIMIT, || {
         let launches = fleet.tally.launches(id);

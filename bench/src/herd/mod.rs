@@ -8,11 +8,12 @@
 //!
 //! Code map: `fleet` all workers · `worker` one of them · `tasks` its tasks · `tally` measurements
 //! · `load` submissions at a constant rate · `failover`, `loss` lost members and workers
-//! · `gang` one large gang · `views` lists and pages.
+//! · `gang` one large gang · `gpus` devices and measurements · `views` lists and pages.
 
 mod failover;
 mod fleet;
 mod gang;
+mod gpus;
 mod load;
 mod loss;
 mod tally;
@@ -72,6 +73,9 @@ pub struct HerdArgs {
     /// Number of workers of a gang whose start and end are measured; 0 for none.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=i64::from(RANKS_MAX)))]
     gang: u32,
+    /// Number of GPUs of each worker. With GPUs, workers also report measurements and progress.
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=16))]
+    gpus: u16,
     /// Use mutual TLS, with certificates from a CA that is created for this run.
     #[arg(long)]
     tls: bool,
@@ -88,7 +92,8 @@ pub async fn run(args: HerdArgs, env: &Env<'_>, record: &mut Recorder) -> Result
     let certify = |dir: &std::path::Path| args.tls.then(|| crate::tls::certify(dir)).transpose();
     let mut cluster = Cluster::start_with(&env.dir, MEMBERS, env.options.keep, certify).await?;
     let mut api = cluster.connect().await?;
-    let mut fleet = Fleet::new(cluster.target(), &cluster.join_token_file(), args.connections as usize)?;
+    let mut fleet =
+        Fleet::new(cluster.target(), &cluster.join_token_file(), args.connections as usize, args.gpus)?;
     let empty = resident(&cluster)?;
     // 2. Measure a small fleet, for comparison.
     let mut small = Vec::new();
@@ -117,8 +122,12 @@ pub async fn run(args: HerdArgs, env: &Env<'_>, record: &mut Recorder) -> Result
     let load = Load::start(cluster.target(), jobs::single(), PACE)?;
     // The reports of the started tasks are still being processed.
     tokio::time::sleep(SETTLE).await;
-    let from = Instant::now();
+    let (before, from) = (cpu(&cluster)?, Instant::now());
     tokio::time::sleep(REST).await;
+    let cores = cores_since(&cluster, &before, from)?;
+    record.figure("busy_member_cpu_max", most(&cores), "cores");
+    record.figure("busy_members_cpu", cores.iter().sum::<f64>(), "cores");
+    record.figure("busy_member_memory_max", most(&resident(&cluster)?), "MiB");
     let calm = load.samples().into_iter().filter(|sample| sample.began >= from);
     let calm: Vec<f64> = calm.map(|sample| sample.took.as_secs_f64() * 1e3).collect();
     percentiles(record, "submit_calm", &sorted(calm), "ms");
@@ -165,34 +174,42 @@ async fn grow(fleet: &mut Fleet, count: usize) -> Result<Duration> {
 /// Measures the resources of members while nothing happens.
 async fn rest(cluster: &Cluster, fleet: &Fleet, empty: &[f64], record: &mut Recorder) -> Result<()> {
     let leader = failover::leader(cluster.target()).await?;
-    let cpu = || -> Result<Vec<f64>> {
-        let one = |pid| Ok(procfs::cpu_ms(pid)?.unwrap_or(0.0));
-        cluster.member_pids().into_iter().map(one).collect()
-    };
-    let (before, renewals, began) = (cpu()?, fleet.tally.renewals.load(Relaxed), Instant::now());
+    let (before, renewals, began) = (cpu(cluster)?, fleet.tally.renewals.load(Relaxed), Instant::now());
     tokio::time::sleep(REST).await;
     let seconds = began.elapsed().as_secs_f64();
-    let after = cpu()?;
+    let cores = cores_since(cluster, &before, began)?;
     let memory = resident(cluster)?;
     for member in 1..=MEMBERS {
         let role = if member == leader { "leader" } else { "follower" };
-        let cores = (after[member - 1] - before[member - 1]) / 1e3 / seconds;
         say(&format!(
-            "member {member} ({role}) at rest: {cores:.2} cores, {:.0} MiB ({:.0} MiB without workers)",
+            "member {member} ({role}) at rest: {:.2} cores, {:.0} MiB ({:.0} MiB without workers)",
+            cores[member - 1],
             memory[member - 1],
             empty[member - 1]
         ));
     }
-    let most = |values: &mut dyn Iterator<Item = f64>| values.fold(0.0, f64::max);
-    let leading = (after[leader - 1] - before[leader - 1]) / 1e3 / seconds;
-    record.figure("leader_cpu", leading, "cores");
-    let all = after.iter().zip(&before).map(|(after, before)| after - before).sum::<f64>() / 1e3 / seconds;
-    record.figure("members_cpu", all, "cores");
-    record.figure("member_memory_max", most(&mut memory.iter().copied()), "MiB");
+    record.figure("leader_cpu", cores[leader - 1], "cores");
+    record.figure("members_cpu", cores.iter().sum::<f64>(), "cores");
+    record.figure("member_memory_max", most(&memory), "MiB");
     let above = memory.iter().zip(empty).map(|(memory, empty)| memory - empty).sum::<f64>();
     record.figure("memory_per_worker", above * 1024.0 / fleet.workers.len() as f64, "KiB");
     record.figure("heartbeats", (fleet.tally.renewals.load(Relaxed) - renewals) as f64 / seconds, "1/s");
     Ok(())
+}
+
+/// CPU time of each member, ms.
+fn cpu(cluster: &Cluster) -> Result<Vec<f64>> {
+    cluster.member_pids().into_iter().map(|pid| Ok(procfs::cpu_ms(pid)?.unwrap_or(0.0))).collect()
+}
+
+/// The cores that each member has used since its CPU time was `before`.
+fn cores_since(cluster: &Cluster, before: &[f64], since: Instant) -> Result<Vec<f64>> {
+    let ms = since.elapsed().as_secs_f64() * 1e3;
+    Ok(cpu(cluster)?.iter().zip(before).map(|(after, before)| (after - before) / ms).collect())
+}
+
+fn most(values: &[f64]) -> f64 {
+    values.iter().copied().fold(0.0, f64::max)
 }
 
 /// Resident memory of each member, MiB.
@@ -203,7 +220,7 @@ fn resident(cluster: &Cluster) -> Result<Vec<f64>> {
 /// Gives `busy` workers a task that occupies its slot.
 async fn hold(fleet: &Fleet, api: &mut Api, busy: usize) -> Result<Duration> {
     let began = Instant::now();
-    client::submit(api, &loss::holding(busy), false).await?;
+    client::submit(api, &loss::holding(fleet, busy), false).await?;
     until("a running task on each busy worker", LIMIT, || (fleet.holds() >= busy as u64).then_some(()))
         .await?;
     say(&format!("{busy} tasks placed and running after {:.2} s", began.elapsed().as_secs_f64()));

@@ -27,6 +27,12 @@ impl Tasks {
         self.holding.len()
     }
 
+    /// The tasks that occupy a slot.
+    #[must_use]
+    pub fn tokens(&self) -> Vec<Token> {
+        self.holding.keys().copied().collect()
+    }
+
     /// Starts a task and adds the reports that the shim would send. Returns whether the task
     /// occupies its slot.
     pub fn launch(&mut self, order: &StartOrder, deadline: u64, inputs: &mut Vec<Input>) -> bool {

@@ -6,6 +6,7 @@
 //! leader would treat it as a flapping worker and pause it.
 
 use super::fleet::{Gate, name};
+use super::gpus;
 use super::tally::{Launch, Tally, Worker};
 use super::tasks::Tasks;
 use futures::future::{BoxFuture, OptionFuture};
@@ -14,6 +15,7 @@ use muster_format::Format;
 use muster_host::clock::boot_ms;
 use muster_model::compat::version::ClusterVersion;
 use muster_model::ids::Token;
+use muster_model::training::vitals::VITALS_MS;
 use muster_model::workers::worker::WorkerSpec;
 use muster_proto::channel::{Tls, dial_lazy};
 use muster_proto::convert::unpack;
@@ -77,6 +79,7 @@ pub async fn run(mut config: Config, mut modes: watch::Receiver<Mode>) {
         }
         if number > 1 {
             config.spec.name = name(config.seen.number, number);
+            config.spec.devices = gpus::devices(&config.spec.name, config.spec.devices.len() as u16);
             match config.gate.join(config.spec.name.clone()).await {
                 Ok(token) => config.token = token,
                 // The worker stays away, and the benchmark reports it as missing.
@@ -107,6 +110,8 @@ struct Machine<'a> {
     session: Option<Session>,
     format: Format,
     heard: Instant,
+    /// When the next measurements are due (boot-time clock, ms). `None` without GPUs.
+    measure_at: Option<u64>,
 }
 
 impl<'a> Machine<'a> {
@@ -120,6 +125,7 @@ impl<'a> Machine<'a> {
             session: None,
             format: Format::Positional,
             heard: Instant::now(),
+            measure_at: config.spec.devices.first().map(|_| boot_ms() + rand::random::<u64>() % VITALS_MS),
         }
     }
 
@@ -163,6 +169,7 @@ impl<'a> Machine<'a> {
                         let fenced = self.tasks.fence(&mut inputs);
                         self.config.tally.fenced.fetch_add(fenced, Relaxed);
                     }
+                    self.measure();
                     inputs.push(Input::Tick);
                 }
             }
@@ -177,8 +184,20 @@ impl<'a> Machine<'a> {
         let beat = self.agent.next_wake().map(at);
         let fence = self.tasks.fence_at().map(at);
         let session = if self.session.is_some() { Some(self.heard + UNHEARD) } else { retry_at };
-        let wakes = [beat, fence, session].into_iter().flatten();
+        let wakes = [beat, fence, session, self.measure_at.map(at)].into_iter().flatten();
         wakes.min().unwrap_or_else(|| Instant::now() + UNHEARD)
+    }
+
+    fn measure(&mut self) {
+        let now = boot_ms();
+        let Some(due) = self.measure_at.filter(|due| *due <= now) else { return };
+        self.measure_at = Some(now.max(due + VITALS_MS));
+        // Real workers do not measure their devices at the same time.
+        let round = due / VITALS_MS + self.config.seen.number as u64;
+        for message in gpus::measurements(round, self.format, &self.config.spec.devices, &self.tasks.tokens())
+        {
+            self.say(message);
+        }
     }
 
     fn dial(&mut self) -> Opening {
@@ -272,7 +291,7 @@ impl<'a> Machine<'a> {
                 }
                 // The journal does not survive the loss of a machine.
                 Action::Journal(_) | Action::Forget { .. } => {}
-                // The worker has no devices.
+                // Its devices never fail.
                 Action::DeviceEvents(_) | Action::Probe { .. } => {}
                 // Its tasks save nothing, and its machine is never reclaimed.
                 Action::Notice(_) | Action::Verdict { .. } | Action::Signal { .. } => {}

@@ -1,0 +1,71 @@
+//! The GPUs of a simulated worker, and the measurements that a real one sends during a training.
+
+use muster_format::Format;
+use muster_model::ids::Token;
+use muster_model::training::vitals::{Rhythm, VITALS_MS, Vitals};
+use muster_model::workers::telemetry::{DeviceProcess, DeviceSample, RemappedRows, Telemetry};
+use muster_model::workers::worker::{Device, Link, LinkClass};
+use muster_proto::convert::{pack, pack_tagged};
+use muster_proto::worker::worker_message::Kind as Up;
+use muster_proto::worker::{self as wire, VitalsMessage};
+
+/// A worker measures its devices in every fifth round of vitals.
+const TELEMETRY_ROUNDS: u64 = 5;
+const MEMORY: u64 = 80 << 30;
+const NVLINKS: u16 = 18;
+
+/// The GPUs of this worker, each linked to all others.
+#[must_use]
+pub fn devices(worker: &str, count: u16) -> Vec<Device> {
+    let link = |peer: u16| Link { peer, class: LinkClass::Nvlink, lanes: NVLINKS };
+    let device = |number: u16| Device {
+        // As long as a real one.
+        uuid: format!("GPU-{worker:0>32}-{number:03}"),
+        model: "H100-80GB".to_owned(),
+        memory: MEMORY,
+        compute_capability: 90,
+        links: (0..count).filter(|peer| *peer != number).map(link).collect(),
+        ..Device::default()
+    };
+    (0..count).map(device).collect()
+}
+
+/// The messages of one round. Each task makes a step in every round.
+#[must_use]
+pub fn measurements(round: u64, format: Format, devices: &[Device], running: &[Token]) -> Vec<Up> {
+    let mut messages = Vec::new();
+    if !running.is_empty() {
+        let steps = Some(Rhythm { count: round, age_ms: 0, longest_ms: VITALS_MS });
+        let of = |token: &Token| Vitals { token: *token, step: Some(round), steps, ..Vitals::default() };
+        let vitals: Vec<Vitals> = running.iter().map(of).collect();
+        messages.push(Up::Vitals(VitalsMessage { vitals: pack_tagged(&vitals) }));
+    }
+    if round.is_multiple_of(TELEMETRY_ROUNDS) {
+        let devices = devices.iter().map(|device| sample(device, !running.is_empty())).collect();
+        let telemetry = pack(format, &Telemetry { devices, ..Telemetry::default() });
+        messages.push(Up::Telemetry(wire::Telemetry { telemetry, ..wire::Telemetry::default() }));
+    }
+    messages
+}
+
+fn sample(device: &Device, is_busy: bool) -> DeviceSample {
+    let memory = Some(if is_busy { MEMORY } else { 0 });
+    DeviceSample {
+        uuid: device.uuid.clone(),
+        utilization_permille: Some(if is_busy { 950 } else { 0 }),
+        memory_used: memory,
+        temperature: Some(60),
+        power_mw: Some(450_000),
+        power_limit_mw: Some(700_000),
+        sm_clock_mhz: Some(1_980),
+        memory_clock_mhz: Some(2_619),
+        ecc_corrected: Some(0),
+        ecc_uncorrected: Some(0),
+        remapped: Some(RemappedRows::default()),
+        nvlink_errors: Some(0),
+        nvlinks: Some(NVLINKS.into()),
+        most_nvlinks: NVLINKS.into(),
+        processes: is_busy.then_some(DeviceProcess { pid: 1, memory }).into_iter().collect(),
+        ..DeviceSample::default()
+    }
+}
