@@ -65,18 +65,24 @@ pub struct Listed {
 /// # Errors
 /// As for [`fetch`].
 pub async fn brief_workers(client: &mut Client, trust: Trust) -> Result<Listed, Failure> {
-    let (mut all, mut after) = (Listed::default(), String::new());
+    let (mut parts, mut after) = (Vec::new(), String::new());
     loop {
-        let page =
+        let Page { json, next } =
             page(client, List::Workers, trust, PageRequest { limit: PAGE, after, brief: true }).await?;
-        let part: Listed = parse(&page.json)?;
+        // Meanwhile, the member writes the next page.
+        parts.push(tokio::task::spawn_blocking(move || parse::<Listed>(&json)));
+        if next.is_empty() {
+            break;
+        }
+        after = next;
+    }
+    let mut all = Listed::default();
+    for part in parts {
+        let part = part.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
         all.stale |= part.stale;
         all.workers.extend(part.workers);
-        if page.next.is_empty() {
-            return Ok(all);
-        }
-        after = page.next;
     }
+    Ok(all)
 }
 
 async fn page(client: &mut Client, list: List, trust: Trust, request: PageRequest) -> Result<Page, Failure> {

@@ -109,9 +109,9 @@ fn table(workers: &[WorkerDoc]) -> String {
         headings.insert(STORING_AT, ">STORING");
     }
     let mut table = Table::new(&headings);
-    let mut workers: Vec<&WorkerDoc> = workers.iter().collect();
-    workers.order_by(|a, b| names::key(&a.name).cmp(&names::key(&b.name)));
-    for worker in workers {
+    let mut workers: Vec<_> = workers.iter().map(|worker| (names::key(&worker.name), worker)).collect();
+    workers.order_by(|a, b| a.0.cmp(&b.0));
+    for (_, worker) in workers {
         let mut cells = vec![
             worker.id.to_string(),
             worker.name.clone(),
