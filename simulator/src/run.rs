@@ -18,6 +18,9 @@ impl World {
             self.end_services();
         }
         self.run_until(self.now + LIVENESS_MS, Self::is_finished);
+        if invariants::i11_liveness::advances(self) {
+            self.run_until(self.now + LIVENESS_MS, Self::is_finished);
+        }
         invariants::i11_liveness::check(self);
         // 4. Scale-in: unused machines of pools are removed.
         if self.cloud.is_there() {

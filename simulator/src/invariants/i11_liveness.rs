@@ -50,6 +50,16 @@ pub(crate) fn on_renewed(world: &mut World, session: u64, seq: u64) {
     }
 }
 
+/// Longer than the attempts of the workload, ms.
+const RECENT_MS: u64 = 120_000;
+
+/// Whether attempts still begin. Gangs that need all workers run one after the other, which can take
+/// more than one liveness phase.
+pub(crate) fn advances(world: &World) -> bool {
+    let state = &world.members[world.most_applied()].state;
+    state.live().any(|attempt| state.tick().since(attempt.placed.tick) < RECENT_MS)
+}
+
 /// Checks the end of the liveness phase.
 pub(crate) fn check(world: &mut World) {
     if !world.violations.is_empty() {
