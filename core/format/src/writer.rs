@@ -1,7 +1,8 @@
 //! Writes the tagged format. A struct is a map from tags to values. A variant is its tag, or an array of
 //! its tag and such a map.
 
-use minicbor::Encoder;
+use minicbor::{Encoder, encode::Write};
+use std::convert::Infallible;
 
 /// A value that can be written in the tagged format.
 pub trait Encode {
@@ -29,9 +30,22 @@ pub trait Encode {
 
 /// The bytes so far. A vector accepts every write, so the results of the encoder are ignored.
 pub struct Writer {
-    pub(crate) cbor: Encoder<Vec<u8>>,
+    pub(crate) cbor: Encoder<Buffer>,
     /// Whether something was written that the positional layout lacks.
     pub(crate) has_added: bool,
+}
+
+/// The encoder's own code for a vector is not inlined, so it would call `memcpy` for each single byte.
+pub(crate) struct Buffer(Vec<u8>);
+
+impl Write for Buffer {
+    type Error = Infallible;
+
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
 }
 
 /// The fields of a value that is being written.
@@ -55,13 +69,13 @@ impl Writer {
     }
 
     pub(crate) fn of(bytes: Vec<u8>, value: &dyn Encode) -> Self {
-        let mut to = Self { cbor: Encoder::new(bytes), has_added: false };
+        let mut to = Self { cbor: Encoder::new(Buffer(bytes)), has_added: false };
         value.put(&mut to);
         to
     }
 
     pub(crate) fn into_bytes(self) -> Vec<u8> {
-        self.cbor.into_writer()
+        self.cbor.into_writer().0
     }
 
     /// Begins a list.
@@ -101,7 +115,7 @@ impl Fields<'_> {
                 self.to.array(2);
                 variant.put(self.to);
             }
-            self.head = self.to.cbor.writer().len();
+            self.head = self.to.cbor.writer().0.len();
             self.to.map(0);
         }
         self.count += 1;
@@ -111,7 +125,7 @@ impl Fields<'_> {
 
     /// Writes the number of fields, which is only known now.
     pub fn end(&mut self) {
-        let bytes = self.to.cbor.writer_mut();
+        let bytes = &mut self.to.cbor.writer_mut().0;
         match (self.count, self.variant) {
             (0, Some(variant)) => variant.put(self.to),
             (0, None) => self.to.map(0),
