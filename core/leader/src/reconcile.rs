@@ -41,9 +41,7 @@ impl Leader {
             };
             if held.binary_search(token).is_ok() {
                 self.missing.on_found(*token, worker);
-                if let Some(waiting) = self.rounds.workers.get_mut(token) {
-                    waiting.remove(&worker);
-                }
+                self.rounds.on_held(*token, worker);
                 if let Some(live) = self.view.live.get(token).filter(|live| live.attempt.has_new_limit)
                     && self.format_of(session) == Format::Tagged
                 {
@@ -101,7 +99,12 @@ impl Leader {
         let instruction = match state_of(attempt, rank) {
             AttemptState::Starting if awaits_run || is_former(&self.view, token, worker) => return,
             AttemptState::Starting => match self.start_instruction(token, rank, acked, shared) {
-                Ok(order) => Instruction::Start(Box::new(order)),
+                Ok(order) => {
+                    if is_large(attempt) {
+                        self.rounds.unconfirmed.insert((token, worker), (session, self.clock));
+                    }
+                    Instruction::Start(Box::new(order))
+                }
                 Err(reason) => {
                     let kind = ReportKind::Ended {
                         outcome: CauseKind::Launch.because(reason).into(),

@@ -20,6 +20,7 @@ use muster_model::jobs::batch_change::Reach;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::{Saved, Verdict};
 use muster_model::jobs::flaw::Remnant;
+use muster_model::jobs::gang::SMALL_MAX;
 use muster_model::services::service::Health;
 use muster_model::workers::device_event::DeviceEvent;
 use muster_model::workers::lease::RENEW_MS;
@@ -289,6 +290,10 @@ impl Agent {
         self.evictions.launched(now, &order);
         if let Some(listening) = order.launch.listening.clone() {
             self.adopt_replica(token, listening.drain_ms, false);
+        }
+        if order.launch.gang.as_ref().is_some_and(|gang| gang.hosts.len() > SMALL_MAX) {
+            // The leader starts further ranks when heartbeats have confirmed the earlier ones.
+            self.next_heartbeat = now;
         }
         out.push(Action::Launch { order, deadline });
     }

@@ -8,7 +8,7 @@ use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::checkpoint::{Part, Saved, Sha256, Verdict};
 use muster_model::workers::device_event::{DeviceEvent, DeviceEventKind};
-use muster_model::workers::instruction::Terms;
+use muster_model::workers::instruction::{GangHost, GangOrder, Terms};
 use muster_model::workers::lease::{KILL_BEFORE_MS, RENEW_MS, WORKER_LEASE_MS};
 use muster_model::workers::notice::{Notice, NoticeKind, NoticeSource};
 
@@ -134,6 +134,16 @@ fn start_is_journaled_then_launched_with_lease_deadline() {
     );
     assert_eq!(rig.told(1002, start(5).build()), vec![], "a repeat starts nothing");
     assert_eq!(rig.told(1003, start(4).build()).len(), 2, "tokens may come out of order");
+}
+
+#[test]
+fn start_of_a_large_gang_is_confirmed_at_once() {
+    for (ranks, expected) in [(128, vec![]), (129, vec![beat(2, &[5])])] {
+        let (mut rig, mut order) = (Rig::new(), start(5));
+        order.0.launch.gang = Some(GangOrder { hosts: vec![GangHost::default(); ranks], port: 1 }.into());
+        rig.told(1001, order.build());
+        assert_eq!(rig.at(1001, Input::Tick), expected);
+    }
 }
 
 #[test]

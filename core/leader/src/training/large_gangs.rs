@@ -2,21 +2,26 @@
 //! stores all ranks again. Without rounds, that work would delay the renewals of all leases.
 
 use crate::attempts::state_of;
+use crate::io::SessionId;
 use crate::step::Leader;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, AttemptState};
+use muster_model::jobs::gang::SMALL_MAX;
 use muster_model::workers::instruction::GangOrder;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Maximum number of ranks of a gang that is served at once.
-pub(crate) const SMALL_MAX: usize = 128;
 /// Minimum time between two rounds, ms.
 pub(crate) const ROUND_MS: u64 = 100;
 /// Number of hosts in all start instructions of a round. With IPv4 addresses that is about 10 MB, so the
 /// rounds fit a link of 1 Gbit/s.
 const ROUND_HOSTS: usize = 600_000;
+/// Number of hosts in all unconfirmed start instructions. Renewals wait behind them, so the rounds slow down
+/// if a link or a member is slower than that.
+const WINDOW_HOSTS: usize = 2 * ROUND_HOSTS;
+/// After this time, an unconfirmed start instruction counts as lost, ms.
+pub(crate) const UNCONFIRMED_MS: u64 = 5_000;
 /// A part of a checkpoint has the size of this many hosts.
 const HOSTS_PER_PART: usize = 3;
 
@@ -42,7 +47,19 @@ pub(crate) struct Rounds {
     pub workers: BTreeMap<Token, BTreeSet<WorkerId>>,
     /// Gangs whose ranks may wait for a checkpoint that cannot be completed.
     pub saving: BTreeSet<Token>,
+    /// Start instructions that no heartbeat has confirmed yet, each with its session and its time.
+    pub unconfirmed: BTreeMap<(Token, WorkerId), (SessionId, u64)>,
     next: u64,
+}
+
+impl Rounds {
+    /// A heartbeat shows that the worker has its rank.
+    pub fn on_held(&mut self, token: Token, worker: WorkerId) {
+        self.unconfirmed.remove(&(token, worker));
+        if let Some(waiting) = self.workers.get_mut(&token) {
+            waiting.remove(&worker);
+        }
+    }
 }
 
 impl Leader {
@@ -58,14 +75,17 @@ impl Leader {
         for token in std::mem::take(&mut self.rounds.saving) {
             self.send_refusals(token, None);
         }
-        let mut sent = 0;
+        let mut room = ROUND_HOSTS.min(WINDOW_HOSTS.saturating_sub(self.unconfirmed_hosts(now)));
         for (token, mut workers) in std::mem::take(&mut self.rounds.workers) {
             let shared = Shared::default();
             workers.retain(|worker| {
                 let size = self.start_size(token, *worker).unwrap_or(0);
-                let waits = size > 0 && sent >= ROUND_HOSTS;
+                if size > 0 && self.rounds.unconfirmed.contains_key(&(token, *worker)) {
+                    return false;
+                }
+                let waits = size > 0 && room == 0;
                 if !waits {
-                    sent += size;
+                    room = room.saturating_sub(size);
                     self.send_instruction(token, *worker, &shared);
                 }
                 waits
@@ -74,6 +94,19 @@ impl Leader {
                 self.rounds.workers.insert(token, workers);
             }
         }
+    }
+
+    /// The size of the start instructions that may still be on their way. Forgets the others.
+    fn unconfirmed_hosts(&mut self, now: u64) -> usize {
+        let (mut all, mut hosts) = (std::mem::take(&mut self.rounds.unconfirmed), 0);
+        all.retain(|(token, worker), (session, at)| {
+            let may_arrive = now < *at + UNCONFIRMED_MS && self.sessions.of_worker(*worker) == Some(*session);
+            let size = self.start_size(*token, *worker).filter(|_| may_arrive);
+            hosts += size.unwrap_or(0);
+            size.is_some()
+        });
+        self.rounds.unconfirmed = all;
+        hosts
     }
 
     /// The size of the worker's start instruction, in hosts. `None` if its rank needs none.

@@ -1,17 +1,18 @@
 //! Tests of the rounds of large gangs.
 
 use crate::leader_test::Rig;
-use crate::training::large_gangs::{ROUND_MS, SMALL_MAX};
+use crate::training::large_gangs::{ROUND_MS, UNCONFIRMED_MS};
 use crate::{Input, SessionId};
 use muster_model::command::{Command, Report, ReportKind};
 use muster_model::ids::Token;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::checkpoint::{Part, Saved, Verdict};
+use muster_model::jobs::gang::SMALL_MAX;
 use muster_model::training::protection::Mark;
 use muster_model::workers::instruction::Instruction;
 use muster_model::workers::worker::Incarnation;
 use muster_state::test_state::{TestJob, at, worker_spec};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 const RANKS: u32 = 129;
 
@@ -32,21 +33,66 @@ fn saved(step: u64) -> ReportKind {
     ReportKind::Saved(Saved { step, part, single: false, took_ms: 1, mark: Mark::default() })
 }
 
-#[test]
-fn large_gang_starts_saves_and_stops_in_rounds() {
+/// A gang after its first round. Each session has the number of its worker.
+fn placed(ranks: u32) -> (Rig, Token) {
     let mut rig = Rig::new();
-    for worker in 2..=RANKS {
+    for worker in 2..=ranks {
         let spec = Box::new(worker_spec(&format!("w{worker}"), 8, 0));
         rig.apply(Command::Register { spec, incarnation: Incarnation("a".to_owned()), held: Vec::new() });
     }
-    let job = rig.test.submit(&TestJob::new().task(&[]).workers(RANKS, RANKS));
+    let job = rig.test.submit(&TestJob::new().task(&[]).workers(ranks, ranks));
     rig.leader.step(0, Input::Elected { term: 1, state: Box::new(rig.test.state.full_delta()) });
-    for worker in 1..=u64::from(RANKS) {
+    for worker in 1..=u64::from(ranks) {
         rig.open_of(worker, worker, "a");
-        rig.beat(worker, &[]);
     }
+    beat(&mut rig, 1..=u64::from(ranks), &[]);
     let token = rig.test.state.attempt_of(at(job, 0, 0)).expect("placed").token;
-    assert_eq!(rig.told.iter().filter(|(_, it)| matches!(it, Instruction::Start(_))).count(), SMALL_MAX + 1);
+    (rig, token)
+}
+
+fn beat(rig: &mut Rig, sessions: RangeInclusive<u64>, held: &[Token]) {
+    for session in sessions.map(SessionId) {
+        rig.leader.step(rig.now, Input::Heartbeat { session, seq: rig.now, held: held.to_vec() });
+    }
+    rig.settle();
+}
+
+/// The sessions that have got a start instruction since the last call, after three more rounds.
+fn started(rig: &mut Rig) -> Vec<u64> {
+    for _ in 0..3 {
+        rig.now += ROUND_MS;
+        rig.settle();
+    }
+    rig.told.drain(..).filter(|(_, it)| matches!(it, Instruction::Start(_))).map(|(to, _)| to).collect()
+}
+
+#[test]
+fn further_ranks_start_when_earlier_ones_are_confirmed() {
+    let (mut rig, token) = placed(1_200);
+    assert_eq!(started(&mut rig), Vec::from_iter(1..=1_000));
+    beat(&mut rig, 1..=50, &[token]);
+    assert_eq!(started(&mut rig), Vec::from_iter(1_001..=1_050));
+    rig.now += UNCONFIRMED_MS;
+    assert_eq!(started(&mut rig), Vec::from_iter(1_051..=1_200), "silent workers block nobody");
+}
+
+#[test]
+fn start_is_only_repeated_if_it_may_be_lost() {
+    let (mut rig, _) = placed(RANKS);
+    started(&mut rig);
+    rig.open_of(2, 500, "a");
+    rig.beat(1, &[]);
+    rig.beat(500, &[]);
+    assert_eq!(started(&mut rig), [500]);
+    rig.now += UNCONFIRMED_MS;
+    rig.beat(1, &[]);
+    assert_eq!(started(&mut rig), [1]);
+}
+
+#[test]
+fn large_gang_starts_saves_and_stops_in_rounds() {
+    let (mut rig, token) = placed(RANKS);
+    assert_eq!(started(&mut rig).len(), SMALL_MAX + 1);
     round(&mut rig, token, 0..RANKS, &ReportKind::Running);
 
     let told = round(&mut rig, token, 0..RANKS, &saved(1));

@@ -5,6 +5,8 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum number of workers of a gang.
 pub const RANKS_MAX: u32 = 4_096;
+/// Maximum number of ranks of a gang that the leader serves at once, and not in rounds.
+pub const SMALL_MAX: usize = 128;
 
 /// Number and topology of a gang's workers. `min` = `max` unless the gang is elastic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Stored)]
