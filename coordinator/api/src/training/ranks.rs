@@ -51,13 +51,19 @@ impl Shown {
             AttemptState::Storing => RankState::Storing,
         };
         let state_of = |rank: u32| attempt.ranks.get(rank as usize).copied().unwrap_or(single);
+        let mut ranks = rank_docs(state, &attempt.seats, state_of);
+        for (rank, seat) in ranks.iter_mut().zip(&attempt.seats) {
+            if state.is_unreachable_on(attempt, seat.worker) {
+                "unreachable".clone_into(&mut rank.state);
+            }
+        }
         Self {
             at: attempt.at,
             number: attempt.number,
             token: attempt.token,
             state: attempt_state(attempt.state),
             seats: attempt.seats.clone(),
-            ranks: rank_docs(state, &attempt.seats, state_of),
+            ranks,
             verdicts: Verdicts::clone(&attempt.verdicts),
             cause: None,
             failed_rank: None,

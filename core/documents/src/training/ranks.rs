@@ -24,7 +24,7 @@ pub struct RankProgressDoc {
     pub rank: u32,
     /// Name of the worker.
     pub worker: String,
-    /// `starting`, `running`, `suspended`, `storing`, `ended`, or `exit(0)` if the others lost their peer.
+    /// `starting`, `running`, `suspended`, `unreachable`, `storing`, `ended`, or `exit(0)` if it left early.
     pub state: String,
     /// The last `step` in its metrics file.
     pub step: Option<u64>,

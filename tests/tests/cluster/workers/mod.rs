@@ -123,6 +123,7 @@ fn returned_worker_loses_its_unreachable_tasks_if_an_operator_confirms_their_end
     cluster.kill_agent("w1");
     let mut second = start_second_w1(&cluster);
     wait_first(&cluster, "its loss of contact", "unreachable", true.into());
+    assert_eq!(cluster.cli.json(&["ranks", "1"]).unwrap()["ranks"][0]["state"], "unreachable");
 
     let explained = cluster.cli.run(&["explain", &name]).ok();
     assert!(explained.contains("`muster worker remove w1 --lost`"), "{explained}");
