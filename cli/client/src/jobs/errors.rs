@@ -118,9 +118,15 @@ pub(super) async fn of_attempt(
     }
     let mut lines = grouped(errors);
     if unread > 0 && !lines.is_empty() {
-        lines.push(format!("  … and {unread} more; `muster logs {job} --stderr --by-time` prints all ranks"));
+        lines.push(unread_line(job, task, attempt, unread));
     }
     lines
+}
+
+/// Its command names the attempt, because the task may have restarted.
+fn unread_line(job: u64, task: &TaskDoc, attempt: &AttemptDoc, unread: usize) -> String {
+    let id = format!("{}#{}", failed::name(job, task, attempt.index), attempt.number);
+    format!("  not read: {unread} of the failed ranks; `muster logs '{id}' --stderr --by-time` prints all")
 }
 
 async fn log(client: &mut Client, request: LogsRequest) -> Result<String, Failure> {
@@ -172,6 +178,13 @@ fn grouped(errors: Vec<(Option<u32>, String)>) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn hint_for_unread_errors_names_their_attempt() {
+        let task = TaskDoc { name: "train".into(), ..TaskDoc::default() };
+        let line = unread_line(2, &task, &AttemptDoc { number: 1, ..AttemptDoc::default() }, 91);
+        assert!(line.contains("`muster logs '2.train#1' --stderr --by-time`"), "{line}");
+    }
 
     #[test]
     fn errors_of_ranks_are_distinct_and_only_text() {
