@@ -1,4 +1,16 @@
-//! Order of the names of workers.
+//! Order and lists of the names of workers.
+
+/// Maximum number of names in a sentence.
+const NAMES_MAX: usize = 16;
+
+/// The first names, and the number of the others.
+#[must_use]
+pub fn in_sentence(names: &[String]) -> String {
+    match names.split_at_checked(NAMES_MAX) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}
 
 /// Sort key that puts `w2` before `w10`: the name without its final digits, then these digits as a
 /// number, then the length.
@@ -11,6 +23,13 @@ pub fn key(name: &str) -> (&str, u64, usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sentence_counts_the_further_workers_of_a_large_gang() {
+        let names: Vec<String> = (1..=1_500).map(|number| format!("w{number}")).collect();
+        assert!(in_sentence(&names[..16]).ends_with("w15, w16"));
+        assert!(in_sentence(&names).ends_with("w15, w16 and 1484 more"));
+    }
 
     #[test]
     fn worker_names_are_ordered_by_number() {

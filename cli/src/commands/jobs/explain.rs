@@ -7,10 +7,10 @@ use muster_client::global::Global;
 use muster_client::jobs::job_name::resolve;
 use muster_client::jobs::mutate::target;
 use muster_client::jobs::waiting::line;
-use muster_client::output::OutputArgs;
 use muster_client::output::plural::plural;
 use muster_client::output::visible::visible;
 use muster_client::output::zone::{localized, stamp};
+use muster_client::output::{OutputArgs, names};
 use muster_documents::{EndDoc, ExplainDoc, RunningDoc, TaskExplainDoc};
 use muster_proto::api::{ExplainAtRequest, GetRequest};
 use std::fmt::Write;
@@ -170,7 +170,7 @@ fn ranges(indices: &[u32]) -> String {
 /// Where an attempt runs, and since when.
 fn running_line(attempt: &RunningDoc) -> String {
     let RunningDoc { attempt, state, worker, workers, since } = attempt;
-    let (since, all) = (stamp(since), workers.join(", "));
+    let (since, all) = (stamp(since), names::in_sentence(workers));
     let worker = if workers.is_empty() { worker } else { &all };
     match state.as_str() {
         "running" => format!("{attempt} runs on {worker} since {since}"),

@@ -7,7 +7,7 @@ use muster_client::jobs::waiting::line;
 use muster_client::output::plural::plural;
 use muster_client::output::table::Table;
 use muster_client::output::zone::{localized, stamp};
-use muster_client::output::{OutputArgs, time};
+use muster_client::output::{OutputArgs, names, time};
 use muster_documents::{ExplainDoc, PastDoc};
 use muster_model::values::rfc3339::rfc3339;
 use muster_proto::api::ExplainAtRequest;
@@ -52,8 +52,11 @@ fn text(doc: &ExplainDoc) -> String {
     };
     let mut out = format!("at {}, {what} {}\n", stamp(&past.at), was(state));
     for attempt in &doc.running {
-        let place =
-            if attempt.workers.is_empty() { attempt.worker.clone() } else { attempt.workers.join(", ") };
+        let place = if attempt.workers.is_empty() {
+            attempt.worker.clone()
+        } else {
+            names::in_sentence(&attempt.workers)
+        };
         let _ = writeln!(
             out,
             "{} {} on {place} since {}",

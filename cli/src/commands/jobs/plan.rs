@@ -8,7 +8,7 @@ use muster_client::global::Global;
 use muster_client::job_input::{self, InputArgs};
 use muster_client::jobs::submit::parts;
 use muster_client::output::money::usd;
-use muster_client::output::{self, OutputArgs};
+use muster_client::output::{self, OutputArgs, names};
 use muster_client::{Client, user};
 use muster_documents::{PlanDoc, PlannedTaskDoc};
 use std::fmt::Write;
@@ -98,7 +98,7 @@ fn text(doc: &PlanDoc) -> String {
             );
             continue;
         }
-        let workers = workers.join(", ");
+        let workers = names::in_sentence(workers);
         if *starts_now {
             let task = &explanation.task;
             let _ = if *indices > 1 {
