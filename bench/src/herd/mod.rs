@@ -100,7 +100,7 @@ pub async fn run(args: HerdArgs, env: &Env<'_>, record: &mut Recorder) -> Result
     if args.small > 0 && samples > 0 {
         grow(&mut fleet, args.small as usize).await?;
         let lost = (args.small as usize - 1).min(BIG_SLOTS as usize);
-        ensure!(lost > 0, "--small {} leaves no workers to lose", args.small);
+        ensure!(lost > 0, "--small {} leaves no workers to lose\nhint: use 0, or at least 2", args.small);
         small = loss::measure(&fleet, &mut api, samples, lost).await?;
         percentiles(record, "loss_small", &small, "s");
     }
@@ -258,10 +258,13 @@ fn notes(args: &HerdArgs, busy: usize, lost: usize, record: &mut Recorder) {
          leader's first write",
         PACE.as_millis()
     ));
-    record.note(format!(
-        "loss: {lost} of {} machines fail at the same time, until the next attempt starts on another worker",
-        args.workers
-    ));
+    record.note(format!("the first worker has {BIG_SLOTS} times the resources of the others"));
+    if args.samples > 0 {
+        record.note(format!(
+            "loss: {lost} of {} machines fail at the same time, until the next attempt starts on another worker",
+            args.workers
+        ));
+    }
 }
 
 /// Raises the limit of open files. Each session is an open file here and in a member.
