@@ -363,7 +363,7 @@ mod tests {
 
     #[test]
     fn slurm_option_or_command_suggests_the_own_one() {
-        let cases: [(&str, &str); 24] = [
+        let cases: [(&str, &str); 25] = [
             ("submit --wrap true", "`muster run -- sh -c"),
             ("run --mem 4G -- true", "--memory 4GiB"),
             ("run --mem=4G -- true", "--memory 4GiB"),
