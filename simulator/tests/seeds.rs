@@ -61,7 +61,8 @@ fn headroom_and_consolidation_under_faults_hold_every_property() {
 /// that stayed, a row that was not written, a task of an earlier boot that kept its lease.
 #[test]
 fn seeds_of_past_failures_hold_every_property() {
-    hold_every_property(&[Options::spacious(552), Options::new(5_010_256), Options::new(6_012_586)]);
+    hold_every_property(&[Options::spacious(552)]);
+    hold_every_property(&[5_010_256, 6_012_586, 10_008_687].map(Options::new));
     hold_every_property(&[705_384, 706_045, 708_353, 9_006_895].map(Options::hostile));
 }
 

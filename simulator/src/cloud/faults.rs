@@ -25,6 +25,13 @@ const RANKS_MAX: u32 = 3;
 /// that each task needs its own machine.
 const CPU_MILLI: u64 = 12_000;
 
+/// The lowest budget with which one pool can have the largest gang, beside the `min` of the others.
+fn gang_budget(pools: &BTreeMap<String, PoolSpec>) -> u64 {
+    let cost = |spec: &PoolSpec, machines: u32| Some(spec.micro_usd_per_hour? * u64::from(machines));
+    let kept: u64 = pools.values().filter_map(|spec| cost(spec, spec.min)).sum();
+    kept + pools.values().filter_map(|spec| cost(spec, RANKS_MAX.saturating_sub(spec.min))).min().unwrap_or(0)
+}
+
 impl Cloud {
     /// An operator writes another configuration. With `last`, everything that waits can run.
     pub(super) fn write_fleet(&mut self, last: bool) {
@@ -70,7 +77,8 @@ impl Cloud {
         }
         let dearest = pools.values().filter_map(|spec| spec.micro_usd_per_hour).max();
         let machines = rng.range(u64::from(RANKS_MAX), 6);
-        let limit = dearest.filter(|_| rng.chance(200)).map(|price| price * machines);
+        let least = if last { gang_budget(&pools) } else { 0 };
+        let limit = dearest.filter(|_| rng.chance(200)).map(|price| (price * machines).max(least));
         let limits = Limits { micro_usd_per_hour: limit, ..Limits::default() };
         self.fleets.push(Fleet { pools, limits, savings: savings.unwrap_or_default(), ..Fleet::default() });
     }
