@@ -30,6 +30,7 @@ use anyhow::{Context, Result, ensure};
 use fleet::{BIG_SLOTS, Fleet, until};
 use load::Load;
 use muster_model::jobs::gang::RANKS_MAX;
+use muster_proto::channel::STREAMS_MAX;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -87,6 +88,14 @@ pub async fn run(args: HerdArgs, env: &Env<'_>, record: &mut Recorder) -> Result
     ensure!(args.gang <= args.workers, "--gang {} exceeds {count} workers\nhint: raise --workers", args.gang);
     if args.connections == 0 {
         raise_files(u64::from(args.workers) + FILES)?;
+    } else {
+        let alive = MEMBERS as u32 - args.failovers.min(1);
+        let needed = args.workers.div_ceil(alive * STREAMS_MAX);
+        ensure!(
+            args.connections >= needed,
+            "--connections {} cannot carry {count} sessions to {alive} members\nhint: use at least {needed}",
+            args.connections
+        );
     }
     // 1. Start three members.
     let certify = |dir: &std::path::Path| args.tls.then(|| crate::tls::certify(dir)).transpose();
