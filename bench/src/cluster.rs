@@ -193,6 +193,10 @@ impl Cluster {
             (status.leader.is_some() && voters == members).then_some(())
         })
         .await?;
+        // Commands need it, and the first member already answers calls before it has written it.
+        let contexts = cluster.path("config/contexts.toml");
+        until("the context of the cluster", &mut cluster.daemons, async || contexts.exists().then_some(()))
+            .await?;
         Ok(cluster)
     }
 
