@@ -73,7 +73,7 @@ fn further_ranks_start_when_earlier_ones_are_confirmed() {
     beat(&mut rig, 1..=50, &[token]);
     assert_eq!(started(&mut rig), Vec::from_iter(1_001..=1_050));
     rig.now += UNCONFIRMED_MS;
-    assert_eq!(started(&mut rig), Vec::from_iter(1_051..=1_200), "silent workers block nobody");
+    assert_eq!(started(&mut rig), Vec::from_iter(1_051..=1_200), "silent workers block no rank");
 }
 
 #[test]
