@@ -115,6 +115,21 @@ fn service_task_waits_for_its_rollout_and_succeeds_with_it() {
 }
 
 #[test]
+fn stop_of_a_lost_replica_is_stale_once_its_worker_is_back() {
+    let mut test = Test::new();
+    test.promote();
+    let replica = JobId(test.replica().0);
+    let worker = test.0.state.workers().next().expect("a worker").clone();
+    let (spec, incarnation) = (Box::new(worker.spec), worker.incarnation);
+    test.0.apply(Command::LoseWorker { worker: worker.id, incarnation: incarnation.clone() });
+    let (based_on, steps) = (test.service().generation, vec![Step::Stop { replica, failure: None }]);
+    test.0.apply(Command::Register { spec, incarnation, held: Vec::new() });
+    let reply = test.change(ServiceChange::Steps { based_on, steps });
+    assert_eq!(reply, Reply::Rejected(Rejection::Service(ServiceFault::Stale)));
+    assert_eq!(test.0.state.endpoints(&id()).len(), 1);
+}
+
+#[test]
 fn service_task_fails_with_the_reason_of_the_rollback() {
     let mut test = Test::new();
     let first = test.submit(PLAIN);

@@ -2,7 +2,7 @@
 
 use crate::apply::{Answer, Apply};
 use muster_model::command::Target;
-use muster_model::ids::{JobId, TaskNo};
+use muster_model::ids::{JobId, TaskNo, WorkerId};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::job::IndexState;
 use muster_model::reply::{Rejection, Reply};
@@ -132,6 +132,19 @@ impl Apply<'_> {
         let service = self.state.services.heads.get_mut(id)?;
         service.generation = self.index;
         Some(service)
+    }
+
+    /// The replicas of a worker that has registered may serve again. Steps that count them as lost are stale.
+    pub(crate) fn touch_services_on(&mut self, worker: WorkerId) {
+        if !self.state.rules().is_tagged() {
+            return;
+        }
+        for token in self.state.tokens_of(worker) {
+            let job = self.state.attempt(token).and_then(|attempt| self.state.job(attempt.at.job));
+            if let Some(id) = job.and_then(|job| job.spec.replica.as_ref()).map(|of| of.service.clone()) {
+                self.touch(&id);
+            }
+        }
     }
 
     pub(crate) fn revision_mut(&mut self, id: &ServiceId, number: u32) -> Option<&mut Revision> {

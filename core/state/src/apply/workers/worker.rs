@@ -92,6 +92,7 @@ impl Apply<'_> {
             self.note_lost_ports(old.as_ref(), spec);
             self.test_new_worker(id, old.as_ref());
             self.note_offer(spec, old.is_none());
+            self.touch_services_on(id);
             self.events.push(Event::WorkerChanged { worker: id });
             // The same boot of the same machine listed the device before, and the driver does not
             // report why it is missing.
