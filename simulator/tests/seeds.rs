@@ -63,7 +63,7 @@ fn headroom_and_consolidation_under_faults_hold_every_property() {
 fn seeds_of_past_failures_hold_every_property() {
     hold_every_property(&[Options::spacious(552)]);
     hold_every_property(&[5_010_256, 6_012_586, 10_008_687, 10_010_789].map(Options::new));
-    hold_every_property(&[705_384, 706_045, 708_353, 9_006_895].map(Options::hostile));
+    hold_every_property(&[705_384, 706_045, 708_353, 9_006_895, 11_019_434].map(Options::hostile));
 }
 
 /// Runs other seeds every day, so that the gate continues to search. `scripts/test-rust.sh` prints the

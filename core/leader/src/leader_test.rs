@@ -25,6 +25,8 @@ pub(crate) struct Rig {
     pub signals: Option<Signals>,
     /// Orders to providers: pool, generation and order.
     pub orders: Vec<(String, u64, Order)>,
+    /// If set, leadership checks are collected here and get no answer.
+    pub open_checks: Option<Vec<u64>>,
 }
 
 impl Rig {
@@ -41,6 +43,7 @@ impl Rig {
             proposed: Vec::new(),
             signals: None,
             orders: Vec::new(),
+            open_checks: None,
         }
     }
 
@@ -94,7 +97,10 @@ impl Rig {
                     self.told.extend(instructions.into_iter().map(|i| (session.0, i)));
                 }
                 Output::Close { session } => self.closed.push(session.0),
-                Output::Confirm { batch } => self.step(Input::Confirmed { batch, ok: true }),
+                Output::Confirm { batch } => match &mut self.open_checks {
+                    Some(open) => open.push(batch),
+                    None => self.step(Input::Confirmed { batch, ok: true }),
+                },
                 Output::Signals(signals) => self.signals = Some(*signals),
                 Output::Drive { pool, generation, order } => self.orders.push((pool, generation, order)),
             }

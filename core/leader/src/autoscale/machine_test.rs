@@ -210,3 +210,20 @@ fn late_target_of_a_removed_pool_stays_known_to_the_leader() {
     cloud.rig.apply(Command::SetPoolLeases { leases: [(POOL.into(), PoolLease::default())].into() });
     assert_eq!(cloud.rig.leader.view.scales.get(POOL), Some(&cloud.rig.test.state.scales()[POOL]));
 }
+
+#[test]
+fn group_grows_only_after_a_check_of_the_leadership_even_a_slow_one() {
+    let mut cloud = Cloud::new(2, 8);
+    cloud.rig.open_checks = Some(Vec::new());
+    (0..8).for_each(|_| cloud.second());
+    assert_eq!(cloud.record, []);
+
+    // From now on, each check takes a second.
+    for _ in 0..3 {
+        for batch in cloud.rig.open_checks.replace(Vec::new()).expect("they are collected") {
+            cloud.rig.step(Input::Confirmed { batch, ok: true });
+        }
+        cloud.second();
+    }
+    assert_eq!(cloud.record, [Order::SetDesired(2)]);
+}

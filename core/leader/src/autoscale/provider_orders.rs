@@ -30,6 +30,9 @@ const FORGET_AFTER_MS: u64 = 600_000;
 /// Maximum age of the last confirmed leadership check, ms, when an instance is terminated because no worker
 /// is on it. A newer leader may know a worker there. Two ticks of the leader's thread.
 const SURE_FOR_MS: u64 = 250;
+/// The same when a group grows, ms. The capacity is absolute, so the order shrinks a group that has grown
+/// further since the report. The time is longer, because a cluster with slow checks must still grow.
+const SURE_TO_GROW_MS: u64 = 2_000;
 
 impl Scaling {
     /// Gives the provider of one pool its orders.
@@ -146,6 +149,7 @@ impl Scaling {
             orders.retain(|order| !matches!(order, Order::Terminate(_)));
         }
         let seen_at = now.saturating_sub(tick.since(group.at));
+        let grows = desired.is_some_and(|desired| desired > group.desired);
         for order in orders {
             let again = if matches!(order, Order::Hold(_)) { HOLD_EVERY_MS } else { ORDER_AGAIN_MS };
             let key = (pool.to_owned(), order.clone());
@@ -159,8 +163,12 @@ impl Scaling {
             if matches!(order, Order::SetDesired(_)) && self.has_ended_since(pool, seen_at) {
                 continue;
             }
-            let is_sure = self.sure.is_some_and(|at| now.saturating_sub(at) <= SURE_FOR_MS);
-            if !is_sure && self.ends_the_empty(&order, group) {
+            let is_sure = |ms: u64| self.sure.is_some_and(|at| now.saturating_sub(at) <= ms);
+            // Terminations stay behind the capacity.
+            let resizes = matches!(order, Order::SetDesired(_) | Order::Terminate(_));
+            if (grows && resizes && !is_sure(SURE_TO_GROW_MS))
+                || (!is_sure(SURE_FOR_MS) && self.ends_the_empty(&order, group))
+            {
                 (self.asks, self.waits_for_sure) = (true, true);
                 continue;
             }
