@@ -8,6 +8,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/env.sh
 
+named=$#
 [ "$#" -gt 0 ] || set -- joblib pytest make cargo torchrun torchrun_containers lightning trainer gangs \
     ray jupyter tensorboard
 small=() large=() # the large environment is installed only if a program needs it
@@ -38,5 +39,9 @@ fi
 if [ "${#large[@]}" -gt 0 ]; then
     paths=$(scripts/python-env.sh torch)
     run "$paths" "${large[@]}"
+fi
+if [ "$named" -eq 0 ]; then # the examples with torch; each needs all cores of a small machine
+    MUSTER_TORCH=$paths cargo test --workspace --test cluster -- --test-threads 1 \
+        spot::torch_gang spot::hf_trainer || failed=1
 fi
 exit "$failed"

@@ -8,9 +8,6 @@ cd "$(dirname "$0")/.."
 export MUSTER_SCALE="${MUSTER_SCALE:-gate}"
 PATH="$(scripts/python-env.sh):$PATH"
 export PATH
-# Two tests need torch, which is too large (6 GB) to install automatically. They run if
-# scripts/python-env.sh torch has installed it.
-[ ! -e "$MUSTER_CACHE/venv-torch/.stamp" ] || export MUSTER_TORCH="$MUSTER_CACHE/venv-torch/bin"
 use_program
 MUSTER_MOTO="$(scripts/python-env.sh moto)/moto_server"
 export MUSTER_MOTO MUSTER_TEST_UV="${MUSTER_MOTO%/*}"

@@ -290,11 +290,11 @@ fn drain_deadline_is_visible_before_the_first_signal() {
     assert_eq!(ends[0], ("evicted".to_owned(), "evicted(drain)".to_owned()));
 }
 
-/// The `PATH` with a Python that has torch and transformers. `None` if they are not installed: they
-/// need 3 GB, too much for every run.
+/// The `PATH` with a Python that has torch and transformers. `None` in the gate: they need
+/// gigabytes, and their trainings take minutes beside other tests.
 fn torch() -> Option<String> {
     let bin = std::env::var("MUSTER_TORCH").unwrap_or_default();
-    let hint = "`scripts/python-env.sh torch` installs them (3 GB), and `make test` finds them then";
+    let hint = "`make test-real` installs it and runs this test";
     if bin.is_empty() {
         muster_tests::skip(format_args!("no torch: {hint}"));
         return None;
