@@ -90,6 +90,7 @@ const BACKEND: &str = r"
 import os, shutil, time
 def build_wheel(to, *_, **__):
     if os.path.exists('TOP/pause'):
+        open('TOP/paused', 'w').close()
         while os.path.exists('TOP/pause'): time.sleep(0.05)
         open('TOP/built', 'w').close()
     return os.path.basename(shutil.copy('tiny-1-py3-none-any.whl', to))
@@ -123,12 +124,14 @@ fn packages_that_a_task_changed_are_rebuilt_while_the_other_rank_waits() {
     let _ = cluster.cli.run(&["wait", "1"]).ok();
     write("../pause", "");
     start(&format!("test -e {top}/built; python -m tiny"));
-    until("the build", Duration::from_secs(60), || {
-        let shown = cluster.cli.run(&["ps", "--output", "json"]).stdout;
-        if shown.contains("is building") { Ok(()) } else { Err(shown) }
-    });
-    let explained = cluster.cli.run(&["explain", "2", "--output", "json"]).stdout;
-    assert!(explained.contains("muster logs 2 --build"), "{explained}");
+    // A slow build is shown before it reaches the backend.
+    until("the pause of the build", Duration::from_secs(60), || dir.join("../paused").metadata());
+    for (verb, expected) in [(&["ps"][..], "is building"), (&["explain", "2"], "muster logs 2 --build")] {
+        until(expected, Duration::from_secs(60), || {
+            let shown = cluster.cli.run(&[verb, &["--output", "json"]].concat()).stdout;
+            if shown.contains(expected) { Ok(()) } else { Err(shown) }
+        });
+    }
     std::fs::remove_file(dir.join("../pause")).unwrap();
     let _ = cluster.cli.run(&["wait", "2"]).ok();
 }
