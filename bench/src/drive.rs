@@ -3,8 +3,9 @@
 
 use crate::report::percentile;
 use anyhow::{Result, bail};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 /// Results of all callers.
 #[derive(Debug, Clone, Copy)]
@@ -65,16 +66,16 @@ where
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn closed_loop_ends_at_a_failed_call() {
         let ok = drive(3, Duration::ZERO, Duration::from_millis(20), |_| {
             || async {
-                tokio::task::yield_now().await;
+                tokio::time::sleep(Duration::from_millis(5)).await;
                 Ok(())
             }
         });
-        assert!(ok.await.is_ok_and(|load| load.per_second > 0.0));
+        assert_eq!(ok.await.unwrap().per_second.round() as u64, 600);
         let bad = drive(3, Duration::ZERO, Duration::from_millis(20), |_| || async { bail!("no") });
-        assert!(bad.await.is_err());
+        assert_eq!(bad.await.unwrap_err().to_string(), "no");
     }
 }

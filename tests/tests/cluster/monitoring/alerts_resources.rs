@@ -120,18 +120,18 @@ fn metric(cluster: &Cluster, name: &str) -> u64 {
 
 /// Submits jobs of 3 MB until the member uses this much memory. They stay, because there is no worker.
 fn grow_memory(cluster: &Cluster, bytes: u64) {
-    until("a member with large jobs", SOON, || {
-        let resident = metric(cluster, "process_resident_memory_bytes");
-        if resident > bytes {
-            return Ok(());
+    for _ in 0..100 {
+        if metric(cluster, "process_resident_memory_bytes") > bytes {
+            return;
         }
         // Random text, which compression cannot remove.
         let words: Vec<String> = (0..150_000).map(|_| rand::random::<u64>().to_string()).collect();
         let script = format!("true\n# {}", words.join(" "));
         let job = json!({"name": "large", "tasks": {"a": {"run": script}}});
         let answer = submission(cluster, "/v1/jobs", &job).send();
-        Err((resident, answer.status, answer.text()))
-    });
+        assert_eq!(answer.status, 201, "{}", answer.text());
+    }
+    panic!("the member uses less than {bytes} bytes with 100 large jobs");
 }
 
 /// Opens a connection that the member has accepted and keeps open.
