@@ -25,4 +25,4 @@ pub use muster_skip::skip;
 pub use ports::free_port;
 pub use process::{Cli, Ran, in_checkout};
 pub use scripted_task::ScriptedTask;
-pub use wait::until;
+pub use wait::{freeze, until};

@@ -1,5 +1,8 @@
 //! Waiting for a state.
 
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::Pid;
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
@@ -22,4 +25,13 @@ pub fn until<T, E: Debug>(what: &str, limit: Duration, mut probe: impl FnMut() -
             Err(_) => std::thread::sleep((start.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX)),
         }
     }
+}
+
+/// Stops a child process and waits for that. Its threads work on until one of them has taken the signal.
+///
+/// # Panics
+/// The process has ended, or is no child.
+pub fn freeze(child: Pid) {
+    kill(child, Signal::SIGSTOP).expect("stop a process");
+    assert_eq!(waitpid(child, Some(WaitPidFlag::WUNTRACED)), Ok(WaitStatus::Stopped(child, Signal::SIGSTOP)));
 }

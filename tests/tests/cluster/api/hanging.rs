@@ -17,7 +17,7 @@ struct Hung(Pid);
 
 impl Hung {
     fn stop(process: Pid) -> Self {
-        kill(process, Signal::SIGSTOP).expect("stop a member");
+        muster_tests::freeze(process);
         Self(process)
     }
 }

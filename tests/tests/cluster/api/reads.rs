@@ -37,7 +37,7 @@ fn stale_read_from_a_stopped_leader_is_impossible() {
         });
         let reader = api(at);
         runtime.block_on(get(reader.clone(), 1)).expect("the connection is open");
-        kill(pid, Signal::SIGSTOP).unwrap();
+        muster_tests::freeze(pid);
         let other = api((at + 1) % 3);
         let job = until("another leader", Duration::from_secs(60), || {
             let answer = runtime.block_on(submit(other.clone()));

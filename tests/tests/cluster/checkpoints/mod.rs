@@ -197,7 +197,7 @@ fn checkpoint_commit_of_a_fenced_attempt_is_refused() {
     // The agent hangs. The committing process is not among those that the shim kills, and it uses
     // the name of the old attempt.
     let agent = cluster.agent(&env["MUSTER_WORKER"]);
-    kill(agent, Signal::SIGSTOP).unwrap();
+    muster_tests::freeze(agent);
     let path = format!("{}/step-1000", env["MUSTER_CHECKPOINT_DIR"]);
     let mut zombie = cluster
         .cli

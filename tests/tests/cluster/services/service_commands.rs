@@ -126,7 +126,7 @@ fn gateway_leaves_a_member_that_hangs_and_starts_without_members() {
     let dir = cluster.dir.path().join("gateway").display().to_string();
     let options = ["--members", members.as_str(), "--data-dir", dir.as_str()];
     let mut gateway = Gateway::start(&cluster, &options);
-    kill(cluster.member_process(follower), Signal::SIGSTOP).expect("stop a member");
+    muster_tests::freeze(cluster.member_process(follower));
     deploy(&cluster, "m", "two", "", "");
     gateway.wait_answer("/m/", "two");
     kill(cluster.member_process(follower), Signal::SIGCONT).expect("continue the member");

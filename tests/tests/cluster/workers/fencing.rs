@@ -53,7 +53,7 @@ fn start_elsewhere_after_a_hanging_agent(lease: &str, round: u64) {
             .ok_or_else(|| format!("{held:?}{}", cluster.logs()))
     });
     let agent = cluster.agent("w1");
-    kill(agent, Signal::SIGSTOP).unwrap();
+    muster_tests::freeze(agent);
     cluster.add_worker("w2", &["--cpus", "10"]);
     // A look at a file needs less CPU than `muster show`.
     until("a second attempt", Duration::from_secs(120), || {

@@ -45,7 +45,7 @@ fn silent_worker_gets_no_new_tasks() {
     let cluster = Cluster::start(1, 2, &WORKER);
     // Of equal workers, the first one gets the task.
     let (agent, file) = (cluster.agent("w1"), cluster.file("j.yaml", "name: j\ntasks: {t: {run: 'true'}}\n"));
-    kill(agent, Signal::SIGSTOP).unwrap();
+    muster_tests::freeze(agent);
     until("three missed heartbeats", SOON, || {
         let worker = cluster.cli.json(&["worker", "show", "w1"])?;
         let is_silent = worker["heartbeat_seconds"].as_f64().is_some_and(|seconds| seconds > 6.5);

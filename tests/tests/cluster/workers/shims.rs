@@ -117,7 +117,7 @@ fn killed_without_an_agent(is_crash: bool) -> Value {
         std::fs::read_to_string(&file).map_err(|error| format!("{error}{}", cluster.logs()))
     });
     // The agent ends before it can report the end of the task.
-    kill(cluster.agent("w1"), Signal::SIGSTOP).unwrap();
+    muster_tests::freeze(cluster.agent("w1"));
     kill(Pid::from_raw(pid.trim().parse().unwrap()), Signal::SIGKILL).unwrap();
     cluster.kill_agent("w1");
     if is_crash {
