@@ -49,6 +49,8 @@ pub struct RunOptions {
     pub attempts: Option<String>,
     /// `--checkpoint PATTERN`: the files to commit as checkpoints, as in `checkpoint.watch`.
     pub checkpoint: Option<String>,
+    /// `--checkpoint-dir DIR`: the folder in which the program saves, as in `checkpoint.dir`.
+    pub checkpoint_dir: Option<String>,
     /// `--container IMAGE`.
     pub container: Option<String>,
     /// `--packages FILE`. It implies `--workdir .`.
@@ -83,7 +85,7 @@ pub struct RunOptions {
 }
 
 /// The names of all options.
-pub(crate) const NAMES: [&str; 28] = [
+pub(crate) const NAMES: &[&str] = &[
     "name",
     "queue",
     "priority",
@@ -97,6 +99,7 @@ pub(crate) const NAMES: [&str; 28] = [
     "lease",
     "attempts",
     "checkpoint",
+    "checkpoint-dir",
     "container",
     "workdir",
     "spot",
@@ -140,6 +143,7 @@ impl RunOptions {
             "stall" => &mut self.stall,
             "attempts" => &mut self.attempts,
             "checkpoint" => &mut self.checkpoint,
+            "checkpoint-dir" => &mut self.checkpoint_dir,
             "container" => &mut self.container,
             "packages" => &mut self.packages,
             "workdir" => &mut self.workdir,
@@ -172,7 +176,7 @@ impl RunOptions {
             _ => {
                 let error =
                     SpecError::new(SpecCode::InvalidDirective, format!("unknown option \"--{name}\""));
-                return Err(error.hint(match nearest_field(name, &NAMES) {
+                return Err(error.hint(match nearest_field(name, NAMES) {
                     Some(near) => format!("did you mean \"--{near}\"?"),
                     None => format!("known options: --{}", NAMES.join(" --")),
                 }));
@@ -211,6 +215,11 @@ impl RunOptions {
             RunFile::Exec(words) => RunFile::Exec(words.iter().map(|word| plain(word)).collect()),
         };
         let attempts = read.option("attempts", self.attempts.as_deref(), number);
+        let checkpoint = CheckpointFile {
+            dir: self.checkpoint_dir.clone(),
+            watch: self.checkpoint.clone(),
+            ..CheckpointFile::default()
+        };
         let task = TaskFile {
             run: Some(run),
             inputs: read
@@ -233,10 +242,7 @@ impl RunOptions {
                 .map(|after| Box::new(StallFile { after: Some(after), ..StallFile::default() })),
             spot: read.option("spot", self.spot.as_deref(), spot),
             workers: read.option("workers", self.workers.as_deref(), number),
-            checkpoint: self
-                .checkpoint
-                .clone()
-                .map(|watch| Box::new(CheckpointFile { watch: Some(watch), ..CheckpointFile::default() })),
+            checkpoint: (checkpoint != CheckpointFile::default()).then(|| Box::new(checkpoint)),
             container: self
                 .container
                 .as_deref()

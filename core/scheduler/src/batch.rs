@@ -36,11 +36,27 @@ fn may_grow(state: &State) -> bool {
     state.workers().next().is_none() || state.fleet().pools.values().any(|pool| pool.max > 0)
 }
 
-/// Checks that a worker shares the directory of a job.
+/// Checks that a worker shares each `checkpoint.dir` with an absolute path.
+fn check_checkpoint_dirs(state: &State, spec: &JobSpec) -> Result<(), Shortfall> {
+    let dirs = spec.commons.iter().filter_map(|common| common.checkpoint.as_deref()?.dir.as_deref());
+    let is_unshared = |dir: &&str| allowed(state, vec![format!("{SHARES}{dir}")]).next().is_none();
+    match dirs.filter(|dir| dir.starts_with('/') && !may_grow(state)).find(is_unshared) {
+        None => Ok(()),
+        Some(dir) => Err(Shortfall {
+            message: format!("`checkpoint.dir` is {dir}, but no worker shares this directory"),
+            hint: "name a relative folder, such as `out`, which Muster stores and restores; or use a shared \
+                   file system, and list it in `worker.shared`"
+                .to_owned(),
+        }),
+    }
+}
+
+/// Checks that a worker shares the directory of a job, and those of its checkpoints.
 ///
 /// # Errors
 /// None does, and no pool can add one. Never without workers, because some may join later.
 pub fn check_directory(state: &State, spec: &JobSpec) -> Result<(), Shortfall> {
+    check_checkpoint_dirs(state, spec)?;
     let Some(directory) = spec.directory.clone() else { return Ok(()) };
     if may_grow(state) || allowed(state, vec![format!("{SHARES}{directory}")]).next().is_some() {
         return Ok(());

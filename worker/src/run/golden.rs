@@ -25,6 +25,7 @@ fn kept() -> Kept {
             is_single: false,
             is_unmerged: false,
             is_local: false,
+            dir: None,
         },
         signal: 10,
         resumed: Some(309),

@@ -31,6 +31,7 @@ pub fn option_of(field: &str) -> String {
         "secrets" => "secret",
         "timeout" => "time",
         "retry" => "attempts",
+        "checkpoint" if path == "checkpoint.dir" => "checkpoint-dir",
         same @ ("name" | "queue" | "priority" | "cpus" | "memory" | "disk" | "gpus" | "array" | "workers"
         | "lease" | "env" | "checkpoint" | "container" | "packages" | "workdir" | "ignore") => same,
         _ => return field.to_owned(),
@@ -51,6 +52,7 @@ mod tests {
             ("tasks.main.constraints[0]", "--constraint"),
             ("tasks.main.retry.attempts", "--attempts"),
             ("tasks.main.checkpoint.watch", "--checkpoint"),
+            ("tasks.main.checkpoint.dir", "--checkpoint-dir"),
             ("tasks.main.timeout", "--time"),
             ("tasks.main.resources.gpus", "--gpus"),
             ("tasks.main.run", "the command"),

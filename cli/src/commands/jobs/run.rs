@@ -149,6 +149,9 @@ struct Settings {
     /// Maximum number of attempts; only failures of the command itself count.
     #[arg(long, value_name = "N")]
     attempts: Option<String>,
+    /// Folder in which the program saves, e.g. out; after an interruption it finds its last save there.
+    #[arg(long, value_name = "DIR")]
+    checkpoint_dir: Option<String>,
     /// Files in $MUSTER_CHECKPOINT_DIR to commit as checkpoints, e.g. "*.pt" [default: none].
     #[arg(long, value_name = "PATTERN")]
     checkpoint: Option<String>,
@@ -312,6 +315,7 @@ impl Args {
             strict: self.settings.strict,
             attempts: self.settings.attempts,
             checkpoint: self.settings.checkpoint,
+            checkpoint_dir: self.settings.checkpoint_dir,
             packages: self.packages,
             container: self.settings.container,
             ..muster_job_file::RunOptions::default()

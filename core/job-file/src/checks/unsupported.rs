@@ -66,6 +66,7 @@ fn task_fields(name: &str, t: &TaskFile, defaults: Option<&DefaultsFile>, found:
     let checkpoint = merge_checkpoint(t.checkpoint.as_deref(), defaults.and_then(|d| d.checkpoint.as_ref()));
     let signal = checkpoint.signal.as_deref().and_then(signal_number);
     let settle = checkpoint.settle.map_or(CheckpointSpec::default().settle_ms, |settle| settle.get());
+    let is_watched = checkpoint.watch.is_some() || checkpoint.dir.is_some();
     if checkpoint.every.is_some() && signal.is_none_or(|signal| signal == SIGTERM) {
         let other = if signal.is_some() { " other than SIGTERM" } else { "" };
         let message = format!(
@@ -73,7 +74,7 @@ fn task_fields(name: &str, t: &TaskFile, defaults: Option<&DefaultsFile>, found:
              such as SIGUSR1"
         );
         found.warn(&format!("tasks.{name}"), "checkpoint.every", &message);
-    } else if checkpoint.watch.is_some() && checkpoint.every.is_some_and(|every| every.get() <= settle) {
+    } else if is_watched && checkpoint.every.is_some_and(|every| every.get() <= settle) {
         found.warn(
             &format!("tasks.{name}"),
             "checkpoint.every",
@@ -82,11 +83,12 @@ fn task_fields(name: &str, t: &TaskFile, defaults: Option<&DefaultsFile>, found:
     }
     if rare.gang
         && checkpoint.single != Some(true)
+        && checkpoint.dir.is_none()
         && checkpoint.watch.as_deref().is_some_and(|watch| !watch.is_empty() && is_fixed(watch))
     {
         found.warn(&format!("tasks.{name}"), "checkpoint.watch", NO_STEP);
     }
-    if checkpoint.settle.is_some() && checkpoint.watch.is_none() {
+    if checkpoint.settle.is_some() && !is_watched {
         found.warn(&format!("tasks.{name}"), "checkpoint.settle", "`settle` has no effect without `watch`");
     }
 }

@@ -326,6 +326,7 @@ fn checkpoint(file: &CheckpointFile, faults: &mut Faults) -> Option<Box<Checkpoi
         && file.local != Some(true)
         && file.every.is_none()
         && file.watch.is_none()
+        && file.dir.is_none()
         && file.settle.is_none()
         && file.keep.is_none()
     {
@@ -362,6 +363,7 @@ fn checkpoint(file: &CheckpointFile, faults: &mut Faults) -> Option<Box<Checkpoi
         is_single,
         is_unmerged,
         is_local: file.local == Some(true),
+        dir: file.dir.as_deref().and_then(|dir| super::checkpoint_dir::resolve(dir, faults)),
     }))
 }
 

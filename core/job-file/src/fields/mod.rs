@@ -8,6 +8,7 @@ pub mod batch;
 pub(crate) mod budget;
 pub(crate) mod cache;
 pub(crate) mod catalog;
+mod checkpoint_dir;
 pub(crate) mod common;
 pub(crate) mod container;
 pub(crate) mod contract;

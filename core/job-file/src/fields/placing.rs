@@ -85,8 +85,11 @@ pub(crate) fn resolve(file: &JobFile, spec: &mut JobSpec) -> Result<(), SpecErro
         spec.compat_slurm = true;
         spec.batch.clone_from(&file.slurm);
     }
-    for common in spec.commons.iter_mut().filter(|_| !constraints.is_empty()) {
+    for common in &mut spec.commons {
         common.constraints.extend(constraints.iter().cloned());
+        let dir = common.checkpoint.as_deref().and_then(|checkpoint| checkpoint.dir.as_deref());
+        let shared = dir.filter(|dir| dir.starts_with('/')).map(|dir| format!("{SHARES}{dir}"));
+        common.constraints.extend(shared);
     }
     Ok(())
 }

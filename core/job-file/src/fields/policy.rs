@@ -143,6 +143,10 @@ pub enum LogActionFile {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CheckpointFile {
+    /// The folder in which the program saves, relative to the directory in which the task starts. The
+    /// next attempt finds it as it was after the last complete save.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dir: Option<String>,
     /// Interval at which the task is asked to save, by `signal` unless that is SIGTERM. Default:
     /// the task decides when to save.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -239,6 +243,7 @@ pub(crate) fn merge_checkpoint(
         return own.or(defaults).cloned().unwrap_or_default();
     };
     CheckpointFile {
+        dir: own.dir.as_ref().or(defaults.dir.as_ref()).cloned(),
         every: own.every.or(defaults.every),
         grace: own.grace.or(defaults.grace),
         signal: own.signal.as_ref().or(defaults.signal.as_ref()).cloned(),

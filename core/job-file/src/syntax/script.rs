@@ -259,6 +259,7 @@ fn over(flags: &RunOptions, script: RunOptions) -> RunOptions {
         stall: pick(&flags.stall, script.stall),
         attempts: pick(&flags.attempts, script.attempts),
         checkpoint: pick(&flags.checkpoint, script.checkpoint),
+        checkpoint_dir: pick(&flags.checkpoint_dir, script.checkpoint_dir),
         container: pick(&flags.container, script.container),
         workdir: pick(&flags.workdir, script.workdir),
         spot: pick(&flags.spot, script.spot),

@@ -332,6 +332,18 @@ pub struct CheckpointSpec {
     /// A commit needs the files on two workers, and the upload follows.
     #[serde(skip)]
     pub is_local: bool,
+    /// The folder in which the program saves by itself, and which the next attempt finds again. It is
+    /// relative to the directory in which the task starts, or an absolute path on a shared file system.
+    #[serde(skip)]
+    pub dir: Option<Box<str>>,
+}
+
+impl CheckpointSpec {
+    /// Whether the worker finds the program's saves by itself.
+    #[must_use]
+    pub fn is_watched(&self) -> bool {
+        self.watch.is_some() || self.dir.is_some()
+    }
 }
 
 impl Default for CheckpointSpec {
@@ -345,6 +357,7 @@ impl Default for CheckpointSpec {
             is_single: false,
             is_unmerged: false,
             is_local: false,
+            dir: None,
         }
     }
 }

@@ -38,6 +38,7 @@ pub fn checkpoint_spec() -> CheckpointSpec {
         is_single: false,
         is_unmerged: false,
         is_local: false,
+        dir: None,
     }
 }
 
