@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 /// The format of a new directory, which all released programs open.
 pub const FORMAT: u32 = 1;
-/// The format of a directory with tagged values, and the newest one that this program reads.
-const TAGGED: u32 = muster_format::TAGGED as u32;
+/// The newest format that this program reads. From 3 on, the format is the version of the cluster.
+const NEWEST: u32 = muster_model::compat::version::CURRENT.0;
 
 /// The identity of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,8 +58,8 @@ impl MemberFile {
             reason: error.message().to_owned(),
         };
         let Format { format } = toml::from_str(&text).map_err(bad)?;
-        if format > TAGGED {
-            return Err(StorageError::NewerFormat { path, found: format, known: TAGGED });
+        if format > NEWEST {
+            return Err(StorageError::NewerFormat { path, found: format, known: NEWEST });
         }
         let file: Self = toml::from_str(&text).map_err(bad)?;
         if file.checksum != file.sum() {
@@ -111,9 +111,9 @@ impl MemberFile {
     ///
     /// # Errors
     /// Disk errors.
-    pub fn mark_tagged(dir: &Path) -> Result<(), StorageError> {
-        let unmarked = Self::read(dir)?.filter(|file| file.format < TAGGED);
-        unmarked.map_or(Ok(()), |file| Self { format: TAGGED, ..file }.write(dir))
+    pub fn mark(dir: &Path, format: u32) -> Result<(), StorageError> {
+        let unmarked = Self::read(dir)?.filter(|file| file.format < format);
+        unmarked.map_or(Ok(()), |file| Self { format, ..file }.write(dir))
     }
 
     fn sum(&self) -> String {
@@ -163,9 +163,9 @@ mod tests {
     #[test]
     fn member_file_of_a_newer_format_is_refused() {
         let dir = tempfile::tempdir().expect("dir");
-        fs::write(dir.path().join("member.toml"), "format = 4\nsomething = \"new\"\n").expect("write");
+        fs::write(dir.path().join("member.toml"), "format = 5\nsomething = \"new\"\n").expect("write");
         let error = MemberFile::claim(dir.path(), "c1", 1).expect_err("newer");
-        assert!(matches!(error, StorageError::NewerFormat { found: 4, known: 3, .. }), "{error}");
+        assert!(matches!(error, StorageError::NewerFormat { found: 5, known: 4, .. }), "{error}");
     }
 
     #[test]

@@ -16,8 +16,11 @@ const WORKER: [&str; 4] = ["--cpus", "8", "--notice-sources", ""];
 /// A job with a field that 0.2.0 lacks.
 const STRICT: &str = "strict: true\ntasks: {t: {run: 'false; true'}}";
 
+/// A job with a field that 0.3.0 lacks.
+const WITH_DIR: &str = "tasks: {t: {run: 'true', checkpoint: {dir: out}}}";
+
 /// The cluster version of the current program.
-const CLUSTER_VERSION: u64 = 3;
+const CLUSTER_VERSION: u64 = 4;
 
 /// The old side of an upgrade.
 struct Release {
@@ -103,7 +106,8 @@ fn check_rolling_upgrade(old: &Release) {
     assert_eq!(run_cached(&cluster), 1);
     let upgraded = cluster.member_address(2);
     bob.does(&format!("submit team.yaml --wait --address {upgraded}"), "");
-    if old.cluster_version < CLUSTER_VERSION {
+    check_checkpoint_dir_is_refused(&cluster, old);
+    if old.cluster_version < V0_3.cluster_version {
         check_additions_are_refused(&cluster, old);
     } else {
         check_strict_job_fails(&cluster);
@@ -187,6 +191,15 @@ fn check_additions_are_refused(cluster: &Cluster, old: &Release) {
     }
 }
 
+fn check_checkpoint_dir_is_refused(cluster: &Cluster, old: &Release) {
+    let upgraded = cluster.member_address(2);
+    let reason = format!("runs version {}", old.version);
+    cluster.file("dir.yaml", WITH_DIR);
+    for line in ["submit dir.yaml", "job put dir.yaml"] {
+        User::first(cluster).cannot(&format!("{line} --address {upgraded}"), &reason);
+    }
+}
+
 /// A job with `strict` is accepted, and its worker follows that field.
 fn check_strict_job_fails(cluster: &Cluster) {
     let doc = cluster.finished(cluster.submit(&cluster.file("strict.yaml", STRICT)), WITHIN);
@@ -194,26 +207,38 @@ fn check_strict_job_fails(cluster: &Cluster) {
 }
 
 #[test]
-fn upgraded_cluster_accepts_members_and_workers_of_its_cluster_version() {
+fn upgraded_cluster_accepts_a_worker_of_0_3_but_no_such_member() {
     let old = &V0_3;
     let Some(released) = old.program() else { return };
     let mut cluster = Cluster::start_with(&released, 1, 0, &[]);
     cluster.program = binary();
-    restart_member(&mut cluster, 0);
     let new = cluster.join_member(None, &[]);
     cluster.wait_voters(&[1, 2]);
+    // Until the version rises, a member can return to the old program.
+    cluster.program.clone_from(&released);
+    restart_member(&mut cluster, new);
+    cluster.program = binary();
+    restart_member(&mut cluster, new);
+    restart_member(&mut cluster, 0);
     wait_versions(&cluster, old, &[], &[]);
 
-    // The old program joins, and also opens a directory that the current one has created.
     cluster.program = released;
-    let late = cluster.join_member(None, &[]);
-    cluster.wait_voters(&[1, 2, 3]);
-    restart_member(&mut cluster, new);
     cluster.add_worker("w1", &WORKER);
     cluster.wait_workers(1);
-
-    wait_versions(&cluster, old, &[new, late], &["w1"]);
     check_strict_job_fails(&cluster);
+    let job = cluster.submit(&cluster.file("dir.yaml", WITH_DIR));
+    let why = cluster.cli.run(&["explain", &job.to_string()]).ok();
+    assert!(why.contains("too old for a field") && why.contains("upgrade worker w1"), "{why}");
+
+    assert_eq!(cluster.stop_member(new), Some(0));
+    cluster.restart_member(new);
+    assert_eq!(cluster.ended_member(new), Some(1));
+    assert!(cluster.member_log(new).contains("has format 4"), "{}", cluster.member_log(new));
+    cluster.program = binary();
+    cluster.restart_member(new);
+    cluster.wait_voters(&[1, 2]);
+    upgrade_worker(&mut cluster, "w1");
+    assert_eq!(cluster.finished(job, WITHIN)["state"], "succeeded");
 }
 
 #[test]
@@ -295,7 +320,7 @@ fn upgraded_cluster_accepts_old_workers_and_rejects_old_members() {
     assert_eq!(cluster.stop_member(new), Some(0));
     cluster.restart_member(new);
     assert_eq!(cluster.ended_member(new), Some(1));
-    assert!(cluster.member_log(new).contains("has format 3"), "{}", cluster.member_log(new));
+    assert!(cluster.member_log(new).contains("has format 4"), "{}", cluster.member_log(new));
     cluster.program = binary();
     cluster.restart_member(new);
     cluster.wait_voters(&[1, 2]);

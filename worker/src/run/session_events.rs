@@ -32,7 +32,8 @@ impl Worker {
         tracing::info!(member = session.member, worker = session.registered.worker, "session opened");
         self.outage.end();
         self.register.started = 0;
-        self.runner.format = ClusterVersion(session.registered.cluster_version).rules().format();
+        self.runner.rules = ClusterVersion(session.registered.cluster_version).rules();
+        self.runner.format = self.runner.rules.format();
         let named = &session.registered.members;
         if !named.is_empty() && *named != self.identity.members {
             self.identity.members.clone_from(named);

@@ -241,6 +241,9 @@ impl Service {
 
     /// Encodes a job for the log, and rejects a setting that an older member would ignore.
     pub(crate) async fn encode_job(&self, spec: JobSpec) -> Result<(JobSpec, SpecBytes), ApiError> {
+        if spec.commons.iter().any(muster_model::compat::order::needs_version_4) {
+            Box::pin(muster_node::compat::versions::check_version_4(&self.forward)).await?;
+        }
         let (format, is_large) = (self.forward.format(), spec.tasks.len() > 100);
         let encode = move || SpecBytes::whole(&spec, format).map(|bytes| (spec, bytes));
         match if is_large { muster_proto::tasks::blocking(encode).await? } else { encode() } {

@@ -13,6 +13,7 @@ use crate::jobs::name_conflict::Names;
 use muster_format::Format;
 use muster_model::cluster_event::{ClusterEventKind as Kind, Happened};
 use muster_model::command::Command;
+use muster_model::compat::version::CURRENT;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::reply::{Rejection, Reply};
 use muster_model::training::copies::Question;
@@ -102,7 +103,7 @@ impl Workers {
         send: &mpsc::UnboundedSender<Result<MemberMessage, Status>>,
     ) -> Result<(), Status> {
         let name = subject.name.as_str();
-        let format = self.forward.format();
+        let version = self.forward.read(State::version);
         // 1. Register the worker.
         let admitted = tokio::select! {
             biased;
@@ -138,8 +139,8 @@ impl Workers {
                 () = &mut replaced => return Err(Status::aborted("the worker opened another session")),
                 () = &mut closed => return Ok(()),
                 _ = look.tick() => {
-                    // The older format lacks fields of the registration and of reports.
-                    if self.forward.format() != format {
+                    // An older version lacks fields of the registration and of reports.
+                    if version < CURRENT && self.forward.read(State::version) != version {
                         return Err(Status::unavailable("the cluster version was raised; register again"));
                     }
                     if self.is_revoked(subject) {

@@ -95,12 +95,15 @@ pub async fn run(forward: Forward, is_upgraded: bool) {
 /// Records in the data directory that the version has risen, on each member.
 pub async fn mark_directory(forward: Forward, dir: PathBuf) {
     let mut applied = forward.node().applied();
+    let mut marked = None;
     loop {
         let dir = dir.clone();
-        if forward.format() == Format::Tagged {
-            match muster_proto::tasks::blocking(move || MemberFile::mark_tagged(&dir)).await {
+        let version = forward.read(|state| state.version());
+        if version.rules().is_tagged() && marked < Some(version) {
+            match muster_proto::tasks::blocking(move || MemberFile::mark(&dir, version.0)).await {
                 Ok(Err(error)) => tracing::debug!(%error, "cannot record the format of the directory yet"),
-                Ok(Ok(_)) => return,
+                Ok(Ok(())) if version >= CURRENT => return,
+                Ok(Ok(())) => marked = Some(version),
                 Err(error) => return supervise::resume_panic(error),
             }
         }
@@ -182,6 +185,19 @@ pub async fn check(forward: &Forward, commands: &[Command]) -> Result<(), ApiErr
     }
     // Boxed, or every proposal would have the size of this rare case.
     Err(Box::pin(too_old(forward)).await)
+}
+
+/// Rejects something that members of 0.3.0 could not read, until the last of them is replaced.
+///
+/// # Errors
+/// [`ApiError::ClusterTooOld`] with the name of an outdated member or worker.
+pub async fn check_version_4(forward: &Forward) -> Result<(), ApiError> {
+    let is_raised = || forward.read(|state| state.rules().has_additions_of_0_4());
+    if !is_raised() {
+        // This member may not have applied the entry that raised the version.
+        forward.catch_up().await?;
+    }
+    if is_raised() { Ok(()) } else { Err(too_old(forward).await) }
 }
 
 /// The refusal of something that only the newest version has.

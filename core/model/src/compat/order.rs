@@ -39,8 +39,27 @@ pub fn fits(order: &LaunchOrder) -> bool {
 /// The constraint of a task with a setting that 0.2.0 lacks. It is a part of stored cache keys.
 pub const KNOWS_FIELDS: &str = "worker of version 0.3.0";
 
-/// Adds that constraint if the task needs it.
+/// The constraint of a task with a setting that 0.3.0 lacks. It is a part of stored cache keys.
+pub const KNOWS_VERSION_4: &str = "worker of version 0.4.0";
+
+/// Whether the task has a setting that a member or worker of 0.3.0 would ignore.
+#[must_use]
+pub fn needs_version_4(task: &TaskCommon) -> bool {
+    task.checkpoint.as_deref().is_some_and(|spec| spec.dir.is_some())
+}
+
+/// Whether a worker with this program satisfies [`KNOWS_VERSION_4`]. The template of a pool names no program.
+#[must_use]
+pub fn knows_version_4(program: &str) -> bool {
+    program.is_empty() || understood_by(program).rules().has_additions_of_0_4()
+}
+
+/// Adds one of these constraints if the task needs it.
 pub fn keep_from_old_workers(task: &mut TaskCommon) {
+    if needs_version_4(task) {
+        task.constraints.push(KNOWS_VERSION_4.to_owned());
+        return;
+    }
     let (mut all, mut read) = (BTreeMap::new(), ProcessSpec::default());
     let mut env = Variables(&mut all);
     env.lower_process(&task.process, true);
@@ -51,7 +70,7 @@ pub fn keep_from_old_workers(task: &mut TaskCommon) {
     }
 }
 
-/// Whether a worker with this program satisfies it. The template of a pool names no program.
+/// Whether a worker with this program satisfies [`KNOWS_FIELDS`]. The template of a pool names no program.
 #[must_use]
 pub fn knows_fields(program: &str) -> bool {
     program.is_empty() || understood_by(program).rules().is_tagged()

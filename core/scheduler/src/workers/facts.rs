@@ -3,7 +3,7 @@
 use crate::workers::ranking::Ask;
 use muster_expr::expr::Expressions;
 use muster_expr::expr_facts::{WorkerFacts, WorkerValue};
-use muster_model::compat::order::{KNOWS_FIELDS, knows_fields};
+use muster_model::compat::order::{KNOWS_FIELDS, KNOWS_VERSION_4, knows_fields, knows_version_4};
 use muster_model::ids::WorkerId;
 use muster_model::jobs::directory::Traits;
 use muster_model::workers::worker::{ARCH_LABEL, WorkerSpec};
@@ -49,6 +49,9 @@ pub(crate) fn satisfies(
 ) -> bool {
     if text == KNOWS_FIELDS {
         return knows_fields(&spec.version);
+    }
+    if text == KNOWS_VERSION_4 {
+        return knows_version_4(&spec.version);
     }
     let gpu_model = spec.devices.first().map_or("", |device| device.model.as_str());
     let traits = Traits { pool: &spec.pool, labels: &spec.labels, gpu_model };

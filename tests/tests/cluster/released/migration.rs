@@ -52,7 +52,7 @@ impl Members {
     fn wait_voters(&self, count: usize) {
         until(&format!("{count} voters with cluster version 3"), WITHIN, || {
             let status = self.copy.cli.json(&["cluster", "status"])?;
-            let is_so = muster_tests::cluster::voters(&status) == count && status["cluster_version"] == 3;
+            let is_so = muster_tests::cluster::voters(&status) == count && status["cluster_version"] == 4;
             is_so.then_some(()).ok_or_else(|| status.to_string() + &self.copy.logs())
         });
     }

@@ -28,7 +28,7 @@ pub(crate) const WORKER: [&str; 4] = ["--cpus", "4", "--notice-sources", ""];
 pub(crate) fn wait_upgraded(cluster: &Cluster) {
     until("the newest cluster version", SOON, || {
         let status = cluster.status()?;
-        (status["cluster_version"] == 3).then_some(()).ok_or_else(|| status.to_string())
+        (status["cluster_version"] == 4).then_some(()).ok_or_else(|| status.to_string())
     });
 }
 

@@ -159,6 +159,8 @@ pub struct ActionRunner {
     term: u64,
     /// The format of the cluster. A worker that goes back to its version can read the journal.
     pub format: Format,
+    /// What all members understand, as far as the worker has heard.
+    pub rules: muster_model::compat::version::Rules,
     uploading: bool,
     stopping: bool,
     /// When to measure the disk space of attempts again. `None` while it is being measured.
@@ -210,6 +212,7 @@ impl ActionRunner {
             term,
             uploading: false,
             format: Format::Positional,
+            rules: muster_model::compat::version::OLDEST.rules(),
             stopping: false,
             measure_disk_at: Some(Instant::now()),
         }

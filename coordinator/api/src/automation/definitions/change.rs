@@ -126,6 +126,9 @@ impl Service {
             Some(id) if !self.has_workdir(id).await? => return Err(ApiError::NoWorkdir),
             _ => {}
         }
+        if file.needs_version_4() {
+            muster_node::compat::versions::check_version_4(&self.forward).await?;
+        }
         match &spec {
             _ if self.forward.format() == muster_format::Format::Tagged => {}
             _ if file.has_opt_ins() => {
