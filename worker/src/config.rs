@@ -4,6 +4,7 @@
 use crate::certificate::all_tls;
 pub use crate::checks::config::CheckConfig;
 use muster_devices::amd::Search;
+use muster_devices::nvml::{LIBRARY, Source};
 use muster_isolation::{IsolationConfig, IsolationError, Level};
 use muster_model::jobs::container::Mount;
 use muster_model::values::duration::Millis;
@@ -120,12 +121,28 @@ pub struct DevicesConfig {
     pub amd_integrated: bool,
     /// The directory with `sys` and `dev` of AMD's driver. Default: `/`.
     pub amd_root: Option<PathBuf>,
+    /// The directory with `sys`, `proc` and `dev` of a replayed machine.
+    #[serde(skip)]
+    pub replay_root: Option<PathBuf>,
     /// The worker belongs to `muster doctor`, and does not lock out that of the machine.
     #[serde(skip)]
     pub is_trial: bool,
 }
 
 impl DevicesConfig {
+    /// The directory below which all files of the kernel about devices are read.
+    #[must_use]
+    pub fn root(&self) -> PathBuf {
+        self.replay_root.clone().unwrap_or_else(|| "/".into())
+    }
+
+    /// NVIDIA's library, and the files that belong to it.
+    #[must_use]
+    pub fn nvml(&self) -> Source {
+        let path = self.nvml_path.clone().unwrap_or_else(|| LIBRARY.into());
+        Source { root: self.root(), ..path.into() }
+    }
+
     /// Where the worker with this name looks for AMD GPUs. `None` if it ignores them.
     #[must_use]
     pub fn amd_search(&self, worker: &str) -> Option<Search> {

@@ -39,7 +39,7 @@ const SESSION_MIN: Duration = Duration::from_secs(60);
 /// How long an earlier agent of this worker can still hold the lock.
 pub(crate) const LOCK_PATIENCE: Duration = Duration::from_secs(60);
 /// Exists while the kernel module is loaded.
-const KERNEL_DRIVER: &str = "/proc/driver/nvidia/version";
+const KERNEL_DRIVER: &str = "proc/driver/nvidia/version";
 
 /// What the worker needs to know about itself.
 #[derive(Clone, Debug)]
@@ -212,7 +212,7 @@ impl Shared {
             return self.locked_out(&error, last, started, logged);
         }
         if !is_empty {
-            create_cuda_files(Path::new("/dev"), "nvidia-modprobe");
+            create_cuda_files(&self.options.library.root.join("dev"), "nvidia-modprobe");
         }
         // 1. Compare the GPUs with the last list.
         let merged = merge(&last.devices, &listed, closed);
@@ -291,7 +291,8 @@ impl Shared {
         let source = std::error::Error::source(error);
         let text = source.map_or_else(|| error.to_string(), |source| format!("{error}: {source}"));
         let had_gpus = last.boot == self.place.boot && !last.devices.is_empty();
-        let is_absent = error.is_absence() && !had_gpus && !Path::new(KERNEL_DRIVER).exists();
+        let is_absent =
+            error.is_absence() && !had_gpus && !self.options.library.root.join(KERNEL_DRIVER).exists();
         if is_news(logged, &text) {
             let hint = Some(error.hint()).filter(|hint| !hint.is_empty());
             match (is_absent, self.place.is_configured) {

@@ -4,13 +4,13 @@
 use crate::config::WorkerConfig;
 use muster_devices::amd::{AmdGpus, Expected};
 use muster_devices::fault_file::{self, faulty};
-use muster_devices::nvml::{LIBRARY, Options};
+use muster_devices::nvml::Options;
 use muster_devices::real::{Place, RealGpus};
 use muster_devices::simulated::Simulated;
 use muster_devices::together::Together;
 use muster_devices::{Devices, Inventory};
 use muster_model::workers::gpu_spec::GpuSpecError;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,7 +54,7 @@ pub fn open(config: &WorkerConfig, name: &str, boot: &str) -> Result<Opened, Gpu
     if config.gpus.is_some() {
         return Ok(Opened::simulated(config, simulated));
     }
-    let library = config.devices.nvml_path.clone().map_or_else(|| LIBRARY.into(), OsString::from);
+    let library = config.devices.nvml();
     let lock = |driver: &OsStr| match lock_path(driver) {
         path if config.devices.is_trial => config.data_dir.join(path.file_name().unwrap_or_default()),
         path => path,
@@ -62,10 +62,10 @@ pub fn open(config: &WorkerConfig, name: &str, boot: &str) -> Result<Opened, Gpu
     let place = Place {
         dir: config.data_dir.clone(),
         boot: boot.to_owned(),
-        lock: lock(&library),
+        lock: lock(&library.path),
         is_configured: config.devices.nvml_path.is_some(),
     };
-    let options = Options { library: library.into(), ..Options::default() };
+    let options = Options { library, ..Options::default() };
     let started = RealGpus::start(options, place).and_then(|nvidia| {
         let Some(search) = config.devices.amd_search(name) else {
             return Ok(Opened { inventory: nvidia.inventory(), devices: Arc::new(nvidia) });

@@ -2,8 +2,8 @@
 
 use super::finding::Finding;
 use crate::daemon_failure::chain;
-use muster_devices::nvml::{LIBRARY, Listed, Nvml, NvmlError, Options};
-use std::ffi::OsString;
+use muster_devices::nvml::{Listed, Nvml, NvmlError, Options};
+use muster_worker::config::DevicesConfig;
 use std::fs;
 use std::path::Path;
 
@@ -11,16 +11,16 @@ const CHECK: &str = "gpus";
 /// The PCI classes of display controllers: VGA, and those without an output.
 const DISPLAY: [&str; 2] = ["0x0300", "0x0302"];
 /// Exists while the kernel module is loaded, also on machines whose GPU is no PCI device.
-const KERNEL_DRIVER: &str = "/proc/driver/nvidia/version";
+const KERNEL_DRIVER: &str = "proc/driver/nvidia/version";
 
-/// Opens the driver, which can take some seconds. `library`: the configured path of NVML.
-pub fn check(library: Option<&Path>) -> Finding {
-    let gpus = count(Path::new("/sys/bus/pci/devices"), "0x10de", DISPLAY);
-    if gpus == 0 && library.is_none() && !Path::new(KERNEL_DRIVER).exists() {
+/// Opens the driver, which can take some seconds.
+pub fn check(devices: &DevicesConfig) -> Finding {
+    let root = devices.root();
+    let gpus = count(&root.join("sys/bus/pci/devices"), "0x10de", DISPLAY);
+    if gpus == 0 && devices.nvml_path.is_none() && !root.join(KERNEL_DRIVER).exists() {
         return Finding::skipped(CHECK, "this machine has no NVIDIA GPU");
     }
-    let library = library.map_or_else(|| LIBRARY.into(), OsString::from);
-    let options = Options { library: library.into(), ..Options::default() };
+    let options = Options { library: devices.nvml(), ..Options::default() };
     let opened = Nvml::open(&options);
     let unready = opened.iter().flat_map(muster_devices::Devices::sample).find_map(|it| it.fabric?.unready);
     match unready {

@@ -172,14 +172,13 @@ async fn machine(daemons: &[(PathBuf, Daemon)], line: &StatusLine) -> Vec<Findin
         return findings;
     }
     line.show("checking the GPUs");
-    let library: Option<&Path> = worker.and_then(|config| config.devices.nvml_path.as_deref());
+    let devices = worker.map(|config| config.devices.clone()).unwrap_or_default();
     findings.push(match worker.and_then(|config| config.gpus.as_deref()) {
         Some("") => Finding::skipped("gpus", "the worker offers none"),
         Some(gpus) => Finding::skipped("gpus", format!("the worker simulates {gpus}")),
-        None => gpus::check(library),
+        None => gpus::check(&devices),
     });
     if worker.is_none_or(|config| config.gpus.is_none()) {
-        let devices = worker.map(|config| config.devices.clone()).unwrap_or_default();
         findings.extend(devices.amd_search("").as_ref().and_then(amd::check));
     }
     findings.push(match muster_worker::stacks::spy::program() {

@@ -9,9 +9,9 @@ use nvml_wrapper::error::NvmlError;
 use std::path::Path;
 
 /// The directory in which the driver lists the device files of capabilities.
-const CAPABILITIES: &str = "/proc/driver/nvidia/capabilities";
+const CAPABILITIES: &str = "proc/driver/nvidia/capabilities";
 /// The directory in which the driver describes its GPUs, by PCI address.
-const GPUS: &str = "/proc/driver/nvidia/gpus";
+const GPUS: &str = "proc/driver/nvidia/gpus";
 
 /// A device and its handles.
 pub struct Found<'n> {
@@ -40,7 +40,7 @@ pub struct Gpu<'n> {
 /// The GPU does not answer, or the driver is too old.
 pub fn open(library: &Library, number: u32) -> Result<Gpu<'_>, NvmlError> {
     let handle = library.nvml.device_by_index(number)?;
-    let (whole, has_kernel_memory) = describe(&handle)?;
+    let (whole, has_kernel_memory) = describe(&handle, &library.root)?;
     let (uuid, pci) = (whole.uuid.clone(), whole.pci.clone());
     let ports = ports(library, &handle, whole.compute_capability);
     if handle.mig_mode().map_or(0, |mode| mode.current) == 0 {
@@ -56,7 +56,9 @@ pub fn open(library: &Library, number: u32) -> Result<Gpu<'_>, NvmlError> {
         let memory = instance.memory_info().map(|m| m.total).unwrap_or(0);
         let slices = attributes.as_ref().map_or(0, |a| a.gpu_instance_slice_count);
         let caps = match (whole.minor, library.mig_ids(&instance)) {
-            (Some(minor), Some((gpu, compute))) => caps(Path::new(CAPABILITIES), minor, gpu, compute),
+            (Some(minor), Some((gpu, compute))) => {
+                caps(&library.root.join(CAPABILITIES), minor, gpu, compute)
+            }
             _ => Vec::new(),
         };
         let mig = Mig { profile: profile(&name, slices, memory), parent: whole.uuid.clone(), caps };
@@ -86,7 +88,7 @@ pub fn driver(nvml: &Nvml) -> Driver {
 }
 
 /// The properties of a whole GPU, and whether the kernel manages its memory.
-fn describe(handle: &Handle<'_>) -> Result<(Device, bool), NvmlError> {
+fn describe(handle: &Handle<'_>, root: &Path) -> Result<(Device, bool), NvmlError> {
     let pci = handle.pci_info().map(|info| short_pci(&info.bus_id)).unwrap_or_default();
     let cpus = near_cpus(handle);
     let capability = handle.cuda_compute_capability().ok();
@@ -97,14 +99,14 @@ fn describe(handle: &Handle<'_>) -> Result<(Device, bool), NvmlError> {
         Err(NvmlError::NotSupported) => (muster_host::capacity::memory(), true),
         Err(error) => return Err(error),
     };
-    let is_numa_node = handle.numa_node_id().is_ok() || is_numa_node(Path::new(GPUS), &pci);
+    let is_numa_node = handle.numa_node_id().is_ok() || is_numa_node(&root.join(GPUS), &pci);
     let device = Device {
         uuid: handle.uuid()?,
         index: 0,
         model: model(&handle.name()?).to_owned(),
         memory_bytes,
         compute_capability: capability.map(|c| (part(c.major), part(c.minor))),
-        numa: numa_node(Path::new("/sys"), &pci, &cpus),
+        numa: numa_node(&root.join("sys"), &pci, &cpus),
         cpus,
         pci,
         minor: handle.minor_number().ok(),

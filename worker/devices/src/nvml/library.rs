@@ -26,11 +26,14 @@ pub struct Source {
     /// PCI addresses of the GPUs. `None` for all. NVML opens a GPU when its handle is requested,
     /// and closes it only at the last shutdown of the process. A GPU that is open cannot be reset.
     pub gpus: Option<Vec<String>>,
+    /// The directory with `sys`, `proc` and `dev` of the machine. Only a replayed machine has another one
+    /// than `/`.
+    pub root: PathBuf,
 }
 
 impl From<OsString> for Source {
     fn from(path: OsString) -> Self {
-        Self { path, gpus: None }
+        Self { path, gpus: None, root: "/".into() }
     }
 }
 
@@ -44,6 +47,8 @@ impl From<PathBuf> for Source {
 pub struct Library {
     pub nvml: Limited,
     raw: Option<NvmlLib>,
+    /// See [`Source::root`].
+    pub root: PathBuf,
 }
 
 /// The safe wrapper, limited to the GPUs that this process may open.
@@ -97,7 +102,7 @@ impl Library {
         let nvml = Nvml::builder().lib_path(&source.path).init().map_err(failed)?;
         // SAFETY: the library is already loaded, so this runs no initializer again.
         let raw = unsafe { NvmlLib::new(&source.path) }.ok();
-        Ok(Self { nvml: Limited { nvml, gpus: source.gpus.clone() }, raw })
+        Ok(Self { nvml: Limited { nvml, gpus: source.gpus.clone() }, raw, root: source.root.clone() })
     }
 
     /// The numbers of remapped memory rows. `None` if the device or the library does not support
