@@ -28,6 +28,10 @@ pub struct WorkerConfig {
     pub name: Option<String>,
     /// Directory for the worker's identity, journal, attempts and cache.
     pub data_dir: PathBuf,
+    /// Where the workers of one process have the directories of running attempts, so that these have the same
+    /// paths on each. It is absolute, and on the file system of `data_dir`.
+    #[serde(skip)]
+    pub shared_attempts: Option<PathBuf>,
     /// Addresses (`host:port`) of members. One reachable member is sufficient.
     pub join: Vec<String>,
     /// The file with the join token. Needed only for the first start.
@@ -159,6 +163,7 @@ impl Default for WorkerConfig {
         Self {
             name: None,
             data_dir: PathBuf::new(),
+            shared_attempts: None,
             join: Vec::new(),
             join_token_file: None,
             pool: "default".into(),

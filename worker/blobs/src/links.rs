@@ -5,6 +5,7 @@
 //! model in the scratch directory of the attempt. It is then copied in place of the link. All other
 //! links keep their target.
 
+use muster_host::task_paths;
 use muster_model::artifacts::tree::names::on_disk;
 use muster_model::artifacts::tree::{Entry, stays_inside};
 use std::collections::HashMap;
@@ -47,7 +48,14 @@ impl Root {
 
     /// A directory that belongs to an attempt, whose directory is `own`.
     pub fn within(dir: &Path, own: &Path) -> Self {
-        Self { own: canonicalize(own).ok(), ..Self::of(dir) }
+        let mut root = Self { own: canonicalize(own).ok(), ..Self::of(dir) };
+        root.real = root.resolved(&root.given).unwrap_or_else(|| root.given.clone());
+        root
+    }
+
+    /// A path without links. Those of an attempt can have the paths of its task.
+    fn resolved(&self, path: &Path) -> Option<PathBuf> {
+        self.own.as_ref().map_or_else(|| canonicalize(path), |own| task_paths::canonicalize(path, own)).ok()
     }
 
     /// The same directory, before anything was copied into it.
@@ -69,11 +77,12 @@ impl Root {
             return Lead::Inside(to.to_owned());
         }
         let link = given.join(on_disk(below));
-        let end = canonicalize(&link).ok();
+        let end = self.resolved(&link);
         // `..` after a link to another directory does not lead back, so the result is compared.
         let named = normal(&link.parent().unwrap_or(given).join(on_disk(to)));
-        let same = named.strip_prefix(given).or_else(|_| named.strip_prefix(real)).ok();
-        let same = same.filter(|below| canonicalize(real.join(below)).ok() == end);
+        let known = self.own.as_ref().map_or_else(|| named.clone(), |own| task_paths::on_worker(&named, own));
+        let same = known.strip_prefix(given).or_else(|_| known.strip_prefix(real)).ok();
+        let same = same.filter(|below| self.resolved(&real.join(below)) == end);
         let place = same.and_then(|below| self.name_of(&real.join(below)));
         if let Some(place) = place.or_else(|| self.name_of(end.as_deref()?)) {
             let target = relative(name, &place);

@@ -9,6 +9,7 @@
 use crate::CommitError;
 use muster_blobs::Warning;
 use muster_blobs::links::{Lead, Root};
+use muster_host::task_paths;
 use muster_model::artifacts::tree::times::Modified;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, fstat, openat, readlinkat, statat};
 use rustix::io::Errno;
@@ -125,9 +126,11 @@ impl Listing {
         let read = |path: &Path, source| CommitError::Read { path: path.to_owned(), source };
         let top = dir.canonicalize().map_err(|source| read(dir, source))?;
         let path = dir.join(path);
-        let real = path.canonicalize().map_err(|source| match source.kind() {
-            std::io::ErrorKind::NotFound => not_found(dir, &top, &path),
-            _ => read(&path, source),
+        let real = task_paths::canonicalize(&path, top.parent().unwrap_or(&top)).map_err(|source| {
+            match source.kind() {
+                std::io::ErrorKind::NotFound => not_found(dir, &top, &path),
+                _ => read(&path, source),
+            }
         })?;
         // A link to another place is an error only if the whole checkpoint is behind it.
         let is_named_inside =

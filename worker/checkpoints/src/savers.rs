@@ -115,7 +115,12 @@ impl Savers {
     pub async fn serve(&self, request: Request) -> Answer {
         let token = Token(request.token);
         let done = match self.get(token) {
-            Some(saver) => saver.commit(request.commit).await.map(|step| (step, saver.warnings(step))),
+            Some(saver) => {
+                let mut commit = request.commit;
+                let path = muster_host::task_paths::on_worker(commit.path.as_ref(), &saver.whose.root);
+                commit.path = path.display().to_string();
+                saver.commit(commit).await.map(|step| (step, saver.warnings(step)))
+            }
             None => Err(CommitError::NoAttempt(request.token)),
         };
         match done {

@@ -19,3 +19,4 @@ pub mod slurm_dir;
 pub mod sockets;
 pub mod supervising;
 pub mod surroundings;
+pub mod task_paths;

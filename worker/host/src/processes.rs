@@ -1,6 +1,9 @@
 //! Finds processes and their parents in `/proc`.
 
-/// The processes with this variable in their environment. Blocks.
+use crate::task_paths::ROOT_VARIABLE;
+
+/// The processes with this variable in their environment. If its value is the worker's path of a directory
+/// directly in that of an attempt, these are the processes of that attempt, which have another path for it. Blocks.
 #[must_use]
 pub fn with_variable(variable: &str) -> Vec<i32> {
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -16,7 +19,11 @@ pub fn parent(pid: i32) -> i32 {
 
 fn has_variable(pid: i32, variable: &str) -> bool {
     let environment = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-    environment.split(|byte| *byte == 0).any(|one| one == variable.as_bytes())
+    let root = variable.split_once('=').and_then(|(_, value)| value.rsplit_once('/'));
+    let of_attempt = root.map(|(root, _)| format!("{ROOT_VARIABLE}={root}"));
+    let is_meant =
+        |one: &[u8]| one == variable.as_bytes() || Some(one) == of_attempt.as_deref().map(str::as_bytes);
+    environment.split(|byte| *byte == 0).any(is_meant)
 }
 
 /// `/proc/PID/status`. Empty if the process does not exist. The name in it can have any bytes.

@@ -219,6 +219,7 @@ impl Isolator {
             devices: self.config.devices.iter().map(text).collect(),
             is_offline: self.config.offline && !task.is_gang,
             shared_memory: task.memory,
+            place: None,
         }
     }
 }

@@ -43,4 +43,8 @@ pub struct Room {
     pub is_offline: bool,
     /// Maximum size of `/dev/shm` in bytes. 0 for half of the machine's memory.
     pub shared_memory: u64,
+    /// A second path for `attempt`, directly below an empty directory of the machine. Released formats have
+    /// no field for it, so the shim takes it from the variables of the task.
+    #[serde(skip)]
+    pub place: Option<String>,
 }

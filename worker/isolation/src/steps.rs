@@ -188,6 +188,7 @@ pub(crate) fn plan(room: &Room, devices: &[Device]) -> Result<Vec<Step>, NulErro
     // Besides the configured directories, it has the home directory of an account.
     let writable: Vec<&String> = room.writable.iter().take(PATHS_MAX + 1).collect();
     let writable = plan.take_all(&writable)?;
+    let placed = room.place.as_ref().map(|_| plan.take(&room.attempt, true)).transpose()?;
     // 2. Protect the machine.
     plan.set("/", READ_ONLY, true)?;
     plan.put(tmp[0], "/tmp", NO_SETUID | NO_DEVICES)?;
@@ -224,6 +225,14 @@ pub(crate) fn plan(room: &Room, devices: &[Device]) -> Result<Vec<Step>, NulErro
         plan.mount(c"tmpfs", &usual.to_string_lossy(), libc::MS_RDONLY, "mode=0711,size=64k")?;
     }
     plan.show(others)?;
+    // 5. Show the attempt also at the path that all attempts of its index have.
+    if let Some((place, taken)) = room.place.as_ref().zip(placed) {
+        let top = Path::new(place).parent().unwrap_or(Path::new("/")).to_string_lossy();
+        plan.mount(c"tmpfs", &top, libc::MS_NOSUID | libc::MS_NODEV, "mode=0755,size=64k")?;
+        plan.directory(place, 0o711)?;
+        plan.put(taken, place, NO_SETUID | NO_DEVICES)?;
+        plan.set(&top, READ_ONLY, false)?;
+    }
     // Some of these directories can be in it, such as /dev/hugepages.
     plan.set("/dev", READ_ONLY, false)?;
     if room.is_offline {

@@ -7,6 +7,7 @@
 pub(crate) mod items;
 mod remarks;
 pub(crate) mod remnants;
+pub(crate) mod task_links;
 
 use crate::container::program::Record;
 use crate::logs::LogFile;

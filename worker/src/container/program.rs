@@ -127,7 +127,9 @@ impl Record {
     pub fn links(program: &Program) -> Vec<String> {
         let own = program.record.parent().and_then(|dir| dir.canonicalize().ok());
         let is_own = |path: &Path| {
-            path.canonicalize().is_ok_and(|real| own.as_ref().is_some_and(|own| real.starts_with(own)))
+            let is_in =
+                |real: &Path, own: &Path| muster_host::task_paths::on_worker(real, own).starts_with(own);
+            path.canonicalize().is_ok_and(|real| own.as_ref().is_some_and(|own| is_in(&real, own)))
         };
         let linked = program.outputs.iter().filter(|path| !is_own(path.as_path()));
         linked

@@ -4,6 +4,7 @@
 use super::Promised;
 use super::output::Stamps;
 use crate::shim::protocol::CONTRACTS_FILE;
+use muster_host::task_paths;
 use muster_isolation::{ROOM, with_rights_of};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::jobs::cause_kind::BadOutput;
@@ -19,7 +20,7 @@ const PLAN_MAX: u64 = 1 << 20;
 pub(super) fn of(root: &Path, stamps: &Stamps) -> String {
     let root = root.canonicalize().unwrap_or_default();
     let own = stamps.0.iter().filter_map(|(file, stamp)| {
-        let real = file.canonicalize().ok()?;
+        let real = task_paths::on_worker(&task_paths::canonicalize(file, &root).ok()?, &root);
         let below = real.strip_prefix(&root).ok().filter(|below| !below.starts_with(ROOM))?;
         Some((below.to_string_lossy().into_owned(), stamp))
     });

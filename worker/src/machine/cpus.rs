@@ -163,8 +163,13 @@ fn is_token(name: &str) -> bool {
 
 /// The directory of the attempt to which a process with this environment belongs.
 fn attempt_of(environ: &[u8]) -> Option<PathBuf> {
-    let scratch = environ.split(|b| *b == 0).find_map(|entry| entry.strip_prefix(DIRECTORY_OF.as_bytes()))?;
-    Some(Path::new(std::str::from_utf8(scratch).ok()?).parent()?.to_owned())
+    let value = |start: &str| {
+        let found = environ.split(|b| *b == 0).find_map(|entry| entry.strip_prefix(start.as_bytes()))?;
+        std::str::from_utf8(found).ok().map(Path::new)
+    };
+    // Attempts of 0.3.0 have only the second variable.
+    let root = value(&format!("{}=", muster_host::task_paths::ROOT_VARIABLE));
+    root.or_else(|| value(DIRECTORY_OF)?.parent()).map(Path::to_owned)
 }
 
 #[cfg(test)]

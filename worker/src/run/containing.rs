@@ -49,6 +49,11 @@ pub(super) fn socket() -> PathBuf {
     Path::new(PLACE).join(SOCKET)
 }
 
+/// The mount that shows the directory `root` of an attempt at the path of its index.
+pub(super) fn place_mount(root: &Path, place: &Path) -> Mount {
+    Mount { source: root.display().to_string(), target: place.display().to_string(), read_only: false }
+}
+
 /// The job whose version of an image the attempt gets. All replicas of a revision have the same one.
 fn pinning_job(order: &StartOrder) -> u64 {
     order.launch.service_job.unwrap_or(order.at.job).0
@@ -166,6 +171,7 @@ impl Preparer {
         let packages = built::root_of(&order.launch);
         mounts.extend(packages.map(|dir| Mount { source: dir.into(), target: dir.into(), read_only: true }));
         mounts.extend(own.map(|path| Mount { source: path.clone(), target: path, read_only: false }));
+        mounts.extend(task.place.as_deref().map(|place| place_mount(root, place)));
         let (nodes, devices): (Vec<PathBuf>, Vec<PathBuf>) = special_devices(&launch.limits.denied, devices)
             .into_iter()
             .partition(|device| device.to_string_lossy().starts_with("/dev/nvidia"));
@@ -177,7 +183,8 @@ impl Preparer {
         let has_path = task.user.iter().any(|(name, _)| name == "PATH");
         env.retain(|(name, _)| has_path || name != "PATH");
         let keeps_group = runtime == Runtime::Apptainer;
-        let slurm = task.slurm.iter().map(|slurm| slurm.dir.display().to_string());
+        let translate = task.translation();
+        let slurm = task.slurm.iter().map(|slurm| translate(&slurm.dir.to_string_lossy()).into_owned());
         let program = Program {
             argv: launch.argv,
             env,

@@ -15,6 +15,7 @@ mod event_loop;
 #[cfg(test)]
 mod golden;
 mod gpu_cleanup;
+mod index_paths;
 mod inventory;
 mod isolating;
 mod objects;
@@ -224,6 +225,8 @@ async fn run_worker(
     }
     let unmet = config.isolation.filter(|wanted| *wanted > isolator.level());
     config.labels.extend(unmet.map(|wanted| (UNMET_ISOLATION_LABEL.to_owned(), wanted.to_string())));
+    start::make_shared_attempts(&config)?;
+    let paths = index_paths::IndexPaths::new(&config, dirs.worker_dir(), isolator.level());
     let engine_names = detect::label(&engines);
     let running = held.running.iter().map(|running| dirs.of(running.token).root);
     let contained = containers(&config, engines, &store, isolator.level(), running);
@@ -302,6 +305,7 @@ async fn run_worker(
         host: HostEnv::capture(&config.env),
         isolator,
         dirs,
+        paths,
         cache,
         savers: savers.clone(),
         secrets: secrets::Source::new(connected, bearer.clone()),

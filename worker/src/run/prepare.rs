@@ -3,6 +3,7 @@
 
 use super::containing::{Contained, socket};
 use super::gpu_cleanup::HeldDevice;
+use super::index_paths::{IndexPaths, Surroundings};
 use super::isolating::{add_files, login_of, with_groups};
 use crate::container::Containers;
 use crate::container::images::Image;
@@ -19,9 +20,9 @@ use muster_checkpoints::Savers;
 use muster_devices::nodes::{self, Majors};
 use muster_devices::{Device, Inventory, mps, visible};
 use muster_host::ballast::is_no_space;
-use muster_isolation::Isolator;
 use muster_isolation::cgroup::Limits;
 use muster_isolation::cgroup::devices::Node;
+use muster_isolation::{Isolator, Level};
 use muster_model::artifacts::artifact::InputOrder;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
@@ -58,6 +59,7 @@ pub struct Preparer {
     pub gang_network: Vec<(String, String)>,
     pub isolator: Isolator,
     pub dirs: Arc<Dirs>,
+    pub paths: IndexPaths,
     pub cache: Arc<Cache>,
     /// Commit the attempts' checkpoints.
     pub savers: Arc<Savers>,
@@ -85,6 +87,8 @@ struct Files {
     exported: Vec<(String, String)>,
     /// The image of its container.
     image: Option<Image>,
+    /// They are for the build of an environment, which stays at its own path.
+    is_build: bool,
 }
 
 /// Whether the attempt needs neither files from the store nor secrets nor a container, so that it can be
@@ -198,7 +202,7 @@ impl Preparer {
         image: Option<Image>,
         secrets: secrets::Values,
     ) -> Result<Launch, Outcome> {
-        let files = Files { workdir: Some(dirs.work()), image, secrets, ..Files::default() };
+        let files = Files { workdir: Some(dirs.work()), image, secrets, is_build: true, ..Files::default() };
         self.launch(order, dirs, files)
     }
 
@@ -268,7 +272,14 @@ impl Preparer {
         let slurm = place(&what.env, what.batch.is_some(), &root, muster.as_deref(), workers.as_ref());
         let slurm = slurm.map_err(|error| refused("its `srun`", error))?;
         let slurm = slurm.map(|slurm| slurm.for_script(what.shell.as_deref()));
+        let surroundings = match self.isolator.level() {
+            _ if files.image.is_some() => Surroundings::Container,
+            // A task that uses MPS has no sandbox.
+            Level::Sandbox if gpu_limits.is_empty() => Surroundings::Sandbox,
+            _ => Surroundings::Machine,
+        };
         let task = TaskEnv {
+            place: if files.is_build { None } else { self.take_place(order, surroundings) },
             job: order.at.job.0,
             task: what.task_name.clone(),
             index: what.index.map(u64::from),
@@ -308,7 +319,7 @@ impl Preparer {
             token: order.token.0,
             argv,
             env: environment::build(&task, host.as_ref().unwrap_or(&self.host)),
-            cwd,
+            cwd: task.translation()(&cwd).into_owned(),
             stdout,
             stderr,
             log_cap: self.log_cap,

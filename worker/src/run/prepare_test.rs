@@ -35,6 +35,7 @@ impl Rig {
             host: HostEnv::default(),
             isolator: Isolator::new(Level::None, IsolationConfig::default(), top.path(), None, false),
             dirs: Arc::new(Dirs::open(top.path()).unwrap()),
+            paths: crate::run::index_paths::IndexPaths::default(),
             cache: Arc::new(cache),
             savers: Arc::new(Savers::new(store.clone(), "/run/tasks.sock".into(), Box::new(|_, _| {}))),
             secrets: secrets::Source::new(watch::channel(None).1, ""),

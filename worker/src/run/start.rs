@@ -48,6 +48,14 @@ pub fn make_data_dir(dir: &Path) -> Result<(), WorkerError> {
         .map_err(data_dir(dir))
 }
 
+/// Creates the directory that the workers of one process share.
+pub fn make_shared_attempts(config: &WorkerConfig) -> Result<(), WorkerError> {
+    let Some(dir) = &config.shared_attempts else { return Ok(()) };
+    std::fs::create_dir_all(dir).map_err(data_dir(dir))?;
+    // A task may switch to another user.
+    std::fs::set_permissions(dir, std::fs::Permissions::from_mode(0o711)).map_err(data_dir(dir))
+}
+
 pub fn data_dir(dir: &Path) -> impl FnOnce(std::io::Error) -> WorkerError {
     let dir = dir.to_owned();
     move |source| WorkerError::DataDir { dir, source }

@@ -1,7 +1,7 @@
 //! Starts the containers that steps ask for with the options of pyxis. Each runs in the group of its attempt,
 //! with the user, the devices and the mounts that a task with `container` could have.
 
-use super::containing::{allowed, socket, ulimits};
+use super::containing::{allowed, place_mount, socket, ulimits};
 use super::prepare::Preparer;
 use crate::container::arguments::Order;
 use crate::container::detect::one_line;
@@ -17,6 +17,7 @@ use crate::shim::engine::{ENGINE_VARIABLE, PROGRAM, RECORD};
 use crate::shim::protocol::{self, Admission};
 use crate::tunnels::Tunnels;
 use muster_agent::StartOrder;
+use muster_host::task_paths;
 use muster_isolation::cgroup::Limits;
 use muster_isolation::guest::contained::{Answer, Request, Started};
 use muster_isolation::guest::{self, Link};
@@ -49,6 +50,9 @@ struct Host {
     limits: Limits,
     isolation: Option<Box<Isolation>>,
     secrets: Option<PathBuf>,
+    /// Where the task has the directory of the attempt.
+    #[serde(default)]
+    place: Option<PathBuf>,
 }
 
 /// A container, as a later step with its name finds it.
@@ -98,6 +102,7 @@ impl Preparer {
             limits: launch.limits.clone(),
             isolation: launch.isolation.clone(),
             secrets: task.secrets.clone(),
+            place: task.place.clone(),
         };
         fs::write(task.dirs.root.join(HOST), serde_json::to_vec(&host)?)
     }
@@ -242,7 +247,14 @@ impl Step<'_> {
         let secrets = self.host.secrets.as_ref().map(same).transpose()?;
         let mut all: Vec<(Mount, bool)> = Vec::new();
         for mount in self.pyxis.mounts.iter().chain(&secrets) {
-            let mut own = allowed(mount, isolator, account);
+            let is_same = mount.source == mount.target;
+            let mut mount = mount.clone();
+            // The engine runs outside of the sandbox.
+            if Path::new(&mount.source).starts_with(task_paths::MOUNTS) {
+                mount.source =
+                    task_paths::on_worker(Path::new(&mount.source), &self.root).display().to_string();
+            }
+            let mut own = allowed(&mount, isolator, account);
             if let Some(account) = account.filter(|_| own.is_err())
                 && let Ok(pin) = Pinned::new(&mount.source, account, &tops)
             {
@@ -252,7 +264,12 @@ impl Step<'_> {
                 own = Ok(Mount { source: source.display().to_string(), ..mount.clone() });
                 pins.push(pin);
             }
-            all.push((own?, mount.source == mount.target));
+            all.push((own?, is_same));
+        }
+        if let Some(mount) = self.host.place.as_deref().map(|place| place_mount(&self.root, place))
+            && all.iter().all(|(other, _)| other.target != mount.target)
+        {
+            all.insert(0, (mount, true));
         }
         let own = home.iter().filter(|_| self.pyxis.has_home != Some(false)).chain([&self.root]).map(same);
         for mount in own.chain(self.containers.mounts.iter().cloned().map(Ok)) {

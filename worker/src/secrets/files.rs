@@ -74,7 +74,8 @@ fn placed(
 #[must_use]
 pub fn root_of(env: &Environ) -> Option<PathBuf> {
     env.get(DIR_VARIABLE)?;
-    Some(Path::new(env.get("MUSTER_SCRATCH_DIR")?).parent()?.to_owned())
+    let scratch = muster_host::task_paths::on_worker_of(Path::new(env.get("MUSTER_SCRATCH_DIR")?), env);
+    Some(scratch.parent()?.to_owned())
 }
 
 /// Removes the secret files of the attempt with the directory `root`, if it has any.

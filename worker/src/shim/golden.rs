@@ -66,6 +66,7 @@ fn isolation() -> Isolation {
         devices: vec!["/dev/infiniband".to_owned()],
         is_offline: true,
         shared_memory: 321,
+        place: None,
     };
     Isolation {
         umask: Some(0o002),

@@ -531,16 +531,15 @@ fn explain(
         libc::E2BIG => LaunchFailure::TooLong { bytes },
         libc::EACCES | libc::EPERM | libc::EISDIR => LaunchFailure::NotExecutable { program },
         // The kernel also returns ENOENT for a script whose interpreter is missing.
-        libc::ENOENT if tried.iter().any(|t| is_file(t, &launch.cwd)) => {
-            LaunchFailure::NoInterpreter { program }
-        }
+        libc::ENOENT if tried.iter().any(|t| is_file(t, launch)) => LaunchFailure::NoInterpreter { program },
         libc::ENOENT | libc::ENOTDIR => LaunchFailure::NotFound { program },
         _ => system("executing the program", error),
     }
 }
 
-fn is_file(path: &CString, cwd: &str) -> bool {
-    path.to_str().is_ok_and(|p| Path::new(cwd).join(p).is_file())
+fn is_file(path: &CString, launch: &Launch) -> bool {
+    let on_worker = |path: &Path| muster_host::task_paths::on_worker_of(path, &launch.env);
+    path.to_str().is_ok_and(|p| on_worker(&Path::new(&launch.cwd).join(p)).is_file())
 }
 
 fn system(step: &str, error: std::io::Error) -> LaunchFailure {

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use super::process_tree::count_running;
 use muster_checkpoints::writing::Writing;
 use muster_host::environ::Environ;
+use muster_host::task_paths;
 use muster_model::artifacts::tree::times::Modified;
 
 /// What the processes of one attempt were writing at its signals.
@@ -38,7 +39,8 @@ struct Held {
 impl WrittenFiles {
     /// The files of an attempt with this environment.
     pub fn new(env: &Environ) -> Self {
-        Self { dir: env.get("MUSTER_CHECKPOINT_DIR").map(PathBuf::from), ..Self::default() }
+        let dir = env.get("MUSTER_CHECKPOINT_DIR").map(|dir| task_paths::on_worker_of(Path::new(dir), env));
+        Self { dir, ..Self::default() }
     }
 
     /// Records what the processes are writing. Call it directly before a signal that may end them.
@@ -152,7 +154,7 @@ fn written_by(pid: i32, dir: &Path) -> io::Result<Vec<Held>> {
     let written = |link: std::fs::DirEntry| {
         // The permissions of the link are those of the descriptor.
         let is_written = link.metadata().is_ok_and(|link| link.permissions().mode() & 0o200 != 0);
-        let path = std::fs::read_link(link.path()).ok().filter(|_| is_written)?;
+        let path = task_paths::opened_below(&link.path(), dir).filter(|_| is_written)?;
         let path = path.strip_prefix(dir).ok()?.to_string_lossy().into_owned();
         Some(Held { pid, path, is_output: link.file_name() == "1" })
     };

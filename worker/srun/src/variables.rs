@@ -7,6 +7,7 @@ use crate::place::is_for_login;
 use crate::slots::Seat;
 use crate::{Env, STEP_VARIABLE, number};
 use muster_host::surroundings::{self, OF_CALLER};
+use muster_host::task_paths::ROOT_VARIABLE;
 use muster_isolation::guest::protocol::{Place, Process, Run, Variables};
 use muster_job_file::slurm::srun::{CpuBind, StepOptions};
 use muster_model::jobs::batch::UNNAMED_GPUS;
@@ -82,9 +83,14 @@ pub(crate) fn with_caller(env: Env) -> Env {
 pub(crate) fn moved(text: &str, env: &Env, place: &Place) -> String {
     const SCRATCH: &str = "MUSTER_SCRATCH_DIR";
     let there = place.env.iter().find(|(name, _)| name == SCRATCH).and_then(|(_, dir)| dir.rsplit_once('/'));
-    match (env.get(SCRATCH).and_then(|dir| dir.rsplit_once('/')), there) {
+    let text = match (env.get(SCRATCH).and_then(|dir| dir.rsplit_once('/')), there) {
         (Some((here, _)), Some((there, _))) if !here.is_empty() => text.replace(here, there),
         _ => text.to_owned(),
+    };
+    // The script itself has the path by which the worker knows the attempt.
+    match (env.get(ROOT_VARIABLE), place.env.iter().find(|(name, _)| name == ROOT_VARIABLE)) {
+        (Some(here), Some((_, there))) => text.replace(&format!("{here}/"), &format!("{there}/")),
+        _ => text,
     }
 }
 

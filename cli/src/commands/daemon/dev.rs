@@ -162,6 +162,7 @@ impl Args {
         let name = format!("w{number}");
         WorkerConfig {
             data_dir: dir.join("workers").join(&name),
+            shared_attempts: Some(dir.join("workers/attempts")),
             name: Some(name),
             join: vec![member.to_owned()],
             join_token_file: Some(dir.join("member/join-token")),

@@ -180,7 +180,8 @@ pub fn aliases(dir: &Path, pattern: &Pattern, parts: &[Part]) -> Vec<(String, St
         }
         let Some(name) = entry.file_name().to_str().map(str::to_owned) else { continue };
         let path = if parent.is_empty() { name.clone() } else { format!("{parent}/{name}") };
-        let Ok(target) = entry.path().canonicalize() else { continue };
+        let root = top.parent().unwrap_or(&top);
+        let Ok(target) = muster_host::task_paths::canonicalize(&entry.path(), root) else { continue };
         let target = target.strip_prefix(&top).ok().and_then(Path::to_str);
         if pattern.is_match(&path)
             && let Some(part) = parts.iter().find(|part| Some(part.path.as_str()) == target)

@@ -126,10 +126,8 @@ pub fn written_below(tops: &[&Path]) -> Vec<PathBuf> {
         let process = process.path();
         // Processes of other users have no readable list.
         for link in std::fs::read_dir(process.join("fd")).into_iter().flatten().flatten() {
-            let Ok(path) = std::fs::read_link(link.path()) else { continue };
-            if tops.iter().any(|top| path.starts_with(top)) && writes(&process, &link) {
-                all.push(path);
-            }
+            let path = tops.iter().find_map(|top| muster_host::task_paths::opened_below(&link.path(), top));
+            all.extend(path.filter(|_| writes(&process, &link)));
         }
     }
     all

@@ -92,7 +92,7 @@ pub fn is_open(path: &Path) -> bool {
     // Links in /proc have the real path.
     let Ok(real) = path.canonicalize() else { return false };
     let is_writer = |process: &Path, link: &DirEntry| {
-        std::fs::read_link(link.path()).is_ok_and(|to| to == real) && writes(process, link)
+        muster_host::task_paths::opened_below(&link.path(), &real).is_some() && writes(process, link)
     };
     // Processes of other users have no readable list.
     std::fs::read_dir("/proc").into_iter().flatten().flatten().any(|process| {

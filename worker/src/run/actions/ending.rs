@@ -112,6 +112,7 @@ impl ActionRunner {
             local.saver.end();
             local.phase = Phase::Over;
             local.is_untouched = is_untouched;
+            self.preparer.leave_place(token);
             return Some(Input::Ended {
                 token: Token(token),
                 outcome: ended,
@@ -169,6 +170,7 @@ impl ActionRunner {
         local.ended.cancel();
         local.saver.end();
         self.preparer.vacated(token);
+        self.preparer.leave_place(token);
         let ran_ms = local.started.map_or(0, |started| boot_ms().saturating_sub(started));
         self.check_after_failed_start(token, &outcome);
         Some(Input::Ended {

@@ -329,13 +329,15 @@ impl ActionRunner {
 
     fn launch(&mut self, mut order: Box<StartOrder>, deadline: u64, turn: &mut Turn) {
         let token = order.token.0;
+        self.preparer.paths.set_old_shim(self.has_old_shim());
         if self.stopping {
             turn.inputs.extend(
                 self.ended(token, Outcome::Launch(CauseKind::Launch.because("the worker is stopping"))),
             );
         } else if let Err(reason) = self.give_port(&mut order) {
             turn.inputs.extend(self.ended(token, Outcome::Launch(CauseKind::Launch.because(reason))));
-        } else if is_quick(&order) && self.preparer.checks.is_clear() {
+        } else if is_quick(&order) && self.preparer.checks.is_clear() && !self.preparer.is_place_taken(&order)
+        {
             match self.preparer.prepare_quick(&order) {
                 Ok(launch) => {
                     let deadline_boot_ms = self.first_deadline(token, deadline);
@@ -356,6 +358,7 @@ impl ActionRunner {
                     let image = preparer.image(&order).await?;
                     preparer.add_packages(&mut order, image.as_ref(), &cancel).await?;
                     preparer.fetch_outside(&order).await?;
+                    preparer.await_place(&order).await;
                     let permit = permits.acquire().await;
                     let launch = preparer.prepare(&order, image, &cancel).await?;
                     drop(permit);
@@ -436,6 +439,7 @@ impl ActionRunner {
             Internal::Finished { token, result: (outcome, artifacts, ran_ms), remnants, has_unsent_logs } => {
                 let local = self.attempts.get_mut(&token)?;
                 local.phase = Phase::Over;
+                self.preparer.leave_place(token);
                 if has_unsent_logs {
                     self.unsent_logs.insert(token, local.logs.clone());
                 }

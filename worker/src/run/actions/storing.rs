@@ -5,7 +5,7 @@
 
 use super::{Internal, internal_error};
 use crate::artifacts::remnants::unstored;
-use crate::artifacts::{Collected, collect};
+use crate::artifacts::{Collected, collect, task_links};
 use crate::checks::{Checks, Variables};
 use crate::contract::changed_output;
 use crate::logs::LogFile;
@@ -121,6 +121,12 @@ pub(super) async fn store(
     let stored = async {
         let file = logs.file(true);
         let mut outcome = outcome.clone();
+        if !outputs.is_empty() || !compared.is_empty() {
+            let out = dirs.out.clone();
+            if let Err(error) = tokio::task::spawn_blocking(move || task_links::translate(&out)).await {
+                return ((internal_error(&error), Vec::new()), remnants);
+            }
+        }
         if outcome == Outcome::Exit(0) && !outputs.is_empty() {
             let out = out.clone();
             match tokio::task::spawn_blocking(move || changed_output(&out)).await {

@@ -6,6 +6,7 @@
 //! choose among the granted GPUs with `CUDA_VISIBLE_DEVICES`.
 
 pub use muster_portable::variables::input_variable;
+use std::borrow::Cow;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
@@ -13,6 +14,7 @@ use super::launch::AttemptDirs;
 use crate::secrets::DIR_VARIABLE;
 use crate::shim::protocol::Token;
 use muster_host::environ::Environ;
+use muster_host::task_paths::ROOT_VARIABLE;
 use muster_srun::{OWN_STARTUP, SlurmEnv};
 
 /// Variables that are always passed on from the worker.
@@ -53,6 +55,8 @@ pub struct TaskEnv {
     pub spot: bool,
     /// The attempt's directories.
     pub dirs: AttemptDirs,
+    /// Where the task has the root of these directories. `None` if it has the worker's paths.
+    pub place: Option<PathBuf>,
     /// The shipped working directory. `None` if the job has none. The scratch directory then
     /// replaces it.
     pub workdir: Option<PathBuf>,
@@ -207,8 +211,30 @@ pub fn build(task: &TaskEnv, host: &HostEnv) -> Environ {
     if let Some(slurm) = &task.slurm {
         slurm_env(slurm, &mut env);
     }
+    if task.place.is_some() {
+        let own = std::mem::replace(&mut env.0, Environ::for_task());
+        let translate = task.translation();
+        env.0.extend(own.iter().map(|(name, value)| (name, translate(value))));
+    }
+    env.path(ROOT_VARIABLE, &task.dirs.root);
     env.0.sort_and_dedup();
     env.0
+}
+
+impl TaskEnv {
+    /// Replaces the worker's paths in a text by those of the task.
+    pub fn translation(&self) -> impl Fn(&str) -> Cow<'_, str> + use<> {
+        let text = |dir: &Path| format!("{}/", dir.display());
+        let root = text(&self.dirs.root);
+        let place = text(self.place.as_ref().unwrap_or(&self.dirs.root));
+        move |value| {
+            if value.contains(&root) {
+                Cow::Owned(value.replace(&root, &place))
+            } else {
+                Cow::Borrowed(value)
+            }
+        }
+    }
 }
 
 /// The variables so far. A later one replaces an earlier one with the same name.
@@ -430,7 +456,8 @@ mod tests {
     #[test]
     fn task_environment_contains_exactly_these_variables() {
         let text: Vec<String> = build(&task(), &host()).iter().map(|(n, v)| format!("{n}={v}")).collect();
-        let expected = "CUDA_VISIBLE_DEVICES=\nHOME=/root\nLANG=C\nMUSTER_ATTEMPT=2\nMUSTER_CHECKPOINT_DIR=/d/attempts/99/ckpt\n\
+        let expected = "CUDA_VISIBLE_DEVICES=\nHOME=/root\nLANG=C\nMUSTER_ATTEMPT=2\nMUSTER_ATTEMPT_DIR=/d/attempts/99\n\
+            MUSTER_CHECKPOINT_DIR=/d/attempts/99/ckpt\n\
             MUSTER_CPUS=\nMUSTER_DEADLINE_FILE=/d/attempts/99/deadline\nMUSTER_FENCING_TOKEN=99\nMUSTER_GPU_COUNT=0\nMUSTER_GPU_UUIDS=\nMUSTER_INDEX=\n\
             MUSTER_JOB_ID=42\nMUSTER_MEMORY=\nMUSTER_METRICS_FILE=/d/attempts/99/metrics.jsonl\nMUSTER_OUTPUT_DIR=/d/attempts/99/out\nMUSTER_POOL=spot\nMUSTER_QUEUE=default\nMUSTER_RESTART_COUNT=1\n\
             MUSTER_RESUME_ALL=\nMUSTER_RESUME_FROM=\nMUSTER_RESUME_RANKS=\n\

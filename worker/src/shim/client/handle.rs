@@ -16,6 +16,7 @@ use super::link::{Link, LinkConfig};
 use super::scope;
 use crate::shim::protocol::{Exit, FrameError, Launch, LaunchFailure, Request, Running, Token};
 use crate::shim::{boot_id, exits, open_files};
+use muster_host::task_paths::ROOT_VARIABLE;
 use muster_isolation::cgroup::{self, Kind, Probed};
 
 /// Directory of the single-attempt shims, below the worker's directory.
@@ -405,10 +406,13 @@ async fn adopt_singles(
 /// Kills the processes that a dead shim without cgroups left running. They have the attempt's token
 /// and directory in their environment.
 pub(super) fn kill_leftovers(worker_dir: &Path, token: Token) {
-    let scratch = super::launch::Dirs::at(worker_dir).of(token).scratch;
-    let needles =
-        [format!("MUSTER_FENCING_TOKEN={token}"), format!("MUSTER_SCRATCH_DIR={}", scratch.display())];
-    let killed = cgroup::none::kill_by_environment(&needles);
+    let dirs = super::launch::Dirs::at(worker_dir).of(token);
+    let kill = |name: &str, dir: &Path| {
+        let needles = [format!("MUSTER_FENCING_TOKEN={token}"), format!("{name}={}", dir.display())];
+        cgroup::none::kill_by_environment(&needles)
+    };
+    // Attempts of 0.3.0 have only the second variable.
+    let killed = kill(ROOT_VARIABLE, &dirs.root) + kill("MUSTER_SCRATCH_DIR", &dirs.scratch);
     if killed > 0 {
         tracing::warn!(token, killed, "killed processes that a crashed shim left behind");
     }

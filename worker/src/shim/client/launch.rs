@@ -7,6 +7,7 @@
 
 mod kept;
 mod left;
+pub(crate) mod moved;
 pub(crate) mod stray;
 mod untouched;
 
@@ -348,6 +349,7 @@ impl Dirs {
     /// Errors of the file system. Missing directories are not an error.
     pub fn remove(&self, token: Token) -> io::Result<()> {
         let dirs = self.of(token);
+        moved::move_back(&dirs.root)?;
         // An attempt can be forgotten twice.
         self.spare().retain(|set| set.as_os_str() != dirs.root.as_os_str());
         // Without their link, which is in these directories, the files of secrets would stay in memory.

@@ -8,8 +8,9 @@ use super::contained::isolates;
 use super::{Server, chain};
 use crate::shim::engine::runtime_of;
 use crate::shim::protocol::{Launch, LaunchFailure};
+use muster_host::task_paths;
 use muster_isolation::cgroup::Kind;
-use muster_isolation::{Entry, Isolation, Sandbox, SandboxError};
+use muster_isolation::{Entry, Isolation, Room, Sandbox, SandboxError};
 
 /// What the launch of an isolated attempt needs. Dropping it ends the sandbox.
 #[derive(Debug, Default)]
@@ -45,7 +46,8 @@ impl Server {
         launch: &Launch,
         isolation: &Isolation,
     ) -> Result<(Entry, Option<Sandbox>), SandboxError> {
-        let create = |room| Sandbox::create(room, &launch.limits.denied);
+        let place = task_paths::mount_of(&launch.env).map(|place| place.display().to_string());
+        let create = |room: &Room| Sandbox::create(&Room { place, ..room.clone() }, &launch.limits.denied);
         let sandbox = isolation.room.as_ref().map(create).transpose()?;
         // Without cgroups, the limit counts all processes of the user.
         let processes = if self.probed.kind == Kind::None { launch.limits.pids } else { 0 };

@@ -81,7 +81,7 @@ fn is_settled(found: &Stat, now: SystemTime) -> bool {
 /// The directory `root` and its mode, if it has exactly three entries. It is always read, because
 /// renaming it for the next attempt changes its ctime.
 fn open_with_three_entries(root: &Path) -> Option<(File, u32)> {
-    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let dir = File::from(rustix::fs::open(root, flags, Mode::empty()).ok()?);
     let mut buffer = [MaybeUninit::<u8>::uninit(); 1024];
     let mut entries = RawDir::new(&dir, &mut buffer);
