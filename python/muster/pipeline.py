@@ -97,7 +97,8 @@ class Pipeline:
         self, name: str, *, workdir: str | os.PathLike[str] | None = None, python: str = "python3", **fields: Any
     ) -> None:
         if packages := fields.pop("packages", None):
-            fields["defaults"] = {**fields.get("defaults", {}), "packages": os.fspath(packages)}
+            packages = packages if isinstance(packages, dict) else os.fspath(packages)
+            fields["defaults"] = {**fields.get("defaults", {}), "packages": packages}
         self.fields = {"name": name, **fields}
         self._workdir = None if workdir is None else pathlib.Path(workdir).resolve()
         self._python = python

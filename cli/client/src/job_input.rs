@@ -257,7 +257,7 @@ fn load_bytes(source: &str, bytes: &[u8], args: &InputArgs) -> Result<Loaded, Fa
     let own = || job.workdir_path().map(|dir| home::directory(base, Path::new(dir)));
     let workdir = args.workdir()?.or_else(own);
     workdir.as_deref().map_or(Ok(()), |workdir| schemas::check(&job, workdir, source))?;
-    crate::jobs::ship::check_packages(&job, workdir.as_deref())?;
+    crate::jobs::packages::check(&job, workdir.as_deref())?;
     Ok(Loaded {
         source: source.to_owned(),
         workdir,

@@ -5,7 +5,7 @@
 use crate::fields::guard::GuardFile;
 use crate::fields::metrics::MetricsFile;
 use crate::fields::stall::StallFile;
-use muster_model::jobs::packages::LOCAL_ENVIRONMENT;
+use muster_model::jobs::packages::{Kind, LOCAL_ENVIRONMENT};
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
@@ -18,6 +18,7 @@ use crate::fields::container::ContainerFile;
 use crate::fields::contract::{ColumnFile, RowsFile};
 use crate::fields::gang::{ElasticFile, TopologyFile};
 use crate::fields::notify::{ApproveFile, NotifyFile};
+use crate::fields::packages::PackagesFile;
 use crate::fields::param_file::ParamFile;
 use crate::fields::placing::AfterFile;
 use crate::fields::policy::{CheckpointFile, RetryFile, RuleFile, SpotFile};
@@ -255,10 +256,11 @@ pub struct TaskFile {
     /// How long the task may make no progress. Default: a stall is only reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stall: Option<Box<StallFile>>,
-    /// File of `workdir` from which the worker builds the environment: `uv.lock`, `pyproject.toml`,
-    /// `requirements.txt`, a script with inline metadata, or `environment.yml`.
+    /// File of `workdir` from which the worker builds the environment: `uv.lock`, `poetry.lock`,
+    /// `pyproject.toml`, `requirements.txt`, a script with inline metadata, or `environment.yml`. A table
+    /// also selects extras and groups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub packages: Option<String>,
+    pub packages: Option<Box<PackagesFile>>,
 }
 
 /// Default settings of tasks. Tables are merged by field, `env` and `secrets` by name, and
@@ -317,7 +319,7 @@ pub struct DefaultsFile {
     pub stall: Option<StallFile>,
     /// Default file with the packages of tasks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub packages: Option<String>,
+    pub packages: Option<Box<PackagesFile>>,
 }
 
 /// An artifact that a task writes.
@@ -366,6 +368,9 @@ impl JobFile {
         let usual = self.defaults.iter().filter_map(|defaults| defaults.checkpoint.as_ref());
         let own = self.tasks.0.iter().filter_map(|(_, task)| task.checkpoint.as_deref());
         usual.chain(own).any(|checkpoint| checkpoint.dir.is_some())
+            || self
+                .packages()
+                .any(|(_, it)| it.selection().is_some() || Kind::of(&it.file) == Some(Kind::Poetry))
     }
 
     /// Whether the file has `strict` or a related field, which members of 0.2.0 cannot parse.

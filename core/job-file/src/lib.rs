@@ -47,6 +47,7 @@ pub use fields::container::{ContainerFile, ContainerPull, ContainerRuntime};
 pub use fields::contract::{ColumnFile, RowsFile};
 pub use fields::gang::{ElasticFile, TopologyFile};
 pub use fields::notify::{ApproveFile, NotifyFile};
+pub use fields::packages::PackagesFile;
 pub use fields::param_file::ParamFile;
 pub use fields::placing::AfterFile;
 pub use fields::policy::signal_number;

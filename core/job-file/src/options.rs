@@ -55,6 +55,9 @@ pub struct RunOptions {
     pub container: Option<String>,
     /// `--packages FILE`. It implies `--workdir .`.
     pub packages: Option<String>,
+    /// `--extra NAME` and `--group NAME` of `--packages`. Can be repeated.
+    pub extra: Vec<String>,
+    pub group: Vec<String>,
     /// `--workdir`.
     pub workdir: Option<String>,
     /// `--spot`: `allow`, `require` or `avoid`.
@@ -114,6 +117,8 @@ pub(crate) const NAMES: &[&str] = &[
     "strict",
     "stall",
     "packages",
+    "extra",
+    "group",
     "input",
 ];
 
@@ -161,9 +166,11 @@ impl RunOptions {
                 self.templates = true;
                 return Ok(());
             }
-            "env" | "input" | "secret" | "label" | "constraint" | "ignore" => {
+            "env" | "extra" | "group" | "input" | "secret" | "label" | "constraint" | "ignore" => {
                 let list = match name {
                     "env" => &mut self.env,
+                    "extra" => &mut self.extra,
+                    "group" => &mut self.group,
                     "input" => &mut self.input,
                     "secret" => &mut self.secret,
                     "label" => &mut self.label,
@@ -201,6 +208,11 @@ impl RunOptions {
         if self.gitignore && workdir.is_none() {
             fault("gitignore", "it has no effect without --workdir".to_owned());
         }
+        for (option, names) in [("extra", &self.extra), ("group", &self.group)] {
+            if !names.is_empty() && self.packages.is_none() {
+                fault(option, "it has no effect without --packages".to_owned());
+            }
+        }
         let mut read = Reader { fault: &mut fault };
         let resources = ResourcesFile {
             cpus: read.option("cpus", self.cpus.as_deref(), Cpus::parse),
@@ -227,7 +239,9 @@ impl RunOptions {
                 .into_iter()
                 .map(|(name, from)| (name, from.into()))
                 .collect(),
-            packages: self.packages.clone(),
+            packages: self.packages.clone().map(|file| {
+                Box::new(crate::PackagesFile { file, extras: self.extra.clone(), groups: self.group.clone() })
+            }),
             array: self.array.clone().map(|text| Box::new(ArrayFile::Range(text))),
             env: read.pairs("env", &self.env).into_iter().map(|(k, v)| (k, plain(&v))).collect(),
             secrets: (!self.secret.is_empty()).then(|| SecretsFile::of_options(&self.secret)),

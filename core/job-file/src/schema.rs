@@ -7,6 +7,7 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use crate::fields::array_file::{ArrayFile, AxisFile, MatrixFile};
+use crate::fields::packages::{PackagesFile, PackagesTable};
 use crate::fields::param_file::ParamFile;
 use crate::fields::request::{Fraction, GpuTable, GpusFile};
 use crate::fields::secrets::SecretsFile;
@@ -109,6 +110,11 @@ schema!(ReplicasFile, "Replicas", false, |g| {
 schema!(WorkdirFile, "Workdir", false, |g| {
     let table = g.subschema_for::<WorkdirTable>();
     json_schema!({ "description": "A path, or a table with path, ignore and gitignore.", "anyOf": [{"type": "string"}, table] })
+});
+
+schema!(PackagesFile, "Packages", false, |g| {
+    let table = g.subschema_for::<PackagesTable>();
+    json_schema!({ "description": "A file, or a table with file, extras and groups.", "anyOf": [{"type": "string"}, table] })
 });
 
 schema!(ParamFile, "AnyValue", true, |_g| true.into());

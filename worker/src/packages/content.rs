@@ -79,7 +79,7 @@ impl Content {
                 scan.content.dependencies = texts(script.get("dependencies")).join("\n");
                 scan.metadata(&script, &dir);
             }
-            Kind::Project => {
+            Kind::Project | Kind::Poetry => {
                 let project = parse(&text)?;
                 scan.content.dependencies = texts(at(&project, "project.dependencies")).join("\n");
                 let has_backend = project.get("build-system").is_some() || dir.join("setup.py").exists();

@@ -11,6 +11,7 @@ pub mod job_page;
 mod missing_file;
 pub mod mutate;
 pub mod outcome;
+pub mod packages;
 mod remedy;
 pub mod ship;
 pub mod stdin;

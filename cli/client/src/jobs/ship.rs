@@ -98,17 +98,6 @@ pub fn check(dir: &Path) -> Result<(), Failure> {
     workdir.check().map_err(|error| unpackable(dir, &error))
 }
 
-/// Checks the files that `packages` names in the workdir `dir`.
-///
-/// # Errors
-/// One does not exist.
-pub fn check_packages(job: &muster_job_file::JobFile, dir: Option<&Path>) -> Result<(), Failure> {
-    let missing = job.packages().find_map(|(_, file)| Some(dir?.join(file)).filter(|path| !path.is_file()));
-    let Some(path) = missing else { return Ok(()) };
-    let failure = Failure::new("WORKDIR", format!("packages: there is no file {}", path.display()));
-    Err(failure.hint("the path is relative to the workdir"))
-}
-
 /// Ships again if files change or disappear meanwhile.
 async fn repeated(
     client: &mut Client,

@@ -14,7 +14,7 @@ use muster_client::job_input::{beside, home};
 use muster_client::jobs::cause::{Printed, print_cause_of, print_missing_file};
 use muster_client::jobs::flaws::print_warnings;
 use muster_client::jobs::watch::{self, Ended};
-use muster_client::jobs::{ship, stdin, submit, waiting};
+use muster_client::jobs::{packages, ship, stdin, submit, waiting};
 use muster_client::logs::follow;
 use muster_client::{Client, output, request_id, user};
 use muster_documents::CheckpointsDoc;
@@ -49,10 +49,16 @@ pub struct Args {
     /// Directory to ship with the command [default: none].
     #[arg(long, value_name = "DIR", group = "shipped")]
     workdir: Option<PathBuf>,
-    /// Install what this file in --workdir lists: uv.lock, pyproject.toml, requirements.txt, a script with
-    /// inline metadata or environment.yml. --workdir is then the current directory by default.
+    /// Install what this file in --workdir lists: uv.lock, poetry.lock, pyproject.toml, requirements.txt, a
+    /// script with inline metadata or environment.yml. --workdir is then the current directory by default.
     #[arg(long, value_name = "FILE", group = "shipped")]
     packages: Option<String>,
+    /// Extra of the project in --packages to install, e.g. gpu.
+    #[arg(long, value_name = "NAME", requires = "packages")]
+    extra: Vec<String>,
+    /// Dependency group of that project to install besides the default ones.
+    #[arg(long, value_name = "NAME", requires = "packages")]
+    group: Vec<String>,
     /// Files in DIR that are not shipped, with the syntax of .gitignore.
     #[arg(long, value_name = "PATTERN", requires = "shipped")]
     ignore: Vec<String>,
@@ -189,7 +195,7 @@ impl Args {
         for warning in &muster_job_file::check(&file, None).map_err(of_options)?.warnings {
             output::talk(&format!("warning: {}: {}", option_of(&warning.field), warning.message));
         }
-        ship::check_packages(&file, dir.as_deref())?;
+        packages::check(&file, dir.as_deref())?;
         let ignore = [file.ignore_globs(), ignore].concat();
         if let Some(named) = named.filter(|_| dir.is_none()) {
             output::talk(&format!(
@@ -317,6 +323,8 @@ impl Args {
             checkpoint: self.settings.checkpoint,
             checkpoint_dir: self.settings.checkpoint_dir,
             packages: self.packages,
+            extra: self.extra,
+            group: self.group,
             container: self.settings.container,
             ..muster_job_file::RunOptions::default()
         };

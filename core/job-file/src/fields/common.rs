@@ -115,6 +115,7 @@ impl<'a> Commons<'a> {
             env.remove(EXIT_ZERO_VARIABLE).or_else(|| self.job_env.get(EXIT_ZERO_VARIABLE).cloned());
         let request = request::merge(task.resources.as_deref(), defaults.resources.as_ref());
         let resources = resources(&request, faults);
+        let packages = task.packages.as_deref().or(defaults.packages.as_deref());
         let process = ProcessSpec {
             container: container.map(Box::new),
             secrets,
@@ -124,7 +125,8 @@ impl<'a> Commons<'a> {
             gpu_speeds: speeds::resolve(task, faults).unwrap_or_default(),
             expected_ms: task.expected.filter(|_| task.deadline.is_none()).map(Millis::get),
             contracts: contract::resolve(task, faults),
-            packages: task.packages.as_deref().or(defaults.packages.as_deref()).map(Box::from),
+            packages: packages.map(|it| it.file.as_str().into()),
+            selection: packages.and_then(super::packages::PackagesFile::selection).map(Box::new),
             guard: super::guard::resolve(task, faults),
             tensorboard: super::metrics::resolve(task, faults),
             stall: super::stall::resolve(task, defaults, faults).map(Box::new),

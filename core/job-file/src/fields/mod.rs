@@ -19,6 +19,7 @@ pub(crate) mod guard;
 mod lease;
 pub(crate) mod metrics;
 pub(crate) mod notify;
+pub(crate) mod packages;
 pub(crate) mod param_file;
 pub(crate) mod params;
 pub(crate) mod placing;

@@ -290,6 +290,7 @@ fn sampler(spec: &JobSpec, search: &TaskSpec, origin: Origin) -> (TaskSpec, Task
     common.env.extend(templates.map(|(name, _)| (name.clone(), String::new())));
     common.process.container.clone_from(&of.process.container);
     common.process.packages.clone_from(&of.process.packages);
+    common.process.selection.clone_from(&of.process.selection);
     common.process.secrets.clone_from(&of.process.secrets);
     let array =
         Some(Table { names: Vec::new(), rows: Vec::new(), origin }.into_array(search.count(), Some(1)));

@@ -256,6 +256,8 @@ fn over(flags: &RunOptions, script: RunOptions) -> RunOptions {
         time: pick(&flags.time, script.time),
         lease: pick(&flags.lease, script.lease),
         packages: pick(&flags.packages, script.packages),
+        extra: join(&flags.extra, script.extra),
+        group: join(&flags.group, script.group),
         stall: pick(&flags.stall, script.stall),
         attempts: pick(&flags.attempts, script.attempts),
         checkpoint: pick(&flags.checkpoint, script.checkpoint),

@@ -4,6 +4,7 @@ use super::settings::{Variables, from_json, json, parsed};
 use super::version::understood_by;
 use crate::artifacts::task_artifacts::TaskArtifacts;
 use crate::ids::JobId;
+use crate::jobs::packages::Kind;
 use crate::jobs::{job_spec::TaskCommon, process::ProcessSpec};
 use crate::workers::instruction::{LaunchOrder, Terms};
 use muster_format::{Read, compat::append};
@@ -45,7 +46,9 @@ pub const KNOWS_VERSION_4: &str = "worker of version 0.4.0";
 /// Whether the task has a setting that a member or worker of 0.3.0 would ignore.
 #[must_use]
 pub fn needs_version_4(task: &TaskCommon) -> bool {
-    task.checkpoint.as_deref().is_some_and(|spec| spec.dir.is_some())
+    task.process.selection.is_some()
+        || task.process.packages.as_deref().and_then(Kind::of) == Some(Kind::Poetry)
+        || task.checkpoint.as_deref().is_some_and(|spec| spec.dir.is_some())
 }
 
 /// Whether a worker with this program satisfies [`KNOWS_VERSION_4`]. The template of a pool names no program.

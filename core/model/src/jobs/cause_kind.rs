@@ -80,6 +80,8 @@ pub enum CauseKind {
     Unscored,
     /// The output in `array.from` is no usable list.
     ArrayFrom,
+    /// The files of `packages` have a fault that another build would meet again.
+    Requirements,
     /// In a document of a member with another version.
     #[default]
     #[serde(other)]
@@ -192,6 +194,7 @@ impl CauseKind {
             }
             Self::Image | Self::Mount => (Needs, Limited, ""),
             Self::Packages => (Needs, Limited, "`muster logs JOB --build` prints the log of the build"),
+            Self::Requirements => (Needs, Never, "`muster logs JOB --build` prints the log of the build"),
             Self::Input => (Needs, Limited, ""),
             Self::Engine => (Engine, Limited, ""),
             Self::Machine => (Machine, Limited, DOCTOR),
@@ -207,7 +210,7 @@ impl CauseKind {
     /// Whether the program started, so that it may have written something.
     #[must_use]
     pub fn has_run(self) -> bool {
-        self != Self::Checkpoint
+        !matches!(self, Self::Checkpoint | Self::Requirements)
             && matches!(self.meaning().retry, Retry::Charged | Retry::Free | Retry::Never)
     }
 

@@ -1,4 +1,7 @@
-//! The files that `packages` can name, and the place of the logs of their builds.
+//! The files that `packages` can name, their extras and groups, and the place of the logs of their builds.
+
+use muster_format::Stored;
+use std::collections::BTreeSet;
 
 /// The pattern of `ignore` that each job with `packages` has first.
 pub const LOCAL_ENVIRONMENT: &str = "**/.venv";
@@ -12,6 +15,8 @@ pub enum Kind {
     /// A script with the inline metadata of PEP 723.
     Script,
     Conda,
+    /// The lock file of Poetry.
+    Poetry,
 }
 
 impl Kind {
@@ -20,6 +25,7 @@ impl Kind {
     pub fn of(path: &str) -> Option<Self> {
         match path.rsplit('/').next()?.rsplit_once('.')? {
             ("uv", "lock") => Some(Self::Lock),
+            ("poetry", "lock") => Some(Self::Poetry),
             ("pyproject", "toml") => Some(Self::Project),
             (_, "txt" | "in") => Some(Self::Requirements),
             (_, "py") => Some(Self::Script),
@@ -36,7 +42,61 @@ impl Kind {
             Self::Requirements => "requirements",
             Self::Script => "script",
             Self::Conda => "conda",
+            Self::Poetry => "poetry",
         }
+    }
+
+    /// Whether the file belongs to a `pyproject.toml`, which can have extras and groups.
+    #[must_use]
+    pub const fn has_project(self) -> bool {
+        matches!(self, Self::Lock | Self::Project | Self::Poetry)
+    }
+}
+
+/// The optional parts of a project that a task installs. The names are sorted and in their normal form.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Stored)]
+pub struct Selection {
+    pub extras: Vec<String>,
+    pub groups: Vec<String>,
+}
+
+impl Selection {
+    #[must_use]
+    pub fn new(
+        extras: impl IntoIterator<Item = impl AsRef<str>>,
+        groups: impl IntoIterator<Item = impl AsRef<str>>,
+    ) -> Self {
+        Self { extras: normal_names(extras), groups: normal_names(groups) }
+    }
+
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.extras.is_empty() && self.groups.is_empty()
+    }
+}
+
+fn normal_names(names: impl IntoIterator<Item = impl AsRef<str>>) -> Vec<String> {
+    let all: BTreeSet<String> = names.into_iter().map(|name| normal_name(name.as_ref())).collect();
+    all.into_iter().collect()
+}
+
+/// The form in which installers compare the names of extras and groups (PEP 685).
+#[must_use]
+pub fn normal_name(name: &str) -> String {
+    let parts: Vec<&str> = name.split(['-', '_', '.']).filter(|part| !part.is_empty()).collect();
+    parts.join("-").to_ascii_lowercase()
+}
+
+/// The command that turns the file of a tool that builds do not run into one that `packages` can name.
+#[must_use]
+pub fn export_command(path: &str) -> Option<&'static str> {
+    match path.rsplit('/').next()? {
+        "pdm.lock" => Some("pdm export -o requirements.txt"),
+        "pixi.lock" | "pixi.toml" => {
+            Some("pixi workspace export conda-environment --from-lock-file environment.yml")
+        }
+        "Pipfile" | "Pipfile.lock" => Some("pipenv requirements > requirements.txt"),
+        _ => None,
     }
 }
 

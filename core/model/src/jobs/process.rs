@@ -40,6 +40,8 @@ pub struct ProcessSpec {
     pub wanted: Option<Box<crate::search::table::Wanted>>,
     /// The directory whose event files have metrics. It may have variables of the task.
     pub tensorboard: Option<Box<str>>,
+    /// The extras and groups of `packages`.
+    pub selection: Option<Box<super::packages::Selection>>,
 }
 
 /// What exit code 0 means after an order to stop.

@@ -160,5 +160,7 @@ fn golden_packages() {
     let mut common = muster_model::jobs::job_spec::TaskCommon::default();
     common.process.packages = Some("uv.lock".into());
     golden.value("setting", &common);
+    common.process.selection = Some(muster_model::jobs::packages::Selection::new(["gpu"], ["train"]).into());
+    golden.value("selection", &common);
     golden.finish();
 }

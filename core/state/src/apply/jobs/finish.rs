@@ -331,6 +331,7 @@ fn next_of(
         Cause::Oom => retry.tries_again(ChargedEnd::Oom, charged),
         Cause::Timeout | Cause::Idle => retry.tries_again(ChargedEnd::Timeout, charged),
         Cause::Contract(_) => kind == Retry::Charged && retry.tries_again(ChargedEnd::Contract, charged),
+        Cause::Launch(why) if why.kind == CauseKind::Requirements => false,
         Cause::Launch(_) if kind == Retry::AfterStore => {
             let doublings = launch.saturating_sub(1).min(STORE_DOUBLINGS);
             return Next { state: IndexState::Pending, wait_ms: STORE_BACKOFF_MS << doublings, reason: None };

@@ -1,0 +1,294 @@
+//! What a Python project offers besides the file that `packages` names: its extras and groups, and the lock
+//! files and indexes of other tools. Clients check this before a submission, and workers before a build.
+
+use muster_model::jobs::packages::{Kind, Selection, export_command, normal_name};
+use std::collections::BTreeSet;
+use std::fmt;
+use toml::Value;
+
+/// Why the packages of a file cannot be those that the project has on its owner's machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    pub message: String,
+    pub hint: String,
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; {}", self.message, self.hint)
+    }
+}
+
+/// The project in the directory of a file with packages.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Project {
+    /// `None` if only the project's build backend knows them.
+    pub extras: Option<BTreeSet<String>>,
+    pub groups: BTreeSet<String>,
+    /// The groups that its tool installs without an option.
+    pub default_groups: BTreeSet<String>,
+    /// Extras and groups of which uv installs at most one.
+    conflicts: Vec<Selection>,
+    pub is_poetry: bool,
+    /// Whether Poetry takes packages from an index of the project.
+    pub has_sources: bool,
+    /// The files that the build does not read.
+    pub warnings: Vec<String>,
+}
+
+impl Project {
+    /// `read` returns the text of a file in the directory of `file`.
+    ///
+    /// # Errors
+    /// The build would take the packages of a private index from the public one.
+    pub fn of(file: &str, kind: Kind, mut read: impl FnMut(&str) -> Option<String>) -> Result<Self, Refusal> {
+        if kind == Kind::Script {
+            return Ok(Self::default());
+        }
+        // The resolver explains a syntax error.
+        let mut table = |name: &str| {
+            Value::Table(read(name).and_then(|text| toml::from_str(&text).ok()).unwrap_or_default())
+        };
+        let project = table("pyproject.toml");
+        let of_pdm = table("pdm.toml");
+        let of_pixi = at(&project, "tool.pixi").cloned().unwrap_or_else(|| table("pixi.toml"));
+        let locks = ["uv.lock", "poetry.lock", "pdm.lock", "pixi.lock", "Pipfile.lock"];
+        let mut unread: Vec<&str> = locks.into_iter().filter(|name| read(name).is_some()).collect();
+        let has = |keys: &str| at(&project, keys).is_some();
+        let has_sources = list(at(&project, "tool.poetry.source")).any(|it| it.get("url").is_some());
+        let uses_poetry =
+            ["dependencies", "group", "source"].iter().any(|it| has(&format!("tool.poetry.{it}")));
+        let is_poetry = kind == Kind::Poetry
+            || (kind == Kind::Project && (uses_poetry || unread.contains(&"poetry.lock")));
+        let own = read(file.rsplit('/').next().unwrap_or(file)).unwrap_or_default();
+        if kind == Kind::Project || installs_project(kind, &own) {
+            let private = [
+                ("poetry.lock", "[[tool.poetry.source]]", has_sources && !is_poetry),
+                ("pdm.lock", "the sources of PDM", has("tool.pdm.source") || of_pdm.get("pypi").is_some()),
+                ("pixi.lock", "the indexes of pixi", names_index(&of_pixi)),
+            ];
+            if let Some((lock, what, _)) = private.into_iter().find(|(_, _, holds)| *holds) {
+                return Err(Refusal {
+                    message: format!(
+                        "a build of {file} does not read {what}, and would take packages with the same names \
+                         from the public index"
+                    ),
+                    hint: next_step(lock),
+                });
+            }
+        }
+        unread.retain(|lock| match *lock {
+            "uv.lock" if kind == Kind::Lock => false,
+            "poetry.lock" if is_poetry => false,
+            "pixi.lock" if kind == Kind::Conda => false,
+            _ => kind != Kind::Requirements || !is_export(&own),
+        });
+        let warning = |what: &str, lock: &str| {
+            format!(
+                "a build of {file} does not read {what}, so the task can get other packages; {}",
+                next_step(lock)
+            )
+        };
+        let mut warnings: Vec<String> = unread.iter().map(|lock| warning(lock, lock)).collect();
+        let settings = [
+            ("pixi.lock", "the dependencies of pixi", of_pixi.as_table().is_some_and(|it| !it.is_empty())),
+            ("pdm.lock", "[tool.pdm]", has("tool.pdm.dev-dependencies") || has("tool.pdm.resolution")),
+        ];
+        for (lock, what, holds) in settings {
+            if holds && matches!(kind, Kind::Project | Kind::Lock) && !unread.contains(&lock) {
+                warnings.push(warning(what, lock));
+            }
+        }
+        Ok(Self { is_poetry, has_sources, warnings, ..Self::parts(&project, is_poetry) })
+    }
+
+    /// The extras and groups of a `pyproject.toml`.
+    fn parts(project: &Value, is_poetry: bool) -> Self {
+        let mut extras = keys(project, "project.optional-dependencies");
+        extras.extend(keys(project, "tool.setuptools.dynamic.optional-dependencies"));
+        extras.extend(keys(project, "tool.poetry.extras"));
+        let is_dynamic = texts(at(project, "project.dynamic")).contains(&"optional-dependencies");
+        let is_known = is_poetry || !extras.is_empty() || (project.get("project").is_some() && !is_dynamic);
+        let mut groups = keys(project, "dependency-groups");
+        let old_dev = if is_poetry { "tool.poetry.dev-dependencies" } else { "tool.uv.dev-dependencies" };
+        groups.extend(at(project, old_dev).map(|_| "dev".to_owned()));
+        let default_groups = if is_poetry {
+            groups.extend(keys(project, "tool.poetry.group"));
+            let all = at(project, "tool.poetry.group").and_then(Value::as_table).into_iter().flatten();
+            let optional = all.filter(|(_, it)| it.get("optional").and_then(Value::as_bool) == Some(true));
+            &groups - &optional.map(|(name, _)| normal_name(name)).collect::<BTreeSet<_>>()
+        } else {
+            match at(project, "tool.uv.default-groups") {
+                Some(Value::String(_)) => groups.clone(),
+                Some(named) => texts(Some(named)).into_iter().map(normal_name).collect(),
+                None => groups.iter().filter(|name| *name == "dev").cloned().collect(),
+            }
+        };
+        let conflict = |set: &Value| {
+            let names =
+                |key: &str| list(Some(set)).filter_map(|it| it.get(key)?.as_str()).collect::<Vec<_>>();
+            Selection::new(names("extra"), names("group"))
+        };
+        let conflicts = list(at(project, "tool.uv.conflicts")).map(conflict).collect();
+        Self { extras: is_known.then_some(extras), groups, default_groups, conflicts, ..Self::default() }
+    }
+
+    /// # Errors
+    /// The project lacks one of these extras or groups.
+    pub fn check(&self, selection: &Selection) -> Result<(), Refusal> {
+        let parts = [
+            ("extra", &selection.extras, self.extras.as_ref()),
+            ("group", &selection.groups, Some(&self.groups)),
+        ];
+        for (noun, wanted, known) in parts {
+            let Some(known) = known else { continue };
+            let Some(name) = wanted.iter().find(|name| !known.contains(*name)) else { continue };
+            let hint = if known.is_empty() {
+                format!("it defines no {noun}s")
+            } else {
+                format!("its {noun}s are {}", known.iter().cloned().collect::<Vec<_>>().join(", "))
+            };
+            return Err(Refusal { message: format!("pyproject.toml has no {noun} {name:?}"), hint });
+        }
+        Ok(())
+    }
+
+    /// Adds the default groups, except those that conflict with the selection.
+    #[must_use]
+    pub fn with_defaults(&self, selection: &Selection) -> Selection {
+        let is_touched = |set: &&Selection| {
+            set.extras.iter().any(|name| selection.extras.contains(name))
+                || set.groups.iter().any(|name| selection.groups.contains(name))
+        };
+        let is_free =
+            |name: &&String| !self.conflicts.iter().filter(is_touched).any(|set| set.groups.contains(*name));
+        Selection::new(&selection.extras, self.default_groups.iter().filter(is_free).chain(&selection.groups))
+    }
+}
+
+fn next_step(lock: &str) -> String {
+    match export_command(lock) {
+        Some(command) => format!("run `{command}`, and name that file in `packages`"),
+        None if lock == "poetry.lock" => {
+            "name poetry.lock in `packages`, or a file from `poetry export`".to_owned()
+        }
+        None => format!("name {lock} in `packages`"),
+    }
+}
+
+fn lines(requirements: &str) -> impl Iterator<Item = &str> {
+    requirements.lines().map(|line| line.trim().trim_start_matches("- ")).filter(|line| !line.is_empty())
+}
+
+/// Whether requirements leave the dependencies of their project to an index that they do not name.
+fn installs_project(kind: Kind, text: &str) -> bool {
+    let is_project = |line: &str| {
+        let path = line.trim_start_matches("--editable").trim_start_matches("-e").trim_start();
+        matches!(path.split(['[', ' ']).next(), Some("." | "./"))
+    };
+    let has_index = lines(text).any(|line| line.starts_with("-i") || line.contains("index-url"));
+    matches!(kind, Kind::Requirements | Kind::Conda) && !has_index && lines(text).any(is_project)
+}
+
+/// Whether requirements have only exact versions, as the export of a lock file does.
+fn is_export(text: &str) -> bool {
+    let mut named = lines(text).filter(|line| line.starts_with(char::is_alphanumeric)).peekable();
+    named.peek().is_some() && named.all(|line| line.contains("==") || line.contains('@'))
+}
+
+fn names_index(of_pixi: &Value) -> bool {
+    let mut entries = of_pixi.as_table().into_iter().flatten();
+    entries.any(|(key, value)| {
+        matches!(key.as_str(), "index" | "index-url" | "extra-index-urls") || names_index(value)
+    })
+}
+
+fn list(value: Option<&Value>) -> impl Iterator<Item = &Value> {
+    value.and_then(Value::as_array).into_iter().flatten()
+}
+
+fn keys(table: &Value, path: &str) -> BTreeSet<String> {
+    at(table, path)
+        .and_then(Value::as_table)
+        .into_iter()
+        .flatten()
+        .map(|(name, _)| normal_name(name))
+        .collect()
+}
+
+/// The value at keys with dots between them.
+#[must_use]
+pub fn at<'a>(table: &'a Value, keys: &str) -> Option<&'a Value> {
+    keys.split('.').try_fold(table, |value, key| value.get(key))
+}
+
+/// One text, or those of a list.
+#[must_use]
+pub fn texts(value: Option<&Value>) -> Vec<&str> {
+    list(value).chain(value).filter_map(Value::as_str).collect()
+}
+
+/// The text of a file in UTF-8, or in UTF-16 with a byte order mark, as PowerShell writes it.
+#[must_use]
+pub fn decoded(bytes: &[u8]) -> String {
+    let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        let units: Vec<u16> = rest.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
+        String::from_utf16_lossy(&units)
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
+        _ => String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(file: &str, files: &[(&str, &str)]) -> Result<Project, Refusal> {
+        let read = |name: &str| files.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
+        Project::of(file, Kind::of(file).unwrap(), read)
+    }
+
+    #[test]
+    fn project_with_a_private_index_is_refused_unless_its_tool_builds() {
+        let poetry = ("pyproject.toml", "tool.poetry.source = [{name = 'a', url = 'b'}]");
+        assert!(of("pyproject.toml", &[poetry]).unwrap().is_poetry);
+        assert!(of("r.txt", &[poetry, ("r.txt", "-e .[a]")]).is_err());
+        assert!(of("r.txt", &[poetry, ("r.txt", "--index-url b\n-e .")]).is_ok());
+        for (text, command) in [
+            ("tool.pdm.source = [{url = 'b'}]", "pdm export"),
+            ("tool.pixi.feature.a.pypi-options.index-url = 'b'", "pixi workspace export"),
+        ] {
+            assert!(of("pyproject.toml", &[("pyproject.toml", text)]).unwrap_err().hint.contains(command));
+        }
+    }
+
+    #[test]
+    fn project_names_each_lock_file_that_is_not_read() {
+        for (file, text, lock, count) in [
+            ("pyproject.toml", "", "pdm.lock", 1),
+            ("pyproject.toml", "", "uv.lock", 1),
+            ("pyproject.toml", "", "poetry.lock", 0),
+            ("pyproject.toml", "tool.pixi.dependencies.a = '*'", "pixi.lock", 1),
+            ("pyproject.toml", "tool.pixi.dependencies.a = '*'", "none", 1),
+            ("r.txt", "a>=1", "poetry.lock", 1),
+            ("r.txt", "# exported\na==1 \\\n  --hash=b", "poetry.lock", 0),
+        ] {
+            assert_eq!(of(file, &[(file, text), (lock, "")]).unwrap().warnings.len(), count, "{text} {lock}");
+        }
+    }
+
+    #[test]
+    fn project_lists_its_choices_and_drops_a_conflicting_default_group() {
+        let text = "project.optional-dependencies = {A_b = [], c = []}\n\
+                    dependency-groups = {dev = [], cpu = [], gpu = []}\n\
+                    tool.uv = {default-groups = ['dev', 'cpu'], conflicts = [[{group = 'cpu'}, {group = 'gpu'}]]}";
+        let project = of("uv.lock", &[("pyproject.toml", text)]).unwrap();
+        assert_eq!(project.check(&Selection::new(["x"], ["gpu"])).unwrap_err().hint, "its extras are a-b, c");
+        let chosen = Selection::new(["a.B"], ["gpu"]);
+        assert_eq!(project.check(&chosen), Ok(()));
+        assert_eq!(project.with_defaults(&chosen).groups, ["dev", "gpu"]);
+    }
+}
