@@ -139,6 +139,11 @@ impl Order<'_> {
                 add("--security-opt=no-new-privileges".to_owned());
             }
         }
+        // A vendor's runtime or hook adds the GPUs that these variables of the image name, and CUDA images
+        // name all. The first process of the container sets the values for the task.
+        for vendor in ["NVIDIA", "AMD"] {
+            add(format!("--env={vendor}_VISIBLE_DEVICES=void"));
+        }
         let devices = self.devices.iter().map(|device| device.display().to_string());
         for device in self.gpus.devices.iter().cloned().chain(devices) {
             add(format!("--device={device}"));
@@ -244,6 +249,15 @@ mod tests {
         }
         assert!(!podman.contains("--cap-drop"));
         assert!(line(Runtime::Docker, None).contains(" --log-driver=none --name=muster-1 "));
+    }
+
+    #[test]
+    fn container_gets_no_gpus_that_its_image_asks_for() {
+        for runtime in [Runtime::Podman, Runtime::Docker] {
+            let line = line(runtime, None);
+            let (options, _) = line.split_once(" sha256:7 ").unwrap();
+            assert!(options.contains(" --env=NVIDIA_VISIBLE_DEVICES=void "), "{line}");
+        }
     }
 
     #[test]

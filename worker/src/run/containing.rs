@@ -253,7 +253,7 @@ impl Preparer {
         env.extend(private.map(|dir| (secrets::DIR_VARIABLE.to_owned(), dir.display().to_string())));
         env.push((ENGINE_VARIABLE.to_owned(), runtime.as_str().to_owned()));
         let env = env.into_iter().collect();
-        let limits = if keeps_group { launch.limits } else { limits(launch.limits, program.needs_adoption) };
+        let limits = if keeps_group { launch.limits } else { limits(launch.limits) };
         let isolation = launch.isolation.map(|mut isolation| {
             // The container has its own view of the machine.
             isolation.room = None;
@@ -367,23 +367,16 @@ fn host_of(host: &HostEnv, account: Option<&Account>, root: &Path) -> HostEnv {
     HostEnv { muster_dir: None, passed }
 }
 
-/// The limits of the group of an attempt whose container has limits of its own. The container gets only
-/// the devices that it may open, but an adopted one leaves the filter of its engine.
-fn limits(of_task: Limits, is_adopted: bool) -> Limits {
+/// The limits of the group of an attempt whose container has limits of its own. The filter of devices stays,
+/// because a runtime or a hook can give the container more than the worker has asked for.
+fn limits(of_task: Limits) -> Limits {
     let memory = of_task.memory_bytes;
     Limits {
         memory_bytes: if memory > 0 { memory.saturating_add(ENGINE_MEMORY) } else { 0 },
         pids: if of_task.pids > 0 { of_task.pids.saturating_add(ENGINE_PROCESSES) } else { 0 },
-        denied: if is_adopted || may_have_gpu_nodes() { of_task.denied } else { Vec::new() },
         cpus: Vec::new(),
         ..of_task
     }
-}
-
-/// Whether the denied GPUs can also decide the NUMA nodes of a group, which needs cgroup v2.
-fn may_have_gpu_nodes() -> bool {
-    !muster_host::numa::without_cpus(Path::new("/")).is_empty()
-        && Path::new("/sys/fs/cgroup/cgroup.controllers").exists()
 }
 
 /// The limits of this process, with the soft limit of open files that tasks have. An engine without the right
@@ -493,9 +486,11 @@ mod tests {
     #[test]
     fn engine_does_not_use_the_memory_of_the_task() {
         let of_task = Limits { memory_bytes: 64, pids: 10, cpus: vec![1], ..Limits::default() };
-        let group = limits(of_task, false);
+        let group = limits(of_task);
         assert_eq!((group.memory_bytes, group.pids, group.cpus.len()), (ENGINE_MEMORY + 64, 1_034, 0));
-        assert_eq!(limits(Limits::default(), false), Limits::default());
+        assert_eq!(limits(Limits::default()), Limits::default());
+        let denied = vec![muster_isolation::cgroup::devices::Node { major: 195, minor: 1 }];
+        assert_eq!(limits(Limits { denied: denied.clone(), ..Limits::default() }).denied, denied);
         assert!(ulimits().iter().all(|(_, soft, hard)| *hard == -1 || soft <= hard));
     }
 }
