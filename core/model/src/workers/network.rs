@@ -33,6 +33,8 @@ pub struct PortSample {
     pub warning: Option<String>,
     /// It is not good, but was since the worker started. A port that is late after a boot has not failed.
     pub has_failed: bool,
+    /// The value of `devices.gang_ports` that has chosen it. Empty without that setting.
+    pub named_by: String,
 }
 
 impl PortSample {
@@ -48,11 +50,11 @@ pub fn gang_ports(ports: &[PortSample]) -> usize {
     for_gangs(ports).filter(|port| port.is_good).count()
 }
 
-/// Beside `InfiniBand`, Ethernet serves other uses.
+/// Beside `InfiniBand`, Ethernet serves other uses, unless the operator has named it.
 pub fn for_gangs(ports: &[PortSample]) -> impl Iterator<Item = &PortSample> {
     let is_infiniband = |port: &PortSample| port.link_layer.as_deref() == Some("InfiniBand");
     let has_infiniband = ports.iter().any(is_infiniband);
-    ports.iter().filter(move |port| is_infiniband(port) == has_infiniband)
+    ports.iter().filter(move |port| !port.named_by.is_empty() || is_infiniband(port) == has_infiniband)
 }
 
 /// `400 Gb/s`.

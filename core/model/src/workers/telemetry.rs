@@ -39,7 +39,7 @@ pub struct MachineSample {
     pub load_milli: [u32; 3],
 }
 
-/// Telemetry of one device. For a MIG instance, memory and processes are its own, and all other
+/// Telemetry of one device. For a MIG instance, memory, processes and activity are its own, and all other
 /// values are those of its GPU.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Stored)]
 pub struct DeviceSample {
@@ -82,6 +82,16 @@ pub struct DeviceSample {
     pub most_nvlinks: u32,
     #[serde(skip)]
     pub fabric: Option<Fabric>,
+    /// Its `NVLinks` belong to a board that links all of its GPUs, and to no optional bridge.
+    #[serde(skip)]
+    pub has_board_links: bool,
+    /// Thousandths of its streaming multiprocessors that were busy in the last seconds. A kernel that waits
+    /// for other ranks keeps few of them busy. `None` before Hopper.
+    #[serde(skip)]
+    pub sm_permille: Option<u32>,
+    /// The same for its tensor cores.
+    #[serde(skip)]
+    pub tensor_permille: Option<u32>,
 }
 
 impl DeviceSample {

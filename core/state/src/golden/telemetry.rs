@@ -56,11 +56,20 @@ fn telemetry_encoding_is_stable() {
         is_good: true,
         has_failed: true,
         warning: Some("flaps".into()),
+        named_by: String::new(),
     };
     let fabric =
         Some(Fabric { unready: Some("a".into()), clique: Some("b".into()), flaws: vec!["c".into()] });
     let devices =
         vec![DeviceSample { nvlinks: Some(17), most_nvlinks: 18, fabric, ..DeviceSample::default() }];
     golden.value("network", &Telemetry { devices, ports: vec![port], ..Telemetry::default() });
+    let device = DeviceSample {
+        has_board_links: true,
+        sm_permille: Some(129),
+        tensor_permille: Some(0),
+        ..DeviceSample::default()
+    };
+    let ports = vec![PortSample { named_by: "^mlx5_1".into(), ..PortSample::default() }];
+    golden.value("activity", &Telemetry { devices: vec![device], ports, ..Telemetry::default() });
     golden.finish();
 }

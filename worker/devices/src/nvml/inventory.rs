@@ -22,6 +22,8 @@ pub struct Found<'n> {
     /// The kernel manages the memory, and not the driver: it is a NUMA node (Grace) or a part of
     /// the machine's memory. Pages of ended processes can stay in use there.
     pub has_kernel_memory: bool,
+    /// Its NVLinks belong to a board that links all GPUs. Known once all are open.
+    pub has_board_links: bool,
 }
 
 /// A whole GPU with its devices: itself, or its MIG instances.
@@ -44,7 +46,8 @@ pub fn open(library: &Library, number: u32) -> Result<Gpu<'_>, NvmlError> {
     let (uuid, pci) = (whole.uuid.clone(), whole.pci.clone());
     let ports = ports(library, &handle, whole.compute_capability);
     if handle.mig_mode().map_or(0, |mode| mode.current) == 0 {
-        let found = vec![Found { device: whole, handle, parent: None, has_kernel_memory }];
+        let found =
+            vec![Found { device: whole, handle, parent: None, has_kernel_memory, has_board_links: false }];
         return Ok(Gpu { uuid, pci, found, ports });
     }
     let mut found = Vec::new();
@@ -64,7 +67,7 @@ pub fn open(library: &Library, number: u32) -> Result<Gpu<'_>, NvmlError> {
         let mig = Mig { profile: profile(&name, slices, memory), parent: whole.uuid.clone(), caps };
         let device = Device { uuid, memory_bytes: memory, mig: Some(mig), ..whole.clone() };
         let parent = Some(library.nvml.device_by_index(number)?);
-        found.push(Found { device, handle: instance, parent, has_kernel_memory });
+        found.push(Found { device, handle: instance, parent, has_kernel_memory, has_board_links: false });
     }
     if found.is_empty() {
         tracing::warn!(uuid, "a GPU is in MIG mode but has no instances; the worker does not offer it");

@@ -80,6 +80,9 @@ pub fn read(library: &Library, found: &Found<'_>) -> Reading {
         nvlinks: links.filter(|_| found.parent.is_none() && look.lost.is_none()),
         most_nvlinks: 0,
         fabric,
+        has_board_links: found.has_board_links,
+        sm_permille: None,
+        tensor_permille: None,
         processes,
     };
     let hot = ThrottleReasons::HW_THERMAL_SLOWDOWN;

@@ -44,6 +44,18 @@ pub fn link(nvml: &Nvml, gpus: &mut [Gpu<'_>]) {
     for (at, links) in whole.into_iter().zip(links) {
         gpus[at].found[0].device.links = links;
     }
+    let addresses: BTreeSet<String> = gpus.iter().map(|gpu| gpu.pci.clone()).collect();
+    for Gpu { found, ports, .. } in gpus {
+        for found in found {
+            found.has_board_links = is_board(ports, &addresses, &found.handle.name().unwrap_or_default());
+        }
+    }
+}
+
+/// Whether the links of a GPU with this name are those of a board: they lead to switches, or the GPU sits in
+/// a socket. Bridges between cards are optional, and link only some GPUs.
+fn is_board(ports: &Ports, gpus: &BTreeSet<String>, name: &str) -> bool {
+    ports.keys().any(|end| !gpus.contains(end) || name.contains("SXM"))
 }
 
 /// The remote ends of a GPU's active NVLinks, by PCI address, with the number of links to each.
@@ -126,6 +138,15 @@ mod tests {
         let (a, b) = (ports_of(&[("s1", 3), ("s2", 3)]), ports_of(&[("s1", 3), ("s2", 2)]));
         assert_eq!(between(&a, &b), 5);
         assert_eq!(between(&ports_of(&[("c", 4)]), &ports_of(&[("c", 4)])), 0);
+    }
+
+    #[test]
+    fn nvlinks_of_a_board_differ_from_a_bridge() {
+        let gpus = ["a", "b"].map(str::to_owned).into();
+        assert!(is_board(&ports_of(&[("switch", 18)]), &gpus, "NVIDIA H100 80GB HBM3"));
+        assert!(is_board(&ports_of(&[("b", 4)]), &gpus, "NVIDIA A100-SXM4-40GB"));
+        assert!(!is_board(&ports_of(&[("b", 12)]), &gpus, "NVIDIA A100 80GB PCIe"));
+        assert!(!is_board(&ports_of(&[]), &gpus, "NVIDIA A100-SXM4-40GB"));
     }
 
     #[test]
