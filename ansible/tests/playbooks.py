@@ -82,6 +82,7 @@ class Operator:
             "muster_worker_tools": [],
             # No metadata service is asked.
             "muster_worker_notice": {"sources": []},
+            "muster_worker_devices": {"gang_ports": "^=mlx5_1,mlx5_2"},
             "muster_worker_checks": [{"name": "root", "run": ["test", "-d", "/"]}],
             "muster_worker_options": {"gpus": "2xH100-80GB", "cpus": 4, "memory": "8GiB"},
             # All certificates are renewed every 30 s, also during the other tests.

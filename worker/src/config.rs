@@ -5,6 +5,7 @@ use crate::certificate::all_tls;
 pub use crate::checks::config::CheckConfig;
 use muster_devices::amd::Search;
 use muster_devices::nvml::{LIBRARY, Source};
+use muster_devices::ports::PortChoice;
 use muster_isolation::{IsolationConfig, IsolationError, Level};
 use muster_model::jobs::container::Mount;
 use muster_model::values::duration::Millis;
@@ -117,6 +118,8 @@ pub struct DevicesConfig {
     pub nvml_path: Option<PathBuf>,
     /// The directory with the network cards for RDMA. Default: the kernel's.
     pub infiniband_path: Option<PathBuf>,
+    /// The ports that gangs use. Default: all that reach a network.
+    pub gang_ports: PortChoice,
     /// With fewer good ports, the worker gets no gangs.
     pub min_ports: u16,
     /// Whether the worker neither offers AMD GPUs nor denies their files.

@@ -30,7 +30,8 @@ impl Gauge {
         if let Some(system) = &mut system {
             system.refresh_cpu_usage();
         }
-        let ports = Ports::new(config.devices.infiniband_path.as_deref(), Some(&config.data_dir));
+        let ports = Ports::new(config.devices.infiniband_path.as_deref(), Some(&config.data_dir))
+            .only(config.devices.gang_ports.clone());
         Self { system, dir: config.data_dir.clone(), ports }
     }
 

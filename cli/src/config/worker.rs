@@ -186,9 +186,13 @@ const DEVICES: Section = Section {
             .example("/host/sys/class/infiniband")
             .default_is("`/sys/class/infiniband`")
             .help("Directory with the network cards for InfiniBand and RoCE"),
+        text("devices.gang_ports", NO_FLAG)
+            .example("=mlx5_0,mlx5_3:1")
+            .default_is("the InfiniBand ports, or else the RoCE ports")
+            .help("Ports of gangs, written as for `NCCL_IB_HCA`; only they are watched, counted and tested"),
         number("devices.min_ports", NO_FLAG)
             .default("0")
-            .help("Good InfiniBand ports, or else RoCE ports, that the worker needs to get gangs"),
+            .help("Good ports of gangs that the worker needs to get gangs"),
         switch("devices.amd_ignore", NO_FLAG).help("Neither offer AMD GPUs nor deny their device files"),
         switch("devices.amd_integrated", NO_FLAG).help("Also offer the graphics of an AMD processor"),
         text("devices.amd_root", NO_FLAG)

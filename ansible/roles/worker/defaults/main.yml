@@ -9,6 +9,9 @@ muster_worker_options: {}
 # Keys of [isolation], for example {writable: [/data], accounts: {"*": "*"}}.
 muster_worker_isolation: {}
 
+# Keys of [devices], for example {gang_ports: "^=mlx5_1,mlx5_2", min_ports: 8}.
+muster_worker_devices: {}
+
 # Labels for the constraints of tasks, for example {rack: r1}.
 muster_worker_labels: {}
 

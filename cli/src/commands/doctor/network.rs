@@ -12,7 +12,9 @@ const CHECK: &str = "network";
 /// `worker`: its settings and its data directory.
 pub fn check(worker: Option<(&DevicesConfig, &Path)>) -> Vec<Finding> {
     let (config, dir) = worker.unzip();
-    let Some(ports) = Ports::new(config.and_then(|it| it.infiniband_path.as_deref()), dir).once() else {
+    let choice = config.map(|it| it.gang_ports.clone()).unwrap_or_default();
+    let ports = Ports::new(config.and_then(|it| it.infiniband_path.as_deref()), dir).only(choice);
+    let Some(ports) = ports.once() else {
         return vec![Finding::warning(CHECK, "a network card does not answer", "look for it in `dmesg`")];
     };
     let mut findings: Vec<Finding> = ports.iter().map(of_port).collect();

@@ -1,7 +1,8 @@
 //! Ports in imitated directories, and in copies from real machines.
 
 use super::judge::{Judge, RECENT};
-use super::{Ports, sysfs};
+use super::sysfs::PortReader;
+use super::{PortChoice, Ports};
 use muster_model::workers::network::{PortSample, gang_ports};
 use std::path::Path;
 use std::time::Instant;
@@ -32,7 +33,8 @@ impl Rig {
     #[track_caller]
     fn after(&mut self, file: &str, text: &str, is_good: bool, start: &str) {
         std::fs::write(self.dir.path().join("a/ports/1").join(file), text).unwrap();
-        let port = self.judge.look(sysfs::read(self.dir.path()), self.now).remove(0);
+        let read = PortReader::new(self.dir.path(), PortChoice::default()).read();
+        let port = self.judge.look(read, self.now).remove(0);
         let fits =
             port.warning.as_ref().map_or(start.is_empty(), |it| !start.is_empty() && it.starts_with(start));
         assert!(fits && port.is_good == is_good, "{port:?}");
@@ -79,6 +81,50 @@ fn port_is_missed_after_a_restart_unless_it_was_renamed() {
     assert!(warnings().is_empty());
     std::fs::remove_dir_all(cards.join("c")).unwrap();
     assert_eq!(warnings(), ["is missing, and was active before"]);
+}
+
+#[test]
+fn ports_to_nvlink_switches_are_neither_read_nor_missed() {
+    let (rig, data) = (Rig::new(), tempfile::tempdir().unwrap());
+    let cards = rig.dir.path();
+    std::fs::write(data.path().join(super::KNOWN), r#"{"a:1": 1, "b:1": 1, "c:1": 1}"#).unwrap();
+    let names = || -> Vec<String> {
+        Ports::new(Some(cards), Some(data.path())).once().unwrap().into_iter().map(|it| it.name).collect()
+    };
+    for (card, address) in [("a", "0000:05:00.0"), ("b", "0000:05:00.1"), ("c", "0000:06:00.0")] {
+        std::fs::create_dir(data.path().join(address)).unwrap();
+        std::os::unix::fs::symlink(data.path().join(address), cards.join(card).join("device")).unwrap();
+    }
+    std::fs::write(cards.join("b/device/vpd"), b"\x82\x3c\x00mezz\x90VA\x20SMDL=SW_MNG\x78").unwrap();
+    assert_eq!(names(), ["c:1"]);
+    std::fs::write(cards.join("c/board_id"), "MT_0000001121\n").unwrap();
+    assert!(names().is_empty());
+}
+
+#[test]
+fn ports_of_gangs_are_named_as_for_nccl() {
+    let rig = Rig::new();
+    let cards = rig.dir.path();
+    std::fs::rename(cards.join("b"), cards.join("a0")).unwrap();
+    std::fs::write(cards.join("a/ports/1/link_layer"), "InfiniBand").unwrap();
+    std::fs::write(cards.join("c/ports/1/state"), "1: DOWN").unwrap();
+    for (text, expected, good) in [
+        ("", "a:1 a0:1 c:1", 1),
+        ("a", "a:1 a0:1", 2),
+        ("=a", "a:1", 1),
+        ("^a", "c:1", 0),
+        ("^=a,x", "a0:1 c:1", 1),
+        ("a0:1, c,a:2", "a0:1 c:1! a:2!", 1),
+    ] {
+        let choice = PortChoice::try_from(text.to_owned()).unwrap();
+        let ports = Ports::new(Some(cards), None).only(choice).once().unwrap();
+        let shown = |it: &PortSample| it.name.clone() + if it.warning.is_some() { "!" } else { "" };
+        let shown: Vec<String> = ports.iter().map(shown).collect();
+        assert_eq!((shown.join(" ").as_str(), gang_ports(&ports)), (expected, good), "{text}");
+    }
+    for text in ["^", "=", "a,,b", "a:x", "a b", "mlx5_*", "=^a"] {
+        assert!(PortChoice::try_from(text.to_owned()).is_err(), "{text}");
+    }
 }
 
 #[expect(clippy::print_stderr, reason = "a skipped test prints why")]

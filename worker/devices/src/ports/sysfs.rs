@@ -1,5 +1,7 @@
 //! Reads `/sys/class/infiniband`. A file without a usable value is unknown, and neither 0 nor a fault.
 
+use super::PortChoice;
+use super::bridges::Bridges;
 use muster_model::workers::network::PortSample;
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -43,8 +45,35 @@ pub fn list(cards: &Path) -> impl Iterator<Item = (String, PathBuf)> {
     ports.take(PORTS_MAX)
 }
 
-pub fn read(cards: &Path) -> Vec<Reading> {
-    list(cards).map(|(name, dir)| (port(name, &dir), text(&dir.join("../../board_id")))).collect()
+/// The directory of the card that has this port.
+pub fn card_of(port: &Path) -> &Path {
+    port.ancestors().nth(2).unwrap_or(port)
+}
+
+/// Reads the ports that can serve gangs.
+#[derive(Debug)]
+pub struct PortReader {
+    cards: PathBuf,
+    pub choice: PortChoice,
+    bridges: Bridges,
+    /// The names of the bridges' ports at the last reading.
+    pub of_bridges: Vec<String>,
+}
+
+impl PortReader {
+    pub fn new(cards: &Path, choice: PortChoice) -> Self {
+        Self { cards: cards.to_owned(), choice, bridges: Bridges::default(), of_bridges: Vec::new() }
+    }
+
+    pub fn read(&mut self) -> Vec<Reading> {
+        let all: Vec<(String, PathBuf)> = list(&self.cards).collect();
+        self.bridges.update(all.iter().map(|(_, dir)| card_of(dir).to_owned()).collect());
+        let (bridges, others): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|(_, dir)| self.bridges.has(card_of(dir)));
+        self.of_bridges = bridges.into_iter().map(|(name, _)| name).collect();
+        let chosen = others.into_iter().filter(|(name, _)| self.choice.allows(name));
+        chosen.map(|(name, dir)| (port(name, &dir), text(&card_of(&dir).join("board_id")))).collect()
+    }
 }
 
 fn port(name: String, dir: &Path) -> PortSample {
@@ -69,7 +98,7 @@ fn port(name: String, dir: &Path) -> PortSample {
     port
 }
 
-fn text(file: &Path) -> Option<String> {
+pub fn text(file: &Path) -> Option<String> {
     let mut bytes = Vec::new();
     std::fs::File::open(file).ok()?.take(TEXT_MAX).read_to_end(&mut bytes).ok()?;
     Some(plain(bytes.trim_ascii())).filter(|text| !text.is_empty())
