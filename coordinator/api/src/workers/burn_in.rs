@@ -27,6 +27,8 @@ use tokio::time::sleep;
 /// Intervals between looks for waiting tests, and for the end of a turn.
 const LOOK: Duration = Duration::from_millis(500);
 const POLL: Duration = Duration::from_millis(50);
+/// Looks for the first measurement of a worker, which sends one every 5 s.
+const MEASUREMENT_LOOKS: u32 = 40;
 /// Pause after an error, such as an outage of the store.
 const AGAIN_AFTER: Duration = Duration::from_secs(30);
 /// Maximum output of a rank that is read, in bytes.
@@ -177,13 +179,30 @@ impl Test {
         }
         let reads: Vec<_> = trials.iter().map(|trial| self.outcome(job, *trial)).collect();
         let mut outcomes = try_join_all(reads).await?;
-        let measured = self.service.telemetry().await;
-        for ((a, b), outcome) in trials.iter().zip(&mut outcomes) {
-            if let Some(telemetry) = measured.workers.get(&self.group.workers[*a]).filter(|_| a == b) {
-                outcome.add_ports(&telemetry.ports);
-            }
-        }
+        let alone = trials.iter().zip(&mut outcomes).filter(|((a, b), it)| a == b && it.gap.is_none());
+        let alone: Vec<_> = alone.map(|((a, _), outcome)| (self.group.workers[*a], outcome)).collect();
+        self.add_ports(alone).await;
         Ok(outcomes)
+    }
+
+    /// Only a worker knows its ports for gangs. A new one may not have read them yet.
+    async fn add_ports(&self, mut outcomes: Vec<(WorkerId, &mut Outcome)>) {
+        for _ in 0..MEASUREMENT_LOOKS {
+            let measured = self.service.telemetry().await;
+            outcomes.retain_mut(|(id, outcome)| {
+                let ports = measured.workers.get(id).map(|telemetry| &telemetry.ports);
+                let read =
+                    ports.filter(|all| all.iter().all(|it| it.state.is_some() || it.warning.is_some()));
+                read.map(|ports| outcome.add_ports(ports)).is_none()
+            });
+            if outcomes.is_empty() {
+                return;
+            }
+            sleep(LOOK).await;
+        }
+        for (_, outcome) in outcomes {
+            outcome.gap = Some("its worker has not reported its network ports".to_owned());
+        }
     }
 
     async fn outcome(&self, job: JobId, trial: Trial) -> Result<Outcome, ApiError> {

@@ -1,7 +1,11 @@
 //! The decisions of a burn-in: which workers are tested together, what runs, and who is blamed. The
 //! measurements stay in the leader's memory, so a new leader starts a test again.
 
+mod diagnosis;
 mod output;
+#[cfg(test)]
+mod output_test;
+mod runs;
 mod search;
 #[cfg(test)]
 mod search_test;

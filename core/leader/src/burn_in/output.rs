@@ -1,14 +1,28 @@
-//! Reads the output of `dcgmi diag`, nccl-tests and `ib_write_bw`, between the marks of `tools.sh`.
+//! Collects the result of a task from the runs between the marks of `tools.sh`. Out of scope: what a run
+//! means (`runs`).
 
+use super::diagnosis::{self, Mark};
+use super::runs::{Finding, Run};
+use muster_model::sort::Order;
 use muster_model::values::name::is_name;
 use muster_model::workers::burn_in::Readings;
 use muster_model::workers::network::{PortSample, for_gangs};
 use std::collections::BTreeSet;
 
-/// The name of the reading that counts the ports.
+/// The part of a test that looks at the ports.
 pub(super) const PORTS: &str = "active ports";
+/// The beginning of the reading that counts them. The operator's choice of ports follows, so that a count
+/// is compared only with those of the same ports. Passes up to 0.3.0 counted other ports, as [`PORTS`].
+pub(super) const PORT_COUNT: &str = "gang ports";
+/// The part for a diagnosis that has skipped nothing. Each of its tests is a part too, as `dcgmi pcie`.
+pub(super) const DCGM: &str = "dcgmi";
+pub(super) const NCCL: &str = "all_reduce_perf";
+/// The port of a machine without cards in sysfs, which `ib_write_bw` chooses.
+const DEFAULT_PORT: &str = "default";
 /// Maximum number of ports and of runs of one rank.
 const RUNS_MAX: usize = 64;
+/// Maximum number of characters of a tool's message. The longest refusals of DCGM have about 300.
+const MESSAGE_MAX: usize = 400;
 
 /// The result of one task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -18,10 +32,18 @@ pub struct Outcome {
     pub ports: Vec<String>,
     /// What was tested: the names of tools, and the ports.
     pub parts: BTreeSet<String>,
-    /// Whether `dcgmi diag` has passed.
-    pub is_diagnosed: bool,
+    /// The number of GPUs under test.
+    pub gpus: usize,
+    /// Whether a test with load has passed on all of them.
+    pub has_tested_gpus: bool,
+    /// The tests that `dcgmi diag` has skipped on a GPU.
+    pub skipped: Vec<String>,
+    /// Whether the worker has `ib_write_bw`.
+    pub has_link_tool: bool,
     pub failure: Option<String>,
-    /// Why a result is missing, if that is no fault of the hardware.
+    /// Why a tool could not test.
+    pub refusal: Option<String>,
+    /// Why the task has no result. That is no fault of the hardware, and voids the result of a partner.
     pub gap: Option<String>,
 }
 
@@ -32,152 +54,103 @@ impl Outcome {
             self.gap = Some(format!("its task did not finish; see `muster show {task}`"));
             return;
         }
-        if let Some(ports) = output.lines().find_map(|line| line.strip_prefix("## ports")) {
-            self.set_ports(ports.split_whitespace());
-        }
+        let marked = |mark: &str| output.lines().find_map(|line| line.strip_prefix(mark)).map(str::trim);
+        self.gpus = marked("## gpus").and_then(|count| count.parse().ok()).unwrap_or(0);
+        self.has_link_tool = marked("## ports").is_some();
+        self.ports.extend(marked("## ports").filter(|it| *it == DEFAULT_PORT).map(str::to_owned));
         for run in output.split("## run ").skip(1).take(RUNS_MAX) {
             if let Some((name, rest)) = run.split_once('\n')
-                && let Some((text, end)) = rest.rsplit_once("## exit ")
+                && let Some((output, end)) = rest.rsplit_once("## exit ")
             {
-                self.read_run(&plain(name), text, end.lines().next().unwrap_or_default(), task);
+                self.add_run(
+                    &plain(name),
+                    Run { output, code: end.lines().next().unwrap_or_default() },
+                    task,
+                );
             }
         }
     }
 
-    fn set_ports<'a>(&mut self, ports: impl Iterator<Item = &'a str>) {
-        let ports = ports.filter(|port| port.split(':').all(is_name));
-        self.ports = ports.take(RUNS_MAX).map(str::to_owned).collect();
-        let count = self.ports.iter().filter(|port| port.contains(':')).count();
-        self.readings.insert(PORTS.to_owned(), 1_000 * count as u64);
-        self.parts.insert(PORTS.to_owned());
-    }
-
-    /// Adds what the worker knows about its ports. A task does not know which ones the machine had.
+    /// Adds the ports of the worker. A task knows neither which ones serve gangs, nor which the machine had.
     pub fn add_ports(&mut self, known: &[PortSample]) {
-        if self.ports == ["default"] && !known.is_empty() {
-            self.set_ports(for_gangs(known).filter(|it| it.is_active()).map(|it| it.name.as_str()));
-        }
         for port in known {
             self.parts.insert(PORTS.to_owned());
-            if let Some(warning) = port.warning.as_ref().filter(|_| port.has_failed) {
-                self.failure.get_or_insert_with(|| plain(&format!("port {} {warning}", port.name)));
+            let is_missed =
+                port.has_failed || port.state.is_none() || (!port.named_by.is_empty() && !port.is_active());
+            if let Some(warning) = port.warning.as_ref().filter(|_| is_missed) {
+                let text = plain(&format!("port {} {warning}", port.name));
+                // A port that was never seen active may be a mistake in the setting.
+                let said = if port.has_failed { &mut self.failure } else { &mut self.refusal };
+                said.get_or_insert(text);
             }
+        }
+        if !self.has_link_tool {
+            return;
+        }
+        let active = for_gangs(known).filter(|it| it.is_active() && it.name.split(':').all(is_name));
+        let mut names: Vec<String> = active.take(RUNS_MAX).map(|it| it.name.clone()).collect();
+        // Partners pair their ports by position. Equal servers number their cards differently, but in the
+        // same order, in which `mlx5_4` precedes `mlx5_10`.
+        names.order_by_key(String::len);
+        let choice = known.first().map_or("", |port| port.named_by.as_str());
+        if known.iter().all(|port| port.state.is_some()) {
+            self.readings.insert(plain(&format!("{PORT_COUNT} {choice}")), 1_000 * names.len() as u64);
+        }
+        self.parts.insert(PORTS.to_owned());
+        if !known.is_empty() {
+            self.ports = names;
         }
     }
 
-    fn read_run(&mut self, name: &str, text: &str, code: &str, task: &str) {
-        let lower = text.to_lowercase();
-        if lower.contains("no ib devices found") || lower.contains("did not detect devices") {
-            return;
-        }
-        self.parts.extend(name.split(' ').next().map(str::to_owned));
-        let about = |what: &str| Some(format!("{name}: {} (`muster logs {task}`)", plain(what)));
-        let last = text.lines().rfind(|line| line.contains(char::is_alphabetic)).unwrap_or_default();
-        if let Some(failed) = failed_test(text) {
-            self.failure = about(&failed);
-        } else if matches!(code, "126" | "127") || lower.contains("unable to establish a connection") {
-            self.gap = about(last);
-        } else if code == "124" {
-            self.failure = about("timed out");
-        } else if code != "0" {
-            self.failure = about(&format!("exit code {code}: {last}"));
-        } else if let Some((unit, value)) = bandwidth(text) {
-            let known = self.readings.entry(format!("{name} {unit}")).or_insert(value);
-            *known = value.min(*known);
-            if value == 0 {
-                self.failure = about("the bandwidth is 0");
+    fn add_run(&mut self, name: &str, run: Run<'_>, task: &str) {
+        let (tool, argument) = name.split_once(' ').unwrap_or((name, ""));
+        let finding = match tool {
+            DCGM => run.of_dcgm(),
+            NCCL => run.of_nccl(self.gpus == 1),
+            // The machine has no network for RDMA.
+            _ if argument.is_empty() && run.says(&["no ib devices found", "did not detect devices"]) => {
+                return;
             }
-        } else if text.contains("Pass") {
-            self.is_diagnosed = true;
-        } else if !text.contains("Waiting for client") {
-            self.gap = about("the output has no result");
+            _ => run.of_perftest(),
+        };
+        let about = |what: &str| format!("{name}: {} (`muster logs {task}`)", plain(what));
+        match &finding {
+            Finding::Refusal(why) => {
+                self.refusal.get_or_insert_with(|| about(why));
+                return;
+            }
+            Finding::Defect(why) => {
+                self.failure.get_or_insert_with(|| about(why));
+            }
+            Finding::Bandwidth(unit, value) => {
+                let known = self.readings.entry(format!("{name} {unit}")).or_insert(*value);
+                *known = (*value).min(*known);
+            }
+            Finding::Clean => {}
+        }
+        if tool == DCGM {
+            self.add_diagnosis(run.output);
+        } else {
+            self.has_tested_gpus |= tool == NCCL;
+            self.parts.insert(tool.to_owned());
+        }
+    }
+
+    fn add_diagnosis(&mut self, output: &str) {
+        for test in diagnosis::tests(output).into_iter().take(RUNS_MAX) {
+            if test.mark == Mark::Skip {
+                self.skipped.push(plain(test.name));
+            } else {
+                self.has_tested_gpus |= test.has_load();
+                self.parts.insert(plain(&format!("{DCGM} {}", test.name)));
+            }
+        }
+        if self.skipped.is_empty() {
+            self.parts.insert(DCGM.to_owned());
         }
     }
 }
 
 fn plain(text: &str) -> String {
-    text.trim().chars().take(160).map(|c| if c.is_control() { ' ' } else { c }).collect()
-}
-
-/// The first failure in the table of DCGM, where a row without a name continues a test, or that of nccl-tests.
-fn failed_test(text: &str) -> Option<String> {
-    let mut test = "";
-    for line in text.lines() {
-        if let ["", name, result, ""] = line.split('|').map(str::trim).collect::<Vec<_>>()[..] {
-            test = if name.is_empty() { test } else { name };
-            if result == "Fail" || result.starts_with("Fail - ") || result.ends_with(": Fail") {
-                return Some(format!("{test}: {result}"));
-            }
-        } else if line.starts_with("# Out of bounds values") && line.contains("FAILED") {
-            return Some(line[2..].to_owned());
-        }
-    }
-    None
-}
-
-/// The unit and the thousandths of the average bandwidth.
-fn bandwidth(text: &str) -> Option<(&'static str, u64)> {
-    let number = |word: &str| word.parse::<f64>().ok().filter(|it| (0.0..1e9).contains(it));
-    let (unit, value) = if let Some((_, rest)) = text.rsplit_once("# Avg bus bandwidth") {
-        ("GB/s", number(rest.split_once(':')?.1.split_whitespace().next()?)?)
-    } else {
-        // Warnings about the frequency of the CPU can precede the row.
-        let row =
-            |line: &str| line.split_whitespace().map(number).collect::<Option<Vec<_>>>()?.get(3).copied();
-        ("Gb/s", text.split_once("BW average")?.1.lines().rev().find_map(row)?)
-    };
-    Some((unit, (value * 1_000.0).round() as u64))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn read(text: &str, code: u8) -> Outcome {
-        let mut outcome = Outcome::default();
-        outcome.read(&format!("## run tool\n{text}\n## exit {code}\n## done\n"), "1.t");
-        outcome
-    }
-
-    #[test]
-    fn burn_in_reads_bandwidths() {
-        let nccl = "# Out of bounds values : 0 OK\n# Avg bus bandwidth    : 470.25 \n#";
-        assert_eq!(read(nccl, 0).readings["tool GB/s"], 470_250);
-        let perftest = " #bytes     #iterations    BW peak[Gb/sec]    BW average[Gb/sec]   MsgRate[Mpps]\n\
-            Conflicting CPU frequency values detected: 800.0 != 3100.0. CPU Frequency is not max.\n \
-            65536      500000           0.00               391.50 \t\t   0.746\n-----";
-        assert_eq!(read(perftest, 0).readings["tool Gb/s"], 391_500);
-    }
-
-    #[test]
-    fn burn_in_tells_a_failure_from_a_tool_that_cannot_run() {
-        for (text, code, expected) in [
-            ("| GPU Memory | Pass - GPUs: 1, 2 |\n|   | Fail - GPU: 0  |", 0, "GPU Memory: Fail - GPU: 0"),
-            ("| memory  | Fail |\n|   | GPU0: Fail  |", 226, "memory: Fail"),
-            ("# Out of bounds values : 2 FAILED", 1, "Out of bounds values : 2 FAILED"),
-            ("", 124, "timed out"),
-            ("# Avg bus bandwidth : 0.00", 0, "the bandwidth is 0"),
-            ("a\x1bb\n---", 1, "exit code 1: a b"),
-        ] {
-            assert_eq!(read(text, code).failure, Some(format!("tool: {expected} (`muster logs 1.t`)")));
-        }
-        for (text, code) in [("error while loading shared libraries", 127), ("# Avg bus bandwidth : nan", 0)]
-        {
-            assert!(matches!(read(text, code), Outcome { gap: Some(_), failure: None, .. }), "{text}");
-        }
-        assert!(read("| software | Pass |\n|  | GPU0: Pass |", 0).is_diagnosed);
-        assert_eq!(read(" Did not detect devices", 1), Outcome::default());
-    }
-
-    #[test]
-    fn burn_in_uses_the_ports_that_the_worker_knows() {
-        let good = PortSample { name: "a:1".into(), state: Some("active".into()), ..PortSample::default() };
-        let warning = Some("is down".to_owned());
-        let bad = PortSample { name: "b:1".into(), warning, has_failed: true, ..PortSample::default() };
-        let mut outcome = Outcome::default();
-        outcome.read("## ports default\n## done\n", "1.t");
-        outcome.add_ports(&[good, bad]);
-        assert_eq!(outcome.ports, ["a:1"]);
-        assert_eq!(outcome.failure.as_deref(), Some("port b:1 is down"));
-    }
+    text.trim().chars().take(MESSAGE_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

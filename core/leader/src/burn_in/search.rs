@@ -1,7 +1,8 @@
 //! Finds the bad machines and links among peers. The first round tests each machine alone. Each further one
 //! halves the sets, and tests pairs across the halves. The last one repeats what was slow.
 
-use super::output::{Outcome, PORTS};
+use super::output::{DCGM, NCCL, Outcome, PORT_COUNT, PORTS};
+use muster_model::sort::Order;
 use muster_model::workers::burn_in::{Grade, Readings, Verdict};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,12 +36,21 @@ fn number(milli: u64) -> f64 {
     (milli / 100) as f64 / 10.0
 }
 
+fn is_count(name: &str) -> bool {
+    name.starts_with(PORT_COUNT)
+}
+
+/// A reading for users.
+fn shown(name: &str, milli: u64) -> String {
+    format!("{}: {}", if is_count(name) { PORTS } else { name }, number(milli))
+}
+
 /// What is wrong with a result.
 fn flaw(outcome: &Outcome, usual: &Readings) -> Option<String> {
     let slow = outcome.readings.iter().find_map(|(name, value)| {
-        let (usual, percent) = (*usual.get(name)?, if name == PORTS { 100 } else { SLOW_BELOW });
+        let (usual, percent) = (*usual.get(name)?, if is_count(name) { 100 } else { SLOW_BELOW });
         (value * 100 < usual * percent)
-            .then(|| format!("{name}: {}, but its peers have {}", number(*value), number(usual)))
+            .then(|| format!("{}, but its peers have {}", shown(name, *value), number(usual)))
     });
     outcome.failure.clone().or(slow)
 }
@@ -54,7 +64,7 @@ fn usual_of(machines: impl Iterator<Item = Readings>) -> Readings {
     let usual = all.into_iter().map(|(name, mut values)| {
         values.sort_unstable();
         let (median, best) = (values[values.len() / 2], values[values.len() - 1]);
-        let value = if name != PORTS && best > 2 * median { best } else { median };
+        let value = if !is_count(&name) && best > 2 * median { best } else { median };
         (name, value)
     });
     usual.collect()
@@ -177,31 +187,57 @@ impl Search {
         (0..self.names.len()).map(verdict).collect()
     }
 
+    fn has_run(&self, machine: usize, part: &str) -> bool {
+        // The tests of DCGM have other names in each version, so a whole diagnosis stands for each.
+        let tool = part.split(' ').next().unwrap_or(part);
+        self.outcomes_of(machine).any(|it| it.parts.contains(part) || it.parts.contains(tool))
+    }
+
+    /// Why a tool could not test the machine. In a pair, the cause may be the partner.
+    fn refusal(&self, machine: usize) -> Option<&String> {
+        let alone = self.outcomes.get(&(machine, machine)).and_then(|it| it.refusal.as_ref());
+        let pairs = || self.outcomes.iter().filter(|((a, b), _)| a != b && has((*a, *b), machine));
+        let is_always = pairs().all(|(_, it)| it.refusal.is_some());
+        alone.or_else(|| pairs().find_map(|(_, it)| it.refusal.as_ref()).filter(|_| is_always))
+    }
+
     fn without_fault(&self, machine: usize) -> Verdict {
-        if let Some(gap) = self.outcomes_of(machine).find_map(|it| it.gap.as_ref()) {
-            return Verdict::new(Grade::Incomplete, gap);
+        let gap = self.outcomes_of(machine).find_map(|it| it.gap.as_ref());
+        if let Some(why) = gap.or_else(|| self.refusal(machine)) {
+            return Verdict::new(Grade::Incomplete, why);
         }
-        let has_run = |part: &str| self.outcomes_of(machine).any(|it| it.parts.contains(part));
-        if let Some(part) = self.owed[machine].iter().find(|part| !has_run(part)) {
-            let detail = format!("the failed test with {part} was not repeated; {NEEDS}");
+        let alone = self.outcomes.get(&(machine, machine)).cloned().unwrap_or_default();
+        let skipped =
+            (!alone.skipped.is_empty()).then(|| format!("dcgmi diag skipped {}", alone.skipped.join(", ")));
+        if let Some(part) = self.owed[machine].iter().find(|part| !self.has_run(machine, part)) {
+            let why = skipped.as_deref().filter(|_| part.starts_with(DCGM)).unwrap_or(NEEDS);
+            let detail = format!("the failed test with {part} was not repeated; {why}");
+            return Verdict::new(Grade::Incomplete, detail);
+        }
+        if let Some(skipped) = skipped.as_ref().filter(|_| !alone.has_tested_gpus) {
+            let detail =
+                format!("{skipped}, so nothing has tested the GPUs; put {NCCL} on the worker's PATH");
             return Verdict::new(Grade::Incomplete, detail);
         }
         let readings = self.best(machine);
-        let shown = readings.iter().filter(|(name, value)| *name != PORTS || **value > 0);
-        let mut parts: Vec<String> =
-            shown.map(|(name, value)| format!("{name}: {}", number(*value))).collect();
-        parts.extend(
-            self.outcomes_of(machine).any(|it| it.is_diagnosed).then(|| "dcgmi diag: pass".to_owned()),
-        );
-        if parts.is_empty() {
+        if !alone.has_tested_gpus && readings.keys().all(|name| is_count(name)) {
             return Verdict::new(Grade::Incomplete, format!("nothing was tested; {NEEDS}"));
         }
-        if !readings.keys().any(|name| name.starts_with("ib_write_bw")) {
-            parts.push("no link was tested".to_owned());
-        }
-        if has_run("all_reduce_perf") && !has_run("dcgmi") {
-            parts.push("dcgmi did not run".to_owned());
-        }
+        let values = readings.iter().filter(|(name, value)| !is_count(name) || **value > 0);
+        let mut parts: Vec<String> = values.map(|(name, value)| shown(name, *value)).collect();
+        // The ports come first.
+        parts.order_by_key(|part| !part.starts_with(PORTS));
+        let is_diagnosed = alone.parts.contains(DCGM);
+        let notes = [
+            (alone.gpus == 1 && alone.parts.contains(NCCL), "all_reduce_perf: no errors on one GPU"),
+            (is_diagnosed, "dcgmi diag: pass"),
+            (alone.gpus > 0 && !alone.has_tested_gpus, "no GPU was tested"),
+            (!readings.keys().any(|name| name.starts_with("ib_write_bw")), "no link was tested"),
+            (self.outcomes_of(machine).any(|it| it.refusal.is_some()), "not tested with every partner"),
+            (alone.has_tested_gpus && !is_diagnosed && skipped.is_none(), "dcgmi did not run"),
+        ];
+        parts.extend(notes.iter().filter(|(holds, _)| *holds).map(|(_, note)| (*note).to_owned()));
+        parts.extend(skipped);
         Verdict { readings, ..Verdict::new(Grade::Passed, parts.join("; ")) }
     }
 }

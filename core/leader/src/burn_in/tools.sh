@@ -5,20 +5,19 @@
 has() { command -v "$1" >/dev/null; }
 
 # SECONDS COMMAND...
-limited() { { timeout -k 10 "$@" 2>&1; printf '\n## exit %s\n' $?; } | tail -c 50000; }
-
-active_ports() {
-    for port in /sys/class/infiniband/*/ports/*; do
-        card=${port%/ports/*}
-        if [ ! -e "$port" ]; then
-            echo default
-        elif grep -qs ACTIVE "$port/state" && grep -qs "$1" "$port/link_layer"; then
-            printf '%s ' "${card##*/}:${port##*/}"
-        fi
-    done
+limited() {
+    {
+        end=$(($(date +%s) + $1))
+        timeout -k 10 "$@" 2>&1
+        code=$?
+        # A tool that hangs in the driver ignores the first signal.
+        [ $code = 137 ] && [ "$(date +%s)" -ge $end ] && code=124
+        printf '\n## exit %s\n' $code
+    } | tail -c 50000
 }
 
 alone() {
+    echo "## gpus $1"
     # The GPUs of NVIDIA come first.
     if [ "$1" != 0 ] && [ "${MUSTER_GPU_UUIDS%%-*}" != AMD ] && has dcgmi; then
         echo '## run dcgmi diag'
@@ -29,8 +28,9 @@ alone() {
         limited 300 all_reduce_perf -b 1G -e 1G -g "$1"
     fi
     if has ib_write_bw; then
-        ports=$(active_ports InfiniBand)
-        echo "## ports ${ports:-$(active_ports Ethernet)}"
+        # The worker tells the leader which ports serve gangs.
+        set -- /sys/class/infiniband/*/ports/*
+        if [ -e "$1" ]; then echo '## ports'; else echo '## ports default'; fi
     fi
 }
 
