@@ -4,6 +4,7 @@
 use crate::certificate::all_tls;
 pub use crate::checks::config::CheckConfig;
 use muster_devices::amd::Search;
+use muster_devices::machine::{self, MachineError, MachineFile};
 use muster_devices::nvml::{LIBRARY, Source};
 use muster_devices::ports::PortChoice;
 use muster_isolation::{IsolationConfig, IsolationError, Level};
@@ -18,7 +19,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The configuration of one worker. The fields that are not skipped are the keys of `[worker]`. The
 /// command line defines their flags and defaults. Unknown keys are rejected.
@@ -128,6 +129,8 @@ pub struct DevicesConfig {
     pub amd_integrated: bool,
     /// The directory with `sys` and `dev` of AMD's driver. Default: `/`.
     pub amd_root: Option<PathBuf>,
+    /// A machine file, whose GPUs and ports replace those of this machine.
+    pub machine: Option<PathBuf>,
     /// The directory with `sys`, `proc` and `dev` of a replayed machine.
     #[serde(skip)]
     pub replay_root: Option<PathBuf>,
@@ -143,10 +146,26 @@ impl DevicesConfig {
         self.replay_root.clone().unwrap_or_else(|| "/".into())
     }
 
+    /// Replaces the devices of the worker with this name by those of a machine file, which is unpacked in `dir`.
+    ///
+    /// # Errors
+    /// The machine cannot be replayed.
+    pub fn replay(&mut self, file: MachineFile, dir: &Path, worker: &str) -> Result<(), MachineError> {
+        let root = dir.join("replayed-machine");
+        self.nvml_path = machine::replay(file, &root, worker)?;
+        self.infiniband_path = Some(root.join(machine::CARDS));
+        self.amd_root = Some(root.clone());
+        self.replay_root = Some(root);
+        self.machine = None;
+        Ok(())
+    }
+
     /// NVIDIA's library, and the files that belong to it.
     #[must_use]
     pub fn nvml(&self) -> Source {
-        let path = self.nvml_path.clone().unwrap_or_else(|| LIBRARY.into());
+        // A replayed machine without the library must not get that of this machine.
+        let default = self.replay_root.clone().unwrap_or_default().join(LIBRARY);
+        let path = self.nvml_path.clone().unwrap_or(default);
         Source { root: self.root(), ..path.into() }
     }
 
@@ -220,6 +239,10 @@ pub enum ConfigError {
     #[error("{0}")]
     Gpus(#[from] muster_model::workers::gpu_spec::GpuSpecError),
     #[error(transparent)]
+    Machine(#[from] MachineError),
+    #[error("a worker cannot both simulate GPUs and replay a machine file")]
+    MachineAndGpus,
+    #[error(transparent)]
     Store(#[from] muster_store::StoreError),
     #[error(transparent)]
     Notice(#[from] NoticeError),
@@ -249,6 +272,8 @@ impl ConfigError {
             Self::Cpus(_) => "set `cpus` to a number from 0.001 to 100000",
             Self::Memory(_) => "write the size with a unit, as in 64GiB",
             Self::Gpus(_) => "write --gpus 8xH100-80GB, or in a file gpus = \"8xH100-80GB\"",
+            Self::Machine(error) => error.hint(),
+            Self::MachineAndGpus => "remove `gpus` or `devices.machine`",
             Self::Store(error) => error.hint(),
             Self::Notice(error) => error.hint(),
             Self::Isolation(error) => error.hint(),
@@ -325,6 +350,10 @@ impl WorkerConfig {
         faults.extend(self.isolation_settings.faults().into_iter().map(ConfigError::from));
         let simulated = muster_devices::simulated::Simulated::parse(self.gpus.as_deref().unwrap_or(""), "");
         faults.extend(simulated.err().map(ConfigError::from));
+        if let Some(path) = &self.devices.machine {
+            faults.extend(MachineFile::load(path).err().map(ConfigError::from));
+            faults.extend(self.gpus.is_some().then_some(ConfigError::MachineAndGpus));
+        }
         faults
     }
 }

@@ -199,6 +199,9 @@ const DEVICES: Section = Section {
             .example("/tmp/mi210")
             .default_is("`/`")
             .help("For tests: directory with a copy of `sys` and `dev` of a machine with AMD GPUs"),
+        text("devices.machine", NO_FLAG)
+            .example("/tmp/machine.json")
+            .help("For tests: replay the GPUs and ports of a file from `muster doctor --gpus --record`"),
         text("devices.nvml_path", NO_FLAG)
             .example("/usr/lib64/libnvidia-ml.so.1")
             .default_is("`libnvidia-ml.so.1`, where the loader finds it")

@@ -8,6 +8,7 @@ pub mod amd;
 mod event;
 pub mod fault_file;
 mod known;
+pub mod machine;
 pub mod mps;
 pub mod nodes;
 pub mod nvml;

@@ -9,7 +9,7 @@ const DEFAULT_PIPES: &str = "/tmp/nvidia-mps";
 /// The variable that overrides this directory.
 const PIPES: &str = "CUDA_MPS_PIPE_DIRECTORY";
 /// `nvidia-cuda-mps-server`, as the kernel shortens the names of processes.
-const SERVER: &str = "nvidia-cuda-mps";
+pub(crate) const SERVER: &str = "nvidia-cuda-mps";
 
 /// The directory of a running control daemon. `None` if there is none. The daemon listens on a pipe
 /// called `control`.

@@ -211,8 +211,9 @@ impl Shared {
         if !is_empty && let Err(error) = self.lock() {
             return self.locked_out(&error, last, started, logged);
         }
-        if !is_empty {
-            create_cuda_files(&self.options.library.root.join("dev"), "nvidia-modprobe");
+        // A replayed machine must not load modules into the kernel of this one.
+        if !is_empty && self.options.library.root == Path::new("/") {
+            create_cuda_files(Path::new("/dev"), "nvidia-modprobe");
         }
         // 1. Compare the GPUs with the last list.
         let merged = merge(&last.devices, &listed, closed);

@@ -4,6 +4,7 @@
 use crate::config::WorkerConfig;
 use muster_devices::amd::{AmdGpus, Expected};
 use muster_devices::fault_file::{self, faulty};
+use muster_devices::machine::{MachineError, MachineFile, REPLAYED_LABEL};
 use muster_devices::nvml::Options;
 use muster_devices::real::{Place, RealGpus};
 use muster_devices::simulated::Simulated;
@@ -43,6 +44,22 @@ impl Opened {
     }
 }
 
+/// Gives the worker `name` the devices of its machine file, if it has one, and marks it as a replay.
+///
+/// # Errors
+/// The machine cannot be replayed.
+pub fn replay(config: &mut WorkerConfig, name: &str) -> Result<(), MachineError> {
+    if let Some(path) = &config.devices.machine {
+        let file = MachineFile::load(path)?;
+        let dir = std::path::absolute(&config.data_dir).unwrap_or_else(|_| config.data_dir.clone());
+        config.devices.replay(file, &dir, name)?;
+    }
+    if config.devices.replay_root.is_some() {
+        config.labels.insert(REPLAYED_LABEL.to_owned(), "true".to_owned());
+    }
+    Ok(())
+}
+
 /// Starts to open the devices of the worker `name` and returns at once. It is not an error if the
 /// machine has no GPUs, if the driver does not work, or if another worker of this machine uses the
 /// GPUs. The reason is logged once. `boot`: the kernel's boot ID.
@@ -55,8 +72,9 @@ pub fn open(config: &WorkerConfig, name: &str, boot: &str) -> Result<Opened, Gpu
         return Ok(Opened::simulated(config, simulated));
     }
     let library = config.devices.nvml();
+    let locks_machine = !config.devices.is_trial && config.devices.replay_root.is_none();
     let lock = |driver: &OsStr| match lock_path(driver) {
-        path if config.devices.is_trial => config.data_dir.join(path.file_name().unwrap_or_default()),
+        path if !locks_machine => config.data_dir.join(path.file_name().unwrap_or_default()),
         path => path,
     };
     let place = Place {

@@ -158,6 +158,7 @@ async fn run_worker(
         _ = &mut shutdown => return Ok(()),
     };
     let boot = shim::boot_id().map_err(WorkerError::BootId)?;
+    devices::replay(&mut config, &identity.name).map_err(crate::config::ConfigError::from)?;
     // The driver may answer slowly or never, so it is opened beside the next steps.
     let mut opened = open(&config, &identity.name, &boot).map_err(crate::config::ConfigError::from)?;
     // Runs in parallel to the next steps: a machine whose metadata service does not answer must not

@@ -33,6 +33,7 @@ use muster_node::notify::NotifyConfig;
 use muster_notices::NoticeConfig;
 use muster_proto::api::{DrainRequest, GetServiceRequest, ListRequest, ListServicesRequest};
 use muster_storage::{DirLock, Holder, StorageError};
+use muster_worker::config::DevicesConfig;
 use muster_worker::{ConfigError, Shutdown, WorkerConfig, WorkerError};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -92,6 +93,10 @@ pub struct Args {
     /// Simulated GPUs of each worker, e.g. 8xH100-80GB; marked as simulated everywhere.
     #[arg(long, value_name = "SPEC")]
     gpus: Option<String>,
+    /// Replay the GPUs and network ports of this file, from `muster doctor --gpus --record`, in each
+    /// worker. Tasks cannot compute on them.
+    #[arg(long, value_name = "FILE", conflicts_with = "gpus")]
+    machine: Option<PathBuf>,
     /// Mark the workers as spot instances.
     #[arg(long)]
     spot: bool,
@@ -167,6 +172,7 @@ impl Args {
             join: vec![member.to_owned()],
             join_token_file: Some(dir.join("member/join-token")),
             gpus: self.gpus.clone(),
+            devices: DevicesConfig { machine: self.machine.clone(), ..DevicesConfig::default() },
             cpus: self.cpus,
             memory: self.memory,
             spot: self.spot,

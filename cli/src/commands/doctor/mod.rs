@@ -13,6 +13,7 @@ mod gpus;
 mod isolation;
 mod limits;
 mod logind;
+mod machine_file;
 mod members;
 mod network;
 mod owner;
@@ -23,6 +24,7 @@ mod trial;
 
 use daemon::Daemon;
 use finding::{Finding, text, worst};
+use machine_file::Replay;
 use muster_client::context;
 use muster_client::failure::Done;
 use muster_client::global::Global;
@@ -48,7 +50,7 @@ pub const INSTALLED: [&str; 2] = ["/etc/muster/coordinator.toml", "/etc/muster/w
 /// work.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  muster doctor\n  muster doctor --config worker.toml\n  muster doctor --output json"
+    after_help = "Examples:\n  muster doctor\n  muster doctor --config worker.toml\n  muster doctor --gpus --record machine.json\n  muster doctor --output json"
 )]
 pub struct Args {
     /// Configuration file of a daemon on this machine; can be repeated. Without it, the files in
@@ -62,6 +64,13 @@ pub struct Args {
     /// Image for the container task, which stays on this machine. For AMD GPUs, it must contain HIP.
     #[arg(long, value_name = "IMAGE", requires = "gpus")]
     image: Option<String>,
+    /// Also write what the worker reads about the GPUs and network ports into this file, without
+    /// serial numbers and names. `muster dev --machine FILE` replays it.
+    #[arg(long, value_name = "FILE", requires = "gpus")]
+    record: Option<PathBuf>,
+    /// Check the GPUs and network ports of such a file, in place of those of this machine.
+    #[arg(long, value_name = "FILE")]
+    machine: Option<PathBuf>,
     /// Be such a task, with or without a real GPU.
     #[arg(long, hide = true, value_name = "BOOL")]
     gpu_task: Option<bool>,
@@ -108,7 +117,16 @@ impl Args {
             findings.push(Finding::skipped("configuration", result));
         }
         let line = StatusLine;
-        findings.extend(machine(&daemons, &line).await);
+        let mut own = worker_of(&daemons).cloned();
+        let replayed = self.machine.clone().or_else(|| own.as_ref()?.devices.machine.clone());
+        let replay = replayed.map(|path| Replay::start(&path, own.get_or_insert_default())).transpose()?;
+        // Before the checks, which may not end on a broken machine.
+        if let Some(path) = &self.record {
+            line.show("recording the machine");
+            let devices = own.as_ref().map(|config| config.devices.clone()).unwrap_or_default();
+            findings.push(machine_file::record(&devices, replay.as_ref(), path));
+        }
+        findings.extend(machine(own.as_ref(), &daemons, &line).await);
         for (file, daemon) in &daemons {
             line.show(&format!("checking the daemon of {}", file.display()));
             findings.extend(match owner::of(daemon.data_dir()) {
@@ -125,7 +143,7 @@ impl Args {
         findings.extend(settings);
         drop(line);
         if self.gpus {
-            let own = worker_of(&daemons).cloned().unwrap_or_default();
+            let own = own.unwrap_or_default();
             findings.extend(Box::pin(trial::check(&own, self.image.as_deref())).await);
         }
         let state = worst(&findings);
@@ -165,9 +183,12 @@ fn worker_of(daemons: &[(PathBuf, Daemon)]) -> Option<&WorkerConfig> {
 }
 
 /// Checks that need no settings. Without a configured daemon, the machine may become a worker.
-async fn machine(daemons: &[(PathBuf, Daemon)], line: &StatusLine) -> Vec<Finding> {
+async fn machine(
+    worker: Option<&WorkerConfig>,
+    daemons: &[(PathBuf, Daemon)],
+    line: &StatusLine,
+) -> Vec<Finding> {
     let mut findings = vec![clock::check()];
-    let worker = worker_of(daemons);
     if worker.is_none() && !daemons.is_empty() {
         return findings;
     }

@@ -3,6 +3,7 @@
 
 use super::finding::Finding;
 use muster_client::output::visible::visible;
+use muster_devices::machine::REPLAYED_LABEL;
 use muster_isolation::Level;
 use muster_model::jobs::container::RUNTIMES_LABEL;
 use muster_model::workers::worker::AMD_PREFIX;
@@ -20,7 +21,8 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 
-pub const SEND: &str = "send the output of `muster doctor --gpus` to the developers of Muster";
+pub const SEND: &str =
+    "send the output and the file of `muster doctor --gpus --record FILE` to the developers of Muster";
 /// Time for the start of a daemon, with a slow driver.
 const START: Duration = Duration::from_secs(60);
 /// Time for a task, with the download of its image.
@@ -148,7 +150,8 @@ impl Trial {
         }
         let whole = gpus.iter().filter(|gpu| gpu["mig"].is_null() && gpu["health"] == "healthy");
         let mut models: BTreeSet<Option<&str>> = whole.map(|gpu| gpu["model"].as_str()).collect();
-        let is_real = !models.is_empty() && gpus.iter().all(|gpu| gpu["simulated"] == false);
+        let is_replayed = worker["labels"][REPLAYED_LABEL].is_string();
+        let is_real = !models.is_empty() && !is_replayed && gpus.iter().all(|gpu| gpu["simulated"] == false);
         if models.is_empty() {
             models.insert(None);
         }

@@ -32,6 +32,7 @@ mod nvml_test;
 
 use crate::{Device, Devices, Driver, Event, Health, Residue, Sample};
 use board::Board;
+pub(crate) use inventory::short_pci;
 pub use library::Source;
 pub use reader::Listed;
 pub use record::Record;
