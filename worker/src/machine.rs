@@ -9,6 +9,7 @@ use muster_host::capacity::{free_disk, memory};
 use muster_model::compat::version::CURRENT;
 use muster_model::cost::accounting::price::label_warning;
 use muster_model::values::duration::Millis;
+use muster_model::workers::gpu_count::{GpuCount, GpuMaker};
 use muster_model::workers::worker::{self, WorkerSpec};
 use std::net::UdpSocket;
 
@@ -37,6 +38,7 @@ pub fn describe(config: &WorkerConfig, name: &str, inventory: &Inventory, isolat
         driver: String::new(),
         cuda: (0, 0),
         peer_port: None,
+        gpu_counts: unused(config),
         notice_ms: config.notice.shortest(&notices).map(Millis::get),
         notices,
     };
@@ -57,6 +59,15 @@ pub fn set_inventory(spec: &mut WorkerSpec, inventory: &Inventory) {
     spec.devices = inventory.devices.iter().map(device).collect();
     spec.driver.clone_from(&inventory.driver.version);
     spec.cuda = inventory.driver.cuda;
+    spec.gpu_counts.retain(|old| inventory.counts.iter().all(|new| new.maker != old.maker));
+    spec.gpu_counts.extend(&inventory.counts);
+}
+
+/// The counts of the GPUs that the configuration excludes, which are not missing.
+fn unused(config: &WorkerConfig) -> Vec<GpuCount> {
+    let nvidia = config.gpus.is_some().then_some(GpuMaker::Nvidia);
+    let amd = (config.gpus.is_some() || config.devices.amd_ignore).then_some(GpuMaker::Amd);
+    nvidia.into_iter().chain(amd).map(GpuCount::unused).collect()
 }
 
 /// The address from which this machine reaches the members, which other machines in its network can
@@ -82,6 +93,7 @@ fn describe_device(device: &Device) -> worker::Device {
         mig: device.mig.as_ref().map(|mig| mig.profile.clone()),
         simulated: device.simulated,
         absent: false,
+        name: device.name.clone(),
     }
 }
 

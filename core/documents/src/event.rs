@@ -28,7 +28,7 @@ pub struct EventDoc {
     /// `member_silent`, `member_answers`, `pool_warning`, `worker_replaced`, `worker_disk_full`,
     /// `worker_disk_free`, `shim_ended`, `agent_started`, `worker_rejected`, `member_started`,
     /// `leader_leaves`, `member_disk_full`, `member_disk_free`, `deadline_missed`,
-    /// `job_stalled`, `worker_suspected`, `worker_tested`,
+    /// `job_stalled`, `worker_suspected`, `worker_tested`, `gpus_missing`, `gpus_complete`,
     /// `shim_hangs`, `shim_answers`,
     /// `loss_confirmed`, `backup_written`, `worker_off`, `pool_answers`, `budget_spent` or
     /// `machine_terminated`, `schedule_rewound`. Later versions may add kinds.

@@ -103,6 +103,12 @@ pub enum ClusterEventKind {
     /// A burn-in has ended.
     #[serde(skip)]
     WorkerTested,
+    /// A worker has fewer GPUs than its machine had, or than its PCI bus has.
+    #[serde(skip)]
+    GpusMissing,
+    /// The missing GPUs have returned, or an operator has accepted the machine without them.
+    #[serde(skip)]
+    GpusComplete,
 }
 
 impl ClusterEventKind {
@@ -202,6 +208,8 @@ impl ClusterEvent {
             Kind::PoolAnswers => format!("the provider of pool {subject} answers again"),
             Kind::JobStalled => format!("job {subject} has stalled"),
             Kind::WorkerSuspected => format!("worker {subject} is a suspect"),
+            Kind::GpusMissing => format!("worker {subject} has too few GPUs"),
+            Kind::GpusComplete => format!("worker {subject} has the expected GPUs"),
             Kind::WorkerTested => format!("worker {subject} was tested"),
             Kind::DeadlineMissed => format!("job {subject} cannot meet its deadline"),
             Kind::ScheduleRewound => format!("schedule {subject} follows the corrected clock"),

@@ -529,4 +529,10 @@ pub enum Command {
         token: Token,
         curve: crate::search::curve::Curve,
     },
+    /// An operator accepts a machine that has fewer GPUs than it had.
+    #[serde(skip)]
+    AcceptGpus {
+        request: Request,
+        worker: WorkerId,
+    },
 }

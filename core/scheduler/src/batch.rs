@@ -228,7 +228,7 @@ fn take_whole(batch: &Batch, common: &mut TaskCommon, workers: &[&WorkerSpec]) -
             let is_wanted =
                 |own: &str| model.is_empty() || model.iter().any(|wanted| model_matches(wanted, own));
             let is_uniform = |worker: &&WorkerSpec| {
-                worker.devices.iter().all(|one| one.mig.is_none() && is_wanted(&one.model))
+                worker.devices.iter().all(|one| one.mig.is_none() && is_wanted(one.full_name()))
             };
             if all.iter().all(is_uniform) {
                 *count = u32::try_from(devices).unwrap_or(*count);

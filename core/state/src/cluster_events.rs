@@ -341,6 +341,7 @@ fn pool_changes(old: &Fleet, new: &Fleet) -> String {
 fn user_of(command: &Command) -> &str {
     match command {
         Command::Drain { request, .. }
+        | Command::AcceptGpus { request, .. }
         | Command::TestWorkers { request, .. }
         | Command::Undrain { request, .. }
         | Command::QuarantineDevice { request, .. }

@@ -30,6 +30,10 @@ calls! {
         /// `burn_in` of each worker has the result.
         TestWorkers body(TestedWorkers) -> Changed, "The test is requested",
             change "POST /v1/burn-ins" OPERATE ["worker test"] [] .refuses(&[404]);
+        /// Accept a worker that has fewer GPUs on purpose.
+        /// `changed` is the number of GPUs that were missing.
+        AcceptGpus(id: WORKER) -> Changed, "The warning has ended",
+            change "POST /v1/workers/{id}/accept" OPERATE ["worker accept"] [];
         /// Remove a drained or lost worker.
         RemoveWorker(id: WORKER) query(WorkerRemoval) -> Changed, "The worker is removed",
             change "DELETE /v1/workers/{id}" OPERATE ["worker remove"] ["Api/RemoveWorker"];

@@ -5,6 +5,7 @@
 //! (the scheduler) and device permissions (`cgroup`).
 
 pub mod amd;
+pub mod bus;
 mod event;
 pub mod fault_file;
 mod known;
@@ -12,6 +13,7 @@ pub mod machine;
 pub mod mps;
 pub mod nodes;
 pub mod nvml;
+mod origins;
 pub mod ports;
 pub mod real;
 #[cfg(test)]
@@ -22,6 +24,7 @@ pub mod visible;
 
 pub use event::{Event, EventKind, seen};
 use muster_isolation::cgroup::devices::Node;
+use muster_model::workers::gpu_count::GpuCount;
 pub use muster_model::workers::telemetry::DeviceSample as Sample;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -38,6 +41,8 @@ pub struct Device {
     pub index: u32,
     /// For example `H100`.
     pub model: String,
+    /// For example `NVIDIA H100 PCIe`. Empty if the driver has none.
+    pub name: String,
     /// Bytes.
     pub memory_bytes: u64,
     /// For example `(9, 0)`. `None` if unknown.
@@ -147,6 +152,8 @@ pub struct Inventory {
     pub is_opening: bool,
     /// All device files of AMD's driver. Empty if the worker offers no AMD GPU.
     pub amd_nodes: Vec<Node>,
+    /// One for each driver that has answered or failed.
+    pub counts: Vec<GpuCount>,
 }
 
 /// Whether a device can be used.

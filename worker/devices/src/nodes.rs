@@ -58,6 +58,10 @@ pub fn denied(all: &[Device], granted: &[usize], majors: Majors, dev: &Path) -> 
     let minors: BTreeSet<u32> = real().filter_map(|device| device.minor).chain(present(dev)).collect();
     let mut nodes: Vec<Node> =
         minors.difference(&mine).map(|minor| Node { major: NVIDIA, minor: *minor }).collect();
+    let has_gpu = given.iter().any(|device| !device.simulated && device.amd.is_none());
+    if has_gpu && !are_separable(all) {
+        nodes.clear();
+    }
     if let Some(major) = majors.caps {
         let caps = |devices: &mut dyn Iterator<Item = &Device>| -> BTreeSet<u32> {
             devices.filter_map(|d| d.mig.as_ref()).flat_map(|mig| mig.caps.clone()).collect()
@@ -65,12 +69,19 @@ pub fn denied(all: &[Device], granted: &[usize], majors: Majors, dev: &Path) -> 
         let (every, own) = (caps(&mut real()), caps(&mut given.iter().copied()));
         nodes.extend(every.difference(&own).map(|minor| Node { major, minor: *minor }));
     }
-    if mine.is_empty() {
-        nodes.extend(of_fabric(dev));
+    if !has_gpu {
+        nodes.extend(of_all_gpus(dev));
         nodes.extend(CONTROL.map(|minor| Node { major: NVIDIA, minor }));
         nodes.extend(majors.uvm.into_iter().flat_map(|major| UVM.map(|minor| Node { major, minor })));
     }
     nodes
+}
+
+/// Whether each NVIDIA GPU has a node of its own. On WSL2, all are behind `/dev/dxg` and have no minor number,
+/// so a task with one of them can open all.
+#[must_use]
+pub fn are_separable(all: &[Device]) -> bool {
+    all.iter().all(|device| device.simulated || device.amd.is_some() || device.minor.is_some())
 }
 
 /// The AMD devices among those at `granted`.
@@ -100,13 +111,13 @@ pub(crate) fn create_cuda_files(dev: &Path, program: &str) {
     }
 }
 
-/// The IMEX channels, and the nodes of `NVSwitch` and `NVLink`.
-fn of_fabric(dev: &Path) -> Vec<Node> {
+/// The IMEX channels, the nodes of `NVSwitch` and `NVLink`, and that of WSL2.
+fn of_all_gpus(dev: &Path) -> Vec<Node> {
     let entries = |dir: &Path| -> Vec<std::fs::DirEntry> {
         std::fs::read_dir(dir).into_iter().flatten().flatten().collect()
     };
     let mut all = entries(dev);
-    all.retain(|entry| entry.file_name().to_string_lossy().starts_with("nvidia-nv"));
+    all.retain(|it| it.file_name() == "dxg" || it.file_name().to_string_lossy().starts_with("nvidia-nv"));
     all.extend(entries(&dev.join("nvidia-caps-imex-channels")));
     let files = all.iter().filter_map(|entry| std::fs::metadata(entry.path()).ok());
     let numbers = files.filter(|file| file.file_type().is_char_device()).map(|file| file.rdev());
@@ -213,6 +224,17 @@ mod tests {
             assert!(of(&[]).contains(&node) && !of(&[0]).contains(&node));
         }
     }
+
+    #[test]
+    fn wsl_gpus_are_denied_only_to_tasks_without_one() {
+        let dev = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("/dev/null", dev.path().join("dxg")).unwrap();
+        let all = [Device::default(), Device::default()];
+        let of = |granted: &[usize]| numbers(&denied(&all, granted, Majors::default(), dev.path()));
+        assert!(of(&[]).contains(&(1, 3)) && !are_separable(&all));
+        assert_eq!(of(&[1]), []);
+    }
+
     #[test]
     fn cuda_files_are_created_once_the_driver_is_there() {
         let dev = tempfile::tempdir().unwrap();

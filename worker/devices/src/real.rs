@@ -12,7 +12,8 @@
 use crate::known::{Known, gpu_of, merge, open_addresses, whole_gpus, without};
 use crate::nodes::create_cuda_files;
 use crate::nvml::{Nvml, NvmlError, Opening, Options, Record, Source};
-use crate::{Device, Devices, Driver, Event, EventKind, Inventory, Residue, Sample};
+use crate::{Device, Devices, Driver, Event, EventKind, Inventory, Residue, Sample, bus};
+use muster_model::workers::gpu_count::{GpuCount, GpuMaker};
 use muster_proto::supervise;
 use parking_lot::{Condvar, Mutex};
 use rustix::fs::{FlockOperation, Mode, OFlags};
@@ -80,6 +81,8 @@ struct State {
     divided: BTreeSet<String>,
     /// Devices whose state was unknown at the last registration.
     unknown_there: BTreeSet<String>,
+    /// The number of whole GPUs when the driver last listed them.
+    counted: usize,
     lock: Option<OwnedFd>,
     is_over: bool,
 }
@@ -188,7 +191,7 @@ impl Shared {
                      restart the machine"
                 );
                 self.state.lock().is_failing = true;
-                self.publish(unknown(last, &text));
+                self.publish(Inventory { counts: self.count(None), ..unknown(last, &text) });
             }
         }
     }
@@ -217,7 +220,12 @@ impl Shared {
         }
         // 1. Compare the GPUs with the last list.
         let merged = merge(&last.devices, &listed, closed);
+        // A GPU in MIG mode can have no device. It is then not opened while another one is closed.
+        let answered = listed.gpus.iter().map(|(uuid, _)| uuid.as_str());
+        let whole = merged.devices.iter().map(gpu_of).chain(answered).collect::<BTreeSet<&str>>().len();
+        let counted = if closed.is_empty() { whole } else { whole.max(self.state.lock().counted) };
         let inventory = Inventory {
+            counts: self.count(Some(counted)),
             devices: merged.devices,
             driver: listed.driver,
             unknown: merged.unknown,
@@ -229,6 +237,7 @@ impl Shared {
             self.record.heard(uuid, EventKind::LostFromBus, "the driver no longer lists the GPU");
         }
         (state.divided, state.is_failing) = (merged.divided, false);
+        state.counted = counted;
         let has_gpus = !inventory.devices.is_empty();
         state.nvml = Some(nvml).filter(|_| has_gpus);
         drop(state);
@@ -279,12 +288,15 @@ impl Shared {
             tracing::error!(%error, "another worker on this machine uses the GPUs; this worker offers none");
         }
         self.state.lock().is_failing = true;
+        let unused = vec![GpuCount::unused(GpuMaker::Nvidia)];
         if last.devices.is_empty() {
-            self.publish(Inventory::default());
+            self.publish(Inventory { counts: unused, ..Inventory::default() });
             return Next::End;
         }
-        self.publish(unknown(last, "another worker on this machine uses the GPUs"));
-        if started.elapsed() < LOCK_PATIENCE { Next::Retry } else { Next::End }
+        let is_final = started.elapsed() >= LOCK_PATIENCE;
+        let counts = if is_final { unused } else { Vec::new() };
+        self.publish(Inventory { counts, ..unknown(last, "another worker on this machine uses the GPUs") });
+        if is_final { Next::End } else { Next::Retry }
     }
 
     /// The driver cannot be opened. Each reason is logged once.
@@ -309,7 +321,16 @@ impl Shared {
             }
         }
         self.state.lock().is_failing = true;
-        self.publish(if is_absent { Inventory::default() } else { unknown(last, &text) });
+        let inventory = if is_absent { Inventory::default() } else { unknown(last, &text) };
+        self.publish(Inventory { counts: self.count(None), ..inventory });
+    }
+
+    /// Counts the GPUs of the machine. `listed`: those of the driver, or `None` if it cannot be used.
+    fn count(&self, listed: Option<usize>) -> Vec<GpuCount> {
+        let root = &self.options.library.root;
+        let count = bus::count(root, GpuMaker::Nvidia, listed.unwrap_or(0));
+        let on_bus = if bus::is_restricted(root) { 0 } else { count.on_bus };
+        vec![GpuCount { on_bus, lacks_driver: listed.is_none(), ..count }]
     }
 
     /// Takes the lock of the machine's GPUs. Child processes do not inherit it, so it always ends

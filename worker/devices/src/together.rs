@@ -53,6 +53,7 @@ pub(crate) fn joined(nvidia: &Inventory, amd: &Inventory) -> Inventory {
         let links = device.links.iter().map(|link| Link { peer: first + link.peer, ..*link });
         Device { index, links: links.collect(), ..device.clone() }
     }));
+    all.counts.extend(&amd.counts);
     all.unknown.extend(amd.unknown.clone());
     // A driver that does not work must not hide the GPUs of the other one.
     all.is_unlisted = (nvidia.is_unlisted || amd.is_unlisted) && all.devices.is_empty();

@@ -130,7 +130,9 @@ fn is_guarded(name: &str) -> bool {
 /// GPU driver, and those at the paths in `more`. `dev`: the directory of the machine's devices.
 pub(crate) fn devices(dev: &Path, denied: &[Node], more: &[String]) -> Vec<Device> {
     let is_gpu = |path: &Path| {
-        path.file_name().is_some_and(|name| name.as_bytes().starts_with(b"nvidia")) && !path.is_symlink()
+        // WSL2 has one device for all GPUs.
+        path.file_name().is_some_and(|name| name.as_bytes().starts_with(b"nvidia") || name == "dxg")
+            && !path.is_symlink()
     };
     let mut paths: Vec<PathBuf> = STANDARD.iter().map(|name| dev.join(name)).collect();
     paths.extend(entries(dev).into_iter().filter(|path| is_gpu(path)));

@@ -16,6 +16,8 @@ const BESIDE_CDI: [&str; 2] = ["/dev/nvidia-caps-imex-channels/", "/dev/nvidia-f
 const PLACE: &str = "/muster-gpu";
 /// Beginnings of their names.
 const LIBRARIES: [&str; 4] = ["libcuda.so", "libnvidia-", "libnvcuvid.so", "libcudadebugger.so"];
+/// The libraries of WSL2, and the drivers of Windows, which they load from this path.
+const WSL: [&str; 2] = ["/usr/lib/wsl/lib", "/usr/lib/wsl/drivers"];
 const TOOL: &str = "/usr/bin/nvidia-smi";
 
 /// What a container gets for its GPUs.
@@ -37,6 +39,9 @@ impl Gpus {
             granted.iter().copied().filter(|it| !it.simulated && it.amd.is_none()).collect();
         if real.is_empty() {
             return Self::default();
+        }
+        if real.iter().any(|it| it.minor.is_none()) && Path::new(WSL[0]).is_dir() {
+            return Self::of_wsl();
         }
         match engine.cdi.map_or(Ok(None), |newest| cdi::names(&cdi::DIRS.map(Path::new), newest, &real)) {
             Ok(Some(names)) => return Self::described(names, nodes),
@@ -61,6 +66,14 @@ impl Gpus {
             files.push((TOOL.into(), TOOL.to_owned()));
         }
         Self { devices, files, libraries: vec![PLACE.to_owned()] }
+    }
+
+    /// CDI does not name single GPUs there. `/dev/dxg` reaches the container with the other device files.
+    fn of_wsl() -> Self {
+        let mut files = WSL.map(|dir| (PathBuf::from(dir), dir.to_owned())).to_vec();
+        files.push((Path::new(WSL[0]).join("nvidia-smi"), TOOL.to_owned()));
+        files.retain(|(source, _)| source.exists());
+        Self { devices: Vec::new(), files, libraries: vec![WSL[0].to_owned()] }
     }
 
     fn described(mut devices: Vec<String>, nodes: &[PathBuf]) -> Self {

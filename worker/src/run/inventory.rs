@@ -122,7 +122,10 @@ impl Worker {
 
     /// Warns if tasks can open GPUs that were not granted to them.
     pub fn warn_of_open_nodes(&self) {
-        if let Some(why) = self.open_nodes.as_ref().filter(|_| self.has_gpus()) {
+        let devices = &self.inventory.devices;
+        let has_one_node = devices.len() > 1 && !muster_devices::nodes::are_separable(devices);
+        let common = has_one_node.then_some("the GPUs have no device files of their own, as on WSL2");
+        if let Some(why) = self.open_nodes.as_deref().or(common).filter(|_| self.has_gpus()) {
             tracing::warn!(
                 why,
                 "tasks can open GPUs of other tasks; only environment variables separate them"

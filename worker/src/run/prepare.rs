@@ -233,7 +233,8 @@ impl Preparer {
         // A container has no other GPUs. With apptainer, only the group of the attempt denies them.
         let is_separate = |image: &Image| image.engine.runtime != Runtime::Apptainer;
         let is_alone = files.image.as_ref().is_some_and(is_separate);
-        let sees_own = is_alone || (self.denies_devices && !denied.is_empty());
+        let sees_own =
+            (is_alone || (self.denies_devices && !denied.is_empty())) && nodes::are_separable(devices);
         let sees_own_amd = files.image.is_some() || (self.denies_devices && !inventory.amd_nodes.is_empty());
         let gpu_limits = self.gpu_limits(devices, &shares);
         // MPS gives the GPUs its own numbers.

@@ -1,16 +1,15 @@
 //! Whether the driver lists all AMD GPUs of this machine.
 
 use super::finding::Finding;
-use super::gpus::count;
 use muster_devices::amd::{Search, list};
+use muster_model::workers::gpu_count::GpuMaker;
 use std::collections::{BTreeMap, BTreeSet};
 
 const CHECK: &str = "amd gpus";
 
 /// `None` if the machine has none.
 pub fn check(search: &Search) -> Option<Finding> {
-    // Accelerators have the class "other display controller" or "processing accelerator".
-    let slots = count(&search.root.join("sys/bus/pci/devices"), "0x1002", ["0x0380", "0x1200"]);
+    let slots = muster_devices::bus::count(&search.root, GpuMaker::Amd, 0).on_bus as usize;
     let all = list(&Search { has_integrated: true, ..search.clone() });
     let offered = list(search).devices;
     let mut kinds: BTreeMap<String, usize> = BTreeMap::new();

@@ -29,6 +29,8 @@ const START: Duration = Duration::from_secs(60);
 const RUN: Duration = Duration::from_secs(900);
 /// Time for two measurements. The driver of an old AMD GPU may have no values.
 const MEASURED: Duration = Duration::from_secs(12);
+/// Bytes for the context of CUDA and the buffer of a trial.
+const FREE_MIN: u64 = 1 << 30;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs the tasks with the devices and the isolation settings of the worker `own`.
@@ -49,6 +51,13 @@ pub async fn check(own: &WorkerConfig, image: Option<&str>) -> Vec<Finding> {
         }
     }
     all
+}
+
+/// Whether a trial could take the last memory of another program, such as a training. A desktop leaves enough.
+fn is_full(gpu: &Value) -> bool {
+    let total = gpu["memory"].as_u64().unwrap_or(0);
+    let free = gpu["sample"]["memory_used"].as_u64().map_or(0, |used| total.saturating_sub(used));
+    gpu["mig"].is_null() && gpu["sample"]["processes"][0].is_object() && free < FREE_MIN.max(total / 10)
 }
 
 /// The directory of a temporary cluster.
@@ -144,10 +153,6 @@ impl Trial {
         let worker = self.worker("measurement of each GPU", |it| gpus(it).iter().all(is_measured)).await?;
         let gpus = gpus(&worker);
         let name = if level == Level::None { "plain task" } else { "sandbox task" };
-        // Even a small task can take the last memory of a training.
-        if gpus.iter().any(|gpu| gpu["sample"]["processes"][0].is_object()) {
-            return Ok(vec![Finding::warning(name, "not run: a GPU is in use", "drain the worker first")]);
-        }
         let whole = gpus.iter().filter(|gpu| gpu["mig"].is_null() && gpu["health"] == "healthy");
         let mut models: BTreeSet<Option<&str>> = whole.map(|gpu| gpu["model"].as_str()).collect();
         let is_replayed = worker["labels"][REPLAYED_LABEL].is_string();
@@ -173,6 +178,19 @@ impl Trial {
         let mut ran = Vec::new();
         for (name, image) in ways {
             for model in &models {
+                // The task can get any GPU of its model.
+                if let Some(full) =
+                    model.filter(|it| gpus.iter().any(|gpu| gpu["model"] == *it && is_full(gpu)))
+                {
+                    let result =
+                        visible(&format!("{full}: not run: a GPU is in use, and has little free memory"));
+                    ran.push(Finding::warning(
+                        name,
+                        result,
+                        "drain the worker, or end the programs on the GPU",
+                    ));
+                    continue;
+                }
                 let found = self.task(*model, is_real, image).await;
                 let found = found.unwrap_or_else(|error| Finding::error(name, error.to_string(), SEND));
                 let result = visible(&format!("{}: {}", model.unwrap_or("no whole GPU"), found.result));

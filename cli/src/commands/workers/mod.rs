@@ -1,5 +1,6 @@
 //! `muster worker`: the daemon, and verbs for workers.
 
+mod accept;
 pub mod autoscale;
 mod burn_in;
 pub mod certificate;
@@ -46,6 +47,7 @@ enum Verb {
     Test(burn_in::Args),
     Notice(notice::Args),
     Undrain(undrain::Args),
+    Accept(accept::Args),
     Remove(remove::Args),
     Revoke(revoke::Args),
     Token(token::Args),
@@ -63,6 +65,7 @@ impl Args {
             Some(Verb::Test(args)) => block_on(args.run(global)),
             Some(Verb::Notice(args)) => block_on(args.run(global)),
             Some(Verb::Undrain(args)) => block_on(args.run(global)),
+            Some(Verb::Accept(args)) => block_on(args.run(global)),
             Some(Verb::Remove(args)) => block_on(args.run(global)),
             Some(Verb::Revoke(args)) => block_on(args.run(global)),
             Some(Verb::Token(args)) => block_on(args.run(global)),

@@ -40,6 +40,7 @@ handle! { |service, by|
     GetWorkerHistory { id } => worker_history(service, id).await?,
     RemoveWorker { id, query } => service.remove_worker(by, &id, query.lost == Some(true)).await.and(Ok(1))?,
     TestWorkers { body } => service.test_workers(by, &body.workers).await?,
+    AcceptGpus { id } => service.accept_gpus(by, &id).await?,
     RevokeWorker { id } => service.revoke_worker(by, &id).await.and(Ok(1))?,
     GetDevice { uuid } => service.get_device(&uuid).await?,
     QuarantineDevice { uuid, body } =>
@@ -133,7 +134,8 @@ fn is_about(Happened { kind, subject, detail }: &Happened, worker: &str, gpus: &
         WorkerJoined | WorkerLost | WorkerReturned | WorkerRestarted | WorkerRemoved | WorkerReplaced
         | WorkerRejected | WorkerRevoked | WorkerOff | WorkerDiskFull | WorkerDiskFree | LossConfirmed
         | DrainStarted | DrainEnded | PreemptionAnnounced | PreemptionWithdrawn | AgentStarted
-        | ShimEnded | ShimHangs | ShimAnswers | WorkerSuspected | WorkerTested => subject == worker,
+        | ShimEnded | ShimHangs | ShimAnswers | GpusMissing | GpusComplete | WorkerSuspected
+        | WorkerTested => subject == worker,
         _ => false,
     }
 }

@@ -93,9 +93,19 @@ impl Service {
     ///
     /// # Errors
     /// Those of [`ApiError`].
-    pub async fn change_job(&self, request: Request, name: &str, change: JobChange) -> Result<u64, ApiError> {
+    pub async fn change_job(
+        &self,
+        request: Request,
+        name: &str,
+        mut change: JobChange,
+    ) -> Result<u64, ApiError> {
         let name: TargetName = name.parse()?;
         self.forward.catch_up().await?;
+        if let JobChange::Update(JobUpdate { gpus: Some(Some(gpus)), .. }) = &mut change
+            && !self.forward.read(|state| state.rules().gpus_are_counted())
+        {
+            *gpus = muster_model::compat::gpus::lower_request(gpus);
+        }
         let target = self.forward.read(|state| unfinished(state, name, &change))?;
         // A repeated request gets its first reply.
         if let JobChange::Update(update) = &change

@@ -14,6 +14,7 @@ use muster_model::artifacts::blob::BlobId;
 use muster_model::automation::definition::{DefinitionFault, DefinitionId, FiringStep};
 use muster_model::automation::run_facts::RunFacts;
 use muster_model::command::{Command, Request};
+use muster_model::compat::gpus::lower_request;
 use muster_model::cost::budget::Scope;
 use muster_model::ids::JobId;
 use muster_model::jobs::job_spec::DEFAULT_PRIORITY;
@@ -197,6 +198,11 @@ impl Service {
         let (forward, user) = (self.forward.clone(), request.user.clone());
         let resolve = move || {
             let mut checked = check()?;
+            if !forward.read(|state| state.rules().gpus_are_counted()) {
+                for common in &mut checked.spec.commons {
+                    common.resources.gpus = common.resources.gpus.as_ref().map(lower_request);
+                }
+            }
             let named = checked.spec.queue.clone();
             let warnings =
                 forward.read(|state| resolve_batch(state, &mut checked.spec, &user)).map_err(impossible)?;

@@ -74,7 +74,7 @@ pub(crate) fn model_warnings(state: &State, change: &QueueChange) -> Vec<String>
     }
     let templates = state.fleet().pools.values().filter_map(|pool| pool.template.as_deref());
     let devices = state.workers().map(|worker| &worker.spec).chain(templates).flat_map(|spec| &spec.devices);
-    let known: BTreeSet<&str> = devices.map(|device| device.model.as_str()).collect();
+    let known: BTreeSet<&str> = devices.map(|device| device.full_name()).collect();
     named.retain(|wanted| !known.iter().any(|model| model_matches(wanted, model)));
     let known: Vec<&str> = known.into_iter().collect();
     let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };

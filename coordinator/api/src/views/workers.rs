@@ -66,6 +66,7 @@ fn worker_doc(state: &State, now: Tick, worker: &Worker, detail: Detail) -> Work
     let gpu = |(number, device): (usize, &Device)| GpuDoc {
         uuid: device.uuid.clone(),
         model: device.model.clone(),
+        name: Some(device.name.clone()).filter(|name| !name.is_empty()),
         memory: device.memory,
         compute_capability: match device.compute_capability {
             0 => String::new(),

@@ -80,6 +80,7 @@ fn of_worker(worker: &Worker, number: u16, device: &Device) -> DeviceDoc {
         worker: worker.spec.name.clone(),
         index: Some(u32::from(number)),
         model: device.model.clone(),
+        name: Some(device.name.clone()).filter(|name| !name.is_empty()),
         memory: device.memory,
         simulated: device.simulated,
         health: health(device).to_owned(),
@@ -205,7 +206,9 @@ impl Service {
             ends.insert(0, end);
             ends.truncate(PAGE_ENDS);
         }
-        Ok((DevicesDoc { devices }, has_more))
+        let warnings =
+            if after.is_none() { self.forward.read(super::missing_gpus::of_cluster) } else { Vec::new() };
+        Ok((DevicesDoc { devices, warnings }, has_more))
     }
 
     /// `muster gpus show`.

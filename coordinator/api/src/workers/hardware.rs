@@ -11,7 +11,7 @@ use muster_state::State;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The warnings of each worker that has a measurement.
+/// The warnings of each worker that has a measurement, or misses GPUs.
 pub(crate) fn warnings(
     state: &State,
     now: Tick,
@@ -37,6 +37,9 @@ pub(crate) fn warnings(
     }
     for (id, warning) in alike.values().flat_map(|workers| behind(workers)) {
         all.entry(id).or_default().push(warning);
+    }
+    for worker in state.workers().filter(|worker| worker.gpu_tallies.iter().any(|it| it.missing() > 0)) {
+        all.entry(worker.id).or_default().splice(..0, super::missing_gpus::of_worker(worker));
     }
     all
 }

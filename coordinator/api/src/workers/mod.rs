@@ -7,6 +7,7 @@ pub(crate) mod gpu_use;
 pub(crate) mod hardware;
 pub mod heartbeats;
 pub(crate) mod lease_ends;
+mod missing_gpus;
 mod shim_ends;
 pub mod signals;
 pub mod telemetry;

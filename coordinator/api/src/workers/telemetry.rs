@@ -109,9 +109,9 @@ impl Service {
             let certificate = heard.get(&id).and_then(|heard| heard.certificate);
             worker.certificate_ends = certificate.map(|end| at_second(end.at));
             worker.certificate_ends_soon = certificate.is_some_and(|end| end.is_soon);
+            worker.hardware_warnings = all.warnings.get(&id).cloned().unwrap_or_default();
             let Some(telemetry) = all.workers.get(&id) else { continue };
             worker.machine = Some(MachineDoc::of(telemetry));
-            worker.hardware_warnings = all.warnings.get(&id).cloned().unwrap_or_default();
             if detail == Detail::Brief {
                 continue;
             }

@@ -250,6 +250,9 @@ impl Workers {
             return Err(Status::invalid_argument("the first message of a session must be Register"));
         };
         let mut spec: WorkerSpec = register.read_spec(self.forward.format()).map_err(ApiError::from)?;
+        if !self.forward.read(|state| state.rules().gpus_are_counted()) {
+            muster_model::compat::gpus::lower_worker(&mut spec);
+        }
         let name = subject.name.as_str();
         if spec.name != name {
             return Err(Status::permission_denied(format!(

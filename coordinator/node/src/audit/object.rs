@@ -44,6 +44,7 @@ fn object(state: &State, command: &Command) -> Option<String> {
             }
         },
         Command::Drain { worker, .. }
+        | Command::AcceptGpus { worker, .. }
         | Command::Undrain { worker, .. }
         | Command::Notice { worker, .. }
         | Command::Forget { worker, .. }

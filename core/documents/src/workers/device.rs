@@ -9,6 +9,9 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DevicesDoc {
     pub devices: Vec<DeviceDoc>,
+    /// Workers that have too few GPUs. Only on the first page.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A device with its worker, health and attempts. `muster gpus show UUID` also includes its
@@ -21,6 +24,9 @@ pub struct DeviceDoc {
     /// Device number on the worker. `null` if no worker reports the device now.
     pub index: Option<u32>,
     pub model: String,
+    /// The name that the driver prints, such as `NVIDIA H100 PCIe`. Missing if it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// Memory in bytes.
     pub memory: u64,
     /// Whether the device is simulated (`--gpus`).

@@ -183,6 +183,9 @@ pub struct NoticeDoc {
 pub struct GpuDoc {
     pub uuid: String,
     pub model: String,
+    /// The name that the driver prints, such as `NVIDIA H100 PCIe`. Missing if it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
     /// Memory in bytes.
     pub memory: u64,
     /// Compute capability, such as `9.0`. Empty if unknown.

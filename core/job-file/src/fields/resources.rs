@@ -6,6 +6,7 @@ use super::request::{GpuTable, LinkFile, ResourcesFile};
 use crate::error::SpecCode;
 use muster_model::jobs::placement::WHOLE;
 use muster_model::values::size::Size;
+use muster_model::workers::gpu_model::{is_full_name, requested};
 use muster_model::workers::gpu_spec::GpuName;
 use muster_model::workers::resources::{CapabilityRule, GpuAmount, GpuLink, GpuRequest, Resources};
 
@@ -49,9 +50,11 @@ fn gpus(file: &GpuTable, faults: &mut Faults) -> Option<GpuRequest> {
     };
     size_fault("resources.gpus.memory", file.memory, faults);
     // With several models, each of them must be able to satisfy the request.
+    let model: Vec<String> = file.model.iter().flat_map(|m| &m.0).map(|m| requested(m)).collect();
     let implied = names.iter().map(|name| nominal(name.memory)).min().unwrap_or(0);
+    // The size in the name of a board is not that of its MIG instances.
+    let implied = if file.mig.is_some() && model.iter().all(|it| is_full_name(it)) { 0 } else { implied };
     let memory = file.memory.map_or(0, |m| nominal(m.bytes())).max(implied);
-    let model = names.into_iter().map(|name| name.model).collect();
     amount.map(|amount| GpuRequest { amount, model, memory, compute_capability, link })
 }
 
@@ -186,9 +189,10 @@ mod tests {
             ("gpus: 8xH100", 8, "H100", 0),
             ("gpus: \"H100:2\"", 2, "H100", 0),
             ("gpus: H100-80GB", 1, "H100", 80_000_000_000),
-            ("gpus: NVIDIA H100 80GB HBM3", 1, "H100", 80_000_000_000),
+            ("gpus: NVIDIA H100 80GB HBM3", 1, "NVIDIA H100 80GB HBM3", 80_000_000_000),
             ("gpus: 2xRTX 4090", 2, "RTX 4090", 0),
-            ("gpus: {model: A100-SXM4-40GB}", 1, "A100-SXM4", 40_000_000_000),
+            ("gpus: {model: A100-SXM4-40GB}", 1, "NVIDIA A100-SXM4-40GB", 40_000_000_000),
+            ("gpus: NVIDIA GH200 480GB", 1, "NVIDIA GH200 480GB", 0),
             ("gpus: {model: H100, memory: 80GiB}", 1, "H100", 80_000_000_000),
             ("gpus: {model: H100, memory: 75GiB}", 1, "H100", 75 << 30),
         ] {

@@ -2,6 +2,7 @@
 //! for ever. Code for a running peer stays for one release, and names the one that ends it.
 
 mod causes;
+pub mod gpus;
 pub mod job;
 pub mod order;
 pub mod settings;

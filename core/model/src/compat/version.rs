@@ -116,6 +116,8 @@ rules! {
     4: {
         /// Jobs can have the fields of 0.4.0, and workers and leaders can send its flaws, causes and events.
         has_additions_of_0_4,
+        /// The log has the full names of GPUs, and how many GPUs each machine should have.
+        gpus_are_counted,
     }
 }
 

@@ -52,7 +52,7 @@ impl InUse {
                 let milli = u64::from(share.milli);
                 sum.gpu_milli += milli;
                 if let Some(device) = devices.get(usize::from(share.device)) {
-                    sum.add_model(&device.model, milli);
+                    sum.add_model(device.full_name(), milli);
                 }
             }
         }
@@ -89,7 +89,7 @@ impl InUse {
         for (number, device) in (0..).zip(&spec.devices).filter(|(_, device)| !device.absent) {
             let milli = u64::from(WHOLE.saturating_sub(used.device(number).milli));
             free.gpu_milli += milli;
-            free.add_model(&device.model, milli);
+            free.add_model(device.full_name(), milli);
         }
         free
     }

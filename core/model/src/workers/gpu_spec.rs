@@ -1,7 +1,8 @@
 //! GPU specifications in text form, `8xH100-80GB` or `4xA100-40GB,2xL4-24GB`, for simulated devices
 //! and for the templates of pools. `7xH100/1g.10gb-10GB` are MIG instances of that profile. Common
-//! models have a default memory, as in `8xH100`.
+//! models have a default memory, as in `8xH100` and `8xNVIDIA H100 PCIe`.
 
+use super::gpu_model::{model_matches, names_cpu_memory};
 use super::worker::{Device, Link, LinkClass};
 
 /// Maximum number of devices of a worker.
@@ -34,7 +35,8 @@ pub fn parse(spec: &str) -> Result<Vec<Device>, GpuSpecError> {
         let form = || GpuSpecError::Form(part.to_owned());
         let (count, rest) = part.split_once(['x', 'X']).ok_or_else(form)?;
         let count: usize = count.trim().parse().map_err(|_| form())?;
-        let (model, memory) = match default_memory(rest) {
+        let family = family_of_full_name(rest);
+        let (model, memory) = match default_memory(rest).or_else(|| memory_of_full_name(rest, family?)) {
             Some(memory) => (rest, Ok(memory)),
             None => {
                 let (model, memory) = rest.rsplit_once('-').ok_or_else(form)?;
@@ -46,6 +48,9 @@ pub fn parse(spec: &str) -> Result<Vec<Device>, GpuSpecError> {
         }
         let memory = memory?;
         let (model, mig) = model.split_once('/').map_or((model, None), |(m, p)| (m, Some(p.to_owned())));
+        let is_card = family.is_some() && ["PCIe", "NVL"].iter().any(|form| model_matches(form, model));
+        let is_linked = mig.is_none() && !is_card;
+        let family = family.unwrap_or(model);
         let first = devices.len();
         if first.saturating_add(count) > DEVICES_MAX {
             return Err(GpuSpecError::TooMany(first.saturating_add(count)));
@@ -54,15 +59,29 @@ pub fn parse(spec: &str) -> Result<Vec<Device>, GpuSpecError> {
             devices.push(Device {
                 model: model.to_owned(),
                 memory,
-                compute_capability: capability(model).map_or(0, |(major, minor)| major * 10 + minor),
+                compute_capability: capability(family).map_or(0, |(major, minor)| major * 10 + minor),
                 numa: u16::try_from(number / BOARD_HALF).ok(),
-                links: if mig.is_none() { links(number, first..first + count, model) } else { Vec::new() },
+                links: if is_linked { links(number, first..first + count, family) } else { Vec::new() },
                 mig: mig.clone(),
                 ..Device::default()
             });
         }
     }
     Ok(devices)
+}
+
+/// `H100` for `NVIDIA H100 PCIe`. `None` if the text is no name of the driver.
+fn family_of_full_name(text: &str) -> Option<&str> {
+    text.strip_prefix("NVIDIA ").or_else(|| text.strip_prefix("Tesla "))?.split([' ', '-']).next()
+}
+
+/// The memory of the board with this name of the driver. `None` if the name ends with `-MEMORY`, as any
+/// model can.
+fn memory_of_full_name(name: &str, family: &str) -> Option<u64> {
+    if name.rsplit_once('-').is_some_and(|(_, memory)| size(memory).is_some()) {
+        return None;
+    }
+    Some(GpuName::parse(name).memory).filter(|memory| *memory > 0).or_else(|| default_memory(family))
 }
 
 /// Links of a device as on the boards of these models: an `NVLink` to each other device of its part
@@ -98,7 +117,7 @@ fn size(text: &str) -> Option<u64> {
 pub struct GpuName {
     /// For example `H100` or `A100-SXM4`.
     pub model: String,
-    /// Bytes. 0 if the name has no memory.
+    /// Bytes. 0 if the name does not have the memory of the GPU.
     pub memory: u64,
 }
 
@@ -127,7 +146,7 @@ impl GpuName {
                 for word in after.filter(|word| !is_memory(word)) {
                     model = format!("{model}-{word}");
                 }
-                return Self { model, memory };
+                return Self { model, memory: if names_cpu_memory(name) { 0 } else { memory } };
             }
         }
         Self { model: name.to_owned(), memory: 0 }
@@ -186,6 +205,22 @@ mod tests {
     }
 
     #[test]
+    fn gpu_spec_takes_the_names_of_the_driver() {
+        for (name, gb, is_linked) in [
+            ("NVIDIA H100 80GB HBM3", 80, true),
+            ("NVIDIA H100 PCIe", 80, false),
+            ("NVIDIA GH200 480GB", 96, true),
+        ] {
+            let gpu = parse(&format!("2x{name}")).expect(name).remove(0);
+            assert_eq!(
+                (gpu.model.as_str(), gpu.memory, gpu.compute_capability),
+                (name, gb * 1_000_000_000, 90)
+            );
+            assert_eq!(!gpu.links.is_empty(), is_linked, "{name}");
+        }
+    }
+
+    #[test]
     fn gpu_name_is_split_into_model_and_memory() {
         for (name, model, gb) in [
             ("H100", "H100", 0),
@@ -197,6 +232,7 @@ mod tests {
             ("NVIDIA A100 80GB PCIe", "A100-PCIe", 80),
             ("NVIDIA GeForce RTX 4090", "GeForce RTX 4090", 0),
             ("L4", "L4", 0),
+            ("NVIDIA GH200 480GB", "GH200", 0),
             ("H100 (simulated)", "H100", 0),
             ("H100-80GB (simulated)", "H100", 80),
         ] {

@@ -7,6 +7,8 @@ pub mod device_record;
 pub mod earlier_incarnations;
 pub mod fault_record;
 pub mod fleet;
+pub mod gpu_count;
+pub mod gpu_model;
 pub mod gpu_spec;
 pub mod health;
 pub mod idle;

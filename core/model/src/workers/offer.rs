@@ -69,14 +69,27 @@ fn largest(template: &WorkerSpec, known: Option<&WorkerSpec>, worker: &WorkerSpe
 /// The GPUs of the template if a worker had them, else the most that one had.
 fn largest_gpus(template: &[Device], known: Option<&[Device]>, worker: &[Device]) -> Vec<Device> {
     let present: Vec<Device> = worker.iter().filter(|device| !device.absent).cloned().collect();
-    if known == Some(template) || offers_all(&present, template) {
-        return template.to_vec();
+    if offers_all(&present, template) {
+        // A template can name only the family. A task for another board must not order machine after machine.
+        let named = |planned: &Device| {
+            let real = present.iter().find(|device| model_matches(&planned.model, device.full_name()));
+            Device { name: real.map(|device| device.name.clone()).unwrap_or_default(), ..planned.clone() }
+        };
+        return template.iter().map(named).collect();
+    }
+    if let Some(known) = known.filter(|known| are_as_planned(known, template)) {
+        return known.to_vec();
     }
     let size = |devices: &[Device]| (devices.len(), devices.iter().map(|device| device.memory).sum::<u64>());
     match known {
         Some(known) if size(known) >= size(&present) => known.to_vec(),
         _ => present,
     }
+}
+
+/// Whether these are the devices of the template, apart from the names of their boards.
+fn are_as_planned(devices: &[Device], template: &[Device]) -> bool {
+    devices.iter().map(|device| Device { name: String::new(), ..device.clone() }).eq(template.iter().cloned())
 }
 
 /// Whether the devices can replace those of the template.
@@ -87,7 +100,7 @@ fn offers_all(devices: &[Device], template: &[Device]) -> bool {
         let is_alike = |device: &&Device| {
             device.memory >= memory
                 && device.mig.as_deref() == mig
-                && (device.model == model || model_matches(model, &device.model))
+                && (device.model == model || model_matches(model, device.full_name()))
         };
         let count = |devices: &[Device]| devices.iter().filter(is_alike).count();
         count(devices) >= count(template)
@@ -110,7 +123,7 @@ pub fn differences(template: &WorkerSpec, machine: &WorkerSpec) -> Vec<String> {
         found.push(less("disk space", machine.disk, template.disk));
     }
     match (machine.devices.len(), template.devices.len()) {
-        _ if machine.devices == template.devices => {}
+        _ if are_as_planned(&machine.devices, &template.devices) => {}
         (0, wanted) => found.push(format!("no GPU instead of {wanted}")),
         (count, wanted) if count < wanted => {
             let noun = if count == 1 { "GPU" } else { "GPUs" };
@@ -119,7 +132,7 @@ pub fn differences(template: &WorkerSpec, machine: &WorkerSpec) -> Vec<String> {
         _ => {
             let name = |spec: &WorkerSpec| {
                 let first = spec.devices.first();
-                first.map_or_else(String::new, |d| format!("{} with {}", d.model, gib(d.memory, 1)))
+                first.map_or_else(String::new, |d| format!("{} with {}", d.full_name(), gib(d.memory, 1)))
             };
             found.push(format!("GPUs {} instead of {}", name(machine), name(template)));
         }

@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+pub use super::gpu_model::model_matches;
 use crate::jobs::placement::WHOLE;
 use muster_format::Stored;
 use serde::{Deserialize, Serialize};
@@ -192,38 +193,6 @@ impl fmt::Display for CapabilityRule {
         };
         write!(f, "{sign}{}.{}", self.major, self.minor)
     }
-}
-
-/// Whether the device name `device` matches the model `wanted`. Case is ignored, and `wanted` must
-/// be a sequence of whole words of the name, apart from its memory: `H100` matches `H100-80GB`, and
-/// `A100-PCIe` matches `NVIDIA A100 80GB PCIe`, but `A10` does not match `A100-40GB`. Words can be joined:
-/// `RTX3090` is an `RTX 3090`.
-#[must_use]
-pub fn model_matches(wanted: &str, device: &str) -> bool {
-    let words = |s: &str| -> Vec<String> {
-        s.split(|c: char| !c.is_ascii_alphanumeric())
-            .filter(|w| !w.is_empty())
-            .map(str::to_ascii_lowercase)
-            .collect()
-    };
-    let is_memory = |word: &String| {
-        word.strip_suffix("gb").is_some_and(|number| number.chars().all(|c| c.is_ascii_digit()))
-    };
-    let (wanted, mut device) = (words(wanted), words(device));
-    device.retain(|word| !is_memory(word) || wanted.contains(word));
-    let name = wanted.concat();
-    let begins_with_name = |words: &[String]| {
-        let mut rest = name.as_str();
-        for word in words {
-            match rest.strip_prefix(word.as_str()) {
-                Some("") => return true,
-                Some(after) => rest = after,
-                None => return false,
-            }
-        }
-        false
-    };
-    !name.is_empty() && (0..device.len()).any(|at| begins_with_name(&device[at..]))
 }
 
 #[cfg(test)]

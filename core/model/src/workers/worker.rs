@@ -54,6 +54,24 @@ pub struct Device {
     /// The worker no longer reports the device. It keeps its number while attempts run on the
     /// worker, so that the numbers of the other devices do not change. Nothing is placed on it.
     pub absent: bool,
+    /// The name that the driver prints, such as `NVIDIA H100 PCIe`. Empty if only `model` is known.
+    #[serde(skip)]
+    pub name: String,
+}
+
+impl Device {
+    /// The name with which requests and quotas are compared.
+    #[must_use]
+    pub fn full_name(&self) -> &str {
+        if self.name.is_empty() { &self.model } else { &self.name }
+    }
+
+    /// The mode, such as `CPX`, if the device is a partition of an AMD GPU.
+    #[must_use]
+    pub fn partition_mode(&self) -> Option<&str> {
+        let (_, mode) = self.model.rsplit_once('-')?;
+        ["DPX", "TPX", "QPX", "CPX"].contains(&mode).then_some(mode)
+    }
 }
 
 /// The connection from one device of a worker to another.
@@ -140,6 +158,9 @@ pub struct WorkerSpec {
     /// Where the worker accepts copies of local checkpoints.
     #[serde(skip)]
     pub peer_port: Option<Box<crate::training::copies::PeerPort>>,
+    /// One for each manufacturer whose driver has answered or failed.
+    #[serde(skip)]
+    pub gpu_counts: Vec<super::gpu_count::GpuCount>,
 }
 
 /// Boot ID and journal ID of a worker. A new incarnation does not know the attempts of the previous
@@ -253,6 +274,9 @@ pub struct Worker {
     pub faults: super::fault_record::FaultRecord,
     #[serde(skip)]
     pub burn_in: Option<Box<super::burn_in::BurnIn>>,
+    /// One for each manufacturer of which the machine had GPUs.
+    #[serde(skip)]
+    pub gpu_tallies: Vec<super::gpu_count::GpuTally>,
 }
 
 impl Worker {

@@ -236,8 +236,9 @@ fn gpu_shortage(request: &GpuRequest, devices: &[Device]) -> String {
     if devices.is_empty() {
         return "the worker has no GPU".to_owned();
     }
-    let is_model =
-        |d: &&Device| request.model.is_empty() || request.model.iter().any(|m| model_matches(m, &d.model));
+    let is_model = |d: &&Device| {
+        request.model.is_empty() || request.model.iter().any(|m| model_matches(m, d.full_name()))
+    };
     let of_model: Vec<&Device> = devices.iter().filter(is_model).collect();
     if of_model.is_empty() {
         return format!("the worker has no GPU of model {}", request.model.join(" or "));

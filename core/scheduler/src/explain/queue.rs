@@ -57,7 +57,7 @@ pub(super) fn lacks_model(state: &State, job: &Job, no: TaskNo) -> Option<String
 
 /// The GPU models of the cluster.
 pub(super) fn models(state: &State) -> BTreeSet<&str> {
-    state.workers().flat_map(|worker| &worker.spec.devices).map(|device| device.model.as_str()).collect()
+    state.workers().flat_map(|worker| &worker.spec.devices).map(|device| device.full_name()).collect()
 }
 
 /// The GPU models whose quota or limit has no room for a task, each with that quota as text.
@@ -88,7 +88,7 @@ impl FullModels {
         let request = common.resources.gpus.as_ref().filter(|_| !self.is_empty())?;
         let mut quota = None;
         for device in worker.spec.devices.iter().filter(|device| is_accepted(request, device)) {
-            quota = Some(self.0.get(&device.model)?);
+            quota = Some(self.0.get(device.full_name())?);
         }
         quota.cloned()
     }

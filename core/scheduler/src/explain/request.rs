@@ -1,7 +1,7 @@
 //! Warnings about a new job: requests that this cluster cannot satisfy, or that are probably a
 //! typing mistake. The job is accepted anyway, because workers and prices may be added later.
 
-use super::blocker::broken_constraints;
+use super::blocker::{broken_constraints, gib, is_accepted};
 use super::needed;
 use crate::workers::feasible::fits_empty;
 use crate::workers::spot::{ON_DEMAND, SPOT};
@@ -14,7 +14,8 @@ use muster_model::jobs::directory::SHARES;
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
 use muster_model::jobs::warning::SpecWarning;
 use muster_model::values::nearest::nearest;
-use muster_model::workers::worker::{WorkerSpec, WorkerState};
+use muster_model::workers::resources::model_matches;
+use muster_model::workers::worker::{Device, WorkerSpec, WorkerState};
 use muster_state::State;
 use std::collections::BTreeSet;
 
@@ -45,6 +46,10 @@ pub fn request_warnings(state: &State, spec: &JobSpec, sees: impl Fn(&str) -> bo
     found.extend(long_labels(state, spec).map(|message| warning("labels", message)));
     for (number, common) in spec.commons.iter().enumerate().take(COMMONS_MAX) {
         let name = || spec.tasks.iter().find(|t| t.common as usize == number).map_or("", |t| &t.name);
+        if let Some(reason) = partitions(&workers, common) {
+            let name = name();
+            found.push(warning(&format!("tasks.{name}.resources.gpus"), format!("task \"{name}\" {reason}")));
+        }
         let workers_needed = || gang(state, common).map(|reason| ("workers", reason));
         if let Some((field, reason)) = constraint(&workers, common).or_else(workers_needed) {
             let name = name();
@@ -53,6 +58,28 @@ pub fn request_warnings(state: &State, spec: &JobSpec, sees: impl Fn(&str) -> bo
     }
     found.truncate(WARNINGS_MAX);
     found
+}
+
+/// A request by model that partitions of an AMD GPU satisfy, although it does not name their mode.
+fn partitions(workers: &[&WorkerSpec], common: &TaskCommon) -> Option<String> {
+    let request = common.resources.gpus.as_ref().filter(|request| !request.model.is_empty())?;
+    let is_unasked = |device: &&Device| {
+        let Some(mode) = device.partition_mode() else { return false };
+        let is_named = |model: &String| model_matches(mode, model) && model_matches(model, &device.model);
+        is_accepted(request, device) && !request.model.iter().any(is_named)
+    };
+    let (device, _) = workers
+        .iter()
+        .filter_map(|worker| Some((worker.devices.iter().find(is_unasked)?, worker)))
+        .find(|(_, worker)| fits_empty(&common.resources, worker))?;
+    Some(format!(
+        "asks for {}, and can get partitions of a GPU ({} with {} each) instead of whole GPUs; ask for {} to \
+         accept them, or for more `memory` in `gpus` to exclude them",
+        request.model.join(" or "),
+        device.model,
+        gib(device.memory),
+        device.model
+    ))
 }
 
 /// A queue that neither a job, a setting nor a budget uses. It may be a typing mistake, and the budget of the

@@ -49,7 +49,7 @@ pub fn nearest<'a>(
     let request = resources.gpus.as_ref()?;
     if !request.model.is_empty() {
         let models: BTreeSet<&str> =
-            workers.clone().flat_map(|w| &w.devices).map(|d| d.model.as_str()).collect();
+            workers.clone().flat_map(|w| &w.devices).map(|d| d.full_name()).collect();
         let known = |wanted: &String| models.iter().any(|m| model_matches(wanted, m));
         if !models.is_empty() && !request.model.iter().any(known) {
             let models: Vec<&str> = models.into_iter().collect();

@@ -180,7 +180,7 @@ impl View {
         let seat = attempt.seats.first()?;
         let devices = &self.workers.get(&seat.worker)?.worker.spec.devices;
         let device = devices.get(usize::from(seat.devices.first()?.device))?;
-        models.iter().position(|model| *model == device.model)
+        models.iter().position(|model| model == device.full_name())
     }
 
     /// Sorts the tasks of a queue, and chooses those that should run.

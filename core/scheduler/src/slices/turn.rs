@@ -121,7 +121,7 @@ impl View {
         let leaves = |other: &Entry| other.round == entry.round && (!other.is_chosen || other.moves());
         self.workers.iter().filter(|(_, view)| Self::is_usable(view)).any(|(id, view)| {
             let spec = &view.worker.spec;
-            if spec.devices.iter().all(|device| device.model != slices.models[target]) {
+            if spec.devices.iter().all(|device| device.full_name() != slices.models[target]) {
                 return false;
             }
             let mut used = planned.get(id).unwrap_or(&view.used).clone();

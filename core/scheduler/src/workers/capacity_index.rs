@@ -146,8 +146,8 @@ impl CapacityIndex {
             return *number;
         }
         let model = spec.devices.first().map_or(0, |device| {
-            self.models.iter().position(|m| *m == device.model).unwrap_or_else(|| {
-                self.models.push(device.model.clone());
+            self.models.iter().position(|m| m == device.full_name()).unwrap_or_else(|| {
+                self.models.push(device.full_name().to_owned());
                 self.models.len() - 1
             }) as u32
                 + 1

@@ -53,7 +53,7 @@ pub(crate) fn satisfies(
     if text == KNOWS_VERSION_4 {
         return knows_version_4(&spec.version);
     }
-    let gpu_model = spec.devices.first().map_or("", |device| device.model.as_str());
+    let gpu_model = spec.devices.first().map_or("", |device| device.full_name());
     let traits = Traits { pool: &spec.pool, labels: &spec.labels, gpu_model };
     traits.satisfy(text).unwrap_or_else(|| expressions.constraint(text, value).unwrap_or(false))
 }

@@ -29,7 +29,7 @@ pub(crate) fn accepts(request: &GpuRequest, wanted: Option<&str>, device: &Devic
         && request.compute_capability.is_none_or(|rule| {
             rule.accepts((device.compute_capability / 10) as u16, (device.compute_capability % 10) as u16)
         })
-        && wanted.is_none_or(|w| model_matches(w, &device.model))
+        && wanted.is_none_or(|w| model_matches(w, device.full_name()))
 }
 
 fn is_amd(device: &Device) -> bool {
@@ -278,11 +278,12 @@ fn without_gpus<'a>(
         let hint = "add a worker with GPUs, or simulate them: muster dev --gpus 8xH100-80GB";
         return short(reason, hint.to_owned());
     }
-    let is_wanted =
-        |d: &Device| request.model.is_empty() || request.model.iter().any(|m| model_matches(m, &d.model));
+    let is_wanted = |d: &Device| {
+        request.model.is_empty() || request.model.iter().any(|m| model_matches(m, d.full_name()))
+    };
     let of_model: Vec<&Device> = devices.iter().copied().filter(|d| is_wanted(d)).collect();
     if of_model.is_empty() {
-        let models: BTreeSet<&str> = devices.iter().map(|d| d.model.as_str()).collect();
+        let models: BTreeSet<&str> = devices.iter().map(|d| d.full_name()).collect();
         return short("no worker has that model", format!("available GPU models: {}", join(models)));
     }
 

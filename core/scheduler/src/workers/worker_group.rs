@@ -22,7 +22,7 @@ pub(crate) struct Kind {
 pub(crate) fn kind_key(spec: &WorkerSpec) -> String {
     let device = |d: &Device| {
         (
-            (d.model.clone(), d.memory, d.compute_capability, d.absent),
+            (d.full_name().to_owned(), d.memory, d.compute_capability, d.absent),
             (d.numa, d.links.clone(), d.mig.clone()),
         )
     };

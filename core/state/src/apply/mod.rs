@@ -198,6 +198,9 @@ impl Apply<'_> {
             Command::TestWorkers { request, workers } => {
                 self.once(request, command, |a| a.test_workers(workers))
             }
+            Command::AcceptGpus { request, worker } => {
+                self.once(request, command, |a| a.accept_gpus(*worker))
+            }
             Command::BurnIn(step) => self.step_test(step),
             Command::Undrain { request, worker } => self.once(request, command, |a| a.undrain(*worker)),
             Command::Retire { before } => self.retire(*before),

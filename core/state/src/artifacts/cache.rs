@@ -9,6 +9,7 @@ use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::cache::{CHUNK, CacheKey, CacheRow, CachedResult, Found, LastKey, RESULTS_MAX};
 use muster_model::artifacts::cache_key::{Digest, Shared};
 use muster_model::change_tracking::Table;
+use muster_model::compat::gpus::lower_request;
 use muster_model::compat::settings::contracts_text;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::job::IndexState;
@@ -149,7 +150,11 @@ impl State {
             },
             outputs: Digest::of(&(task.outputs(), common.process.contracts.as_ref().map(contracts_text))),
             secrets: Digest::of(&(uses, common.process.secrets_namespace.as_deref(), versions)),
-            hardware: Digest::of(&(&common.resources.gpus, &common.constraints, &common.gang)),
+            hardware: Digest::of(&(
+                common.resources.gpus.as_ref().map(lower_request),
+                &common.constraints,
+                &common.gang,
+            )),
         }
     }
 }

@@ -61,6 +61,8 @@ fn kinds() -> Vec<(String, Kind)> {
         Kind::JobStalled,
         Kind::WorkerSuspected,
         Kind::WorkerTested,
+        Kind::GpusMissing,
+        Kind::GpusComplete,
     ])
 }
 

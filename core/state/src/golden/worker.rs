@@ -7,6 +7,7 @@ use muster_model::ids::{Token, WorkerId};
 use muster_model::time::Tick;
 use muster_model::workers::earlier_incarnations::{EarlierIncarnations, Replaced};
 use muster_model::workers::fault_record::{Defect, Defects, FaultRecord, Incident, Response, Source};
+use muster_model::workers::gpu_count::{GpuCount, GpuMaker, GpuTally};
 use muster_model::workers::notice::NoticeSource;
 use muster_model::workers::worker::{
     Device, Drain, Incarnation, Link, LinkClass, Worker, WorkerSpec, WorkerState,
@@ -28,6 +29,7 @@ fn device() -> Device {
         mig: Some("1g.10gb".to_owned()),
         simulated: true,
         absent: false,
+        name: String::new(),
     }
 }
 
@@ -50,6 +52,7 @@ pub fn spec() -> WorkerSpec {
         notices: vec![NoticeSource::Gcp],
         notice_ms: Some(30_002),
         peer_port: None,
+        gpu_counts: Vec::new(),
     }
 }
 
@@ -71,6 +74,7 @@ pub fn worker() -> Worker {
         kept: Vec::new(),
         faults: FaultRecord::default(),
         burn_in: Default::default(),
+        gpu_tallies: Vec::new(),
     }
 }
 
@@ -115,5 +119,17 @@ fn worker_encoding_is_stable() {
     let faults =
         FaultRecord { defects: defects(), response: Some(Response::Overruled), incidents: vec![incident] };
     golden.value("worker_with_faults", &Worker { faults, ..worker() });
+    let count = GpuCount {
+        maker: GpuMaker::Amd,
+        listed: 5,
+        on_bus: 6,
+        passed: 2,
+        lacks_driver: true,
+        is_unused: true,
+    };
+    let devices = vec![Device { name: "NVIDIA A100 80GB PCIe".to_owned(), ..device() }];
+    let counted = WorkerSpec { devices, gpu_counts: vec![count], ..spec() };
+    let gpu_tallies = vec![GpuTally { count, expected: 8, accepted_on_bus: 4 }];
+    golden.value("worker_with_gpu_counts", &Worker { spec: counted, gpu_tallies, ..worker() });
     golden.finish();
 }

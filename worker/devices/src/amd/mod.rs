@@ -11,9 +11,11 @@ mod sysfs;
 mod topology;
 
 use crate::nvml::{Reading, Record};
+use crate::origins::Origins;
 use crate::real::{LOCK_PATIENCE, lock};
 use crate::{Device, Devices, Driver, Event, EventKind, Inventory, Residue, Sample};
 pub use lost::Expected;
+use muster_model::workers::gpu_count::{GpuCount, GpuMaker};
 use muster_proto::supervise;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,10 +26,13 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 use sysfs::Sysfs;
 use tokio::sync::watch;
+pub(crate) use topology::is_integrated;
 pub use topology::{Listed, Search, list};
 
 /// Time between two measurements.
 const EVERY: Duration = Duration::from_secs(2);
+/// Time between two counts of the same devices.
+const COUNT_EVERY: Duration = Duration::from_secs(60);
 /// A GPU whose files block for this long is hung, and older values are not reported.
 const HUNG: Duration = Duration::from_secs(30);
 
@@ -60,6 +65,16 @@ struct Reader {
     locked_out: Option<Instant>,
     /// The unreadable files that were logged.
     logged: BTreeSet<String>,
+    /// By the UUID of the device.
+    origins: BTreeMap<String, Origins>,
+    counted: Option<Counted>,
+}
+
+/// A count of the GPUs. It reads each device of the PCI bus, so it is not repeated with each list.
+struct Counted {
+    count: GpuCount,
+    devices: usize,
+    at: Instant,
 }
 
 impl AmdGpus {
@@ -80,7 +95,17 @@ impl AmdGpus {
         let (board, inventory) = (Arc::new(Board::default()), watch::Sender::new(Arc::default()));
         let gpus = Self { board: board.clone(), inventory: inventory.subscribe(), wake };
         let logged = BTreeSet::new();
-        let mut reader = Reader { search, board, inventory, lock_file, lock: None, locked_out: None, logged };
+        let mut reader = Reader {
+            search,
+            board,
+            inventory,
+            lock_file,
+            lock: None,
+            locked_out: None,
+            logged,
+            origins: BTreeMap::new(),
+            counted: None,
+        };
         reader.list();
         (gpus, reader, woken)
     }
@@ -113,7 +138,8 @@ impl Reader {
             }
             self.list();
         }
-        self.inventory.send_replace(Arc::default());
+        let counts = vec![GpuCount::unused(GpuMaker::Amd)];
+        self.inventory.send_replace(Arc::new(Inventory { counts, ..Inventory::default() }));
     }
 
     fn list(&mut self) {
@@ -133,6 +159,7 @@ impl Reader {
                 }
             }
         }
+        let counts = vec![self.count(&devices)];
         // The coordinators quarantine a device that leaves the list. An unreadable file, a driver that is
         // loaded again and new partitions are no faults.
         let (last, mut unknown) = (self.inventory.borrow().clone(), BTreeMap::new());
@@ -144,10 +171,21 @@ impl Reader {
             }
         }
         let driver = Driver { version, ..Driver::default() };
-        let inventory = Inventory { devices, driver, unknown, amd_nodes: nodes, ..Inventory::default() };
+        let inventory =
+            Inventory { devices, driver, unknown, amd_nodes: nodes, counts, ..Inventory::default() };
         if inventory != *last {
             self.inventory.send_replace(Arc::new(inventory));
         }
+    }
+
+    fn count(&mut self, devices: &[Device]) -> GpuCount {
+        let is_current = |last: &&Counted| last.devices == devices.len() && last.at.elapsed() < COUNT_EVERY;
+        if let Some(last) = self.counted.as_ref().filter(is_current) {
+            return last.count;
+        }
+        let count = topology::count(&self.search.root, devices);
+        self.counted = Some(Counted { count, devices: devices.len(), at: Instant::now() });
+        count
     }
 
     /// Only periodic readings are judged, because the rules count them.
@@ -159,6 +197,8 @@ impl Reader {
             *self.board.current.lock() = Some((device.uuid.clone(), Instant::now()));
             let gpu = gpus.entry(&amd.dir).or_insert_with(|| reading::of_gpu(&amd.dir, &mut sysfs));
             let mut reading = reading::of_device(&self.search.root, device, amd, gpu.clone());
+            let origins = self.origins.entry(device.uuid.clone()).or_default();
+            reading.traces.pids = origins.of_tasks(std::mem::take(&mut reading.traces.pids));
             *self.board.current.lock() = None;
             if is_periodic {
                 let _ = self.board.record.look(&mut reading);

@@ -2,9 +2,10 @@
 //! come from the kernel's memory, so a defective GPU cannot block them. Out of scope: measurements.
 
 use super::sysfs::{Sysfs, Values, numbered, sensors};
-use crate::{Amd, Device, Link, LinkClass};
+use crate::{Amd, Device, Link, LinkClass, bus};
 use muster_host::numa;
 use muster_isolation::cgroup::devices::Node;
+use muster_model::workers::gpu_count::{GpuCount, GpuMaker};
 use muster_model::workers::worker::AMD_PREFIX;
 use rustix::fs::Access;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,8 +64,7 @@ pub fn list(search: &Search) -> Listed {
     for (dir, values) in &gpus {
         let Some(amd) = details(root, dir, values, &mut sysfs) else { continue };
         count += 1;
-        // Only integrated GPUs have a voltage of the northbridge.
-        if !search.has_integrated && sensors(&amd.dir).join("in1_input").exists() {
+        if !search.has_integrated && is_integrated(&amd.dir) {
             continue;
         }
         let (pci, part) = place(values);
@@ -96,6 +96,29 @@ pub fn list(search: &Search) -> Listed {
     link(&mut devices);
     let version = sysfs.text(&root.join("sys/module/amdgpu/version")).unwrap_or_default();
     Listed { devices, nodes: all_nodes(root), version, unread: sysfs.unread }
+}
+
+/// Whether the GPU in `dir` is a part of a processor. Only those have a voltage of the northbridge.
+pub(crate) fn is_integrated(dir: &Path) -> bool {
+    sensors(dir).join("in1_input").exists()
+}
+
+/// Counts the whole GPUs of the machine. `devices`: those that the driver lists.
+pub(super) fn count(root: &Path, devices: &[Device]) -> GpuCount {
+    let is_separate = |device: &&Device| device.amd.as_ref().is_some_and(|amd| !is_integrated(&amd.dir));
+    let slots: BTreeSet<&str> =
+        devices.iter().filter(is_separate).map(|device| device.pci.as_str()).collect();
+    let count = bus::count(root, GpuMaker::Amd, slots.len());
+    let nodes = numbered(&root.join(NODES), "");
+    // In a container with some of the GPUs, the others have no device file, or their properties are denied.
+    let is_withheld = |dir: &PathBuf| {
+        let file = dir.join("properties");
+        let minor = Sysfs::default().values(&file).or_zero("drm_render_minor");
+        std::fs::read(file).is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
+            || (minor > 0 && !root.join(format!("dev/dri/renderD{minor}")).exists())
+    };
+    let is_restricted = !slots.is_empty() && nodes.values().any(is_withheld);
+    GpuCount { on_bus: if is_restricted { 0 } else { count.on_bus }, lacks_driver: nodes.is_empty(), ..count }
 }
 
 /// The PCI address, and the number of the partition. Drivers put that number in place of the PCI function,

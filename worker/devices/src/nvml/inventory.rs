@@ -2,10 +2,12 @@
 
 use super::library::Library;
 use super::topology::{Ports, near_cpus, numa_node, ports};
+use crate::origins::Origins;
 use crate::{Device, Driver, Mig};
 use nvml_wrapper::Device as Handle;
 use nvml_wrapper::Nvml;
 use nvml_wrapper::error::NvmlError;
+use parking_lot::Mutex;
 use std::path::Path;
 
 /// The directory in which the driver lists the device files of capabilities.
@@ -22,6 +24,9 @@ pub struct Found<'n> {
     /// The kernel manages the memory, and not the driver: it is a NUMA node (Grace) or a part of
     /// the machine's memory. Pages of ended processes can stay in use there.
     pub has_kernel_memory: bool,
+    /// Other MIG instances are in the same GPU instance. The driver reports its memory for each of them.
+    pub shares_memory: bool,
+    pub origins: Mutex<Origins>,
     /// Its NVLinks belong to a board that links all GPUs. Known once all are open.
     pub has_board_links: bool,
 }
@@ -46,8 +51,15 @@ pub fn open(library: &Library, number: u32) -> Result<Gpu<'_>, NvmlError> {
     let (uuid, pci) = (whole.uuid.clone(), whole.pci.clone());
     let ports = ports(library, &handle, whole.compute_capability);
     if handle.mig_mode().map_or(0, |mode| mode.current) == 0 {
-        let found =
-            vec![Found { device: whole, handle, parent: None, has_kernel_memory, has_board_links: false }];
+        let found = vec![Found {
+            device: whole,
+            handle,
+            parent: None,
+            shares_memory: false,
+            origins: Mutex::default(),
+            has_kernel_memory,
+            has_board_links: false,
+        }];
         return Ok(Gpu { uuid, pci, found, ports });
     }
     let mut found = Vec::new();
@@ -67,7 +79,23 @@ pub fn open(library: &Library, number: u32) -> Result<Gpu<'_>, NvmlError> {
         let mig = Mig { profile: profile(&name, slices, memory), parent: whole.uuid.clone(), caps };
         let device = Device { uuid, memory_bytes: memory, mig: Some(mig), ..whole.clone() };
         let parent = Some(library.nvml.device_by_index(number)?);
-        found.push(Found { device, handle: instance, parent, has_kernel_memory, has_board_links: false });
+        found.push(Found {
+            device,
+            handle: instance,
+            parent,
+            shares_memory: false,
+            origins: Mutex::default(),
+            has_kernel_memory,
+            has_board_links: false,
+        });
+    }
+    let ids: Vec<Option<u32>> = found.iter().map(|it| Some(library.mig_ids(&it.handle)?.0)).collect();
+    for (one, id) in found.iter_mut().zip(&ids) {
+        one.shares_memory = match id {
+            Some(_) => ids.iter().filter(|other| *other == id).count() > 1,
+            // Only a part of a GPU instance has a profile such as `1c.3g.71gb`.
+            None => one.device.mig.as_ref().is_some_and(|mig| mig.profile.contains("c.")),
+        };
     }
     if found.is_empty() {
         tracing::warn!(uuid, "a GPU is in MIG mode but has no instances; the worker does not offer it");
@@ -103,10 +131,12 @@ fn describe(handle: &Handle<'_>, root: &Path) -> Result<(Device, bool), NvmlErro
         Err(error) => return Err(error),
     };
     let is_numa_node = handle.numa_node_id().is_ok() || is_numa_node(&root.join(GPUS), &pci);
+    let name = handle.name()?;
     let device = Device {
         uuid: handle.uuid()?,
         index: 0,
-        model: model(&handle.name()?).to_owned(),
+        model: model(&name).to_owned(),
+        name: name.trim().to_owned(),
         memory_bytes,
         compute_capability: capability.map(|c| (part(c.major), part(c.minor))),
         numa: numa_node(&root.join("sys"), &pci, &cpus),
@@ -132,8 +162,7 @@ fn model(name: &str) -> &str {
     let is_size = |word: &str| word.strip_suffix("GB").is_some_and(|n| n.parse::<u32>().is_ok());
     let end = name.split(' ').take_while(|word| !is_size(word)).map(|word| word.len() + 1).sum::<usize>();
     let kept = name.get(..end.saturating_sub(1)).unwrap_or(name);
-    // For `A100-SXM4-80GB` and `H100 PCIe`, the board's form is omitted too. The links distinguish
-    // the boards.
+    // For `A100-SXM4-80GB` and `H100 PCIe`, the board's form is omitted too.
     let first = kept.split([' ', '-']).next().unwrap_or(kept);
     let is_number = first.chars().any(|c| c.is_ascii_digit());
     if is_number { first } else { kept }

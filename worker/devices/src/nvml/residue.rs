@@ -1,8 +1,9 @@
 //! Detects whether anything of an ended attempt is still on its device.
 //!
 //! The attempt's cgroup is empty at this time. A process that the driver still lists, and that did
-//! not exist before the grant, is therefore a context that was not released. Used memory that
-//! belongs to no process indicates such a context too, but only if the device is not shared.
+//! not exist before the grant, is therefore a context that was not released, unless it is known
+//! as another program (`origins`). Used memory that belongs to no process indicates such a context
+//! too, but only if the device is not shared.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,7 @@ const UNKNOWN_IDLE: u64 = 1 << 30;
 /// What an ended attempt can leave on a device.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Traces {
-    /// Processes with a compute context, without the servers of MPS.
+    /// Processes with a compute context, without the servers of MPS and programs outside of tasks.
     pub pids: BTreeSet<u32>,
     /// Used memory that belongs to none of the listed processes, bytes. `None` if it proves
     /// nothing.

@@ -4,7 +4,7 @@
 use super::driver_action::{self, Recovery};
 use super::inventory::Found;
 use super::library::Library;
-use super::residue::Traces;
+use super::residue::{Traces, lives};
 use super::topology::LINKS_MAX;
 use crate::{Sample, mps};
 use muster_model::workers::telemetry::DeviceProcess;
@@ -177,16 +177,16 @@ fn occupancy(
     let of_processes = all.iter().map(|p| used(&p.used_gpu_memory)).sum::<Option<u64>>();
     // The kernel keeps the memory of ended processes for others. The memory of a screen changes
     // with its windows, whatever tasks do.
-    let proves = !found.has_kernel_memory && !has_graphics(found, look);
+    // Only WSL2 has GPUs with their own memory and no minor number. Windows uses them too, unseen.
+    let is_guest = found.device.minor.is_none() && !found.has_kernel_memory;
+    let proves = !(found.has_kernel_memory || found.shares_memory || is_guest || has_graphics(found, look));
     let unexplained = memory.zip(of_processes).map(|(all, known)| all.saturating_sub(known));
     // The driver starts a server of MPS for the first task on a GPU, and it stays for later ones.
     let tasks = all.iter().filter(|p| !mps::is_server(Path::new("/proc"), p.pid));
     let mut processes: Vec<DeviceProcess> =
         tasks.map(|p| DeviceProcess { pid: p.pid, memory: used(&p.used_gpu_memory) }).collect();
-    let traces = Traces {
-        pids: processes.iter().map(|process| process.pid).collect(),
-        memory: unexplained.filter(|_| proves),
-    };
+    let pids = processes.iter().map(|process| process.pid).filter(|pid| !is_guest || lives(*pid)).collect();
+    let traces = Traces { pids: found.origins.lock().of_tasks(pids), memory: unexplained.filter(|_| proves) };
     // The server owns the context of its clients, so the driver has a separate list of them.
     for client in look.take(found.handle.mps_running_compute_processes()).unwrap_or_default() {
         if all.iter().all(|listed| listed.pid != client.pid) {

@@ -24,9 +24,13 @@ impl Args {
     /// # Errors
     /// No coordinator is reachable.
     pub async fn run(self, global: &Global) -> Done {
-        let text = |doc: &DevicesDoc| table(&doc.devices, Screen::stdout());
+        let text = |doc: &DevicesDoc| table(&doc.devices, Screen::stdout()) + &warnings(doc);
         view::print_list(global, self.output, List::Devices, text).await
     }
+}
+
+fn warnings(doc: &DevicesDoc) -> String {
+    doc.warnings.iter().map(|text| format!("warning: {text}\n")).collect::<Vec<_>>().concat()
 }
 
 fn table(devices: &[DeviceDoc], screen: Screen) -> String {

@@ -38,6 +38,7 @@ impl Args {
 
 fn text(device: &DeviceDoc) -> String {
     let mut out = format!("{} {}", device.uuid, model(device)).trim_end().to_owned();
+    out.extend(device.name.iter().map(|name| format!(" ({name})")));
     out.push('\n');
     match (device.index, device.worker.as_str()) {
         (Some(index), worker) => {
@@ -66,6 +67,10 @@ fn text(device: &DeviceDoc) -> String {
     }
     if !device.holders.is_empty() {
         let _ = writeln!(out, "held by {}", holders(device));
+    }
+    for process in device.sample.iter().flat_map(|sample| &sample.processes) {
+        let memory = process.memory.map_or_else(|| "n/a".to_owned(), time::size);
+        let _ = writeln!(out, "used by process {}, memory {memory}", process.pid);
     }
     if !device.ends.is_empty() {
         let ends: Vec<String> = device.ends.iter().map(|(state, n)| format!("{n} {state}")).collect();

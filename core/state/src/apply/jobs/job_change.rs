@@ -253,7 +253,8 @@ impl Apply<'_> {
         let is_wanted = |device: &Device| {
             device.memory >= request.memory
                 && device.mig.as_deref() == request.amount.profile()
-                && (request.model.is_empty() || request.model.iter().any(|m| model_matches(m, &device.model)))
+                && (request.model.is_empty()
+                    || request.model.iter().any(|m| model_matches(m, device.full_name())))
         };
         placement.seats.iter().all(|seat| {
             let Some(worker) = self.state.workers.get(&seat.worker) else { return false };

@@ -10,6 +10,7 @@ mod fleet;
 mod idle;
 mod incidents;
 mod inventory;
+mod missing_gpus;
 mod notice;
 mod pool;
 mod removed_worker;

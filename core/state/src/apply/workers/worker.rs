@@ -68,6 +68,7 @@ impl Apply<'_> {
             shim_hangs: old.as_ref().filter(|_| same).is_some_and(|w| w.shim_hangs),
             faults: old.as_ref().map(|w| w.faults.clone()).unwrap_or_default(),
             burn_in: old.as_ref().and_then(|w| w.burn_in.clone()),
+            gpu_tallies: Vec::new(),
             kept: old.as_ref().map(|w| w.kept.clone()).unwrap_or_default(),
         };
         worker.state = worker.standing(empty);
@@ -85,6 +86,7 @@ impl Apply<'_> {
             if !empty {
                 keep_numbers(before, &mut worker.spec.devices);
             }
+            self.tally_gpus(old.as_ref(), &mut worker);
             self.count_worker(old.as_ref(), &worker);
             self.state.names.insert(spec.name.clone(), id);
             self.state.put_worker(id, worker);

@@ -1,0 +1,18 @@
+//! GPUs as members of 0.3.0 know them: without the names of boards, and without counts.
+
+use crate::workers::gpu_model::shortened;
+use crate::workers::resources::GpuRequest;
+use crate::workers::worker::WorkerSpec;
+
+/// Removes what such a member would drop from a registration. Ends with 0.5.0.
+pub fn lower_worker(spec: &mut WorkerSpec) {
+    spec.gpu_counts.clear();
+    spec.devices.iter_mut().for_each(|device| device.name.clear());
+}
+
+/// The request that 0.3.0 makes of the same file. Its leaders match no full name, and stored cache keys
+/// have this form.
+#[must_use]
+pub fn lower_request(request: &GpuRequest) -> GpuRequest {
+    GpuRequest { model: request.model.iter().map(|model| shortened(model)).collect(), ..request.clone() }
+}
