@@ -31,6 +31,8 @@ impl Recent {
                 memory: device.memory_used,
                 power_milliwatts: device.power_mw,
                 temperature: device.temperature,
+                sm_permille: device.sm_permille,
+                tensor_permille: device.tensor_permille,
             };
             match gpus.iter().position(|gpu| gpu.uuid == device.uuid) {
                 Some(at) => push(&mut gpus[at].points, point),

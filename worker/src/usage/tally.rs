@@ -51,13 +51,13 @@ impl Sum {
     }
 }
 
-/// Consecutive samples: GPU utilization, GPU memory, power, CPU and memory.
+/// Consecutive samples: GPU utilization, GPU memory, SMs, tensor cores, power, CPU and memory.
 #[derive(Debug, Clone, Copy, Default)]
 struct Span {
     /// The time of the last one.
     unix_ms: i64,
     samples: u64,
-    sums: [Sum; 5],
+    sums: [Sum; 7],
 }
 
 impl Span {
@@ -68,13 +68,20 @@ impl Span {
     }
 
     fn of(point: &UsagePointDoc, samples: u64) -> Self {
-        let values =
-            [point.gpu_permille, point.gpu_memory, point.power_milliwatts, point.cpu_milli, point.memory];
+        let values = [
+            point.gpu_permille,
+            point.gpu_memory,
+            point.sm_permille,
+            point.tensor_permille,
+            point.power_milliwatts,
+            point.cpu_milli,
+            point.memory,
+        ];
         Self { unix_ms: point.unix_ms, samples, sums: values.map(Sum::of) }
     }
 
     fn point(&self) -> UsagePointDoc {
-        let [gpu, gpu_memory, power, cpu, memory] = self.sums.map(Sum::doc);
+        let [gpu, gpu_memory, sm, tensor, power, cpu, memory] = self.sums.map(Sum::doc);
         UsagePointDoc {
             unix_ms: self.unix_ms,
             gpu_permille: gpu.map(|doc| doc.mean),
@@ -82,6 +89,8 @@ impl Span {
             power_milliwatts: power.map(|doc| doc.mean),
             cpu_milli: cpu.map(|doc| doc.mean),
             memory: memory.map(|doc| doc.peak),
+            sm_permille: sm.map(|doc| doc.mean),
+            tensor_permille: tensor.map(|doc| doc.mean),
         }
     }
 }
@@ -89,8 +98,8 @@ impl Span {
 /// The samples of one attempt.
 #[derive(Debug)]
 pub struct Tally {
-    /// Each GPU with its utilization and its memory.
-    gpus: Vec<(Gpu, [Sum; 2])>,
+    /// Each GPU with its utilization, memory, SMs and tensor cores.
+    gpus: Vec<(Gpu, [Sum; 4])>,
     whole: Span,
     curve: Vec<Span>,
     /// Number of samples for each point.
@@ -101,16 +110,16 @@ pub struct Tally {
 
 impl Tally {
     pub fn new(gpus: Vec<Gpu>) -> Self {
-        let gpus = gpus.into_iter().map(|gpu| (gpu, [Sum::default(); 2])).collect();
+        let gpus = gpus.into_iter().map(|gpu| (gpu, [Sum::default(); 4])).collect();
         Self { gpus, whole: Span::default(), curve: Vec::new(), width: 1, last: (0, 0) }
     }
 
     /// Adds a sample of an attempt of this age. `devices` are all devices of the worker.
     pub fn add(&mut self, unix_ms: i64, age_ms: u64, used: &Used, devices: &[DeviceSample]) {
-        let mut each: Vec<[Option<u64>; 3]> = Vec::new();
+        let mut each: Vec<[Option<u64>; 5]> = Vec::new();
         for (gpu, sums) in &mut self.gpus {
             let sample = devices.iter().find(|device| device.uuid == gpu.uuid);
-            let values = sample.map_or([None; 3], |sample| of_gpu(sample, gpu.is_shared, used));
+            let values = sample.map_or([None; 5], |sample| of_gpu(sample, gpu.is_shared, used));
             sums.iter_mut().zip(values).for_each(|(sum, value)| sum.add(Sum::of(value)));
             each.push(values);
         }
@@ -118,12 +127,15 @@ impl Tally {
         let total = |at: usize| {
             each.iter().map(|values| values[at]).sum::<Option<u64>>().filter(|_| !each.is_empty())
         };
+        let mean = |at: usize| total(at).map(|sum| sum / each.len() as u64);
         let (last_age, last_cpu) = std::mem::replace(&mut self.last, (age_ms, used.cpu_ms));
         let point = UsagePointDoc {
             unix_ms,
-            gpu_permille: total(0).map(|sum| sum / each.len() as u64),
+            gpu_permille: mean(0),
             gpu_memory: total(1),
-            power_milliwatts: total(2),
+            sm_permille: mean(2),
+            tensor_permille: mean(3),
+            power_milliwatts: total(4),
             cpu_milli: (used.cpu_ms.saturating_sub(last_cpu) * 1_000)
                 .checked_div(age_ms.saturating_sub(last_age)),
             memory: Some(used.memory),
@@ -151,14 +163,27 @@ impl Tally {
 
     /// Puts the samples that an earlier agent has stored before those of this one.
     pub fn continues(&mut self, earlier: &MeasuredDoc) {
-        let UsageSummaryDoc { samples, gpu_permille, gpu_memory, power_milliwatts, cpu_milli, memory, gpus } =
-            &earlier.summary;
+        let UsageSummaryDoc {
+            samples,
+            gpu_permille,
+            gpu_memory,
+            power_milliwatts,
+            cpu_milli,
+            memory,
+            gpus,
+            sm_permille,
+            tensor_permille,
+        } = &earlier.summary;
         let sum = |doc: &Option<MeanPeakDoc>| Sum::of_doc(*doc, *samples);
-        let sums = [gpu_permille, gpu_memory, power_milliwatts, cpu_milli, memory].map(sum);
+        let sums =
+            [gpu_permille, gpu_memory, sm_permille, tensor_permille, power_milliwatts, cpu_milli, memory]
+                .map(sum);
         self.whole.add(&Span { unix_ms: 0, samples: *samples, sums });
-        for ((_, [permille, memory]), doc) in self.gpus.iter_mut().zip(gpus) {
+        for ((_, [permille, memory, sm, tensor]), doc) in self.gpus.iter_mut().zip(gpus) {
             permille.add(sum(&doc.permille));
             memory.add(sum(&doc.memory));
+            sm.add(sum(&doc.sm_permille));
+            tensor.add(sum(&doc.tensor_permille));
         }
         let width = samples.div_ceil(earlier.points.len().max(1) as u64).max(1);
         let before = earlier.points.iter().map(|point| Span::of(point, width)).collect();
@@ -175,12 +200,15 @@ impl Tally {
     }
 
     pub fn docs(&self) -> (UsageSummaryDoc, Vec<UsagePointDoc>) {
-        let [gpu_permille, gpu_memory, power_milliwatts, cpu_milli, memory] = self.whole.sums.map(Sum::doc);
-        let gpus = self.gpus.iter().map(|(gpu, [permille, memory])| GpuUsageDoc {
+        let [gpu_permille, gpu_memory, sm_permille, tensor_permille, power_milliwatts, cpu_milli, memory] =
+            self.whole.sums.map(Sum::doc);
+        let gpus = self.gpus.iter().map(|(gpu, [permille, memory, sm, tensor])| GpuUsageDoc {
             uuid: gpu.uuid.clone(),
             permille: permille.doc(),
             memory: memory.doc(),
             memory_total: gpu.memory,
+            sm_permille: sm.doc(),
+            tensor_permille: tensor.doc(),
         });
         let summary = UsageSummaryDoc {
             samples: self.whole.samples,
@@ -190,18 +218,33 @@ impl Tally {
             cpu_milli,
             memory,
             gpus: gpus.collect(),
+            sm_permille,
+            tensor_permille,
         };
         (summary, self.curve.iter().map(Span::point).collect())
     }
 }
 
-/// The utilization, the memory and the power of a GPU that belong to the attempt.
-fn of_gpu(sample: &DeviceSample, is_shared: bool, used: &Used) -> [Option<u64>; 3] {
+/// The utilization, memory, SMs, tensor cores and power of a GPU that belong to the attempt.
+fn of_gpu(sample: &DeviceSample, is_shared: bool, used: &Used) -> [Option<u64>; 5] {
     if is_shared {
         let own = sample.processes.iter().filter(|process| used.pids.contains(&process.pid));
-        return [None, own.filter_map(|process| process.memory).reduce(u64::saturating_add), None];
+        return [
+            None,
+            own.filter_map(|process| process.memory).reduce(u64::saturating_add),
+            None,
+            None,
+            None,
+        ];
     }
-    [sample.utilization_permille.map(u64::from), sample.memory_used, sample.power_mw.map(u64::from)]
+    let wide = |value: Option<u32>| value.map(u64::from);
+    [
+        wide(sample.utilization_permille),
+        sample.memory_used,
+        wide(sample.sm_permille),
+        wide(sample.tensor_permille),
+        wide(sample.power_mw),
+    ]
 }
 
 #[cfg(test)]
@@ -242,6 +285,25 @@ mod tests {
         assert!((POINTS_MAX / 2..=POINTS_MAX).contains(&points.len()), "{}", points.len());
         assert_eq!(points.iter().filter_map(|point| point.memory).max(), Some(900));
         assert_eq!(points.last().unwrap().unix_ms, 10_000);
+    }
+
+    #[test]
+    fn tally_has_the_activity_only_of_own_gpus_with_counters_also_after_a_restart() {
+        let active = |uuid: &str, sm: Option<u32>| DeviceSample { sm_permille: sm, ..device(uuid, 1_000) };
+        let tally = |is_shared: bool, second: Option<u32>| {
+            let mut tally = Tally::new(vec![gpu("a", is_shared), gpu("b", false)]);
+            tally.add(1, 5_000, &Used::default(), &[active("a", Some(100)), active("b", second)]);
+            tally
+        };
+        assert_eq!(tally(false, None).docs().0.sm_permille, None);
+        assert_eq!(tally(true, Some(300)).docs().0.gpus[0].sm_permille, None);
+        let (summary, points) = tally(false, Some(300)).docs();
+        let mut later = tally(false, Some(700));
+        later.continues(&MeasuredDoc { summary, points, ..MeasuredDoc::default() });
+        let (summary, points) = later.docs();
+        assert_eq!(summary.sm_permille, Some(MeanPeakDoc { mean: 300, peak: 400 }));
+        assert_eq!(summary.gpus[1].sm_permille, Some(MeanPeakDoc { mean: 500, peak: 700 }));
+        assert_eq!((points[0].sm_permille, summary.tensor_permille), (Some(200), None));
     }
 
     #[test]

@@ -12,6 +12,8 @@ pub(super) fn table(doc: &UnusedDoc) -> String {
         "=USER",
         ">GPUS",
         ">GPU USE",
+        ">SM",
+        "?TENSOR",
         "?GPU PEAK",
         ">UNUSED GPU-H",
         ">MEMORY",
@@ -20,12 +22,17 @@ pub(super) fn table(doc: &UnusedDoc) -> String {
     ]);
     for task in &doc.tasks {
         let or_empty = |bytes: Option<u64>| bytes.map_or_else(String::new, size);
+        let percent = |permille: u64| format!("{}%", (permille + 5) / 10);
+        let unknown = if task.gpus > 0 { "n/a" } else { "" };
+        let activity = |permille: Option<u64>| permille.map_or_else(|| unknown.to_owned(), percent);
         table.row([
             format!("{}.{}", task.job, task.task),
             task.name.clone(),
             task.user.clone(),
             task.gpus.to_string(),
-            task.gpu_permille.map_or_else(String::new, |permille| format!("{}%", (permille + 5) / 10)),
+            task.gpu_permille.map_or_else(String::new, percent),
+            activity(task.sm_permille),
+            activity(task.tensor_permille),
             or_empty(task.gpu_memory_peak),
             format!("{:.2}", task.unused_gpu_seconds / 3_600.0),
             or_empty(Some(task.memory).filter(|bytes| *bytes > 0)),
@@ -36,11 +43,13 @@ pub(super) fn table(doc: &UnusedDoc) -> String {
     table.render()
 }
 
-/// The smaller request, as in a job file.
+/// The smaller request, as in a job file, and the time for which that is no remedy.
 fn enough(task: &UnusedTaskDoc) -> String {
     let gpus = task.enough_gpus.map(|gpus| format!("gpus: {gpus}"));
     let memory = task.enough_memory.map(|bytes| format!("memory: {}", size(bytes)));
-    let parts: Vec<String> = gpus.into_iter().chain(memory).collect();
+    let waiting = task.waiting_gpu_seconds.filter(|seconds| *seconds > 0.0);
+    let waiting = waiting.map(|seconds| format!("waits for {:.2} GPU-h", seconds / 3_600.0));
+    let parts: Vec<String> = gpus.into_iter().chain(memory).chain(waiting).collect();
     parts.join(", ") + if task.running { " (so far)" } else { "" }
 }
 
@@ -53,7 +62,8 @@ pub(super) fn note(doc: &UnusedDoc) -> String {
 /// One line for each task, with the fields of the document.
 pub(super) fn csv(doc: &UnusedDoc) -> String {
     let mut out =
-        "job,task,queue,gpus,gpu_permille,enough_gpus,unused_gpu_seconds,memory,memory_peak,enough_memory\n"
+        "job,task,queue,gpus,gpu_permille,enough_gpus,unused_gpu_seconds,memory,memory_peak,enough_memory,\
+        sm_permille,tensor_permille,waiting_gpu_seconds\n"
             .to_owned();
     let or_empty = |value: Option<u64>| value.map_or_else(String::new, |value| value.to_string());
     for task in &doc.tasks {
@@ -69,6 +79,9 @@ pub(super) fn csv(doc: &UnusedDoc) -> String {
             task.memory.to_string(),
             or_empty(task.memory_peak),
             or_empty(task.enough_memory),
+            or_empty(task.sm_permille),
+            or_empty(task.tensor_permille),
+            task.waiting_gpu_seconds.map_or_else(String::new, |seconds| format!("{seconds:.0}")),
         ];
         out += &(cells.join(",") + "\n");
     }
@@ -86,6 +99,6 @@ mod tests {
             UnusedTaskDoc { job: 7, task: "fit".into(), enough_gpus, enough_memory, ..Default::default() };
         let doc = UnusedDoc { tasks: vec![task], jobs_examined: 1, more: false };
         assert!(table(&doc).ends_with("gpus: 0.25, memory: 2GiB\n"), "{}", table(&doc));
-        assert!(csv(&doc).ends_with("\n7,fit,,0,,0.25,0,0,,2147483648\n"), "{}", csv(&doc));
+        assert!(csv(&doc).ends_with("\n7,fit,,0,,0.25,0,0,,2147483648,,,\n"), "{}", csv(&doc));
     }
 }

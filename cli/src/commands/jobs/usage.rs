@@ -219,12 +219,18 @@ fn text(doc: &UsageDoc, first: &str) -> String {
 }
 
 /// Headings and cells of the summary. The cell of a quantity that was not measured is empty.
-fn summary_cells(summary: &UsageSummaryDoc) -> [(&'static str, String); 5] {
+fn summary_cells(summary: &UsageSummaryDoc) -> [(&'static str, String); 7] {
     let both = |doc: Option<MeanPeakDoc>, show: fn(u64) -> String| {
         doc.map_or_else(String::new, |doc| format!("{}/{}", show(doc.mean), show(doc.peak)))
     };
+    let percent = |doc| both(doc, |permille| format!("{}%", (permille + 5) / 10));
+    let activity = |doc: Option<MeanPeakDoc>| {
+        if doc.is_none() && !summary.gpus.is_empty() { "n/a".to_owned() } else { percent(doc) }
+    };
     [
-        (">GPU", both(summary.gpu_permille, |permille| format!("{}%", (permille + 5) / 10))),
+        (">GPU", percent(summary.gpu_permille)),
+        (">SM", activity(summary.sm_permille)),
+        ("?TENSOR", activity(summary.tensor_permille)),
         (">GPU MEMORY", both(summary.gpu_memory, time::size)),
         ("?POWER", both(summary.power_milliwatts, |milliwatts| format!("{}W", milliwatts / 1_000))),
         ("?CPUS", both(summary.cpu_milli, |milli| time::cpus((milli + 50) / 100 * 100))),
@@ -234,7 +240,7 @@ fn summary_cells(summary: &UsageSummaryDoc) -> [(&'static str, String); 5] {
 
 fn table(attempts: &[AttemptUsageDoc], metrics: &[&str]) -> String {
     let cells: Vec<_> = attempts.iter().map(|one| summary_cells(&one.measured.summary)).collect();
-    let measured: Vec<usize> = (0..5).filter(|at| cells.iter().any(|row| !row[*at].1.is_empty())).collect();
+    let measured: Vec<usize> = (0..7).filter(|at| cells.iter().any(|row| !row[*at].1.is_empty())).collect();
     let mut headings = vec!["ATTEMPT".to_owned(), "*STATE".to_owned()];
     let axes: BTreeSet<&String> = attempts.iter().flat_map(|one| one.matrix.keys()).collect();
     let axes: Vec<&String> = axes.into_iter().take(COLUMNS_MAX).collect();

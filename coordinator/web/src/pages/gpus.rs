@@ -15,8 +15,10 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
 const GROUPS: [(&str, &str); 3] = [("", "Worker"), ("rack", "Rack"), ("pool", "Pool")];
-const VALUES: [(&str, &str); 5] = [
+const VALUES: [(&str, &str); 7] = [
     ("", "Use"),
+    ("sm", "SMs"),
+    ("tensor", "Tensor cores"),
     ("memory", "Memory"),
     ("temperature", "Temperature"),
     ("health", "Health"),
@@ -43,6 +45,12 @@ pub fn measured(gpu: &GpuDoc) -> [Option<u64>; 3] {
         sample.memory_used.and_then(|used| used.saturating_mul(100).checked_div(gpu.memory)),
         sample.temperature.map(u64::from),
     ]
+}
+
+/// The activity of the SMs and the tensor cores of a GPU in per cent.
+pub fn activity(gpu: &GpuDoc) -> [Option<u64>; 2] {
+    let both = gpu.sample.as_ref().map_or([None; 2], |sample| [sample.sm_permille, sample.tensor_permille]);
+    both.map(|permille| Some((u64::from(permille?) + 5) / 10))
 }
 
 /// The class of a value from 0 to 100.
@@ -81,10 +89,15 @@ impl Map<'_> {
                 job.map_or(("none", "?".to_owned()), |job| (self.owner_class(&job.user), job.id.to_string()))
             }
             ("memory", _) => shown(memory),
+            ("sm", _) => shown(activity(gpu)[0]),
+            ("tensor", _) => shown(activity(gpu)[1]),
             _ => shown(load),
         };
-        let class =
-            if state == GpuState::Idle && ["", "memory"].contains(&self.value) { "idle" } else { class };
+        let class = if state == GpuState::Idle && ["", "sm", "tensor", "memory"].contains(&self.value) {
+            "idle"
+        } else {
+            class
+        };
         html! {
             span class=(class) title={
                 "GPU " (position) ": " (state.text())

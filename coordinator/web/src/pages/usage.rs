@@ -26,6 +26,8 @@ type Quantity = (&'static str, f64, fn(f64) -> String);
 
 /// With a top of 0, the scale ends at the highest value.
 const GPU_USE: Quantity = ("GPU use", 1_000.0, |permille| format!("{:.0} %", permille / 10.0));
+const SMS: Quantity = ("SM activity", GPU_USE.1, GPU_USE.2);
+const TENSORS: Quantity = ("Tensor activity", GPU_USE.1, GPU_USE.2);
 const GPU_MEMORY: Quantity = ("GPU memory", 0.0, |bytes| words::bytes(bytes as u64));
 const POWER: Quantity = ("GPU power, sum", 0.0, |milliwatts| format!("{:.0} W", milliwatts / 1_000.0));
 const HEAT: Quantity = ("GPU temperature", 100.0, |degrees| format!("{degrees:.0} °C"));
@@ -125,6 +127,8 @@ pub fn curves(doc: &UsageDoc) -> Markup {
     let uses = html! {
         div.curves {
             (used(ranks, GPU_USE, |point| point.gpu_permille, |all| all.gpu_permille.as_ref()))
+            (used(ranks, SMS, |point| point.sm_permille, |all| all.sm_permille.as_ref()))
+            (used(ranks, TENSORS, |point| point.tensor_permille, |all| all.tensor_permille.as_ref()))
             (used(ranks, gpu_memory, |point| point.gpu_memory, |all| all.gpu_memory.as_ref()))
             (used(ranks, POWER, |point| point.power_milliwatts, |all| all.power_milliwatts.as_ref()))
             (used(ranks, CPUS, |point| point.cpu_milli, |all| all.cpu_milli.as_ref()))
@@ -135,6 +139,9 @@ pub fn curves(doc: &UsageDoc) -> Markup {
             p.muted {
                 @if gpus.len() > 1 {
                     "GPU use is the mean of " (gpus.len()) " GPUs. GPU memory and power are their sums. "
+                }
+                @if ranks.iter().all(|rank| rank.measured.summary.sm_permille.is_none()) {
+                    "SM and tensor activity: n/a. "
                 }
                 @if capacity > 0 { "The capacity of GPU memory is " (words::bytes(capacity)) "." }
             }
@@ -231,6 +238,8 @@ pub fn of_worker(doc: &WorkerSamplesDoc) -> Markup {
     let charts = html! {
         div.curves {
             (gpus(GPU_USE, |point| point.permille.map(f64::from)))
+            (gpus(SMS, |point| point.sm_permille.map(f64::from)))
+            (gpus(TENSORS, |point| point.tensor_permille.map(f64::from)))
             (gpus(GPU_MEMORY, |point| point.memory.map(|bytes| bytes as f64)))
             (gpus(HEAT, |point| point.temperature.map(f64::from)))
             (over_time(CPU_USE, String::new(), vec![cpu.collect()]))

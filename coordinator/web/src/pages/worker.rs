@@ -2,7 +2,7 @@
 
 use super::attention::Findings;
 use super::gpu_state::GpuState;
-use super::gpus::measured;
+use super::gpus::{activity, measured};
 use super::{Page, usage};
 use crate::actions::Action;
 use crate::parts::{attempt_link, badge, card, empty, pairs, state, table, tile, time, worker_state};
@@ -29,7 +29,11 @@ fn gpus(worker: &WorkerDoc) -> Markup {
                 td.num { (position) }
                 td title=(gpu.uuid) { (gpu.model) @if gpu.simulated { span.muted { " simulated" } } }
                 td { (badge(if found == GpuState::Free { "calm" } else { found.class() }, found.text())) }
-                td.num { (shown(values[0], "%")) } td.num { (shown(values[1], "%")) }
+                td.num { (shown(values[0], "%")) }
+                @for percent in activity(gpu) {
+                    td.num { @if percent.is_some() { (shown(percent, "%")) } @else { "n/a" } }
+                }
+                td.num { (shown(values[1], "%")) }
                 td.num { (shown(values[2], "°C")) } td.num { (shown(watts, "W")) }
                 td.wide {
                     @if let Some(holder) = &gpu.held_by { (attempt_link(holder)) }
@@ -38,7 +42,9 @@ fn gpus(worker: &WorkerDoc) -> Markup {
             }
         }
     };
-    table("GPUs", &[">GPU", "Model", "State", ">Use", ">Memory", ">Temperature", ">Power", "Held by"], rows)
+    let headings =
+        [">GPU", "Model", "State", ">Use", ">SMs", ">Tensor", ">Memory", ">Temperature", ">Power", "Held by"];
+    table("GPUs", &headings, rows)
 }
 
 fn ports(worker: &WorkerDoc) -> Markup {

@@ -35,6 +35,11 @@ pub struct UsageSummaryDoc {
     pub memory: Option<MeanPeakDoc>,
     /// Each of its GPUs, except simulated ones.
     pub gpus: Vec<GpuUsageDoc>,
+    /// Busy streaming multiprocessors (SMs) in thousandths, as the mean of its GPUs. `null` before Hopper,
+    /// and for shared GPUs.
+    pub sm_permille: Option<MeanPeakDoc>,
+    /// The same for the tensor cores.
+    pub tensor_permille: Option<MeanPeakDoc>,
 }
 
 /// What an attempt has used of one GPU.
@@ -48,6 +53,10 @@ pub struct GpuUsageDoc {
     pub memory: Option<MeanPeakDoc>,
     /// The memory that the GPU has, in bytes.
     pub memory_total: u64,
+    /// Busy SMs in thousandths.
+    pub sm_permille: Option<MeanPeakDoc>,
+    /// Busy tensor cores in thousandths.
+    pub tensor_permille: Option<MeanPeakDoc>,
 }
 
 /// One point of the curves of an attempt, with the quantities of its summary. In a long attempt it stands
@@ -62,6 +71,8 @@ pub struct UsagePointDoc {
     pub power_milliwatts: Option<u64>,
     pub cpu_milli: Option<u64>,
     pub memory: Option<u64>,
+    pub sm_permille: Option<u64>,
+    pub tensor_permille: Option<u64>,
 }
 
 /// One metric that a task has written to `$MUSTER_METRICS_FILE`.
@@ -202,6 +213,10 @@ pub struct GpuPointDoc {
     pub power_milliwatts: Option<u32>,
     /// Degrees Celsius.
     pub temperature: Option<u32>,
+    /// Busy SMs in thousandths.
+    pub sm_permille: Option<u32>,
+    /// Busy tensor cores in thousandths.
+    pub tensor_permille: Option<u32>,
 }
 
 /// Tasks that have used little of their GPUs or their memory.
@@ -215,7 +230,7 @@ pub struct UnusedDoc {
     pub more: bool,
 }
 
-/// A task with a larger request than it needed. Requests are those of one worker.
+/// A task with a larger request than it needed, or whose GPUs mostly wait. Requests are those of one worker.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct UnusedTaskDoc {
     pub job: u64,
@@ -244,4 +259,14 @@ pub struct UnusedTaskDoc {
     pub memory_peak: Option<u64>,
     /// The value of `memory` that would have been enough, in bytes. `null` if the request fits.
     pub enough_memory: Option<u64>,
+    /// Mean of the busy SMs in thousandths. `null` before Hopper.
+    #[serde(default)]
+    pub sm_permille: Option<u64>,
+    /// The same for the tensor cores.
+    #[serde(default)]
+    pub tensor_permille: Option<u64>,
+    /// Utilization beyond the activity of the SMs, as GPU time, on GPUs that looked busy while few SMs
+    /// worked. A rank that waits for others has that. `null` before Hopper.
+    #[serde(default)]
+    pub waiting_gpu_seconds: Option<f64>,
 }

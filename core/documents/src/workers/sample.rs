@@ -63,6 +63,12 @@ pub struct GpuSampleDoc {
     pub fabric_ready: Option<bool>,
     #[serde(default)]
     pub clique: Option<String>,
+    /// Thousandths of the streaming multiprocessors (SMs) that were busy. `null` before Hopper.
+    #[serde(default)]
+    pub sm_permille: Option<u32>,
+    /// Thousandths of the time in which the tensor cores were busy. `null` before Hopper.
+    #[serde(default)]
+    pub tensor_permille: Option<u32>,
 }
 
 /// A process on a device.
@@ -165,6 +171,8 @@ impl GpuSampleDoc {
             pcie_replays: sample.pcie_replays,
             nvlink_errors: sample.nvlink_errors,
             nvlinks: sample.nvlinks,
+            sm_permille: sample.sm_permille,
+            tensor_permille: sample.tensor_permille,
             fabric_ready: sample.fabric.as_ref().map(|fabric| fabric.unready.is_none()),
             clique: sample.fabric.as_ref().and_then(|fabric| fabric.clique.clone()),
             processes: sample.processes.iter().map(process).collect(),

@@ -19,4 +19,4 @@ mod scenario;
 mod state;
 
 pub use install::{Installed, install};
-pub use scenario::{Event, Failure, Gpu, Mig, NvLink, Path, Process, Remapped, Scenario};
+pub use scenario::{Activity, Event, Failure, Gpu, Mig, NvLink, Path, Process, Remapped, Scenario};

@@ -48,6 +48,7 @@ pub struct Gpu {
     pub cpus: Vec<u32>,
     /// Percent.
     pub utilization: u32,
+    pub activity: Activity,
     /// Degrees Celsius.
     pub temperature: u32,
     /// Milliwatts.
@@ -88,6 +89,14 @@ pub struct Gpu {
     pub fabric: Fabric,
 }
 
+/// What the performance counters give, percent. `None` if the driver refuses the metric.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Activity {
+    pub sm: Option<f64>,
+    pub tensor: Option<f64>,
+}
+
 /// The NVLink fabric, with NVML's numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -115,6 +124,8 @@ pub struct Mig {
     pub memory_used: u64,
     /// Uncorrected errors of the SRAM. NVML has no other error counts for a GPU in MIG mode.
     pub ecc_uncorrected: u64,
+    /// That of its GPU instance.
+    pub activity: Activity,
     pub processes: Vec<Process>,
 }
 
@@ -206,6 +217,7 @@ impl Default for Gpu {
             capability: (9, 0),
             cpus: vec![0],
             utilization: 0,
+            activity: Activity::default(),
             temperature: 31,
             power: 70_000,
             power_limit: 700_000,

@@ -1,7 +1,7 @@
 //! Measurements over time, the metrics of tasks, and the verbs that fill a terminal.
 
 use crate::workers::isolation::isolated;
-use muster_fake_nvml::{Scenario, install};
+use muster_fake_nvml::{Activity, Scenario, install};
 use muster_tests::{Cluster, Http, until};
 use nix::pty::{Winsize, openpty};
 use serde_json::{Value, json};
@@ -66,6 +66,38 @@ fn samples_of_an_attempt_are_live_and_outlive_its_worker() {
     assert!(measured["points"][0]["memory"].as_u64().is_some_and(|bytes| bytes > 0), "{measured}");
     let shown = cluster.cli.run(&["show", &job.to_string()]).ok();
     assert!(shown.contains("40%/40%") && shown.contains("\nloss "), "{shown}");
+}
+
+#[test]
+fn samples_of_a_waiting_rank_show_its_true_use() {
+    let mut cluster = Cluster::start(1, 0, &[]);
+    let mut scenario = Scenario::healthy(0x5a02, 2);
+    for gpu in &mut scenario.gpus {
+        gpu.utilization = 100;
+        gpu.activity = Activity { sm: Some(12.0), tensor: Some(0.0) };
+    }
+    scenario.gpus[1].name = "NVIDIA A100-SXM4-80GB".to_owned();
+    scenario.gpus[1].capability = (8, 0);
+    let library = install(cluster.dir.path(), &scenario).unwrap().library.display().to_string();
+    cluster.add_worker_with("w1", &["--cpus", "4"], &[("MUSTER_DEVICES_NVML_PATH", &library)]);
+    cluster.wait_workers(1);
+    let text = "name: w\ntasks: {t: {run: sleep 600, resources: {gpus: {count: 1, model: [H100]}}}}\n";
+    let job = cluster.submit(&cluster.file("w.yaml", text));
+
+    let task = until("the report of the running job", SOON, || {
+        let doc = cluster.cli.json(&["cost", "report", "--unused"])?;
+        doc["tasks"].get(0).cloned().ok_or_else(|| doc.to_string())
+    });
+
+    let figures = ["gpu_permille", "sm_permille", "tensor_permille", "enough_gpus"].map(|name| &task[name]);
+    assert_eq!(json!(figures), json!([1_000, 120, 0, null]));
+    assert!(task["waiting_gpu_seconds"].as_f64() > Some(8.0), "{task}");
+    let shown = cluster.cli.run(&["show", &job.to_string(), "--usage"]).ok();
+    assert!(shown.contains("100%/100%  12%/12%"), "{shown}");
+    let table = cluster.cli.run(&["gpus"]).ok();
+    let ends: Vec<Vec<&str>> =
+        table.lines().map(|it| it.split_whitespace().rev().take(2).collect()).collect();
+    assert_eq!(ends, [["TENSOR", "SM"], ["0%", "12%"], ["n/a", "n/a"]]);
 }
 
 /// A sweep whose index 2 diverges, whose index 3 has a link for its file, and whose index 4 is silent.

@@ -1,5 +1,6 @@
 //! The inventory of the devices, which is read when the driver is opened.
 
+use super::activity::ActivityMeter;
 use super::library::Library;
 use super::topology::{Ports, near_cpus, numa_node, ports};
 use crate::origins::Origins;
@@ -29,6 +30,7 @@ pub struct Found<'n> {
     pub origins: Mutex<Origins>,
     /// Its NVLinks belong to a board that links all GPUs. Known once all are open.
     pub has_board_links: bool,
+    pub meter: ActivityMeter<'n>,
 }
 
 /// A whole GPU with its devices: itself, or its MIG instances.
@@ -59,6 +61,7 @@ pub fn open(library: &Library, number: u32) -> Result<Gpu<'_>, NvmlError> {
             origins: Mutex::default(),
             has_kernel_memory,
             has_board_links: false,
+            meter: ActivityMeter::new(library),
         }];
         return Ok(Gpu { uuid, pci, found, ports });
     }
@@ -87,6 +90,7 @@ pub fn open(library: &Library, number: u32) -> Result<Gpu<'_>, NvmlError> {
             origins: Mutex::default(),
             has_kernel_memory,
             has_board_links: false,
+            meter: ActivityMeter::new(library),
         });
     }
     let ids: Vec<Option<u32>> = found.iter().map(|it| Some(library.mig_ids(&it.handle)?.0)).collect();

@@ -12,6 +12,7 @@
 //! Out of scope: changes to devices (modes, clocks, resets), the meaning of an XID (the
 //! coordinator's policy), and what happens while the library cannot be used ([`crate::real`]).
 
+mod activity;
 mod board;
 mod driver_action;
 mod event_set;

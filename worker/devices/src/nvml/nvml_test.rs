@@ -3,7 +3,7 @@
 use super::{Nvml, NvmlError, Opening, Options, Record, Source};
 use crate::{Device, Devices, Event, EventKind, Health, LinkClass, Residue, Sample};
 use muster_fake_nvml::{
-    Event as Raised, Failure, Installed, Mig, Path as Way, Process, Remapped, Scenario, install,
+    Activity, Event as Raised, Failure, Installed, Mig, Path as Way, Process, Remapped, Scenario, install,
 };
 use muster_model::workers::device_event::Condition;
 use muster_model::workers::telemetry::RemappedRows;
@@ -141,6 +141,40 @@ fn nvlink_errors_are_summed_over_all_links() {
     let rig = Rig::new(scenario);
     // Two links with four kinds of errors each.
     assert_eq!((rig.sample(0).nvlink_errors, rig.sample(1).nvlink_errors), (Some(24), Some(0)));
+}
+
+#[test]
+fn activity_is_known_where_a_device_has_counters_of_its_own() {
+    let percent = |sm, tensor| Activity { sm: Some(sm), tensor };
+    let instance = |uuid: &str, profile: &str, sm| Mig {
+        uuid: uuid.into(),
+        profile: profile.into(),
+        activity: percent(sm, Some(0.0)),
+        ..Mig::default()
+    };
+    let mut scenario = Scenario::healthy(0x67, 4);
+    scenario.gpus.iter_mut().for_each(|gpu| gpu.activity = percent(12.14, Some(100.2)));
+    scenario.gpus[1].capability = (8, 0);
+    scenario.gpus[2].activity = percent(4e9, None);
+    scenario.gpus[3].mig = Some(vec![
+        instance("MIG-a", "1g.10gb", 30.0),
+        instance("MIG-b", "1c.3g.40gb", 40.0),
+        instance("MIG-c", "2g.20gb", 50.0),
+    ]);
+    let mut rig = Rig::new(scenario);
+    let of = |rig: &Rig, n| [rig.sample(n).sm_permille, rig.sample(n).tensor_permille];
+
+    rig.until("two samples", |rig| of(rig, 0)[0].and(of(rig, 3)[0]).and(of(rig, 5)[0]));
+
+    let all: Vec<_> = (0..6).map(|n| of(&rig, n)).collect();
+    let unknown = [None, None];
+    let [whole, a, c] = [[121, 1_000], [300, 0], [500, 0]].map(|both| both.map(Some));
+    assert_eq!(all, [whole, unknown, unknown, a, unknown, c]);
+    rig.change(|s| s.failures = vec![Failure { call: "nvmlGpmSampleGet".into(), gpu: None, code: 999 }]);
+    rig.until("no old value", |rig| (of(rig, 0) == unknown).then_some(()));
+    assert_eq!(rig.sick(), []);
+    rig.change(|s| s.failures.clear());
+    rig.until("a new value", |rig| of(rig, 0)[0]);
 }
 
 #[test]

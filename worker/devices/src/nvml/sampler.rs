@@ -56,6 +56,7 @@ pub fn read(library: &Library, found: &Found<'_>) -> Reading {
         recovery = Some(Recovery::None);
         fabric.get_or_insert_default().flaws.push("the IMEX domain needs a recovery".to_owned());
     }
+    let activity = found.meter.read(found);
     let sample = Sample {
         uuid: found.device.uuid.clone(),
         unhealthy: None,
@@ -81,8 +82,8 @@ pub fn read(library: &Library, found: &Found<'_>) -> Reading {
         most_nvlinks: 0,
         fabric,
         has_board_links: found.has_board_links,
-        sm_permille: None,
-        tensor_permille: None,
+        sm_permille: activity.sm,
+        tensor_permille: activity.tensor,
         processes,
     };
     let hot = ThrottleReasons::HW_THERMAL_SLOWDOWN;

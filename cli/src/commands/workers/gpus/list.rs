@@ -36,6 +36,7 @@ fn warnings(doc: &DevicesDoc) -> String {
 fn table(devices: &[DeviceDoc], screen: Screen) -> String {
     let mut table = Table::new(&[
         "WORKER", ">GPU", "~MODEL", "UUID", "*HEALTH", "HELD BY", ">UTIL", ">MEMORY", ">TEMP", ">POWER",
+        ">SM", "?TENSOR",
     ]);
     // Devices that no worker reports now stay last.
     let mut devices: Vec<&DeviceDoc> = devices.iter().collect();
@@ -45,6 +46,7 @@ fn table(devices: &[DeviceDoc], screen: Screen) -> String {
     });
     for device in devices {
         let known = |value: Option<String>| value.unwrap_or_else(|| "n/a".to_owned());
+        let percent = |permille: Option<u32>| known(permille.map(|it| format!("{}%", (it + 5) / 10)));
         let sample = device.sample.clone().unwrap_or_default();
         table.row([
             device.worker.clone(),
@@ -53,10 +55,12 @@ fn table(devices: &[DeviceDoc], screen: Screen) -> String {
             short_uuid(&device.uuid, screen),
             health(device).to_owned(),
             holders(device),
-            known(sample.utilization_permille.map(|permille| format!("{}%", (permille + 5) / 10))),
+            percent(sample.utilization_permille),
             memory(sample.memory_used, device.memory),
             known(sample.temperature.map(|celsius| format!("{celsius}C"))),
             known(sample.power_milliwatts.map(|mw| format!("{}W", (mw + 500) / 1_000))),
+            percent(sample.sm_permille),
+            percent(sample.tensor_permille),
         ]);
     }
     table.render()
@@ -124,15 +128,17 @@ mod tests {
                 utilization_permille: Some(0),
                 memory_used: Some(1 << 30),
                 temperature: Some(41),
+                sm_permille: Some(124),
+                tensor_permille: Some(0),
                 power_milliwatts: Some(71_600),
                 ..GpuSampleDoc::default()
             }),
             ..one.clone()
         };
         let expected = "\
-WORKER   GPU  MODEL             UUID   HEALTH       HELD BY               UTIL      MEMORY  TEMP  POWER
-w1         0  H100 (simulated)  GPU-a  healthy      1.a#1 50%, 2.b#3 25%   n/a       80GiB   n/a    n/a
-w1      gone  H100              GPU-a  quarantined  3.c[7]#1                0%  1GiB/80GiB   41C    72W
+WORKER   GPU  MODEL             UUID   HEALTH       HELD BY               UTIL      MEMORY  TEMP  POWER   SM  TENSOR
+w1         0  H100 (simulated)  GPU-a  healthy      1.a#1 50%, 2.b#3 25%   n/a       80GiB   n/a    n/a  n/a     n/a
+w1      gone  H100              GPU-a  quarantined  3.c[7]#1                0%  1GiB/80GiB   41C    72W  12%      0%
 ";
         assert_eq!(table(&[one, two], Screen::PLAIN), expected);
     }

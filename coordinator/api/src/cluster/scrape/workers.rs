@@ -29,6 +29,14 @@ pub fn write_gpus(
     each("muster_gpu_utilization_ratio", "Fraction of the time in which the GPU was computing.", &|d| {
         d.utilization_permille.map(|permille| f64::from(permille) / 1_000.0)
     });
+    each("muster_gpu_sm_active_ratio", "Fraction of the streaming multiprocessors that were busy.", &|d| {
+        d.sm_permille.map(|permille| f64::from(permille) / 1_000.0)
+    });
+    each(
+        "muster_gpu_tensor_active_ratio",
+        "Fraction of the time in which the tensor cores were busy.",
+        &|d| d.tensor_permille.map(|permille| f64::from(permille) / 1_000.0),
+    );
     each("muster_gpu_memory_used_bytes", "GPU memory in use.", &|d| d.memory_used.map(|bytes| bytes as f64));
     each("muster_gpu_temperature_celsius", "GPU temperature.", &|d| d.temperature.map(f64::from));
     each("muster_gpu_power_watts", "GPU power draw.", &|d| d.power_mw.map(|mw| f64::from(mw) / 1_000.0));

@@ -40,6 +40,18 @@ pub(super) fn gpu_milli(requested: u32, all: &[&UsageSummaryDoc]) -> Option<u64>
     (needed < u64::from(requested) * 1_000).then_some(needed)
 }
 
+/// Thousandths of GPUs that only looked busy: the utilization beyond the activity of the SMs, on GPUs with a
+/// high one and less than half as much activity. NCCL keeps up to a quarter of the SMs busy while it waits.
+/// A smaller request does not end a wait, so this does not change [`gpu_milli`]. `None` if unknown.
+pub(super) fn waiting_milli(summary: &UsageSummaryDoc) -> Option<u64> {
+    let waiting = |gpu: &GpuUsageDoc| {
+        let (busy, active) = (gpu.permille?.mean, gpu.sm_permille?.mean);
+        let waits = busy >= LITTLE_PERMILLE && active < LITTLE_PERMILLE.min(busy / 2);
+        Some(if waits { busy - active } else { 0 })
+    };
+    summary.gpus.iter().filter_map(waiting).reduce(u64::saturating_add)
+}
+
 /// Bytes that would have been enough for this peak. `None` if that is more than half of the request.
 pub(super) fn memory(requested: u64, peak: u64) -> Option<u64> {
     let needed = with_reserve(peak).max(1);
@@ -60,6 +72,7 @@ mod tests {
             permille: constant(*permille),
             memory: constant(gib << 30),
             memory_total: 80 << 30,
+            ..GpuUsageDoc::default()
         };
         UsageSummaryDoc { gpus: gpus.iter().map(gpu).collect(), ..UsageSummaryDoc::default() }
     }
@@ -82,6 +95,17 @@ mod tests {
         assert_eq!(gpu_milli(1, &[&used(&[])]), None);
         let unmeasured = UsageSummaryDoc { gpus: vec![GpuUsageDoc::default()], ..UsageSummaryDoc::default() };
         assert_eq!(gpu_milli(1, &[&unmeasured]), None);
+    }
+
+    #[test]
+    fn waiting_gpus_have_a_high_utilization_and_few_busy_sms() {
+        let waiting = |busy: u64, active: Option<u64>| {
+            let mut summary = used(&[(busy, 40), (1_000, 40)]);
+            summary.gpus[0].sm_permille = active.map(|mean| MeanPeakDoc { mean, peak: mean });
+            waiting_milli(&summary)
+        };
+        assert_eq!([waiting(1_000, Some(120)), waiting(1_000, None)], [Some(880), None]);
+        assert_eq!([waiting(1_000, Some(600)), waiting(350, Some(280)), waiting(100, Some(0))], [Some(0); 3]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use super::{Ran, enough, ranks_of};
 use crate::access::visible::sees_queue;
 use crate::service::Service;
-use muster_documents::{MeasuredDoc, UnusedDoc, UnusedTaskDoc, UsageSummaryDoc};
+use muster_documents::{MeanPeakDoc, MeasuredDoc, UnusedDoc, UnusedTaskDoc, UsageSummaryDoc};
 use muster_model::command::Target;
 use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::attempt::Cause;
@@ -56,8 +56,10 @@ impl Service {
             doc.jobs_examined += 1;
         }
         let spare = |task: &UnusedTaskDoc| task.enough_memory.map_or(0, |enough| task.memory - enough);
+        let waiting = |task: &UnusedTaskDoc| task.waiting_gpu_seconds.unwrap_or(0.0);
         doc.tasks.order_by(|a, b| {
-            b.unused_gpu_seconds.total_cmp(&a.unused_gpu_seconds).then(spare(b).cmp(&spare(a)))
+            let by_time = b.unused_gpu_seconds.total_cmp(&a.unused_gpu_seconds);
+            by_time.then(waiting(b).total_cmp(&waiting(a))).then(spare(b).cmp(&spare(a)))
         });
         Ok(doc)
     }
@@ -119,24 +121,34 @@ fn whole_gpus(resources: &Resources) -> u32 {
     }
 }
 
-/// The figures of a task. `None` if its request fits.
+/// The figures of a task. `None` if its request fits, and its GPUs do not wait.
 fn compared(resources: &Resources, read: &[((Ran, u32), MeasuredDoc)]) -> Option<UnusedTaskDoc> {
     let all: Vec<&UsageSummaryDoc> = read.iter().map(|(_, measured)| &measured.summary).collect();
     let gpus = whole_gpus(resources);
     let memory_peak = all.iter().filter_map(|summary| summary.memory).map(|memory| memory.peak).max();
     let enough_memory = memory_peak.and_then(|peak| enough::memory(resources.memory, peak));
     let enough_gpus = enough::gpu_milli(gpus, &all).map(|milli| milli as f64 / 1_000.0);
-    if enough_gpus.is_none() && enough_memory.is_none() {
+    let waiting = read.iter().filter_map(|((ran, _), measured)| {
+        Some(enough::waiting_milli(&measured.summary)?.saturating_mul(ran.ms) as f64 / 1e6)
+    });
+    let waiting_gpu_seconds = waiting.reduce(|sum, seconds| sum + seconds);
+    if enough_gpus.is_none() && enough_memory.is_none() && waiting_gpu_seconds.is_none_or(|it| it <= 0.0) {
         return None;
     }
-    let weighted = all.iter().filter_map(|summary| Some((summary.gpu_permille?.mean, summary.samples)));
-    let (sum, samples) = weighted.fold((0u64, 0u64), |(sum, all), (mean, n)| (sum + mean * n, all + n));
+    let mean = |of: fn(&UsageSummaryDoc) -> Option<MeanPeakDoc>| {
+        let weighted = all.iter().filter_map(|summary| Some((of(summary)?.mean, summary.samples)));
+        let (sum, samples) = weighted.fold((0u64, 0u64), |(sum, all), (mean, n)| (sum + mean * n, all + n));
+        sum.checked_div(samples)
+    };
     let seconds = read.iter().map(|((ran, _), _)| ran.ms).sum::<u64>() as f64 / 1_000.0;
     Some(UnusedTaskDoc {
         running: read.iter().any(|((ran, _), _)| ran.cause.is_none()),
         attempts: read.len() as u64,
         gpus,
-        gpu_permille: sum.checked_div(samples),
+        gpu_permille: mean(|summary| summary.gpu_permille),
+        sm_permille: mean(|summary| summary.sm_permille),
+        tensor_permille: mean(|summary| summary.tensor_permille),
+        waiting_gpu_seconds,
         gpu_memory_peak: all.iter().filter_map(|summary| summary.gpu_memory).map(|memory| memory.peak).max(),
         enough_gpus,
         unused_gpu_seconds: enough_gpus.map_or(0.0, |enough| (f64::from(gpus) - enough) * seconds),

@@ -1,5 +1,6 @@
 //! The calls, one file for each topic. Each is exported under its NVML name.
 
+mod activity;
 mod fields;
 mod inventory;
 mod links;
