@@ -43,6 +43,8 @@ pub struct Rendered {
     /// Environment of the job and the task, merged.
     pub env: BTreeMap<String, String>,
     pub container: Option<Container>,
+    /// `checkpoint.dir`, which can differ between the indices of an array.
+    pub checkpoint_dir: Option<String>,
 }
 
 /// Why a template is invalid.
@@ -211,7 +213,9 @@ impl Renderer {
             // A block in YAML ends with one.
             image.truncate(image.trim_end_matches(['\r', '\n']).len());
         }
-        Ok(Rendered { run, env, container })
+        let dir = common.checkpoint.as_deref().and_then(|checkpoint| checkpoint.dir.as_deref());
+        let checkpoint_dir = dir.map(|dir| text("checkpoint.dir", dir)).transpose()?;
+        Ok(Rendered { run, env, container, checkpoint_dir })
     }
 
     /// The name of an artifact. The job has no ID yet, so the renderer must be used for one job only.

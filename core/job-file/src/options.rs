@@ -228,7 +228,7 @@ impl RunOptions {
         };
         let attempts = read.option("attempts", self.attempts.as_deref(), number);
         let checkpoint = CheckpointFile {
-            dir: self.checkpoint_dir.clone(),
+            dir: self.checkpoint_dir.as_deref().map(plain),
             watch: self.checkpoint.clone(),
             ..CheckpointFile::default()
         };

@@ -525,6 +525,11 @@ impl<'a> Resolver<'a> {
         if let Some(container) = task.container.as_deref().or_else(defaults) {
             check("container", "container", &container.image);
         }
+        let usual = self.file.defaults.as_ref().and_then(|defaults| defaults.checkpoint.as_ref());
+        if let Some(dir) = task.checkpoint.as_deref().into_iter().chain(usual).find_map(|it| it.dir.as_ref())
+        {
+            check("checkpoint.dir", "checkpoint.dir", dir);
+        }
         if let Some(name) = task.service.as_ref().and_then(|service| service.name.as_ref()) {
             check("service.name", "the name", name);
         }

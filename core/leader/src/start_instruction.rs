@@ -109,7 +109,10 @@ impl Leader {
                 .collect(),
             restart_count: attempt.number - 1,
             resume: resume(live, rank)?,
-            checkpoint: self.checkpoint_spec(live, common, shared),
+            checkpoint: CheckpointSpec {
+                dir: rendered.checkpoint_dir.map(Into::into),
+                ..self.checkpoint_spec(live, common, shared)
+            },
             signal: common.stop.signal,
             grace_ms: common.stop.grace_ms,
             gang: common.gang.is_some().then(|| self.gang_order(attempt, common, shared)),

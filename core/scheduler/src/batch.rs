@@ -38,12 +38,13 @@ fn may_grow(state: &State) -> bool {
 
 /// Checks that a worker shares each `checkpoint.dir` with an absolute path.
 fn check_checkpoint_dirs(state: &State, spec: &JobSpec) -> Result<(), Shortfall> {
-    let dirs = spec.commons.iter().filter_map(|common| common.checkpoint.as_deref()?.dir.as_deref());
+    let constraints = spec.commons.iter().flat_map(|common| &common.constraints);
+    let dirs = constraints.filter_map(|text| text.strip_prefix(SHARES));
     let is_unshared = |dir: &&str| allowed(state, vec![format!("{SHARES}{dir}")]).next().is_none();
-    match dirs.filter(|dir| dir.starts_with('/') && !may_grow(state)).find(is_unshared) {
+    match dirs.filter(|dir| spec.directory.as_deref() != Some(dir) && !may_grow(state)).find(is_unshared) {
         None => Ok(()),
         Some(dir) => Err(Shortfall {
-            message: format!("`checkpoint.dir` is {dir}, but no worker shares this directory"),
+            message: format!("`checkpoint.dir` is in {dir}, but no worker shares this directory"),
             hint: "name a relative folder, such as `out`, which Muster stores and restores; or use a shared \
                    file system, and list it in `worker.shared`"
                 .to_owned(),

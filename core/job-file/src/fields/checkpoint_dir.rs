@@ -22,11 +22,14 @@ pub(super) fn resolve(written: &str, faults: &mut Faults) -> Option<Box<str>> {
             "leads out of the directory in which the task starts",
             "name a folder below it, as in `out`, or an absolute path on a shared file system",
         )
-    } else if written.starts_with('~') || written.contains('$') || written.contains("{{") {
+    } else if written.starts_with('~') || written.contains('$') {
         (
-            "has a variable or a template, which is not replaced here",
-            "name a folder such as `out`, and let the program save there; each index has its own",
+            "has a variable, which is not replaced here",
+            "name a folder such as `out` or `runs/{{ index }}`, and let the program save there",
         )
+    } else if written.contains("{{") {
+        // A template may have slashes of its own. The worker checks the rendered path.
+        return Some(written.into());
     } else {
         let root = if written.starts_with('/') { "/" } else { "" };
         return Some(format!("{root}{}", names.join("/")).into());
@@ -34,6 +37,15 @@ pub(super) fn resolve(written: &str, faults: &mut Faults) -> Option<Box<str>> {
     let shown: String = written.chars().take(200).collect();
     faults.push_with(SpecCode::InvalidValue, "checkpoint.dir", format!("{shown:?} {why}"), hint);
     None
+}
+
+/// The part of an absolute folder that all indices have in common. `None` for a relative folder.
+pub(super) fn shared_part(dir: &str) -> Option<&str> {
+    let fixed = match dir.split_once("{{") {
+        Some((before, _)) => &before[..before.rfind('/')?.max(1)],
+        None => dir,
+    };
+    fixed.starts_with('/').then_some(fixed)
 }
 
 #[cfg(test)]
@@ -57,7 +69,10 @@ mod tests {
 
     #[test]
     fn checkpoint_dir_with_an_absolute_path_needs_a_worker_that_shares_it() {
-        assert!(task("/shared/run/").unwrap().constraints.contains(&"directory: /shared/run".to_owned()));
+        for dir in ["/shared/run/", "/shared/run/job-{{ job.id }}/out"] {
+            assert!(task(dir).unwrap().constraints.contains(&"directory: /shared/run".to_owned()), "{dir}");
+        }
+        assert_eq!(task("runs/{{ job.id }}").unwrap().constraints, [KNOWS_VERSION_4]);
     }
 
     #[test]
@@ -70,6 +85,7 @@ mod tests {
             ("a/../../b", "leads out"),
             ("~/out", "variable"),
             ("$MUSTER_OUTPUT_DIR", "variable"),
+            ("runs/{{ nothing }}", "does not exist"),
         ] {
             let error = task(dir).unwrap_err();
             assert!(error.contains("checkpoint.dir") && error.contains(why), "{dir}: {error}");

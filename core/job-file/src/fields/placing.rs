@@ -88,7 +88,7 @@ pub(crate) fn resolve(file: &JobFile, spec: &mut JobSpec) -> Result<(), SpecErro
     for common in &mut spec.commons {
         common.constraints.extend(constraints.iter().cloned());
         let dir = common.checkpoint.as_deref().and_then(|checkpoint| checkpoint.dir.as_deref());
-        let shared = dir.filter(|dir| dir.starts_with('/')).map(|dir| format!("{SHARES}{dir}"));
+        let shared = dir.and_then(super::checkpoint_dir::shared_part).map(|dir| format!("{SHARES}{dir}"));
         common.constraints.extend(shared);
     }
     Ok(())
