@@ -2,7 +2,7 @@
 
 use super::rows::{NOT_TEXT, Reader, Rows, Table, Texts, is_number, line, reader, unnamed, unreadable};
 use crate::tables::layouts::{frame_index, partition, wrapped};
-use crate::tables::records::{Record, left_out_note};
+use crate::tables::records::{Record, is_missing, left_out_note};
 use crate::tables::unpack::{extension, unpacked_name};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,6 +28,8 @@ struct Column {
     /// Whether all fields are `true` or `false`. `None` before the first one.
     is_boolean: Option<bool>,
     has_empty_text: bool,
+    /// The first field such as `NaN` or `n/a`. Among numbers, it is a missing value.
+    missing: Option<String>,
     /// The first field that is no number.
     text: Option<String>,
 }
@@ -77,7 +79,7 @@ impl Input {
                      empty fields as texts, and JSON Lines keeps both"
                 ));
             }
-            let Some(field) = column.text else { continue };
+            let Some(field) = column.text.or(column.missing.filter(|_| !column.has_number)) else { continue };
             if column.has_number && !text.contains(&name) {
                 warnings.push(format!(
                     "column {name:?} is sent as text in all rows, because {field:?} is not a plain number; \
@@ -250,6 +252,8 @@ fn check_table(table: &mut Table, columns: &mut BTreeMap<String, Column>) -> io:
             column.has_trimmed |= field.trim() == field;
             if table.number(at, field).is_some() {
                 column.has_number = true;
+            } else if is_missing(field) && !field.trim().is_empty() {
+                column.missing.get_or_insert_with(|| field.chars().take(40).collect());
             } else if column.text.is_none() {
                 column.text = Some(field.chars().take(40).collect());
                 // A contract may take it for a number, such as `1.000` or `1,5`.
@@ -305,6 +309,18 @@ mod tests {
         let found = rows(&[("a.csv", "zip\n98765\n"), ("b.tsv", "zip\tn\n01234\t1\n")], &[]).unwrap();
         assert_eq!(found[..2], [r#"{"zip":"98765"}"#, r#"{"zip":"01234","n":1}"#]);
         assert!(found[2].starts_with("column \"zip\" is sent as text"), "{found:?}");
+    }
+
+    #[test]
+    fn score_sends_missing_numbers_as_null_and_keeps_such_words_among_texts() {
+        let found = rows(&[("a.csv", "x,land,only\nNaN,NA,None\n1.5,DE,None\nn/a,,None\n")], &[]).unwrap();
+        let expected = [
+            r#"{"x":null,"land":"NA","only":"None"}"#,
+            r#"{"x":1.5,"land":"DE","only":"None"}"#,
+            r#"{"x":null,"land":null,"only":"None"}"#,
+        ];
+        assert_eq!(found, expected);
+        assert_eq!(rows(&[("a.csv", "x\nNaN\n1\n")], &["x"]).unwrap(), [r#"{"x":"NaN"}"#, r#"{"x":"1"}"#]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::BYTES_MAX;
 use crate::tables::marks::{Marks, Reading, grouped};
-use crate::tables::records::{Record, Records, UNCLOSED, usual_delimiter};
+use crate::tables::records::{Record, Records, UNCLOSED, is_missing, usual_delimiter};
 use crate::tables::unpack::{extension, open};
 use serde::de::IgnoredAny;
 use std::collections::BTreeSet;
@@ -166,6 +166,7 @@ impl Table {
                 value if text.named.contains(name) => quoted(value),
                 "" => "null".to_owned(),
                 value if text.found.contains(name) => quoted(value),
+                value if is_missing(value) => "null".to_owned(),
                 value => self.number(at, value).unwrap_or_else(|| quoted(value)),
             };
             format!("{}:{value}", quoted(name))
