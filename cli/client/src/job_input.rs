@@ -4,6 +4,7 @@
 pub mod beside;
 pub mod definition;
 pub mod home;
+pub mod ignored;
 
 mod schemas;
 mod slurm_surroundings;
@@ -148,6 +149,12 @@ impl Loaded {
             (None, true) => self.warnings.extend(slurm_surroundings::directory(&self.spec, Path::new("."))?),
             (None, false) => self.warnings.extend(beside::warnings(&self.spec, base)),
             (Some(_), _) => {}
+        }
+        if let Some(dir) = &self.workdir {
+            let files =
+                muster_blobs::Workdir { dir, ignore: &self.ignore, gitignore: self.gitignore, times: false };
+            let message = ignored::warning(&files, ignored::PatternPlace::JobFile);
+            self.warnings.extend(message.map(|message| SpecWarning { field: "workdir".to_owned(), message }));
         }
         if self.needs_environment {
             let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());

@@ -231,6 +231,12 @@ fn without_lines(text: &str, error: &toml::de::Error) -> Option<String> {
 /// The failure for an error in the file, with its line and a hint.
 fn located<T: Settings>(path: &Path, text: &str, error: &toml::de::Error) -> Failure {
     let line = error.span().map_or(1, |span| text[..span.start.min(text.len())].matches('\n').count() + 1);
+    if let Some(found) =
+        u32::try_from(line).ok().and_then(|line| muster_job_file::Lookalike::in_line(text, line))
+    {
+        let message = format!("{}:{line}: {}", path.display(), found.message());
+        return Failure::new("BAD_CONFIG", message).hint(found.hint());
+    }
     let above = || text.lines().take(line).filter_map(|line| line.trim().strip_prefix('['));
     let in_file_only = |header: &str| {
         FILE_TABLES.iter().any(|table| header.trim_start_matches('[').trim().starts_with(table))

@@ -323,10 +323,10 @@ pub struct DefaultsFile {
 }
 
 /// An artifact that a task writes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OutputFile {
-    /// File or directory, relative to `$MUSTER_OUTPUT_DIR`.
+    /// File or directory that the task writes, relative to `$MUSTER_OUTPUT_DIR` or to its working directory.
     pub path: String,
     /// Collection that gets the artifact as a new version when the task succeeds, optionally with an
     /// alias, as in `models/digits` or `datasets/raw@{{ run.date }}`.

@@ -16,6 +16,7 @@ mod file;
 mod fuzz;
 #[cfg(test)]
 mod fuzz_test;
+mod keep;
 mod late;
 #[cfg(test)]
 mod messages_test;
@@ -72,5 +73,5 @@ pub use syntax::imports::ReadImport;
 pub use syntax::parse::{check_size, parse};
 pub use syntax::script;
 pub use syntax::script::is_script;
-pub use syntax::text::read_text;
+pub use syntax::text::{Lookalike, read_text};
 pub use value::{Cpus, NeedFile, NeedsFile, Ordered, RunFile, Texts, WhenEnd, WorkdirFile, null_is_absent};

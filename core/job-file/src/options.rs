@@ -70,6 +70,8 @@ pub struct RunOptions {
     pub secret: Vec<String>,
     /// `--input NAME=SOURCE`. Can be repeated.
     pub input: Vec<String>,
+    /// `--keep PATH`: an output. Can be repeated.
+    pub keep: Vec<String>,
     /// `--label NAME=VALUE`. Can be repeated.
     pub label: Vec<String>,
     /// `--constraint CEL`. Can be repeated.
@@ -120,6 +122,7 @@ pub(crate) const NAMES: &[&str] = &[
     "extra",
     "group",
     "input",
+    "keep",
 ];
 
 impl RunOptions {
@@ -154,6 +157,10 @@ impl RunOptions {
             "workdir" => &mut self.workdir,
             "spot" => &mut self.spot,
             "compat" => &mut self.compat,
+            "keep" => {
+                self.keep.push(value.to_owned());
+                return Ok(());
+            }
             "gitignore" => {
                 self.gitignore = true;
                 return Ok(());
@@ -213,6 +220,7 @@ impl RunOptions {
                 fault(option, "it has no effect without --packages".to_owned());
             }
         }
+        let outputs = crate::keep::outputs(&self.keep).map_err(|message| fault("keep", message));
         let mut read = Reader { fault: &mut fault };
         let resources = ResourcesFile {
             cpus: read.option("cpus", self.cpus.as_deref(), Cpus::parse),
@@ -242,6 +250,7 @@ impl RunOptions {
             packages: self.packages.clone().map(|file| {
                 Box::new(crate::PackagesFile { file, extras: self.extra.clone(), groups: self.group.clone() })
             }),
+            outputs: outputs.into_iter().flatten().collect(),
             array: self.array.clone().map(|text| Box::new(ArrayFile::Range(text))),
             env: read.pairs("env", &self.env).into_iter().map(|(k, v)| (k, plain(&v))).collect(),
             secrets: (!self.secret.is_empty()).then(|| SecretsFile::of_options(&self.secret)),

@@ -119,6 +119,12 @@ impl Filter {
         excluded
     }
 
+    /// Whether an entry is left out for another reason than git's rules.
+    pub fn is_listed(&self, below: &Path, is_dir: bool) -> bool {
+        let has = |files: &[&str; 2]| files.iter().all(|file| self.top.join(below).join(file).exists());
+        self.rules.matched(below, is_dir).is_ignore() || (is_dir && OWN_FILES.iter().any(has))
+    }
+
     fn is_own_data(&mut self, entry: &DirEntry, place: &Path) -> bool {
         if entry.file_name() == OWN_DATA {
             return true;

@@ -16,31 +16,33 @@ use std::time::SystemTime;
 /// The output does not exist, is neither a file nor a directory, cannot be read, or its path leads
 /// out of the directory with `..`.
 pub fn pack_output(out: &Path, below: &str) -> Result<Packed, BlobError> {
-    pack_again(out, below, None)
+    pack_output_in(out, out, below, None)
 }
 
-/// Packs an output again, because its files changed before they were stored
-/// ([`BlobError::is_change`]). Those that changed after `changing_since` are copied, so that they
-/// cannot change once more.
+/// As [`pack_output`], for an output below `dir`, which can also be the working directory. `changing_since` is
+/// for an output whose files changed before they were stored ([`BlobError::is_change`]). Those that changed
+/// after that time are copied, so that they cannot change once more.
 ///
 /// # Errors
 /// As [`pack_output`].
-pub fn repack_output(out: &Path, below: &str, changing_since: SystemTime) -> Result<Packed, BlobError> {
-    pack_again(out, below, Some(changing_since))
-}
-
-fn pack_again(out: &Path, below: &str, changing_since: Option<SystemTime>) -> Result<Packed, BlobError> {
-    let path = out.join(below);
+pub fn pack_output_in(
+    out: &Path,
+    dir: &Path,
+    below: &str,
+    changing_since: Option<SystemTime>,
+) -> Result<Packed, BlobError> {
+    let path = dir.join(below);
     let absent = |_| BlobError::Absent { path: path.clone() };
-    let (top, real) = (out.canonicalize().map_err(absent)?, path.canonicalize().map_err(absent)?);
+    let (top, real) = (dir.canonicalize().map_err(absent)?, path.canonicalize().map_err(absent)?);
     let is_outside = !real.starts_with(&top);
     let is_up = |part| !matches!(part, Component::Normal(_) | Component::CurDir);
     if is_outside && Path::new(below).components().any(is_up) {
         return Err(BlobError::Link { path, to: real });
     }
-    let own = top.parent().unwrap_or(&top);
+    let out = out.canonicalize().map_err(absent)?;
+    let own = out.parent().unwrap_or(&out);
     let mut packed = pack_root(&real, Root::within(&real, own), changing_since)?;
-    if !real.starts_with(own) {
+    if is_outside && !real.starts_with(own) {
         packed.warnings.insert(0, Warning::Followed { path, to: real });
     }
     Ok(packed)
@@ -142,7 +144,7 @@ mod tests {
         std::fs::write(&path, vec![2; 100_000]).unwrap();
         let changed = packed.blobs.keys().find_map(|id| packed.read(*id).err()).unwrap();
         assert!(changed.is_change(), "{changed}");
-        let packed = repack_output(top.path(), "log", SystemTime::UNIX_EPOCH).unwrap();
+        let packed = pack_output_in(top.path(), top.path(), "log", Some(SystemTime::UNIX_EPOCH)).unwrap();
         std::fs::remove_file(&path).unwrap();
         assert!(packed.blobs.keys().all(|id| packed.read(*id).is_ok()));
     }

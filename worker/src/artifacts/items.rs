@@ -1,7 +1,8 @@
 //! Lists the elements of outputs from which other tasks get their values. An output that is no list is
 //! stored nevertheless: the task that needs the list fails.
 
-use super::{Collected, plain};
+use super::Collected;
+use super::places::Places;
 use muster_isolation::with_rights_of;
 use muster_model::artifacts::cache_key::Digest;
 use muster_model::artifacts::tree::{Entry, EntryKind, Tree};
@@ -18,10 +19,15 @@ const LIST_BYTES: usize = 1 << 20;
 const ITEM_BYTES: usize = 64 << 10;
 
 /// Adds their items to the artifacts of the `listed` ones among the `outputs`.
-pub(crate) async fn list(all: &mut Collected, out: &Path, outputs: &[(String, String)], listed: &[String]) {
+pub(crate) async fn list(
+    all: &mut Collected,
+    places: &Places,
+    outputs: &[(String, String)],
+    listed: &[String],
+) {
     for ((artifact, tree), (name, below)) in all.artifacts.iter_mut().zip(all.trees.drain(..)).zip(outputs) {
         if listed.contains(name) {
-            let (top, path) = (out.to_owned(), out.join(plain(below)));
+            let (top, path) = (places.out.clone(), places.path(below));
             let found =
                 tokio::task::spawn_blocking(move || with_rights_of(&top, || read(&path, &tree))).await;
             let found = found.unwrap_or_else(|error| Err(format!("cannot be read: {error}")));

@@ -5,13 +5,14 @@
 //! succeeds or the attempt is stopped.
 
 pub(crate) mod items;
+pub(crate) mod places;
 mod remarks;
 pub(crate) mod remnants;
 pub(crate) mod task_links;
 
 use crate::container::program::Record;
 use crate::logs::LogFile;
-use muster_blobs::{BlobError, Packed, Store, Trouble, Warning, pack_output, repack_output, upload};
+use muster_blobs::{BlobError, Packed, Store, Trouble, Warning, pack_output_in, upload};
 use muster_failpoint::{Point, pass};
 use muster_isolation::with_rights_of;
 use muster_model::artifacts::artifact::Artifact;
@@ -20,6 +21,7 @@ use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::BadOutput;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::flaw::Remnant;
+use places::Places;
 use remarks::Remarks;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -38,8 +40,8 @@ const PAUSE_LAST: Duration = Duration::from_secs(1);
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Collected {
     pub artifacts: Vec<Artifact>,
-    /// The outputs of which the store has every file, as paths below the output directory. The others
-    /// have files that are only on this machine.
+    /// The outputs of which the store has every file, as paths below the output directory, or as absolute
+    /// ones in the working directory. The others have files that are only on this machine.
     pub whole: Vec<String>,
     /// Their contents as those of rank 0, for the comparison with other ranks.
     pub contents: Vec<Remnant>,
@@ -47,7 +49,7 @@ pub struct Collected {
     pub trees: Vec<muster_model::artifacts::tree::Tree>,
 }
 
-/// Packs and stores `outputs` (name, path below `out`) of this `attempt`. `uploads` limits the
+/// Packs and stores `outputs` (name, path in `places`) of this `attempt`. `uploads` limits the
 /// attempts that upload at the same time. It is not held during a pause, so that an outage of the
 /// store blocks no other attempt. `stderr` gets a line about each entry that an output lacks.
 ///
@@ -56,7 +58,7 @@ pub struct Collected {
 /// be stored as a tree is an error of the task.
 pub async fn collect(
     attempt: &str,
-    out: &Path,
+    places: &Places,
     outputs: &[(String, String)],
     store: &Store,
     uploads: &Semaphore,
@@ -67,7 +69,7 @@ pub async fn collect(
     for (name, path) in outputs {
         pass(Point::CollectBefore);
         let started = SystemTime::now() - COARSE;
-        let mut stored = packed(name, out, path, None).await?;
+        let mut stored = packed(name, places, path, None).await?;
         let mut packs = 1;
         while let Err(error) = upload_until_stored((attempt, name), &stored, store, uploads).await {
             // A process that the task left behind may still write.
@@ -77,17 +79,18 @@ pub async fn collect(
                 ));
             }
             packs += 1;
-            stored = packed(name, out, path, Some(started)).await?;
+            stored = packed(name, places, path, Some(started)).await?;
         }
         remarks.add(name, &stored.warnings);
         pass(Point::CollectAfter);
         if !stored.warnings.iter().any(Warning::is_loss) {
-            collected.whole.push(plain(path).to_owned());
+            let in_start = places.is_in_start(path).then(|| places.path(path).display().to_string());
+            collected.whole.push(in_start.unwrap_or_else(|| plain(path).to_owned()));
         }
         let (manifest, size) = (stored.manifest, stored.tree.size());
-        let lacks = remnants::lacks(out, &stored.warnings);
+        let lacks = remnants::lacks(places.top(path), &stored.warnings);
         collected.artifacts.push(Artifact { name: name.clone(), manifest, size, lacks, items: None });
-        collected.contents.extend(remnants::content(name, 0, &stored));
+        collected.contents.extend(remnants::content(name, 0, &stored, places.is_in_start(path)));
         collected.trees.push(std::mem::take(&mut stored.tree));
     }
     Ok(collected)
@@ -96,29 +99,32 @@ pub async fn collect(
 /// Packs an output. `changing_since` is the start of the first try, if its files have changed.
 async fn packed(
     name: &str,
-    out: &Path,
+    places: &Places,
     below: &str,
     changing_since: Option<SystemTime>,
 ) -> Result<Packed, Outcome> {
-    let (top, path) = (out.to_owned(), plain(below).to_owned());
+    let places = places.clone();
+    let path = plain(below).to_owned();
     let has_times = path == below;
     // An output can be a link to any place. The bytes that are read later must have the same hash.
     let pack = move || {
-        with_rights_of(&top, || {
+        with_rights_of(&places.out, || {
             // The links of a task in a container mean the files that it saw there.
-            if top.parent().and_then(Record::of).is_some_and(|record| record.differs(&top.join(&path))) {
+            if places
+                .out
+                .parent()
+                .and_then(Record::of)
+                .is_some_and(|record| record.differs(&places.path(&path)))
+            {
                 return Err(Some(format!(
-                    "$MUSTER_OUTPUT_DIR/{path} is a link whose target differs outside the container; copy \
-                     the target instead"
+                    "{} is a link whose target differs outside the container; copy the target instead",
+                    places.shown(&path, Path::new(&path))
                 )));
             }
-            let packed = match changing_since {
-                None => pack_output(&top, &path),
-                Some(since) => repack_output(&top, &path, since),
-            };
+            let packed = pack_output_in(&places.out, places.top(&path), &path, changing_since);
             let packed = if has_times { packed } else { packed.and_then(|all| Ok(all.without_times()?)) };
             packed.map_err(|error| match error {
-                BlobError::Absent { .. } => broken_link(&top, &path),
+                BlobError::Absent { .. } => broken_link(&places, &path),
                 error => Some(error.to_string()),
             })
         })
@@ -134,16 +140,16 @@ async fn packed(
 }
 
 /// The path of an output as in the job file.
-fn plain(below: &str) -> &str {
+pub(crate) fn plain(below: &str) -> &str {
     below.strip_prefix(WITHOUT_TIMES).unwrap_or(below)
 }
 
 /// Names the broken link that the output `below` is or lies behind. `None` if there is no such link.
-fn broken_link(out: &Path, below: &str) -> Option<String> {
+fn broken_link(places: &Places, below: &str) -> Option<String> {
     Path::new(below).ancestors().find_map(|part| {
-        let link = out.join(part);
+        let link = places.top(below).join(part);
         let target = std::fs::read_link(&link).ok().filter(|_| !link.exists())?;
-        Some(format!("$MUSTER_OUTPUT_DIR/{} is a broken link to {}", part.display(), target.display()))
+        Some(format!("{} is a broken link to {}", places.shown(below, part), target.display()))
     })
 }
 
@@ -200,7 +206,9 @@ mod tests {
             [("dir", None), ("dir/data.npz", Some("data.npz")), ("latest", Some("data.npz"))]
         {
             let collected =
-                collect("7.t-1", &out, &promised("data", path), &store, &uploads, &log).await.unwrap();
+                collect("7.t-1", &Places::only(&out), &promised("data", path), &store, &uploads, &log)
+                    .await
+                    .unwrap();
             let artifacts = collected.artifacts;
             assert_eq!((artifacts.len(), artifacts[0].size), (1, 5), "{path}");
             let tree = Tree::decode(&store.get(artifacts[0].manifest).await.unwrap()).unwrap();
@@ -208,15 +216,20 @@ mod tests {
         }
         assert!(!log.path.exists(), "nothing is missing");
         std::os::unix::fs::symlink("/etc/hosts", out.join("dir/hosts")).unwrap();
-        collect("7.t-1", &out, &promised("data", "dir"), &store, &uploads, &log).await.unwrap();
+        collect("7.t-1", &Places::only(&out), &promised("data", "dir"), &store, &uploads, &log)
+            .await
+            .unwrap();
         let said = std::fs::read_to_string(&log.path).unwrap();
         assert!(
             said.starts_with("muster: output data: link ") && said.contains("/dir/hosts points outside"),
             "{said}"
         );
-        let missing = collect("7.t-1", &out, &promised("data", "nothing"), &store, &uploads, &log).await;
+        let missing =
+            collect("7.t-1", &Places::only(&out), &promised("data", "nothing"), &store, &uploads, &log).await;
         assert_eq!(missing, Err(Outcome::ContractOutput(BadOutput::of_message("data"))));
-        let escaped = collect("7.t-1", &out, &promised("data", "../store"), &store, &uploads, &log).await;
+        let escaped =
+            collect("7.t-1", &Places::only(&out), &promised("data", "../store"), &store, &uploads, &log)
+                .await;
         assert!(
             matches!(&escaped, Err(Outcome::ContractOutput(what)) if what.to_string().contains("points outside")),
             "{escaped:?}"
@@ -229,7 +242,7 @@ mod tests {
         std::os::unix::fs::symlink("gone", out.path().join("best")).unwrap();
         let reason = "model: $MUSTER_OUTPUT_DIR/best is a broken link to gone";
         for below in ["best", "best/model.pt"] {
-            let failure = packed("model", out.path(), below, None).await.err();
+            let failure = packed("model", &Places::only(out.path()), below, None).await.err();
             assert_eq!(failure, Some(Outcome::ContractOutput(BadOutput::of_message(reason))), "{below}");
         }
     }
@@ -255,12 +268,12 @@ mod tests {
         std::fs::rename(path("new"), path("other")).unwrap();
         std::fs::remove_file(path("image")).unwrap();
         for name in ["own", "same"] {
-            assert_eq!(packed("model", &out, name, None).await.err(), None, "{name}");
+            assert_eq!(packed("model", &Places::only(&out), name, None).await.err(), None, "{name}");
         }
-        let missing = packed("model", &out, "missing", None).await.err();
+        let missing = packed("model", &Places::only(&out), "missing", None).await.err();
         assert_eq!(missing, Some(Outcome::ContractOutput(BadOutput::of_message("model"))));
         for name in ["other", "image"] {
-            let failure = packed("model", &out, name, None).await.err();
+            let failure = packed("model", &Places::only(&out), name, None).await.err();
             assert!(
                 matches!(&failure, Some(Outcome::ContractOutput(why)) if why.to_string().contains("outside the container")),
                 "{name}: {failure:?}"
@@ -281,12 +294,12 @@ mod tests {
         for (name, is_stored) in
             [("relative", true), ("absolute", true), ("broken", false), ("missing", false)]
         {
-            let of_process = packed("model", &out, name, None).await.err();
+            let of_process = packed("model", &Places::only(&out), name, None).await.err();
             assert_eq!(of_process.is_none(), is_stored, "{name}: {of_process:?}");
             let program =
                 Program { record: record.clone(), outputs: vec![out.join(name)], ..Program::default() };
             std::fs::write(&record, Record::links(&program).join("\n")).unwrap();
-            assert_eq!(packed("model", &out, name, None).await.err(), of_process, "{name}");
+            assert_eq!(packed("model", &Places::only(&out), name, None).await.err(), of_process, "{name}");
             std::fs::remove_file(&record).unwrap();
         }
     }
@@ -308,7 +321,9 @@ mod tests {
         }
         let outputs = ["a", "b"].map(|name| (format!("the {name}"), name.to_owned()));
         let collected =
-            collect("7.t-1", &out, &outputs, &store, &Semaphore::new(1), &log(top.path())).await.unwrap();
+            collect("7.t-1", &Places::only(&out), &outputs, &store, &Semaphore::new(1), &log(top.path()))
+                .await
+                .unwrap();
         assert_eq!((collected.artifacts.len(), collected.whole), (2, vec!["a".to_owned()]));
     }
 
@@ -325,7 +340,8 @@ mod tests {
         std::fs::write(top.path().join("store"), "").unwrap();
 
         let (uploads, promised, log) = (Semaphore::new(1), promised("model", "model"), log(top.path()));
-        let mut collected = std::pin::pin!(collect("7.t-1", &out, &promised, &store, &uploads, &log));
+        let places = Places::only(&out);
+        let mut collected = std::pin::pin!(collect("7.t-1", &places, &promised, &store, &uploads, &log));
         let early = tokio::time::timeout(Duration::from_millis(300), &mut collected).await;
         assert!(early.is_err(), "{early:?}");
         assert_eq!(uploads.available_permits(), 1, "others may upload during the pause");

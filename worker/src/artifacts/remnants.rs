@@ -1,5 +1,6 @@
 //! Finds what a successful rank leaves besides its artifacts. The state decides what follows from it.
 
+use super::places::Places;
 use crate::container::program::Record;
 use crate::shim::background;
 use muster_blobs::{Packed, Warning};
@@ -16,18 +17,18 @@ pub(crate) fn in_background(root: &Path) -> Option<Remnant> {
 }
 
 /// What a rank above 0 has at the paths of the `outputs` that only rank 0 stores.
-pub(crate) async fn unstored(rank: u32, out: &Path, outputs: &[(String, String)]) -> Vec<Remnant> {
+pub(crate) async fn unstored(rank: u32, places: &Places, outputs: &[(String, String)]) -> Vec<Remnant> {
     let mut all = Vec::new();
     for (name, path) in outputs {
-        if let Ok(packed) = super::packed(name, out, path, None).await {
-            all.extend(content(name, rank, &packed));
+        if let Ok(packed) = super::packed(name, places, path, None).await {
+            all.extend(content(name, rank, &packed, places.is_in_start(path)));
         }
     }
     all
 }
 
 /// Identifies the files of an output, without their times and modes. `None` if it has none.
-pub(super) fn content(output: &str, rank: u32, packed: &Packed) -> Option<Remnant> {
+pub(super) fn content(output: &str, rank: u32, packed: &Packed, is_in_workdir: bool) -> Option<Remnant> {
     let entries = packed.tree.entries.iter().filter(|entry| entry.kind != EntryKind::Dir);
     let entries: Vec<(&String, &EntryKind)> = entries.map(|entry| (&entry.path, &entry.kind)).collect();
     (!entries.is_empty()).then(|| Remnant::Content {
@@ -35,7 +36,22 @@ pub(super) fn content(output: &str, rank: u32, packed: &Packed) -> Option<Remnan
         rank,
         digest: BlobId::of(&muster_format::compat::append(Vec::new(), &entries)),
         files: listed(entries.iter().map(|entry| entry.0.clone())),
+        is_in_workdir,
     })
+}
+
+/// The contents as members of 0.3.0 can compare them, which know no outputs in the working directory.
+pub(crate) fn for_older_members(contents: Vec<Remnant>) -> Vec<Remnant> {
+    let older = |mut content: Remnant| {
+        if let Remnant::Content { rank, is_in_workdir, .. } = &mut content
+            && std::mem::take(is_in_workdir)
+            && *rank > 0
+        {
+            return None;
+        }
+        Some(content)
+    };
+    contents.into_iter().filter_map(older).collect()
 }
 
 /// The entries below `out` that an output lacks. `None` if it is complete.

@@ -19,11 +19,12 @@ mod text;
 pub use process::run;
 pub(crate) use seal::changed_output;
 
+use crate::artifacts::places::SharedDirectory;
 use crate::shim::protocol::{CONTRACTS_FILE, LaunchFailure, VERDICT_FILE};
+use muster_agent::StartOrder;
 use muster_isolation::Account;
 use muster_model::artifacts::contract::Contract;
 use muster_model::artifacts::reuse::WITHOUT_TIMES;
-use muster_model::workers::instruction::LaunchOrder;
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{OpenOptionsExt, fchown};
@@ -45,6 +46,9 @@ struct Promised {
     /// The state of its files when they passed the checks.
     #[serde(default)]
     seal: Option<String>,
+    /// Its path as in the job file, if it can also be in the working directory.
+    #[serde(default)]
+    below: Option<String>,
 }
 
 /// The result of the checks.
@@ -68,11 +72,13 @@ pub enum Verdict {
 /// Errors of the file system.
 pub fn around(
     argv: Vec<String>,
-    order: &LaunchOrder,
+    order: &StartOrder,
     (root, out): (&Path, &Path),
     muster: Option<&Path>,
     account: Option<&Account>,
 ) -> io::Result<Vec<String>> {
+    let can_be_in_start = SharedDirectory::of(&order.launch, order.rank).is_none_or(|it| it.has_outputs);
+    let order = &order.launch;
     // A rank above 0 has only the outputs with `per_rank`.
     let Some(contracts) = order.process.contracts.as_ref().filter(|_| !order.outputs.is_empty()) else {
         return Ok(argv);
@@ -87,6 +93,7 @@ pub fn around(
             contract: contracts.remove(name)?,
             is_strict: order.process.is_strict,
             seal: None,
+            below: can_be_in_start.then(|| path.to_owned()),
         })
     };
     let plan: Vec<Promised> = order.outputs.iter().filter_map(promised).collect();

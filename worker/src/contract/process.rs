@@ -5,6 +5,7 @@
 
 use super::output::{Stamps, check};
 use super::{Promised, Verdict, one_line};
+use crate::artifacts::places::is_in_start;
 use crate::shim::protocol::{CONTRACTS_FILE, LaunchFailure, VERDICT_FILE};
 use muster_contract::Schema;
 use muster_host::supervising::{command, end_as, set_signals};
@@ -55,6 +56,12 @@ fn supervise(root: &Path, argv: &[OsString]) -> io::Result<i32> {
                 for signal in [libc::SIGTERM, libc::SIGINT] {
                     // SAFETY: the call only changes this process.
                     unsafe { libc::signal(signal, libc::SIG_DFL) };
+                }
+            }
+            for one in &mut plan {
+                let in_start = one.below.as_ref().map(|below| workdir.join(below));
+                if let Some(path) = in_start.filter(|path| is_in_start(root, &one.path, path)) {
+                    one.path = path;
                 }
             }
             // The check of one output can change another, so all are compared at the end.

@@ -3,6 +3,7 @@
 
 use super::Promised;
 use super::output::Stamps;
+use crate::artifacts::places::Places;
 use crate::shim::protocol::CONTRACTS_FILE;
 use muster_host::task_paths;
 use muster_isolation::{ROOM, with_rights_of};
@@ -27,8 +28,9 @@ pub(super) fn of(root: &Path, stamps: &Stamps) -> String {
     BlobId::of(&serde_json::to_vec(&own.collect::<Vec<_>>()).unwrap_or_default()).to_string()
 }
 
-/// The violation, if an output in the directory `out` has changed since its checks. Blocks.
-pub(crate) fn changed_output(out: &Path) -> Option<BadOutput> {
+/// The violation, if an output has changed since its checks. Blocks.
+pub(crate) fn changed_output(places: &Places) -> Option<BadOutput> {
+    let out = &places.out;
     let root = out.parent()?;
     // The task can replace the file.
     let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
@@ -36,7 +38,8 @@ pub(crate) fn changed_output(out: &Path) -> Option<BadOutput> {
         std::fs::File::options().read(true).custom_flags(flags).open(root.join(CONTRACTS_FILE)).ok()?;
     let plan: Vec<Promised> = serde_json::from_reader(std::io::BufReader::new(file.take(PLAN_MAX))).ok()?;
     let is_changed = |one: &&Promised| {
-        one.seal.as_ref().is_some_and(|seal| *seal != of(root, &Stamps::of(&one.path, &one.contract)))
+        let path = one.below.as_ref().map_or_else(|| one.path.clone(), |below| places.path(below));
+        one.seal.as_ref().is_some_and(|seal| *seal != of(root, &Stamps::of(&path, &one.contract)))
     };
     let output = super::one_line(&with_rights_of(out, || plan.iter().find(is_changed))?.name);
     let violation = "its files changed after the checks; wait for background processes".to_owned();

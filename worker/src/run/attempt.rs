@@ -114,6 +114,8 @@ pub struct KeptMore {
     pub checked: Vec<(String, String)>,
     #[serde(skip)]
     pub wanted: Option<Box<muster_model::search::table::Wanted>>,
+    #[serde(skip)]
+    pub shared: Option<crate::artifacts::places::SharedDirectory>,
 }
 
 impl KeptMore {
@@ -125,6 +127,8 @@ impl KeptMore {
             timeout_ms: order.and_then(|order| order.launch.terms?.timeout_ms),
             grace_ms: order.map_or(0, |order| order.launch.grace_ms),
             replica: None,
+            shared: order
+                .and_then(|order| crate::artifacts::places::SharedDirectory::of(&order.launch, order.rank)),
             checked: Vec::new(),
             wanted: order.and_then(|order| order.launch.process.wanted.clone()),
             guarded: order.and_then(|order| Some(order.launch.process.guard.as_ref()?.metric.clone())),

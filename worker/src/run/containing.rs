@@ -185,6 +185,9 @@ impl Preparer {
         let keeps_group = runtime == Runtime::Apptainer;
         let translate = task.translation();
         let slurm = task.slurm.iter().map(|slurm| translate(&slurm.dir.to_string_lossy()).into_owned());
+        let places = [task.dirs.out.as_path(), std::path::Path::new(&launch.cwd)];
+        let outputs =
+            order.launch.outputs.iter().flat_map(|(_, path)| places.map(|top| top.join(path))).collect();
         let program = Program {
             argv: launch.argv,
             env,
@@ -198,7 +201,7 @@ impl Preparer {
             is_squashed: false,
             record: root.join(RECORD),
             umask: launch.isolation.as_ref().and_then(|isolation| isolation.umask),
-            outputs: order.launch.outputs.iter().map(|(_, path)| task.dirs.out.join(path)).collect(),
+            outputs,
         };
         program.write(&file, account).map_err(|error| refused("its program", error))?;
         guest::socket::prepare(root, account).map_err(|error| refused("its directories", error))?;

@@ -135,6 +135,10 @@ impl Preparer {
             mark(&dirs, &kept_name(order)).await.map_err(|e| refused("its directories", e))?;
         }
         files.workdir = batch::find_directory(&order.launch).await?.or(files.workdir);
+        if order.launch.directory.is_some() && !order.launch.outputs.is_empty() {
+            // Older files in the directory are no outputs.
+            mark(&dirs, &kept_name(order)).await.map_err(|e| refused("its directories", e))?;
+        }
         files.exported = batch::exported(&order.launch, &dirs.work(), self.account(order)?.as_ref())?;
         for input in &order.launch.inputs {
             let place = || self.place_input(input, &dirs, cancel);
@@ -264,7 +268,7 @@ impl Preparer {
         let muster = tools.map(|dir| dir.join("muster"));
         let argv = batch::contained::around(argv, what, order.rank, muster.as_deref())
             .map_err(|why| CauseKind::Launch.because(why))?;
-        let argv = contract::around(argv, what, (&root, &dirs.out), muster.as_deref(), account.as_ref());
+        let argv = contract::around(argv, order, (&root, &dirs.out), muster.as_deref(), account.as_ref());
         let argv = argv.map_err(|error| refused("its contracts", error))?;
         let workers = what.gang.as_ref().map(|gang| {
             let addresses = gang.hosts.iter().map(|host| host.address.clone()).collect();

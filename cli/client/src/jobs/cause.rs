@@ -348,7 +348,7 @@ mod tests {
             (
                 "contract(output: x)",
                 "exited with 0 but did not write its output \"x\"",
-                "write the file to $MUSTER_OUTPUT_DIR, not to the current directory",
+                "write it in the working directory or in $MUSTER_OUTPUT_DIR; a file that was only shipped is no result",
             ),
             (
                 "contract(output: x: the disk is full)",

@@ -36,7 +36,16 @@ pub fn warnings(job: &JobDoc, part: Option<(&TaskDoc, Option<u32>)>) -> Vec<Stri
 
 /// Prints the warnings of a job that has ended. Returns its brief document.
 pub async fn print_warnings(client: &mut Client, job: u64) -> Option<JobDoc> {
-    let request = JobPageRequest { id: job.to_string(), limit: 1, brief: true, ..JobPageRequest::default() };
+    print_and_fetch(client, job, true).await
+}
+
+/// As [`print_warnings`]. The document has the attempts of the first task.
+pub async fn print_warnings_with_attempts(client: &mut Client, job: u64) -> Option<JobDoc> {
+    print_and_fetch(client, job, false).await
+}
+
+async fn print_and_fetch(client: &mut Client, job: u64, brief: bool) -> Option<JobDoc> {
+    let request = JobPageRequest { id: job.to_string(), limit: 1, brief, ..JobPageRequest::default() };
     let page = tokio::time::timeout(WITHIN, fetch(client, &request)).await.ok()?.ok()?;
     for line in warnings(&page.job, None) {
         output::talk(&line);

@@ -13,6 +13,7 @@ pub mod mutate;
 pub mod outcome;
 pub mod packages;
 mod remedy;
+pub mod results;
 pub mod ship;
 pub mod stdin;
 pub mod store_wait;

@@ -4,6 +4,7 @@ use clap::builder::NonEmptyStringValueParser;
 use muster_client::Client;
 use muster_client::failure::{DONE, Done, Failure};
 use muster_client::global::Global;
+use muster_client::jobs::job_name;
 use muster_client::output::table::Table;
 use muster_client::output::{self, OutputArgs, time};
 use muster_documents::{ArtifactDoc, ArtifactsDoc};
@@ -18,7 +19,7 @@ const HASH_DIGITS: usize = 12;
     after_help = "Example:\n  muster artifact list\n  muster artifact list models/digits\n  muster artifact list 42"
 )]
 pub struct Args {
-    /// A collection, or the ID of a job.
+    /// A collection, or the ID or name of a job, such as `last`.
     #[arg(value_name = "COLLECTION|JOB")]
     of: Option<String>,
     /// Only this namespace [default for a collection: your only one, else `default`].
@@ -46,7 +47,17 @@ impl Args {
         let mut all = ArtifactsDoc::default();
         loop {
             let page = client.document::<ArtifactsDoc>(async |api| api.artifacts.list(request.clone()).await);
-            let (_, page) = page.await?;
+            let page = match page.await {
+                Ok((_, page)) => page,
+                // A collection has precedence over a job with its name.
+                Err(failure) if failure.code == "ARTIFACT_NOT_FOUND" && request.collection.is_some() => {
+                    let id = job_name::resolve(&mut client, &name).await.ok();
+                    request.job = Some(id.and_then(|id| id.parse().ok()).ok_or(failure)?);
+                    request.collection = None;
+                    continue;
+                }
+                Err(failure) => return Err(failure),
+            };
             all.artifacts.extend(page.artifacts);
             request.after = page.next;
             if request.after.is_none() {
@@ -57,7 +68,7 @@ impl Args {
             output::document(&serde_json::to_string(&all).unwrap_or_default())?;
             return Ok(DONE);
         }
-        output::data(&match (job, self.of) {
+        output::data(&match (request.job, self.of) {
             (Some(_), _) => outputs(&all.artifacts),
             (None, Some(_)) => versions(&all.artifacts, time::now_ms()),
             (None, None) => collections(&all.artifacts, time::now_ms()),

@@ -28,6 +28,7 @@ pub fn option_of(field: &str) -> String {
         "constraints" => "constraint",
         "labels" => "label",
         "inputs" => "input",
+        "outputs" => "keep",
         "secrets" => "secret",
         "timeout" => "time",
         "retry" => "attempts",

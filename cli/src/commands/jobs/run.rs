@@ -10,9 +10,11 @@ use muster_client::enter::pty;
 use muster_client::failure::{DONE, Done, Failure, UNREACHABLE};
 use muster_client::global::Global;
 use muster_client::interrupt::{Interrupt, Interrupts};
+use muster_client::job_input::ignored::{self, PatternPlace};
 use muster_client::job_input::{beside, home};
 use muster_client::jobs::cause::{Printed, print_cause_of, print_missing_file};
-use muster_client::jobs::flaws::print_warnings;
+use muster_client::jobs::flaws::print_warnings_with_attempts;
+use muster_client::jobs::results::KeptPaths;
 use muster_client::jobs::watch::{self, Ended};
 use muster_client::jobs::{packages, ship, stdin, submit, waiting};
 use muster_client::logs::follow;
@@ -38,7 +40,7 @@ const CALL_MAX: Duration = Duration::from_secs(120);
 /// ends before it: by Ctrl-C, SIGTERM, a closed terminal, or because its output is no longer read.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  muster run -- sh -c 'echo hi; exit 7'\n  muster run --gpus 2 --time 2h --workdir . -- python3 train.py\n  muster run --packages uv.lock --input data=s3://bucket/set/ -- python train.py\n  muster run --array 0-99%10 -- sh -c 'echo $MUSTER_INDEX'\n  muster run --stdin -- sort < names.txt\n  muster run --gpus 1 --pty -- bash"
+    after_help = "Examples:\n  muster run -- sh -c 'echo hi; exit 7'\n  muster run --gpus 2 --time 2h --workdir . --keep model.pt -- python3 train.py\n  muster run --packages uv.lock --input data=s3://bucket/set/ -- python train.py\n  muster run --array 0-99%10 -- sh -c 'echo $MUSTER_INDEX'\n  muster run --stdin -- sort < names.txt\n  muster run --gpus 1 --pty -- bash"
 )]
 #[command(group = clap::ArgGroup::new("shipped").multiple(true))]
 pub struct Args {
@@ -65,6 +67,9 @@ pub struct Args {
     /// Also leave out what the .gitignore files of DIR exclude.
     #[arg(long, requires = "shipped")]
     gitignore: bool,
+    /// File or folder that the command writes, and that is stored as its result. Can be repeated.
+    #[arg(long, value_name = "PATH")]
+    keep: Vec<String>,
     /// Pass stdin to the command. It is read to its end first, at most 5 GiB.
     #[arg(long, short = 'i')]
     stdin: bool,
@@ -192,7 +197,9 @@ impl Args {
         let sets_path = self.settings.env.iter().any(|pair| pair.split('=').next() == Some("PATH"));
         let named = beside::file_in(&command, Path::new("."));
         let file = self.job()?;
-        for warning in &muster_job_file::check(&file, None).map_err(of_options)?.warnings {
+        let checked = muster_job_file::check(&file, None).map_err(of_options)?;
+        let kept = KeptPaths::of(&checked.spec);
+        for warning in &checked.warnings {
             output::talk(&format!("warning: {}: {}", option_of(&warning.field), warning.message));
         }
         packages::check(&file, dir.as_deref())?;
@@ -214,6 +221,9 @@ impl Args {
         let mut client = Client::new(global)?;
         let of = |dir| ship::Workdir { dir, ignore: &ignore, gitignore, times };
         let files = dir.as_deref().map(of);
+        if let Some(warning) = files.and_then(|files| ignored::warning(&files, PatternPlace::Options)) {
+            output::talk(&format!("warning: --gitignore: {warning}"));
+        }
         let (workdir, mut interrupts) = if passes_stdin {
             let mut interrupts = Interrupts::listen();
             let shipped = tokio::select! {
@@ -248,9 +258,11 @@ impl Args {
         if detach {
             output::data(&job.to_string())?;
             output::talk(&format!("submitted job {job}; `muster logs {job} -f` prints its output"));
+            kept.print_expected(job);
             return Ok(DONE);
         }
         if has_terminal {
+            kept.print_expected(job);
             return match pty::run(global, &mut client, job, &mut interrupts).await {
                 Ok(done) => done,
                 Err(interrupt) => Ok(cancel(global, (job, stays), interrupt, &mut interrupts, None).await),
@@ -284,7 +296,11 @@ impl Args {
                 return Ok(cancel(global, (job, stays), interrupt, &mut interrupts, Some(&mut printer)).await);
             }
         };
-        print_warnings(&mut client, job).await;
+        match print_warnings_with_attempts(&mut client, job).await {
+            Some(doc) => kept.print_results(&doc),
+            None if ended.code == 0 => kept.print_expected(job),
+            None => {}
+        }
         if ended.code != 0 {
             output::talk(&format!("job {job} {} (exit code {})", ended.state, ended.code));
             // The cause of an array names the failed indices, and a missing file too.
@@ -310,6 +326,7 @@ impl Args {
             array: self.needs.array,
             workers: self.needs.workers,
             input: self.needs.input,
+            keep: self.keep,
             time: self.settings.time,
             lease: self.settings.lease,
             stall: self.settings.stall,

@@ -45,7 +45,7 @@ impl Resolver<'_> {
                     path(),
                     format!("\"{source}\" does not name an output of a task"),
                 );
-                self.faults.push(error.hint("write TASK.OUTPUT, as in prepare.data, or COLLECTION@latest"));
+                self.faults.push(error.hint("write TASK.OUTPUT, as in prepare.data, or COLLECTION@latest; `muster artifact put` uploads local files"));
                 continue;
             };
             let Some(&found) = self.numbers.get(producer) else {
@@ -110,9 +110,9 @@ impl Resolver<'_> {
             if let Some(message) = names::path_fault(written) {
                 let error = SpecError::at(SpecCode::InvalidValue, format!("{}.path", path()), message);
                 let hint = if written.contains(['*', '?']) || written == "." {
-                    "write the files into a directory below $MUSTER_OUTPUT_DIR, and name the directory here"
+                    "write the files into a directory, and name the directory here"
                 } else {
-                    "use a relative path: `path: data.npz` means $MUSTER_OUTPUT_DIR/data.npz"
+                    "use a relative path: `path: data.npz` means $MUSTER_OUTPUT_DIR/data.npz, or data.npz in the working directory"
                 };
                 self.faults.push(error.hint(hint));
             }

@@ -276,6 +276,7 @@ fn over(flags: &RunOptions, script: RunOptions) -> RunOptions {
         strict: flags.strict || script.strict,
         templates: flags.templates || script.templates,
         input: join(&flags.input, script.input),
+        keep: join(&flags.keep, script.keep),
     }
 }
 

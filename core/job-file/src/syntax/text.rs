@@ -123,7 +123,7 @@ const LOOKALIKES: [(char, &str, &str); 13] = [
 
 /// A character that looks like another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Lookalike {
+pub struct Lookalike {
     /// Line, from 1.
     pub line: u32,
     /// Number of the character in its line, from 1.
@@ -135,6 +135,7 @@ pub(crate) struct Lookalike {
 
 impl Lookalike {
     /// The first one in `line`, outside quotes and comments.
+    #[must_use]
     pub fn in_line(text: &str, line: u32) -> Option<Self> {
         let content = text.lines().nth((line as usize).checked_sub(1)?)?;
         let (mut quote, mut before) = (None, ' ');
@@ -156,11 +157,13 @@ impl Lookalike {
     }
 
     /// What is wrong, for an error that it causes.
+    #[must_use]
     pub fn message(&self) -> String {
         format!("character {} is {} (U+{:04X})", self.column, self.name, u32::from(self.character))
     }
 
     /// The next step.
+    #[must_use]
     pub fn hint(&self) -> String {
         match self.instead {
             "" => "delete it".to_owned(),

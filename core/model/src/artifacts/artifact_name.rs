@@ -119,6 +119,10 @@ pub fn publication(text: &str) -> Result<(&str, Option<&str>), ArtifactFault> {
     Ok((collection, alias))
 }
 
+/// The hint for a path on the user's machine in place of a name.
+const LOCAL_HINT: &str = "upload local files with `muster artifact put NAME PATH` and write NAME@latest, or \
+                              ship them with --workdir";
+
 /// # Errors
 /// The text cannot be the name of a collection.
 pub fn check_collection(text: &str) -> Result<(), ArtifactFault> {
@@ -130,8 +134,8 @@ pub fn check_collection(text: &str) -> Result<(), ArtifactFault> {
         "begin with a letter, and use at most {COLLECTION_BYTES} letters, digits, - and _, with / between \
          parts, as in models/digits"
     );
-    let is_path = text.starts_with(['.', '/', '~']);
-    let hint = if is_path { format!("{hint}; a local folder reaches a task with --workdir") } else { hint };
+    let is_path = text.starts_with(['/', '~']) || text.ends_with('/') || text.contains('.');
+    let hint = if is_path { format!("{LOCAL_HINT}; for a name, {hint}") } else { hint };
     Err(ArtifactFault::invalid(format!("invalid collection name {}", shown(text)), hint))
 }
 

@@ -136,7 +136,7 @@ impl CauseKind {
         use Blame::{Command, Engine, Machine, Needs, Nothing};
         use Retry::{AfterStore, Charged, Endless, Free, Limited, Never, Untried};
         const DOCTOR: &str = "`muster doctor` on the worker checks its machine";
-        const OUTPUT: &str = "write the file to $MUSTER_OUTPUT_DIR, not to the current directory";
+        const OUTPUT: &str = "write it in the working directory or in $MUSTER_OUTPUT_DIR; a file that was only shipped is no result";
         let (blame, retry, hint) = match self {
             Self::Exit | Self::Signal | Self::Idle | Self::OutputUnstored | Self::Contract => {
                 (Command, Charged, "")
@@ -160,9 +160,11 @@ impl CauseKind {
             Self::Background => {
                 (Command, Charged, "remove `&`, add `wait $!`, or `kill` a helper before the end")
             }
-            Self::OutputUndeclared => {
-                (Nothing, Never, "name them in `outputs`; `muster cp JOB.TASK: DIR` fetches them for a day")
-            }
+            Self::OutputUndeclared => (
+                Nothing,
+                Never,
+                "name them in `outputs` or `muster run --keep`; `muster cp JOB.TASK: DIR` fetches them for a day",
+            ),
             Self::OutputAbandoned => (
                 Nothing,
                 Never,

@@ -200,6 +200,9 @@ pub enum Remnant {
         rank: u32,
         digest: BlobId,
         files: String,
+        /// The files are in the working directory. Those of another rank count only if those of rank 0 are
+        /// there too: otherwise the program has chosen what to copy to the output directory.
+        is_in_workdir: bool,
     },
     Kept(KeptFiles),
     /// The first files in the output directory of rank 0, if the attempt has resumed or was interrupted.

@@ -55,8 +55,13 @@ fn golden_flaws() {
         Flaw::Unscored { metric: "u".into(), why: "v".into() },
     ]);
     let kept = KeptFiles { worker: "j".into(), path: "k".into(), files: "l".into(), bytes: 2, hours: 24 };
-    let content =
-        Remnant::Content { output: "m".into(), rank: 3, digest: BlobId([4; 32]), files: "n".into() };
+    let content = Remnant::Content {
+        output: "m".into(),
+        rank: 3,
+        digest: BlobId([4; 32]),
+        files: "n".into(),
+        is_in_workdir: false,
+    };
     let flaws = flaws.into_iter().map(|(_, flaw)| Remnant::Flaw(flaw));
     let remnants = flaws.chain([content, Remnant::Kept(kept), Remnant::Written(vec!["s".into()])]).collect();
     let mut golden = super::open("flaw");

@@ -4,7 +4,8 @@
 //! coordinator is told to free them.
 
 use super::{Internal, internal_error};
-use crate::artifacts::remnants::unstored;
+use crate::artifacts::places::{Places, SharedDirectory};
+use crate::artifacts::remnants::{for_older_members, unstored};
 use crate::artifacts::{Collected, collect, task_links};
 use crate::checks::{Checks, Variables};
 use crate::contract::changed_output;
@@ -12,6 +13,7 @@ use crate::logs::LogFile;
 use crate::logs_upload::AttemptLogs;
 use crate::run::gpu_cleanup::{HeldDevice, vacate};
 use crate::run::prepare::Preparer;
+use crate::shim::client::AttemptDirs;
 use crate::shim::client::launch::stray;
 use crate::usage::nan_watch::NanWatch;
 use futures::FutureExt;
@@ -19,12 +21,12 @@ use futures::future::OptionFuture;
 use muster_blobs::Store;
 use muster_devices::Devices;
 use muster_model::artifacts::artifact::Artifact;
+use muster_model::compat::version::Rules;
 use muster_model::ids::IndexRef;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::flaw::Remnant;
 use muster_model::jobs::flaw::{ABANDONED_MAX, WRITTEN_MAX};
 use muster_proto::supervise;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -50,8 +52,9 @@ pub(super) struct Results {
     pub whose: (IndexRef, u32, u32),
     pub outcome: Outcome,
     pub ran_ms: u64,
-    /// The output directory.
-    pub out: PathBuf,
+    pub dirs: AttemptDirs,
+    pub shared: Option<SharedDirectory>,
+    pub rules: Rules,
     /// (name, path below the output directory)
     pub outputs: Vec<(String, String)>,
     /// The name under which files that are not stored are kept. `None` if there are none.
@@ -89,7 +92,9 @@ pub(super) async fn store(
         whose,
         outcome,
         ran_ms,
-        out,
+        dirs,
+        shared,
+        rules,
         outputs,
         compared,
         mut remnants,
@@ -127,27 +132,39 @@ pub(super) async fn store(
                 return ((internal_error(&error), Vec::new()), remnants);
             }
         }
-        if outcome == Outcome::Exit(0) && !outputs.is_empty() {
-            let out = out.clone();
-            match tokio::task::spawn_blocking(move || changed_output(&out)).await {
-                Ok(None) => {}
-                Ok(Some(violation)) => outcome = Outcome::ContractOutput(violation),
+        let mut places = Places::only(&dirs.out);
+        if !outputs.is_empty() || !compared.is_empty() {
+            let dirs = dirs.clone();
+            let shared = shared.clone();
+            let declared = [&outputs[..], &compared[..]].concat();
+            let is_checked = outcome == Outcome::Exit(0) && !outputs.is_empty();
+            let find = move || {
+                let places = Places::find(&dirs, shared.as_ref(), &declared);
+                let violation = is_checked.then(|| changed_output(&places)).flatten();
+                (places, violation)
+            };
+            match tokio::task::spawn_blocking(find).await {
+                Ok((found, violation)) => {
+                    places = found;
+                    outcome = violation.map_or(outcome, Outcome::ContractOutput);
+                }
                 // Outputs that may have changed since their checks are not stored.
                 Err(error) => return ((internal_error(&error), Vec::new()), remnants),
             }
         }
         let collecting = async {
             if !super::contract::is_violation(&outcome) {
-                let mut all = collect(&attempt, &out, &outputs, &store, &uploads, file).await;
+                let mut all = collect(&attempt, &places, &outputs, &store, &uploads, file).await;
                 if let (Ok(all), Some(wanted)) = (&mut all, &wanted) {
-                    crate::artifacts::items::list(all, &out, &outputs, &wanted.listed).await;
+                    crate::artifacts::items::list(all, &places, &outputs, &wanted.listed).await;
                 }
                 return all;
             }
             // The violation stays the cause, also if another output is missing.
             let mut all = Collected::default();
             for output in outputs.chunks(1) {
-                let one = collect(&attempt, &out, output, &store, &uploads, file).await.unwrap_or_default();
+                let one =
+                    collect(&attempt, &places, output, &store, &uploads, file).await.unwrap_or_default();
                 all.artifacts.extend(one.artifacts.into_iter().map(Artifact::rejected));
                 all.whole.extend(one.whole);
             }
@@ -158,10 +175,12 @@ pub(super) async fn store(
         let (collected, whole) = match collected {
             Ok(Collected { artifacts, whole, contents, .. }) => {
                 if !compared.is_empty() {
-                    remnants.extend(if whose.2 == 0 {
+                    let contents =
+                        if whose.2 == 0 { contents } else { unstored(whose.2, &places, &compared).await };
+                    remnants.extend(if rules.has_additions_of_0_4() {
                         contents
                     } else {
-                        unstored(whose.2, &out, &compared).await
+                        for_older_members(contents)
                     });
                 }
                 ((outcome.clone(), artifacts), whole)

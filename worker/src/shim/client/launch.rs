@@ -11,6 +11,7 @@ pub(crate) mod moved;
 pub(crate) mod stray;
 mod untouched;
 
+pub(crate) use left::placed_at;
 pub use left::{begin_preparing, end_preparing, mark, mark_resumed};
 
 use std::collections::BTreeSet;

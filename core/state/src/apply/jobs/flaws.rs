@@ -273,9 +273,10 @@ fn of_ranks(remnants: &[Remnant]) -> Vec<Flaw> {
     for remnant in remnants {
         let flaw = match remnant {
             Remnant::Flaw(flaw) => flaw.clone(),
-            Remnant::Content { output, rank, digest, files } => {
+            Remnant::Content { output, rank, digest, files, is_in_workdir } => {
                 let is_stored = |first: &Remnant| matches!(first, Remnant::Content { rank: 0, digest: stored, .. } if stored == digest);
-                if remnants.iter().any(is_stored) {
+                let is_taken = |first: &Remnant| matches!(first, Remnant::Content { rank: 0, output: name, is_in_workdir: true, .. } if name == output);
+                if remnants.iter().any(is_stored) || (*is_in_workdir && !remnants.iter().any(is_taken)) {
                     continue;
                 }
                 Flaw::OtherRank { output: output.clone(), rank: *rank, files: files.clone() }

@@ -13,6 +13,7 @@ use muster_checkpoints::{SAVES, committed, writing};
 use muster_host::ballast;
 use muster_isolation::{ROOM, with_rights_of};
 use muster_model::jobs::flaw::listed;
+use std::cmp::Reverse;
 use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -36,6 +37,8 @@ const LOST: &str = "lost";
 /// and are not waited for: a copy without changes is then kept too.
 const PAUSE: Duration = Duration::from_millis(1);
 const PAUSES_MAX: u32 = 20;
+/// Maximum number of files among which the largest ones are named.
+const COMPARED_MAX: usize = 10_000;
 /// What Muster itself creates in the directory of an attempt. Everything else is from the task.
 const OWN: &[&str] = &[
     RESUMED,
@@ -101,6 +104,11 @@ pub async fn mark_resumed(dirs: &AttemptDirs) -> io::Result<()> {
     write_mark(dirs.root.join(RESUMED), RESUMED).await
 }
 
+/// The time of [`mark`] for the attempt in `root`. Without a mark, the attempt has started in an empty directory.
+pub(crate) fn placed_at(root: &Path) -> (i64, i64) {
+    std::fs::metadata(root.join(PLACED)).map(|placed| time(&placed)).unwrap_or_default()
+}
+
 async fn write_mark(file: PathBuf, name: &str) -> io::Result<()> {
     let written = || -> io::Result<(i64, i64)> {
         std::fs::write(&file, name)?;
@@ -158,7 +166,7 @@ pub(super) fn may_exist(dirs: &AttemptDirs) -> bool {
 }
 
 /// Records the end of an attempt's processes. `stored`: the outputs that are in the store, relative
-/// to the output directory.
+/// to the output directory, or absolute if they are in the working directory.
 pub(super) fn record(dirs: &AttemptDirs, name: &str, stored: &[String]) -> io::Result<()> {
     let fields: Vec<&str> = std::iter::once(name).chain(stored.iter().map(String::as_str)).collect();
     // The attempt is `DIR/attempts/TOKEN`.
@@ -203,17 +211,17 @@ impl Left {
             || format!("attempt-{}", dirs.root.file_name().unwrap_or_default().display()),
             str::to_owned,
         );
-        let mut stored = stored_paths(&dirs.out, fields);
+        let mut stored = stored_paths(&dirs.out, fields.clone());
         let committed = committed::unchanged(&dirs.root, &dirs.ckpt);
         stored.extend(stored_paths(&dirs.ckpt, committed.iter().map(String::as_str)));
         let (start, since) = if dirs.work().exists() {
-            let placed = std::fs::metadata(dirs.root.join(PLACED));
-            (dirs.work(), placed.map(|placed| time(&placed)).unwrap_or_default())
+            (dirs.work(), placed_at(&dirs.root))
         } else {
             (dirs.scratch.clone(), (0, 0))
         };
+        stored.extend(stored_paths(&start, fields.filter(|path| path.starts_with('/'))));
         let mut parts = Vec::new();
-        if has_files(&start, since, &[]) {
+        if has_files(&start, since, &stored) {
             parts.push(("workdir".to_owned(), start));
         }
         let named = [("output".to_owned(), dirs.out.clone()), ("checkpoints".to_owned(), dirs.ckpt.clone())];
@@ -225,17 +233,21 @@ impl Left {
         (!parts.is_empty()).then(|| Self { name, parts, stored, out: dirs.out.clone(), since })
     }
 
-    /// The first files that the task has written, as paths in the kept directory.
+    /// The largest files that the task has written, as paths in the kept directory. A model is usually one.
     pub fn names(&self) -> String {
-        listed(self.parts.iter().flat_map(|(name, dir)| {
+        let files = self.parts.iter().flat_map(|(name, dir)| {
             // The copies of a checkpoint are beside their mark, and younger than the workdir.
             let resumed = dir.with_file_name(RESUMED).metadata().map(|found| time(&found));
             let files = changed(dir, resumed.unwrap_or(self.since), &self.stored).flatten();
             files.map(move |file| {
                 let below = file.path().strip_prefix(dir).unwrap_or(file.path());
-                format!("{name}/{}", below.display()).trim_end_matches('/').to_owned()
+                let size = file.metadata().map_or(0, |found| found.len());
+                (Reverse(size), format!("{name}/{}", below.display()).trim_end_matches('/').to_owned())
             })
-        }))
+        });
+        let mut files: Vec<(Reverse<u64>, String)> = files.take(COMPARED_MAX).collect();
+        files.sort_by_key(|file| file.0);
+        listed(files.into_iter().map(|(_, name)| name))
     }
 
     /// The disk space of the files.

@@ -1,0 +1,93 @@
+//! The last lines of `muster run`: the commands that download its outputs, and the files that it has left on
+//! a worker.
+
+use crate::output;
+use crate::output::time::size;
+use crate::output::visible::visible;
+use muster_documents::{AttemptDoc, JobDoc, KeptFilesDoc};
+use muster_model::jobs::job_spec::JobSpec;
+use muster_model::values::shell::quoted;
+use std::path::Path;
+
+/// Maximum number of attempts and ranks whose files are named.
+const LEFT_MAX: usize = 3;
+
+/// The outputs of a job with one task.
+#[derive(Debug, Default)]
+pub struct KeptPaths {
+    task: String,
+    /// The first index of an array.
+    index: Option<u32>,
+    /// (name, path)
+    outputs: Vec<(String, String)>,
+}
+
+impl KeptPaths {
+    #[must_use]
+    pub fn of(spec: &JobSpec) -> Self {
+        let Some(task) = spec.tasks.first() else { return Self::default() };
+        let outputs = task.outputs().iter().map(|it| (it.name.to_string(), it.path.to_string())).collect();
+        Self { task: task.name.to_string(), index: task.array().and_then(|array| array.index(0)), outputs }
+    }
+
+    /// Prints the commands for a job that has only been submitted.
+    pub fn print_expected(&self, job: u64) {
+        self.downloads(job, self.index, "will be").iter().for_each(|line| output::talk(line));
+    }
+
+    /// Prints what a job that has ended has stored and left.
+    pub fn print_results(&self, job: &JobDoc) {
+        let attempts: Vec<&AttemptDoc> = job.tasks.iter().flat_map(|task| &task.attempts).collect();
+        let succeeded = attempts.iter().filter(|attempt| attempt.state == "succeeded");
+        let stored = succeeded.map(|attempt| attempt.index).min();
+        let mut lines = stored.map(|index| self.downloads(job.id, index, "is")).unwrap_or_default();
+        let mut left = attempts.iter().rev().flat_map(|it| it.kept.iter().map(move |kept| (*it, kept)));
+        lines.extend(left.by_ref().take(LEFT_MAX).map(|(attempt, kept)| self.left(job.id, attempt, kept)));
+        if left.next().is_some() {
+            lines.push(format!("note: more attempts left files; `muster show {}` lists them", job.id));
+        }
+        if self.outputs.is_empty() && stored.is_some() && !lines.is_empty() {
+            lines.push("hint: `muster run --keep PATH` stores a file or folder as a result".to_owned());
+        }
+        lines.iter().for_each(|line| output::talk(line));
+    }
+
+    fn downloads(&self, job: u64, index: Option<u32>, tense: &str) -> Vec<String> {
+        let task = self.task_id(job, index);
+        let line = |(name, path): &(String, String)| {
+            // A download replaces nothing, and the indices of an array have the same paths.
+            let is_free =
+                index.is_none() && Path::new(path).symlink_metadata().is_err() && !path.starts_with('-');
+            let to = if is_free { path.clone() } else { format!("{}/{path}", folder(job, index)) };
+            let command =
+                format!("muster artifact get {} {}", quoted(&format!("{task}.{name}")), quoted(&to));
+            let whose = index.map_or_else(String::new, |index| format!(" for each index, such as {index}"));
+            visible(&format!("{path} {tense} stored{whose}; download it with `{command}`"))
+        };
+        self.outputs.iter().map(line).collect()
+    }
+
+    fn left(&self, job: u64, attempt: &AttemptDoc, kept: &KeptFilesDoc) -> String {
+        let id = format!("{}#{}", self.task_id(job, attempt.index), attempt.number);
+        let rank = attempt.ranks.iter().find(|rank| rank.worker == kept.worker && rank.rank > 0);
+        let option = rank.map_or_else(String::new, |rank| format!("--rank {} ", rank.rank));
+        let mut to = folder(job, attempt.index);
+        to.extend((attempt.number > 1).then(|| format!("-attempt{}", attempt.number)));
+        to.extend(rank.map(|rank| format!("-rank{}", rank.rank)));
+        format!(
+            "note: these new files are not stored: {}; fetch them ({}) within a day with `muster cp {option}{} {to}`",
+            visible(&kept.files),
+            size(kept.size),
+            quoted(&format!("{id}:"))
+        )
+    }
+
+    fn task_id(&self, job: u64, index: Option<u32>) -> String {
+        format!("{job}.{}{}", self.task, index.map_or_else(String::new, |index| format!("[{index}]")))
+    }
+}
+
+/// A folder for the files of a job or an index.
+fn folder(job: u64, index: Option<u32>) -> String {
+    format!("job-{job}{}", index.map_or_else(String::new, |index| format!("-{index}")))
+}

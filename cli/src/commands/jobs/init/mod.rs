@@ -1,0 +1,236 @@
+//! `muster init`: a first job file from the files of the current folder. It executes none of them.
+
+mod project;
+mod shipping;
+
+use muster_client::failure::{DONE, Done, Failure};
+use muster_client::job_input::ignored::{self, PatternPlace};
+use muster_client::jobs::ship::Workdir;
+use muster_client::output;
+use muster_model::values::shell::quoted;
+use project::{Entry, Project};
+use shipping::Shipping;
+use std::fmt::Write as _;
+use std::fs::File;
+use std::io::{ErrorKind, Write};
+use std::path::Path;
+
+/// Writes a first job file for the project in this folder.
+///
+/// It finds the command and the file with the packages, and names the files that the job does not get. It
+/// never overwrites a file.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Example:\n  muster init && muster submit job.yaml")]
+pub struct Args {
+    /// Name of the job file; `-` prints it.
+    #[arg(value_name = "FILE", default_value = "job.yaml")]
+    file: String,
+}
+
+impl Args {
+    /// # Errors
+    /// The file exists, or the folder cannot be read or written.
+    pub fn run(self) -> Done {
+        let dir = std::env::current_dir().and_then(|dir| dir.read_dir().map(|_| dir));
+        let dir = dir.map_err(|error| Failure::io("read", Path::new("."), &error))?;
+        let Draft { text, warnings } = draft(&dir);
+        let warn = || warnings.iter().for_each(|warning| output::talk(&format!("warning: {warning}")));
+        if self.file == "-" {
+            warn();
+            return output::data(&text).map(|()| DONE);
+        }
+        let (path, name) = (Path::new(&self.file), quoted(&self.file));
+        let is_yaml = path.extension().is_some_and(|end| end == "yaml" || end == "yml");
+        if !is_yaml || self.file.trim_start_matches("./").contains('/') {
+            let hint = "run `muster init NAME.yaml` in the folder of the project";
+            return Err(Failure::usage(format!(
+                "cannot write {name}: the name needs .yaml or .yml, and no folder"
+            ))
+            .hint(hint));
+        }
+        let written = File::create_new(path).and_then(|mut file| file.write_all(text.as_bytes()));
+        written.map_err(|error| match error.kind() {
+            ErrorKind::AlreadyExists => Failure::new("IO", format!("{name} already exists"))
+                .hint("name another file, or print the text with `muster init -`"),
+            _ => Failure::io("write", path, &error),
+        })?;
+        warn();
+        output::talk(&format!("wrote {name}; check it, then run `muster submit {name}`"));
+        Ok(DONE)
+    }
+}
+
+/// A first job file, and what its user has to know about it.
+#[derive(Debug)]
+struct Draft {
+    text: String,
+    warnings: Vec<String>,
+}
+
+fn draft(dir: &Path) -> Draft {
+    let project = Project::of(dir);
+    let lists = project.lists();
+    let entry = project.entry(lists.first().copied());
+    let inline = match &entry {
+        Some(Entry::Python(script)) if project.text(script).contains("# /// script") => Some(script.as_str()),
+        _ => None,
+    };
+    let packages = inline.or(lists.first().copied());
+    let is_built = packages.is_some() && inline.is_none();
+    let Shipping { ignore, has_git, notes: mut warnings } =
+        Shipping::of(&project, packages.as_slice(), is_built);
+    let workdir = Workdir { dir, ignore: &ignore, gitignore: true, times: false };
+    warnings.extend(ignored::warning(&workdir, PatternPlace::JobFile));
+    if entry.is_none() {
+        warnings.push("found no script that starts the project; write your command in `run`".to_owned());
+    }
+    if packages.is_none() {
+        warnings.push(without_packages(&project));
+    }
+    let others: Vec<&str> = lists.iter().copied().filter(|name| Some(*name) != packages).collect();
+    let others =
+        if others.is_empty() { String::new() } else { format!("  # also here: {}", others.join(", ")) };
+    let packages = packages.map_or_else(
+        || "# packages: requirements.txt".to_owned(),
+        |name| format!("packages: {}{others}", yaml(name)),
+    );
+    let run = entry.map_or_else(|| "echo replace this command".to_owned(), |entry| command(&entry));
+    let is_plain = |pattern: &str| pattern == "venv" || pattern.starts_with('.');
+    let ignore: Vec<String> =
+        ignore.iter().map(|it| if is_plain(it) { it.clone() } else { yaml(it) }).collect();
+    let ignore = ignore.join(", ");
+    let git = if has_git {
+        "# The build reads the version from .git. Its config can have passwords.\n"
+    } else {
+        ""
+    };
+    let name = yaml(&job_name(&dir.file_name().unwrap_or_default().to_string_lossy()));
+    let text = format!(
+        "\
+# `muster validate FILE` checks this file, and `muster submit FILE` runs it.
+name: {name}
+# Mistakes fail the job instead of giving warnings.
+strict: true
+# This folder is copied to the worker, without the files that git ignores.
+# A pattern with `!` ships such a file, as in \"!/data/input.txt\".
+{git}workdir: {{path: ., gitignore: true, ignore: [{ignore}]}}
+tasks:
+  main:
+    run: {run}
+    # The worker builds this environment once, and puts it first on PATH.
+    {packages}
+    resources:
+      cpus: 1
+      # memory: 16GiB
+      # gpus: 1
+    # timeout: 12h
+    # retry: {{attempts: 3}}
+    # The folder in which the program saves. After an interruption, it finds its last save there.
+    # checkpoint: {{dir: checkpoints}}
+    # Files and folders that the program writes, and that are stored as its results.
+    # outputs: {{model: {{path: model.pt}}}}
+"
+    );
+    Draft { text, warnings }
+}
+
+/// The warning about a job without `packages`.
+fn without_packages(project: &Project<'_>) -> String {
+    let next = if project.has("setup.py") {
+        "to install this project, run `echo '-e .' > requirements.txt`, and set `packages`"
+    } else {
+        "list what the project imports in requirements.txt, and set `packages`"
+    };
+    format!("found no list of packages, so the task gets only those of the worker; {next}")
+}
+
+/// The value of `run`, in which a name is no option and no template.
+fn command(entry: &Entry) -> String {
+    let word = |name: &str| {
+        let folder = if name.starts_with(['-', '+']) { "./" } else { "" };
+        yaml(&format!("{folder}{}", name.replace('{', "{{ '{' }}")))
+    };
+    match entry {
+        Entry::Python(script) => format!("[python3, {}]", word(script)),
+        Entry::Shell(script) => format!("[bash, {}]", word(script)),
+        Entry::Installed(program) => format!("[{}]", word(program)),
+    }
+}
+
+/// A valid name of a job that resembles that of the folder.
+fn job_name(folder: &str) -> String {
+    let words = folder.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    let name = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
+    let start = if name.starts_with(char::is_alphabetic) { "" } else { "job-" };
+    format!("{start}{name:.40}").trim_end_matches('-').to_owned()
+}
+
+/// The text as a string of YAML. Only plain file names have no quotes, because `null` and `1.5` are no strings.
+fn yaml(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    if text.starts_with(char::is_alphabetic) && text.contains('.') && text.chars().all(is_plain) {
+        return text.to_owned();
+    }
+    let mut escaped = String::new();
+    for c in text.chars() {
+        let _ = match c {
+            '"' | '\\' => write!(escaped, "\\{c}"),
+            _ if c == ' ' || c.is_ascii_graphic() || c.is_alphanumeric() => write!(escaped, "{c}"),
+            _ => write!(escaped, "\\U{:08x}", u32::from(c)),
+        };
+    }
+    format!("\"{escaped}\"")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn init_prefers_the_usual_script_and_the_exact_packages() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("src")).unwrap();
+        for (file, content, line) in [
+            ("setup.py", "", "run: echo replace this command"),
+            ("run.sh", "docker run .", "run: echo replace this command"),
+            ("a.py", "", "run: [python3, a.py]"),
+            ("b.py", "if __name__ == '__main__':", "run: [python3, b.py]"),
+            ("requirements.txt", "", "packages: requirements.txt"),
+            ("pyproject.toml", "[tool.ruff]", "packages: requirements.txt"),
+            ("pyproject.toml", "[project]", "packages: requirements.txt"),
+            ("environment.yml", "- -r requirements.txt", "packages: environment.yml"),
+            ("pyproject.toml", "[tool.poetry]", "packages: pyproject.toml"),
+            ("pyproject.toml", "[project]\ndependencies = []\nscripts = {fit = 'a:b'}", "run: [\"fit\"]"),
+            ("src/train.py", "", "run: [python3, \"src/train.py\"]"),
+            ("uv.lock", "", "packages: uv.lock"),
+            ("uv.lock", "", "workdir: {path: ., gitignore: true, ignore: [\"!/uv.lock\"]}"),
+            ("train.py", "# /// script", "packages: train.py"),
+        ] {
+            std::fs::write(dir.path().join(file), content).unwrap();
+            let text = draft(dir.path()).text;
+            assert!(text.lines().any(|found| found.trim().starts_with(line)), "{file}: {text}");
+        }
+    }
+
+    #[test]
+    fn init_ships_git_without_its_config_only_for_a_version_from_git() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join(".git")).unwrap();
+        std::fs::write(dir.path().join(".git/config"), "").unwrap();
+        for (tool, ignore) in [
+            ("hatchling", "ignore: [.git]"),
+            ("hatch-vcs", r#"ignore: ["!/.git", "!/.git/**", .git/config]"#),
+            ("setuptools_scm", r#"ignore: ["!/.git", "!/.git/**", .git/config]"#),
+        ] {
+            let project = format!("[project]\n[build-system]\nrequires = ['{tool}']");
+            std::fs::write(dir.path().join("pyproject.toml"), project).unwrap();
+            let text = draft(dir.path()).text;
+            assert!(text.contains(ignore), "{tool}: {text}");
+        }
+    }
+
+    #[test]
+    fn init_makes_a_valid_name() {
+        assert_eq!(["My_Model (2)", "2026", "模型"].map(job_name), ["my-model-2", "job-2026", "job"]);
+    }
+}

@@ -1,0 +1,147 @@
+//! Finds the outputs of an attempt. An output is in `$MUSTER_OUTPUT_DIR`, or else in the directory in which
+//! the program started, if the program wrote it there. Nothing is moved, because a shared directory or a
+//! checkpoint may still need the files.
+
+use super::plain;
+use crate::shim::client::AttemptDirs;
+use crate::shim::client::launch::placed_at;
+use muster_format::Stored;
+use muster_isolation::with_rights_of;
+use muster_model::workers::instruction::LaunchOrder;
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use walkdir::WalkDir;
+
+/// The `directory` of a job.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Stored)]
+pub struct SharedDirectory {
+    pub path: String,
+    /// Whether the files there can be outputs of this rank. Other indices and ranks write to the same
+    /// paths, so a file could be the result of any of them.
+    pub has_outputs: bool,
+}
+
+impl SharedDirectory {
+    pub fn of(order: &LaunchOrder, rank: u32) -> Option<Self> {
+        let path = order.directory.as_deref()?.to_owned();
+        Some(Self { path, has_outputs: order.index.is_none() && rank == 0 })
+    }
+}
+
+/// Where the outputs of one attempt are.
+#[derive(Clone, Debug, Default)]
+pub struct Places {
+    pub out: PathBuf,
+    /// The directory in which the program started, and the paths of the outputs that are there.
+    start: PathBuf,
+    in_start: BTreeSet<String>,
+}
+
+impl Places {
+    /// All outputs are in the output directory.
+    pub fn only(out: &Path) -> Self {
+        Self { out: out.to_owned(), ..Self::default() }
+    }
+
+    /// Looks for `outputs` (name, path) after the program has ended. Blocks.
+    pub fn find(dirs: &AttemptDirs, shared: Option<&SharedDirectory>, outputs: &[(String, String)]) -> Self {
+        let start = match shared {
+            Some(shared) if shared.has_outputs => PathBuf::from(&shared.path),
+            Some(_) => return Self::only(&dirs.out),
+            None if dirs.work().exists() => dirs.work(),
+            None => dirs.scratch.clone(),
+        };
+        let is_there = |path: &&str| is_in_start(&dirs.root, &dirs.out.join(path), &start.join(path));
+        let paths = outputs.iter().map(|(_, path)| plain(path));
+        let in_start = with_rights_of(&dirs.out, || paths.filter(is_there).map(str::to_owned).collect());
+        Self { out: dirs.out.clone(), start, in_start }
+    }
+
+    pub fn is_in_start(&self, below: &str) -> bool {
+        self.in_start.contains(plain(below))
+    }
+
+    /// The directory that has the output with this path.
+    pub fn top(&self, below: &str) -> &Path {
+        if self.is_in_start(below) { &self.start } else { &self.out }
+    }
+
+    pub fn path(&self, below: &str) -> PathBuf {
+        self.top(below).join(plain(below))
+    }
+
+    /// The path of an output in messages.
+    pub fn shown(&self, below: &str, part: &Path) -> String {
+        let top = if self.is_in_start(below) { "$MUSTER_WORKDIR" } else { "$MUSTER_OUTPUT_DIR" };
+        format!("{top}/{}", part.display())
+    }
+}
+
+/// Whether an output of the attempt in `root` is at `in_start` instead of `in_out`. Files that were only
+/// shipped, or that an earlier job left in a shared directory, are no result.
+pub(crate) fn is_in_start(root: &Path, in_out: &Path, in_start: &Path) -> bool {
+    if in_out.symlink_metadata().is_ok() {
+        return false;
+    }
+    let since = placed_at(root);
+    // Unlike the time of modification, this one is also new for files that were unpacked or moved.
+    let is_new = |found: std::fs::Metadata| !found.is_dir() && (found.ctime(), found.ctime_nsec()) >= since;
+    let below = WalkDir::new(in_start).into_iter().filter_entry(|entry| entry.file_name() != "__pycache__");
+    let mut below = below.flatten().filter_map(|entry| entry.metadata().ok());
+    // The output can be a new link, or an old link to a new file.
+    in_start.symlink_metadata().is_ok_and(is_new)
+        || in_start.metadata().is_ok_and(is_new)
+        || below.any(is_new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shim::client::launch::mark;
+    use std::os::unix::fs::symlink;
+
+    fn write(dir: &Path, names: &[&str]) {
+        for path in names.iter().map(|name| dir.join(name)) {
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, "x").unwrap();
+        }
+    }
+
+    fn in_start(dirs: &AttemptDirs, shared: Option<&SharedDirectory>, paths: &str) -> Vec<String> {
+        let outputs: Vec<_> = paths.split(' ').map(|path| (String::new(), path.to_owned())).collect();
+        Places::find(dirs, shared, &outputs).in_start.into_iter().collect()
+    }
+
+    #[tokio::test]
+    async fn output_is_taken_from_the_workdir_only_if_the_program_wrote_it() {
+        let top = tempfile::tempdir().unwrap();
+        let dirs = AttemptDirs::below(top.path(), 1);
+        let work = dirs.work();
+        write(&work, &["shipped", "changed", "code/a.py", "mixed/old"]);
+        symlink("shipped", work.join("old-link")).unwrap();
+        symlink("new", work.join("to-new")).unwrap();
+        mark(&dirs, "1.main-1").await.unwrap();
+        write(&work, &["changed", "new", "both", "code/__pycache__/a.pyc", "mixed/deep/new"]);
+        write(&dirs.out, &["both"]);
+        std::fs::create_dir(work.join("empty")).unwrap();
+        symlink("shipped", work.join("new-link")).unwrap();
+        let all = "shipped changed code mixed old-link to-new .//new both empty new-link none";
+        assert_eq!(in_start(&dirs, None, all), ["changed", "mixed", "new", "new-link", "to-new"]);
+    }
+
+    #[tokio::test]
+    async fn output_in_a_shared_directory_is_new_and_has_one_writer() {
+        let top = tempfile::tempdir().unwrap();
+        let dirs = AttemptDirs::below(top.path(), 1);
+        let dir = top.path().join("shared");
+        write(&dir, &["earlier"]);
+        write(&dirs.scratch, &["temporary"]);
+        mark(&dirs, "1.main-1").await.unwrap();
+        write(&dir, &["new"]);
+        let mut shared = SharedDirectory { path: dir.display().to_string(), has_outputs: true };
+        assert_eq!(in_start(&dirs, Some(&shared), "earlier new temporary"), ["new"]);
+        shared.has_outputs = false;
+        assert!(in_start(&dirs, Some(&shared), "new").is_empty());
+    }
+}
