@@ -231,6 +231,9 @@ pub struct History {
     /// Only of a training.
     #[serde(skip)]
     pub timesheet: Option<Box<Timesheet>>,
+    /// As [`crate::State::task_paths`]. Empty for a first attempt that has succeeded.
+    #[serde(skip)]
+    pub paths: Vec<String>,
 }
 
 /// A signal of a user for the processes of an attempt.

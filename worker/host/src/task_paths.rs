@@ -11,8 +11,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
-/// Where sandboxes and containers have the directory of their attempt. It is empty on the machine.
-pub const MOUNTS: &str = "/run/muster-task";
+pub use muster_model::workers::task_paths::MOUNTS;
+
 /// The variable with the root of the attempt, which identifies its processes on a machine.
 pub const ROOT_VARIABLE: &str = "MUSTER_ATTEMPT_DIR";
 /// Maximum number of links on one path, as in the kernel.

@@ -60,12 +60,22 @@ impl IndexPaths {
         }
     }
 
+    /// The value of the worker's label for them.
+    pub fn label(&self, level: Level, has_mps: bool) -> String {
+        let text = |surroundings| self.top(surroundings).unwrap_or(Path::new("")).display().to_string();
+        match level {
+            Level::Sandbox if has_mps => [Surroundings::Sandbox, Surroundings::Machine].map(text).join("\n"),
+            Level::Sandbox => text(Surroundings::Sandbox),
+            _ => text(Surroundings::Machine),
+        }
+    }
+
     pub fn set_old_shim(&self, is_old: bool) {
         self.has_old_shim.store(is_old, Ordering::Relaxed);
     }
 
     /// The directory above those of the tasks. `None` if each attempt has its own paths.
-    pub(super) fn top(&self, surroundings: Surroundings) -> Option<&Path> {
+    fn top(&self, surroundings: Surroundings) -> Option<&Path> {
         match surroundings {
             Surroundings::Machine => Some(self.moved_to.as_path()).filter(|dir| dir.is_absolute()),
             _ if self.has_old_shim.load(Ordering::Relaxed) => None,

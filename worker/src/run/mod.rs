@@ -62,6 +62,7 @@ use muster_model::ids::Token;
 use muster_model::jobs::container::RUNTIMES_LABEL;
 use muster_model::jobs::directory::{ACCOUNTS_LABEL, SHARED_LABEL};
 use muster_model::workers::notice::Notice;
+use muster_model::workers::task_paths::PATHS_LABEL;
 use muster_model::workers::worker::OLD_SHIM_LABEL;
 use muster_model::workers::worker::{ARCH_LABEL, UNMET_ISOLATION_LABEL, WorkerSpec};
 use muster_notices::{Notices, Pace};
@@ -228,6 +229,9 @@ async fn run_worker(
     config.labels.extend(unmet.map(|wanted| (UNMET_ISOLATION_LABEL.to_owned(), wanted.to_string())));
     start::make_shared_attempts(&config)?;
     let paths = index_paths::IndexPaths::new(&config, dirs.worker_dir(), isolator.level());
+    // A task that uses MPS has no sandbox.
+    let mps = mps::find().filter(|_| !isolator.is_strict() || isolator.level() != Level::Sandbox);
+    config.labels.insert(PATHS_LABEL.to_owned(), paths.label(isolator.level(), mps.is_some()));
     let engine_names = detect::label(&engines);
     let running = held.running.iter().map(|running| dirs.of(running.token).root);
     let contained = containers(&config, engines, &store, isolator.level(), running);
@@ -301,8 +305,7 @@ async fn run_worker(
         gang_network: start::gang_network(&config, &spec.address),
         majors: Majors::read(),
         denies_devices: open_nodes.is_none(),
-        // A task that uses MPS has no sandbox.
-        mps: mps::find().filter(|_| !isolator.is_strict() || isolator.level() != Level::Sandbox),
+        mps,
         host: HostEnv::capture(&config.env),
         isolator,
         dirs,

@@ -314,6 +314,7 @@ fn task_doc<'a>(
     doc.notes.extend(super::flaws::inputs_note(job, no));
     doc.notes.extend(job.absent_notes(no));
     doc.notes.extend(crate::training::copies::notes(state, job, no));
+    doc.notes.extend(super::task_paths::note(state, job, no, listed.iter()));
     doc.notes.extend(saving::notes(state, job, no, listed.iter()));
     // An attempt that has just ended may be in the history and in the state.
     let live: BTreeSet<Token> = state.live_of_task(job.id, no).map(|attempt| attempt.token).collect();

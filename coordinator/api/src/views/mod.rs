@@ -24,6 +24,7 @@ mod saving;
 mod search;
 mod slurm;
 mod task_page;
+mod task_paths;
 mod timeline;
 mod transfer;
 mod workers;

@@ -233,6 +233,7 @@ mod tests {
             failed_rank: None,
             remnants: Vec::new(),
             saved_at: None,
+            paths: Vec::new(),
             timesheet: None,
             verdicts: Default::default(),
         }

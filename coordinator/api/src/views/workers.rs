@@ -13,6 +13,7 @@ use muster_model::jobs::directory::{ACCOUNTS_LABEL, SHARED_LABEL};
 use muster_model::jobs::placement::Share;
 use muster_model::time::{Stamp, Tick, Wall};
 use muster_model::workers::notice::Noticed;
+use muster_model::workers::task_paths::PATHS_LABEL;
 use muster_model::workers::worker::AMD_PREFIX;
 use muster_model::workers::worker::{ARCH_LABEL, Device, Worker, WorkerState};
 use muster_node::error::ApiError;
@@ -156,7 +157,7 @@ fn links(device: &Device) -> Vec<LinkDoc> {
 /// The labels without those with which workers report their container runtimes and architecture.
 fn own_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let is_own = |(name, _): &(&String, &String)| {
-        ![RUNTIMES_LABEL, ARCH_LABEL, SHARED_LABEL, ACCOUNTS_LABEL].contains(&name.as_str())
+        ![RUNTIMES_LABEL, ARCH_LABEL, SHARED_LABEL, ACCOUNTS_LABEL, PATHS_LABEL].contains(&name.as_str())
     };
     labels.iter().filter(is_own).map(|(name, value)| (name.clone(), value.clone())).collect()
 }

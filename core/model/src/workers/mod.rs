@@ -20,6 +20,7 @@ pub mod offer;
 pub mod pool;
 pub mod resources;
 pub mod spot;
+pub mod task_paths;
 pub mod telemetry;
 
 pub mod used_resources;

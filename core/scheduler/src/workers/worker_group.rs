@@ -4,6 +4,7 @@
 use super::score::Free;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::placement::WHOLE;
+use muster_model::workers::task_paths::PATHS_LABEL;
 use muster_model::workers::used_resources::Used;
 use muster_model::workers::worker::{Device, INSTANCE_LABEL, WorkerSpec};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,8 +28,9 @@ pub(crate) fn kind_key(spec: &WorkerSpec) -> String {
         )
     };
     let devices: Vec<_> = spec.devices.iter().map(device).collect();
-    // The instance ID is left out, because otherwise each worker would be a kind of its own.
-    let labels: BTreeMap<_, _> = spec.labels.iter().filter(|(name, _)| *name != INSTANCE_LABEL).collect();
+    // The instance ID and the paths are left out, because otherwise each worker could be a kind of its own.
+    let is_common = |name: &str| name != INSTANCE_LABEL && name != PATHS_LABEL;
+    let labels: BTreeMap<_, _> = spec.labels.iter().filter(|(name, _)| is_common(name)).collect();
     let amounts = (spec.cpu_milli, spec.memory, spec.disk, spec.spot, &spec.cuda, &spec.driver);
     format!("{:?}", (&spec.pool, labels, amounts, devices, &spec.version))
 }

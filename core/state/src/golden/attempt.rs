@@ -107,6 +107,7 @@ pub fn history() -> History {
         failed_rank: None,
         remnants: Vec::new(),
         saved_at: None,
+        paths: Vec::new(),
         timesheet: None,
         verdicts: Default::default(),
     }
@@ -127,6 +128,13 @@ fn attempt_encoding_is_stable() {
     golden.value("attempt", &attempt());
     golden.value("history", &history());
     golden.value("history_of_gang", &History { failed_rank: Some(1), ..history() });
+    golden.finish();
+}
+
+#[test]
+fn golden_task_paths() {
+    let mut golden = super::open("task_paths");
+    golden.value("history", &History { paths: vec!["/w/attempts".to_owned(), String::new()], ..history() });
     golden.finish();
 }
 

@@ -21,5 +21,6 @@ mod rerun_test;
 mod search_variables;
 #[cfg(test)]
 mod storing_test;
+mod task_paths;
 pub(crate) mod unfinished;
 mod verdicts;

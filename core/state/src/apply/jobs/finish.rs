@@ -196,7 +196,11 @@ impl Apply<'_> {
         });
         let saved_at = self.saved_at(&attempt, &cause);
         let timesheet = self.state.timesheet(&attempt).map(Box::new);
+        let is_only = attempt.number == 1 && cause.kind() == CauseKind::Success;
+        let has_paths = !is_only && self.state.rules().has_additions_of_0_4();
+        let paths = if has_paths { self.state.task_paths(&attempt) } else { Vec::new() };
         self.changes.history.push(History {
+            paths,
             at: attempt.at,
             number: attempt.number,
             token: attempt.token,
