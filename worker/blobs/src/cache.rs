@@ -7,8 +7,10 @@
 //! first.
 
 mod entry;
+mod linked;
 
 pub use entry::CacheEntry;
+pub use linked::DiskUse;
 
 use crate::unpack::{copy, unpack, unpack_stored};
 use crate::{BlobError, Store};
@@ -38,6 +40,7 @@ pub struct Cache {
 #[derive(Debug, Default)]
 struct State {
     slots: HashMap<BlobId, Slot>,
+    linked: linked::LinkedFiles,
     uses: u64,
     hits: u64,
     misses: u64,
@@ -59,6 +62,8 @@ struct Slot {
     /// Locked for reading while a tree is copied, and for writing while it is created or removed.
     lock: Arc<RwLock<()>>,
     bytes: u64,
+    /// The inodes of the files that other entries may have too. `bytes` does not include them.
+    linked: Vec<u64>,
     used: u64,
 }
 
@@ -104,6 +109,17 @@ impl Cache {
         tokio::select! {
             placed = self.place_now(manifest, to, stop) => placed,
             () = stop.cancelled() => Err(BlobError::Stopped),
+        }
+    }
+
+    /// The list of the files of a tree.
+    ///
+    /// # Errors
+    /// It is neither in the cache nor readable in the store.
+    pub async fn tree(&self, manifest: BlobId) -> Result<Tree, BlobError> {
+        match read_manifest(&self.dir.join(manifest.to_string()), manifest) {
+            Some(tree) => Ok(tree),
+            None => self.store.tree(manifest).await,
         }
     }
 
@@ -189,7 +205,7 @@ impl Cache {
     #[must_use]
     pub fn usage(&self) -> CacheUse {
         let state = self.state.lock();
-        let bytes = state.slots.values().map(|slot| slot.bytes).sum();
+        let bytes = state.slots.values().map(|slot| slot.bytes).sum::<u64>() + state.linked.bytes;
         CacheUse { bytes, bytes_max: self.bytes_max, hits: state.hits, misses: state.misses }
     }
 
@@ -221,8 +237,8 @@ impl Cache {
             let shared = self.dir.with_file_name(entry::SHARED).join(id.to_string());
             let dir = if shared.exists() { shared } else { self.dir.join(id.to_string()) };
             if !entry::is_held(&dir) && Self::discard(&dir).is_ok() {
-                bytes = bytes.saturating_sub(size);
-                state.slots.remove(&id);
+                let inodes = state.slots.remove(&id).map(|slot| slot.linked).unwrap_or_default();
+                bytes = bytes.saturating_sub(size + state.linked.remove(&inodes));
             }
         }
         bytes == 0
@@ -360,6 +376,18 @@ mod tests {
         let cache = rig.cache(250);
         for (id, is_kept) in ids.into_iter().zip([true, false, true]) {
             assert_eq!(cache.entry(id).await.unwrap().is_kept(), is_kept);
+        }
+    }
+
+    #[tokio::test]
+    async fn cache_counts_a_linked_file_once_until_its_last_entry_is_removed() {
+        let rig = Rig::new();
+        // Each step opens the cache again. The third entry displaces both others, which share a file.
+        for (n, inode, expected) in [(1, 7, 110), (2, 7, 120), (3, 8, 110)] {
+            let cache = rig.cache(150);
+            let size = DiskUse { own: 10, linked: [(inode, 100)].into() };
+            cache.entry(BlobId([n; 32])).await.unwrap().keep_linked(&size).unwrap();
+            assert_eq!(cache.usage().bytes, expected);
         }
     }
 

@@ -26,7 +26,7 @@ pub mod upload;
 mod waiting;
 mod warning;
 
-pub use cache::{Cache, CacheEntry, CacheUse};
+pub use cache::{Cache, CacheEntry, CacheUse, DiskUse};
 pub use error::{BlobError, Trouble};
 pub use given_up::GivenUp;
 pub use ignored::IgnoredPath;

@@ -12,6 +12,7 @@ use std::process::Command;
 use std::ptr;
 use std::time::{Duration, Instant};
 
+use crate::packages::client;
 use crate::shim::background;
 use nix::sched::{CpuSet, sched_setaffinity};
 use nix::unistd::Pid;
@@ -161,7 +162,10 @@ pub(super) fn environment(
     of_image: impl Iterator<Item = (String, String)>,
 ) -> Vec<(String, String)> {
     let mut env: std::collections::BTreeMap<String, String> = of_image.collect();
+    let of_image = env.remove(client::VARIABLE);
     env.extend(program.env.iter().cloned());
+    let python = client::in_container(env.get(client::VARIABLE).map(String::as_str), of_image.as_deref());
+    env.insert(client::VARIABLE.to_owned(), python);
     // As for a task without a container.
     env.entry("LANG".to_owned()).or_insert_with(|| "C.UTF-8".to_owned());
     let path = env.remove("PATH").filter(|path| !path.is_empty()).unwrap_or_else(|| DEFAULT_PATH.to_owned());
@@ -375,10 +379,14 @@ mod tests {
             ("LANG", "C"),
             ("LD_LIBRARY_PATH", "/muster/gpu"),
             ("PATH", "/muster/bin:/opt/conda/bin:/bin"),
+            ("PYTHONPATH", "/muster/python"),
         ];
         assert_eq!(env, expected.map(pair));
         let env = environment(&Program::default(), std::iter::empty());
-        assert_eq!(env, [("LANG", "C.UTF-8"), ("PATH", DEFAULT_PATH)].map(pair));
+        assert_eq!(
+            env,
+            [("LANG", "C.UTF-8"), ("PATH", DEFAULT_PATH), ("PYTHONPATH", "/muster/python")].map(pair)
+        );
     }
 
     #[test]

@@ -2,10 +2,15 @@
 //! Layout in its entry of the cache: `built.json`, and `RANDOM/out/env`, where it was built.
 
 use super::changes::{Changes, digest};
+use super::failure;
+use super::handover::{Handover, count};
+use super::traces::Snapshot;
 use crate::shim::client::environment::PACKAGES_VARIABLE;
+use muster_blobs::DiskUse;
 use muster_model::jobs::packages::Kind;
 use muster_model::workers::instruction::LaunchOrder;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
 use std::ops::Range;
@@ -17,7 +22,8 @@ const RECORD: &str = "built.json";
 const ENV: &str = "out/env";
 /// The groups of environments follow the default of `isolation.users`.
 const GROUPS: Range<u32> = 0x7800_0000..0x7f00_0000;
-const PINS_MAX: u64 = 1 << 20;
+const RESULT_MAX: u64 = 1 << 20;
+const NOTES_MAX: usize = 4;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Built {
@@ -26,65 +32,123 @@ pub struct Built {
     pub pins: String,
     /// It can be that of the machine, which may be replaced.
     python: PathBuf,
-    /// The digest of its files, if tasks can write to them.
-    files: Option<String>,
+    /// The digest of its files.
+    files: String,
+    /// The warnings of the build.
+    pub notes: Vec<String>,
+    /// What the activation scripts of conda packages set.
+    activation: Vec<(String, String)>,
+    pub inputs: Inputs,
 }
 
-impl Built {
-    /// Takes the result of the build in `root` from its user `builder`, and returns its size in bytes.
-    /// `kept`: the names in `root` that tasks need.
-    pub fn seal(root: &Path, builder: Option<u32>, kept: &[&str], pins: Option<String>) -> io::Result<u64> {
+/// The files of the workdir that a build has read besides those of its content.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Inputs {
+    pub paths: BTreeSet<String>,
+    pub digest: String,
+}
+
+/// A build that has succeeded.
+#[derive(Debug)]
+pub struct Finished {
+    pub root: PathBuf,
+    pub handover: Handover,
+    pub is_isolated: bool,
+    pub snapshot: Snapshot,
+    /// Whether the environment uses the copy of the workdir.
+    pub keeps_work: bool,
+    pub pins: Option<String>,
+    pub inputs: Inputs,
+}
+
+impl Finished {
+    /// Takes the result from the user of the build, and returns its size.
+    pub fn seal(mut self) -> io::Result<DiskUse> {
+        let root = self.root.as_path();
         fs::set_permissions(root, Permissions::from_mode(0o700))?;
-        for entry in
-            fs::read_dir(root)?.flatten().filter(|it| !kept.iter().any(|name| it.file_name() == *name))
-        {
-            let _ = fs::remove_file(entry.path()).or_else(|_| fs::remove_dir_all(entry.path()));
-        }
-        let mut bytes = 0;
-        // A directory comes before its entries, so the builder cannot replace them any more.
-        for entry in WalkDir::new(root).min_depth(1) {
-            let path = entry?.into_path();
-            let found = path.symlink_metadata()?;
-            bytes += found.blocks() * 512;
-            match builder {
-                // A hard link to a file of another user.
-                Some(uid) if uid != found.uid() && !found.is_dir() => continue,
-                Some(_) => lchown(&path, Some(0), Some(0))?,
-                None => {}
-            }
-            if !found.is_symlink() {
-                let of_file = if found.mode() & 0o100 == 0 { 0o444 } else { 0o555 };
-                fs::set_permissions(
-                    &path,
-                    Permissions::from_mode(if found.is_dir() { 0o755 } else { of_file }),
-                )?;
+        for entry in fs::read_dir(root)?.flatten() {
+            if matches!(entry.file_name().to_str(), Some("out" | "work")) {
+                self.handover.take(&entry.path(), |mode| if mode & 0o100 == 0 { 0o444 } else { 0o555 })?;
+            } else {
+                let _ = fs::remove_file(entry.path()).or_else(|_| fs::remove_dir_all(entry.path()));
             }
         }
+        self.snapshot.keep_written(self.keeps_work)?;
         // A user namespace may lack the group. The random name of `root` is then the only protection.
-        let has_group = builder.is_some() && lchown(root, None, Some(rand::random_range(GROUPS))).is_ok();
+        let has_group = self.is_isolated && lchown(root, None, Some(rand::random_range(GROUPS))).is_ok();
         fs::set_permissions(root, Permissions::from_mode(if has_group { 0o750 } else { 0o755 }))?;
-        let (flags, mut own) = (libc::O_NOFOLLOW | libc::O_NONBLOCK, String::new());
-        let file = File::options().read(true).custom_flags(flags).open(root.join("out/pins"))?;
-        file.take(PINS_MAX).read_to_string(&mut own)?;
-        let files = builder.is_none_or(|uid| uid == 0).then(|| digest(root));
-        let built = Self { root: root.to_owned(), pins: pins.unwrap_or(own), python: python(root), files };
+        let mut size = DiskUse::default();
+        for entry in WalkDir::new(root) {
+            count(&mut size, &entry?.metadata()?);
+        }
+        let own_pins = result(root, "pins")?.ok_or(io::ErrorKind::NotFound)?;
+        let notes = result(root, "notes")?.unwrap_or_default();
+        let built = Built {
+            root: root.to_owned(),
+            pins: self.pins.unwrap_or(own_pins),
+            python: python(root),
+            files: digest(root),
+            notes: notes.lines().take(NOTES_MAX).map(|line| failure::one_line(line, root)).collect(),
+            activation: activation(&result(root, "variables")?.unwrap_or_default(), root),
+            inputs: self.inputs,
+        };
         let mut file =
             File::options().write(true).create_new(true).mode(0o600).open(root.with_file_name(RECORD))?;
         file.write_all(&serde_json::to_vec(&built)?)?;
         // Otherwise, a loss of power could leave a complete entry with empty files.
         rustix::fs::syncfs(&file)?;
-        Ok(bytes)
+        Ok(size)
+    }
+}
+
+/// The text of a file that `build.sh` may have written.
+fn result(root: &Path, name: &str) -> io::Result<Option<String>> {
+    let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
+    let file = match File::options().read(true).custom_flags(flags).open(root.join("out").join(name)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => file?,
+    };
+    let mut bytes = Vec::new();
+    file.take(RESULT_MAX).read_to_end(&mut bytes)?;
+    Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+}
+
+/// The variables in the output of `env`, without those of the shell and those that name the build's own files.
+fn activation(lines: &str, root: &Path) -> Vec<(String, String)> {
+    let root = root.to_string_lossy();
+    let is_lasting = |value: &str| !value.replace(&format!("{root}/out"), "").contains(&*root);
+    let pairs = lines.lines().filter_map(|line| line.split_once('='));
+    let pairs =
+        pairs.filter(|(name, value)| !matches!(*name, "_" | "PATH" | "PWD" | "OLDPWD") && is_lasting(value));
+    pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}
+
+impl Built {
+    /// The environment in an entry of the cache. `None` if it was found changed.
+    pub fn read(entry: &Path) -> Option<Self> {
+        serde_json::from_slice(&fs::read(entry.join(RECORD)).ok()?).ok()
     }
 
-    /// The environment in an entry of the cache. `None` if it has changed.
-    pub fn read(entry: &Path, changes: &Changes) -> Option<Self> {
-        let built: Self = serde_json::from_slice(&fs::read(entry.join(RECORD)).ok()?).ok()?;
-        if built.files.as_ref().is_some_and(|files| !changes.is_intact(&built.root, files)) {
+    /// Whether its files and its Python are those of the build.
+    pub fn is_intact(&self, changes: &Changes) -> bool {
+        if !changes.is_intact(&self.root, &self.files) {
             // Running tasks still need the files. Later ones do not compare them again.
-            let _ = fs::remove_file(entry.join(RECORD));
-            return None;
+            let _ = fs::remove_file(self.root.with_file_name(RECORD));
+            return false;
         }
-        (built.python == python(&built.root)).then_some(built)
+        self.python == python(&self.root)
+    }
+
+    /// The variables that those of the task replace. `stated`: those of a conda file.
+    pub fn defaults(&self, stated: &[(String, String)]) -> Vec<(String, String)> {
+        // The shim trusts the variables of Muster.
+        let is_allowed = |(name, value): &&(String, String)| {
+            !name.starts_with("MUSTER_")
+                && name.starts_with(|c: char| !c.is_ascii_digit())
+                && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+                && !value.contains('\0')
+        };
+        self.activation.iter().chain(stated).filter(is_allowed).cloned().collect()
     }
 
     /// The variables of its tasks. With those of uv, `uv run` uses the environment as it is.
@@ -129,11 +193,23 @@ mod tests {
         fs::create_dir_all(&site).unwrap();
         fs::write(root.join("out/pins"), "pip a==1\n").unwrap();
         fs::write(root.join("stderr.log"), "").unwrap();
-        assert!(Built::read(entry.path(), &Changes::default()).is_none());
-        Built::seal(&root, None, &["out"], None).unwrap();
-        assert_eq!(Built::read(entry.path(), &Changes::default()).unwrap().pins, "pip a==1\n");
-        assert!(!root.join("stderr.log").exists());
+        assert!(Built::read(entry.path()).is_none());
+        fs::create_dir(root.join("work")).unwrap();
+        let finished = Finished {
+            snapshot: Snapshot::take(&root.join("work"), root.join("stderr.log")).unwrap(),
+            root: root.clone(),
+            handover: Handover::default(),
+            is_isolated: false,
+            keeps_work: false,
+            pins: None,
+            inputs: Inputs::default(),
+        };
+        finished.seal().unwrap();
+        let built = Built::read(entry.path()).unwrap();
+        assert_eq!(built.pins, "pip a==1\n");
+        assert!(built.is_intact(&Changes::default()) && !root.join("stderr.log").exists());
         fs::write(site.join("added.py"), "").unwrap();
-        assert!(Built::read(entry.path(), &Changes::default()).is_none());
+        assert!(!built.is_intact(&Changes::default()));
+        assert!(Built::read(entry.path()).is_none());
     }
 }

@@ -4,6 +4,7 @@
 //! Out of scope: errors in requirements, which the resolver explains better.
 
 use muster_model::jobs::packages::Kind;
+use muster_portable::project::{Project, at, decoded, texts};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Read;
@@ -16,22 +17,29 @@ const TEXT_MAX: u64 = 32 << 20;
 /// Words in the settings of a project whose editable install compiles or copies code.
 const COMPILES: &str = "ext_modules ext-modules cffi_modules rust_extensions maturin scikit_build skbuild \
                         mesonpy script-files force-include hooks.custom";
-const NO_PROJECT: &str =
-    "it has no [project] table; name a uv.lock or a requirements.txt, as from `poetry export`";
+/// Words in the settings of a project that takes its version from git.
+const ASKS_GIT: &str = "setuptools_scm setuptools-scm use_scm_version hatch-vcs versioneer versioningit \
+                        dynamic-versioning git-versioning \"scm\"";
+const NO_PROJECT: &str = "it has no [project] table; name a uv.lock or a requirements.txt";
 
 /// What a build needs to know about its files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Content {
     pub digest: String,
     /// For `build.sh`. `package`: the project itself is installed. `compiled`: all of the workdir counts.
-    /// `index`: the files name their main index. `uv`: pip would install something else.
+    /// `index`: the files name their main index. `uv`: pip would install something else. `indexes`: they
+    /// name further ones. `clones`: they have `-e git+`. `poetry`: Poetry builds, and with `only-poetry` nothing
+    /// else can. `dynamic`: a build backend may read any file. `git`: it asks git for the version.
     pub traits: BTreeSet<&'static str>,
     /// The Python that a script requires.
     pub python: String,
-    /// Those of a project or a script, for pip.
+    /// Those of a project or a script, for pip, or the text of a conda file.
     pub dependencies: String,
     /// The variables that the files use as `${NAME}`.
     pub variables: BTreeSet<String>,
+    /// The `variables` of a conda file.
+    pub for_task: Vec<(String, String)>,
+    pub project: Project,
 }
 
 /// How a path counts.
@@ -61,13 +69,19 @@ impl Content {
         let start = if kind == Kind::Requirements { top.clone() } else { dir.clone() };
         let mut scan = Scan { top: top.clone(), start, ..Scan::default() };
         let text = scan.text(&path).ok_or("the workdir has no such file; check `ignore` and `gitignore`")?;
+        let project =
+            Project::of(file, kind, |name| scan.peek(&dir.join(name))).map_err(|why| why.to_string())?;
         match kind {
             Kind::Requirements => scan.requirements(&text, &dir),
             // micromamba builds an empty environment, and the task would use the programs of the machine.
             Kind::Conda if !text.lines().any(starts_dependencies) => {
                 return Err("it has no `dependencies:`; name the file of a conda environment".to_owned());
             }
-            Kind::Conda => scan.requirements(text.split_once("pip:").unwrap_or_default().1, &dir),
+            Kind::Conda => {
+                scan.requirements(text.split_once("pip:").unwrap_or_default().1, &dir);
+                scan.content.for_task = conda_variables(&text)?;
+                scan.content.dependencies = text;
+            }
             Kind::Script => {
                 // Only the metadata counts, not the code.
                 let text =
@@ -79,18 +93,7 @@ impl Content {
                 scan.content.dependencies = texts(script.get("dependencies")).join("\n");
                 scan.metadata(&script, &dir);
             }
-            Kind::Project | Kind::Poetry => {
-                let project = parse(&text)?;
-                scan.content.dependencies = texts(at(&project, "project.dependencies")).join("\n");
-                let has_backend = project.get("build-system").is_some() || dir.join("setup.py").exists();
-                let mode = at(&project, "tool.poetry.package-mode").and_then(Value::as_bool);
-                let can_build = mode.unwrap_or(has_backend || dir.join("setup.cfg").exists());
-                if project.get("project").is_none() && !can_build {
-                    return Err(NO_PROJECT.to_owned());
-                }
-                let is_package = at(&project, "tool.uv.package").and_then(Value::as_bool).or(mode);
-                scan.note("package", is_package.unwrap_or(has_backend));
-            }
+            Kind::Project | Kind::Poetry => scan.main_project(&dir, kind, &project)?,
             Kind::Lock => {
                 scan.note("uv", true);
                 let lock = parse(&text)?;
@@ -101,16 +104,16 @@ impl Content {
         for above in dir.ancestors().take_while(|above| above.starts_with(&top)) {
             scan.text(&above.join(".python-version"));
             if let Some(settings) = scan.table(&above.join("uv.toml")) {
-                scan.sources(&settings, above);
+                scan.uv_settings(&settings, above);
             }
-            if matches!(kind, Kind::Lock | Kind::Project) {
+            if kind.has_project() {
                 scan.open.push((Role::Editable, above.to_owned()));
             } else {
                 // uv reads its settings there for all files.
                 scan.text(&above.join("pyproject.toml"));
             }
         }
-        Ok(scan.finish())
+        Ok(Self { project, ..scan.finish() })
     }
 }
 
@@ -136,6 +139,30 @@ impl Scan {
             all.update(name.as_encoded_bytes()).update(b"\0").update(hash);
         }
         Content { digest: all.finalize().to_string(), ..self.content }
+    }
+
+    /// The `pyproject.toml` whose dependencies are installed.
+    fn main_project(&mut self, dir: &Path, kind: Kind, project: &Project) -> Result<(), String> {
+        let table =
+            parse(&self.text(&dir.join("pyproject.toml")).ok_or("the workdir has no pyproject.toml")?)?;
+        self.content.dependencies = texts(at(&table, "project.dependencies")).join("\n");
+        let has_backend = table.get("build-system").is_some() || dir.join("setup.py").exists();
+        let mode = at(&table, "tool.poetry.package-mode").and_then(Value::as_bool);
+        let can_build = mode.unwrap_or(has_backend || dir.join("setup.cfg").exists());
+        let is_standard = table.get("project").is_some() || can_build;
+        if project.is_poetry {
+            self.text(&dir.join("poetry.toml"));
+            if let Some(lock) = self.table(&dir.join("poetry.lock")) {
+                self.sources(&lock, dir);
+            }
+            self.note("poetry", true);
+            self.note("only-poetry", kind == Kind::Poetry || project.has_sources || !is_standard);
+        } else if !is_standard {
+            return Err(NO_PROJECT.to_owned());
+        }
+        let is_package = at(&table, "tool.uv.package").and_then(Value::as_bool).or(mode);
+        self.note("package", is_package.unwrap_or(has_backend));
+        Ok(())
     }
 
     fn check_lock(&mut self, lock: &Value, dir: &Path) -> Result<(), String> {
@@ -167,10 +194,15 @@ impl Scan {
 
     /// Adds a file, and returns its text.
     fn text(&mut self, path: &Path) -> Option<String> {
-        let (file, mut bytes) = (self.inside(path)?, Vec::new());
-        self.hash(&file)?;
-        File::open(file).ok()?.take(TEXT_MAX).read_to_end(&mut bytes).ok()?;
-        Some(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned())
+        self.hash(&self.inside(path)?)?;
+        self.peek(path)
+    }
+
+    /// The text of a file on which the environment does not depend.
+    fn peek(&self, path: &Path) -> Option<String> {
+        let mut bytes = Vec::new();
+        File::open(self.inside(path)?).ok()?.take(TEXT_MAX).read_to_end(&mut bytes).ok()?;
+        Some(decoded(&bytes))
     }
 
     fn table(&mut self, path: &Path) -> Option<Value> {
@@ -199,6 +231,8 @@ impl Scan {
                 [b'-', ..] => line.split_at_checked(2).unwrap_or_default(),
                 _ => ("", line),
             };
+            self.note("clones", matches!(option, "-e" | "--editable") && value.contains("git+"));
+            self.note("indexes", option == "--extra-index-url");
             let value = value.split(['#', ';']).next().unwrap_or_default();
             let value = value.split_once('@').map_or(value, |(_, place)| place);
             let value = value.split('[').next().and_then(|it| it.split(" --").next()).unwrap_or_default();
@@ -219,8 +253,18 @@ impl Scan {
 
     fn project(&mut self, dir: &Path) {
         let files = ["pyproject.toml", "setup.py", "setup.cfg"].map(|name| self.text(&dir.join(name)));
-        if files.iter().flatten().any(|text| COMPILES.split(' ').any(|word| text.contains(word))) {
+        let mentions =
+            |words: &str| files.iter().flatten().any(|text| words.split(' ').any(|it| text.contains(it)));
+        if mentions(COMPILES) || mentions("[tool.poetry.build]") {
             self.compiled();
+        }
+        self.note("dynamic", files[1].is_some() || mentions("dynamic file: attr: hooks backend-path"));
+        if mentions(ASKS_GIT) {
+            self.note("git", true);
+            let state = ["HEAD", "packed-refs", "refs/heads", "refs/tags"];
+            for above in dir.ancestors().take_while(|above| above.starts_with(&self.top)) {
+                self.open.extend(state.map(|name| (Role::Whole, above.join(".git").join(name))));
+            }
         }
         if let Some(project) = files[0].as_deref().and_then(|text| parse(text).ok()) {
             self.metadata(&project, dir);
@@ -249,20 +293,39 @@ impl Scan {
             self.open.push((Role::Requirements, dir.join(file)));
         }
         if let Some(uv) = at(table, "tool.uv") {
-            // pip would take a package with the same name from its own index.
-            self.note("uv", ["sources", "index", "index-url"].iter().any(|key| uv.get(*key).is_some()));
-            self.sources(uv, dir);
+            self.uv_settings(uv, dir);
+        }
+        if let Some(poetry) = at(table, "tool.poetry") {
+            self.sources(poetry, dir);
         }
     }
 
-    /// The local paths in the settings of uv, or in its lock file.
+    fn uv_settings(&mut self, uv: &Value, dir: &Path) {
+        // pip would take a package with the same name from its own index.
+        let keys =
+            ["sources", "index", "index-url", "extra-index-url", "pip.index-url", "pip.extra-index-url"];
+        self.note("uv", keys.iter().any(|key| at(uv, key).is_some()));
+        self.sources(uv, dir);
+    }
+
+    /// The local paths in the settings of uv or Poetry, or in a lock file.
     fn sources(&mut self, value: &Value, dir: &Path) {
         for item in value.as_array().into_iter().flatten() {
             self.sources(item, dir);
         }
-        let editable = value.get("editable").and_then(Value::as_bool);
+        let editable = value.get("editable").or(value.get("develop")).and_then(Value::as_bool);
         for (key, inner) in value.as_table().into_iter().flatten() {
             self.note("index", key == "index-url" || (key == "default" && inner.as_bool() == Some(true)));
+            // Poetry locks an editable package as `develop = true` and `source.url`.
+            if key == "source" && editable == Some(true) {
+                self.open
+                    .extend(texts(inner.get("url")).into_iter().map(|path| (Role::Editable, dir.join(path))));
+                continue;
+            }
+            // These name files of the project itself.
+            if matches!(key.as_str(), "include" | "exclude" | "packages") {
+                continue;
+            }
             self.sources(inner, dir);
             let local = texts(Some(inner)).into_iter().filter(|text| !text.contains("://"));
             let paths = local.map(|text| dir.join(text));
@@ -297,13 +360,16 @@ fn parse(text: &str) -> Result<Value, String> {
     toml::from_str::<toml::Table>(text).map(Value::Table).map_err(|error| error.to_string())
 }
 
-pub(super) fn at<'a>(table: &'a Value, keys: &str) -> Option<&'a Value> {
-    keys.split('.').try_fold(table, |value, key| value.get(key))
-}
-
-/// One text, or those of a list.
-pub(super) fn texts(value: Option<&Value>) -> Vec<&str> {
-    value.and_then(Value::as_array).into_iter().flatten().chain(value).filter_map(Value::as_str).collect()
+fn conda_variables(text: &str) -> Result<Vec<(String, String)>, String> {
+    #[derive(serde::Deserialize)]
+    struct File {
+        variables: Option<BTreeMap<String, Option<String>>>,
+    }
+    if !text.lines().any(|line| line.starts_with("variables")) {
+        return Ok(Vec::new());
+    }
+    let file: File = serde_saphyr::from_str(text).map_err(|error| format!("invalid `variables`: {error}"))?;
+    Ok(file.variables.into_iter().flatten().map(|(name, value)| (name, value.unwrap_or_default())).collect())
 }
 
 /// The metadata of a script, without its comment signs.

@@ -1,12 +1,32 @@
-//! Texts for users: why a build has failed, and the hint for a task that lacks a module.
+//! Texts for users: how far a build is, why it has failed, and the hint for a task that lacks a module.
+//! Installers have one exit code for all errors, so only their output shows whether another try can help.
 
 use crate::shim::client::{AttemptDirs, logs};
+use std::path::Path;
 
-/// The file in the directory of an attempt that has an environment.
+/// The file in the directory of an attempt that has an environment. It has the hint for a missing module.
 pub const MARK: &str = ".packages";
-const FILES: [&str; 4] = ["uv.lock", "requirements.txt", "environment.yml", "pyproject.toml"];
-/// A long reason keeps this many characters of each end. The error of a compiler is near the end.
-const PART: usize = 400;
+/// The exit code of `build.sh` if the worker lacks something.
+pub const WORKER_LACKS: i32 = 75;
+const FILES: [&str; 5] = ["uv.lock", "poetry.lock", "requirements.txt", "environment.yml", "pyproject.toml"];
+/// Maximum length of a line, in characters.
+const LINE_MAX: usize = 400;
+/// `build.sh` begins each of its steps with such a line.
+const STEP: &str = "[muster] ";
+/// How the lines of uv, pip and micromamba about their progress begin.
+const PROGRESS: &str =
+    "Resolved Download Building Built Prepared Install Collecting Updating Transaction Linking";
+/// Errors of a network, an index or a machine, in lower case. pip reports an index that fails as one
+/// without versions.
+const PASSING: &str = "error sending request|request failed after|failed to fetch|failed to download `|\
+    server error|too many requests|http error 5|returned error: 5|returned error: 429|timed out|timeout was|\
+    connection re|connection ab|connection br|connection cl|connectionerror|failed to connect|unable to connect|\
+    could not connect|not resolve host|name resolution|dns error|network is unreachable|retrying (retry|\
+    max retries|all attempts to connect|from versions: none|download error|failed to load subdir|\
+    subdir is not loaded|early eof|no space left|input/output error|cannot allocate memory|\
+    too many open files|failed: no such file or directory|python.h: no such file|cuda_home|\
+    can't find rust compiler|git executable not found|permission denied (os|__cuda|__glibc|\
+    for the current platform";
 
 /// The last `bytes` of stderr. `cap`: the maximum size of the log.
 pub fn end_of_log(dirs: &AttemptDirs, cap: u64, bytes: u16) -> String {
@@ -15,33 +35,127 @@ pub fn end_of_log(dirs: &AttemptDirs, cap: u64, bytes: u16) -> String {
     read.map(|chunk| String::from_utf8_lossy(&chunk.bytes).into_owned()).unwrap_or_default()
 }
 
-/// The error in the log of a build, in one line.
-pub fn reason(log: &str) -> String {
-    // Without a network, the error of pip only says that the package does not exist.
-    let marks = ["error", "ERROR", "critical", "×", "WARNING: Retrying (Retry(total=0"];
-    let lines: Vec<&str> = log.lines().map(str::trim).collect();
-    let first = lines.iter().position(|line| marks.iter().any(|mark| line.starts_with(mark)));
-    let text = lines[first.unwrap_or(lines.len().saturating_sub(5))..].join(" ").replace(" cause: ", ": ");
-    let mut chars: Vec<char> = text.chars().filter(|c| !c.is_control()).collect();
-    if chars.len() > 2 * PART {
-        chars.splice(PART..chars.len() - PART, " … ".chars());
+/// A text of the build in `root` as one line of limited length, without the paths of the worker.
+pub fn one_line(text: &str, root: &Path) -> String {
+    let root = root.to_string_lossy();
+    let mut text = text.to_owned();
+    for root in [format!("file://{}", root.replace(' ', "%20")), root.into_owned()] {
+        text = text.replace(&format!("{root}/work/"), "./").replace(&format!("{root}/work"), ".");
+        // Of other files, the name says enough.
+        while let Some(start) = text.find(&format!("{root}/")) {
+            let rest = &text[start + root.len()..];
+            let path = rest.split(|c: char| c.is_whitespace() || "'\"`),".contains(c)).next().unwrap_or(rest);
+            let end = start + root.len() + path.rfind('/').map_or(0, |slash| slash + 1);
+            text.replace_range(start..end, "");
+        }
+    }
+    shortened(&text)
+}
+
+/// The words of a text in one line of limited length.
+pub fn shortened(text: &str) -> String {
+    let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let mut chars: Vec<char> = words.chars().filter(|c| !c.is_control()).collect();
+    if chars.len() > LINE_MAX {
+        chars.splice(LINE_MAX / 2..chars.len() - LINE_MAX / 2, " … ".chars());
     }
     chars.into_iter().collect()
 }
 
-/// A line for the log of a failed attempt that lacks a module, if its workdir lists packages.
-pub fn remark(dirs: &AttemptDirs, cap: u64) -> Option<String> {
-    let file = FILES.iter().find(|file| dirs.work().join(file).exists())?;
-    if !end_of_log(dirs, cap, 4_096).contains("No module named") {
-        return None;
-    }
-    Some(if dirs.root.join(MARK).exists() {
-        "[muster] hint: add the package of this module to the file in `packages` (`uv add` for uv.lock)"
-            .to_owned()
+/// The last line in the log of a build that says what it does.
+pub fn progress(log: &str, root: &Path) -> Option<String> {
+    let is_progress =
+        |line: &&str| line.starts_with(STEP) || PROGRESS.split(' ').any(|it| line.starts_with(it));
+    let line = log.lines().map(str::trim).rfind(is_progress)?;
+    Some(one_line(line.trim_start_matches(STEP), root).chars().take(100).collect())
+}
+
+fn last_step(log: &str) -> &str {
+    log.rfind(&format!("\n{STEP}")).map_or(log, |start| &log[start..])
+}
+
+/// Whether the same files may be built later, or on another worker.
+pub fn may_pass(log: &str) -> bool {
+    let log = last_step(log).to_lowercase();
+    PASSING.split('|').any(|words| log.contains(words))
+}
+
+/// The line that explains the failure of the build in `root`.
+pub fn reason(log: &str, root: &Path) -> String {
+    let lines: Vec<&str> = last_step(log).lines().map(str::trim).collect();
+    // Without a network, the error of pip only says that the package does not exist.
+    let marks = ["error", "ERROR", "critical", "fatal", "×", "WARNING: Retrying (Retry(total=0"];
+    let first = lines.iter().position(|line| marks.iter().any(|mark| line.starts_with(mark)));
+    let error = &lines[first.unwrap_or(lines.len().saturating_sub(3))..];
+    // The installer's own error only says that a program has failed.
+    let of_compiler =
+        error.iter().find(|line| line.contains(": error: ") || line.contains(": fatal error: "));
+    let of_backend = || {
+        let output = error.iter().skip_while(|line| **line != "[stderr]");
+        output.filter(|line| line.starts_with("error")).last().or(output_end(error))
+    };
+    let inner = of_compiler.or_else(|| lines.iter().rfind(|line| is_exception(line))).or_else(of_backend);
+    let text = if let Some(inner) = inner {
+        let package =
+            error.iter().find_map(|line| line.split_once("Failed to build `")?.1.split([' ', '`']).next());
+        package.map_or_else(|| (*inner).to_owned(), |package| format!("{package}: {inner}"))
     } else {
-        format!(
-            "[muster] hint: `--packages {file}` (`packages: {file}` in a task) installs what this file lists"
-        )
+        let own = error.iter().take_while(|line| !line.is_empty() && !line.starts_with("hint:"));
+        own.copied().collect::<Vec<_>>().join(" ").replace(" cause: ", ": ")
+    };
+    let text = one_line(text.trim_start_matches("error: ").trim_start_matches("ERROR: "), root);
+    if log.contains("--index-strategy") {
+        return format!(
+            "{} (uv takes each package from the first index that has it; if you trust all indexes, set \
+             UV_INDEX_STRATEGY=unsafe-best-match in the task's `env`)",
+            text.trim_end_matches('.')
+        );
+    }
+    text
+}
+
+/// The last line that uv quotes from the stderr of a build backend.
+fn output_end<'a>(error: &'a [&'a str]) -> Option<&'a &'a str> {
+    let output = error.iter().skip_while(|line| **line != "[stderr]").skip(1);
+    output.take_while(|line| !line.starts_with("hint:")).filter(|line| !line.is_empty()).last()
+}
+
+fn is_exception(line: &str) -> bool {
+    let name = line.split_once(": ").map_or("", |(name, _)| name);
+    !name.contains(' ') && (name.ends_with("Error") || name.ends_with("Exception"))
+}
+
+/// A line for the log of a failed attempt that lacks a module.
+pub fn remark(dirs: &AttemptDirs, cap: u64) -> Option<String> {
+    let log = end_of_log(dirs, cap, 4_096);
+    let module = log.rsplit_once("No module named ")?.1.split_whitespace().next()?.trim_matches(['\'', ')']);
+    let hint = if module == "muster" {
+        "Python finds `muster.task` through PYTHONPATH, so extend that variable (`PYTHONPATH=src:$PYTHONPATH`) \
+         and use neither -I nor -E; the package with this name on PyPI is another project"
+            .to_owned()
+    } else if module.starts_with("muster.") {
+        "the module does not exist, or the task's own package `muster` hides that of Muster".to_owned()
+    } else if let Ok(hint) = read_mark(dirs) {
+        hint
+    } else {
+        let file = FILES.iter().find(|file| dirs.work().join(file).exists())?;
+        format!("`--packages {file}` (`packages: {file}` in a task) installs what this file lists")
+    };
+    Some(format!("[muster] hint: {hint}"))
+}
+
+/// A task in a container without isolation can replace the file.
+fn read_mark(dirs: &AttemptDirs) -> std::io::Result<String> {
+    use std::io::Read;
+    use std::os::unix::fs::OpenOptionsExt;
+    let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
+    let file = std::fs::File::options().read(true).custom_flags(flags).open(dirs.root.join(MARK))?;
+    let hint = shortened(&std::io::read_to_string(file.take(4_096))?);
+    // The mark of an agent of 0.3.0 is empty.
+    Ok(if hint.is_empty() {
+        "add the package of this module to the file in `packages`".to_owned()
+    } else {
+        hint
     })
 }
 
@@ -50,12 +164,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packages_fail_with_the_error_of_the_resolver() {
-        assert_eq!(
-            reason("Using Python\nerror: No solution\n  cause: no a\x1b\n"),
-            "error: No solution: no a"
+    fn packages_fail_with_the_line_that_explains_it() {
+        let backend =
+            "error: Failed to build `p @ file:///w/1/work`\n  cause: The backend failed\n\n[stderr]\n";
+        for (log, expected, passes) in [
+            (
+                "Using Python\nerror: No solution\n  cause: no a\x1b\n\nhint: b".to_owned(),
+                "No solution: no a",
+                false,
+            ),
+            (
+                format!("{backend}Traceback\n  LookupError: no /w/1/work/.git\nmore"),
+                "p: LookupError: no ./.git",
+                false,
+            ),
+            (format!("{backend}x.c:1: error: y\nerror: Command gcc"), "p: x.c:1: error: y", false),
+            (format!("{backend}see /w/1/scratch/a/b.log\n\nhint: c"), "p: see b.log", false),
+            ("error: Failed to fetch: a\n  cause: 503".to_owned(), "Failed to fetch: a: 503", true),
+            ("error: Failed to fetch: a\n[muster] next\nERROR: b".to_owned(), "b", false),
+        ] {
+            assert_eq!((reason(&log, Path::new("/w/1")).as_str(), may_pass(&log)), (expected, passes));
+        }
+        assert_eq!(shortened(&"é".repeat(5_000)).chars().count(), LINE_MAX + 3);
+        assert!(
+            reason("error: a\n\nhint: use --index-strategy", Path::new("/w")).contains("UV_INDEX_STRATEGY")
         );
-        assert_eq!(reason(&"é".repeat(5_000)).chars().count(), 803);
     }
 
     #[test]
@@ -67,5 +200,7 @@ mod tests {
         assert_eq!(remark(&dirs, 1 << 20), None);
         std::fs::write(dirs.work().join("uv.lock"), "").unwrap();
         assert!(remark(&dirs, 1 << 20).unwrap().contains("--packages uv.lock"));
+        std::fs::write(dirs.stderr(), "ModuleNotFoundError: No module named 'muster'\n").unwrap();
+        assert!(remark(&dirs, 1 << 20).unwrap().contains("PYTHONPATH"));
     }
 }

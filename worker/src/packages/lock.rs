@@ -1,7 +1,7 @@
 //! Finds a requirement that is newer than `uv.lock`. `uv lock --check` would also refuse a good file on a
 //! worker that uses a mirror of the index.
 
-use super::content::{at, texts};
+use muster_portable::project::{at, texts};
 use toml::Value;
 
 /// The first requirement of `project` that its `entry` in the lock file does not record.

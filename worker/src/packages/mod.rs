@@ -1,22 +1,29 @@
 //! The environments of tasks with `packages`. The agent never runs a resolver: a shim runs `build.sh` like a
 //! task, with its user, sandbox and container, while the attempt is still being prepared.
 //!
-//! Code map: `content` what an environment depends on · `settings` what a build gets from the worker ·
-//! `shim` its processes · `built` its result · `changes` writes to it · `lock` outdated lock files ·
-//! `failure` causes and hints. `run::packages` has the steps.
+//! Code map: `content` what an environment depends on · `choice` its extras and groups · `settings` what a
+//! build gets from the worker · `downloads` what builds share · `shim` its processes · `traces` what it reads
+//! and writes · `handover`, `built` its result · `changes` writes to it · `lock` outdated lock files ·
+//! `failure` causes and hints · `client` the package `muster` of all tasks. `run::packages` has the steps.
 
 pub mod built;
 pub mod changes;
+pub mod choice;
+pub mod client;
 pub mod content;
+pub mod downloads;
 pub mod failure;
+pub mod handover;
 mod lock;
 pub mod settings;
 pub mod shim;
+pub mod traces;
 
 use muster_model::artifacts::blob::BlobId;
-use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::Unstarted;
 use parking_lot::Mutex;
 use std::collections::HashMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::OnceCell;
@@ -31,5 +38,25 @@ pub struct Packages {
     pub changes: Arc<changes::Changes>,
     pub contents: Mutex<Contents>,
     /// Recent failures by job and cache entry. The attempts that waited for a build do not repeat it.
-    pub failures: Mutex<HashMap<(u64, BlobId), (Instant, Outcome)>>,
+    pub failures: Mutex<HashMap<(u64, BlobId), FailedBuild>>,
+    /// The directory with the Python package `muster`.
+    pub client: Option<String>,
+}
+
+#[derive(Clone, Debug)]
+pub struct FailedBuild {
+    pub at: Instant,
+    /// The number of its attempt.
+    pub attempt: u32,
+    pub why: Unstarted,
+}
+
+impl Packages {
+    /// `worker`: the directory of the worker.
+    pub fn new(worker: &Path) -> Self {
+        let client = client::write(worker).inspect_err(|error| {
+            tracing::warn!(%error, "cannot write the Python package of tasks; they cannot import muster.task");
+        });
+        Self { client: client.ok(), ..Self::default() }
+    }
 }

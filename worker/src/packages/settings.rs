@@ -16,8 +16,10 @@ const OF_WORKER: &str = "PIP_INDEX_URL PIP_EXTRA_INDEX PIP_NO_INDEX PIP_FIND_LIN
     UV_FIND_LINKS UV_INSECURE_HOST UV_HTTP_ UV_OFFLINE UV_PYTHON_INSTALL_MIRROR UV_PYTHON_DOWNLOADS \
     CONDA_CHANNEL MAMBA_CHANNEL HTTP_PROXY HTTPS_PROXY ALL_PROXY NO_PROXY";
 /// The same for the variables of the task.
-const OF_TASK: &str = "UV_ PIP_ CONDA_ MAMBA_ CMAKE_ SETUPTOOLS_ GIT_CONFIG GIT_SS SSL_ NETRC TORCH_CUDA_ARCH \
+const OF_TASK: &str = "UV_ PIP_ POETRY_ CONDA_ MAMBA_ CMAKE_ SETUPTOOLS_ GIT_CONFIG GIT_SS SSL_ NETRC TORCH_CUDA_ARCH \
     CUDA_HOME MAX_JOBS CFLAGS CXXFLAGS LDFLAGS LD_LIBRARY_PATH HTTP_PROXY HTTPS_PROXY ALL_PROXY NO_PROXY";
+/// Those of them that change what a compiler makes of a download.
+const OF_COMPILERS: &str = "CC CXX CMAKE_ TORCH_CUDA_ARCH CUDA_HOME CFLAGS LDFLAGS";
 /// The names of one setting.
 const MAIN_INDEX: [&str; 3] = ["UV_DEFAULT_INDEX", "UV_INDEX_URL", "PIP_INDEX_URL"];
 const CERTIFICATES: [&str; 6] = [
@@ -38,6 +40,11 @@ fn is_in(beginnings: &str, name: &str) -> bool {
 /// Whether a build gets this variable of its task. Each value then has its own environment.
 pub fn is_for_build(name: &str, content: &Content) -> bool {
     matches!(name, "PATH" | "CC" | "CXX") || is_in(OF_TASK, name) || content.variables.contains(name)
+}
+
+/// Whether builds with different values of this variable must not share the wheels that they have compiled.
+pub fn is_for_compiler(name: &str) -> bool {
+    is_in(OF_COMPILERS, name)
 }
 
 fn path_in(variable: &str) -> PathBuf {

@@ -21,6 +21,7 @@ mod isolating;
 mod objects;
 mod outside;
 mod own_thread;
+mod package_build;
 mod packages;
 mod pause;
 mod prepare;
@@ -297,7 +298,7 @@ async fn run_worker(
     let (checks, _checking) = crate::checks::Checks::start(&config, &spec.name);
     let preparer = Preparer {
         checks,
-        packages: crate::packages::Packages::default(),
+        packages: crate::packages::Packages::new(dirs.worker_dir()),
         worker: spec.name.clone(),
         pool: spec.pool.clone(),
         spot: spec.spot,

@@ -47,7 +47,7 @@ impl Preparer {
 }
 
 async fn fetch(
-    cache: &Cache,
+    cache: &std::sync::Arc<Cache>,
     object: &ObjectName,
     of_task: &[(String, String)],
     to: &Path,

@@ -2,61 +2,50 @@
 
 use super::prepare::{Preparer, disk_full, refused, unplaced};
 use crate::container::images::Image;
-use crate::container::leftovers;
-use crate::packages::built::Built;
+use crate::packages::built::{self, Built};
+use crate::packages::choice::Choice;
 use crate::packages::content::Content;
-use crate::packages::{failure, settings};
-use crate::secrets;
+use crate::packages::{FailedBuild, client, failure, settings, traces};
 use crate::shim::client::launch::begin_preparing;
-use crate::shim::client::{AttemptDirs, ExitStatus, Launch};
+use crate::shim::client::logs;
 use muster_agent::StartOrder;
-use muster_blobs::{STORE_PATIENCE, patiently};
+use muster_blobs::{CacheEntry, STORE_PATIENCE, patiently};
 use muster_model::artifacts::blob::BlobId;
+use muster_model::compat::version::Rules;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
-use muster_model::jobs::packages::{Kind, builds_key};
+use muster_model::jobs::packages::Kind;
 use muster_model::jobs::process::ProcessSpec;
-use std::fs::{self, DirBuilder, Permissions};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
-use std::path::Path;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 /// A resolver can need more memory than a small task.
 const MEMORY_MIN: u64 = 4 << 30;
-/// The time limit of a task has not begun yet. Large CUDA extensions compile for hours.
-const BUILD_HOURS: u64 = 4;
-const LOG_EVERY: Duration = Duration::from_secs(2);
 const FAILURES_FOR: Duration = Duration::from_secs(60);
 const CONTENTS_MAX: usize = 256;
+/// Tells micromamba which version of CUDA the driver supports.
+const CUDA_VARIABLE: &str = "CONDA_OVERRIDE_CUDA";
 
 /// What to build.
-struct Recipe<'a> {
-    file: &'a str,
-    kind: Kind,
-    content: Content,
+pub(super) struct Recipe<'a> {
+    pub file: &'a str,
+    pub kind: Kind,
+    pub content: Content,
+    pub choice: Choice,
     /// The order of the attempt, reduced to what a build gets.
-    order: StartOrder,
-    image: Option<&'a Image>,
-    cancel: &'a CancellationToken,
-}
-
-/// Removes what a build has outside of its directory, also if it is cancelled.
-struct Cleanup<'a> {
-    preparer: &'a Preparer,
-    root: &'a Path,
-    /// The token of a container that may be left.
-    container: Option<u64>,
-}
-
-impl Drop for Cleanup<'_> {
-    fn drop(&mut self) {
-        let _ = secrets::remove(self.root);
-        if let Some((all, token)) = self.preparer.containers.clone().zip(self.container) {
-            tokio::spawn(async move { leftovers::remove(&all.images, &all.names, token).await });
-        }
-    }
+    pub order: StartOrder,
+    /// The version of CUDA for a conda environment of a task with GPUs. The build itself has none.
+    pub cuda: Option<(String, String)>,
+    pub image: Option<&'a Image>,
+    pub cancel: &'a CancellationToken,
+    /// What the build does now.
+    pub progress: Mutex<Option<String>>,
 }
 
 impl Preparer {
@@ -65,20 +54,83 @@ impl Preparer {
         &self,
         order: &mut StartOrder,
         image: Option<&Image>,
+        rules: Rules,
         cancel: &CancellationToken,
     ) -> Result<(), Outcome> {
         let Some(file) = order.launch.process.packages.clone() else { return Ok(()) };
-        let kind = Kind::of(&file).ok_or_else(|| failed(&file, "this worker does not know its format"))?;
+        let mut added = Box::pin(self.add_environment(order, &file, image, cancel)).await;
+        if let Err(Outcome::Launch(why)) = &mut added
+            && why.kind == CauseKind::Requirements
+            && !rules.has_additions_of_0_4()
+        {
+            why.kind = CauseKind::Packages;
+        }
+        added
+    }
+
+    async fn add_environment(
+        &self,
+        order: &mut StartOrder,
+        file: &str,
+        image: Option<&Image>,
+        cancel: &CancellationToken,
+    ) -> Result<(), Outcome> {
+        let unknown = || failed(CauseKind::Packages, file, "this worker does not know its format");
+        let kind = Kind::of(file).ok_or_else(unknown)?;
         let dirs = self.dirs.prepare(order.token.0).map_err(unwritten)?;
-        begin_preparing(&dirs)
-            .and_then(|()| fs::write(dirs.root.join(failure::MARK), ""))
+        begin_preparing(&dirs).map_err(unwritten)?;
+        let mut content = Box::pin(self.content_of(order, (file, kind), cancel)).await?;
+        let choice = Choice::of(&order.launch, kind, &content.project);
+        let choice = choice.map_err(|why| failed(CauseKind::Requirements, file, &why.to_string()))?;
+        fs::write(dirs.root.join(failure::MARK), choice.hint(file, kind, &content.project))
             .map_err(unwritten)?;
-        let content = Box::pin(self.content_of(order, (&*file, kind), cancel)).await?;
-        let recipe = Recipe { file: &file, kind, order: for_build(order, &content), content, image, cancel };
-        let doing = || format!("is building the packages of {file}");
+        if order.launch.process.selection.is_some() {
+            content.traits.extend(["uv", "only-poetry"]);
+        }
+        let cuda = self.cuda_of(order).filter(|_| kind == Kind::Conda);
+        let progress = Mutex::default();
+        let recipe = Recipe {
+            file,
+            kind,
+            order: for_build(order, &content),
+            content,
+            choice,
+            cuda,
+            image,
+            cancel,
+            progress,
+        };
+        let doing = || {
+            let step = recipe.progress.lock().as_ref().map_or_else(String::new, |step| format!(": {step}"));
+            format!("is building the packages of {file}{step}")
+        };
         let built = self.showing(order, doing, Box::pin(self.environment(&recipe, &dirs.root))).await?;
+        // A task that finds its environment in the cache differs from the project in the same way.
+        let notes = recipe.content.project.warnings.iter().chain(&built.notes);
+        let notes: Vec<String> = notes.map(|note| format!("[muster] warning: {note}")).collect();
+        if !notes.is_empty() && order.rank == 0 && order.at.index == 0 {
+            logs::append(&dirs.stderr(), self.log_cap, &notes.join("\n")).map_err(unwritten)?;
+        }
+        order.launch.env.splice(..0, built.defaults(&recipe.content.for_task));
         order.launch.env.extend(built.variables(kind));
         Ok(())
+    }
+
+    /// The variable for the driver of a task's GPUs.
+    fn cuda_of(&self, order: &StartOrder) -> Option<(String, String)> {
+        let (major, minor) = self.inventory.borrow().driver.cuda;
+        (major > 0 && !order.devices.is_empty())
+            .then(|| (CUDA_VARIABLE.to_owned(), format!("{major}.{minor}")))
+    }
+
+    /// Adds the directory of `muster.task` to the variables of a task.
+    pub(super) fn with_python_path(&self, mut user: Vec<(String, String)>) -> Vec<(String, String)> {
+        if let Some(dir) = &self.packages.client {
+            let own = self.host.passed.iter().chain(&user).rfind(|(name, _)| name == client::VARIABLE);
+            let path = client::appended(own.map(|(_, value)| value.as_str()), dir);
+            user.push((client::VARIABLE.to_owned(), path));
+        }
+        user
     }
 
     async fn content_of(
@@ -87,7 +139,10 @@ impl Preparer {
         (file, kind): (&str, Kind),
         cancel: &CancellationToken,
     ) -> Result<Content, Outcome> {
-        let workdir = order.launch.workdir.ok_or_else(|| failed(file, "the job has no workdir"))?;
+        let workdir = order
+            .launch
+            .workdir
+            .ok_or_else(|| failed(CauseKind::Packages, file, "the job has no workdir"))?;
         let cell = {
             let mut known = self.packages.contents.lock();
             if known.len() >= CONTENTS_MAX {
@@ -104,12 +159,12 @@ impl Preparer {
                 let _ = fs::remove_dir_all(private);
                 Ok(content)
             });
-            read.await?.map_err(|why| failed(file, &failure::reason(&why)))
+            read.await?.map_err(|why| failed(CauseKind::Requirements, file, &failure::shortened(&why)))
         };
         cell.get_or_try_init(read).await.cloned()
     }
 
-    async fn copy_workdir(
+    pub(super) async fn copy_workdir(
         &self,
         order: &StartOrder,
         to: &Path,
@@ -120,42 +175,43 @@ impl Preparer {
         placed.map(drop).map_err(|error| unplaced("the workdir", &error))
     }
 
+    /// Whose builds share files. A build can change the downloads of its user, and through them the later
+    /// environments, so no other user gets these.
+    pub(super) fn owner(&self, recipe: &Recipe<'_>) -> Result<String, Outcome> {
+        let what = &recipe.order.launch;
+        // The home of a person can have credentials and an interpreter.
+        let home = self.account(&recipe.order)?.map(|account| account.home);
+        let image = recipe.image.map(|image| &image.id);
+        Ok(format!("{:?}", (what.namespace.as_ref().ok_or(&what.queue), &what.submitter, home, image)))
+    }
+
     /// The environment with the versions of the job. The first attempt that has one decides on them.
     async fn environment(&self, recipe: &Recipe<'_>, attempt: &Path) -> Result<Built, Outcome> {
-        let (order, what, asked) = (&recipe.order, &recipe.order.launch, Instant::now());
-        let image = what.process.container.as_ref().map(|container| &container.image);
-        let name =
-            format!("{:?}", (recipe.file, &recipe.content.digest, &what.env, image, std::env::consts::ARCH));
-        // The home of a person can have credentials and an interpreter.
-        let home = self.account(order)?.map(|account| account.home);
-        let readers = (what.namespace.as_ref().ok_or(&what.queue), home, &what.process.secrets);
-        let key = format!("{name} {readers:?} {:?}", recipe.image.map(|image| &image.id));
-        let (mut pins, mut variant) = (self.pinned(order, &name).await?, 0_u32);
+        let order = &recipe.order;
+        let asked = Instant::now();
+        let name = pin_name(recipe);
+        let guard = recipe.choice.for_guard(recipe.file, recipe.kind, &recipe.content.project);
+        let key =
+            format!("{name} {:?}", (self.owner(recipe)?, &order.launch.process.secrets, &recipe.cuda, guard));
+        let mut pins = self.pinned(order, &name).await?;
         // Other versions of the same content are in further entries.
+        let mut variant = 0_u32;
         loop {
             variant += 1;
             let id = BlobId::of(format!("packages {key} {variant}").as_bytes());
             let entry = self.cache.entry(id).await.map_err(unwritten)?;
             let is_new = !entry.is_kept();
             if is_new {
-                let whose = (order.at.job.0, id);
-                let last = self.packages.failures.lock().get(&whose).cloned();
-                if let Some((_, outcome)) = last.filter(|(at, _)| *at > asked) {
-                    return Err(outcome);
-                }
                 let wanted = pins.as_deref().map(|pins| String::from_utf8_lossy(pins).into_owned());
-                let built = self.build(recipe, &entry.dir(), wanted).await;
-                if let Err(outcome @ Outcome::Launch(_)) = &built {
-                    let mut failures = self.packages.failures.lock();
-                    failures.retain(|_, (at, _)| at.elapsed() < FAILURES_FOR);
-                    failures.insert(whose, (Instant::now(), outcome.clone()));
-                }
-                entry.keep(built?).map_err(unwritten)?;
+                self.build_once(recipe, &entry, id, asked, wanted).await?;
             }
-            let (dir, changes) = (entry.dir(), self.packages.changes.clone());
-            let Some(built) = blocking(move || Ok(Built::read(&dir, &changes))).await? else {
+            let Some(built) = self.usable(order, entry.dir()).await? else {
                 if is_new {
-                    return Err(failed(recipe.file, "the environment changed after its build"));
+                    return Err(failed(
+                        CauseKind::Packages,
+                        recipe.file,
+                        "the environment changed after its build",
+                    ));
                 }
                 continue;
             };
@@ -170,103 +226,76 @@ impl Preparer {
         }
     }
 
-    /// Builds in an entry of the cache, and returns the size of the result.
-    async fn build(&self, recipe: &Recipe<'_>, entry: &Path, pins: Option<String>) -> Result<u64, Outcome> {
-        // 1. Create the files. The name is new, because the build of a killed agent may still be writing.
-        let (mut order, content) = (recipe.order.clone(), &recipe.content);
-        let dirs = AttemptDirs::below(std::path::absolute(entry).map_err(unwritten)?, rand::random());
-        let tools = dirs.root.join("tools");
-        for dir in [&dirs.scratch, &dirs.out, &tools] {
-            DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(unwritten)?;
-        }
-        fs::set_permissions(entry, Permissions::from_mode(0o711)).map_err(unwritten)?;
-        for (name, text) in [
-            ("build.sh", include_str!("../packages/build.sh")),
-            ("finish.py", include_str!("../packages/finish.py")),
-            ("pins", pins.as_deref().unwrap_or_default()),
-            ("requires-python", content.python.as_str()),
-            ("dependencies", content.dependencies.as_str()),
-        ] {
-            fs::write(tools.join(name), text).map_err(unwritten)?;
-        }
-        let what = &mut order.launch;
-        let own: Vec<String> =
-            what.env.iter().map(|it| &it.0).chain(what.process.secrets.keys()).cloned().collect();
-        let (to, beside) = (tools.clone(), self.host.muster_dir.clone());
-        let of_worker = blocking(move || settings::provide(&to, beside, &own)).await?;
-        what.env.splice(..0, of_worker);
-        let (script, root) = (tools.join("build.sh").display().to_string(), dirs.root.display().to_string());
-        what.argv = ["/bin/sh", &script, &root, recipe.kind.name(), recipe.file].map(str::to_owned).into();
-        what.argv.extend(content.traits.iter().copied().map(str::to_owned));
-        self.copy_workdir(&order, &dirs.work(), recipe.cancel).await?;
-        self.give(&order, vec![dirs.work(), tools]).await?;
-        // 2. Run the script.
-        let mut values = secrets::Values::new();
-        if !order.launch.process.secrets.is_empty() {
-            values = self.secrets.of_attempt(order.token.0).await?;
-        }
-        let mut cleanup =
-            Cleanup { preparer: self, root: &dirs.root, container: recipe.image.map(|_| order.token.0) };
-        let launch = self.launch_build(&order, dirs.clone(), recipe.image.cloned(), values.clone())?;
-        self.follow_build(recipe, &dirs, launch, &values).await?;
-        cleanup.container.take();
-        drop(cleanup);
-        // 3. Take the result.
-        let builder = self.account(&order)?.map(|account| account.uid);
-        let kept: &[&str] = if content.traits.contains("compiled") { &["out", "work"] } else { &["out"] };
-        blocking(move || Built::seal(Path::new(&root), builder, kept, pins)).await
-    }
-
-    /// Runs a build, and keeps its log in the store.
-    async fn follow_build(
+    /// Builds, unless the same build of the job has just failed. `asked`: since when the attempt waits.
+    async fn build_once(
         &self,
         recipe: &Recipe<'_>,
-        dirs: &AttemptDirs,
-        launch: Launch,
-        secrets: &secrets::Values,
+        entry: &CacheEntry,
+        id: BlobId,
+        asked: Instant,
+        pins: Option<String>,
     ) -> Result<(), Outcome> {
-        let Recipe { order, file, .. } = recipe;
-        let job = order.at.job.0;
-        let key = format!("{}/{}/{:020}-{}", builds_key(job), order.at.task.0, order.token.0, order.rank);
-        let store = || async {
-            let mut log = failure::end_of_log(dirs, self.log_cap, u16::MAX);
-            for (_, value) in secrets {
-                let value = String::from_utf8_lossy(value.bytes());
-                if value.trim().len() > 3 {
-                    log = log.replace(value.trim(), "****");
-                }
-            }
-            let text = format!("[muster] {job}.{}: {file} on {}\n{log}", order.launch.task_name, self.worker);
-            let _ = self.cache.store().put_soon(&key, text.into()).await;
-            log
+        let whose = (recipe.order.at.job.0, id);
+        let attempt = recipe.order.number;
+        // The other indices of an array have the same fault. A rerun has a later attempt, and builds again.
+        let holds = |last: &FailedBuild| {
+            let is_lasting = last.why.kind == CauseKind::Requirements && attempt <= last.attempt;
+            last.at > asked || (is_lasting && last.at.elapsed() < FAILURES_FOR)
         };
-        let watch = async {
-            let start = Instant::now();
-            while start.elapsed().as_secs() < BUILD_HOURS * 3_600 {
-                tokio::time::sleep(LOG_EVERY).await;
-                store().await;
-                if !self.dirs.has_space() {
-                    return "the disk of the worker is full".to_owned();
-                }
-            }
-            format!("the build did not end within {BUILD_HOURS} hours")
-        };
-        let ended = tokio::select! {
-            ended = self.packages.shim.run(self.dirs.worker_dir(), launch) => ended,
-            why = watch => Err(why),
-        };
-        let log = store().await;
-        let why = match ended {
-            Ok(exit) if exit.oom => "the build ran out of memory; raise the memory of the task".to_owned(),
-            Ok(exit) if exit.status == ExitStatus::Code(0) => return Ok(()),
-            Ok(exit) if matches!(exit.status, ExitStatus::Signal(_)) => {
-                format!("the build ended with {}", exit.status)
-            }
-            Ok(_) => failure::reason(&log),
-            Err(why) => why,
-        };
-        Err(failed(file, &why))
+        let last = self.packages.failures.lock().get(&whose).cloned();
+        if let Some(last) = last.filter(holds) {
+            return Err(last.why.into());
+        }
+        let built = Box::pin(self.build(recipe, &entry.dir(), pins)).await;
+        if let Err(Outcome::Launch(why)) = &built {
+            let mut failures = self.packages.failures.lock();
+            failures.retain(|_, last| last.at.elapsed() < FAILURES_FOR);
+            failures.insert(whose, FailedBuild { at: Instant::now(), attempt, why: why.clone() });
+        }
+        entry.keep_linked(&built?).map_err(unwritten)
     }
+
+    /// The environment in an entry, unless it has changed or its build has read other files.
+    async fn usable(&self, order: &StartOrder, entry: PathBuf) -> Result<Option<Built>, Outcome> {
+        let Some(built) = blocking(move || Ok(Built::read(&entry))).await? else { return Ok(None) };
+        if self.digest_of(order, &built.inputs.paths).await? != built.inputs.digest {
+            return Ok(None);
+        }
+        let changes = self.packages.changes.clone();
+        blocking(move || Ok(built.is_intact(&changes).then_some(built))).await
+    }
+
+    /// The digest of these files in the workdir of a task.
+    pub(super) async fn digest_of(
+        &self,
+        order: &StartOrder,
+        paths: &BTreeSet<String>,
+    ) -> Result<String, Outcome> {
+        let Some(workdir) = order.launch.workdir.filter(|_| !paths.is_empty()) else {
+            return Ok(String::new());
+        };
+        let tree = patiently(STORE_PATIENCE, "the workdir", || self.cache.tree(workdir)).await;
+        Ok(traces::digest_of(&tree.map_err(|error| unplaced("the workdir", &error))?, paths))
+    }
+}
+
+/// The name under which a job pins the versions. It is the same on all workers.
+fn pin_name(recipe: &Recipe<'_>) -> String {
+    let what = &recipe.order.launch;
+    let image = what.process.container.as_ref().map(|container| &container.image);
+    let name =
+        format!("{:?}", (recipe.file, &recipe.content.digest, &what.env, image, std::env::consts::ARCH));
+    // Workers of 0.3.0 have the name without these parts.
+    let cuda = recipe.cuda.iter().map(|_| "cuda");
+    let parts = recipe.choice.options.iter().map(String::as_str).chain(cuda);
+    [name.as_str()].into_iter().chain(parts).collect::<Vec<_>>().join(" ")
+}
+
+/// Adds the files that the build of a task's environment has written to the new workdir of the task.
+pub(super) async fn add_written(order: &StartOrder, work: &Path) -> Result<(), Outcome> {
+    let Some(root) = built::root_of(&order.launch).map(PathBuf::from) else { return Ok(()) };
+    let work = work.to_owned();
+    blocking(move || traces::add_written(&root, &work)).await
 }
 
 /// The order without GPUs, and without all that would make the environment specific to one task.
@@ -282,7 +311,7 @@ fn for_build(order: &StartOrder, content: &Content) -> StartOrder {
     order
 }
 
-async fn blocking<T: Send + 'static>(
+pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, Outcome> {
     let done = tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)));
@@ -290,11 +319,11 @@ async fn blocking<T: Send + 'static>(
     done.map_err(|error| CauseKind::Packages.because(format!("cannot keep its packages: {error}")).into())
 }
 
-fn unwritten(error: io::Error) -> Outcome {
+pub(super) fn unwritten(error: io::Error) -> Outcome {
     let is_full = muster_host::ballast::is_no_space(error.kind());
     if is_full { disk_full(error).into() } else { refused("its packages", error) }
 }
 
-fn failed(file: &str, why: &str) -> Outcome {
-    CauseKind::Packages.because(format!("cannot build the packages of {file}: {why}")).into()
+pub(super) fn failed(kind: CauseKind, file: &str, why: &str) -> Outcome {
+    kind.because(format!("cannot build the packages of {file}: {why}")).into()
 }

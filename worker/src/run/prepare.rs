@@ -130,6 +130,7 @@ impl Preparer {
             let place = || self.cache.place(manifest, &work, cancel);
             let placed = patiently(STORE_PATIENCE, "the workdir", place).await;
             files.workdir = Some(placed.map_err(|e| unplaced("the workdir", &e))?);
+            super::packages::add_written(order, &work).await?;
             // The mark would otherwise see the new owner as a change.
             self.give(order, vec![work.clone()]).await?;
             mark(&dirs, &kept_name(order)).await.map_err(|e| refused("its directories", e))?;
@@ -260,6 +261,7 @@ impl Preparer {
         let exported = exported.chain(batch::of_worker(what, account.as_ref(), &numbers));
         let of_job = batch::of_job(what, numbers.len() == devices.len() && denied.is_empty());
         let user = exported.chain(of_job).chain(what.variables()).chain(given.env).collect();
+        let user = self.with_python_path(user);
         let (socket, tools) = if files.image.is_some() {
             (socket(), Some(PathBuf::from(Tools::path())))
         } else {

@@ -41,6 +41,11 @@ impl TimesWriter {
         self.is_interrupted = true;
     }
 
+    /// The agent has written the first lines of the log, and their entry.
+    pub fn follow_agent(&mut self) {
+        self.entries = 1;
+    }
+
     /// A new segment begins. It gets entries of its own.
     pub fn rotate(&mut self) {
         self.entries = 0;

@@ -192,6 +192,8 @@ struct Log {
     /// Remaining bytes of the current file.
     room: u64,
     marked: bool,
+    /// Whether `room` accounts for the lines that the agent wrote before the start.
+    has_begun: bool,
     /// The last byte was not the end of a line.
     in_line: bool,
     /// The same for the last byte in the files.
@@ -216,6 +218,7 @@ impl Log {
             number: 0,
             room: head_bytes(cap),
             marked: false,
+            has_begun: false,
             in_line: false,
             file_in_line: false,
             held: Vec::new(),
@@ -285,6 +288,12 @@ impl Log {
 
     /// Writes to the files. Returns how many bytes are written.
     fn store(&mut self, bytes: &[u8]) -> usize {
+        if !std::mem::replace(&mut self.has_begun, true)
+            && let Some(earlier) = std::fs::metadata(&self.path).ok().filter(|found| found.len() > 0)
+        {
+            self.room = self.room.saturating_sub(earlier.len());
+            self.times.follow_agent();
+        }
         let mut stored = 0;
         while stored < bytes.len() {
             if self.room == 0 {

@@ -1,12 +1,13 @@
 //! Directories of the cache that their users fill: environments, and inputs from outside of the cluster.
-//! They count for the same limit as trees. Layout: `DIR/shared/<id>/{files,size,held}`.
+//! They count for the same limit as trees. Layout: `DIR/shared/<id>/{files,size,linked,held}`.
 
-use super::{Cache, Slot, State};
+use super::{Cache, DiskUse, Slot, State, linked};
 use muster_model::artifacts::blob::BlobId;
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use tokio::sync::OwnedRwLockWriteGuard;
 
 /// The directory beside that of the trees. Every user can pass through it.
@@ -18,8 +19,8 @@ const HELD: &str = "held";
 
 /// The exclusive access to a directory of the cache.
 #[derive(Debug)]
-pub struct CacheEntry<'a> {
-    cache: &'a Cache,
+pub struct CacheEntry {
+    cache: Arc<Cache>,
     id: BlobId,
     top: PathBuf,
     _alone: OwnedRwLockWriteGuard<()>,
@@ -31,10 +32,10 @@ impl Cache {
     ///
     /// # Errors
     /// Errors of the file system.
-    pub async fn entry(&self, id: BlobId) -> io::Result<CacheEntry<'_>> {
+    pub async fn entry(self: &Arc<Self>, id: BlobId) -> io::Result<CacheEntry> {
         let shared = self.dir.with_file_name(SHARED);
         let top = shared.join(id.to_string());
-        let entry = CacheEntry { cache: self, id, top, _alone: self.touch(id).write_owned().await };
+        let entry = CacheEntry { cache: self.clone(), id, top, _alone: self.touch(id).write_owned().await };
         if entry.is_kept() {
             self.state.lock().hits += 1;
             return Ok(entry);
@@ -60,7 +61,7 @@ impl Cache {
     }
 }
 
-impl CacheEntry<'_> {
+impl CacheEntry {
     /// The names of the files that [`Self::hold`] creates begin with this.
     pub const HOLD_PREFIX: &'static str = ".held-";
 
@@ -81,8 +82,37 @@ impl CacheEntry<'_> {
     /// # Errors
     /// Errors of the file system.
     pub fn keep(&self, bytes: u64) -> io::Result<()> {
-        self.cache.make_room(self.id, bytes);
-        fs::write(self.top.join(SIZE), bytes.to_string())
+        self.keep_linked(&DiskUse { own: bytes, ..DiskUse::default() })
+    }
+
+    /// Like [`Self::keep`], for content with hard links to that of other entries. It replaces an earlier size.
+    ///
+    /// # Errors
+    /// Errors of the file system.
+    pub fn keep_linked(&self, size: &DiskUse) -> io::Result<()> {
+        let mut state = self.cache.state.lock();
+        let inodes = state.linked.add(&size.linked);
+        let earlier = std::mem::replace(&mut state.slots.entry(self.id).or_default().linked, inodes);
+        state.linked.remove(&earlier);
+        drop(state);
+        self.cache.make_room(self.id, size.own);
+        linked::write(&self.top, &size.linked)?;
+        fs::write(self.top.join(SIZE), size.own.to_string())
+    }
+
+    /// Removes the content, and waits for that.
+    ///
+    /// # Errors
+    /// Errors of the file system.
+    pub fn clear(&self) -> io::Result<()> {
+        remove(&self.dir());
+        DirBuilder::new().mode(0o700).create(self.dir())
+    }
+
+    /// The limit of the whole cache, in bytes.
+    #[must_use]
+    pub fn bytes_max(&self) -> u64 {
+        self.cache.bytes_max
     }
 
     /// Removes other entries with this many bytes, for a disk that is too full. Returns whether it could.
@@ -101,7 +131,7 @@ impl CacheEntry<'_> {
     }
 }
 
-impl Drop for CacheEntry<'_> {
+impl Drop for CacheEntry {
     fn drop(&mut self) {
         if !self.is_kept() {
             let _ = Cache::discard(&self.top);
@@ -114,8 +144,11 @@ pub(super) fn restore(shared: &Path, state: &mut State) {
     for found in fs::read_dir(shared).into_iter().flatten().flatten() {
         let path = found.path();
         let Some(id) = path.file_stem().and_then(|name| name.to_str()?.parse().ok()) else { continue };
-        match size(&path).filter(|_| path.extension().is_none()) {
-            Some(bytes) => drop(state.slots.insert(id, Slot { bytes, ..Slot::default() })),
+        match size(&path).filter(|_| path.extension().is_none()).zip(linked::read(&path).ok()) {
+            Some((bytes, files)) => {
+                let linked = state.linked.add(&files);
+                state.slots.insert(id, Slot { bytes, linked, ..Slot::default() });
+            }
             None => remove(&path),
         }
     }

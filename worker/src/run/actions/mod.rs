@@ -351,12 +351,13 @@ impl ActionRunner {
             local.phase = Phase::Preparing { deadline, cancel: cancel.clone(), stop: None };
             let (preparer, permits, internal) =
                 (self.preparer.clone(), self.prepare_permits.clone(), self.internal.clone());
+            let rules = self.rules;
             tokio::spawn(async move {
                 let work = async {
                     checked.await?;
                     // A large image must not delay the files of others.
                     let image = preparer.image(&order).await?;
-                    preparer.add_packages(&mut order, image.as_ref(), &cancel).await?;
+                    preparer.add_packages(&mut order, image.as_ref(), rules, &cancel).await?;
                     preparer.fetch_outside(&order).await?;
                     preparer.await_place(&order).await;
                     let permit = permits.acquire().await;

@@ -135,7 +135,7 @@ impl Fetch<'_> {
         Ok(all)
     }
 
-    async fn place(&self, entry: &CacheEntry<'_>, pool: &Arc<Pool>, root: &Path) -> Result<(), OutsideError> {
+    async fn place(&self, entry: &CacheEntry, pool: &Arc<Pool>, root: &Path) -> Result<(), OutsideError> {
         let wanted = blocking(pool, Pool::wanted).await?;
         if wanted != Wanted::default() {
             let (source, listing) = (&self.source()?, &pool.listing);
@@ -154,7 +154,7 @@ impl Fetch<'_> {
     }
 
     /// Refuses what the disk cannot take, before anything is downloaded.
-    async fn reserve(&self, entry: &CacheEntry<'_>, pool: &Arc<Pool>) -> Result<(), OutsideError> {
+    async fn reserve(&self, entry: &CacheEntry, pool: &Arc<Pool>) -> Result<(), OutsideError> {
         let usage = self.preparer.cache.usage();
         let (has, needs) =
             blocking(pool, move |pool| pool.measure(usage.bytes_max, free(&pool.dir)?)).await?;
