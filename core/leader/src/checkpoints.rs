@@ -8,6 +8,7 @@ use muster_model::command::{Report, ReportKind};
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::checkpoint::{Checkpoint, Part, Saved, Verdict};
+use muster_model::jobs::job_spec::CheckpointSpec;
 use muster_model::jobs::saving::{is_committed, known};
 use muster_model::workers::instruction::{Instruction, ResumeOrder};
 use muster_state::LiveDelta;
@@ -55,18 +56,29 @@ impl Leader {
         let Some(LiveDelta { attempt, .. }) = self.view.live.get(&token) else { return };
         let offers = &attempt.progress.offers;
         let Some((_, first)) = offers.first().filter(|(lowest, _)| *lowest == rank) else { return };
-        let spec = self.view.job(attempt.at.job).map(|job| &job.spec);
-        let checkpoint = spec.and_then(|spec| spec.common(spec.task(attempt.at.task)?).checkpoint.as_deref());
-        if attempt.progress.committed.is_some() || checkpoint.is_none_or(|spec| spec.watch.is_none()) {
+        let checkpoint = self.checkpoint_of_attempt(token);
+        // With `checkpoint.dir`, a rank that saves nothing learns of each step of rank 0 in this way.
+        let is_proposed = rank == 0 && checkpoint.is_some_and(|spec| spec.dir.is_some());
+        let is_first =
+            attempt.progress.committed.is_none() && checkpoint.is_some_and(|spec| spec.watch.is_some());
+        if !is_proposed && !is_first {
             return;
         }
         for (other, seat) in (0..).zip(&attempt.seats) {
-            if !attempt.has_ended(other) && attempt.progress.offer(other).is_none() {
+            let lacks_part =
+                attempt.progress.offer(other).is_none_or(|it| is_proposed && it.step < first.step);
+            if !attempt.has_ended(other) && lacks_part {
                 let instruction =
                     Instruction::Checkpoint { token, step: first.step, verdict: Verdict::Waits };
                 self.sessions.send_to(seat.worker, instruction);
             }
         }
+    }
+
+    fn checkpoint_of_attempt(&self, token: Token) -> Option<&CheckpointSpec> {
+        let at = self.view.live.get(&token)?.attempt.at;
+        let spec = &self.view.job(at.job)?.spec;
+        spec.common(spec.task(at.task)?).checkpoint.as_deref()
     }
 
     /// The attempt has committed a checkpoint: tells the workers of all ranks that still run.
@@ -100,6 +112,9 @@ impl Leader {
             self.sessions.send(session, instruction);
         }
         self.refuse_hopeless(token, rank);
+        if rank == 0 && self.checkpoint_of_attempt(token).is_some_and(|spec| spec.dir.is_some()) {
+            self.tell_awaited(token, rank);
+        }
     }
 
     /// Tells the ranks of a gang, except `cause`, whose stored step can no longer become a checkpoint, so

@@ -139,7 +139,7 @@ impl Leader {
                     Some(StopReason::Stalled) => (15, 0),
                     Some(_) => (common.stop.signal, common.stop.grace_ms),
                 };
-                let is_watched = common.checkpoint.as_deref().is_some_and(|spec| spec.watch.is_some());
+                let is_watched = common.checkpoint.as_deref().is_some_and(|spec| spec.is_watched());
                 let is_single = common.checkpoint.as_deref().is_some_and(|spec| spec.is_single);
                 let is_useless = attempt.stop.is_none_or(|reason| reason == StopReason::Cancel)
                     || attempt.stop == Some(StopReason::Stalled)

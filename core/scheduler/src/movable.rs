@@ -36,7 +36,7 @@ impl View {
             };
             // `every` needs a signal that the task handles. With `watch`, the upload follows the stop.
             let on_signal =
-                common.checkpoint.as_ref().is_some_and(|c| c.every_ms.is_some() && c.watch.is_none());
+                common.checkpoint.as_ref().is_some_and(|c| c.every_ms.is_some() && !c.is_watched());
             // Lasting reasons come first, so that operators do not wait in vain.
             let obstacles = [
                 (common.gang.is_some(), "a task is a gang"),

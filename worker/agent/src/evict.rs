@@ -118,7 +118,7 @@ impl Evictions {
                 cpu_milli: launch.cpu_milli,
                 saved_at: now,
                 save_ms: None,
-                settle_ms: launch.checkpoint.watch.as_ref().map(|_| launch.checkpoint.settle_ms),
+                settle_ms: launch.checkpoint.is_watched().then_some(launch.checkpoint.settle_ms),
                 evicted: false,
                 storing: false,
                 replica: None,

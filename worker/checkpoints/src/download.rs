@@ -1,6 +1,7 @@
 //! The merged files of a checkpoint on the machine of a client. Out of scope: how the bytes get there.
 
 use crate::fetch::{finish, make, restore};
+use crate::folder::notes::drop_stale;
 use crate::known::has_digest;
 use crate::manifest::Manifest;
 use crate::merge::merge;
@@ -28,7 +29,14 @@ impl Download {
             parts.push(part);
         }
         let of = parts.first().ok_or_else(|| io::Error::other("the checkpoint has no parts"))?.named();
-        let download = Self { merged: merge(of, &parts), dir };
+        let folder = drop_stale(&mut parts);
+        if let Some(shared) = folder.as_ref().and_then(|notes| notes.shared.as_deref()) {
+            return Err(io::Error::other(format!(
+                "Muster has no copy of it, because `checkpoint.dir` is on a shared file system; the saves that \
+                 the program has kept are in {shared:?}"
+            )));
+        }
+        let download = Self { merged: Manifest { folder, ..merge(of, &parts) }, dir };
         make(&download.dir, &download.merged)?;
         Ok(download)
     }

@@ -15,6 +15,8 @@ pub enum CommitError {
     NoAttempt(u64),
     #[error("{path} is not inside the checkpoint directory {dir}")]
     Outside { path: PathBuf, dir: PathBuf },
+    #[error("{path} is not inside `checkpoint.dir`, which is {dir:?}")]
+    BesideFolder { path: PathBuf, dir: String },
     #[error("link {path} points outside the checkpoint directory, to {to}")]
     LinkOut { path: PathBuf, to: PathBuf },
     #[error("{path} does not exist")]
@@ -70,7 +72,7 @@ impl CommitError {
         match self {
             Self::Request(_) => "BAD_REQUEST",
             Self::NoAttempt(_) => "NO_ATTEMPT",
-            Self::Outside { .. } => "OUTSIDE",
+            Self::Outside { .. } | Self::BesideFolder { .. } => "OUTSIDE",
             Self::LinkOut { .. } => "LINK_OUT",
             Self::Absent { .. } => "NOT_FOUND",
             Self::Special { .. } => "SPECIAL_FILE",
@@ -97,6 +99,9 @@ impl CommitError {
     pub fn hint(&self) -> &'static str {
         match self {
             Self::Outside { .. } | Self::LinkOut { .. } => "write checkpoints below $MUSTER_CHECKPOINT_DIR",
+            Self::BesideFolder { .. } => {
+                "save in that folder, which is committed as a whole, or remove `checkpoint.dir`"
+            }
             Self::Absent { .. } => {
                 "write the checkpoint before the commit; a relative path starts at the current directory of \
                  the command"

@@ -181,6 +181,9 @@ pub(crate) fn finish(to: &Path, manifest: &Manifest) -> io::Result<()> {
     for link in manifest.links.iter().chain(&manifest.outside) {
         std::os::unix::fs::symlink(&link.to, to.join(&link.path))?;
     }
+    if let Some(notes) = &manifest.folder {
+        notes.restore_links(to, manifest)?;
+    }
     let mut dirs: Vec<_> = manifest.dirs.iter().enumerate().collect();
     dirs.sort_unstable_by(|(_, a), (_, b)| b.path.cmp(&a.path));
     for (number, dir) in dirs {
@@ -191,5 +194,5 @@ pub(crate) fn finish(to: &Path, manifest: &Manifest) -> io::Result<()> {
             times::set(&path, *modified);
         }
     }
-    Ok(())
+    manifest.folder.as_ref().map_or(Ok(()), |notes| notes.restore_top(to))
 }

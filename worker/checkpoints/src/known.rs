@@ -78,6 +78,10 @@ impl Base {
         self.keys.contains(key)
     }
 
+    pub fn file(&self, path: &str) -> Option<&KnownFile> {
+        self.by_path.get(path)
+    }
+
     /// The files that may be identical to the file at `path`, the most likely one first.
     pub fn candidates(&self, path: &str, stamp: &Stamp) -> impl Iterator<Item = KnownFile> + use<> {
         let linked = self.by_inode.get(&(stamp.dev, stamp.ino)).and_then(|path| self.by_path.get(path));

@@ -17,6 +17,7 @@ pub mod deadline;
 pub mod download;
 mod error;
 mod fetch;
+pub mod folder;
 #[cfg(test)]
 mod golden;
 mod known;

@@ -7,10 +7,12 @@
 //! the listing, the file is rejected and the link is not followed.
 
 use crate::CommitError;
+use crate::folder::notes::FolderNotes;
 use muster_blobs::Warning;
 use muster_blobs::links::{Lead, Root};
 use muster_host::task_paths;
 use muster_model::artifacts::tree::times::Modified;
+use muster_model::jobs::checkpoint::Sha256;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, fstat, openat, readlinkat, statat};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -74,6 +76,22 @@ pub struct Listing {
     pub dir_times: HashMap<String, Modified>,
     /// What the checkpoint lacks.
     pub warnings: Vec<Warning>,
+    /// Set for the files of a folder, which were listed before.
+    held: Option<Box<Held>>,
+}
+
+/// The entries of a folder at one moment. Its files are in one directory of the worker, or in the store.
+#[derive(Debug, Default)]
+pub struct Held {
+    pub entries: Vec<Entry>,
+    pub dir_times: HashMap<String, Modified>,
+    pub warnings: Vec<Warning>,
+    /// By path: the name in that directory, or the digest of an unchanged file of the last checkpoint.
+    pub names: HashMap<String, String>,
+    pub stored: HashMap<String, Sha256>,
+    /// The earlier paths of renamed files.
+    pub former: HashMap<String, String>,
+    pub notes: FolderNotes,
 }
 
 impl Stamp {
@@ -156,6 +174,7 @@ impl Listing {
             entries: Vec::new(),
             dir_times: HashMap::new(),
             warnings: Vec::new(),
+            held: None,
         };
         // The path was resolved by name above. It is now opened name by name, so a link that was
         // created since then is not followed.
@@ -174,11 +193,50 @@ impl Listing {
         }
     }
 
+    /// The listing of a folder whose files are held in `dir`. `shown`: the path of the folder.
+    ///
+    /// # Errors
+    /// `dir` cannot be opened.
+    pub fn held(dir: &Path, shown: &Path, mut held: Held) -> std::io::Result<Self> {
+        let root = rustix::fs::open(dir, DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?;
+        Ok(Self {
+            attempt: root.try_clone()?,
+            root,
+            shown: shown.to_owned(),
+            single: None,
+            links: Root::default(),
+            attempt_path: dir.to_owned(),
+            copied: std::mem::take(&mut held.names),
+            entries: std::mem::take(&mut held.entries),
+            dir_times: std::mem::take(&mut held.dir_times),
+            warnings: std::mem::take(&mut held.warnings),
+            held: Some(Box::new(held)),
+        })
+    }
+
+    pub fn notes(&self) -> Option<&FolderNotes> {
+        self.held.as_ref().map(|held| &held.notes)
+    }
+
+    /// The digest of a file that is not held, because the store has it.
+    pub fn stored(&self, path: &str) -> Option<Sha256> {
+        self.held.as_ref()?.stored.get(path).copied()
+    }
+
+    /// The earlier path of a renamed file.
+    pub fn former(&self, path: &str) -> Option<&str> {
+        self.held.as_ref()?.former.get(path).map(String::as_str)
+    }
+
     /// Lists the entries again and compares them.
     ///
     /// # Errors
     /// [`CommitError::Changed`] with the first difference.
     pub fn check(&self) -> Result<(), CommitError> {
+        // Each held file is checked when it is read.
+        if self.held.is_some() {
+            return Ok(());
+        }
         let open_again = |fd: &OwnedFd| fd.try_clone().map_err(|source| self.unreadable("", source));
         let mut again = Self {
             root: open_again(&self.root)?,
@@ -191,6 +249,7 @@ impl Listing {
             entries: Vec::new(),
             dir_times: HashMap::new(),
             warnings: Vec::new(),
+            held: None,
         };
         if let Some(name) = &self.single {
             let stat = statat(&again.root, name.as_str(), AtFlags::SYMLINK_NOFOLLOW)

@@ -1,6 +1,8 @@
 //! The manifest of a rank's checkpoint: a JSON object that is stored last and whose digest is in
 //! the log.
 
+use crate::folder::notes::FolderNotes;
+use crate::folder::scan::ENTRIES_MAX;
 use crate::listing::{FILES_MAX, PATH_MAX};
 use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::stays_inside;
@@ -49,6 +51,9 @@ pub struct Manifest {
     /// When the `files` and then the `dirs` were written. Released workers ignore it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub times: Vec<Modified>,
+    /// Only with `checkpoint.dir`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub folder: Option<FolderNotes>,
 }
 
 /// A file and the key of its object.
@@ -135,6 +140,7 @@ impl Manifest {
             links: Vec::new(),
             outside: Vec::new(),
             times: Vec::new(),
+            folder: None,
         }
     }
 
@@ -187,7 +193,7 @@ impl Manifest {
             return Err(BadManifest::Foreign { found: named.manifest_key(), expected: of.manifest_key() });
         }
         let total = self.files.len() + self.dirs.len() + self.links.len() + self.outside.len();
-        if total > FILES_MAX {
+        if total > if self.folder.is_some() { ENTRIES_MAX } else { FILES_MAX } {
             return Err(BadManifest::TooMany(total));
         }
         let dirs: BTreeSet<&str> = self.dirs.iter().map(|dir| dir.path.as_str()).collect();

@@ -73,6 +73,18 @@ pub(crate) fn merge(of: Of, parts: &[Manifest]) -> Manifest {
     merged
 }
 
+/// The manifest of the tree in which the first of these parts with a name keeps it.
+pub(crate) fn union<'a>(of: Of, parts: impl Iterator<Item = &'a Manifest>) -> Manifest {
+    let mut all = Tree::new();
+    for (path, entry) in parts.flat_map(tree_of) {
+        let parent = path.rsplit_once('/').map(|(parent, _)| parent);
+        if parent.is_none_or(|parent| matches!(all.get(parent), Some((Node::Dir { .. }, _)))) {
+            all.entry(path).or_insert(entry);
+        }
+    }
+    manifest_of(of, all)
+}
+
 /// The path in its part to which the link at `path` leads. `None` if that is outside.
 fn target_of(path: &str, to: &str) -> Option<String> {
     let mut names: Vec<&str> = path.split('/').collect();

@@ -5,7 +5,9 @@
 //! `attempts/TOKEN/sent`, and the manifest is in the store.
 
 use crate::collect::Garbage;
+use crate::folder::Folder;
 use crate::known::Base;
+use crate::listing::Listing;
 use crate::local::Shelf;
 use crate::manifest::Of;
 use crate::patience::Patience;
@@ -71,7 +73,7 @@ impl Whose {
 /// The committer of one attempt.
 pub struct Saver {
     pub whose: Whose,
-    store: Store,
+    pub(crate) store: Store,
     tell: Arc<Tell>,
     state: tokio::sync::Mutex<Option<State>>,
     /// The checkpoint from which the attempt resumed, until the first commit takes it.
@@ -98,11 +100,13 @@ pub struct Saver {
     /// The looks for saves that nothing commits.
     pub(crate) looks: Mutex<Looks>,
     /// Cancelled when the attempt ends: no commit starts or waits any more.
-    over: CancellationToken,
+    pub(crate) over: CancellationToken,
     /// Stops only the watch.
     pub(crate) unwatched: CancellationToken,
     pub(crate) is_watched: AtomicBool,
     pub(crate) watched: tokio::sync::Mutex<Option<Watch>>,
+    /// The watch of `checkpoint.dir`.
+    pub(crate) folder: Folder,
     /// The files whose links the watch commits.
     pub(crate) parts: Mutex<Parts>,
     /// When the task was asked to stop.
@@ -167,6 +171,7 @@ impl Saver {
             unwatched: CancellationToken::new(),
             is_watched: AtomicBool::new(false),
             watched: tokio::sync::Mutex::default(),
+            folder: Folder::default(),
             parts: Mutex::default(),
             stopped: Mutex::default(),
             unfinished: Mutex::default(),
@@ -192,6 +197,7 @@ impl Saver {
     pub fn answer(&self, step: u64, verdict: Verdict) {
         if verdict == Verdict::Waits {
             self.awaited.get_or_init(|| (step, Instant::now()));
+            self.folder.awaits(step);
         }
         if let Verdict::Committed { .. } = verdict {
             self.saved_at.store(boot_ms(), Ordering::Relaxed);
@@ -268,6 +274,9 @@ impl Saver {
     pub async fn finish(self: &Arc<Self>, complete: bool, within: Duration) -> bool {
         self.unwatched.cancel();
         let work = async {
+            if self.whose.spec.dir.is_some() {
+                self.finish_folder(complete).await;
+            }
             self.commit_watched(When::Ended { complete }).await;
             self.commits.close();
             self.commits.wait().await;
@@ -288,6 +297,7 @@ impl Saver {
         };
         self.end();
         self.release_held().await;
+        self.release_folder().await;
         is_over
     }
 
@@ -303,11 +313,16 @@ impl Saver {
     /// # Errors
     /// [`CommitError`].
     pub async fn commit(self: &Arc<Self>, ask: Commit) -> Result<u64, CommitError> {
-        self.has_asked.store(true, Ordering::Relaxed);
+        let has_folder = self.whose.spec.dir.is_some();
+        self.has_asked.fetch_or(!has_folder, Ordering::Relaxed);
         let (answer, answered) = tokio::sync::oneshot::channel();
         let saver = self.clone();
         self.commits.spawn(async move {
-            let done = saver.commit_in_time(&ask).await;
+            let done = if has_folder {
+                Box::pin(saver.commit_folder(&ask)).await
+            } else {
+                saver.commit_in_time(&ask, None).await
+            };
             if let Err(error) = &done {
                 tracing::info!(token = %saver.whose.token, step = ask.step, %error, "no checkpoint");
             }
@@ -319,13 +334,18 @@ impl Saver {
     /// Commits on the caller's own task, so that the commit ends with the caller.
     #[cfg(test)]
     pub(crate) async fn commit_here(self: &Arc<Self>, ask: Commit) -> Result<u64, CommitError> {
-        self.commit_in_time(&ask).await
+        self.commit_in_time(&ask, None).await
     }
 
-    async fn commit_in_time(self: &Arc<Self>, ask: &Commit) -> Result<u64, CommitError> {
+    /// `held`: the files to commit in place of those at the path.
+    pub(crate) async fn commit_in_time(
+        self: &Arc<Self>,
+        ask: &Commit,
+        held: Option<&Arc<Listing>>,
+    ) -> Result<u64, CommitError> {
         let within = ask.within();
         tokio::select! {
-            done = self.commit_now(ask, Instant::now() + within) => done,
+            done = self.commit_now(ask, held, Instant::now() + within) => done,
             () = self.over.cancelled() => Err(CommitError::Over),
             () = self.patience.timeout(within) => {
                 self.note_given_up();
@@ -337,7 +357,12 @@ impl Saver {
     }
 
     /// `end`: when the commit times out.
-    async fn commit_now(self: &Arc<Self>, ask: &Commit, end: Instant) -> Result<u64, CommitError> {
+    async fn commit_now(
+        self: &Arc<Self>,
+        ask: &Commit,
+        held: Option<&Arc<Listing>>,
+        end: Instant,
+    ) -> Result<u64, CommitError> {
         let mut guard = self.state.lock().await;
         let state = guard.get_or_insert_with(|| self.begin());
         // 1. Handle verdicts that arrived after their commit had ended.
@@ -353,13 +378,13 @@ impl Saver {
         }
         // 3. Store the checkpoint, however long that takes.
         self.patience.answered();
-        let stored = self.store(state, ask, end).await;
+        let stored = self.store(state, ask, held, end).await;
         self.patience.set_lacks_store(false);
         let (stored, took_ms) = stored?;
         let mark = stored.mark;
         *self.warnings.lock() = (step, stored.warnings);
         // The warnings of a watched checkpoint are shown as what it lacks.
-        if let Some(why) = stored.part.copies.fallback.filter(|_| self.whose.spec.watch.is_none()) {
+        if let Some(why) = stored.part.copies.fallback.filter(|_| !self.whose.spec.is_watched()) {
             self.warnings.lock().1.push(format!("the commit has waited for the store, because {why}"));
         }
         // 4. Report the checkpoint to the log. From here on, it may be the newest kept one.
@@ -396,7 +421,9 @@ impl Saver {
                         self.warnings.lock().1.push(text);
                     }
                     self.settle(state, step, verdict)?;
-                    self.record(&ask.path, mark, step);
+                    if held.is_none() {
+                        self.record(&ask.path, mark, step);
+                    }
                     return Ok(step);
                 }
             }
@@ -419,11 +446,12 @@ impl Saver {
         &self,
         state: &mut State,
         ask: &Commit,
+        held: Option<&Arc<Listing>>,
         end: Instant,
     ) -> Result<(Stored, u64), CommitError> {
         let Whose { at, attempt, token, rank, dir, .. } = &self.whose;
         let of = Of { at: *at, token: *token, rank: *rank, step: ask.step };
-        let what = What { of, attempt: *attempt, dir, path: Path::new(&ask.path) };
+        let what = What { of, attempt: *attempt, dir, path: Path::new(&ask.path), held };
         let _storing = self.storing.read().await;
         state.sent.lock().begin(ask.step);
         let mut pause = PAUSE_FIRST;

@@ -26,6 +26,8 @@ pub struct Savers {
     all: Mutex<HashMap<Token, Arc<Saver>>>,
     /// Answers the other requests on the socket.
     pub member: OnceLock<Member>,
+    /// The directories that this worker has in common with other machines.
+    pub shared: OnceLock<Vec<PathBuf>>,
     /// The copies of local checkpoints.
     pub shelf: OnceLock<Arc<Shelf>>,
 }
@@ -47,6 +49,7 @@ impl Savers {
             tell: Arc::new(tell),
             all: Mutex::default(),
             member: OnceLock::new(),
+            shared: OnceLock::new(),
             shelf: OnceLock::new(),
         }
     }

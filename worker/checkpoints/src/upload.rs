@@ -54,6 +54,8 @@ pub struct What<'a> {
     /// The attempt's checkpoint directory.
     pub dir: &'a Path,
     pub path: &'a Path,
+    /// The files of a folder, in place of those at the path.
+    pub held: Option<&'a Arc<Listing>>,
 }
 
 /// Files that the store may already have.
@@ -85,7 +87,10 @@ pub struct Stored {
 pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> Result<Stored, CommitError> {
     // 1. List the files, and check whether the step was stored before.
     let (dir, path) = (what.dir.to_owned(), what.path.to_owned());
-    let listing = Arc::new(blocking(move || Listing::of(&dir, &path)).await?);
+    let listing = match what.held {
+        Some(held) => held.clone(),
+        None => Arc::new(blocking(move || Listing::of(&dir, &path)).await?),
+    };
     let manifest_key = what.of.manifest_key();
     let before = match store.get_at(&manifest_key).await {
         Ok(bytes) => Some(bytes),
@@ -127,6 +132,8 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
             if let Some((first, others)) = have.bases.split_first() {
                 let named = |file: &KnownFile| others.iter().all(|base| base.names(&file.key));
                 candidates.extend(first.candidates(path, stamp).filter(named));
+                let former = listing.former(path).and_then(|former| first.file(former));
+                candidates.extend(former.filter(|file| file.size == stamp.size && named(file)).cloned());
             }
         }
         Wanted { row, stamp: *stamp, candidates }
@@ -135,8 +142,16 @@ pub async fn store_checkpoint(store: &Store, what: What<'_>, have: Have<'_>) -> 
     // A batch that fails may have replaced some objects, so it has none that an earlier try has recorded.
     let (small, single): (Vec<_>, Vec<_>) = listing
         .files()
+        .filter(|(path, ..)| listing.stored(path).is_none())
         .partition(|(path, _, stamp)| stamp.size <= SMALL_MAX && have.sent.lock().get(path).is_none());
     let mut files: Vec<(u32, KnownFile)> = Vec::new();
+    for (path, mode, stamp) in listing.files() {
+        let Some(digest) = listing.stored(path) else { continue };
+        let mut candidates = wanted(path, mode, stamp, None).candidates.into_iter();
+        let same = candidates.find(|file| file.sha256 == digest);
+        let missing = || taken.map_or_else(|| listing.changed(path), |step| CommitError::StepTaken { step });
+        files.push((mode, KnownFile { path: path.to_owned(), ..same.ok_or_else(missing)? }));
+    }
     for is_copy in [false, true] {
         let mut sending = Vec::new();
         for &(path, mode, stamp) in &single {
@@ -321,6 +336,7 @@ fn manifest_of(what: &What<'_>, listing: &Listing, files: &[(u32, KnownFile)]) -
         key: file.key.clone(),
     });
     manifest.files = rows.collect();
+    manifest.folder = listing.notes().cloned();
     // Both are sorted by path.
     manifest.times = listing.files().map(|(_, _, stamp)| stamp.modified).collect();
     let mut dir_times = Vec::new();

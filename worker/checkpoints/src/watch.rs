@@ -14,23 +14,23 @@
 mod awaited;
 mod ending;
 mod endless;
-mod formats;
+pub(crate) mod formats;
 mod found;
 mod full_disk;
-mod group;
+pub(crate) mod group;
 #[cfg(test)]
 mod layouts_test;
 pub(crate) mod links;
 pub(crate) mod looks;
-mod names;
+pub(crate) mod names;
 mod pace;
-mod pickle;
+pub(crate) mod pickle;
 mod pointers;
 pub(crate) mod reason;
 pub(crate) mod remembered;
 mod resumed;
 mod rewrites;
-mod roles;
+pub(crate) mod roles;
 #[cfg(test)]
 mod saves_test;
 mod seen;
@@ -40,7 +40,7 @@ mod silent_rank;
 mod spare;
 mod stalled;
 mod torch;
-mod torn;
+pub(crate) mod torn;
 mod torn_files;
 pub(crate) mod uncommitted;
 mod unfinished;
@@ -413,6 +413,9 @@ impl Saver {
     /// Starts to commit the checkpoints that match the attempt's pattern, until the attempt ends.
     /// Further calls have no effect.
     pub fn watch(self: &Arc<Self>) {
+        if self.whose.spec.dir.is_some() {
+            return self.watch_folder();
+        }
         let Some(pattern) = self.whose.pattern() else { return };
         if self.is_watched.swap(true, Ordering::Relaxed) {
             return;

@@ -16,7 +16,7 @@ use crate::usage::tensorboard;
 use crate::{batch, contract, secrets};
 use muster_agent::StartOrder;
 use muster_blobs::{BlobError, Cache, STORE_PATIENCE, outage_reason, patiently};
-use muster_checkpoints::Savers;
+use muster_checkpoints::{Savers, folder};
 use muster_devices::nodes::{self, Majors};
 use muster_devices::{Device, Inventory, mps, visible};
 use muster_host::ballast::is_no_space;
@@ -98,6 +98,7 @@ pub fn is_quick(order: &StartOrder) -> bool {
     let has_files = what.workdir.is_some() || !what.inputs.is_empty() || what.resume.is_some();
     let has_files = has_files || what.directory.is_some() || !what.objects.is_empty();
     let has_files = has_files || what.process.packages.is_some() || what.process.tensorboard.is_some();
+    let has_files = has_files || what.checkpoint.dir.is_some();
     !has_files && what.process.secrets.is_empty() && what.process.container.is_none()
 }
 
@@ -131,8 +132,17 @@ impl Preparer {
             let placed = patiently(STORE_PATIENCE, "the workdir", place).await;
             files.workdir = Some(placed.map_err(|e| unplaced("the workdir", &e))?);
             super::packages::add_written(order, &work).await?;
+        }
+        let start = files.workdir.clone().unwrap_or_else(|| dirs.scratch.clone());
+        let user =
+            self.account(order)?.map(|it| folder::User { uid: it.uid, gid: it.gid, groups: it.groups });
+        let folder = Box::pin(self.savers.place_folder(order, &start, user)).await?;
+        if folder.is_some() && order.launch.workdir.is_none() {
+            self.give(order, vec![dirs.scratch.clone()]).await?;
+        }
+        if order.launch.workdir.is_some() {
             // The mark would otherwise see the new owner as a change.
-            self.give(order, vec![work.clone()]).await?;
+            self.give(order, vec![dirs.work()]).await?;
             mark(&dirs, &kept_name(order)).await.map_err(|e| refused("its directories", e))?;
         }
         files.workdir = batch::find_directory(&order.launch).await?.or(files.workdir);
@@ -148,7 +158,10 @@ impl Preparer {
             files.inputs.push((input.name.clone(), path));
         }
         files.inputs.extend(self.place_objects(order, &dirs, cancel).await?);
-        if let Some(resume) = &order.launch.resume {
+        if let Some((resume, folder)) = order.launch.resume.as_ref().zip(folder.as_ref()) {
+            files.resume_all = Some(folder.clone());
+            files.resume = Some((folder.clone(), resume.step));
+        } else if let Some(resume) = &order.launch.resume {
             let to = dirs.resume();
             self.savers.fetch(order.token, order.at, resume, &to).await?;
             files.resume_all = self.savers.fetch_all(order, &to).await?;
@@ -159,7 +172,7 @@ impl Preparer {
             vec![dirs.root.join("in"), dirs.resume(), dirs.root.join(muster_checkpoints::RESUME_ALL)],
         )
         .await?;
-        if files.resume.is_some() {
+        if files.resume.is_some() && folder.is_none() {
             mark_resumed(&dirs).await.map_err(|e| refused("its directories", e))?;
         }
         // Last, because a value may change while files are downloaded.

@@ -177,7 +177,7 @@ impl Monitor {
     /// A save counts while it is written or uploaded, but not while it waits for other ranks: one may hang.
     fn sample_checkpoints(&mut self, interval: Interval, has_stepped: bool) {
         let saver = &self.subject.saver;
-        let bytes = (!has_stepped).then(|| size(&saver.whose.dir));
+        let bytes = (!has_stepped).then(|| saver.folder_bytes().unwrap_or_else(|| size(&saver.whose.dir)));
         let before = std::mem::replace(&mut self.checkpoint_bytes, bytes);
         let grows =
             bytes.zip(before).is_some_and(|(bytes, before)| bytes.saturating_sub(before) >= SAVING_BYTES);

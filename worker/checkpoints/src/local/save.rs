@@ -11,6 +11,7 @@ use crate::upload::{Have, Stored, What, blocking, store_checkpoint};
 use muster_blobs::BlobError;
 use muster_model::training::copies::{Copies, Fallback, Question};
 use parking_lot::Mutex;
+use std::sync::Arc;
 
 impl Shelf {
     /// Like [`store_checkpoint`]. `sent`: the files of the step that the store has.
@@ -58,7 +59,9 @@ impl Shelf {
     /// `None` if the disk cannot take the copy.
     async fn copy_in(&self, what: What<'_>) -> Result<Option<Stored>, CommitError> {
         let (of, dir, path) = (what.of, what.dir.to_owned(), what.path.to_owned());
-        let size = move || Ok(Listing::of(&dir, &path)?.files().map(|(_, _, stamp)| stamp.size).sum::<u64>());
+        let held = what.held.cloned();
+        let listing = move || held.map_or_else(|| Listing::of(&dir, &path).map(Arc::new), Ok);
+        let size = move || Ok(listing()?.files().map(|(_, _, stamp)| stamp.size).sum::<u64>());
         let is_repeated = self.has(of);
         if !is_repeated && !self.has_room(blocking(size).await?) {
             return Ok(None);

@@ -42,6 +42,10 @@ impl Saver {
     /// Waits at most until `end` for the commit of the save that the program is making or has just
     /// made. A commit that has begun continues after that.
     pub async fn await_save(self: &Arc<Self>, end: Instant) {
+        if self.whose.spec.dir.is_some() {
+            let _ = timeout_at(end, self.await_folder(end.into_std())).await;
+            return;
+        }
         let saver = self.clone();
         let committing = muster_proto::tasks::spawn(async move {
             let unwatched = saver.unwatched.clone();
@@ -71,7 +75,7 @@ impl Saver {
 
     /// Whether a rank that is not saving has to wait for the next checkpoint of its gang.
     async fn awaits_gang(&self, end: Instant) -> bool {
-        let is_shared = {
+        let is_shared = self.has_folder_peers() || {
             let watched = self.watched.lock().await;
             let Some(watch) = watched.as_ref().filter(|watch| watch.is_gang) else { return false };
             watch.seen.newest().is_none_or(|newest| {
@@ -97,7 +101,10 @@ impl Saver {
 
     /// Whether the program is saving or has just saved, so that a signal must wait if that is possible
     /// until `end`. Records the file that it is writing: the signal may interrupt it.
-    pub async fn is_saving(&self, end: Instant) -> bool {
+    pub async fn is_saving(self: &Arc<Self>, end: Instant) -> bool {
+        if self.whose.spec.dir.is_some() {
+            return !self.unwatched.is_cancelled() && self.is_folder_saving(end.into_std()).await;
+        }
         // After the end of its last process, the program saves no more.
         !self.unwatched.is_cancelled() && self.next_look(end).await.is_some()
     }

@@ -133,7 +133,7 @@ impl Pattern {
     }
 
     /// Whether a file describes a model or a run, unless the pattern asks for its name.
-    fn is_description(&self, path: &str) -> bool {
+    pub fn is_description(&self, path: &str) -> bool {
         let stem = name_of(path).split('.').next().unwrap_or_default().to_ascii_lowercase();
         let is_named = self.name().to_ascii_lowercase().contains(&stem);
         !is_named && (stem.ends_with(CONFIG) || DESCRIPTIONS.contains(&stem.as_str()))
@@ -364,7 +364,7 @@ fn last_integer(text: &str) -> Option<(usize, u64)> {
 
 /// A greater number in a name is a time or an ID, and no step. Programs can read all steps up to
 /// this one from JSON.
-pub(super) const STEP_MAX: u64 = 1 << 53;
+pub const STEP_MAX: u64 = 1 << 53;
 
 #[cfg(test)]
 mod tests {

@@ -161,6 +161,9 @@ impl Saver {
     /// is watched. For the log of the task. `None` if there is no such save, or if the reason is
     /// obvious. `grace`: the grace period ended before the task.
     pub async fn why_not_committed(&self, grace: Option<GraceOver>) -> Option<String> {
+        if self.whose.spec.dir.is_some() {
+            return self.why_folder_is_unsaved(grace.map(GraceOver::hint)).await;
+        }
         let pattern = self.whose.pattern()?;
         let newest = self.newest().await;
         let watched = self.watched.lock().await;

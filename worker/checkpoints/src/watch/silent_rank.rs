@@ -34,6 +34,9 @@ impl Watch {
 impl Saver {
     /// Why the watch commits none of the saves, for the coordinators.
     pub(crate) fn obstacle(&self) -> Option<String> {
+        if self.whose.spec.dir.is_some() {
+            return self.folder.obstacle();
+        }
         let watched = self.watched.try_lock().ok()?;
         watched.as_ref().filter(|watch| !watch.has_committed)?.hint.clone()
     }

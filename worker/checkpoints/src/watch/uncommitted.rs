@@ -34,7 +34,7 @@ impl Saver {
     /// the task names them once. `now` and `started` are boot times, ms.
     pub fn look_for_uncommitted(self: &Arc<Self>, now: u64, started: u64) {
         let mut looks = self.looks.lock();
-        let commits = self.whose.spec.watch.is_some() || self.whose.resumed.is_some();
+        let commits = self.whose.spec.is_watched() || self.whose.resumed.is_some();
         if commits || now < looks.next || self.has_asked.load(Ordering::Relaxed) {
             return;
         }
@@ -93,7 +93,7 @@ impl Saver {
     /// none, or if the program commits by itself.
     pub async fn never_committed(&self) -> Option<String> {
         let has_asked = self.has_asked.load(Ordering::Relaxed);
-        if self.whose.spec.watch.is_some() || has_asked || self.newest().await.is_some() {
+        if self.whose.spec.is_watched() || has_asked || self.newest().await.is_some() {
             return None;
         }
         let dir = self.whose.dir.clone();

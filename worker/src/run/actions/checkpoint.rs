@@ -61,7 +61,7 @@ pub(super) fn tell_deadline(local: &mut Local, dirs: &AttemptDirs, grace_ms: u64
             let since = SystemTime::now();
             local.grace = Some(Grace { since, begun, ms: grace_ms, until });
             local.saver.set_stopped(since);
-            if local.kept.checkpoint.watch.is_some() && local.can_save.is_none() {
+            if local.kept.checkpoint.is_watched() && local.can_save.is_none() {
                 local.can_save = Some(can_save(dirs, local.kept.signal));
             }
         }
@@ -125,6 +125,10 @@ pub(super) fn last_of(local: &Local, exit: &Exit) -> impl Future<Output = ()> + 
     let saver = local.saver.clone();
     let (last, grace) = (last_save(exit, local.grace), local.grace);
     saver.set_ended(exit.ended_wall_ms);
+    // The shim or an earlier agent has stopped the task, so its exit code does not show that it is done.
+    if local.kept.checkpoint.dir.is_some() && grace.is_none() && (exit.stopped || exit.fenced) {
+        saver.set_stopped(SystemTime::UNIX_EPOCH + Duration::from_millis(exit.ended_wall_ms));
+    }
     if last != LastSave::Complete && !exit.stopped && !exit.fenced {
         saver.set_failed();
     }
@@ -139,8 +143,9 @@ pub(super) fn last_of(local: &Local, exit: &Exit) -> impl Future<Output = ()> + 
         let complete = match (last, grace) {
             (LastSave::Complete, _) => true,
             (LastSave::CompleteIfAsked, Some(grace)) if is_handled(can_save).await => {
-                let dir = whose.dir.clone();
-                muster_proto::tasks::blocking(move || has_new(&dir, grace.since)).await.unwrap_or(false)
+                let (dir, saver) = (whose.dir.clone(), saver.clone());
+                let has_saved = move || saver.has_saved_since(grace.since) || has_new(&dir, grace.since);
+                muster_proto::tasks::blocking(has_saved).await.unwrap_or(false)
             }
             _ => false,
         };
@@ -170,7 +175,7 @@ pub(super) fn last_of(local: &Local, exit: &Exit) -> impl Future<Output = ()> + 
 fn grace_over(local: &Local, exit: &Exit) -> Option<GraceOver> {
     let grace = local.grace.filter(|grace| exit.ended_boot_ms >= grace.until)?;
     let spec = &local.kept.checkpoint;
-    let saves = spec.watch.is_some() || spec.every_ms.is_some() || can_ask(local.kept.signal);
+    let saves = spec.is_watched() || spec.every_ms.is_some() || can_ask(local.kept.signal);
     saves.then_some(GraceOver { grace_ms: grace.ms, wanted_ms: local.more.grace_ms })
 }
 

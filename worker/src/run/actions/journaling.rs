@@ -65,7 +65,7 @@ impl ActionRunner {
                 signal: kept.signal,
                 grace_ms,
                 gpus: kept.devices.len() as u64,
-                settle_ms: kept.checkpoint.watch.as_ref().map(|_| kept.checkpoint.settle_ms),
+                settle_ms: kept.checkpoint.is_watched().then_some(kept.checkpoint.settle_ms),
             };
             agent.adopt(now, &adopted);
             if let Some((listening, _)) = &more.replica {

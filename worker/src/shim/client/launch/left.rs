@@ -9,7 +9,7 @@ use crate::logs_upload;
 use crate::shim::background;
 use crate::shim::engine::{PROGRAM, RECORD};
 use crate::shim::protocol::{CONTRACTS_FILE, VERDICT_FILE};
-use muster_checkpoints::{SAVES, committed, writing};
+use muster_checkpoints::{SAVES, committed, folder, writing};
 use muster_host::ballast;
 use muster_isolation::{ROOM, with_rights_of};
 use muster_model::jobs::flaw::listed;
@@ -214,6 +214,7 @@ impl Left {
         let mut stored = stored_paths(&dirs.out, fields.clone());
         let committed = committed::unchanged(&dirs.root, &dirs.ckpt);
         stored.extend(stored_paths(&dirs.ckpt, committed.iter().map(String::as_str)));
+        stored.extend(folder::stored(&dirs.root));
         let (start, since) = if dirs.work().exists() {
             (dirs.work(), placed_at(&dirs.root))
         } else {
@@ -278,6 +279,7 @@ fn beside(dirs: &AttemptDirs) -> Vec<(String, PathBuf)> {
         is_unpacked
             || matches!(name, "container-files" | "container-adoption")
             || name.starts_with(muster_blobs::CacheEntry::HOLD_PREFIX)
+            || name.split(['-', '.']).next() == Some(folder::RECORDS)
             || OWN.contains(&name)
             || LOGS.iter().any(|log| name.starts_with(log))
     };

@@ -1,0 +1,173 @@
+//! What the manifest of a folder has besides its files, and how the parts of a gang become one folder.
+//!
+//! The part of rank 0 has its whole folder, and that of another rank the files which that rank has written.
+//! After a resume, each rank has copies of the others' files. Those never replace a file that was written
+//! since, and never bring one back that was removed.
+
+use super::history::History;
+use super::naming::role_of;
+use super::scan::ancestors;
+use crate::manifest::{DirRow, LinkRow, Manifest};
+use crate::watch::names::{number_of, tells_step};
+use muster_blobs::times;
+use muster_model::artifacts::tree::times::Modified;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::fs::Permissions;
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+/// The part of a manifest that only a folder has.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FolderNotes {
+    /// The folder on a shared file system. The checkpoint then has no files.
+    pub shared: Option<String>,
+    /// The mode and the time of the folder itself.
+    pub top: Option<(u32, Modified)>,
+    /// Files that are hard links, each with the first name of its content.
+    pub hard_links: BTreeMap<String, String>,
+    pub link_times: BTreeMap<String, Modified>,
+    /// In a gang: the files and links that the rank has not written in its attempt, and what it has removed.
+    pub inherited: BTreeSet<String>,
+    pub removed: BTreeSet<String>,
+    pub history: History,
+}
+
+impl FolderNotes {
+    /// Gives the complete copy of `manifest` in `to` its hard links, and its links their times.
+    pub(crate) fn restore_links(&self, to: &Path, manifest: &Manifest) -> io::Result<()> {
+        for (path, original) in self.hard_links_in(manifest) {
+            // It exists if the caller has downloaded it too.
+            let _ = std::fs::remove_file(to.join(path));
+            let (original, path) = (to.join(original), to.join(path));
+            std::fs::hard_link(&original, &path).or_else(|_| std::fs::copy(&original, &path).map(drop))?;
+        }
+        for link in manifest.links.iter().chain(&manifest.outside) {
+            if let Some(modified) = self.link_times.get(&link.path) {
+                times::set(&to.join(&link.path), *modified);
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives the folder itself its mode and its time.
+    pub(crate) fn restore_top(&self, to: &Path) -> io::Result<()> {
+        let Some((mode, modified)) = self.top else { return Ok(()) };
+        std::fs::set_permissions(to, Permissions::from_mode((mode & 0o777) | 0o700))?;
+        times::set(to, modified);
+        Ok(())
+    }
+
+    /// The hard links whose two names are files of `manifest` with the same content.
+    pub(super) fn hard_links_in<'a>(&'a self, manifest: &Manifest) -> HashMap<&'a str, &'a str> {
+        if self.hard_links.is_empty() {
+            return HashMap::new();
+        }
+        let digests: HashMap<&str, _> =
+            manifest.files.iter().map(|row| (row.path.as_str(), row.sha256)).collect();
+        let is_same = |(path, original): &(&str, &str)| {
+            let is_first = !self.hard_links.contains_key(*original);
+            is_first && digests.get(path).is_some_and(|digest| digests.get(original) == Some(digest))
+        };
+        self.hard_links
+            .iter()
+            .map(|(path, original)| (path.as_str(), original.as_str()))
+            .filter(is_same)
+            .collect()
+    }
+}
+
+fn paths(part: &Manifest) -> impl Iterator<Item = &str> {
+    let links = part.links.iter().chain(&part.outside).map(|row| row.path.as_str());
+    part.files.iter().map(|row| row.path.as_str()).chain(links)
+}
+
+/// Removes from the parts of a folder what a shared file system would not have any more. Returns the notes
+/// of the merged folder, or `None` if the parts are not of a folder.
+pub(crate) fn drop_stale(parts: &mut [Manifest]) -> Option<FolderNotes> {
+    let notes: Vec<FolderNotes> = parts.iter().map(|part| part.folder.clone().unwrap_or_default()).collect();
+    let mut merged = parts.first()?.folder.clone()?;
+    if parts.len() == 1 {
+        return Some(merged);
+    }
+    let mut written: HashSet<String> = HashSet::new();
+    for (part, notes) in parts.iter().zip(&notes) {
+        written.extend(paths(part).filter(|path| !notes.inherited.contains(*path)).map(str::to_owned));
+        for (path, original) in &notes.hard_links {
+            merged.hard_links.entry(path.clone()).or_insert_with(|| original.clone());
+        }
+        for (path, modified) in &notes.link_times {
+            merged.link_times.entry(path.clone()).or_insert(*modified);
+        }
+    }
+    let removed: HashSet<&str> = notes.iter().flat_map(|notes| &notes.removed).map(String::as_str).collect();
+    let rotation = Rotation::of(&parts[0]);
+    for (rank, part) in parts.iter_mut().enumerate() {
+        let own = &notes[rank];
+        let is_rotated = |path: &str, is_dir: bool| {
+            let is_removed = |above: &str| (is_dir || above != path) && notes[0].removed.contains(above);
+            rank > 0
+                && ancestors(path)
+                    .any(|above| is_removed(above) || rotation.has_passed(above, is_dir || above != path))
+        };
+        let is_stale = |path: &str| {
+            own.inherited.contains(path)
+                && (written.contains(path) || ancestors(path).any(|it| removed.contains(it)))
+        };
+        retain(
+            part,
+            |path| !is_stale(path) && !is_rotated(path, false),
+            |path| is_rotated(path, true) || removed.contains(path),
+        );
+    }
+    Some(merged)
+}
+
+/// The saves that rank 0 keeps. In many programs, it alone removes the old ones of all ranks.
+struct Rotation {
+    /// The steps of each name with a step, without its numbers.
+    steps: HashMap<String, BTreeSet<u64>>,
+}
+
+impl Rotation {
+    fn of(first: &Manifest) -> Self {
+        let dirs = first.dirs.iter().map(|row| (row.path.as_str(), true));
+        let mut steps: HashMap<String, BTreeSet<u64>> = HashMap::new();
+        for (path, is_dir) in dirs.chain(paths(first).map(|path| (path, false))) {
+            if let Some((name, step)) = Self::step_of(path, is_dir) {
+                steps.entry(name).or_default().insert(step);
+            }
+        }
+        Self { steps }
+    }
+
+    fn step_of(path: &str, is_dir: bool) -> Option<(String, u64)> {
+        let (above, name) = path.rsplit_once('/').unwrap_or(("", path));
+        let step = number_of(name).filter(|_| tells_step(name, is_dir))?;
+        Some((format!("{above}/{}", role_of(name)), step))
+    }
+
+    /// Whether rank 0 has such a name with a later step, and not with this one.
+    fn has_passed(&self, path: &str, is_dir: bool) -> bool {
+        let Some((name, step)) = Self::step_of(path, is_dir) else { return false };
+        self.steps.get(&name).is_some_and(|steps| !steps.contains(&step) && steps.last() > Some(&step))
+    }
+}
+
+/// Keeps the files and links that `keeps` selects, and the directories that have one or are not `is_gone`.
+fn retain(part: &mut Manifest, keeps: impl Fn(&str) -> bool, is_gone: impl Fn(&str) -> bool) {
+    let mut times = std::mem::take(&mut part.times).into_iter();
+    let mut kept = Vec::new();
+    let mut keep = |is_kept: bool| {
+        kept.extend(times.next().filter(|_| is_kept));
+        is_kept
+    };
+    part.files.retain(|row| keep(keeps(&row.path)));
+    part.links.retain(|row: &LinkRow| keeps(&row.path));
+    part.outside.retain(|row| keeps(&row.path));
+    let used: HashSet<String> = paths(part).flat_map(ancestors).map(str::to_owned).collect();
+    part.dirs.retain(|row: &DirRow| keep(used.contains(&row.path) || !ancestors(&row.path).any(&is_gone)));
+    part.times = kept;
+}

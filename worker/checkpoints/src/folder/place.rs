@@ -1,0 +1,119 @@
+//! `attempts/TOKEN/folder`: where the folder of an attempt is, and what it had before the program started.
+//! A restarted agent continues from this record, and from `folder-saves`.
+
+use super::history::History;
+use super::scan::Tree;
+use crate::listing::{Kind, Stamp};
+use muster_host::replace::replace;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// All records in the directory of the attempt have names that begin like this.
+pub const RECORDS: &str = "folder";
+const SAVES: &str = "folder-saves";
+/// Exists if the attempt has ended, and a checkpoint has all that its folder has. It contains the path.
+const STORED: &str = "folder-stored";
+
+/// The folder of one attempt.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place {
+    /// The worker's path.
+    pub path: PathBuf,
+    /// It is on a shared file system, and so only watched.
+    pub is_shared: bool,
+    /// How many ranks watch the folder and store a part, from rank 0 on.
+    pub ranks: u32,
+    /// The user of an isolated task.
+    pub user: Option<User>,
+}
+
+/// The identity with which a task uses files.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct User {
+    pub uid: u32,
+    pub gid: u32,
+    pub groups: Vec<u32>,
+}
+
+impl Place {
+    /// Runs `work` with the rights of the task, which can replace each name by a link to any file.
+    pub(super) fn with_rights<T>(&self, work: impl FnOnce() -> T) -> T {
+        #[cfg(target_os = "linux")]
+        if let Some(User { uid, gid, groups }) = self.user.clone() {
+            let account = muster_isolation::Account {
+                name: String::new(),
+                uid,
+                gid,
+                groups,
+                home: None,
+                shell: String::new(),
+            };
+            return muster_isolation::with_rights(&account, work);
+        }
+        work()
+    }
+}
+
+/// The folder before the program started.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Start {
+    pub place: Place,
+    /// All entries. Only files have stamps.
+    pub entries: BTreeMap<String, Option<Stamp>>,
+    /// The files that this rank has written in earlier attempts. Rank 0 stores all, and has none here.
+    pub own: BTreeSet<String>,
+    pub history: History,
+}
+
+impl Start {
+    pub fn entries_of(tree: &Tree) -> BTreeMap<String, Option<Stamp>> {
+        let stamp = |kind: &Kind| if let Kind::File { stamp, .. } = kind { Some(*stamp) } else { None };
+        tree.iter().map(|(path, node)| (path.clone(), stamp(&node.kind))).collect()
+    }
+
+    pub fn write(&self, root: &Path) -> io::Result<()> {
+        std::fs::write(root.join(RECORDS), serde_json::to_vec(self)?)
+    }
+
+    pub fn read(root: &Path) -> io::Result<Self> {
+        Ok(serde_json::from_slice(&std::fs::read(root.join(RECORDS))?)?)
+    }
+}
+
+/// What was known at the last commit.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Committed {
+    /// When the last file of the save was written, ms since 1970.
+    pub ended_ms: i64,
+    pub history: History,
+}
+
+impl Committed {
+    pub fn write(&self, root: &Path) {
+        let bytes = serde_json::to_string(self).map_err(io::Error::from);
+        if let Err(error) = bytes.and_then(|bytes| replace(&root.join(SAVES), bytes)) {
+            tracing::warn!(%error, "cannot record a save; a restarted agent would commit it again");
+        }
+    }
+
+    /// `None` before the first commit.
+    pub fn read(root: &Path) -> Option<Self> {
+        serde_json::from_slice(&std::fs::read(root.join(SAVES)).ok()?).ok()
+    }
+}
+
+/// Records that the worker need not keep the folder of the ended attempt.
+pub(super) fn mark_stored(root: &Path, place: &Place) {
+    if let Ok(below) = place.path.strip_prefix(root) {
+        // Without the mark, the files are kept.
+        let _ = std::fs::write(root.join(STORED), below.as_os_str().as_encoded_bytes());
+    }
+}
+
+/// The folder of the ended attempt in `root`, if a checkpoint has all its files.
+#[must_use]
+pub fn stored(root: &Path) -> Option<PathBuf> {
+    Some(root.join(std::fs::read_to_string(root.join(STORED)).ok()?))
+}

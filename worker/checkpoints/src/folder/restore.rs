@@ -1,0 +1,231 @@
+//! Prepares the folder before the program starts: checks its place, and puts the checkpoint there.
+
+use super::notes::drop_stale;
+use super::place::{Place, Start, User};
+use super::scan::scan;
+use crate::fetch::{FILES_AT_ONCE, download, finish, make, read_manifest, restore, unwritten};
+use crate::known::{Base, KnownFile};
+use crate::local::Nearest;
+use crate::manifest::{FileRow, Manifest, Of};
+use crate::merge::union;
+use crate::savers::Savers;
+use futures::{StreamExt, TryStreamExt, stream};
+use muster_blobs::STORE_PATIENCE;
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::checkpoint::stored_at;
+use muster_model::workers::instruction::{ResumeOrder, StartOrder};
+use std::collections::{BTreeSet, HashMap};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// A shared file system that does not answer within this time cannot be used.
+const LOOK_WITHIN: Duration = Duration::from_secs(20);
+
+fn refused(dir: &str, why: &str) -> Outcome {
+    Outcome::Launch(CauseKind::Launch.because(format!("checkpoint.dir {dir:?} {why}")))
+}
+
+/// The path without links, as far as it exists. Blocks.
+fn resolved(path: &Path) -> PathBuf {
+    let real = |above: &Path| Some(above.canonicalize().ok()?.join(path.strip_prefix(above).ok()?));
+    path.ancestors().find_map(real).unwrap_or_else(|| path.to_owned()).components().collect()
+}
+
+/// The folder `dir` below the directory `start` of the attempt. Links in the workdir are followed. Blocks.
+fn own_place(start: &Path, dir: &str) -> Result<PathBuf, Outcome> {
+    let path = start.join(dir);
+    let is_dead = path.ancestors().any(|above| above.is_symlink() && !above.exists());
+    let real = resolved(&path);
+    match real.strip_prefix(resolved(start)) {
+        Ok(below) if !is_dead && below.as_os_str().is_empty() => {
+            Err(refused(dir, "is a link to the workdir itself; name a folder of its own"))
+        }
+        Ok(_) if real.ancestors().any(Path::is_file) => {
+            Err(refused(dir, "is a file in the workdir; name the folder in which the program saves"))
+        }
+        Ok(below) if !is_dead => Ok(start.join(below)),
+        _ => Err(refused(
+            dir,
+            "leads out of the workdir through a link; remove the link, or name its target if that is on a \
+             shared file system",
+        )),
+    }
+}
+
+impl Savers {
+    /// Prepares the folder of an attempt with `checkpoint.dir`, and returns its path. `start`: the directory of
+    /// the attempt in which the task starts, unless the job names a shared one.
+    ///
+    /// # Errors
+    /// The outcome of the attempt, which then does not start.
+    pub async fn place_folder(
+        &self,
+        order: &StartOrder,
+        start: &Path,
+        user: Option<User>,
+    ) -> Result<Option<PathBuf>, Outcome> {
+        let launch = &order.launch;
+        let (Some(dir), Some(saver)) = (launch.checkpoint.dir.as_deref(), self.get(order.token)) else {
+            return Ok(None);
+        };
+        let is_shared = dir.starts_with('/') || launch.directory.is_some();
+        let path = if is_shared {
+            self.shared_place(Path::new(launch.directory.as_deref().unwrap_or("/")).join(dir), dir).await?
+        } else {
+            own_place(start, dir)?
+        };
+        let hosts = launch.gang.as_ref().map_or(1, |gang| gang.hosts.len());
+        let ranks = if is_shared || launch.checkpoint.is_single {
+            1
+        } else {
+            u32::try_from(hosts).unwrap_or(u32::MAX)
+        };
+        let place = Place { path: path.clone(), is_shared, ranks, user };
+        let mut start =
+            Start { place, entries: Default::default(), own: BTreeSet::new(), history: Default::default() };
+        if let Some(resume) = &launch.resume {
+            let base = Box::pin(self.resume_folder(order, resume, &mut start)).await?;
+            // A manifest cannot name the files of another job.
+            if resume.origin.is_none() {
+                saver.begins_from(base);
+            }
+        }
+        let (root, is_watched) = (saver.whose.root.clone(), order.rank < ranks);
+        let record = move || {
+            let list = || scan(&start.place.path).map(|found| Start::entries_of(&found.tree));
+            // The files of the attempt are not its user's yet. The first look reports an error.
+            if is_watched {
+                start.entries =
+                    if is_shared { start.place.with_rights(list) } else { list() }.unwrap_or_default();
+            }
+            start.write(&root)
+        };
+        let recorded =
+            muster_proto::tasks::blocking(record).await.unwrap_or_else(|error| Err(io::Error::other(error)));
+        recorded.map_err(|error| unwritten(&error))?;
+        Ok(Some(path))
+    }
+
+    /// Checks that this worker shares the folder with other machines.
+    async fn shared_place(&self, path: PathBuf, dir: &str) -> Result<PathBuf, Outcome> {
+        let shared = self.shared.get().cloned().unwrap_or_default();
+        let named = path.clone();
+        let is_shared = move || {
+            let real = resolved(&named);
+            let tops = shared.iter().filter(|top| named.starts_with(top) || real.starts_with(top));
+            tops.into_iter().any(|top| real.starts_with(resolved(top)))
+        };
+        let why = match tokio::time::timeout(LOOK_WITHIN, muster_proto::tasks::blocking(is_shared)).await {
+            Ok(Ok(true)) => return Ok(path),
+            Ok(Ok(false)) => {
+                "is not on a file system that this worker shares, so another worker would not find it; name a \
+                 folder in a workdir, or add the file system to `worker.shared`"
+            }
+            _ => "is on a file system that does not answer",
+        };
+        Err(Outcome::Launch(CauseKind::Mount.because(format!("checkpoint.dir {dir:?} {why}"))))
+    }
+
+    /// Replaces the folder with the merged parts of all ranks. Returns its files.
+    async fn resume_folder(
+        &self,
+        order: &StartOrder,
+        resume: &ResumeOrder,
+        start: &mut Start,
+    ) -> Result<Base, Outcome> {
+        let at = stored_at(order.at, resume.origin);
+        let of = Of { at, token: resume.token, rank: resume.rank, step: resume.step };
+        let nearest: Vec<Option<Nearest>> = (0..)
+            .zip(&resume.parts)
+            .map(|(rank, part)| Nearest::of(self.shelf.get(), Of { rank, ..of }, part))
+            .collect();
+        let mut reads = Vec::new();
+        for ((rank, part), near) in (0..).zip(&resume.parts).zip(&nearest) {
+            reads.push(read_manifest(STORE_PATIENCE, &self.store, near.as_ref(), Of { rank, ..of }, part));
+        }
+        let mut parts: Vec<Manifest> = stream::iter(reads).buffered(FILES_AT_ONCE).try_collect().await?;
+        let notes = drop_stale(&mut parts);
+        let dir = order.launch.checkpoint.dir.as_deref().unwrap_or_default();
+        let shared = notes.as_ref().and_then(|notes| notes.shared.as_deref());
+        if start.place.is_shared != shared.is_some() || (start.place.is_shared && resume.origin.is_some()) {
+            let why = "cannot be set back to a checkpoint: Muster copies and restores nothing on a shared file \
+                       system; submit the job again, and the program continues from what its folder has";
+            return Err(refused(dir, why));
+        }
+        let own = parts.get(order.rank as usize);
+        start.history = own.and_then(|part| Some(part.folder.as_ref()?.history.clone())).unwrap_or_default();
+        if let Some(own) = own.filter(|_| order.rank > 0) {
+            let links = own.links.iter().chain(&own.outside).map(|row| row.path.clone());
+            start.own = own.files.iter().map(|row| row.path.clone()).chain(links).collect();
+        }
+        if start.place.is_shared {
+            return Ok(Base::new(of.token, of.step, []));
+        }
+        let mut sources: HashMap<&str, &Nearest> = HashMap::new();
+        for (part, near) in parts.iter().zip(&nearest) {
+            sources.extend(part.keys().filter_map(|key| Some((key, near.as_ref()?))));
+        }
+        // If the ranks have written different files of one name, each finds its own again.
+        let mut merged = union(of, own.into_iter().chain(&parts));
+        merged.folder = notes;
+        let to = start.place.path.as_path();
+        let begun = to.parent().map_or(Ok(()), std::fs::create_dir_all).and_then(|()| make(to, &merged));
+        begun.map_err(|error| unwritten(&error))?;
+        let linked = merged.folder.as_ref().map(|notes| notes.hard_links_in(&merged)).unwrap_or_default();
+        let mut downloads = Vec::new();
+        for (number, row) in
+            merged.files.iter().enumerate().filter(|(_, row)| !linked.contains_key(row.path.as_str()))
+        {
+            downloads.push(self.bring(
+                sources.get(row.key.as_str()).copied(),
+                of,
+                row,
+                to,
+                merged.times.get(number),
+            ));
+        }
+        stream::iter(downloads).buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
+        finish(to, &merged).map_err(|error| unwritten(&error))?;
+        Ok(Base::new(of.token, of.step, merged.files.iter().map(KnownFile::untold)))
+    }
+
+    async fn bring(
+        &self,
+        near: Option<&Nearest>,
+        of: Of,
+        row: &FileRow,
+        to: &Path,
+        modified: Option<&muster_model::artifacts::tree::times::Modified>,
+    ) -> Result<(), Outcome> {
+        let path = to.join(&row.path);
+        Box::pin(download(STORE_PATIENCE, &self.store, near, of, row, &path)).await?;
+        restore(row, &path, modified).map_err(|error| unwritten(&error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::symlink;
+
+    #[test]
+    fn folder_place_follows_only_links_that_stay_in_the_workdir() {
+        let top = tempfile::tempdir().unwrap();
+        let work = top.path().join("work");
+        std::fs::create_dir_all(work.join("runs/a")).unwrap();
+        std::fs::write(work.join("train.py"), "").unwrap();
+        for (name, target) in [("in", "runs/a"), ("up", ".."), ("dead", "/nowhere/out"), ("same", ".")] {
+            symlink(target, work.join(name)).unwrap();
+        }
+        assert_eq!(own_place(&work, "new/out").unwrap(), work.join("new/out"));
+        assert_eq!(own_place(&work, "in/out").unwrap(), work.join("runs/a/out"));
+        for (dir, why) in
+            [("up/out", "leads out"), ("dead", "leads out"), ("same", "itself"), ("train.py", "a file")]
+        {
+            let outcome = format!("{:?}", own_place(&work, dir).unwrap_err());
+            assert!(outcome.contains(why), "{dir}: {outcome}");
+        }
+    }
+}

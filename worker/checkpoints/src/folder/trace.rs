@@ -1,0 +1,139 @@
+//! How a program has written one file: whether it appends, overwrites or replaces it, and whether it has it
+//! open. Everything here blocks.
+
+use super::scan::{Node, ms, name_of};
+use std::collections::{HashMap, HashSet};
+use std::fs::File;
+use std::hash::{DefaultHasher, Hasher};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::Path;
+
+/// Size of the two pieces of a file that show what has changed, bytes.
+const PIECE: u64 = 256;
+
+/// How a file differs from the last look.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum How {
+    New,
+    /// The program has gone on writing the same version.
+    Continued,
+    /// The program has written another version.
+    Again,
+}
+
+/// Whether a process writes the file.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Use {
+    #[default]
+    Unknown,
+    Open,
+    /// Nobody had it open after its last change. A signal may have ended its writer.
+    Abandoned,
+    Closed,
+}
+
+/// Digests of the first and the last bytes of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Ends {
+    head: u64,
+    tail: u64,
+}
+
+/// A file that has changed in this attempt.
+#[derive(Debug, Default)]
+pub struct Trace {
+    /// The number of the last look that has found a change.
+    pub look: u64,
+    /// When the program began this version, ms since 1970.
+    pub begun_ms: i64,
+    pub used: Use,
+    /// How often this version has grown at its end, and how often its old bytes have changed while it was open.
+    pub appends: u32,
+    pub updates: u32,
+    /// Changes of a text since the last change of any data.
+    pub alone: u32,
+    pub is_restless: bool,
+    /// The program has changed it in place, so a hard link does not keep its content.
+    pub is_overwritten: bool,
+    /// It was complete before it got this name.
+    pub is_renamed: bool,
+    /// Its beginning is new, and its end is that of the version before.
+    pub has_old_end: bool,
+    /// Whether its format shows that it is incomplete. `None` until it is read.
+    pub is_torn: Option<bool>,
+    /// Its earlier name.
+    pub former: Option<String>,
+    ends: Option<Ends>,
+}
+
+impl Trace {
+    /// Records a change from `old` to `new`. `file`: where to read it, unless there are too many.
+    pub fn change(&mut self, old: Option<&Node>, new: &Node, file: Option<&Path>) -> How {
+        let open =
+            |path| File::options().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path);
+        let file = file.filter(|_| new.stamp().is_some()).and_then(|path| open(path).ok());
+        let ends_at = |size: u64| ends(file.as_ref()?, size);
+        let before = std::mem::replace(&mut self.ends, ends_at(new.size()));
+        let used = std::mem::take(&mut self.used);
+        let same = old.filter(|old| old.is_same_file(new));
+        let has_grown = same.is_some_and(|old| {
+            old.size() < new.size() && (old.size() == 0 || before.is_some() && before == ends_at(old.size()))
+        });
+        // Some formats get their header last.
+        let is_updated = same.is_some_and(|old| used == Use::Open && old.size() <= new.size());
+        self.is_torn = None;
+        self.is_overwritten |= same.is_some_and(|old| old.modified != new.modified);
+        self.is_renamed =
+            same.is_none() && (old.is_some() || new.changed != new.modified) && !self.is_overwritten;
+        self.has_old_end = same.is_some_and(|old| old.size() == new.size())
+            && before.zip(self.ends).is_some_and(|(old, new)| old.head != new.head && old.tail == new.tail);
+        if has_grown || is_updated {
+            self.appends += u32::from(has_grown);
+            self.updates += u32::from(!has_grown);
+            if self.begun_ms == 0 {
+                self.begun_ms = ms(new.changed);
+            }
+            return How::Continued;
+        }
+        // A renamed file was begun under another name, and takes its place in the save only now.
+        let born = new.born.filter(|_| same.is_none() && new.changed == new.modified);
+        self.begun_ms = ms(born.unwrap_or(new.changed));
+        self.appends = 0;
+        self.updates = 0;
+        if old.is_some() { How::Again } else { How::New }
+    }
+}
+
+fn ends(file: &File, size: u64) -> Option<Ends> {
+    let digest = |at: u64| {
+        let mut piece = vec![0; size.min(PIECE) as usize];
+        file.read_exact_at(&mut piece, at).ok()?;
+        let mut hasher = DefaultHasher::new();
+        hasher.write(&piece);
+        Some(hasher.finish())
+    };
+    Some(Ends { head: digest(0)?, tail: digest(size.saturating_sub(PIECE))? })
+}
+
+/// Those of the files that a process has open for writing. A sandbox or container has other paths, so the
+/// identity of the file decides.
+pub fn open_among<'a>(files: impl Iterator<Item = (&'a str, &'a Node)>) -> HashSet<(u64, u64)> {
+    let mut wanted: HashMap<&str, Vec<(u64, u64)>> = HashMap::new();
+    for (path, node) in files {
+        wanted.entry(name_of(path)).or_default().extend(node.stamp().map(|stamp| (stamp.dev, stamp.ino)));
+    }
+    let written = |link: std::fs::DirEntry| {
+        // The name is compared first, because other files may be on a file system that does not answer.
+        let target = link.path().read_link().ok()?;
+        let candidates = wanted.get(target.file_name()?.to_str()?)?;
+        // The permissions of the link are those of the descriptor.
+        link.metadata().ok().filter(|link| link.permissions().mode() & 0o200 != 0)?;
+        let found = link.path().metadata().ok()?;
+        Some((found.dev(), found.ino())).filter(|file| candidates.contains(file))
+    };
+    // Processes of other users have no readable list.
+    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let links =
+        processes.flat_map(|process| std::fs::read_dir(process.path().join("fd")).into_iter().flatten());
+    links.flatten().filter_map(written).collect()
+}

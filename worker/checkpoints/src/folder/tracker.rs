@@ -1,0 +1,413 @@
+//! Follows the changes of a folder from look to look, and divides them into saves. Everything here blocks.
+
+use super::history::{Fit, History};
+use super::identity::{Counter, SaveId};
+use super::naming::{Class, Naming};
+use super::place::{Committed, Place, Start};
+use super::round::{Next, Round, Written};
+use super::scan::{Node, Scan, Tree, ms, scan};
+use super::trace::{How, Trace, Use, open_among};
+use crate::listing::{Kind, Stamp};
+use crate::saver::Whose;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::io;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+/// Maximum number of changed files that one look reads to see how they have changed.
+const READ_MAX: usize = 1_024;
+/// A disk with less free space is full, bytes.
+const FREE_MIN: u64 = 1 << 20;
+/// A text that changes this often without any data reports progress, and is no part of a save.
+const RESTLESS: u32 = 3;
+/// A file that the program began this long before a save, and still writes after it, is a log, ms.
+const LEAD_MS: i64 = 1_000;
+/// What grows faster is being saved, bytes for each millisecond.
+const LOG_RATE: u64 = 1 << 10;
+/// A signal has ended the programs without a handler within this time, ms.
+const SIGNAL_MS: i64 = 100;
+
+/// The last complete save.
+#[derive(Debug)]
+pub(super) struct Save {
+    pub id: SaveId,
+    /// Its files, and when the last one was written, ms since 1970.
+    pub files: BTreeMap<String, Written>,
+    pub ended_ms: i64,
+    /// The last step in the metrics of the task.
+    pub reported: Option<u64>,
+    /// The folder has not changed since it was held.
+    pub is_held: bool,
+}
+
+/// All that is known about the folder of an attempt.
+#[derive(Debug)]
+pub(super) struct Tracker {
+    pub place: Place,
+    /// The directory of the attempt.
+    pub root: PathBuf,
+    pub rank: u32,
+    pub settle: Duration,
+    pub naming: Naming,
+    /// See [`Start`].
+    pub start: BTreeMap<String, Option<Stamp>>,
+    pub own: BTreeSet<String>,
+    pub now: Scan,
+    /// The number of looks, and that of the last one with a change.
+    pub looks: u64,
+    pub changed: u64,
+    pub traces: HashMap<String, Trace>,
+    /// Inodes to which the worker has added or removed a link since the last look.
+    pub touched: HashSet<u64>,
+    /// Directories that the program has removed.
+    pub removed: BTreeSet<String>,
+    pub history: History,
+    pub round: Round,
+    pub save: Option<Save>,
+    pub counter: Counter,
+    /// The last change of a log and of a temporary file, ms since 1970.
+    pub logged_ms: i64,
+    pub temporary: Option<(String, i64)>,
+    /// What an earlier agent has committed ended then, ms since 1970.
+    committed_ms: Option<i64>,
+    /// The last look with a change in a save, and the last look.
+    active: Instant,
+    looked: Instant,
+}
+
+/// A file of a save that has changed.
+struct Change {
+    path: String,
+    written: Written,
+    how: How,
+}
+
+impl Tracker {
+    pub fn new(whose: &Whose) -> io::Result<Self> {
+        let Start { place, entries, own, history } = Start::read(&whose.root)?;
+        let committed = Committed::read(&whose.root);
+        let dir = whose.spec.dir.as_deref().unwrap_or_default();
+        let now = Instant::now();
+        Ok(Self {
+            place,
+            root: whose.root.clone(),
+            rank: whose.rank,
+            settle: Duration::from_millis(whose.spec.settle_ms),
+            naming: Naming::new(whose.spec.watch.as_deref(), dir).map_err(io::Error::other)?,
+            start: entries,
+            own,
+            now: Scan::default(),
+            looks: 0,
+            changed: 0,
+            traces: HashMap::new(),
+            touched: HashSet::new(),
+            removed: BTreeSet::new(),
+            round: Round::new(now, Duration::ZERO),
+            save: None,
+            counter: Counter::new(committed.is_none()),
+            logged_ms: 0,
+            temporary: None,
+            committed_ms: committed.as_ref().map(|it| it.ended_ms),
+            history: committed.map_or(history, |it| it.history),
+            active: now,
+            looked: now,
+        })
+    }
+
+    pub fn class(&self, path: &str, node: &Node) -> Class {
+        let class = self.naming.class(path, matches!(node.kind, Kind::Link { .. }));
+        let has_data = self.round.has_data || self.history.has_recurring_data;
+        let is_restless = has_data && self.traces.get(path).is_some_and(|trace| trace.is_restless);
+        if self.history.logs.contains(path) || is_restless { Class::Log } else { class }
+    }
+
+    /// Lists the folder, and records what has changed. `stopped_ms`: when the task got the signal to stop.
+    /// `is_running`: its processes can have files open.
+    pub fn look(&mut self, stopped_ms: Option<i64>, is_running: bool) -> io::Result<()> {
+        let place = self.place.clone();
+        place.with_rights(|| {
+            let found = self.scan()?;
+            let old = std::mem::replace(&mut self.now, found).tree;
+            self.looks += 1;
+            let changes = self.changes(&old);
+            self.note_removals(&old);
+            self.divide(changes);
+            io::Result::Ok(())
+        })?;
+        self.touched.clear();
+        if is_running {
+            self.look_for_writers(stopped_ms);
+        }
+        self.find_logs(false);
+        self.looked = Instant::now();
+        Ok(())
+    }
+
+    fn scan(&self) -> io::Result<Scan> {
+        let path = &self.place.path;
+        let real = muster_host::task_paths::canonicalize(path, &self.root);
+        let expected = self.root.canonicalize().ok().zip(path.strip_prefix(&self.root).ok());
+        match (real, expected) {
+            (Ok(real), Some((root, below))) if real != root.join(below) && !self.place.is_shared => {
+                Err(io::Error::other("the program has made a link of it; name the folder in which it saves"))
+            }
+            _ => scan(path),
+        }
+    }
+
+    /// Updates the traces. Returns the changes of saves, in the order in which they were made.
+    fn changes(&mut self, old: &Tree) -> Vec<Change> {
+        let tree = std::mem::take(&mut self.now.tree);
+        let is_changed = |(path, node): &(&String, &Node)| match (old.get(*path), &node.kind) {
+            (_, Kind::Dir { .. }) => false,
+            (Some(old), _) if old.kind == node.kind => {
+                old.changed != node.changed && node.stamp().is_none_or(|it| !self.touched.contains(&it.ino))
+            }
+            _ => self.looks > 1 || self.start.get(*path).is_none_or(|it| it.as_ref() != node.stamp()),
+        };
+        let changed: Vec<(&String, &Node)> = tree.iter().filter(is_changed).collect();
+        let mut former = HashMap::new();
+        if !changed.is_empty() {
+            self.changed = self.looks;
+            let gone =
+                old.iter().filter(|(path, node)| tree.get(*path).is_none_or(|new| new.kind != node.kind));
+            former.extend(gone.filter_map(|(path, node)| Some((node.stamp()?.ino, path))));
+        }
+        let mut changes = Vec::new();
+        for (number, (path, node)) in changed.into_iter().enumerate() {
+            let file = Some(self.place.path.join(path)).filter(|_| number < READ_MAX);
+            let trace = self.traces.entry(path.clone()).or_default();
+            let was_seen = trace.look > 0;
+            let mut how = trace.change(old.get(path), node, file.as_deref());
+            if self.looks == 1 && self.start.contains_key(path) {
+                how = How::Again;
+            }
+            // Another version may have come and gone between two looks.
+            let is_hasty = how == How::Again && was_seen && trace.look + 1 == self.looks;
+            trace.look = self.looks;
+            let before = node.stamp().and_then(|stamp| former.get(&stamp.ino));
+            if let Some(before) = before.filter(|before| **before != path) {
+                trace.former = Some(String::clone(before));
+            }
+            let times = [trace.begun_ms.min(ms(node.changed)), ms(node.changed)];
+            if how == How::Again && was_seen {
+                self.history.logs.remove(path);
+            }
+            let is_committed = self.looks == 1 && Some(ms(node.modified)) <= self.committed_ms;
+            match self.class(path, node) {
+                _ if is_committed => {}
+                Class::Log => self.logged_ms = self.logged_ms.max(times[1]),
+                Class::Temporary => self.temporary = Some((path.clone(), times[1])),
+                class => {
+                    self.counter.is_exact &= !is_hasty || class != Class::Data;
+                    let written = Written::new(path, class, how, node.size(), times);
+                    changes.push(Change { path: path.clone(), written, how });
+                }
+            }
+        }
+        self.now.tree = tree;
+        self.find_restless(&changes);
+        changes.sort_by_key(|change| change.written.last_ms);
+        changes
+    }
+
+    fn find_restless(&mut self, changes: &[Change]) {
+        if changes.iter().any(|change| change.written.class == Class::Data) {
+            self.traces.values_mut().for_each(|trace| trace.alone = 0);
+            return;
+        }
+        for change in changes {
+            let Some(trace) = self.traces.get_mut(&change.path) else { continue };
+            trace.alone += u32::from(change.how != How::Continued || trace.appends > RESTLESS);
+            trace.is_restless |= trace.alone > RESTLESS;
+        }
+    }
+
+    fn note_removals(&mut self, old: &Tree) {
+        let tree = &self.now.tree;
+        let mut has_removed = false;
+        for (path, node) in old.iter().filter(|(path, _)| !tree.contains_key(*path)) {
+            has_removed = true;
+            self.traces.remove(path);
+            let is_outermost = path.rsplit_once('/').is_none_or(|(above, _)| tree.contains_key(above));
+            if node.is_dir() && is_outermost {
+                self.removed.insert(path.clone());
+            }
+        }
+        if has_removed {
+            self.changed = self.looks;
+            self.round.retain(|path, _| tree.contains_key(path));
+            self.temporary.take_if(|(path, _)| !tree.contains_key(path));
+            // Programs remove their oldest save just after the newest.
+            if let Some(save) = self.save.as_mut().filter(|_| self.round.files.is_empty()) {
+                save.is_held = false;
+            }
+        }
+    }
+
+    /// Adds the changes to the round, and ends it where the next save begins.
+    fn divide(&mut self, changes: Vec<Change>) {
+        if changes.is_empty() {
+            return;
+        }
+        let now = Instant::now();
+        if self.round.files.is_empty() {
+            self.round = Round::new(now, self.looked.saturating_duration_since(self.active));
+        }
+        let is_full = rustix::fs::statvfs(&self.place.path)
+            .is_ok_and(|disk| disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_MIN);
+        let spoiled = changes.last().filter(|_| is_full).map(|change| change.path.clone());
+        let roles: HashSet<String> = changes.iter().map(|change| change.written.role.clone()).collect();
+        // The time of a file that was overwritten twice since the last look hides its first version. So
+        // each file counts for the round, unless its name tells that it is of the next save.
+        let is_sure = |change: &Change| {
+            !change.written.role.contains('#') && !self.round.has_role(&change.written.role)
+        };
+        let (sure, others): (Vec<Change>, Vec<Change>) = changes.into_iter().partition(is_sure);
+        for Change { path, written, how } in sure {
+            self.round.add(&path, written, how);
+        }
+        for Change { path, mut written, how } in others {
+            if let Some(next) = self.round.next(&path, &written, how, self.settle) {
+                self.end_round(next, written.first_ms, &roles);
+                written.is_new &= next != Next::Path;
+            }
+            self.round.add(&path, written, how);
+        }
+        self.round.spoiled = spoiled.or(self.round.spoiled.take());
+        self.round.since = now;
+        self.active = now;
+    }
+
+    /// The program has begun its next save at this time, so it regards the round as complete. `roles`: those
+    /// that have changed since the last look.
+    fn end_round(&mut self, next: Next, begun_ms: i64, roles: &HashSet<String>) {
+        self.find_logs(true);
+        let fit = self.history.fit(&self.round.layout(false));
+        let is_open = |path: &String| self.traces.get(path).is_some_and(|trace| trace.used == Use::Open);
+        // The looks have missed the end of a save, or another process is still saving.
+        let is_unclear = matches!(fit, Fit::Mixed(_)) && next == Next::Path;
+        if self.round.spoiled.is_none() && (is_unclear || self.round.files.keys().any(is_open)) {
+            self.round.has_repeats = true;
+            self.counter.is_exact = false;
+            return;
+        }
+        let is_later = |it: &Written| it.step.is_none() && (it.last_ms >= begun_ms || it.is_repeated);
+        let later = self.round.files.iter().filter(|(_, it)| is_later(it));
+        let later: Vec<(String, Written)> = later.map(|(path, it)| (path.clone(), it.clone())).collect();
+        let is_partial = matches!(&fit, Fit::Lacks(role) if roles.contains(role));
+        if self.round.spoiled.is_some() || is_partial || !self.is_save() {
+            self.counter.is_exact = false;
+            self.save = None;
+            self.round = Round::new(Instant::now(), Duration::ZERO);
+        } else {
+            let mut layout = self.round.layout(true);
+            if next == Next::Number {
+                layout.values_mut().for_each(|role| role.count = 1);
+            }
+            self.accept_as(layout);
+        }
+        for (path, it) in later {
+            let written = Written { first_ms: it.last_ms, is_new: false, is_repeated: false, ..it };
+            self.round.add(&path, written, How::New);
+        }
+    }
+
+    /// Whether the round has more than descriptions and reports.
+    pub fn is_save(&self) -> bool {
+        self.round.has_data || (!self.history.has_recurring_data && self.round.last().is_some())
+    }
+
+    /// Makes the round the last complete save.
+    pub fn accept(&mut self) {
+        self.accept_as(self.round.layout(false));
+    }
+
+    fn accept_as(&mut self, layout: super::history::Layout) {
+        let round = std::mem::replace(&mut self.round, Round::new(Instant::now(), Duration::ZERO));
+        let before = self.save.take().map(|save| save.id);
+        let is_sequel = round.told().is_some() && round.told() == before.as_ref().and_then(|id| id.told);
+        let id = self.counter.identify(&round, &layout, before);
+        self.history.has_recurring_data |= round.has_data && round.told().is_some();
+        self.history.learn(layout, is_sequel);
+        let reported = super::signs::reported_step(&self.root);
+        self.save =
+            Some(Save { id, ended_ms: round.ended_ms(), files: round.files, reported, is_held: false });
+    }
+
+    /// Finds out which files of the round and of a save that is not held yet are open for writing.
+    fn look_for_writers(&mut self, stopped_ms: Option<i64>) {
+        let saved = self.save.iter().filter(|save| !save.is_held).flat_map(|save| save.files.keys());
+        let is_unsure = |path: &&String| {
+            self.traces.get(*path).is_some_and(|trace| matches!(trace.used, Use::Unknown | Use::Open))
+        };
+        let paths = self.round.files.keys().chain(saved).filter(is_unsure);
+        let files: Vec<(&str, &Node)> =
+            paths.filter_map(|path| Some((path.as_str(), self.now.tree.get(path)?))).collect();
+        if files.is_empty() {
+            return;
+        }
+        let open = open_among(files.iter().copied());
+        let traces = &mut self.traces;
+        self.place.with_rights(|| {
+            for (path, node) in files {
+                let Some(trace) = traces.get_mut(path) else { continue };
+                let was_signalled = stopped_ms.is_some_and(|at| ms(node.changed) < at + SIGNAL_MS);
+                if node.stamp().is_some_and(|stamp| open.contains(&(stamp.dev, stamp.ino))) {
+                    trace.used = Use::Open;
+                // The program may have written the rest and closed it since the look.
+                } else if Node::at(&self.place.path.join(path)).is_some_and(|now| now.kind == node.kind) {
+                    trace.used = if was_signalled { Use::Abandoned } else { Use::Closed };
+                }
+            }
+        });
+    }
+
+    /// Takes those files out of the round that the program writes beside its saves. `has_next`: it has begun
+    /// another save, which no file of a save outlasts.
+    fn find_logs(&mut self, has_next: bool) {
+        let is_closed = |path: &String| self.traces.get(path).is_some_and(|trace| trace.used != Use::Open);
+        let is_whole = |(path, it): &(&String, &Written)| {
+            let is_steady = self.traces.get(*path).is_some_and(|trace| trace.appends < 2);
+            matches!(it.class, Class::Data | Class::Text) && is_closed(path) && is_steady
+        };
+        let other = self.round.files.iter().filter(is_whole).map(|(_, it)| (it.first_ms, it.last_ms)).max();
+        let is_log = |(path, it): &(&String, &Written)| {
+            let Some(trace) = self.traces.get(*path).filter(|trace| trace.updates == 0) else { return false };
+            if it.step.is_some() || trace.is_torn == Some(true) {
+                return false;
+            }
+            // It has grown since a save that had it.
+            let has_outlasted = trace.appends > 0
+                && !it.is_new
+                && trace.begun_ms < self.save.as_ref().map_or(0, |it| it.ended_ms);
+            if has_outlasted && self.history.has_recurring_data && self.history.has_other_data(&it.role) {
+                return true;
+            }
+            let Some((begun_ms, ended_ms)) = other else { return false };
+            let goes_on =
+                trace.used == Use::Open || (trace.appends >= 2 && (has_next || it.last_ms > ended_ms));
+            let is_slow =
+                it.size <= LOG_RATE * u64::try_from(it.last_ms - trace.begun_ms).unwrap_or(0).max(1_000);
+            let is_earlier = trace.begun_ms + LEAD_MS <= begun_ms;
+            let is_later = trace.appends >= 2 && it.last_ms - ended_ms > self.settle.as_millis() as i64;
+            goes_on
+                && (has_outlasted || !self.history.has(&it.role))
+                && (has_next || (is_slow && (is_earlier || is_later)))
+        };
+        let logs = self.round.files.iter().filter(is_log);
+        let logs: Vec<(String, String)> = logs.map(|(path, it)| (path.clone(), it.role.clone())).collect();
+        for (path, role) in &logs {
+            self.history.add_log(path, role);
+        }
+        let has_data = self.round.has_data || self.history.has_recurring_data;
+        let (traces, history) = (&self.traces, &mut self.history);
+        self.round.retain(|path, it| {
+            let is_restless = has_data && traces.get(path).is_some_and(|trace| trace.is_restless);
+            if is_restless {
+                history.forget(&it.role);
+            }
+            !is_restless && !history.logs.contains(path)
+        });
+    }
+}
