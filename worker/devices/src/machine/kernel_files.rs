@@ -83,9 +83,19 @@ pub fn read(places: &Places, pids: &BTreeSet<u64>, patience: Duration) -> BTreeM
     let mut files = read_all(paths, patience);
     // A question for a counter of a card that manages NVLink switches puts an error into the kernel's log.
     let mut counters = find(&places.cards, &cards, COUNTERS);
+    let text = |card: &str, file: &str| match files.get(&format!("{card}/{file}")) {
+        Some(Entry::Text(text)) => Some(text.trim()),
+        _ => None,
+    };
+    // Only root can read the mark, and not each such card has it.
+    let marked = files.keys().filter_map(|name| name.strip_suffix("/device/vpd"));
+    let marked: Vec<&str> =
+        marked.filter(|card| text(card, "device/vpd") == Some(privacy::SWITCH_MANAGER)).collect();
+    let boards: Vec<&str> =
+        marked.iter().filter_map(|card| text(card, "board_id")).chain([crate::ports::BRIDGE_BOARD]).collect();
     counters.retain(|name, _| {
         let card = name.split("/ports/").next().unwrap_or_default();
-        files.get(&format!("{card}/device/vpd")) != Some(&Entry::Text(privacy::SWITCH_MANAGER.to_owned()))
+        !marked.contains(&card) && text(card, "board_id").is_none_or(|board| !boards.contains(&board))
     });
     files.extend(read_all(counters, patience));
     files

@@ -7,7 +7,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 /// Their `board_id`, which every user can read.
-const BOARD: &str = "MT_0000001121";
+pub const BOARD: &str = "MT_0000001121";
 /// Their mark in the product data of PCI, which only root can read.
 const MARK: &[u8] = b"SMDL=SW_MNG";
 /// The limit of PCI for that data, in bytes.
@@ -28,10 +28,17 @@ impl Bridges {
             return;
         }
         let marked: Vec<&PathBuf> = cards.iter().filter(|card| has_board(card) || has_mark(card)).collect();
-        // Not each function of the device has the mark.
+        // Not each function of the device has the mark, but all have its slot and its board.
         let slots: BTreeSet<PathBuf> = marked.iter().filter_map(|card| slot(card)).collect();
-        let is_bridge =
-            |card: &&PathBuf| marked.contains(card) || slot(card).is_some_and(|slot| slots.contains(&slot));
+        let boards: BTreeSet<String> = marked.iter().filter_map(|card| board(card)).collect();
+        let is_bridge = |card: &&PathBuf| {
+            marked.contains(card)
+                || match slot(card) {
+                    Some(slot) => slots.contains(&slot),
+                    // A copy of sysfs has no links.
+                    None => board(card).is_some_and(|board| boards.contains(&board)),
+                }
+        };
         self.found = cards.iter().filter(is_bridge).cloned().collect();
         self.cards = cards;
     }
@@ -43,7 +50,11 @@ impl Bridges {
 
 /// This does not ask the card.
 pub fn has_board(card: &Path) -> bool {
-    text(&card.join("board_id")).as_deref() == Some(BOARD)
+    board(card).as_deref() == Some(BOARD)
+}
+
+fn board(card: &Path) -> Option<String> {
+    text(&card.join("board_id"))
 }
 
 fn has_mark(card: &Path) -> bool {
