@@ -48,12 +48,6 @@ impl Printer {
         !self.seen.is_empty()
     }
 
-    /// Whether any stdout was received.
-    #[must_use]
-    pub fn has_stdout(&self) -> bool {
-        self.seen.keys().any(|source| !source.3)
-    }
-
     /// Merges all sources by time. The request needs `timestamps`, and must not follow.
     pub fn sort_by_time(&mut self) {
         self.by_time = Some(ByTime::default());

@@ -14,9 +14,6 @@ use muster_client::{Client, output};
 use muster_documents::{AttemptDoc, JobDoc, JobStateWord, TaskDoc};
 use muster_proto::api::{JobPageRequest, LogsRequest};
 
-const BUFFER_HINT: &str = "hint: stdout is empty; Python holds its output back, and loses it at a stop, unless \
-    the job sets PYTHONUNBUFFERED=1 (`--env`, or `env` in a job file)";
-
 /// Prints the output of tasks: their stdout on stdout, their stderr on stderr.
 ///
 /// Prints the last attempt of each index, in the order in which it was written. The output stays
@@ -130,17 +127,12 @@ impl Args {
         } else {
             printed.await?
         };
-        let lacks_stdout = !self.stderr && self.tail != Some(0) && !printer.has_stdout();
-        if !self.follow && (lacks_stdout || !printer.has_printed()) {
+        if !self.follow && !printer.has_printed() {
             let task = request.task.as_ref().map_or_else(String::new, |task| format!(".{task}"));
             let index = request.index.map_or_else(String::new, |index| format!("[{index}]"));
             let asked = JobPageRequest { id: format!("{job}{task}{index}"), ..JobPageRequest::default() };
             // The lack of output has no other effect, so a failure of the request changes nothing.
             let page = fetch(&mut client, &asked).await.ok();
-            if lacks_stdout && page.as_ref().is_some_and(|page| page.job.tasks.iter().any(may_buffer)) {
-                output::talk(BUFFER_HINT);
-            }
-            let page = page.filter(|_| !printer.has_printed());
             if let Some((state, hint)) = page.and_then(|page| not_started(&page.job, &request)) {
                 output::talk(&state);
                 output::talk(&format!("hint: {hint}"));
@@ -148,18 +140,6 @@ impl Args {
         }
         Ok(DONE)
     }
-}
-
-/// Whether the task runs Python, which has not exited and so has not written its buffer.
-fn may_buffer(task: &TaskDoc) -> bool {
-    let words = || task.run.split_whitespace().filter_map(|word| word.rsplit('/').next());
-    let has_buffer = |attempt: &AttemptDoc| {
-        attempt.started.is_some() && attempt.cause.as_ref().is_none_or(|cause| !cause.starts_with("exit("))
-    };
-    words().any(|word| word.starts_with("python") || word.ends_with(".py"))
-        // torchrun starts its children with `-u`.
-        && !words().any(|word| matches!(word, "-u" | "torchrun") || word.starts_with("PYTHONUNBUFFERED="))
-        && task.attempts.last().is_some_and(has_buffer)
 }
 
 /// Why there is no output yet, and the next step, if nothing of the request has started. `None` if something
@@ -304,25 +284,6 @@ mod tests {
             (&several, LogsRequest { rank: Some(0), ..of("gang") }, false),
         ] {
             assert_eq!(has_several_sources(job, &request), expected, "{request:?}");
-        }
-    }
-
-    #[test]
-    fn logs_hint_at_the_buffer_of_python_until_it_exits() {
-        for (run, cause, expected) in [
-            ("/usr/bin/python3 -m train", None, true),
-            ("./train.py", Some("cancelled"), true),
-            ("python3 train.py", Some("exit(0)"), false),
-            ("python3 -u train.py", None, false),
-            ("sleep 9", None, false),
-        ] {
-            let attempt = AttemptDoc {
-                started: Some(String::new()),
-                cause: cause.map(str::to_owned),
-                ..AttemptDoc::default()
-            };
-            let task = TaskDoc { run: run.into(), attempts: vec![attempt], ..TaskDoc::default() };
-            assert_eq!(may_buffer(&task), expected, "{run}");
         }
     }
 }

@@ -208,8 +208,10 @@ pub fn build(task: &TaskEnv, host: &HostEnv) -> Environ {
         gang_env(task, gang, &mut env);
     }
     path(host, &mut env);
-    if let Some(slurm) = &task.slurm {
-        slurm_env(slurm, &mut env);
+    match &task.slurm {
+        Some(slurm) => slurm_env(slurm, &mut env),
+        // Python holds its output back if that goes to a file. It would look like a hang, and be lost at a stop.
+        None => env.set_if_missing("PYTHONUNBUFFERED", "1"),
     }
     if task.place.is_some() {
         let own = std::mem::replace(&mut env.0, Environ::for_task());
