@@ -109,6 +109,9 @@ pub enum ClusterEventKind {
     /// The missing GPUs have returned, or an operator has accepted the machine without them.
     #[serde(skip)]
     GpusComplete,
+    /// A task is evicted again and again without a new checkpoint. The subject is the ID of its job.
+    #[serde(skip)]
+    JobRepeats,
 }
 
 impl ClusterEventKind {
@@ -206,6 +209,7 @@ impl ClusterEvent {
             Kind::BackupWritten => format!("a backup up to log entry {subject} was written"),
             Kind::WorkerOff => format!("the drained worker {subject} is off"),
             Kind::PoolAnswers => format!("the provider of pool {subject} answers again"),
+            Kind::JobRepeats => format!("job {subject} repeats its work"),
             Kind::JobStalled => format!("job {subject} has stalled"),
             Kind::WorkerSuspected => format!("worker {subject} is a suspect"),
             Kind::GpusMissing => format!("worker {subject} has too few GPUs"),

@@ -535,4 +535,10 @@ pub enum Command {
         request: Request,
         worker: WorkerId,
     },
+    /// A worker has found that this attempt does not continue its checkpoint, or lacks the best one.
+    #[serde(skip)]
+    NoteResume {
+        token: Token,
+        news: Box<crate::training::bearing::ResumeNews>,
+    },
 }

@@ -401,8 +401,9 @@ impl State {
         let job = self.jobs.get(&at.job).ok_or_else(|| format!("{at:?} has checkpoints and no job"))?;
         let keep =
             job.common(at.task).checkpoint.as_deref().map_or(CheckpointSpec::default().keep, |c| c.keep);
+        let line = muster_model::training::setback::in_line(kept);
         let forwards =
-            kept.windows(2).all(|pair| pair[0].step < pair[1].step && pair[0].token <= pair[1].token);
+            line.windows(2).all(|pair| pair[0].step < pair[1].step && pair[0].token <= pair[1].token);
         let granted = kept.iter().all(|c| c.token <= self.last_token() && !c.parts.is_empty());
         // Local checkpoints pin two more: the newest stored one, and the next upload.
         let is_local = kept.iter().flat_map(|c| &c.parts).any(|part| part.copies != Copies::default());

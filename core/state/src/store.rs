@@ -131,7 +131,13 @@ impl State {
         let cause = memory.and_then(|memory| memory.cause.as_ref());
 
         let cause = cause.filter(|_| self.rules().older_checkpoints_are_tried());
-        next_resume(self.checkpoints(at), cause)
+        next_resume(self.checkpoints(at), cause, self.has_dir(at))
+    }
+
+    /// Whether the task of an index has `checkpoint.dir`.
+    pub(crate) fn has_dir(&self, at: IndexRef) -> bool {
+        let spec = self.jobs.get(&at.job).and_then(|job| job.common(at.task).checkpoint.as_deref());
+        spec.is_some_and(|spec| spec.dir.is_some())
     }
 
     /// The kept checkpoints of a job by task and index, oldest first for each index.

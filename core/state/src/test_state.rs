@@ -261,6 +261,7 @@ impl TestJob {
             action,
             on: Vec::new(),
             has_stated_attempts: false,
+            has_stated_start: false,
         };
         self.last().process.stall = Some(Box::new(stall));
         self

@@ -66,6 +66,7 @@ impl Cloud {
                 driven: true,
                 timing,
                 burn_in: false,
+                lifetime_ms: None,
             };
             pools.insert(name.clone(), spec);
         }

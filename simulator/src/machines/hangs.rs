@@ -24,6 +24,7 @@ pub(crate) fn with_stalls(options: &Options, number: u64, mut job: JobSpec) -> J
                 action: rng.pick(&[StallAction::Restart, StallAction::Restart, StallAction::Fail]),
                 on: vec![Sign::Step],
                 has_stated_attempts: true,
+                has_stated_start: false,
             }));
         }
     }

@@ -29,6 +29,7 @@ mod patience;
 mod peers;
 pub mod protocol;
 mod resume_all;
+mod resuming;
 mod rhythm;
 mod saver;
 mod savers;
@@ -49,6 +50,7 @@ mod watch_test;
 
 pub use error::CommitError;
 pub use resume_all::DIRECTORY as RESUME_ALL;
+pub use resuming::Resuming;
 pub use saver::{Saver, Tell, Whose};
 pub use savers::Savers;
 pub use watch::links::is_own as is_own_directory;

@@ -127,6 +127,8 @@ pub struct Saver {
     /// What the log of the task still has to say about its resume.
     pub(crate) resume_note: Mutex<Option<String>>,
     pub(crate) has_tried_note: AtomicBool,
+    /// What the program does with its checkpoint.
+    pub resuming: Arc<crate::resuming::Resuming>,
     /// Set with `checkpoint.local`.
     pub(crate) shelf: Option<Arc<Shelf>>,
 }
@@ -184,6 +186,7 @@ impl Saver {
             awaited: OnceLock::new(),
             resume_note: Mutex::default(),
             has_tried_note: AtomicBool::new(false),
+            resuming: Arc::default(),
             shelf: None,
         }
     }

@@ -23,6 +23,7 @@ mod layouts_test;
 pub(crate) mod links;
 pub(crate) mod looks;
 pub(crate) mod names;
+mod numbering;
 mod pace;
 pub(crate) mod pickle;
 mod pointers;
@@ -57,6 +58,7 @@ use muster_model::jobs::checkpoint::Sha256;
 use muster_model::sort::Order;
 use muster_proto::supervise;
 use names::Pattern;
+pub(crate) use numbering::ends_of;
 use pace::Pace;
 use seen::{Due, End, Seen};
 use spare::Copied;
@@ -128,6 +130,7 @@ pub(crate) struct Watch {
     failure: Option<(String, String)>,
     /// The program saves on request, see `checkpoint.every`.
     is_requested: bool,
+    resuming: Arc<crate::Resuming>,
 }
 
 /// The files of a checkpoint, with what identifies their content.
@@ -173,6 +176,7 @@ impl Watch {
             torn: None,
             failure: None,
             is_requested: whose.spec.every_ms.is_some(),
+            resuming: Arc::default(),
         })
     }
 
@@ -190,11 +194,11 @@ impl Watch {
         let root = Some(whose.root.clone()).filter(|_| is_first);
         // A look that is cancelled must not forget the last one.
         let before = self.rewrites.clone();
+        let resuming = self.resuming.clone();
         let look = move || {
             let resumed = resumed.map(|dir| {
                 let files = resumed::names(&dir);
-                let end = |(name, _): &(String, u64)| (name.clone(), torn::has_end(&dir.join(name)));
-                let ends: Vec<(String, bool)> = files.iter().map(end).collect();
+                let ends = resuming.ends(&dir);
                 let written = resumed::written(&dir, &files);
                 (files, ends, written)
             });
@@ -323,7 +327,11 @@ impl Watch {
             return Ok(false);
         }
         let (resumed, files, dir) = (whose.root.join("resume"), self.seen.files(due), whose.dir.clone());
-        muster_proto::tasks::blocking(move || resumed::has_all(&resumed, &dir, &files)).await
+        let resuming = self.resuming.clone();
+        muster_proto::tasks::blocking(move || {
+            resuming.unobserved(|| resumed::has_all(&resumed, &dir, &files))
+        })
+        .await
     }
 
     /// The path to commit, relative to the checkpoint directory, and what to record about its
@@ -421,7 +429,7 @@ impl Saver {
             return;
         }
         let watch = match Watch::new(pattern, &self.whose) {
-            Ok(watch) => watch,
+            Ok(watch) => Watch { resuming: self.resuming.clone(), ..watch },
             Err(error) => {
                 tracing::warn!(token = %self.whose.token, pattern, %error,
                     "cannot watch the pattern for checkpoints");
@@ -489,6 +497,7 @@ impl Saver {
             // The commit records them, even if this future ends before.
             *self.parts.lock() = parts;
             watch.first_tried.get_or_insert(step);
+            self.resuming.note_save(numbering::number_of_save(&self.whose.dir, &next.due));
             let bytes: u64 = watch.seen.files(&next.due).iter().map(|(_, _, size)| size).sum();
             let timeout = Some(if when == When::Running { timeout_of(bytes) } else { TIMEOUT_MAX.as_secs() });
             let commit = Commit { path, step, single: false, timeout };

@@ -503,6 +503,7 @@ impl Worker {
                 given_up,
                 certificate_ends: ends_first(),
                 certificate_ending: is_ending(),
+                resumes: self.runner.resume_news().map(|all| muster_proto::convert::pack_tagged(&all)),
                 unsaved: self.runner.unsaved().into_iter().collect(),
                 divergences: self.runner.divergences().map(|all| pack(self.runner.format, &all)),
             }));

@@ -174,6 +174,7 @@ impl Preparer {
         .await?;
         if files.resume.is_some() && folder.is_none() {
             mark_resumed(&dirs).await.map_err(|e| refused("its directories", e))?;
+            self.savers.observe_resume(order.token).await;
         }
         // Last, because a value may change while files are downloaded.
         if !order.launch.process.secrets.is_empty() {

@@ -78,6 +78,8 @@ pub struct MetricsFile {
     pub onsets: Option<Onsets>,
     /// The same for a trial.
     pub trial: Option<(Search, Scores)>,
+    /// The steps of the metrics, beside `onsets`.
+    pub trail: super::step_trail::StepTrail,
     /// The last value of each metric, beside `onsets`.
     pub last_values: std::collections::BTreeMap<String, Option<f64>>,
 }
@@ -114,6 +116,7 @@ impl MetricsFile {
                 revision: self.revision,
                 onsets: self.onsets.take(),
                 trial: self.trial.take(),
+                trail: std::mem::take(&mut self.trail),
                 ..Self::new(std::mem::take(&mut self.path))
             };
         }
@@ -150,6 +153,11 @@ impl MetricsFile {
             return;
         };
         let step = object.get("step").and_then(Value::as_f64);
+        if let Some(step) = step.filter(|_| self.onsets.is_some()) {
+            let names =
+                object.keys().filter(|name| name.len() <= NAME_MAX && (*name != "step" || object.len() == 1));
+            names.for_each(|name| self.trail.add(name, step));
+        }
         for (name, value) in object.iter().filter(|(name, _)| *name != "step") {
             self.add_value(name, value, step);
         }

@@ -10,6 +10,7 @@ pub mod nan_watch;
 mod onsets;
 mod processes;
 pub mod recent;
+mod step_trail;
 mod tally;
 pub mod tensorboard;
 pub mod unsent;

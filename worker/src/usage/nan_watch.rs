@@ -9,6 +9,7 @@ use muster_host::running_stderr;
 use muster_model::artifacts::late::LastMetrics;
 use muster_model::jobs::flaw::Flaw;
 use muster_model::search::{table::Search, trial::Scores};
+use muster_model::training::bearing::MetricSteps;
 use muster_model::training::guard::{Course, Divergence};
 use muster_model::training::protection::Mark;
 use parking_lot::Mutex;
@@ -18,7 +19,7 @@ const LINES_MAX: usize = 8;
 /// From this age on, rank 0 is told that the metric of its guard has no value, ms.
 const UNREPORTED_AFTER_MS: u64 = 600_000;
 
-/// The watch of one rank. All methods but [`NanWatch::found`] block.
+/// The watch of one rank. All methods but [`NanWatch::found`] and [`NanWatch::steps`] block.
 #[derive(Debug)]
 pub struct NanWatch {
     rank: u32,
@@ -27,6 +28,7 @@ pub struct NanWatch {
     variable: String,
     file: Mutex<MetricsFile>,
     found: Mutex<Option<Divergence>>,
+    steps: Mutex<Option<MetricSteps>>,
     /// The lines for the running task, and whether each has reached its stderr.
     tried: Mutex<Vec<(String, bool)>>,
 }
@@ -42,6 +44,7 @@ impl NanWatch {
             variable: format!("MUSTER_CHECKPOINT_DIR={}", whose.dir.display()),
             file: Mutex::new(file),
             found: Mutex::default(),
+            steps: Mutex::default(),
             tried: Mutex::default(),
         }
     }
@@ -65,6 +68,12 @@ impl NanWatch {
     #[must_use]
     pub fn found(&self) -> Option<Divergence> {
         self.found.lock().clone()
+    }
+
+    /// The steps of the metrics at the last read.
+    #[must_use]
+    pub fn steps(&self) -> Option<MetricSteps> {
+        *self.steps.lock()
     }
 
     /// The mark of a save, from all lines that the task has written until now.
@@ -108,6 +117,7 @@ impl NanWatch {
         let mut file = self.file.lock();
         super::tensorboard::copy(&self.root, is_last);
         file.read(is_last);
+        *self.steps.lock() = file.trail.steps();
         let onsets = file.onsets.get_or_insert_with(Onsets::default);
         let found = onsets.gravest(self.rank);
         *self.found.lock() = found;

@@ -81,6 +81,7 @@ impl Onsets {
                 step: onset.step.filter(|_| turns),
                 is_spoiled,
                 has_metrics: true,
+                ..Mark::default()
             });
         }
         all

@@ -114,6 +114,7 @@ impl Setup {
             action: StallAction::Restart,
             on: Vec::new(),
             has_stated_attempts: true,
+            has_stated_start: false,
         })
     }
 

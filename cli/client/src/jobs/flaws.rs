@@ -4,6 +4,7 @@ use super::job_page::fetch;
 use crate::output::visible::visible;
 use crate::{Client, output};
 use muster_documents::{FlawDoc, JobDoc, TaskDoc};
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_proto::api::JobPageRequest;
 use std::time::Duration;
 
@@ -19,8 +20,17 @@ pub fn warnings(job: &JobDoc, part: Option<(&TaskDoc, Option<u32>)>) -> Vec<Stri
         // The job names only the first index with each flaw.
         let last = task.attempts.iter().rfind(|attempt| index.is_some() && attempt.index == index);
         if let Some(last) = last.filter(|last| last.state == "succeeded") {
-            flaws.retain(|flaw| flaw.index.is_none());
-            flaws.extend(&last.flaws);
+            // These are about earlier attempts too.
+            let lasts =
+                |kind| matches!(kind, CauseKind::StartedAnew | CauseKind::BestMissing | CauseKind::Evictions);
+            flaws.retain(|flaw| flaw.index.is_none() || lasts(flaw.kind));
+            flaws.extend(last.flaws.iter().filter(|flaw| !lasts(flaw.kind)));
+        }
+        if index.is_some() && flaws.iter().all(|flaw| flaw.kind != CauseKind::StartedAnew) {
+            let own = task.attempts.iter().filter(|attempt| attempt.index == index);
+            flaws.extend(
+                own.flat_map(|attempt| &attempt.flaws).find(|flaw| flaw.kind == CauseKind::StartedAnew),
+            );
         }
     }
     let mut lines: Vec<String> =

@@ -89,6 +89,10 @@ impl Service {
             let page = TaskPage { limit: NOTED_MAX, ..TaskPage::default() };
             let job = self.get_job_page(id, &page).await?.0;
             known.notes = job.tasks.into_iter().map(|task| (task.name, task.notes)).collect();
+            let repeats = |kind| matches!(kind, CauseKind::Evictions | CauseKind::StartedAnew);
+            for flaw in job.flaws.into_iter().filter(|flaw| repeats(flaw.kind)) {
+                known.notes.entry(flaw.task).or_default().push(flaw.text);
+            }
         }
         let (mut doc, has_failed) = self.forward.read_now(|state, now| {
             let job = found.job(state)?;

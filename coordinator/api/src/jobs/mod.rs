@@ -19,6 +19,7 @@ pub mod name_conflict;
 mod placing;
 mod plan;
 pub mod rerun;
+pub(crate) mod resume_news;
 mod signal;
 pub mod submit;
 pub(crate) mod turn;

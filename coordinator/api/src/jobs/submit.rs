@@ -246,7 +246,12 @@ impl Service {
     }
 
     /// Encodes a job for the log, and rejects a setting that an older member would ignore.
-    pub(crate) async fn encode_job(&self, spec: JobSpec) -> Result<(JobSpec, SpecBytes), ApiError> {
+    pub(crate) async fn encode_job(&self, mut spec: JobSpec) -> Result<(JobSpec, SpecBytes), ApiError> {
+        if !self.forward.read(|state| state.rules().has_additions_of_0_4()) {
+            // Such a job was valid in 0.3.0, whose members would drop this field.
+            let stalls = spec.commons.iter_mut().filter_map(|common| common.process.stall.as_mut());
+            stalls.for_each(|stall| stall.has_stated_start = false);
+        }
         if spec.commons.iter().any(muster_model::compat::order::needs_version_4) {
             Box::pin(muster_node::compat::versions::check_version_4(&self.forward)).await?;
         }

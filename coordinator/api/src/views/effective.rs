@@ -76,8 +76,9 @@ impl<'a> Row<'a> {
             (Cause::Cancelled, stall) => stall.clone(),
             (cause, stall) => Some((stall.as_ref().map_or(ended.ended, |stall| stall.0), cause.clone())),
         };
-        let culprit =
-            ended.failed_rank.or(row.culprit).filter(|_| !matches!(ended.cause, Cause::BadCheckpoint { .. }));
+        let is_of_checkpoint =
+            ended.verdicts.is_failed_load || matches!(ended.cause, Cause::BadCheckpoint { .. });
+        let culprit = ended.failed_rank.or(row.culprit).filter(|_| !is_of_checkpoint);
         Some(Self { cut, culprit, is_retried: ended.retried, ..row })
     }
 
@@ -111,6 +112,7 @@ impl<'a> Row<'a> {
         let (at, cause) = self.cut.as_ref()?;
         let rank = self.culprit.filter(|_| self.seats.len() > 1);
         let only = self.seats.first().filter(|_| self.seats.len() == 1 && self.is_fault());
+        let only = only.filter(|_| !self.stint.verdicts.is_failed_load);
         let worker = rank.and_then(|rank| self.seats.get(rank as usize)).or(only).map(|seat| {
             state.worker(seat.worker).map_or_else(|| removed(seat.worker), |worker| worker.spec.name.clone())
         });

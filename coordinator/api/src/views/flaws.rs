@@ -2,9 +2,10 @@
 
 use super::convert::user_index;
 use muster_documents::{FlawDoc, KeptFilesDoc};
-use muster_model::ids::TaskNo;
+use muster_model::ids::{IndexRef, TaskNo};
 use muster_model::jobs::flaw::{Flaw, Remnant, listed};
 use muster_model::jobs::job_spec::JobSpec;
+use muster_model::training::stall::Verdicts;
 use muster_model::values::rfc3339::rfc3339;
 use muster_state::{History, Job, State};
 use std::collections::BTreeSet;
@@ -26,7 +27,13 @@ pub(super) fn of_attempt(spec: &JobSpec, ended: &History) -> Vec<FlawDoc> {
         let Remnant::Flaw(flaw) = remnant else { return None };
         Some(doc(spec, ended.at.task, Some(ended.at.index), flaw, false))
     });
-    flaws.collect()
+    flaws.chain(of_verdicts(spec, ended.at, &ended.verdicts)).collect()
+}
+
+/// The flaw of an attempt, live or ended, that does not continue its checkpoint.
+pub(super) fn of_verdicts(spec: &JobSpec, at: IndexRef, verdicts: &Verdicts) -> Option<FlawDoc> {
+    let setback = verdicts.setback.as_deref()?;
+    Some(doc(spec, at.task, Some(at.index), &Flaw::StartedAnew(*setback), false))
 }
 
 pub(super) fn kept(ended: &History) -> Vec<KeptFilesDoc> {

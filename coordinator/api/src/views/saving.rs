@@ -155,7 +155,7 @@ fn without_watch(attempt: &History, name: &str) -> Option<(IndexRef, String)> {
     (attempt.resumed.is_none() && ran_ms >= SHORT_MS).then(|| {
         let text = format!(
             "{name} was {end} before it committed a checkpoint, so the next attempt starts from the \
-             beginning; if it saves files in $MUSTER_CHECKPOINT_DIR, set `checkpoint.watch`"
+             beginning; if it saves files, set `checkpoint.dir` to their folder, or `checkpoint.watch`"
         );
         (attempt.at, text)
     })
@@ -294,7 +294,7 @@ mod tests {
                 "keep: 2",
                 vec![history(1, None, None, evicted())],
                 "1.t#1 was stopped before it committed a checkpoint, so the next attempt starts from the \
-                 beginning; if it saves files in $MUSTER_CHECKPOINT_DIR, set `checkpoint.watch`",
+                 beginning; if it saves files, set `checkpoint.dir` to their folder, or `checkpoint.watch`",
             ),
             (
                 "keep: 2",

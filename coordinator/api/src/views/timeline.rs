@@ -5,6 +5,7 @@ use muster_documents::{AttemptDoc, LISTED_MAX, TaskDoc, TimelineDoc};
 use muster_model::cost::budget::{Scope, usd};
 use muster_model::ids::{IndexRef, TaskNo, Token};
 use muster_model::jobs::attempt::{Cause, StopReason};
+use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::Checkpoint;
 use muster_model::jobs::job_change::UpdatedLimits;
 use muster_model::sort::Order;
@@ -124,6 +125,14 @@ fn of_attempt(
             ranks => format!("{ranks} workers"),
         };
         all.push(entry(started, "attempt_started", format!("{name} started on {place}")));
+        if attempt.resumed_step.is_none() && attempt.flaws.iter().any(|it| it.kind == CauseKind::StartedAnew)
+        {
+            all.push(entry(
+                started,
+                "attempt_started_anew",
+                format!("{name} started anew, without the saved work"),
+            ));
+        }
         if let Some(step) = attempt.resumed_step {
             let is_kept = kept.iter().any(|checkpoint| checkpoint.step == step);
             let since = if is_kept {

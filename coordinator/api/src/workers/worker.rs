@@ -175,6 +175,10 @@ impl Workers {
                             let found = unpack(found).map_err(ApiError::from)?;
                             crate::jobs::divergence::on_divergences(&self.forward, worker, found);
                         }
+                        if let Some(news) = &message.resumes {
+                            let news = unpack_tagged(news).map_err(ApiError::from)?;
+                            crate::jobs::resume_news::on_resume_news(&self.forward, worker, news);
+                        }
                         if let Some(at) = message.certificate_ends {
                             let end = CertificateEnd { at, is_soon: message.certificate_ending };
                             self.certificates.note(worker, end, Instant::now());

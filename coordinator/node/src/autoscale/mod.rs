@@ -5,3 +5,4 @@ pub mod pool_config;
 mod price;
 pub mod provider_loop;
 mod waiting_orders;
+mod walltime;

@@ -78,6 +78,9 @@ pub struct PoolConfig {
     pub lease: Option<Millis>,
     /// The longest `lease` of a task in this pool. Default: 24h.
     pub max_lease: Option<Millis>,
+    /// The time after which the provider ends each machine. A longer task without checkpoints gets a warning.
+    /// Default: the walltime of a Slurm pool.
+    pub lifetime: Option<Millis>,
     /// Whether a new worker has to pass a test before it gets tasks.
     #[serde(default)]
     pub burn_in: bool,
@@ -375,6 +378,7 @@ impl PoolConfig {
             template: self.template.as_ref().map(|template| Box::new(self.worker(template))),
             quota: self.quota.clone(),
             burn_in: self.burn_in,
+            lifetime_ms: self.lifetime.map(Millis::get).or_else(|| super::walltime::of(&self.driver)),
             driven: self.driver != DriverConfig::None,
             driver: self.driver.kind().to_owned(),
             timing: PoolTiming {

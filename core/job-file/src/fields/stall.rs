@@ -74,6 +74,7 @@ pub(crate) fn resolve(task: &TaskFile, defaults: &DefaultsFile, faults: &mut Fau
         },
         on: own.on.as_ref().or(usual.on.as_ref()).map_or_else(Vec::new, |names| signs(&names.0, faults)),
         has_stated_attempts: retries.any(|retry| retry.attempts.is_some()),
+        has_stated_start: start.is_some(),
     })
 }
 
@@ -118,6 +119,7 @@ mod tests {
             action: StallAction::Fail,
             on: vec![Sign::Step],
             has_stated_attempts: false,
+            has_stated_start: false,
         };
         assert_eq!(stall("action: fail, on: step").expect("a job").as_deref(), Some(&expected));
     }

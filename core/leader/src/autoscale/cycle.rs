@@ -97,6 +97,12 @@ impl Scaling {
             again_ms = 50;
             pools.to_mut().values_mut().for_each(|pool| pool.burn_in = false);
         }
+        if !view.version.rules().has_additions_of_0_4()
+            && pools.values().any(|pool| pool.lifetime_ms.is_some())
+        {
+            again_ms = 50;
+            pools.to_mut().values_mut().for_each(|pool| pool.lifetime_ms = None);
+        }
         if (&*pools, &configured.limits) != (&view.fleet.pools, &view.fleet.limits) {
             self.fleet_due = now + again_ms;
             let (pools, limits) = (pools.into_owned(), configured.limits.clone());

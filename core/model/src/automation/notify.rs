@@ -60,7 +60,7 @@ pub enum JobEventKind {
     /// A run of a stored job was left out.
     #[serde(skip)]
     Skipped,
-    /// A task saves, but gets no checkpoint. The subscribers of `Failed` get this.
+    /// A task gets no checkpoint, although it saves or is evicted again and again. The subscribers of `Failed` get this.
     #[serde(skip)]
     Unsaved,
     /// An attempt makes no progress.

@@ -118,6 +118,9 @@ rules! {
         has_additions_of_0_4,
         /// The log has the full names of GPUs, and how many GPUs each machine should have.
         gpus_are_counted,
+        /// An attempt that does not continue its checkpoint and a series of evictions are warnings, and a failed
+        /// load of a checkpoint is no evidence against a worker.
+        resumes_are_judged,
     }
 }
 

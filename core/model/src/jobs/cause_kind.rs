@@ -82,6 +82,10 @@ pub enum CauseKind {
     ArrayFrom,
     /// The files of `packages` have a fault that another build would meet again.
     Requirements,
+    /// An attempt has not continued its checkpoint. This kind and the next two only warn.
+    StartedAnew,
+    BestMissing,
+    Evictions,
     /// In a document of a member with another version.
     #[default]
     #[serde(other)]
@@ -180,7 +184,11 @@ impl CauseKind {
                 Never,
                 "if only rank 0 saves, set `checkpoint.single: true`; else its stderr has the reason",
             ),
-            Self::NotFinite => (
+            Self::BestMissing => (Nothing, Never, ""),
+            Self::Evictions => {
+                (Nothing, Never, "set `checkpoint.dir`, save more often, or use machines that stay longer")
+            }
+            Self::NotFinite | Self::StartedAnew => (
                 Nothing,
                 Never,
                 "`muster rerun JOB --from-step N` continues from a step of `muster checkpoint list JOB`",

@@ -23,6 +23,7 @@ use crate::time::{Stamp, Tick};
 use crate::training::copies::Copies;
 use crate::training::guard::Divergence;
 use crate::training::protection::{Mark, Protection};
+use crate::training::setback::in_line;
 use crate::training::timesheet::Timesheet;
 use muster_format::Stored;
 use serde::{Deserialize, Serialize};
@@ -136,13 +137,19 @@ pub const FAILS_WITHOUT: &str = "the program also fails without it";
 
 /// The checkpoint from which the next attempt resumes, out of the kept ones (oldest first). It is
 /// the newest one, unless `cause`, why the last attempt ended, names a checkpoint that is still
-/// kept. Then this one and all newer ones have failed, and it is the one before that.
+/// kept. Then this one and all newer ones have failed, and it is the one before that. A task with
+/// `checkpoint.dir` (`has_dir`) never starts without its checkpoints.
 #[must_use]
-pub fn next_resume<'a>(kept: &'a [Checkpoint], cause: Option<&Cause>) -> Option<&'a Checkpoint> {
+pub fn next_resume<'a>(
+    kept: &'a [Checkpoint],
+    cause: Option<&Cause>,
+    has_dir: bool,
+) -> Option<&'a Checkpoint> {
+    let kept = in_line(kept);
     let newest = kept.last()?;
     let Some(Cause::BadCheckpoint { step, reason }) = cause else { return Some(newest) };
     match kept.iter().position(|checkpoint| checkpoint.step == *step) {
-        Some(0) if reason != FAILS_WITHOUT && newest.worked_ms < REPEATED_MAX_MS => None,
+        Some(0) if !has_dir && reason != FAILS_WITHOUT && newest.worked_ms < REPEATED_MAX_MS => None,
         None | Some(0) => Some(newest),
         Some(at) => kept.get(at - 1),
     }

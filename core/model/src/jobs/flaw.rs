@@ -6,6 +6,8 @@ use crate::artifacts::blob::BlobId;
 use crate::ids::TaskNo;
 use crate::training::first_failure::RankFailure;
 use crate::training::guard::Divergence;
+use crate::training::setback::Setback;
+use crate::values::duration::Millis;
 use muster_format::Stored;
 use std::fmt;
 
@@ -17,6 +19,8 @@ const NAME_CHARS: usize = 150;
 pub const WRITTEN_MAX: usize = 256;
 /// Maximum number of files in [`Flaw::Abandoned`].
 pub const ABANDONED_MAX: usize = 16;
+/// Number of evictions in a row that lead to [`Flaw::Evictions`].
+pub const EVICTIONS_WARNED: u8 = 3;
 
 /// Why a result may not be what the job has asked for. The texts are for users.
 #[derive(Debug, Clone, PartialEq, Eq, Stored)]
@@ -70,6 +74,16 @@ pub enum Flaw {
         metric: String,
         why: String,
     },
+    /// It is recorded while the attempt runs, as are the next two.
+    StartedAnew(Setback),
+    /// The resumed checkpoint names a best one that the attempt does not have.
+    BestMissing {
+        name: String,
+    },
+    /// Several attempts in a row were evicted without a new checkpoint.
+    Evictions {
+        total_timeout_ms: Option<u64>,
+    },
 }
 
 impl Flaw {
@@ -89,6 +103,9 @@ impl Flaw {
             Self::NotFinite(_) => CauseKind::NotFinite,
             Self::Unguarded { .. } => CauseKind::GuardUnreported,
             Self::Unscored { .. } => CauseKind::Unscored,
+            Self::StartedAnew(_) => CauseKind::StartedAnew,
+            Self::BestMissing { .. } => CauseKind::BestMissing,
+            Self::Evictions { .. } => CauseKind::Evictions,
         }
     }
 
@@ -103,6 +120,9 @@ impl Flaw {
                 | Self::Uncommitted { .. }
                 | Self::NotFinite(_)
                 | Self::Unguarded { .. }
+                | Self::StartedAnew(_)
+                | Self::BestMissing { .. }
+                | Self::Evictions { .. }
         )
     }
 
@@ -121,6 +141,8 @@ impl Flaw {
             Self::MissingInput { input, .. } => input,
             Self::Undeclared { files } | Self::Misplaced { files } | Self::Uncommitted { files } => files,
             Self::Abandoned { files } => files.first().map_or("", String::as_str),
+            Self::BestMissing { name } => name,
+            Self::StartedAnew(_) | Self::Evictions { .. } => "",
         }
     }
 
@@ -151,6 +173,19 @@ impl fmt::Display for Flaw {
             }
             Self::Unscored { metric, why } => write!(f, "the trial has no value of {metric:?}: {why}"),
             Self::NotFinite(found) => write!(f, "{found}"),
+            Self::StartedAnew(setback) => write!(f, "{setback}"),
+            Self::BestMissing { name } => write!(
+                f,
+                "the resumed checkpoint names {name} as the best one, which has not come back, so the program may \
+                 deliver its last model instead; `checkpoint.dir` brings all saves back"
+            ),
+            Self::Evictions { total_timeout_ms } => {
+                write!(f, "{EVICTIONS_WARNED} attempts in a row were evicted without a new checkpoint; ")?;
+                match total_timeout_ms {
+                    Some(ms) => write!(f, "this can go on until the `total_timeout` of {}", Millis(*ms)),
+                    None => f.write_str("only `total_timeout` would end this, and the task has none"),
+                }
+            }
             Self::Unguarded { metric } => {
                 write!(f, "`guard` has no effect, because the task has never reported the metric {metric:?}")
             }
@@ -212,6 +247,8 @@ pub enum Remnant {
     Scores(crate::search::trial::Scores),
     /// Only from rank 0.
     LastMetrics(crate::artifacts::late::LastMetrics),
+    /// Only from a rank that has resumed.
+    Resume(Box<crate::training::bearing::ResumeNews>),
 }
 
 impl Remnant {

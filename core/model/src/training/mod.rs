@@ -1,5 +1,6 @@
 //! What keeps a training running: its measurements, the verdicts about it, and the settings for both.
 
+pub mod bearing;
 pub mod collectives;
 pub mod copies;
 pub mod culprit;
@@ -9,6 +10,7 @@ pub mod guard;
 pub mod protection;
 pub mod quiet;
 pub mod seating;
+pub mod setback;
 pub mod stall;
 pub mod straggler;
 pub mod timesheet;

@@ -3,6 +3,7 @@
 //! A worker reads the metrics before it reports a save, and the report has the result as a [`Mark`]. So the
 //! log entry that would rotate the last good checkpoint away also protects it.
 
+use super::bearing::Bearing;
 use crate::jobs::checkpoint::Checkpoint;
 use crate::time::Tick;
 use muster_format::Stored;
@@ -53,7 +54,7 @@ impl Metrics {
     }
 }
 
-/// What the metrics of a rank say about one of its saves.
+/// What the metrics of a rank say about one of its saves, and where the save stands in the training.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Stored)]
 pub struct Mark {
     /// The metrics that are not finite.
@@ -64,6 +65,7 @@ pub struct Mark {
     /// The metric of the guard was not finite before this save.
     pub is_spoiled: bool,
     pub has_metrics: bool,
+    pub bearing: Bearing,
 }
 
 impl Mark {
@@ -76,6 +78,7 @@ impl Mark {
             step: self.step.into_iter().chain(other.step).min(),
             is_spoiled: self.is_spoiled || other.is_spoiled,
             has_metrics: self.has_metrics || other.has_metrics,
+            bearing: self.bearing.with(other.bearing),
         }
     }
 }
@@ -90,12 +93,17 @@ pub struct Protection {
     pub is_lent: bool,
     /// Such a metric may still be reported, see [`hold`].
     pub is_held: bool,
+    /// It is the furthest one from before a program started anew.
+    pub is_furthest: bool,
+    /// It is the furthest one, and the new run counts its steps from the beginning. It precedes all others
+    /// in spite of its step, and no attempt resumes from it.
+    pub is_set_aside: bool,
 }
 
 impl Protection {
     #[must_use]
     pub fn keeps(&self) -> bool {
-        self.is_lent || self.is_held || !self.precedes.is_empty()
+        self.is_lent || self.is_held || self.is_furthest || !self.precedes.is_empty()
     }
 }
 

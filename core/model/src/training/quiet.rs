@@ -93,6 +93,19 @@ fn quiet_ms(vitals: &Vitals, signs: &[Sign]) -> u64 {
 }
 
 fn stated_limit(ranks: &[Heard<'_>], signs: &[Sign], spec: &StallSpec) -> u64 {
+    let is_only_output = |rank: &Heard<'_>| {
+        signs.iter().all(|sign| *sign == Sign::Output || rhythm(rank.vitals, *sign).is_none())
+    };
+    let limit_ms = limit_after_signs(ranks, signs, spec);
+    if !spec.has_stated_start || !ranks.iter().all(is_only_output) {
+        return limit_ms;
+    }
+    // Programs print while they load, and just before they compile. The pause may last until `start` is over.
+    let printed_ms = ranks.iter().map(|rank| rank.vitals.ran_ms.saturating_sub(quiet_ms(rank.vitals, signs)));
+    limit_ms.max(spec.start_ms.saturating_sub(printed_ms.max().unwrap_or(0)))
+}
+
+fn limit_after_signs(ranks: &[Heard<'_>], signs: &[Sign], spec: &StallSpec) -> u64 {
     let mut limit_ms = spec.start_ms;
     for rank in ranks {
         for sign in signs {
@@ -163,6 +176,7 @@ mod tests {
             action: StallAction::Restart,
             on: Vec::new(),
             has_stated_attempts: false,
+            has_stated_start: false,
         };
         for (case, ranks, expected) in [
             ("starts", vec![rank(59, NEVER, [1, 58, 0])], false),
@@ -176,6 +190,15 @@ mod tests {
         let on = |sign| StallSpec { on: vec![sign], ..spec.clone() };
         assert!(stalls(&[rank(60, NEVER, [60, 0, 1])], Some(&on(Sign::Step))));
         assert!(!stalls(&[rank(60, [5, 55, 1], [60, 0, 1])], Some(&on(Sign::Output))));
+        let stated = StallSpec { has_stated_start: true, ..spec.clone() };
+        for (case, vitals, expected) in [
+            ("compiles after two lines", rank(59, NEVER, [2, 54, 3]), false),
+            ("its start is over", rank(60, NEVER, [2, 55, 3]), true),
+            ("prints at the end of its start", rank(64, NEVER, [9, 9, 3]), false),
+            ("hangs after a step", rank(15, [1, 10, 0], [2, 10, 3]), true),
+        ] {
+            assert_eq!(stalls(&[vitals], Some(&stated)), expected, "{case}");
+        }
     }
 
     #[test]

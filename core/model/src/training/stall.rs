@@ -19,6 +19,8 @@ pub struct StallSpec {
     pub on: Vec<Sign>,
     /// Whether the task states `retry.attempts`, which then replaces [`STALLS_MAX`].
     pub has_stated_attempts: bool,
+    /// Whether the task states `start`, which output then does not shorten.
+    pub has_stated_start: bool,
 }
 
 /// What follows from a stall.
@@ -76,9 +78,19 @@ pub struct Verdicts {
     /// The length of the earlier stalls.
     pub stalled_ms: u64,
     pub straggler: Option<Suspect>,
+    /// Set if it does not continue the saved work.
+    pub setback: Option<Box<super::setback::Setback>>,
+    /// It has failed while it may have been loading its checkpoint, so no worker is to blame.
+    pub is_failed_load: bool,
 }
 
 impl Verdicts {
+    /// Whether the attempt does the work of the earlier ones again.
+    #[must_use]
+    pub fn has_started_anew(&self) -> bool {
+        self.setback.as_ref().is_some_and(|setback| setback.loses_work())
+    }
+
     /// The rank that has caused the stall, if the evidence decides.
     #[must_use]
     pub fn culprit(&self) -> Option<u32> {

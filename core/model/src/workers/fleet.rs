@@ -115,6 +115,9 @@ pub struct PoolSpec {
     /// Whether a new worker has to pass a test before it gets tasks.
     #[serde(skip)]
     pub burn_in: bool,
+    /// The time after which the provider ends each machine, if that is known, ms.
+    #[serde(skip)]
+    pub lifetime_ms: Option<u64>,
 }
 
 /// How fast a pool scales.

@@ -11,6 +11,7 @@ mod checkpoint_test;
 #[cfg(test)]
 mod explain_test;
 pub(crate) mod holders;
+mod lifetime;
 pub(crate) mod pool_order;
 mod queue;
 pub(crate) mod reason;

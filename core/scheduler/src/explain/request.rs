@@ -2,6 +2,7 @@
 //! typing mistake. The job is accepted anyway, because workers and prices may be added later.
 
 use super::blocker::{broken_constraints, gib, is_accepted};
+use super::lifetime::outlives_machines;
 use super::needed;
 use crate::workers::feasible::fits_empty;
 use crate::workers::spot::{ON_DEMAND, SPOT};
@@ -51,7 +52,9 @@ pub fn request_warnings(state: &State, spec: &JobSpec, sees: impl Fn(&str) -> bo
             found.push(warning(&format!("tasks.{name}.resources.gpus"), format!("task \"{name}\" {reason}")));
         }
         let workers_needed = || gang(state, common).map(|reason| ("workers", reason));
-        if let Some((field, reason)) = constraint(&workers, common).or_else(workers_needed) {
+        let too_long = || outlives_machines(state.fleet(), &workers, common);
+        if let Some((field, reason)) = constraint(&workers, common).or_else(workers_needed).or_else(too_long)
+        {
             let name = name();
             found.push(warning(&format!("tasks.{name}.{field}"), format!("task \"{name}\" {reason}")));
         }

@@ -250,6 +250,7 @@ impl Apply<'_> {
             }),
             Command::NoteCopy { worker, part, news } => Ok(self.note_copy(*worker, *part, *news)),
             Command::NoteDivergence { token, found } => Ok(self.note_divergence(*token, found)),
+            Command::NoteResume { token, news } => Ok(self.note_resume(*token, news)),
             Command::NoteUnsaved { token, why } => Ok(self.note_unsaved(*token, why)),
             Command::Prune { token, curve } => Ok(self.prune(*token, curve)),
             Command::JudgeAttempt { token, finding } => Ok(self.judge_attempt(*token, finding)),

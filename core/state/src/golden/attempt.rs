@@ -146,7 +146,7 @@ fn golden_stalls() {
     let mut golden = super::open("stall");
     let suspect = Suspect { rank: 1, evidence: Evidence::Suspended };
     let stall = Some(Stall { since: stamp(2), suspects: vec![suspect.clone()] });
-    let verdicts = Verdicts { stall, stalled_ms: 3, straggler: Some(suspect.clone()) };
+    let verdicts = Verdicts { stall, stalled_ms: 3, straggler: Some(suspect.clone()), ..Verdicts::default() };
     golden.value("attempt", &Attempt { verdicts: verdicts.clone(), ..attempt() });
     golden.value("history", &History { verdicts, ..history() });
     let stalled = Finding::Stalled { since: stamp(4).tick, suspects: vec![suspect.clone()], stops: true };
@@ -154,8 +154,14 @@ fn golden_stalls() {
         golden.value(name, &Command::JudgeAttempt { token: Token(5), finding });
     }
     let on = vec![Sign::Step, Sign::Checkpoint, Sign::Output];
-    let spec =
-        StallSpec { after_ms: 6, start_ms: 7, action: StallAction::Fail, on, has_stated_attempts: true };
+    let spec = StallSpec {
+        after_ms: 6,
+        start_ms: 7,
+        action: StallAction::Fail,
+        on,
+        has_stated_attempts: true,
+        has_stated_start: false,
+    };
     let mut common = muster_model::jobs::job_spec::TaskCommon::default();
     common.process.stall = Some(Box::new(spec));
     golden.value("setting", &common);

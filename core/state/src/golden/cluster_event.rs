@@ -63,6 +63,7 @@ fn kinds() -> Vec<(String, Kind)> {
         Kind::WorkerTested,
         Kind::GpusMissing,
         Kind::GpusComplete,
+        Kind::JobRepeats,
     ])
 }
 

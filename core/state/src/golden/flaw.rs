@@ -14,9 +14,12 @@ use muster_model::jobs::job_spec::TaskCommon;
 use muster_model::search::table::{Items, Search, Wanted};
 use muster_model::search::trial::{Scores, Trial};
 use muster_model::time::Tick;
+use muster_model::training::bearing::{Bearing, MetricSteps, ResumeNews, SaveNumber};
 use muster_model::training::first_failure::{FailureKind, RankFailure};
 use muster_model::training::guard::{Course, Divergence};
 use muster_model::training::protection::{Mark, Metrics, Protection};
+use muster_model::training::setback::{Setback, Symptom};
+use muster_model::training::stall::Verdicts;
 
 pub fn trial() -> Trial {
     let mut scores = Scores::default();
@@ -37,6 +40,43 @@ pub fn divergence() -> Divergence {
     Divergence { metric: "loss".into(), step: Some(7), rank: 2, course: Course::Guarded }
 }
 
+pub fn resume_news() -> ResumeNews {
+    let bearing = Bearing {
+        first: Some(SaveNumber { number: 1, series: 2, is_step: true }),
+        newest: Some(SaveNumber { number: 3, series: 4, is_step: true }),
+        steps: Some(MetricSteps { metric: 5, second: 6, seen: 7, reached: 8 }),
+        is_unopened: true,
+        commits_itself: true,
+    };
+    ResumeNews { bearing, missing_best: Some("a".into()) }
+}
+
+fn setback(symptom: Symptom) -> Setback {
+    Setback { attempt: 1, step: 2, symptom, has_dir: true }
+}
+
+#[test]
+fn golden_setbacks() {
+    let mut golden = super::open("setback");
+    let symptoms =
+        [Symptom::Unusable, Symptom::StepsBack { from: 3, to: 4 }, Symptom::Unopened, Symptom::OnlyStep];
+    let flaws = every_variant(symptoms).into_iter().map(|(_, symptom)| Flaw::StartedAnew(setback(symptom)));
+    let flaws =
+        flaws.chain([Flaw::BestMissing { name: "b".into() }, Flaw::Evictions { total_timeout_ms: Some(5) }]);
+    let remnants = flaws.map(Remnant::Flaw).chain([Remnant::Resume(Box::new(resume_news()))]).collect();
+    golden.value(
+        "ended",
+        &ReportKind::Ended { outcome: Outcome::Exit(0), artifacts: Vec::new(), ran_ms: 5, remnants },
+    );
+    let mark = Mark { bearing: resume_news().bearing, ..Mark::default() };
+    let protection = Protection { mark, is_furthest: true, is_set_aside: true, ..Protection::default() };
+    golden.value("furthest", &Checkpoint { protection, ..super::checkpoint::checkpoint() });
+    let setback = Some(Box::new(setback(Symptom::Unopened)));
+    let verdicts = Verdicts { setback, is_failed_load: true, ..Verdicts::default() };
+    golden.value("history", &crate::History { verdicts, ..super::attempt::history() });
+    golden.finish();
+}
+
 #[test]
 fn golden_flaws() {
     let flaws = every_variant([
@@ -53,7 +93,12 @@ fn golden_flaws() {
         Flaw::NotFinite(divergence()),
         Flaw::Unguarded { metric: "t".into() },
         Flaw::Unscored { metric: "u".into(), why: "v".into() },
+        Flaw::StartedAnew(setback(Symptom::Unopened)),
+        Flaw::BestMissing { name: "w".into() },
+        Flaw::Evictions { total_timeout_ms: None },
     ]);
+    // The bytes of this sample are those of 0.3.0. Later flaws have samples of their own.
+    let flaws = flaws.into_iter().take(13);
     let kept = KeptFiles { worker: "j".into(), path: "k".into(), files: "l".into(), bytes: 2, hours: 24 };
     let content = Remnant::Content {
         output: "m".into(),
@@ -62,7 +107,7 @@ fn golden_flaws() {
         files: "n".into(),
         is_in_workdir: false,
     };
-    let flaws = flaws.into_iter().map(|(_, flaw)| Remnant::Flaw(flaw));
+    let flaws = flaws.map(|(_, flaw)| Remnant::Flaw(flaw));
     let remnants = flaws.chain([content, Remnant::Kept(kept), Remnant::Written(vec!["s".into()])]).collect();
     let mut golden = super::open("flaw");
     golden.value(
@@ -86,8 +131,9 @@ fn golden_flaws() {
         &ReportKind::Ended { outcome: Outcome::Exit(1), artifacts: Vec::new(), ran_ms: 5, remnants },
     );
     let [not_finite, turned, precedes] = ["a", "b", "c"].map(Metrics::of);
-    let mark = Mark { not_finite, turned, step: Some(8), is_spoiled: true, has_metrics: true };
-    let protection = Protection { mark, precedes, is_lent: true, is_held: true };
+    let mark =
+        Mark { not_finite, turned, step: Some(8), is_spoiled: true, has_metrics: true, ..Mark::default() };
+    let protection = Protection { mark, precedes, is_lent: true, is_held: true, ..Protection::default() };
     golden.value(
         "protected",
         &Checkpoint { protection, origin: Some(JobId(9)), ..super::checkpoint::checkpoint() },

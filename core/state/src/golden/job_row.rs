@@ -49,6 +49,7 @@ fn memory(cause: Cause) -> Memory {
         ran_ms: 0,
         seating: None,
         rollbacks: 0,
+        evicted: 0,
         last_metrics: Default::default(),
     }
 }

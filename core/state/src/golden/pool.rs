@@ -27,6 +27,7 @@ pub fn fleet() -> Fleet {
         driver: "aws".to_owned(),
         timing,
         burn_in: Default::default(),
+        lifetime_ms: None,
     };
     let limits = Limits { micro_usd_per_hour: Some(208), quotas: BTreeMap::from([("p5".to_owned(), 209)]) };
     Fleet { pools: BTreeMap::from([("spot".to_owned(), pool)]), limits, ..Fleet::default() }

@@ -100,7 +100,8 @@ impl ActionRunner {
         // Starts the watch also if an earlier agent started the attempt.
         local.saver.watch();
         let has_results = may_leave || !outputs.is_empty() || !(is_untouched || local.logs.is_empty());
-        let nan_watch = guarding::last_watch(local, measured.is_some());
+        let is_judged = self.rules.resumes_are_judged() && local.saver.whose.resumed.is_some();
+        let nan_watch = guarding::last_watch(local, measured.is_some() || is_judged);
         if !has_results
             && nan_watch.is_none()
             && measured.is_none()
@@ -137,6 +138,7 @@ impl ActionRunner {
             compared: if may_have_flaws { local.more.compared.clone() } else { Vec::new() },
             remnants,
             has_resumed: local.saver.whose.resumed.is_some(),
+            resumer: is_judged.then(|| local.saver.clone()),
             was_stopped: exit.stopped,
             nan_watch,
             left: may_leave.then(|| (self.preparer.clone(), local.more.name.clone())),

@@ -12,6 +12,7 @@ use muster_model::ids::Token;
 use muster_model::jobs::checkpoint::Saved;
 use muster_model::jobs::flaw::Remnant;
 use muster_model::training::guard::{Course, Divergence};
+use muster_model::training::protection::Mark;
 use std::sync::Arc;
 use tokio::task::{JoinHandle, spawn_blocking};
 
@@ -82,8 +83,12 @@ impl ActionRunner {
                 self.shim.kill(*token);
             } else if is_due && local.guarding.reading.as_ref().is_none_or(JoinHandle::is_finished) {
                 let watch = watch_of(local);
+                let resuming = local.saver.resuming.clone();
                 local.guarding.looked_ms = age_ms;
-                local.guarding.reading = Some(spawn_blocking(move || watch.look(age_ms)));
+                local.guarding.reading = Some(spawn_blocking(move || {
+                    watch.look(age_ms);
+                    resuming.look();
+                }));
             }
         }
     }
@@ -92,10 +97,15 @@ impl ActionRunner {
     pub(super) fn mark_save(&mut self, token: Token, mut saved: Saved) -> Option<Input> {
         let Some(local) = self.attempts.get_mut(&token.0) else { return Some(Input::Saved { token, saved }) };
         let (watch, internal, step) = (watch_of(local), self.internal.clone(), saved.step);
+        let resuming = local.saver.resuming.clone();
+        let mark = move || {
+            let mark = watch.mark(step);
+            Mark { bearing: resuming.bearing(step, watch.steps()), ..mark }
+        };
         let earlier = OptionFuture::from(local.guarding.reading.take());
         local.guarding.reading = Some(tokio::spawn(async move {
             let _ = earlier.await;
-            saved.mark = match spawn_blocking(move || watch.mark(step)).await {
+            saved.mark = match spawn_blocking(mark).await {
                 Ok(mark) => mark,
                 // Without its mark, a spoiled save could rotate the last good checkpoint away.
                 Err(error) => {

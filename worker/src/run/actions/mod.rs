@@ -17,6 +17,7 @@ mod measuring;
 mod other_ranks;
 mod reading;
 mod reporting;
+mod resuming;
 mod serving;
 mod shim_ends;
 mod stacks;

@@ -70,6 +70,8 @@ pub(super) struct Results {
     pub compared: Vec<(String, String)>,
     pub remnants: Vec<Remnant>,
     pub has_resumed: bool,
+    /// Set if the members want to hear what the attempt has done with its checkpoint.
+    pub resumer: Option<Arc<muster_checkpoints::Saver>>,
     pub was_stopped: bool,
     pub wanted: Option<Box<muster_model::search::table::Wanted>>,
     pub nan_watch: Option<Arc<NanWatch>>,
@@ -104,6 +106,7 @@ pub(super) async fn store(
         measured,
         held,
         has_resumed,
+        resumer,
         was_stopped,
         wanted,
         nan_watch,
@@ -204,7 +207,8 @@ pub(super) async fn store(
             remnants.extend(told.await.unwrap_or_default());
         }
         let trial = nan_watch.clone().filter(|_| wanted.is_some());
-        remnants.extend(super::guarding::remnants(nan_watch, &logs).await);
+        remnants.extend(super::guarding::remnants(nan_watch.clone(), &logs).await);
+        remnants.extend(super::resuming::remnant(resumer, nan_watch).await);
         if let Some(watch) = trial {
             let scores = tokio::task::spawn_blocking(move || watch.scores()).await;
             remnants.extend(scores.ok().flatten().map(Remnant::Scores));

@@ -182,10 +182,9 @@ impl Apply<'_> {
         self.announce(id, kind, None, &text);
     }
 
-    /// Announces that the saves of a task are not committed, where its failures are sent.
-    pub(crate) fn announce_unsaved(&mut self, id: JobId, task: TaskNo, why: &str) {
-        let text = format!("saves, but gets no checkpoint: {why}");
-        let Some(event) = self.event_of(id, Kind::Unsaved, Some(task), &text) else { return };
+    /// Announces that a task gets no checkpoint, where its failures are sent.
+    pub(crate) fn announce_unsaved(&mut self, id: JobId, task: TaskNo, text: &str) {
+        let Some(event) = self.event_of(id, Kind::Unsaved, Some(task), text) else { return };
         let all = self.subscriptions_of(id).into_iter().map(|(subscription, _)| subscription);
         let wanted = all.filter(|one| one.events.contains(&Kind::Failed));
         let wanted = wanted.map(|one| Subscription { events: [Kind::Unsaved].into(), ..one }).collect();

@@ -14,8 +14,10 @@ use muster_model::jobs::checkpoint::{Checkpoint, Saved};
 use muster_model::jobs::job_spec::CheckpointSpec;
 use muster_model::jobs::saving::{known, whole};
 use muster_model::reply::Reply;
+use muster_model::training::bearing::Bearing;
 use muster_model::training::copies::pinned;
 use muster_model::training::protection::{Mark, Protection, hold, protect};
+use muster_model::training::setback::drop_skipped;
 
 /// Marks a cancelled attempt that still stores its last save. No result makes it a success (I10), and a
 /// rerun queues its index again.
@@ -26,6 +28,11 @@ impl Apply<'_> {
     /// the checkpoint.
     pub(crate) fn saved(&mut self, report: &Report, saved: &Saved) {
         let (token, rank) = (report.token, report.rank);
+        let mut saved = *saved;
+        if !self.state.rules().resumes_are_judged() {
+            saved.mark.bearing = Bearing::default();
+        }
+        let saved = &saved;
         let Some(attempt) = self.state.live.get_mut(&token) else { return };
         let at = attempt.at;
         let kept = self.state.checkpoints.get(&at).map_or(&[][..], Vec::as_slice);
@@ -38,18 +45,26 @@ impl Apply<'_> {
         offers.insert(place, (rank, *saved));
         let Some((parts, took_ms)) = whole(attempt, saved) else { return };
         let (step, number, resumed) = (saved.step, attempt.number, attempt.progress.resumed);
+        let mut mark =
+            attempt.progress.offers.iter().map(|(_, offer)| offer.mark).fold(saved.mark, Mark::with);
+        self.judge_bearing(token, &mark.bearing, true);
+        let Some(attempt) = self.state.live.get_mut(&token) else { return };
+        let kept = self.state.checkpoints.get(&at).map_or(&[][..], Vec::as_slice);
         // The attempt may have resumed from an older one than the newest, or from none.
         let before = kept.iter().rfind(|checkpoint| Some(checkpoint.step) <= attempt.progress.step());
+        let before = before.filter(|it| it.token == token || !attempt.verdicts.has_started_anew());
         let worked_ms = Checkpoint::worked(before, attempt, self.stamp.tick);
+        if let Some(before) = before {
+            mark.bearing = mark.bearing.after(before.protection.mark.bearing);
+        }
         attempt.progress.committed = Some(step);
-        let mark = attempt.progress.offers.iter().map(|(_, offer)| offer.mark).fold(saved.mark, Mark::with);
         let has_unheard_ranks = parts.len() < attempt.seats.len();
         attempt.progress.offers.clear();
         attempt.progress.obstacle = None;
         let kept = self.state.checkpoints.entry(at).or_default();
         // The attempt may have skipped newer ones, because another attempt had failed with them.
         let is_skipped = |c: &Checkpoint| c.token != token && Some(c.step) > resumed;
-        kept.retain(|checkpoint| !is_skipped(checkpoint));
+        drop_skipped(kept, step, is_skipped);
         kept.push(Checkpoint {
             step,
             token,
@@ -111,7 +126,7 @@ impl Apply<'_> {
         {
             attempt.progress.obstacle = Some(why.into());
             let at = attempt.at;
-            self.announce_unsaved(at.job, at.task, why);
+            self.announce_unsaved(at.job, at.task, &format!("saves, but gets no checkpoint: {why}"));
         }
         Reply::Done
     }

@@ -49,6 +49,7 @@ impl Apply<'_> {
             let origin = checkpoint.origin.or(Some(at.job));
             let mut protection = Protection::default();
             protection.mark.not_finite = checkpoint.protection.mark.not_finite;
+            protection.mark.bearing = checkpoint.protection.mark.bearing;
             let mut own = Checkpoint { origin, attempt: 0, protection, ..checkpoint };
             for part in &mut own.parts {
                 part.copies = Copies::default();

@@ -48,6 +48,7 @@ impl Apply<'_> {
     /// it.
     pub(crate) fn end(&mut self, token: Token, cause: Cause, artifacts: &[Artifact], ran_ms: Option<u64>) {
         let last_metrics = self.last_metrics(token);
+        self.judge_load(token, &cause);
         let cause = self.cause_after_rerun(token, cause);
         let (cause, artifacts) =
             self.guard_cause(token, &cause).map_or((cause, artifacts), |cause| (cause, &[][..]));
@@ -71,7 +72,9 @@ impl Apply<'_> {
         let is_clean = self.discard_spoiled(&attempt);
         let doubt = self.doubt(&attempt, &cause);
         let remembered = doubt.as_ref().map_or(&cause, |doubt| &doubt.cause);
-        let resumes = next_resume(self.state.checkpoints(at), Some(remembered)).map(|c| c.step);
+        let resumes = next_resume(self.state.checkpoints(at), Some(remembered), self.state.has_dir(at));
+        let resumes = resumes.map(|checkpoint| checkpoint.step);
+        self.revoke_setback(&attempt, &cause, resumes);
         let by_cluster = self.state.is_from_backup(token) || cause == Cause::NoLeader;
         let starts_elsewhere = self.is_startable_elsewhere(&attempt, &cause);
         if attempt.is_outdated() {
@@ -152,6 +155,9 @@ impl Apply<'_> {
         }
         if next.state == IndexState::Failed && !is_trial {
             self.note_failure(at.job, &cause);
+        }
+        if retried {
+            self.count_eviction(&attempt, &cause);
         }
         let workers: Vec<WorkerId> = attempt.seats.iter().map(|s| s.worker).collect();
         self.count_end(&attempt, &cause);

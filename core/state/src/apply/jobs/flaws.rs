@@ -54,6 +54,7 @@ impl Apply<'_> {
             attempt.artifacts.extend(parts);
         }
         self.note_last_divergence(report.token, remnants);
+        self.note_last_resume(report.token, remnants);
         for remnant in remnants {
             if let Remnant::Kept(files) = remnant {
                 self.note_kept(report, files.hours);
@@ -284,6 +285,7 @@ fn of_ranks(remnants: &[Remnant]) -> Vec<Flaw> {
             Remnant::Scores(_)
             | Remnant::Failure(_)
             | Remnant::LastMetrics(_)
+            | Remnant::Resume(_)
             | Remnant::Kept(_)
             | Remnant::Written(_) => continue,
         };
@@ -295,10 +297,15 @@ fn of_ranks(remnants: &[Remnant]) -> Vec<Flaw> {
 }
 
 impl Job {
-    pub(super) fn record_flaw(&mut self, task: TaskNo, index: Option<u32>, flaw: Flaw) {
-        let alike = || self.flaws.iter().filter(|known| known.task == task && known.flaw.is_like(&flaw));
+    /// Whether this flaw is new, and the row has room for it.
+    pub(crate) fn takes_flaw(&self, task: TaskNo, index: Option<u32>, flaw: &Flaw) -> bool {
+        let alike = || self.flaws.iter().filter(|known| known.task == task && known.flaw.is_like(flaw));
         let is_new = alike().count() < ALIKE_MAX && alike().all(|known| known.index != index);
-        if is_new && self.flaws.len() < RECORDED_MAX {
+        is_new && self.flaws.len() < RECORDED_MAX
+    }
+
+    pub(crate) fn record_flaw(&mut self, task: TaskNo, index: Option<u32>, flaw: Flaw) {
+        if self.takes_flaw(task, index, &flaw) {
             self.facts_mut().flaws.push(JobFlaw { task, index, flaw });
         }
     }

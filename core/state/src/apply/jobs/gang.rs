@@ -112,6 +112,7 @@ impl Apply<'_> {
     pub(crate) fn record_crash(&mut self) {
         if let Some(ended) = self.changes.history.last().filter(|it| it.seats.len() > 1)
             && may_be_of_victim(&ended.cause)
+            && !ended.verdicts.is_failed_load
             && let Some(rank) = ended.failed_rank.filter(|rank| failed_alone(&ended.remnants, *rank))
             && let Some(worker) = ended.seats.get(rank as usize).and_then(|it| self.state.worker(it.worker))
         {

@@ -139,6 +139,7 @@ impl Apply<'_> {
             remnants: Vec::new(),
             verdicts: Verdicts::default(),
         });
+        self.judge_start(token);
         self.count_attempt(token);
         self.events.push(Event::AttemptPlaced { at, number, token, worker });
         token

@@ -221,6 +221,7 @@ fn renew_retries(job: &mut Job, no: TaskNo, i: u32) {
         (memory.charged, memory.lost, memory.launch, memory.device) = (0, 0, 0, 0);
         memory.ran_ms = 0;
         memory.rollbacks = 0;
+        memory.evicted = 0;
         memory.not_before = Tick(0);
     }
 }

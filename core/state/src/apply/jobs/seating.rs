@@ -42,6 +42,7 @@ impl Apply<'_> {
         let (has_failed, rank) = match (&verdicts.stall, &verdicts.straggler) {
             (Some(_), _) if is_requeued => (true, verdicts.culprit()),
             (None, Some(slow)) if is_requeued => (true, Some(slow.rank)),
+            _ if verdicts.is_failed_load => (false, None),
             _ => (is_fault, ended.failed_rank),
         };
         let culprit = rank.and_then(|rank| ended.seats.get(rank as usize)).map(|seat| seat.worker);

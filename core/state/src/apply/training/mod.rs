@@ -1,4 +1,6 @@
 //! Verdicts about trainings, and what follows from them.
 
 mod copies;
+mod evictions;
+mod setback;
 pub(crate) mod stall;

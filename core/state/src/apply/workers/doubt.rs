@@ -1,5 +1,5 @@
 //! Doubtful checkpoints. An attempt that fails right after it has resumed from a checkpoint of
-//! `checkpoint.watch` may have been unable to load it, because the program ended while it was
+//! `checkpoint.watch` or `checkpoint.dir` may have been unable to load it, because the program ended while it was
 //! saving. The next attempt then uses the checkpoint before, and the failure is not charged.
 //!
 //! Each checkpoint is tried once, so a program that always fails costs a few attempts more. After
@@ -9,9 +9,10 @@
 
 use crate::apply::Apply;
 use crate::jobs::job::Job;
-use muster_model::ids::IndexRef;
+use muster_model::ids::{IndexRef, Token};
 use muster_model::jobs::attempt::{Attempt, Cause, EXIT_SAVED};
 use muster_model::jobs::checkpoint::{FAILS_WITHOUT, LOADED_MS, next_resume};
+use muster_model::jobs::flaw::Remnant;
 
 /// What an index remembers of the attempts that failed with its checkpoints.
 #[derive(Debug, PartialEq, Eq)]
@@ -55,21 +56,44 @@ impl Apply<'_> {
             }
         };
         let cause = Cause::BadCheckpoint { step, reason: reason.to_owned() };
-        let next = next_resume(kept, Some(&cause)).map(|checkpoint| checkpoint.step);
+        let next = next_resume(kept, Some(&cause), self.state.has_dir(at)).map(|checkpoint| checkpoint.step);
         Some(Doubt { cause, failed: resumed.filter(|_| next < resumed) })
     }
 
     /// Whether the program may have been unable to load its checkpoint.
     fn has_failed_soon(&self, job: &Job, attempt: &Attempt, cause: &Cause) -> bool {
         let checkpoint = job.common(attempt.at.task).checkpoint.as_deref();
-        let is_watched = checkpoint.is_some_and(|spec| spec.watch.is_some());
+        let is_watched = checkpoint.is_some_and(|spec| spec.watch.is_some() || spec.dir.is_some());
+        is_watched && self.is_early_failure(attempt, cause)
+    }
+
+    fn is_early_failure(&self, attempt: &Attempt, cause: &Cause) -> bool {
         let is_failure = match cause {
             Cause::Exit(code) => !matches!(*code, 0 | EXIT_SAVED),
             Cause::Signal(_) => true,
             _ => false,
         };
-        let ran_ms = attempt.started.map_or(0, |started| self.stamp.tick.since(started.tick));
-        is_watched && is_failure && ran_ms < LOADED_MS
+        is_failure && attempt.started.map_or(0, |started| self.stamp.tick.since(started.tick)) < LOADED_MS
+    }
+
+    /// Marks an attempt that ends while it may be loading its checkpoint. The next one gets other files, or none,
+    /// so its success on another worker would prove nothing. Steps in the metrics show that the load was over.
+    pub(crate) fn judge_load(&mut self, token: Token, cause: &Cause) {
+        let has_steps =
+            |remnant: &Remnant| matches!(remnant, Remnant::Resume(it) if it.bearing.steps.is_some());
+        let is_failed_load = self.state.live.get(&token).is_some_and(|attempt| {
+            attempt.progress.resumed.is_some()
+                && attempt.progress.committed.is_none()
+                && self.is_early_failure(attempt, cause)
+                && attempt.verdicts.stall.is_none()
+                && !attempt.remnants.iter().any(has_steps)
+        });
+        if is_failed_load
+            && self.state.rules().resumes_are_judged()
+            && let Some(attempt) = self.state.live.get_mut(&token)
+        {
+            attempt.verdicts.is_failed_load = true;
+        }
     }
 
     /// The index has a new checkpoint. It may have the step of a doubtful one, which is not kept

@@ -129,7 +129,9 @@ impl Apply<'_> {
         let by_machine = is_by_machine(cause);
         let workers = workers_of(&attempt.seats);
         // With a gang, it is unknown which worker caused the failure.
-        if let [worker] = workers[..] {
+        if let [worker] = workers[..]
+            && !attempt.verdicts.is_failed_load
+        {
             self.suspect(worker, attempt, command, ran, cause);
         }
         if let Some(worker) = workers.first()

@@ -22,7 +22,10 @@ impl Apply<'_> {
             let (old, new) = (old.pools.get(pool), fleet.pools.get(pool));
             old.zip(new).is_some_and(|(old, new)| new.template.is_some() && old.template == new.template)
         });
-        let fleet = Fleet { leases, offers, ..fleet.clone() };
+        let mut fleet = Fleet { leases, offers, ..fleet.clone() };
+        if !self.state.rules().has_additions_of_0_4() {
+            fleet.pools.values_mut().for_each(|pool| pool.lifetime_ms = None);
+        }
         if *self.state.fleet != fleet {
             *self.state.fleet.edit() = fleet.clone();
             self.count_prices();

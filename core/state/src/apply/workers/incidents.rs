@@ -80,7 +80,9 @@ impl Apply<'_> {
 
     /// Weighs the attempt that has just ended on these workers, unless it is a failed gang.
     pub(crate) fn compare_end(&mut self, workers: &[WorkerId]) {
-        let Some(ended) = self.changes.history.last() else { return };
+        let Some(ended) = self.changes.history.last().filter(|it| !it.verdicts.is_failed_load) else {
+            return;
+        };
         let at = ended.at;
         match (&ended.cause, workers) {
             (Cause::Exit(0), _) => self.compare_success(at, workers),

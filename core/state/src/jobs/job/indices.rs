@@ -48,6 +48,9 @@ pub struct Memory {
     pub rollbacks: u32,
     #[serde(skip)]
     pub last_metrics: muster_model::artifacts::late::LastMetrics,
+    /// Number of evictions since its last checkpoint or failure.
+    #[serde(skip)]
+    pub evicted: u8,
 }
 
 /// States of up to 4,096 consecutive indices.

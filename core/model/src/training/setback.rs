@@ -1,0 +1,106 @@
+//! An attempt that does not continue the saved work: what users are told, and which checkpoints stay. The
+//! evidence is in [`super::bearing`].
+
+use crate::jobs::checkpoint::Checkpoint;
+use crate::sort::Order;
+use muster_format::Stored;
+use std::fmt;
+
+/// What shows that an attempt does not continue its checkpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Stored)]
+pub enum Symptom {
+    /// All checkpoints have failed, so it got none.
+    Unusable,
+    /// The numbers in the names of its saves, or the steps of its metrics.
+    StepsBack { from: u64, to: u64 },
+    /// It has saved without having opened the checkpoint.
+    Unopened,
+    /// The same for a program that commits later steps by itself. The step may be all that it needs.
+    OnlyStep,
+}
+
+/// The verdict about such an attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Stored)]
+pub struct Setback {
+    /// The number of the attempt.
+    pub attempt: u32,
+    /// The step of the checkpoint that it should have continued.
+    pub step: u64,
+    pub symptom: Symptom,
+    /// Whether the task has `checkpoint.dir` already.
+    pub has_dir: bool,
+}
+
+impl Setback {
+    /// Whether the work of the earlier attempts is done again.
+    #[must_use]
+    pub fn loses_work(&self) -> bool {
+        self.symptom != Symptom::OnlyStep
+    }
+
+    /// What the attempt did, after its name.
+    fn what(&self) -> String {
+        let step = self.step;
+        match self.symptom {
+            Symptom::Unusable => {
+                format!(
+                    "has started from the beginning, because checkpoint {step} and all others have failed"
+                )
+            }
+            Symptom::StepsBack { from, to } => {
+                format!("has not continued checkpoint {step}: its steps went back from {from} to {to}")
+            }
+            Symptom::Unopened => {
+                format!("has started anew: it has saved, but never opened checkpoint {step}")
+            }
+            Symptom::OnlyStep => format!("has committed a later step, but never opened checkpoint {step}"),
+        }
+    }
+}
+
+impl fmt::Display for Setback {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let lost = if self.loses_work() { "; the earlier work counts as lost" } else { "" };
+        let next = match (self.has_dir, self.symptom) {
+            (true, Symptom::Unusable) => "`checkpoint.dir` has none of the earlier saves",
+            (true, _) => "its saves are in `checkpoint.dir`, so give the command its option to resume",
+            (false, _) => {
+                "set `checkpoint.dir` to the folder in which the program saves, or load $MUSTER_RESUME_FROM"
+            }
+        };
+        write!(f, "attempt {} {}{lost}; {next}", self.attempt, self.what())
+    }
+}
+
+/// Protects the furthest of these checkpoints from the rotation. That can be two, because neither measure is
+/// sure: a later run may be slower, and numbers may be dates.
+pub fn keep_furthest(kept: &mut [Checkpoint]) {
+    let by_steps = |place: &usize| {
+        let bearing = kept[*place].protection.mark.bearing;
+        (bearing.newest.map(|it| it.number), bearing.steps.map(|it| it.reached), kept[*place].worked_ms)
+    };
+    let furthest =
+        [(0..kept.len()).max_by_key(by_steps), (0..kept.len()).max_by_key(|place| kept[*place].worked_ms)];
+    for (place, checkpoint) in kept.iter_mut().enumerate() {
+        checkpoint.protection.is_furthest = furthest.contains(&Some(place));
+    }
+}
+
+/// Makes room for the first checkpoint of an attempt, which has `step`. Those that the attempt has skipped are
+/// removed. The furthest ones are set aside instead, until the new run reaches their step.
+pub fn drop_skipped(kept: &mut Vec<Checkpoint>, step: u64, is_skipped: impl Fn(&Checkpoint) -> bool) {
+    kept.retain_mut(|checkpoint| {
+        if !checkpoint.protection.is_set_aside && !is_skipped(checkpoint) {
+            return true;
+        }
+        checkpoint.protection.is_set_aside = true;
+        checkpoint.protection.is_furthest && checkpoint.step > step
+    });
+    kept.order_by_key(|checkpoint| !checkpoint.protection.is_set_aside);
+}
+
+/// The checkpoints from which an attempt can resume: all but those that are set aside.
+#[must_use]
+pub fn in_line(kept: &[Checkpoint]) -> &[Checkpoint] {
+    &kept[kept.iter().take_while(|checkpoint| checkpoint.protection.is_set_aside).count()..]
+}
