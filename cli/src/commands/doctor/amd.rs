@@ -24,12 +24,14 @@ pub fn check(search: &Search) -> Option<Finding> {
         device.amd.as_ref().is_some_and(|amd| amd.partition.is_none_or(|part| part == 0))
     };
     let found = all.devices.iter().filter(is_first).count();
+    let separate =
+        list(&Search { has_integrated: false, ..search.clone() }).devices.iter().filter(is_first).count();
     Some(if let Some(first) = all.unread.first() {
         let hint = "run the worker as root or in the group of /dev/kfd, and see `dmesg | grep amdgpu`";
         Finding::warning(CHECK, format!("{found} AMD GPUs are usable; cannot read {first}"), hint)
-    } else if found < slots {
+    } else if separate < slots {
         let hint = "load the driver with `modprobe amdgpu`, and see `dmesg | grep amdgpu`";
-        Finding::warning(CHECK, format!("the driver lists only {found} of {slots} AMD GPUs"), hint)
+        Finding::warning(CHECK, format!("the driver lists only {separate} of {slots} AMD GPUs"), hint)
     } else if all.devices.is_empty() {
         return None;
     } else if offered.is_empty() {

@@ -2,6 +2,7 @@
 
 use crate::test_state::worker_spec;
 use muster_model::time::Tick;
+use muster_model::workers::gpu_spec;
 use muster_model::workers::offer::{JOINED_WITHIN_MS, Offer, UNKNOWN_DISK, differences};
 use muster_model::workers::worker::WorkerSpec;
 
@@ -23,6 +24,19 @@ fn offer_is_the_largest_machine_up_to_the_template() {
     let complete = worker_spec("w2", 8, 2);
     assert_eq!(joined(&template, &[broken.clone(), complete.clone()]), template);
     assert_eq!(joined(&template, &[complete, broken]), template);
+}
+
+#[test]
+fn offer_has_the_board_that_its_template_does_not_name() {
+    let of =
+        |spec: &str| WorkerSpec { devices: gpu_spec::parse(spec).expect("GPUs"), ..worker_spec("w", 8, 0) };
+    let mut worker = of("1xH100");
+    worker.devices[0].name = "NVIDIA H100 PCIe".to_owned();
+    for (template, count) in [("1xH100", 0), ("1xH100-PCIe-80GB", 0), ("1xNVIDIA H100 80GB HBM3", 1)] {
+        let machine = joined(&of(template), &[worker.clone(), worker_spec("broken", 8, 0)]);
+        assert_eq!(machine.devices[0].full_name(), "NVIDIA H100 PCIe");
+        assert_eq!(differences(&of(template), &machine).len(), count, "{template}");
+    }
 }
 
 #[test]

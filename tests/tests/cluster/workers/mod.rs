@@ -9,6 +9,7 @@ pub mod devices;
 pub mod fencing;
 pub mod gpu_driver;
 pub mod gpu_health;
+mod gpu_inventory;
 pub mod gpus;
 pub mod isolation;
 pub mod keda;

@@ -489,6 +489,46 @@ fn gpu_memory_of_another_program_is_no_residue() {
 }
 
 #[test]
+fn gpu_program_that_starts_outside_of_a_task_is_no_residue() {
+    let open =
+        |s: &mut Scenario| s.gpus[0].processes = vec![Process { pid: std::process::id(), memory: 1 << 30 }];
+    assert_eq!(after_a_task(Scenario::healthy(41, 1), open), Residue::Clean);
+}
+
+#[test]
+fn gpu_use_by_windows_is_no_residue() {
+    let mut scenario = Scenario::healthy(42, 1);
+    scenario.failures.push(Failure { call: "nvmlDeviceGetMinorNumber".into(), gpu: None, code: 3 });
+    let play = |s: &mut Scenario| {
+        s.gpus[0].memory_used = 4 << 30;
+        s.gpus[0].processes = vec![Process { pid: 4_000_000, memory: 0 }];
+    };
+    assert_eq!(after_a_task(scenario, play), Residue::Clean);
+}
+
+#[test]
+fn mig_memory_is_a_residue_only_if_no_other_instance_shares_it() {
+    let mut scenario = Scenario::healthy(43, 1);
+    let instance = |profile: &str| Mig {
+        uuid: format!("MIG-{profile}"),
+        profile: profile.into(),
+        memory: 35 << 30,
+        memory_used: 16 << 30,
+        ..Mig::default()
+    };
+    scenario.gpus[0].mig = Some(["1c.3g.71gb", "2c.3g.71gb", "2g.35gb"].map(instance).to_vec());
+    let mut rig = Rig::new(scenario);
+    let ended = Instant::now();
+    let are_clean = ["MIG-1c.3g.71gb", "MIG-2g.35gb"].map(|uuid| {
+        rig.until("a reading after the end", |rig| match rig.nvml.residue(uuid, false, ended) {
+            Residue::Unknown | Residue::Unreadable => None,
+            seen => Some(seen == Residue::Clean),
+        })
+    });
+    assert_eq!(are_clean, [true, false]);
+}
+
+#[test]
 fn mps_server_is_no_residue() {
     // A process with the name of the server. It ends when its input is closed.
     let script = "echo nvidia-cuda-mps-server > /proc/$$/comm && echo ready && read -r line";

@@ -233,7 +233,11 @@ pub unsafe extern "C" fn nvmlDeviceGetAttributes_v2(
 pub unsafe extern "C" fn nvmlDeviceGetGpuInstanceId(device: nvmlDevice_t, id: *mut c_uint) -> nvmlReturn_t {
     device_call("nvmlDeviceGetGpuInstanceId", device, |_, _, target| {
         let Target::Mig(gpu, mig) = target else { return UNSUPPORTED };
-        let position = gpu.mig.iter().flatten().position(|m| m.uuid == mig.uuid).unwrap_or(0);
+        // `1c.3g.71gb` and `2c.3g.71gb` are parts of one GPU instance.
+        let whole = mig.profile.split_once("c.").map(|(_, whole)| format!("c.{whole}"));
+        let is_in = |profile: &str| whole.as_ref().is_some_and(|whole| profile.ends_with(whole));
+        let position =
+            gpu.mig.iter().flatten().position(|m| m.uuid == mig.uuid || is_in(&m.profile)).unwrap_or(0);
         // SAFETY: the caller's promise.
         unsafe { put(id, u32::try_from(position).unwrap_or(0)) }
     })
