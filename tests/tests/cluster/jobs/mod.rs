@@ -19,6 +19,7 @@ mod search;
 pub mod ssh;
 pub mod strict;
 pub mod task_environment;
+mod task_paths;
 pub mod views;
 mod waiting;
 pub mod workdirs;

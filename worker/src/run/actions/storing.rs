@@ -129,12 +129,6 @@ pub(super) async fn store(
     let stored = async {
         let file = logs.file(true);
         let mut outcome = outcome.clone();
-        if !outputs.is_empty() || !compared.is_empty() {
-            let out = dirs.out.clone();
-            if let Err(error) = tokio::task::spawn_blocking(move || task_links::translate(&out)).await {
-                return ((internal_error(&error), Vec::new()), remnants);
-            }
-        }
         let mut places = Places::only(&dirs.out);
         if !outputs.is_empty() || !compared.is_empty() {
             let dirs = dirs.clone();
@@ -142,6 +136,7 @@ pub(super) async fn store(
             let declared = [&outputs[..], &compared[..]].concat();
             let is_checked = outcome == Outcome::Exit(0) && !outputs.is_empty();
             let find = move || {
+                task_links::translate(&dirs, &declared);
                 let places = Places::find(&dirs, shared.as_ref(), &declared);
                 let violation = is_checked.then(|| changed_output(&places)).flatten();
                 (places, violation)
