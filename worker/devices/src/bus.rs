@@ -1,6 +1,7 @@
 //! Counts the GPUs on the PCI bus, which has them without a driver too. These files come from the kernel's
 //! memory, so a defective GPU cannot block them.
 
+use crate::machine;
 use muster_model::workers::gpu_count::{GpuCount, GpuMaker};
 use rustix::fs::Access;
 use rustix::io::Errno;
@@ -46,6 +47,9 @@ fn is_passed(dir: &Path) -> bool {
 /// filter of its cgroup. The bus still shows all of them.
 #[must_use]
 pub fn is_restricted(root: &Path) -> bool {
+    if machine::is_replay(root) {
+        return root.join(machine::RESTRICTED).exists();
+    }
     let is_denied = |entry: std::fs::DirEntry| {
         let is_gpu = entry.file_name().to_string_lossy().starts_with("nvidia");
         is_gpu && rustix::fs::access(entry.path().as_path(), Access::READ_OK) == Err(Errno::PERM)

@@ -215,7 +215,7 @@ impl Shared {
             return self.locked_out(&error, last, started, logged);
         }
         // A replayed machine must not load modules into the kernel of this one.
-        if !is_empty && self.options.library.root == Path::new("/") {
+        if !is_empty && !crate::machine::is_replay(&self.options.library.root) {
             create_cuda_files(Path::new("/dev"), "nvidia-modprobe");
         }
         // 1. Compare the GPUs with the last list.

@@ -9,6 +9,7 @@ use muster_model::workers::gpu_count::{GpuCount, GpuMaker};
 use muster_model::workers::worker::AMD_PREFIX;
 use rustix::fs::Access;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
@@ -114,7 +115,9 @@ pub(super) fn count(root: &Path, devices: &[Device]) -> GpuCount {
     let is_withheld = |dir: &PathBuf| {
         let file = dir.join("properties");
         let minor = Sysfs::default().values(&file).or_zero("drm_render_minor");
-        std::fs::read(file).is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
+        // A replay has a directory in place of an unreadable file.
+        std::fs::read(file)
+            .is_err_and(|it| matches!(it.kind(), ErrorKind::PermissionDenied | ErrorKind::IsADirectory))
             || (minor > 0 && !root.join(format!("dev/dri/renderD{minor}")).exists())
     };
     let is_restricted = !slots.is_empty() && nodes.values().any(is_withheld);

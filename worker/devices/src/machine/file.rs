@@ -18,6 +18,8 @@ const FILES_MAX: usize = 20_000;
 const PATH_MAX: usize = 255;
 /// The worker opens each GPU on a thread of its own.
 const DEVICES_MAX: u64 = 256;
+/// A part of the name of each call that lists processes.
+pub const PROCESS_LISTS: &str = "RunningProcesses";
 const COUNTS: [&str; 2] = ["nvmlDeviceGetCount_v2", "nvmlDeviceGetMaxMigDeviceCount"];
 
 /// All that a worker reads about the devices of one machine.
@@ -228,7 +230,7 @@ impl MachineFile {
     /// The processes that NVML lists.
     pub(super) fn pids(&self) -> BTreeSet<u64> {
         let lists = self.nvml.iter().filter_map(|(question, answer)| match answer {
-            Answer::Values(rows) if question.contains("RunningProcesses") => Some(rows),
+            Answer::Values(rows) if question.contains(PROCESS_LISTS) => Some(rows),
             _ => None,
         });
         lists.flatten().filter_map(|row| row[0].as_u64()).collect()

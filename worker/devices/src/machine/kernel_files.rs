@@ -2,7 +2,9 @@
 //! number that a later driver adds cannot reach a recording.
 
 use super::file::Entry;
-use super::{CARDS, privacy};
+use super::{CARDS, RESTRICTED, privacy};
+use crate::bus;
+use crate::ports::Bridges;
 use rustix::fs::Access;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{ErrorKind, Read};
@@ -32,7 +34,7 @@ const AMD_VALUES: &str = "vendor numa_node gpu_busy_percent mem_info_vram_total 
     hwmon/hwmon*/power1_input hwmon/hwmon*/power1_average hwmon/hwmon*/power1_cap hwmon/hwmon*/freq*_input \
     hwmon/hwmon*/in1_input";
 const PCI_DEVICES: &str = "sys/bus/pci/devices/*";
-const PCI_VALUES: &str = "vendor device class numa_node driver";
+const PCI_VALUES: &str = "vendor device class numa_node driver physfn";
 
 /// Directories, and the files in each. A name can have one `*`. `.` is the directory itself.
 type Table = &'static [(&'static str, &'static str)];
@@ -82,23 +84,41 @@ pub fn read(places: &Places, pids: &BTreeSet<u64>, patience: Duration) -> BTreeM
     paths.extend(names.map(|name| (name.clone(), places.root.join(name))));
     let mut files = read_all(paths, patience);
     // A question for a counter of a card that manages NVLink switches puts an error into the kernel's log.
+    let bridges = bridges(&places.cards, patience);
     let mut counters = find(&places.cards, &cards, COUNTERS);
-    let text = |card: &str, file: &str| match files.get(&format!("{card}/{file}")) {
-        Some(Entry::Text(text)) => Some(text.trim()),
-        _ => None,
-    };
-    // Only root can read the mark, and not each such card has it.
-    let marked = files.keys().filter_map(|name| name.strip_suffix("/device/vpd"));
-    let marked: Vec<&str> =
-        marked.filter(|card| text(card, "device/vpd") == Some(privacy::SWITCH_MANAGER)).collect();
-    let boards: Vec<&str> =
-        marked.iter().filter_map(|card| text(card, "board_id")).chain([crate::ports::BRIDGE_BOARD]).collect();
-    counters.retain(|name, _| {
-        let card = name.split("/ports/").next().unwrap_or_default();
-        !marked.contains(&card) && text(card, "board_id").is_none_or(|board| !boards.contains(&board))
-    });
+    counters.retain(|_, path| !path.ancestors().any(|dir| bridges.has(dir)));
     files.extend(read_all(counters, patience));
+    link_cards(&mut files, &places.cards);
+    if bus::is_restricted(&places.root) {
+        files.insert(RESTRICTED.to_owned(), Entry::Text(String::new()));
+    }
     files
+}
+
+/// None is known if a card does not answer.
+fn bridges(cards: &Path, patience: Duration) -> Bridges {
+    let all = expand(cards, "*").into_iter().collect();
+    let (done, found) = std::sync::mpsc::channel();
+    let _ = std::thread::Builder::new().spawn(move || {
+        let mut bridges = Bridges::default();
+        bridges.update(all);
+        done.send(bridges)
+    });
+    found.recv_timeout(patience).unwrap_or_default()
+}
+
+/// The `device` of a card is a link whose target names its PCI address. In a recording, that directory lies
+/// beside the link.
+fn link_cards(files: &mut BTreeMap<String, Entry>, cards: &Path) {
+    for card in expand(cards, "*") {
+        let Ok(target) = std::fs::read_link(card.join("device")) else { continue };
+        let (Some(name), Some(address)) = (card.file_name(), target.file_name()) else { continue };
+        let dir = format!("{CARDS}/{}", name.display());
+        if let Some(data) = files.remove(&format!("{dir}/device/vpd")) {
+            files.insert(format!("{dir}/{}/vpd", address.display()), data);
+        }
+        files.insert(format!("{dir}/device"), Entry::Link(address.display().to_string()));
+    }
 }
 
 fn find(base: &Path, prefix: &str, table: Table) -> Paths {
@@ -164,7 +184,7 @@ fn read_all(paths: Paths, patience: Duration) -> BTreeMap<String, Entry> {
 }
 
 fn entry(name: &str, path: &Path) -> std::io::Result<Entry> {
-    if name.ends_with("/driver") {
+    if name.ends_with("/driver") || name.ends_with("/physfn") {
         let target = std::fs::read_link(path)?;
         return Ok(Entry::Link(
             target.file_name().ok_or(ErrorKind::NotFound)?.to_string_lossy().into_owned(),

@@ -55,7 +55,8 @@ fn machine_replay_shows_what_the_library_showed_and_is_recorded_alike() {
     let dir = tempfile::tempdir().unwrap();
     let mut scenario = Scenario::healthy(0x5ec2_e700, 3);
     scenario.links.truncate(1);
-    scenario.gpus[0].processes = vec![Process { pid: 77, memory: 5 << 30 }, Process { pid: 78, memory: 1 }];
+    scenario.gpus[0].processes =
+        vec![Process { pid: 5_000_000, memory: 5 << 30 }, Process { pid: 5_000_001, memory: 1 }];
     scenario.gpus[0].retired = (2, 1);
     scenario.gpus[0].cpus = vec![1, 70];
     scenario.gpus[1].recovery = Some(0);
@@ -135,10 +136,13 @@ fn machine_without_a_driver_is_recorded_without_names_and_serial_numbers() {
             ("sys/class/infiniband/ibx0c42a10300987654/device/vpd", "SN secret VA SMDL=SW_MNG"),
             ("sys/class/infiniband/ibx0c42a10300987654/node_desc", "secret"),
             ("sys/class/infiniband/ibx0c42a10300987654/ports/1/counters/link_downed", "secret"),
-            ("sys/class/infiniband/mlx5_1/device/vpd", "SN secret"),
+            ("sys/class/kfd/kfd/proc/987656/vram_1", "7"),
+            ("sys/devices/0000:05:00.1/vpd", "SN secret"),
             ("sys/class/infiniband/mlx5_1/ports/1/counters/link_downed", "4\n"),
         ],
     );
+    let device = root.join("sys/class/infiniband/mlx5_1/device");
+    std::os::unix::fs::symlink(root.join("sys/devices/0000:05:00.1"), device).unwrap();
 
     let file = recorded(&root.join("libnvidia-ml.so.1"), &root, PATIENCE);
 
@@ -149,6 +153,8 @@ fn machine_without_a_driver_is_recorded_without_names_and_serial_numbers() {
         ("proc/driver/nvidia/gpus/0000:07:00.0/information", "Device Minor: 2\n"),
         ("sys/class/infiniband/ibx0000000000000001/device/vpd", "SMDL=SW_MNG"),
         ("sys/class/infiniband/mlx5_1/ports/1/counters/link_downed", "4\n"),
+        ("sys/class/infiniband/mlx5_1/0000:05:00.1/vpd", ""),
+        ("sys/class/kfd/kfd/proc/5000000/vram_1", "7"),
     ] {
         assert_eq!(file.files[path], Entry::Text(expected.into()));
     }

@@ -28,12 +28,30 @@ pub use file::{MachineError, MachineFile};
 pub use kernel_files::Places;
 
 use crate::nvml::Options;
+use muster_host::processes::field;
 use std::path::{Path, PathBuf};
 
 /// The label of a worker whose devices come from a file.
 pub const REPLAYED_LABEL: &str = "replayed_machine";
 /// The directory of the cards for RDMA, below the root.
 pub const CARDS: &str = "sys/class/infiniband";
+/// A file that only a recording has, if its process was given only some of the machine's GPUs.
+pub(crate) const RESTRICTED: &str = "dev/restricted";
+
+/// Whether the files below `root` are those of another machine.
+pub(crate) fn is_replay(root: &Path) -> bool {
+    root != Path::new("/")
+}
+
+/// The bytes of memory of the machine in `root`, which an integrated GPU uses too. 0 if unknown.
+pub(crate) fn memory(root: &Path) -> u64 {
+    if !is_replay(root) {
+        return muster_host::capacity::memory();
+    }
+    let sizes = std::fs::read_to_string(root.join("proc/meminfo")).unwrap_or_default();
+    let kib = field(&sizes, "MemTotal:").and_then(|size| size.strip_suffix(" kB")?.parse::<u64>().ok());
+    kib.unwrap_or(0).saturating_mul(1024)
+}
 
 /// Records this machine, without what identifies it or its users. A driver that is missing, fails or hangs
 /// is a part of the recording. `replayed`: the file of the machine, if it is a replay itself.

@@ -2,14 +2,18 @@
 //! and programs.
 
 use super::CARDS;
-use super::file::{Answer, Entry, MachineFile};
+use super::file::{Answer, Entry, MachineFile, PROCESS_LISTS};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The only part of a card's product data that is kept. The rest has its serial number.
-pub const SWITCH_MANAGER: &str = "SMDL=SW_MNG";
+const SWITCH_MANAGER: &str = "SMDL=SW_MNG";
 /// udev can name a card after its GUID or MAC address, as in `ibx525400c0fe123455`.
 const MAC_DIGITS: usize = 12;
+/// Above the largest process ID of Linux, so that no process of a replay exists on the machine that runs it.
+const PID_BASE: u64 = 5_000_000;
+/// The directories with an entry for each process.
+const PROCESS_DIRS: [&str; 2] = ["proc/", "sys/class/kfd/kfd/proc/"];
 
 /// The part of a file's text that may be published.
 pub fn public_part(path: &str, text: &str) -> String {
@@ -55,6 +59,34 @@ pub fn rename(file: &mut MachineFile, salt: &str) {
     rename_in_answers(&mut file.nvml, &hash[..8]);
     rename_amd_gpus(&mut file.files, u64::from_str_radix(&hash[..8], 16).unwrap_or(0) << 32);
     rename_cards(&mut file.files);
+    rename_processes(file);
+}
+
+fn rename_processes(file: &mut MachineFile) {
+    let place = |path: &str| {
+        PROCESS_DIRS.into_iter().find_map(|dir| {
+            let (pid, below) = path.strip_prefix(dir)?.split_once('/')?;
+            Some((dir, pid.parse::<u64>().ok()?, below.to_owned()))
+        })
+    };
+    let mut pids = file.pids();
+    pids.extend(file.files.keys().filter_map(|path| Some(place(path)?.1)));
+    let new: BTreeMap<u64, u64> = pids.into_iter().zip(PID_BASE..).collect();
+    for (_, answer) in file.nvml.iter_mut().filter(|(question, _)| question.contains(PROCESS_LISTS)) {
+        let Answer::Values(rows) = answer else { continue };
+        for pid in rows.iter_mut().filter_map(|row| row.get_mut(0)) {
+            *pid = Value::from(pid.as_u64().and_then(|old| new.get(&old)).copied().unwrap_or(PID_BASE));
+        }
+    }
+    rename_files(&mut file.files, |path| {
+        place(path).map(|(dir, pid, below)| format!("{dir}{}/{below}", new[&pid]))
+    });
+}
+
+/// Moves each file for which `renamed` returns a path.
+fn rename_files(files: &mut BTreeMap<String, Entry>, mut renamed: impl FnMut(&str) -> Option<String>) {
+    let all = std::mem::take(files).into_iter();
+    *files = all.map(|(path, entry)| (renamed(&path).unwrap_or(path), entry)).collect();
 }
 
 fn rename_in_answers(answers: &mut BTreeMap<String, Answer>, salt: &str) {
@@ -91,14 +123,10 @@ fn rename_amd_gpus(files: &mut BTreeMap<String, Entry>, salt: u64) {
 
 fn rename_cards(files: &mut BTreeMap<String, Entry>) {
     let mut cards = Pseudonyms::default();
-    let mut renamed = |path: &str| {
+    rename_files(files, |path| {
         let rest = path.strip_prefix(CARDS)?.strip_prefix('/')?;
         let (card, below) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let id = card.split(|c: char| !c.is_ascii_hexdigit()).find(|digits| digits.len() >= MAC_DIGITS)?;
         Some(format!("{CARDS}/{}{below}", card.replace(id, &format!("{:016x}", cards.number(card)))))
-    };
-    *files = std::mem::take(files)
-        .into_iter()
-        .map(|(path, entry)| (renamed(&path).unwrap_or(path), entry))
-        .collect();
+    });
 }

@@ -131,7 +131,7 @@ fn describe(handle: &Handle<'_>, root: &Path) -> Result<(Device, bool), NvmlErro
     let (memory_bytes, is_integrated) = match handle.memory_info() {
         Ok(memory) => (memory.total, false),
         // An integrated GPU uses the memory of the machine (DGX Spark, Jetson).
-        Err(NvmlError::NotSupported) => (muster_host::capacity::memory(), true),
+        Err(NvmlError::NotSupported) => (crate::machine::memory(root), true),
         Err(error) => return Err(error),
     };
     let is_numa_node = handle.numa_node_id().is_ok() || is_numa_node(&root.join(GPUS), &pci);

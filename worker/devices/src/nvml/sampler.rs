@@ -48,7 +48,7 @@ pub fn read(library: &Library, found: &Found<'_>) -> Reading {
         }
         Ok(memory) => Some(memory.used),
     };
-    let (processes, memory_used, traces) = occupancy(found, memory, &mut look);
+    let (processes, memory_used, traces) = occupancy(&library.root, found, memory, &mut look);
     let throttle = look.take(board.current_throttle_reasons()).unwrap_or(ThrottleReasons::NONE);
     let (links, nvlink_errors) = nvlinks(library, board, found.device.compute_capability, &mut look);
     let (mut fabric, mut recovery) = (super::fabric::read(library, board), driver_action::read(board));
@@ -62,7 +62,7 @@ pub fn read(library: &Library, found: &Found<'_>) -> Reading {
         unhealthy: None,
         // Read from the instance and not from the GPU, because the value of the whole GPU would be
         // wrong for the instance.
-        utilization_permille: look.take(own.utilization_rates()).map(|u| u.gpu * 10),
+        utilization_permille: look.take(own.utilization_rates()).map(|u| u.gpu.saturating_mul(10)),
         memory_used,
         temperature: look.take(board.temperature(TemperatureSensor::Gpu)),
         power_mw: look.take(board.power_usage()),
@@ -164,6 +164,7 @@ fn nvlinks(
 /// The processes on a device, the used memory, and what can be left of an attempt. `memory`: the
 /// used memory that the driver reports. `None` if the device has none of its own.
 fn occupancy(
+    root: &Path,
     found: &Found<'_>,
     memory: Option<u64>,
     look: &mut Look,
@@ -183,7 +184,7 @@ fn occupancy(
     let proves = !(found.has_kernel_memory || found.shares_memory || is_guest || has_graphics(found, look));
     let unexplained = memory.zip(of_processes).map(|(all, known)| all.saturating_sub(known));
     // The driver starts a server of MPS for the first task on a GPU, and it stays for later ones.
-    let tasks = all.iter().filter(|p| !mps::is_server(Path::new("/proc"), p.pid));
+    let tasks = all.iter().filter(|p| !mps::is_server(&root.join("proc"), p.pid));
     let mut processes: Vec<DeviceProcess> =
         tasks.map(|p| DeviceProcess { pid: p.pid, memory: used(&p.used_gpu_memory) }).collect();
     let pids = processes.iter().map(|process| process.pid).filter(|pid| !is_guest || lives(*pid)).collect();
