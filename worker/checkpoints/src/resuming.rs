@@ -96,9 +96,10 @@ impl Resuming {
     }
 
     /// Records that the program asks for a commit, which may be refused.
-    pub(crate) fn note_commit(&self, step: u64) {
+    pub(crate) fn note_commit(&self, step: u64, whose: &Whose) {
         self.note_save(Some(stated(step)));
-        self.saves.lock().commits_itself = true;
+        // The worker may raise the step of a folder.
+        self.saves.lock().commits_itself = whose.spec.dir.is_none();
     }
 
     /// The bearing of the save of this step. Blocks.

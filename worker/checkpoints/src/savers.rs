@@ -120,7 +120,7 @@ impl Savers {
         let done = match self.get(token) {
             Some(saver) => {
                 let mut commit = request.commit;
-                saver.resuming.note_commit(commit.step);
+                saver.resuming.note_commit(commit.step, &saver.whose);
                 let path = muster_host::task_paths::on_worker(commit.path.as_ref(), &saver.whose.root);
                 commit.path = path.display().to_string();
                 saver.commit(commit).await.map(|step| (step, saver.warnings(step)))

@@ -58,7 +58,7 @@ use muster_model::jobs::checkpoint::Sha256;
 use muster_model::sort::Order;
 use muster_proto::supervise;
 use names::Pattern;
-pub(crate) use numbering::ends_of;
+pub(crate) use numbering::{ends_of, number_in_folder};
 use pace::Pace;
 use seen::{Due, End, Seen};
 use spare::Copied;

@@ -162,7 +162,7 @@ struct Known {
 /// lost their progress. It does not matter for a job that has succeeded.
 fn may_lack_saves(state: &State, job: &Job) -> bool {
     let has_failed = job.counts().failed > 0;
-    let is_watched = |task| job.spec.common(task).checkpoint.as_ref().is_some_and(|c| c.watch.is_some());
+    let is_watched = |task| job.spec.common(task).checkpoint.as_ref().is_some_and(|c| c.is_watched());
     let is_stopped = || state.live_of_job(job.id).any(|attempt| attempt.stop.is_some());
     (job.ended.is_none() || has_failed)
         && (job.retried + job.lost > 0

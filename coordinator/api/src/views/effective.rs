@@ -195,7 +195,7 @@ pub(super) fn of_task(
     // The time of the tasks before it is not its own.
     let was_ready = first.number == 1 && task.needs.is_empty();
     let queued_ms = if was_ready { first.stint.placed.since(job.submitted.tick) } else { 0 };
-    let is_watched = job.common(no).checkpoint.as_ref().is_some_and(|spec| spec.watch.is_some());
+    let is_watched = job.common(no).checkpoint.as_ref().is_some_and(|spec| spec.is_watched());
     let stints: Vec<Stint<'_>> = rows.iter().map(|row| row.stint).collect();
     let mut next = (job.task(no).indices.state(at.index) == Some(IndexState::Pending)).then_some(now);
     for (row, split) in rows.iter_mut().zip(splits(&stints, !is_watched)).rev() {

@@ -32,6 +32,8 @@ impl Saver {
         let mut is_alone = false;
         while let Some(hold) = self.next_hold().await {
             let is_gang = self.folder.status.lock().ranks > 1;
+            let likely = hold.id.told.or(hold.id.number);
+            self.resuming.note_save(crate::watch::number_in_folder(&hold.name, likely));
             let (step, done) = loop {
                 let newest = self.newest().await.max(taken);
                 // The metrics and the numbers of an addition are not those of a new save.

@@ -23,6 +23,22 @@ pub(super) fn number_of_save(dir: &Path, due: &Due) -> Option<SaveNumber> {
     Some(SaveNumber { number, series: name_hash(&series_of(path)), is_step })
 }
 
+/// The number of a save in a folder. `file`: its last file. `likely`: a number in its names that no word calls a
+/// step. A program that starts anew overwrites names that exist, so these count too.
+pub(crate) fn number_in_folder(file: &str, likely: Option<u64>) -> Option<SaveNumber> {
+    let mut paths = std::iter::once(file).chain(file.rmatch_indices('/').map(|(at, _)| &file[..at]));
+    let told = |path: &str| {
+        let number = number_of(path)?;
+        let is_step = tells_step(path, number > SLOT_MAX && path.len() < file.len());
+        (is_step || Some(number) == likely).then(|| SaveNumber {
+            number,
+            series: name_hash(&series_of(path)),
+            is_step,
+        })
+    };
+    paths.find_map(told)
+}
+
 /// What the saves of one count have in common. A directory such as `seed-2` has its own count, but each run has
 /// a new date or, with Lightning, a new `version_N` and a `-v1` after a name that exists.
 fn series_of(path: &str) -> String {
@@ -39,6 +55,14 @@ fn series_of(path: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn number_of_a_save_in_a_folder_is_on_the_path_of_its_last_file() {
+        let number = |file, likely| number_in_folder(file, likely).map(|it| (it.number, it.is_step));
+        assert_eq!(number("checkpoint-40/rng_state_1.pth", None), Some((40, true)));
+        assert_eq!(number("model_500.pkl", Some(500)), Some((500, false)));
+        assert_eq!([number("resnet50.pt", None), number("", None)], [None, None]);
+    }
 
     #[test]
     fn series_of_saves_outlasts_a_run_but_not_a_phase() {

@@ -435,6 +435,14 @@ mod tests {
         HostEnv { muster_dir: Some("/opt/muster".into()), passed: passed.to_vec() }
     }
 
+    #[test]
+    fn python_is_unbuffered_unless_the_task_or_the_worker_says_otherwise() {
+        let (name, own) = ("PYTHONUNBUFFERED", vec![("PYTHONUNBUFFERED".to_owned(), String::new())]);
+        assert_eq!(get(&build(&task(), &host()), name).as_deref(), Some("1"));
+        assert_eq!(get(&build(&TaskEnv { user: own.clone(), ..task() }, &host()), name).as_deref(), Some(""));
+        assert_eq!(get(&build(&task(), &HostEnv { passed: own, ..host() }), name).as_deref(), Some(""));
+    }
+
     fn task() -> TaskEnv {
         TaskEnv {
             job: 42,

@@ -45,8 +45,9 @@ impl Apply<'_> {
         offers.insert(place, (rank, *saved));
         let Some((parts, took_ms)) = whole(attempt, saved) else { return };
         let (step, number, resumed) = (saved.step, attempt.number, attempt.progress.resumed);
-        let mut mark =
-            attempt.progress.offers.iter().map(|(_, offer)| offer.mark).fold(saved.mark, Mark::with);
+        // The names of the lowest rank count, whichever rank is the last.
+        let marks = attempt.progress.offers.iter().map(|(_, offer)| offer.mark);
+        let mut mark = marks.reduce(Mark::with).unwrap_or(saved.mark);
         self.judge_bearing(token, &mark.bearing, true);
         let Some(attempt) = self.state.live.get_mut(&token) else { return };
         let kept = self.state.checkpoints.get(&at).map_or(&[][..], Vec::as_slice);
@@ -55,7 +56,12 @@ impl Apply<'_> {
         let before = before.filter(|it| it.token == token || !attempt.verdicts.has_started_anew());
         let worked_ms = Checkpoint::worked(before, attempt, self.stamp.tick);
         if let Some(before) = before {
-            mark.bearing = mark.bearing.after(before.protection.mark.bearing);
+            let old = before.protection.mark.bearing;
+            mark.bearing = mark.bearing.after(old);
+            // A folder is also committed for new logs, and then stands where it stood.
+            if mark.bearing.first.is_none() {
+                mark.bearing.newest = old.newest;
+            }
         }
         attempt.progress.committed = Some(step);
         let has_unheard_ranks = parts.len() < attempt.seats.len();

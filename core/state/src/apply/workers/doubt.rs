@@ -63,7 +63,11 @@ impl Apply<'_> {
     /// Whether the program may have been unable to load its checkpoint.
     fn has_failed_soon(&self, job: &Job, attempt: &Attempt, cause: &Cause) -> bool {
         let checkpoint = job.common(attempt.at.task).checkpoint.as_deref();
-        let is_watched = checkpoint.is_some_and(|spec| spec.watch.is_some() || spec.dir.is_some());
+        // A folder on a shared file system is the same with each checkpoint, which has no files.
+        let is_restored =
+            || self.state.checkpoints(attempt.at).iter().flat_map(|it| &it.parts).any(|it| it.files > 0);
+        let is_watched =
+            checkpoint.is_some_and(|spec| spec.is_watched() && (spec.dir.is_none() || is_restored()));
         is_watched && self.is_early_failure(attempt, cause)
     }
 
