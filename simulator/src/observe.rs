@@ -85,7 +85,9 @@ impl World {
                     invariants::i10_final::on_ended(self, *at, *token, cause);
                     invariants::i25_cache::on_ended(self, m, *at, *token, cause);
                     invariants::i20_clock::on_ended(self, *at, *token, cause);
-                    invariants::i11_liveness::on_ended(self, *at, cause);
+                    if !invariants::i34_folders::on_ended(self, *at, *token, cause) {
+                        invariants::i11_liveness::on_ended(self, *at, cause);
+                    }
                     invariants::i7_resume::on_ended(self, m, *at, *token);
                     invariants::i7_resume::on_exit(self, *at, *token, cause);
                     invariants::i11_preemptions::on_ended(self, *at, *token, cause);

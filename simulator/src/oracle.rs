@@ -54,6 +54,7 @@ pub struct Oracle {
     pub reserved: records::Reserved,
     pub health: records::Health,
     pub saves: records::Saves,
+    pub folders: crate::invariants::i34_folders::Folders,
     pub going: records::Going,
     pub boots: records::Boots,
     pub capacity: records::Capacity,

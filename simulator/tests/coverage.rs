@@ -72,6 +72,14 @@ fn services_reach_every_decision() {
 }
 
 #[test]
+fn folders_reach_a_setback_and_an_older_checkpoint() {
+    // Every eighth seed has folders. The first two reach both; the others are a reserve, because a change of
+    // the code changes the runs of the seeds.
+    let seeds = [130, 226].into_iter().chain((2..800).step_by(8));
+    assert_reached(["StartedOver", "OlderFolder"], seeds.map(Options::hostile));
+}
+
+#[test]
 fn pools_reach_headroom_and_consolidation() {
     let all = (0..).map(Options::new).filter(|options| options.savings);
     assert_reached(["Headroom", "Consolidated"], all.take(40));

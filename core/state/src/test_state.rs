@@ -173,6 +173,12 @@ impl TestJob {
         self
     }
 
+    /// Gives the last task a `checkpoint.dir`.
+    pub fn dir(mut self) -> Self {
+        self.last().checkpoint.get_or_insert_default().dir = Some("out".into());
+        self
+    }
+
     /// Lets the last task save when it gets SIGUSR1, which is also sent each hour.
     pub fn saves_on_signal(mut self) -> Self {
         self.last().checkpoint.get_or_insert_default().every_ms = Some(3_600_000);

@@ -3,6 +3,8 @@
 //! are in the store. An older checkpoint is used only if the store has lost the newer one, and none if
 //! a rerun has changed the inputs. This file keeps its own record from events alone.
 
+use super::i34_folders;
+use crate::machines::folders::has_dir;
 use crate::store::There;
 use crate::world::World;
 use muster_agent::StartOrder;
@@ -17,6 +19,11 @@ fn names(kept: &[Checkpoint]) -> Vec<(u64, Token)> {
 }
 
 pub(crate) fn on_placed(world: &mut World, m: usize, at: IndexRef, token: Token) {
+    if has_dir(world, at) {
+        let from = i34_folders::on_placed(world, m, at, token);
+        world.oracle.saves.from.insert(token, from);
+        return;
+    }
     let newest = world.oracle.saves.all.get(&at).and_then(|all| all.last()).copied();
     world.oracle.saves.from.insert(token, newest);
     let resumed = world.members[m].state.attempt(token).and_then(|attempt| attempt.progress.resumed);
@@ -29,6 +36,11 @@ pub(crate) fn on_placed(world: &mut World, m: usize, at: IndexRef, token: Token)
 }
 
 pub(crate) fn on_committed(world: &mut World, m: usize, at: IndexRef, token: Token, step: u64) {
+    if has_dir(world, at) {
+        world.oracle.saves.all.insert(at, names(world.members[m].state.checkpoints(at)));
+        world.oracle.saves.by_token.insert(token, step);
+        return i34_folders::on_committed(world, m, at, token, step);
+    }
     // Another rank of the gang may have ended because it could not use the checkpoint from which
     // this attempt began.
     forget_unusable(world, m, at, token);

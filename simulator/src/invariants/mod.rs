@@ -25,6 +25,7 @@ pub mod i30_spending;
 pub mod i31_stalls;
 pub mod i32_seating;
 pub mod i33_copies;
+pub mod i34_folders;
 pub mod i3_one_process;
 pub mod i4_devices;
 pub mod i5_parents;

@@ -13,7 +13,7 @@ pub(crate) struct Habit {
     /// Rank 0 saves for the whole gang.
     pub(crate) single: bool,
     /// The task ignores the checkpoint from which it should begin.
-    forgetful: bool,
+    pub(crate) forgetful: bool,
     pub(crate) every_ms: u64,
     pub(crate) upload_ms: u64,
 }
@@ -62,7 +62,9 @@ impl Saver {
         let resume = order.launch.resume.as_ref();
         let mut rng = Rng::new(options.seed ^ mix(order.token.0 << 11 | u64::from(order.rank)), "saver");
         Some(Self {
-            step: resume.filter(|_| !habit.forgetful).map_or(0, |resume| resume.step),
+            step: resume
+                .filter(|_| !habit.forgetful || order.launch.checkpoint.dir.is_some())
+                .map_or(0, |resume| resume.step),
             asked: None,
             base: resume.map(|resume| (resume.token, resume.step, resume.rank)),
             exits_saved: rng.chance(150),

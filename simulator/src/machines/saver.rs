@@ -128,7 +128,7 @@ impl World {
         let part =
             Part { manifest: digest(upload.at, upload.place), size: step, files: 2, ..Part::default() };
         let saved =
-            Saved { step, part, single: upload.single, took_ms: upload.took_ms, mark: Default::default() };
+            Saved { step, part, single: upload.single, took_ms: upload.took_ms, mark: self.mark_of(upload) };
         self.step_agent(w, Input::Saved { token, saved });
     }
 

@@ -122,6 +122,7 @@ pub enum Plant {
     CountsTokensTwice,
     MissesSteps,
     IgnoresVitals,
+    HidesNames,
 }
 
 /// Plant, name, invariant that must catch it, description.
@@ -359,6 +360,7 @@ const TABLE: &[(Plant, &str, &str, &str)] = &[
     (Plant::CountsTokensTwice, "counts-tokens-twice", "I30", "a repeated batch of a gateway counts again"),
     (Plant::MissesSteps, "misses-steps", "I31", "a worker sees no step after the first one"),
     (Plant::IgnoresVitals, "ignores-vitals", "I31", "the leader does not learn that a process hangs"),
+    (Plant::HidesNames, "hides-names", "I34", "a worker does not tell the numbers of the saves in a folder"),
 ];
 
 impl Plant {

@@ -2,6 +2,7 @@
 //! and operators during the run.
 
 use crate::event::Event;
+use crate::machines::folders::with_folders;
 use crate::machines::hangs::with_stalls;
 use crate::machines::saver::with_keeps;
 use crate::replicas::member::Origin;
@@ -47,6 +48,7 @@ impl World {
             let job_spec = repeaters.repeat(job_spec);
             let job_spec = if has_strict && stricts.chance(250) { strict(job_spec) } else { job_spec };
             let job_spec = if has_strict { with_stalls(&self.options, number, job_spec) } else { job_spec };
+            let job_spec = if has_strict { with_folders(&self.options, number, job_spec) } else { job_spec };
             let job_spec = if has_strict { with_spares(&mut spares, job_spec) } else { job_spec };
             let job_spec =
                 if has_strict { super::lists::with_lists(self.options.seed, job_spec) } else { job_spec };

@@ -3,3 +3,5 @@
 mod copies;
 #[cfg(test)]
 mod copies_test;
+#[cfg(test)]
+mod setback_test;

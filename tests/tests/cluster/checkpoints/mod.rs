@@ -5,6 +5,7 @@ pub mod evictions;
 pub mod gangs;
 pub mod notices;
 pub mod spot;
+pub mod started_anew;
 pub mod watched_saves;
 
 use muster_tests::{Cluster, ScriptedTask, until};

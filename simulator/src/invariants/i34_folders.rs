@@ -1,0 +1,94 @@
+//! I34: a task with `checkpoint.dir` never gives up its saved work. It starts without a checkpoint only if it has
+//! none, and from an older one only after a failure without a commit. If its steps go back, the attempt is
+//! marked, and the furthest checkpoint stays. I7 leaves the choice of the checkpoint to this file.
+
+use crate::machines::folders::has_dir;
+use crate::world::World;
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::attempt::Cause;
+use muster_model::jobs::checkpoint::Checkpoint;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The record that the checks are based on.
+#[derive(Debug, Default)]
+pub struct Folders {
+    /// The indices with an attempt that has failed since their last commit.
+    doubted: BTreeSet<IndexRef>,
+    /// The indices that have resumed from an older checkpoint.
+    fallen_back: BTreeSet<IndexRef>,
+    /// The number in the name of each save, by its token and step.
+    pub(crate) names: BTreeMap<(Token, u64), u64>,
+    /// The number in the name of the checkpoint that each attempt has got.
+    resumed: BTreeMap<Token, u64>,
+}
+
+impl Folders {
+    fn name(&self, checkpoint: &Checkpoint) -> Option<u64> {
+        self.names.get(&(checkpoint.token, checkpoint.step)).copied()
+    }
+}
+
+/// Returns the checkpoint from which the attempt resumes.
+pub(crate) fn on_placed(world: &mut World, m: usize, at: IndexRef, token: Token) -> Option<(u64, Token)> {
+    let state = &world.members[m].state;
+    let resumed = state.attempt(token).and_then(|attempt| attempt.progress.resumed);
+    let kept: Vec<Checkpoint> =
+        state.checkpoints(at).iter().filter(|it| !it.protection.is_set_aside).cloned().collect();
+    let from = kept.iter().find(|it| Some(it.step) == resumed);
+    let newest = kept.last().map(|it| it.step);
+    if resumed != newest && (from.is_none() || !world.oracle.folders.doubted.contains(&at)) {
+        world.violate(format!(
+            "I34: token {token} of {at:?} resumes from {resumed:?}, and not from {newest:?}"
+        ));
+    }
+    if resumed != newest {
+        world.oracle.folders.fallen_back.insert(at);
+        world.oracle.seen.insert("OlderFolder".to_owned());
+    }
+    let folders = &mut world.oracle.folders;
+    if let Some(name) = from.and_then(|from| folders.name(from)) {
+        folders.resumed.insert(token, name);
+    }
+    from.map(|from| (from.step, from.token))
+}
+
+pub(crate) fn on_committed(world: &mut World, m: usize, at: IndexRef, token: Token, step: u64) {
+    let (folders, state) = (&mut world.oracle.folders, &world.members[m].state);
+    folders.doubted.remove(&at);
+    let Some(attempt) = state.attempt(token) else { return };
+    let Some(&before) = folders.resumed.get(&token) else { return };
+    let Some(&name) = folders.names.get(&(token, step)) else { return };
+    let kept = state.checkpoints(at);
+    // A rank may have found the checkpoint damaged, which removes it.
+    if attempt.failed.is_some() || attempt.stop.is_some() {
+        return;
+    }
+    // The furthest one may then be a skipped one, which is only set aside until the steps reach it.
+    let has_fallen_back = folders.fallen_back.contains(&at);
+    let is_marked = attempt.verdicts.has_started_anew();
+    let furthest = kept.iter().filter_map(|it| folders.name(it)).max();
+    let is_kept = furthest >= Some(before) || has_fallen_back;
+    if name < before && !(is_marked && is_kept) {
+        world.violate(format!(
+            "I34: token {token} of {at:?} went back from {before} to {name}; marked: {is_marked}, kept: {furthest:?}"
+        ));
+    } else if is_marked && name == step {
+        world
+            .violate(format!("I34: token {token} of {at:?} continues at {name}, but counts as started anew"));
+    } else if is_marked {
+        world.oracle.seen.insert("StartedAnew".to_owned());
+    }
+}
+
+/// Returns whether the end may be one of the failures that use no retry, because another checkpoint is left.
+pub(crate) fn on_ended(world: &mut World, at: IndexRef, token: Token, cause: &Cause) -> bool {
+    let has_resumed = world.oracle.saves.from.get(&token).is_some_and(Option::is_some);
+    let is_doubt = matches!(cause, Cause::Exit(1..) | Cause::Signal(_))
+        && has_resumed
+        && !world.oracle.saves.by_token.contains_key(&token)
+        && has_dir(world, at);
+    if is_doubt {
+        world.oracle.folders.doubted.insert(at);
+    }
+    is_doubt
+}
