@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// How long an attempt waits for the results of the previous one to be stored, after its grace period.
-const STORING_PATIENCE: Duration = Duration::from_secs(60);
+/// How long an attempt waits for the processes of the previous one, after its grace period.
+const KILL_PATIENCE: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Where the tasks of a worker find the directories of their attempts.
@@ -95,7 +95,7 @@ impl IndexPaths {
 }
 
 impl Preparer {
-    /// Whether an earlier attempt of the index is still at its path: it stops, or its results are being stored.
+    /// Whether an earlier attempt of the index still stops at its path.
     pub(super) fn is_place_taken(&self, order: &StartOrder) -> bool {
         let root = || self.dirs.root(order.token.0);
         order.number > 1
@@ -105,7 +105,7 @@ impl Preparer {
 
     /// Waits until that attempt has left. What it still writes must not reach the new one.
     pub(super) async fn await_place(&self, order: &StartOrder) {
-        let patience = Duration::from_millis(order.launch.grace_ms).saturating_add(STORING_PATIENCE);
+        let patience = Duration::from_millis(order.launch.grace_ms).saturating_add(KILL_PATIENCE);
         let begun = Instant::now();
         let left = async {
             while self.is_place_taken(order) && begun.elapsed() < patience {

@@ -9,7 +9,7 @@ use crate::container::Containers;
 use crate::container::images::Image;
 use crate::container::tools::Tools;
 use crate::machine::cpus;
-use crate::shim::client::launch::{argv, begin_preparing, end_preparing, mark, mark_resumed};
+use crate::shim::client::launch::{argv, begin_preparing, end_preparing, mark, mark_resumed, moved};
 use crate::shim::client::{AttemptDirs, Dirs, GangEnv, HostEnv, Launch, Run, TaskEnv, environment};
 use crate::stacks::recorder::with_recorder;
 use crate::usage::tensorboard;
@@ -383,6 +383,7 @@ impl Preparer {
         self.remove_step_containers(token);
         let root = self.dirs.root(token);
         cpus::release(&root);
+        moved::vacate(&root);
         if let Err(error) = secrets::remove(&root) {
             tracing::error!(token, %error, "cannot remove the files of secrets");
         }

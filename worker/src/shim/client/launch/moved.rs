@@ -2,19 +2,33 @@
 //! container. A link would not do, because `getcwd` and `realpath` resolve it. Meanwhile `attempts/TOKEN` is
 //! a link to the directory, so the worker never reaches the files of another attempt.
 
+use parking_lot::Mutex;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::os::unix::fs::symlink;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// Held during each move, because the workers of `muster dev` share their places.
-static MOVING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+/// The places whose attempts have no processes any more, each with the root of its attempt. It is locked
+/// during each move. The workers of `muster dev` share it, as they share their places.
+static VACANT: Mutex<BTreeMap<PathBuf, PathBuf>> = Mutex::new(BTreeMap::new());
 
-/// Whether another attempt than that in `root` has its directory at `place`.
+/// Whether another attempt than that in `root` may have processes that use `place`.
 pub fn is_taken(root: &Path, place: &Path) -> bool {
-    place.symlink_metadata().is_ok_and(|found| found.is_dir()) && !is_at(root, place)
+    let is_there = place.symlink_metadata().is_ok_and(|found| found.is_dir());
+    is_there && !is_at(root, place) && !VACANT.lock().contains_key(place)
+}
+
+/// Records that the processes of the attempt in `root` have ended. Its directory stays at its place while its
+/// results are stored, because its links lead there. If the next attempt comes earlier, as after the loss of a
+/// worker, the log has given up these results.
+pub fn vacate(root: &Path) {
+    let mut vacant = VACANT.lock();
+    if let Ok(place) = fs::read_link(root) {
+        vacant.insert(place, root.to_owned());
+    }
 }
 
 fn is_at(root: &Path, place: &Path) -> bool {
@@ -26,7 +40,10 @@ fn is_at(root: &Path, place: &Path) -> bool {
 /// # Errors
 /// `AlreadyExists` if another attempt is there, and errors of the file system.
 pub fn move_out(root: &Path, place: &Path) -> io::Result<()> {
-    let _moving = MOVING.lock();
+    let mut vacant = VACANT.lock();
+    if let Some(earlier) = vacant.remove(place) {
+        restore(&earlier, place)?;
+    }
     // The link names itself until it changes places with the directory.
     match symlink(place, place) {
         // A crash has left it.
@@ -43,9 +60,14 @@ pub fn move_out(root: &Path, place: &Path) -> io::Result<()> {
 /// # Errors
 /// Errors of the file system.
 pub fn move_back(root: &Path) -> io::Result<()> {
-    let _moving = MOVING.lock();
+    let mut vacant = VACANT.lock();
     let Ok(place) = fs::read_link(root) else { return Ok(()) };
-    match exchange(&place, root, &place) {
+    vacant.remove(&place);
+    restore(root, &place)
+}
+
+fn restore(root: &Path, place: &Path) -> io::Result<()> {
+    match exchange(place, root, place) {
         // The task has removed its directory.
         Err(error) if error.kind() == io::ErrorKind::NotFound => fs::remove_file(root),
         exchanged => exchanged.and_then(|()| fs::remove_file(place)),
@@ -86,6 +108,9 @@ mod tests {
         move_back(&first).unwrap();
         // As after a crash in the middle of a move.
         symlink(&place, &place).unwrap();
+        move_out(&first, &place).unwrap();
+        vacate(&first);
+        assert!(!is_taken(&second, &place));
         move_out(&second, &place).unwrap();
         move_back(&first).unwrap();
         assert!(!first.is_symlink() && first.join("model").exists());
