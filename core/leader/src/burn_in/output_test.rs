@@ -44,6 +44,8 @@ fn burn_in_reads_bandwidths() {
         Conflicting CPU frequency values detected: 800.0 != 3100.0. CPU Frequency is not max.\n \
         65536      500000           0.00               391.50 \t\t   0.746\n-----";
     assert_eq!(read(0, &[(LINK, perftest, 0)]).readings["ib_write_bw a:1 Gb/s"], 391_500);
+    let bytes = perftest.replace("Gb/sec", "MB/sec").replace("391.50", "23841.86");
+    assert_eq!(read(0, &[(LINK, bytes.as_str(), 0)]).readings["ib_write_bw a:1 Gb/s"], 200_000);
 }
 
 #[test]

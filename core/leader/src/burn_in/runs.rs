@@ -92,8 +92,10 @@ impl Run<'_> {
             line.split_whitespace().map(thousandths).collect::<Option<Vec<_>>>()?.get(3).copied()
         };
         let average = self.output.split_once("BW average").and_then(|(_, it)| it.lines().rev().find_map(row));
+        // Its default unit is MiB/s, which older versions call MB/sec.
+        let bits: u64 = if self.says(&["average[m"]) { 8 << 20 } else { 1_000_000_000 };
         match (self.code, average) {
-            ("0", Some(value)) => bandwidth("Gb/s", value),
+            ("0", Some(value)) => bandwidth("Gb/s", value.saturating_mul(bits) / 1_000_000_000),
             // Only the client has to print the result.
             ("0", None) if self.says(&["waiting for client"]) => Finding::Clean,
             _ if self.says(&LINK_DEFECTS) => Finding::Defect(self.message()),
