@@ -9,7 +9,7 @@ cd "$(dirname "$0")/.."
 . scripts/env.sh
 
 named=$#
-[ "$#" -gt 0 ] || set -- joblib pytest make cargo torchrun torchrun_containers lightning trainer gangs \
+[ "$#" -gt 0 ] || set -- joblib pytest make cargo packages torchrun torchrun_containers lightning trainer gangs \
     ray jupyter tensorboard
 small=() large=() # the large environment is installed only if a program needs it
 for program in "$@"; do
@@ -18,11 +18,23 @@ for program in "$@"; do
         exit 2
     }
     case $program in
-    joblib | pytest | make | cargo) small+=("test_$program") ;;
+    joblib | pytest | make | cargo | packages) small+=("test_$program") ;;
     *) large+=("test_$program") ;;
     esac
 done
 use_program
+if [[ " $* " == *" packages "* ]]; then
+    MUSTER_TEST_UV=$(scripts/python-env.sh moto)
+    MUSTER_TEST_WHEELS=$MUSTER_CACHE/wheels-$(sha256sum <tests/real/requirements-packages.txt | cut -c1-12)
+    if [ ! -d "$MUSTER_TEST_WHEELS" ]; then
+        # The tasks of these tests have the Python of the system.
+        version=$(/usr/bin/python3 -c 'import platform; print(platform.python_version())')
+        "$MUSTER_TEST_UV/python3" -m pip download --quiet --only-binary :all: --python-version "$version" \
+            --requirement tests/real/requirements-packages.txt --dest "$MUSTER_TEST_WHEELS.part"
+        mv "$MUSTER_TEST_WHEELS.part" "$MUSTER_TEST_WHEELS"
+    fi
+    export MUSTER_TEST_UV MUSTER_TEST_WHEELS
+fi
 export PYTHONDONTWRITEBYTECODE=1
 
 failed=0

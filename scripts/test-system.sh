@@ -12,7 +12,7 @@ compile_tests
 
 step rust scripts/test-rust.sh --system
 step docs scripts/test-docs.sh README.md docs/src/getting-started/*.md
-step real scripts/test-real.sh make
+step real scripts/test-real.sh make packages
 step slurm scripts/test-slurm-clients.sh short
 step serving scripts/test-serving.sh short
 scripts/count-tools.sh

@@ -1,5 +1,6 @@
 """For programs that run as a task: their files, metrics and checkpoints. Nothing here calls a coordinator."""
 
+# Each task can import this module, so it also runs on Python 3.7.
 from __future__ import annotations
 
 import json
@@ -27,7 +28,8 @@ class Resume(NamedTuple):
 
 
 def _variable(name: str) -> str:
-    if value := os.environ.get(name):
+    value = os.environ.get(name)
+    if value:
         return value
     raise MusterError("NO_WORKER", f"not inside a task: {name} is not set", "submit this program as a job")
 
@@ -39,7 +41,8 @@ def inside() -> bool:
 
 def index() -> int | None:
     """The index in an array. `None` without one."""
-    return int(text) if (text := os.environ.get("MUSTER_INDEX")) else None
+    text = os.environ.get("MUSTER_INDEX")
+    return int(text) if text else None
 
 
 def input_path(name: str) -> Path:
@@ -60,7 +63,8 @@ def report(metrics: Mapping[str, Any] | None = None, /, **more: Any) -> None:
 
     A value is anything that `float` accepts, such as a tensor with one element.
     """
-    if file := os.environ.get("MUSTER_METRICS_FILE"):
+    file = os.environ.get("MUSTER_METRICS_FILE")
+    if file:
         line = json.dumps({**(metrics or {}), **more}, default=float) + "\n"
         # One write in append mode, so that the lines of several processes do not mix.
         with open(file, "ab", buffering=0) as lines:
@@ -110,7 +114,8 @@ def commit(path: str | os.PathLike[str], step: int, *, single: bool = False, tim
                 raise MusterError("NO_WORKER", f"the worker does not answer: {error}", "repeat the commit") from error
             time.sleep(pause)
             pause = min(2 * pause, 1.0)
-    if refusal := answer.get("error"):
+    refusal = answer.get("error")
+    if refusal:
         raise MusterError(refusal["code"], refusal["message"], refusal["hint"] or None)
     for warning in answer.get("warnings", []):
         warnings.warn(warning, stacklevel=2)

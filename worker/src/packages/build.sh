@@ -18,6 +18,7 @@ client=${PYTHONPATH-}
 client=${client##*:}
 export TMPDIR="$tmp" MAMBA_ROOT_PREFIX="$tmp/mamba" UV_PROJECT_ENVIRONMENT="$env" PIP_SRC="$env/src"
 export UV_CACHE_DIR="$downloads/uv" UV_PYTHON_CACHE_DIR="$downloads/python" PIP_CACHE_DIR="$downloads/pip"
+export PIP_LOG="$tmp/pip.log"
 export CONDA_PKGS_DIRS="$downloads/conda" POETRY_CACHE_DIR="$downloads/poetry" UV_LINK_MODE=hardlink
 # `finish.py` compiles only the files that no earlier build had.
 export UV_COMPILE_BYTECODE=0 PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_INPUT=1 GIT_TERMINAL_PROMPT=0 NO_COLOR=1
@@ -43,6 +44,12 @@ logged() {
     [ ! -e "$tmp/failed" ]
 }
 has_no_solution() { grep -q 'No solution found' "$tmp/log"; }
+
+# Only its own log shows whether pip has found no version because an index has failed.
+after_pip() {
+    ! grep -s 'Could not fetch URL' "$PIP_LOG" | grep -v ': 40[134] ' | tail -n 1 | grep . || exit 75
+    exit 1
+}
 
 # uv does not read the settings of pip, and its variables would replace an index that the file names.
 adapt_settings() {
@@ -120,7 +127,7 @@ with_pip() {
     case $kind in project | script) file=$tools/dependencies ;; esac
     set --
     has package && set -- --editable .
-    "$python" -m pip install --progress-bar off --constraint "$tmp/versions" --requirement "$file" "$@"
+    "$python" -m pip install --progress-bar off --constraint "$tmp/versions" --requirement "$file" "$@" || after_pip
 }
 
 # Fails if the worker has no uv, or its index no Poetry.
@@ -159,7 +166,8 @@ with_micromamba() {
     file=./.muster-environment.yml
     cp "$tools/dependencies" "$file"
     # shellcheck disable=SC2046 # Each line is one word.
-    HOME=$tmp PIP_CONSTRAINT="file://$url/versions" "$mamba" create --yes --prefix "$env" --file "$file" $(pinned conda)
+    HOME=$tmp PIP_CONSTRAINT="file://$url/versions" "$mamba" create --yes --prefix "$env" --file "$file" $(pinned conda) ||
+        after_pip
     rm "$file"
     find "$env/conda-meta" -name '*.json' | sed 's|.*/\(.*\)-\(.*\)-\(.*\)\.json|conda \1=\2=\3|' >"$tmp/pins"
     activation

@@ -34,6 +34,7 @@ pub struct Built {
     python: PathBuf,
     /// The digest of its files.
     files: String,
+    is_isolated: bool,
     /// The warnings of the build.
     pub notes: Vec<String>,
     /// What the activation scripts of conda packages set.
@@ -88,6 +89,7 @@ impl Finished {
             pins: self.pins.unwrap_or(own_pins),
             python: python(root),
             files: digest(root),
+            is_isolated: self.is_isolated,
             notes: notes.lines().take(NOTES_MAX).map(|line| failure::one_line(line, root)).collect(),
             activation: activation(&result(root, "variables")?.unwrap_or_default(), root),
             inputs: self.inputs,
@@ -131,7 +133,7 @@ impl Built {
 
     /// Whether its files and its Python are those of the build.
     pub fn is_intact(&self, changes: &Changes) -> bool {
-        if !changes.is_intact(&self.root, &self.files) {
+        if !changes.is_intact(&self.root, &self.files, self.is_isolated) {
             // Running tasks still need the files. Later ones do not compare them again.
             let _ = fs::remove_file(self.root.with_file_name(RECORD));
             return false;

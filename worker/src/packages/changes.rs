@@ -35,8 +35,8 @@ impl Watched {
 }
 
 impl Changes {
-    /// Whether `root` still has this [`digest`].
-    pub fn is_intact(&self, root: &Path, expected: &str) -> bool {
+    /// Whether `root` still has this [`digest`]. With isolation, only a build can write to its files.
+    pub fn is_intact(&self, root: &Path, expected: &str, is_isolated: bool) -> bool {
         let mut all = self.0.lock();
         // Environments share files, so a write to one can change all.
         if all.iter().filter(|it| it.take_events()).count() > 0 {
@@ -44,7 +44,9 @@ impl Changes {
                 watched.intact = None;
             }
         }
-        if all.iter().any(|it| it.root == root && it.intact.is_some_and(|at| at.elapsed() < TRUSTED_FOR)) {
+        if all.iter().any(|it| {
+            it.root == root && it.intact.is_some_and(|at| is_isolated || at.elapsed() < TRUSTED_FOR)
+        }) {
             return true;
         }
         drop(all);
@@ -137,14 +139,14 @@ mod tests {
         std::fs::create_dir_all(&dir).unwrap();
         std::fs::write(dir.join("c.py"), "").unwrap();
         let built = digest(root);
-        assert!(changes.is_intact(root, &built));
+        assert!(changes.is_intact(root, &built, false));
         std::fs::create_dir(dir.join("__pycache__")).unwrap();
-        assert!(changes.is_intact(root, &built));
+        assert!(changes.is_intact(root, &built, false));
         std::fs::read(dir.join("c.py")).unwrap();
-        assert!(changes.is_intact(root, "not compared after a read"));
+        assert!(changes.is_intact(root, "not compared after a read", false));
         std::fs::write(dir.join("c.py"), "X = 1").unwrap();
-        assert!(!changes.is_intact(root, &built));
-        assert!(!Changes::default().is_intact(root, &built), "after a restart");
+        assert!(!changes.is_intact(root, &built, false));
+        assert!(!Changes::default().is_intact(root, &built, false), "after a restart");
     }
 
     #[test]
@@ -154,9 +156,9 @@ mod tests {
         std::fs::write(one.path().join("a.py"), "").unwrap();
         let built = digest(one.path());
         std::fs::hard_link(one.path().join("a.py"), other.path().join("a.py")).unwrap();
-        assert!(changes.is_intact(one.path(), &built), "a new link is no change");
-        assert!(changes.is_intact(other.path(), &digest(other.path())));
+        assert!(changes.is_intact(one.path(), &built, false), "a new link is no change");
+        assert!(changes.is_intact(other.path(), &digest(other.path()), false));
         std::fs::write(other.path().join("a.py"), "X = 1").unwrap();
-        assert!(!changes.is_intact(one.path(), &built));
+        assert!(!changes.is_intact(one.path(), &built, false));
     }
 }

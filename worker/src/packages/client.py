@@ -13,8 +13,9 @@ def _other() -> importlib.machinery.ModuleSpec | None:
     paths = [path for path in sys.path if not os.path.exists(os.path.join(path, "muster", "_exports.py"))]
     folder = None
     for finder in sys.meta_path:
-        find = getattr(finder, "find_spec", None)
-        spec = find and find("muster", paths if finder is importlib.machinery.PathFinder else None)
+        if not hasattr(finder, "find_spec"):
+            continue
+        spec = finder.find_spec("muster", paths if finder is importlib.machinery.PathFinder else None)
         if spec and spec.origin not in (None, "namespace"):
             return spec
         folder = folder or spec
@@ -36,4 +37,4 @@ if _spec and _spec.loader and _spec.origin not in (None, "namespace"):
     _spec.loader.exec_module(sys.modules["muster"])
 elif _spec:
     # A folder without `__init__.py` may be the user's package, or hold no code at all.
-    __path__[:0] = list(_spec.submodule_search_locations or ())
+    __path__ = [*(_spec.submodule_search_locations or ()), os.path.dirname(__file__)]

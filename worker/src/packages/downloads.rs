@@ -83,6 +83,7 @@ impl Drop for Loan {
         // The directory of the build is removed next, so only the slow part can wait.
         if let Some(terms) = self.take_back() {
             let mut handover = Handover::of(terms.builder);
+            // Unsupervised: it ends after one walk.
             let _ = std::thread::Builder::new().spawn(move || terms.keep(&mut handover));
         }
     }

@@ -16,14 +16,13 @@ const STEP: &str = "[muster] ";
 /// How the lines of uv, pip and micromamba about their progress begin.
 const PROGRESS: &str =
     "Resolved Download Building Built Prepared Install Collecting Updating Transaction Linking";
-/// Errors of a network, an index or a machine, in lower case. pip reports an index that fails as one
-/// without versions.
+/// Errors of a network, an index or a machine, in lower case.
 const PASSING: &str = "error sending request|request failed after|failed to fetch|failed to download `|\
     server error|too many requests|http error 5|returned error: 5|returned error: 429|timed out|timeout was|\
     connection re|connection ab|connection br|connection cl|connectionerror|failed to connect|unable to connect|\
     could not connect|not resolve host|name resolution|dns error|network is unreachable|retrying (retry|\
-    max retries|all attempts to connect|from versions: none|download error|failed to load subdir|\
-    subdir is not loaded|early eof|no space left|input/output error|cannot allocate memory|\
+    max retries|all attempts to connect|download error|not loaded!|\
+    early eof|no space left|input/output error|cannot allocate memory|\
     too many open files|failed: no such file or directory|python.h: no such file|cuda_home|\
     can't find rust compiler|git executable not found|permission denied (os|__cuda|__glibc|\
     for the current platform";
@@ -103,7 +102,12 @@ pub fn reason(log: &str, root: &Path) -> String {
         let own = error.iter().take_while(|line| !line.is_empty() && !line.starts_with("hint:"));
         own.copied().collect::<Vec<_>>().join(" ").replace(" cause: ", ": ")
     };
-    let text = one_line(text.trim_start_matches("error: ").trim_start_matches("ERROR: "), root);
+    let text = one_line(
+        text.trim_start_matches("error: ")
+            .trim_start_matches("ERROR: ")
+            .trim_start_matches("error    libmamba "),
+        root,
+    );
     if log.contains("--index-strategy") {
         return format!(
             "{} (uv takes each package from the first index that has it; if you trust all indexes, set \

@@ -74,7 +74,7 @@ def require(call: Call, program: str, extras: set[str], groups: set[str]) -> Non
     if call.has("--all-groups"):
         groups |= set(CHOICE["all_groups"])
     wanted = {"extra": extras - call.names("--no-extra"), "group": groups - call.names("--no-group --without")}
-    missing = [f"the {noun} {name}" for noun, names in wanted.items() for name in sorted(names - set(CHOICE[noun + "s"]))]
+    missing = [f"the {noun} {name}" for noun in wanted for name in sorted(wanted[noun] - set(CHOICE[f"{noun}s"]))]
     if missing:
         options = " ".join(f"--{noun} {name}" for noun, names in wanted.items() for name in sorted(names))
         fields = ", ".join(f"{noun}s: [{', '.join(sorted(names))}]" for noun, names in wanted.items() if names)
@@ -87,10 +87,22 @@ def require(call: Call, program: str, extras: set[str], groups: set[str]) -> Non
 
 def project_of(call: Call, cwd: Path) -> Path | None:
     """The directory of the project that uv finds. `None` if it is no part of the task's files."""
-    start = cwd.joinpath(*call.values("--directory")[-1:], *call.values("--project")[-1:]).resolve()
-    # The worker's own directory can be inside a project.
-    folders = [folder for folder in (start, *start.parents) if folder not in workdir().parents]
-    return next((folder for folder in folders if (folder / "pyproject.toml").is_file()), None)
+    cwd = cwd.joinpath(*call.values("--directory")[-1:])
+    # Newer versions of uv begin at the script, and older ones at the current directory.
+    scripts = [Path(word).parent for word in call.rest[:1] if word.endswith(".py")]
+    found = None
+    for start in call.values("--project")[-1:] or [".", *map(str, scripts)]:
+        folder = (cwd / start).resolve()
+        # The worker's own directory can be inside a project.
+        folders = [above for above in (folder, *folder.parents) if above not in workdir().parents]
+        found = next((above for above in folders if (above / "pyproject.toml").is_file()), found)
+        if found not in (None, built_project()):
+            break
+    return found
+
+
+def built_project() -> Path:
+    return (workdir() / str(CHOICE["file"])).parent.resolve()
 
 
 def workdir() -> Path:
@@ -111,16 +123,18 @@ def difference(call: Call, project: Path) -> str | None:
             or (name == "--package" and (not is_installed(value) or call.has("--extra --group --all-extras")))
         ):
             return f"{name} {value}".strip()
-    if project != (workdir() / CHOICE["file"]).parent.resolve():
+    if project != built_project() and CHOICE["has_project"]:
         # The environment of a workspace has those of its members on which the root depends.
-        named = re.search(r"""(?m)^name\s*=\s*["']([^"']+)""", (project / "pyproject.toml").read_text("utf-8", "replace"))
+        text = (project / "pyproject.toml").read_text("utf-8", "replace")
+        named = re.search(r"""(?m)^name\s*=\s*["']([^"']+)""", text)
         if not (named and is_installed(named[1])) or call.has("--extra --group --all-extras"):
             return f"the project in {os.path.relpath(project, workdir())}"
     return None
 
 
 def require_of_uv(call: Call) -> None:
-    require(call, "uv", call.names("--extra"), call.names("--group --only-group") | ({"dev"} if call.has("--only-dev") else set()))
+    dev = {"dev"} if call.has("--only-dev") else set()
+    require(call, "uv", call.names("--extra"), call.names("--group --only-group") | dev)
 
 
 def execute(program: str, command: list[str]) -> NoReturn:
@@ -144,8 +158,9 @@ def execute_real(name: str, words: list[str]) -> NoReturn:
 
 def leave_environment(venv: Path) -> None:
     """Lets uv do what it does outside of a task."""
-    if venv.is_symlink() and venv.resolve() == ENV:
-        venv.unlink()
+    for link in (venv, built_project() / ".venv"):
+        if link.is_symlink() and link.resolve() == ENV:
+            link.unlink()
     os.environ.pop("UV_NO_SYNC", None)
     for name in ("UV_PROJECT_ENVIRONMENT", "VIRTUAL_ENV"):
         if Path(os.environ.get(name, "/")).resolve() == ENV:
@@ -208,7 +223,7 @@ def check_parents() -> None:
     if project and not call.has("--no-sync --no-project"):
         other = difference(call, project)
         if other:
-            fail(f"`packages` does not cover {other}", "call `uv` without its path; it then installs its own environment")
+            fail(f"`packages` does not cover {other}", "call `uv` without its path, so that it installs that")
         require_of_uv(call)
 
 

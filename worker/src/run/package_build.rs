@@ -40,6 +40,7 @@ struct Cleanup<'a> {
 impl Drop for Cleanup<'_> {
     fn drop(&mut self) {
         let _ = secrets::remove(self.root);
+        self.preparer.packages.changes.distrust();
         if let Some((all, token)) = self.preparer.containers.clone().zip(self.container) {
             tokio::spawn(async move { leftovers::remove(&all.images, &all.names, token).await });
         }
@@ -71,9 +72,7 @@ impl Preparer {
         let mut cleanup =
             Cleanup { preparer: self, root: &dirs.root, container: recipe.image.map(|_| order.token.0) };
         let launch = self.launch_build(&order, dirs.clone(), recipe.image.cloned(), values.clone())?;
-        let ended = self.follow_build(recipe, &dirs, launch, &values).await;
-        self.packages.changes.distrust();
-        ended?;
+        self.follow_build(recipe, &dirs, launch, &values).await?;
         cleanup.container.take();
         drop(cleanup);
         // 3. Take the result.
