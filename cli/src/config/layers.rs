@@ -521,6 +521,14 @@ mod tests {
     }
 
     #[test]
+    fn no_break_space_in_a_file_is_named() {
+        let text = "[worker]\nname\u{a0}= \"w1\"\n";
+        let failure =
+            located::<File>(Path::new("worker.toml"), text, &toml::from_str::<Table>(text).unwrap_err());
+        assert_eq!(failure.message, "worker.toml:2: character 5 is a no-break space (U+00A0)");
+    }
+
+    #[test]
     fn short_name_of_a_driver_gets_the_whole_one() {
         let message = "unknown variant `aws`, expected one of `none`, `aws-asg`, `gcp-mig`";
         assert_eq!(nearest_key(message), Some("aws-asg"));

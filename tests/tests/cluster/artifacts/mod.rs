@@ -6,6 +6,7 @@ pub mod contracts;
 pub mod flaws;
 mod outside;
 pub mod store;
+mod working_directory;
 
 use crate::scaled;
 use muster_tests::{Cluster, until};
