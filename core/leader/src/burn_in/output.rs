@@ -97,6 +97,9 @@ impl Outcome {
             self.readings.insert(plain(&format!("{PORT_COUNT} {choice}")), 1_000 * names.len() as u64);
         }
         self.parts.insert(PORTS.to_owned());
+        // The EFA of AWS has no link layer. It lacks the reliable connections that `ib_write_bw` opens.
+        let is_efa = |port: &&PortSample| port.link_layer.as_deref() == Some("Unknown");
+        names.retain(|name| known.iter().filter(is_efa).all(|port| port.name != *name));
         if !known.is_empty() {
             self.ports = names;
         }

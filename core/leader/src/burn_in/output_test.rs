@@ -129,6 +129,8 @@ fn burn_in_uses_the_ports_that_the_worker_knows() {
     let outcome = with(&[port("a10:1"), port("a4:1"), bad]);
     assert_eq!(outcome.ports, ["a4:1", "a10:1"]);
     assert_eq!(outcome.failure.as_deref(), Some("port b:1 is down"));
+    let efa = PortSample { link_layer: Some("Unknown".into()), ..port("rdmap79s0:1") };
+    assert!(with(&[efa]).ports.is_empty());
     // To count ports is no test.
     assert_eq!(verdict(with(&[port("a:1")]), &[]).grade, Grade::Incomplete);
 
