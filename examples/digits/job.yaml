@@ -16,7 +16,6 @@ params:
   rates: [0.003, 0.01, 0.03, 0.1]
   report_path: ""           # also copy the page to this absolute path on the machine of `report`
 env:
-  PYTHONUNBUFFERED: "1"     # shows progress lines immediately
   OMP_NUM_THREADS: "1"      # one thread for one CPU; by default BLAS uses all cores and slows other tasks
   OPENBLAS_NUM_THREADS: "1"
 workdir: .                  # uploads these scripts with the job

@@ -9,7 +9,7 @@ name: hf-trainer
 strict: true
 params: {steps: 1000, save_steps: 100}
 workdir: .
-env: {PYTHONUNBUFFERED: "1", HF_HUB_OFFLINE: "1", OMP_NUM_THREADS: "1"}
+env: {HF_HUB_OFFLINE: "1", OMP_NUM_THREADS: "1"}
 tasks:
   train:
     run: [python3, train.py, --steps, "{{ params.steps }}", --save-steps, "{{ params.save_steps }}"]

@@ -8,7 +8,6 @@ strict: true
 workdir: .
 params:
   gateway: http://127.0.0.1:8080      # as the workers reach it
-env: {PYTHONUNBUFFERED: "1"}
 defaults:
   resources: {cpus: 0.25, memory: 512MiB}
 tasks:

@@ -21,7 +21,7 @@ class Pytest(RealProgram):
 
     def test_pytest_evicted_runs_again_and_cancelled_leaves_nothing(self) -> None:
         run = "pytest -n 2 -p no:cacheprovider -k endless"
-        job = self.cluster.submit({"tests": {"run": run, "env": {"PYTHONUNBUFFERED": "1"}}}, self.workdir)
+        job = self.cluster.submit({"tests": {"run": run}}, self.workdir)
         self.cluster.printed(job, "2 workers [2 items]")
         self.evict(job, "notice", "--in", "20s")
         self.cluster.printed(job, "2 workers [2 items]", 2)

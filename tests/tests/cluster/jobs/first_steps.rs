@@ -48,6 +48,7 @@ fn task_environment_contains_only_documented_variables() {
         "LANG",
         "TZ",
         "MINE",
+        "PYTHONUNBUFFERED",
         "PWD",
         "SHLVL",
         "_",
