@@ -7,7 +7,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 /// Their `board_id`, which every user can read.
-pub const BOARD: &str = "MT_0000001121";
+const BOARD: &str = "MT_0000001121";
 /// Their mark in the product data of PCI, which only root can read.
 const MARK: &[u8] = b"SMDL=SW_MNG";
 /// The limit of PCI for that data, in bytes.

@@ -10,7 +10,7 @@ mod judge;
 mod ports_test;
 mod sysfs;
 
-pub(crate) use bridges::{BOARD as BRIDGE_BOARD, Bridges};
+pub(crate) use bridges::Bridges;
 pub use choice::{ChoiceError, PortChoice};
 
 use judge::Judge;
