@@ -6,7 +6,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
 
-SUITES := $(addprefix test-,upgrade full counts wheel packages gpu real faults tune loop docs clients serving slurm ui ansible machines)
+SUITES := $(addprefix test-,upgrade full counts wheel packages gpu real resume faults tune loop docs clients serving slurm ui ansible machines)
 .PHONY: help setup build wheel package profile demo test test-system test-all $(SUITES) sim sim-plants model fuzz chaos soak check check-macos fix bench bench-pairs bench-pipelines bench-serving docs clean
 
 help: ## list the targets
@@ -62,8 +62,11 @@ test-packages: build ## install, upgrade and remove the packages in an empty dir
 test-gpu: build ## run the GPU tests with this machine's driver; skipped without a GPU
 	@scripts/test-gpu.sh
 
-test-real: build ## run torchrun, Lightning, Ray, Jupyter and others as jobs; installs 6 GB once
+test-real: build ## run torchrun, Ray, Jupyter and others as jobs; installs 6 GB once
 	@scripts/test-real.sh
+
+test-resume: build ## interrupt six programs with checkpoint.dir; needs GROMACS, and installs 6 GB once
+	@scripts/test-real.sh resume
 
 test-faults: build ## cause six faults in each of RUNS=20 trainings with torchrun; takes 90 minutes
 	@scripts/test-real.sh faults

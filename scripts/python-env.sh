@@ -127,7 +127,7 @@ loop)
 torch)
     venv="$MUSTER_CACHE/venv-torch"
     requirements=(examples/torch-ddp/requirements.txt examples/hf-trainer/requirements.txt tests/real/requirements-large.txt)
-    what="torch, transformers, Lightning, Ray, Jupyter and TensorBoard for two examples and tests/real into $venv (about 6 GB, once)"
+    what="torch, transformers, Lightning, Keras, Ray, Jupyter and others for two examples and tests/real into $venv (about 6 GB, once)"
     ;;
 *)
     echo "error: unknown environment \"$1\"" >&2

@@ -9,8 +9,7 @@ cd "$(dirname "$0")/.."
 . scripts/env.sh
 
 named=$#
-[ "$#" -gt 0 ] || set -- joblib pytest make cargo packages torchrun torchrun_containers lightning trainer gangs \
-    ray jupyter tensorboard
+[ "$#" -gt 0 ] || set -- joblib pytest make cargo packages torchrun torchrun_containers ray jupyter tensorboard
 small=() large=() # the large environment is installed only if a program needs it
 for program in "$@"; do
     [ -e "tests/real/test_$program.py" ] || {

@@ -1,15 +1,14 @@
 """Trains a language model with the Trainer of transformers, which does not know Muster.
 
-Trainer writes `checkpoint-N` directories, and `checkpoint.watch` in the job file commits each of them. One argument
-of `train` resumes the training. The small model is created from a configuration and learns generated number
-sequences, so nothing is downloaded.
+Trainer writes `checkpoint-N` directories into `out`, which the job file names, and resumes from the last one. The
+small model is created from a configuration and learns generated number sequences, so nothing is downloaded.
 """
 
 import argparse
-import os
 
 import torch
 from transformers import GPT2Config, GPT2LMHeadModel, Trainer, TrainingArguments
+from transformers.trainer_utils import get_last_checkpoint
 
 WORDS, LENGTH = 64, 32
 
@@ -38,7 +37,7 @@ config = GPT2Config(
 trainer = Trainer(
     model=GPT2LMHeadModel(config),
     args=TrainingArguments(
-        output_dir=os.environ.get("MUSTER_CHECKPOINT_DIR", "out"),
+        output_dir="out",
         max_steps=args.steps,
         per_device_train_batch_size=16,
         learning_rate=2e-3,
@@ -51,5 +50,5 @@ trainer = Trainer(
     ),
     train_dataset=Counting(),
 )
-result = trainer.train(resume_from_checkpoint=os.environ.get("MUSTER_RESUME_FROM") or None)
+result = trainer.train(resume_from_checkpoint=get_last_checkpoint("out"))
 print(f"trained to step {result.global_step}")

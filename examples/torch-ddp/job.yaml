@@ -1,8 +1,6 @@
 # PyTorch on two workers, which are evicted and resumed together:
 #   muster submit examples/torch-ddp/job.yaml --wait
 #
-# The first `python3` on each worker's PATH needs torch:
-#   pip install -r examples/torch-ddp/requirements.txt
 # With two workers on one machine:  muster dev --workers 2
 name: torch-ddp
 strict: true
@@ -13,6 +11,7 @@ tasks:
   train:
     workers: 2                  # two ranks, each with these resources; `gpus: 1` gives each a GPU and uses NCCL
     run: [python3, train.py, --steps, "{{ params.steps }}"]
+    packages: requirements.txt
     resources: {cpus: 1, memory: 2GiB}
     spot: allow
     checkpoint: {every: 10m, signal: SIGUSR1, grace: 20s, keep: 2}

@@ -1,7 +1,6 @@
-"""Trains a line with PyTorch Lightning, which saves a checkpoint after each epoch."""
+"""Fits a line with PyTorch Lightning, which keeps its last checkpoint and the two best ones."""
 
-import argparse
-import time
+import os
 
 import lightning
 import torch
@@ -13,31 +12,23 @@ class Line(lightning.LightningModule):
         super().__init__()
         self.layer = torch.nn.Linear(8, 1)
 
-    def on_train_epoch_start(self) -> None:
-        print(f"epoch {self.current_epoch}", flush=True)
-
     def training_step(self, batch: list[torch.Tensor]) -> torch.Tensor:
-        time.sleep(0.01)  # a slow disk
+        print(f"step {self.global_step}")
+        # The second epoch stays the best one, as in a training that overfits.
+        self.log("score", 100.0 if self.current_epoch == 1 else float(self.current_epoch))
         return torch.nn.functional.mse_loss(self.layer(batch[0]), batch[0].sum(1, keepdim=True))
 
     def configure_optimizers(self) -> torch.optim.Optimizer:
-        return torch.optim.Adam(self.parameters(), lr=0.02)
+        return torch.optim.Adam(self.parameters(), lr=0.01)
 
-
-parser = argparse.ArgumentParser()
-parser.add_argument("--epochs", type=int, default=16)
-parser.add_argument("--checkpoints", required=True)
-parser.add_argument("--resume")
-parser.add_argument("--nodes", type=int, default=1)
-args = parser.parse_args()
 
 lightning.seed_everything(1, verbose=False)
-data = torch.utils.data.TensorDataset(torch.randn(640, 8))
+data = torch.utils.data.DataLoader(torch.utils.data.TensorDataset(torch.randn(80, 8)), batch_size=16, shuffle=True)
+saves = ModelCheckpoint("out", monitor="score", mode="max", save_top_k=2, save_last=True)
 trainer = lightning.Trainer(
-    max_epochs=args.epochs, accelerator="cpu", devices=1, logger=False, enable_progress_bar=False,
-    num_nodes=args.nodes, strategy="ddp" if args.nodes > 1 else "auto",
-    callbacks=[ModelCheckpoint(dirpath=args.checkpoints, save_top_k=-1)],
+    max_epochs=20, accelerator="cpu", devices=1, logger=False, enable_progress_bar=False, callbacks=[saves],
 )
 model = Line()
-trainer.fit(model, torch.utils.data.DataLoader(data, batch_size=16), ckpt_path=args.resume)
-print("weights", [round(weight, 5) for weight in model.layer.weight.flatten().tolist()])
+trainer.fit(model, data, ckpt_path="last")
+best = Line.load_from_checkpoint(saves.best_model_path)
+print("result", os.path.basename(saves.best_model_path), best.layer.weight.tolist(), model.layer.weight.tolist())

@@ -305,6 +305,13 @@ fn torch() -> Option<String> {
         .then(|| format!("{bin}:{}", std::env::var("PATH").unwrap_or_default()))
 }
 
+/// The job file of an example without its `packages`, because the worker has them on its `PATH`.
+fn example_without_packages(cluster: &Cluster, name: &str) -> String {
+    let workdir = format!("workdir: {}", in_checkout("examples").join(name).display());
+    let text = std::fs::read_to_string(example(name)).unwrap().replace("workdir: .", &workdir);
+    cluster.file("job.yaml", &text.replace("    packages: requirements.txt\n", ""))
+}
+
 /// The worker of rank 0 of a job's running attempt. Waits until there is one.
 fn running(cluster: &Cluster, job: u64) -> String {
     until("a running attempt", LONG, || {
@@ -319,7 +326,7 @@ fn running(cluster: &Cluster, job: u64) -> String {
 fn torch_gang_is_evicted_and_resumed_as_a_whole() {
     let Some(path) = torch() else { return };
     let cluster = Cluster::start_in(1, 3, &["--cpus", "1", "--spot"], &[("PATH", &path)]);
-    let file = example("torch-ddp");
+    let file = example_without_packages(&cluster, "torch-ddp");
     let submit = || -> u64 {
         let out = cluster.cli.run(&["submit", &file, "--param", "steps=6000"]).ok();
         out.trim().parse().unwrap()
@@ -359,7 +366,7 @@ fn torch_gang_is_evicted_and_resumed_as_a_whole() {
 fn hf_trainer_resumes_from_its_own_checkpoint() {
     let Some(path) = torch() else { return };
     let cluster = Cluster::start_in(1, 2, &["--cpus", "1", "--spot"], &[("PATH", &path)]);
-    let file = example("hf-trainer");
+    let file = example_without_packages(&cluster, "hf-trainer");
     let out = cluster.cli.run(&["submit", &file, "--param", "steps=3000"]).ok();
     let job: u64 = out.trim().parse().unwrap();
     until("a checkpoint", LONG, || {

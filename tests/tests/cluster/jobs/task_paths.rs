@@ -55,7 +55,7 @@ fn moved_training(cli: &Cli, dir: &Path, container: Option<&str>) -> ([String; 2
     };
     let worker = until("the checkpoint", SOON, || {
         let attempt = training()["attempts"][0].clone();
-        let worker = attempt["worker"].as_str().filter(|_| attempt["committed_step"] == 1);
+        let worker = attempt["worker"].as_str().filter(|_| attempt["checkpoint_step"] == 1);
         worker.map(str::to_owned).ok_or(attempt.to_string())
     });
     let _ = cli.run(&["worker", "notice", &worker, "--in", "20s"]).ok();
