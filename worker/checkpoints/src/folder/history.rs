@@ -120,13 +120,18 @@ impl History {
                 }
             }
         }
+        // Only a pause shows the end of many files whose number varies.
+        let varies = |(name, role): (&String, &Role)| {
+            let usual = self.layouts.iter().rev().find_map(|layout| layout.get(name));
+            usual.is_some_and(|usual| usual.count > 1 && usual.count != role.count)
+        };
         let missing = groups.iter().find_map(|((saves, _), names)| self.missing(this, *saves, names));
         match (missing, last_known) {
             (Some(name), _) => Fit::Lacks(name.to_owned()),
             (None, None) => Fit::Unknown,
             // 2. The beginning of the next save overwrites the first files, and leaves the last ones.
             (None, Some((at_ms, saves))) => match inversion(self.newest_of(saves), this) {
-                0 if last_unknown > Some(at_ms) => Fit::Unknown,
+                0 if last_unknown > Some(at_ms) || this.iter().any(varies) => Fit::Unknown,
                 0 => Fit::Whole,
                 ms => Fit::Mixed(ms),
             },

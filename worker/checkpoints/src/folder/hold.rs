@@ -73,11 +73,7 @@ impl Tracker {
         let is_there =
             |path: &String| self.now.tree.contains_key(path) && !self.round.files.contains_key(path);
         self.round.files.values().all(|written| written.is_new || written.class == Class::Description)
-            && self.save.as_ref().is_some_and(|save| {
-                // The program may remove an intermediate file just after the save.
-                save.files.keys().all(is_there)
-                    || (self.round.files.is_empty() && save.files.keys().any(is_there))
-            })
+            && self.save.as_ref().is_some_and(|save| save.files.keys().all(is_there))
     }
 
     /// Holds the folder in the new directory `dir`.
@@ -247,9 +243,7 @@ impl Tracker {
             self.now.tree.iter().filter(is_begun).map(|(path, _)| path.as_str()).collect();
         let needed: HashSet<&str> = selected.iter().flat_map(|(path, _)| ancestors(path).skip(1)).collect();
         let is_kept = |path: &String| {
-            self.rank == 0
-                || needed.contains(path.as_str())
-                || ancestors(path).all(|it| it != path || !self.start.contains_key(it))
+            self.rank == 0 || needed.contains(path.as_str()) || !self.start.contains_key(path)
         };
         let dirs: Vec<_> =
             self.now.tree.iter().filter(|(path, node)| node.is_dir() && is_kept(path)).collect();

@@ -91,7 +91,8 @@ impl Counter {
         // A file that comes only once after several saves is the result of the run.
         let is_addition = |before: &SaveId| {
             let has_recurred = before.told.is_some() || before.counts.values().any(|count| *count > 1);
-            told.is_none() && counts.values().all(|count| *count == 1) && (has_recurred || counts.is_empty())
+            let is_single = told.is_none() && counts.values().all(|count| *count == 1);
+            is_single && (counts.is_empty() || (has_recurred && (before.has_data || !round.has_data)))
         };
         before.filter(is_addition).unwrap_or_else(|| SaveId {
             told,

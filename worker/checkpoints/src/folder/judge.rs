@@ -5,12 +5,13 @@
 //! program has gone on.
 
 use super::history::{Fit, is_short};
-use super::naming::Class;
+use super::naming::{Class, is_database};
 use super::round::Written;
 use super::scan::name_of;
 use super::signs::alive_ms;
 use super::trace::Use;
 use super::tracker::Tracker;
+use super::writers::SIGNAL_MS;
 use crate::listing::{Entry, Kind};
 use crate::watch::formats::{self, Whole};
 use crate::watch::group::{PAUSE, parent};
@@ -175,17 +176,21 @@ impl Tracker {
                 let is_read = files.len() <= READ_MAX || written.size >= LARGE;
                 let is_torn = *trace.is_torn.get_or_insert_with(|| is_read && is_torn(&file, written.size));
                 // A database stays open, and is consistent between two changes.
-                let is_database = trace.updates > 1 && self.round.since.elapsed() >= self.settle;
+                let is_idle = is_database(path) && self.round.since.elapsed() >= self.settle;
+                let is_after_stop = self.stopped_ms.is_some_and(|at| written.last_ms >= at + SIGNAL_MS);
                 let is_sure = match (trace.used, moment) {
                     (Use::Closed, _) | (_, Moment::Done) | (Use::Unknown, Moment::Stopped) => true,
-                    (Use::Open, _) if is_database => true,
+                    (Use::Open, _) if is_idle => true,
+                    (Use::Open, Moment::Stopped) if is_after_stop => true,
                     (Use::Open, Moment::Running { .. }) => return Some(Doubt::Open(path.clone())),
                     (Use::Unknown, Moment::Running { .. }) => false,
                     (used, _) => {
                         let usual = self.history.usual_size(&written.role).filter(|_| !trace.has_old_end);
                         let was_killed = matches!(moment, Moment::Cut { was_killed: true, .. });
                         let is_text = written.class != Class::Data && written.size > 0;
-                        let is_likely = used != Use::Open && (trace.is_renamed || is_text);
+                        // No look has seen the task run, and nothing tells how large the file is.
+                        let is_old = usual.is_none() && self.round.since.elapsed() >= self.settle;
+                        let is_likely = used != Use::Open && (trace.is_renamed || is_text || is_old);
                         is_likely || torn::is_whole(&file, usual.filter(|_| used != Use::Open), was_killed)
                     }
                 };

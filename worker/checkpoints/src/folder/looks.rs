@@ -20,9 +20,11 @@ pub(super) const NONE: &str = "no checkpoint was committed: ";
 /// Minimum time between two looks. A shared file system serves many machines.
 const EVERY: Duration = Duration::from_millis(100);
 const EVERY_SHARED: Duration = Duration::from_millis(500);
-/// The pause after a look or a hold is this many times as long as that, so that they need little of a core.
+/// The pause after a look or a hold is this many times its processor time, so that they need little of a core.
 const REST: u32 = 20;
-const REST_AT_STOP: u32 = 2;
+/// Just after a change, the next one may follow soon. Most of the work is then the search for open files.
+const REST_IN_SAVES: u32 = 5;
+const EVERY_IN_SAVES: Duration = Duration::from_millis(150);
 /// The user hears of a save that is not complete after this time at the earliest.
 const HINT_AFTER: Duration = Duration::from_secs(10);
 /// Maximum number of saves that wait for the other ranks of a gang, and the size of their copies beyond two.
@@ -55,20 +57,19 @@ impl Looker {
         /// The times of files are this much behind the clock.
         const TICK_MS: i64 = 10;
         let tracker = &mut self.tracker;
-        let is_listed = tracker.look(None, false).is_ok();
+        let is_listed = tracker.look(false).is_ok();
         let ended_ms = tracker.round.ended_ms().max(tracker.save.as_ref().map_or(0, |save| save.ended_ms));
         is_listed && ended_ms + TICK_MS >= since_ms
     }
 
     fn hold(&mut self, saver: &Saver, scope: Scope) -> io::Result<Arc<Hold>> {
-        let began = Instant::now();
+        let began = cpu_time();
         let holding = saver.folder.status.lock().holding.clone();
         // An earlier agent may have left other holds.
         let dir = saver.whose.dir.join(format!("{HELD}{}-{}", ms_of(SystemTime::now()), self.tracker.looks));
         let is_gang = self.tracker.place.ranks > 1;
         let hold = Arc::new(self.tracker.hold(dir, scope, &holding, is_gang)?);
-        self.next_hold =
-            Instant::now() + (began.elapsed() * REST).min(self.tracker.settle.max(began.elapsed()));
+        self.next_hold = Instant::now() + cpu_time().saturating_sub(began) * REST_IN_SAVES;
         self.held = hold.look;
         self.made.push(hold.clone());
         if let Some(save) = &mut self.tracker.save {
@@ -190,23 +191,28 @@ impl Saver {
         let saver = self.clone();
         let look = move || {
             let mut looker = saver.folder.looker.lock();
-            let began = Instant::now();
+            let (began, began_cpu) = (Instant::now(), cpu_time());
             // A look that has waited for the last one must not take the end for a pause.
             let is_over = matches!(moment, Moment::Running { .. }) && saver.unwatched.is_cancelled();
             if !is_over && let Err(error) = saver.look_now(&mut looker, moment) {
                 saver.on_unreadable(&error);
             }
-            began.elapsed()
+            // On a busy machine, a look takes long without any work. A save may be missed then.
+            let took = cpu_time().saturating_sub(began_cpu);
+            let is_saving = looker.as_ref().is_some_and(|looker| looker.tracker.active.elapsed() < QUIET);
+            let pause = (took * REST).min(if is_saving {
+                (took * REST_IN_SAVES).max(EVERY_IN_SAVES)
+            } else {
+                Duration::MAX
+            });
+            let is_shared = saver.folder.status.lock().is_shared;
+            pause.max(if is_shared { EVERY_SHARED.max(began.elapsed() * REST_IN_SAVES) } else { EVERY })
         };
-        let took = muster_proto::tasks::blocking(look).await.unwrap_or_else(|error| {
+        muster_proto::tasks::blocking(look).await.unwrap_or_else(|error| {
             self.folder.status.lock().unsaved =
                 Some(format!("{NONE}the check of the saves could not run: {error}"));
-            HINT_AFTER / REST
-        });
-        let status = self.folder.status.lock();
-        let rest =
-            if status.stop.is_some_and(|(_, until)| until > Instant::now()) { REST_AT_STOP } else { REST };
-        (took * rest).max(if status.is_shared { EVERY_SHARED } else { EVERY })
+            HINT_AFTER
+        })
     }
 
     fn on_unreadable(&self, error: &io::Error) {
@@ -255,12 +261,16 @@ impl Saver {
             looker.tracker.release(&hold);
         }
         let until = if let Moment::Running { until } = moment { Some(until) } else { None };
-        let stopped_ms = self.stopped.lock().map(ms_of);
-        looker.tracker.look(stopped_ms, until.is_some())?;
+        looker.tracker.stopped_ms = self.stopped.lock().map(ms_of);
+        looker.tracker.look(until.is_some())?;
         looker.steps.look(&self.whose.root);
-        if std::mem::take(&mut self.folder.status.lock().wants_hold)
-            && let Some(save) = &mut looker.tracker.save
-        {
+        let wants_hold = {
+            let mut status = self.folder.status.lock();
+            // Programs remove their oldest save just after the newest. That is no checkpoint of its own.
+            let is_thinned = looker.tracker.thinned == looker.tracker.looks && !status.holds.is_empty();
+            std::mem::take(&mut status.wants_hold) || is_thinned
+        };
+        if let Some(save) = looker.tracker.save.as_mut().filter(|_| wants_hold) {
             save.is_held = false;
         }
         // A program that commits by itself knows best when a save is complete.
@@ -269,10 +279,12 @@ impl Saver {
         let tracker = &looker.tracker;
         let is_saving =
             !is_own && looker.is_saving(unsaved.as_ref().map(|(_, doubt)| doubt), until.flatten());
-        let is_lasting =
-            tracker.round.began.elapsed() >= HINT_AFTER.max(tracker.settle.saturating_mul(PATIENCE));
-        let is_stuck =
-            is_lasting && (tracker.round.has_repeats || tracker.round.since.elapsed() >= HINT_AFTER);
+        let patience = HINT_AFTER.max(tracker.settle.saturating_mul(PATIENCE));
+        let age = tracker.round.began.elapsed();
+        let is_endless = matches!(unsaved, Some((_, Doubt::Unsettled))) && age / PATIENCE >= patience;
+        let is_stuck = is_endless
+            || (age >= patience
+                && (tracker.round.has_repeats || tracker.round.since.elapsed() >= HINT_AFTER));
         let is_told = is_stuck || matches!(unsaved, Some((_, Doubt::DiskFull(_))));
         let mut why =
             unsaved.map(|(path, doubt)| format!("{} was not committed: {doubt}", path.escape_debug()));
@@ -311,7 +323,7 @@ impl Saver {
         let hold = move || {
             let mut looker = saver.folder.looker.lock();
             let looker = saver.looker(&mut looker)?;
-            looker.tracker.look(None, false)?;
+            looker.tracker.look(false)?;
             if is_save && looker.tracker.is_save() {
                 looker.tracker.accept();
             }
@@ -319,4 +331,10 @@ impl Saver {
         };
         muster_proto::tasks::blocking(hold).await.unwrap_or_else(|error| Err(io::Error::other(error)))
     }
+}
+
+/// The processor time of this thread.
+fn cpu_time() -> Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
 }

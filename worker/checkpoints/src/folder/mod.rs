@@ -23,9 +23,10 @@ mod place;
 mod restore;
 mod round;
 pub(crate) mod scan;
-mod signs;
+pub(crate) mod signs;
 mod trace;
 mod tracker;
+mod writers;
 
 pub use place::{RECORDS, User, stored};
 
@@ -59,6 +60,8 @@ pub(crate) struct Folder {
     status: Mutex<Status>,
     /// There is a new hold or a request of the gang, or the attempt has ended.
     news: Notify,
+    /// A stop has begun to wait, so the next look is due.
+    stops: Notify,
     /// Cancelled after the last commit.
     done: CancellationToken,
 }
@@ -124,7 +127,9 @@ impl Saver {
                 loop {
                     let until = saver.folder.status.lock().stop.map(|(_, until)| until);
                     let pause = saver.look_at_folder(Moment::Running { until }).await;
-                    tokio::time::sleep(pause).await;
+                    let is_awaited = until.is_some_and(|until| until > Instant::now());
+                    let pause = if is_awaited { (pause / 4).max(AWAIT_EVERY) } else { pause };
+                    let _ = tokio::time::timeout(pause, saver.folder.stops.notified()).await;
                 }
             };
             // The first hold has to know which files the store has.
@@ -182,6 +187,7 @@ impl Saver {
             *stop = Some((stop.map_or_else(Instant::now, |(since, _)| since), end));
         }
         self.folder.news.notify_one();
+        self.folder.stops.notify_one();
         let mut is_saving = self.is_folder_saving(end).await;
         while is_saving && Instant::now() < end && !self.unwatched.is_cancelled() {
             tokio::time::sleep(AWAIT_EVERY).await;

@@ -73,12 +73,18 @@ impl Naming {
             Class::Description
         } else if is_link || self.watch.as_ref().is_some_and(|watch| !watch.is_watched(path)) {
             Class::Companion
-        } else if is_text(path) {
+        } else if is_text(path) || is_database(path) {
             Class::Text
         } else {
             Class::Data
         }
     }
+}
+
+/// Whether the program may keep the file open and change it at any time, as trackers of experiments do.
+pub fn is_database(path: &str) -> bool {
+    let name = ["-wal", "-shm", "-journal"].iter().find_map(|end| path.strip_suffix(end)).unwrap_or(path);
+    [".db", ".sqlite", ".sqlite3"].iter().any(|end| name.ends_with(end))
 }
 
 /// The path without numbers and hashes, which is the same in each save.

@@ -9,6 +9,10 @@ use std::time::{Duration, Instant};
 
 /// Numbered files that follow each other within this time are parts of one save, ms.
 const PARTS_MS: i64 = 100;
+/// After this many such files, a pause between two others is an accident.
+const QUICK_MAX: u32 = 3;
+/// Maximum number of overwritten files of one role whose order is compared.
+const ORDERED_MAX: u32 = 32;
 /// A file that is only appended to counts as saved again if it is smaller than this, bytes.
 const SMALL: u64 = 64 << 10;
 
@@ -64,6 +68,8 @@ pub struct Round {
     steps: HashMap<String, u64>,
     /// The newest file of each role.
     newest: HashMap<String, String>,
+    /// How often a name with another number has followed at once, by that name without numbers.
+    quick: HashMap<String, u32>,
     pub has_data: bool,
     /// When the first and the last change were seen.
     pub began: Instant,
@@ -82,6 +88,7 @@ impl Round {
             files: BTreeMap::new(),
             steps: HashMap::new(),
             newest: HashMap::new(),
+            quick: HashMap::new(),
             has_data: false,
             began: now,
             since: now,
@@ -97,7 +104,12 @@ impl Round {
             let greatest = self.steps.entry(name.clone()).or_default();
             *greatest = (*greatest).max(*step);
         }
-        self.newest.insert(written.role.clone(), path.to_owned());
+        if let Some(other) = self.newest.insert(written.role.clone(), path.to_owned())
+            && self.files.get(&other).is_some_and(|before| written.first_ms - before.last_ms <= PARTS_MS)
+            && let Some((name, _)) = differing(path, &other)
+        {
+            *self.quick.entry(role_of(name)).or_default() += 1;
+        }
         match self.files.get_mut(path) {
             Some(known) => {
                 known.size = written.size;
@@ -121,10 +133,6 @@ impl Round {
         }
     }
 
-    pub fn has_role(&self, role: &str) -> bool {
-        self.newest.contains_key(role)
-    }
-
     /// Whether this change belongs to the next save.
     pub fn next(&self, path: &str, written: &Written, how: How, settle: Duration) -> Option<Next> {
         if let Some((name, step)) = &written.step {
@@ -140,9 +148,10 @@ impl Round {
             return (how == How::Again || is_only_file).then_some(Next::Path);
         }
         let (other, before) = self.files.get_key_value(self.newest.get(&written.role)?)?;
-        let (number, earlier) = (likely_step(path)?, likely_step(other)?);
-        let has_paused = written.first_ms - before.last_ms > PARTS_MS;
-        // The first file of a directory with the next number.
+        let (name, earlier) = differing(path, other)?;
+        let quick = self.quick.get(&role_of(name)).copied().unwrap_or(0);
+        let has_paused = written.first_ms - before.last_ms > PARTS_MS && quick < QUICK_MAX;
+        let (number, earlier) = (likely_step(name)?, likely_step(earlier)?);
         let is_next = number > earlier && (is_long || number - earlier > 1);
         (how == How::New && has_paused && is_next).then_some(Next::Number)
     }
@@ -163,6 +172,13 @@ impl Round {
                 let role =
                     Role { count: 1, size: written.size, at_ms, is_data: written.class == Class::Data };
                 layout.insert(written.role.clone(), role);
+            }
+        }
+        // `shard-0.pt` can be of a later save than `shard-1.pt`.
+        for (path, written) in self.files.iter().filter(|(_, it)| !it.is_new && it.class == Class::Data) {
+            if layout.get(&written.role).is_some_and(|role| (2..=ORDERED_MAX).contains(&role.count)) {
+                let at_ms = if is_first && written.is_repeated { written.first_ms } else { written.last_ms };
+                layout.insert(path.clone(), Role { count: 1, size: written.size, at_ms, is_data: true });
             }
         }
         layout
@@ -195,4 +211,12 @@ impl Round {
         let is_part = self.files.iter().filter(is_beside).nth(1).is_some();
         likely_step(if is_part { parent(path) } else { path })
     }
+}
+
+/// Both paths up to the first name in which they differ.
+fn differing<'a>(a: &'a str, b: &'a str) -> Option<(&'a str, &'a str)> {
+    let same: usize =
+        a.split('/').zip(b.split('/')).take_while(|(a, b)| a == b).map(|(name, _)| name.len() + 1).sum();
+    let cut = |path: &'a str| Some(&path[..path.get(same..)?.find('/').map_or(path.len(), |end| same + end)]);
+    cut(a).zip(cut(b))
 }

@@ -1,31 +1,25 @@
 //! Follows the changes of a folder from look to look, and divides them into saves. Everything here blocks.
 
-use super::history::{Fit, History};
+use super::history::{Fit, History, Layout};
 use super::identity::{Counter, SaveId};
 use super::naming::{Class, Naming};
-use super::place::{Committed, Place, Start};
+use super::place::{Committed, Place, RECORDS, Start};
 use super::round::{Next, Round, Written};
-use super::scan::{Node, Scan, Tree, ms, scan};
-use super::trace::{How, Trace, Use, open_among};
+use super::scan::{Node, Scan, Tree, ms, ms_of, scan};
+use super::trace::{How, Trace, Use};
 use crate::listing::{Kind, Stamp};
 use crate::saver::Whose;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 /// Maximum number of changed files that one look reads to see how they have changed.
 const READ_MAX: usize = 1_024;
 /// A disk with less free space is full, bytes.
 const FREE_MIN: u64 = 1 << 20;
-/// A text that changes this often without any data reports progress, and is no part of a save.
-const RESTLESS: u32 = 3;
-/// A file that the program began this long before a save, and still writes after it, is a log, ms.
-const LEAD_MS: i64 = 1_000;
-/// What grows faster is being saved, bytes for each millisecond.
-const LOG_RATE: u64 = 1 << 10;
-/// A signal has ended the programs without a handler within this time, ms.
-const SIGNAL_MS: i64 = 100;
+/// No program makes its first two saves within this time, unless it goes on like that.
+const FIRST_BLIND_MAX: Duration = Duration::from_secs(1);
 
 /// The last complete save.
 #[derive(Debug)]
@@ -56,6 +50,10 @@ pub(super) struct Tracker {
     /// The number of looks, and that of the last one with a change.
     pub looks: u64,
     pub changed: u64,
+    /// The last look that has found a removal.
+    pub thinned: u64,
+    /// When the task got the signal to stop, ms since 1970.
+    pub stopped_ms: Option<i64>,
     pub traces: HashMap<String, Trace>,
     /// Inodes to which the worker has added or removed a link since the last look.
     pub touched: HashSet<u64>,
@@ -71,15 +69,15 @@ pub(super) struct Tracker {
     /// What an earlier agent has committed ended then, ms since 1970.
     committed_ms: Option<i64>,
     /// The last look with a change in a save, and the last look.
-    active: Instant,
+    pub active: Instant,
     looked: Instant,
 }
 
 /// A file of a save that has changed.
-struct Change {
-    path: String,
-    written: Written,
-    how: How,
+pub(super) struct Change {
+    pub path: String,
+    pub written: Written,
+    pub how: How,
 }
 
 impl Tracker {
@@ -87,7 +85,9 @@ impl Tracker {
         let Start { place, entries, own, history } = Start::read(&whose.root)?;
         let committed = Committed::read(&whose.root);
         let dir = whose.spec.dir.as_deref().unwrap_or_default();
-        let now = Instant::now();
+        // An earlier agent may have started the task.
+        let age = whose.root.join(RECORDS).metadata()?.modified()?.elapsed().unwrap_or_default();
+        let now = Instant::now().checked_sub(age).unwrap_or_else(Instant::now);
         Ok(Self {
             place,
             root: whose.root.clone(),
@@ -99,6 +99,8 @@ impl Tracker {
             now: Scan::default(),
             looks: 0,
             changed: 0,
+            thinned: 0,
+            stopped_ms: None,
             traces: HashMap::new(),
             touched: HashSet::new(),
             removed: BTreeSet::new(),
@@ -121,25 +123,25 @@ impl Tracker {
         if self.history.logs.contains(path) || is_restless { Class::Log } else { class }
     }
 
-    /// Lists the folder, and records what has changed. `stopped_ms`: when the task got the signal to stop.
-    /// `is_running`: its processes can have files open.
-    pub fn look(&mut self, stopped_ms: Option<i64>, is_running: bool) -> io::Result<()> {
+    /// Lists the folder, and records what has changed. `is_running`: the task can have files open.
+    pub fn look(&mut self, is_running: bool) -> io::Result<()> {
+        let began = Instant::now();
         let place = self.place.clone();
         place.with_rights(|| {
             let found = self.scan()?;
             let old = std::mem::replace(&mut self.now, found).tree;
             self.looks += 1;
             let changes = self.changes(&old);
-            self.note_removals(&old);
             self.divide(changes);
+            self.note_removals(&old);
             io::Result::Ok(())
         })?;
         self.touched.clear();
         if is_running {
-            self.look_for_writers(stopped_ms);
+            self.look_for_writers();
         }
         self.find_logs(false);
-        self.looked = Instant::now();
+        self.looked = began;
         Ok(())
     }
 
@@ -211,18 +213,6 @@ impl Tracker {
         changes
     }
 
-    fn find_restless(&mut self, changes: &[Change]) {
-        if changes.iter().any(|change| change.written.class == Class::Data) {
-            self.traces.values_mut().for_each(|trace| trace.alone = 0);
-            return;
-        }
-        for change in changes {
-            let Some(trace) = self.traces.get_mut(&change.path) else { continue };
-            trace.alone += u32::from(change.how != How::Continued || trace.appends > RESTLESS);
-            trace.is_restless |= trace.alone > RESTLESS;
-        }
-    }
-
     fn note_removals(&mut self, old: &Tree) {
         let tree = &self.now.tree;
         let mut has_removed = false;
@@ -238,10 +228,7 @@ impl Tracker {
             self.changed = self.looks;
             self.round.retain(|path, _| tree.contains_key(path));
             self.temporary.take_if(|(path, _)| !tree.contains_key(path));
-            // Programs remove their oldest save just after the newest.
-            if let Some(save) = self.save.as_mut().filter(|_| self.round.files.is_empty()) {
-                save.is_held = false;
-            }
+            self.thinned = self.looks;
         }
     }
 
@@ -253,15 +240,24 @@ impl Tracker {
         let now = Instant::now();
         if self.round.files.is_empty() {
             self.round = Round::new(now, self.looked.saturating_duration_since(self.active));
+            // A long pause between two looks may hide a whole save.
+            let blind_max = if self.save.is_some() { self.round.idle } else { FIRST_BLIND_MAX };
+            self.counter.is_exact &=
+                now - self.looked <= blind_max || changes.iter().all(|it| it.written.class != Class::Data);
         }
         let is_full = rustix::fs::statvfs(&self.place.path)
             .is_ok_and(|disk| disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_MIN);
         let spoiled = changes.last().filter(|_| is_full).map(|change| change.path.clone());
+        // The look can be late. The times of a renamed directory's files and of a clock that was set are wrong.
+        let last_ms = changes.last().map_or(0, |change| change.written.last_ms);
+        let age = Duration::from_millis(u64::try_from(ms_of(SystemTime::now()) - last_ms).unwrap_or(0));
+        let since = now - age.min(now - self.looked);
         let roles: HashSet<String> = changes.iter().map(|change| change.written.role.clone()).collect();
         // The time of a file that was overwritten twice since the last look hides its first version. So
         // each file counts for the round, unless its name tells that it is of the next save.
         let is_sure = |change: &Change| {
-            !change.written.role.contains('#') && !self.round.has_role(&change.written.role)
+            !self.round.files.contains_key(&change.path)
+                && (change.how != How::New || !change.written.role.contains('#'))
         };
         let (sure, others): (Vec<Change>, Vec<Change>) = changes.into_iter().partition(is_sure);
         for Change { path, written, how } in sure {
@@ -275,8 +271,8 @@ impl Tracker {
             self.round.add(&path, written, how);
         }
         self.round.spoiled = spoiled.or(self.round.spoiled.take());
-        self.round.since = now;
-        self.active = now;
+        self.round.since = since;
+        self.active = since;
     }
 
     /// The program has begun its next save at this time, so it regards the round as complete. `roles`: those
@@ -323,7 +319,7 @@ impl Tracker {
         self.accept_as(self.round.layout(false));
     }
 
-    fn accept_as(&mut self, layout: super::history::Layout) {
+    fn accept_as(&mut self, layout: Layout) {
         let round = std::mem::replace(&mut self.round, Round::new(Instant::now(), Duration::ZERO));
         let before = self.save.take().map(|save| save.id);
         let is_sequel = round.told().is_some() && round.told() == before.as_ref().and_then(|id| id.told);
@@ -333,81 +329,5 @@ impl Tracker {
         let reported = super::signs::reported_step(&self.root);
         self.save =
             Some(Save { id, ended_ms: round.ended_ms(), files: round.files, reported, is_held: false });
-    }
-
-    /// Finds out which files of the round and of a save that is not held yet are open for writing.
-    fn look_for_writers(&mut self, stopped_ms: Option<i64>) {
-        let saved = self.save.iter().filter(|save| !save.is_held).flat_map(|save| save.files.keys());
-        let is_unsure = |path: &&String| {
-            self.traces.get(*path).is_some_and(|trace| matches!(trace.used, Use::Unknown | Use::Open))
-        };
-        let paths = self.round.files.keys().chain(saved).filter(is_unsure);
-        let files: Vec<(&str, &Node)> =
-            paths.filter_map(|path| Some((path.as_str(), self.now.tree.get(path)?))).collect();
-        if files.is_empty() {
-            return;
-        }
-        let open = open_among(files.iter().copied());
-        let traces = &mut self.traces;
-        self.place.with_rights(|| {
-            for (path, node) in files {
-                let Some(trace) = traces.get_mut(path) else { continue };
-                let was_signalled = stopped_ms.is_some_and(|at| ms(node.changed) < at + SIGNAL_MS);
-                if node.stamp().is_some_and(|stamp| open.contains(&(stamp.dev, stamp.ino))) {
-                    trace.used = Use::Open;
-                // The program may have written the rest and closed it since the look.
-                } else if Node::at(&self.place.path.join(path)).is_some_and(|now| now.kind == node.kind) {
-                    trace.used = if was_signalled { Use::Abandoned } else { Use::Closed };
-                }
-            }
-        });
-    }
-
-    /// Takes those files out of the round that the program writes beside its saves. `has_next`: it has begun
-    /// another save, which no file of a save outlasts.
-    fn find_logs(&mut self, has_next: bool) {
-        let is_closed = |path: &String| self.traces.get(path).is_some_and(|trace| trace.used != Use::Open);
-        let is_whole = |(path, it): &(&String, &Written)| {
-            let is_steady = self.traces.get(*path).is_some_and(|trace| trace.appends < 2);
-            matches!(it.class, Class::Data | Class::Text) && is_closed(path) && is_steady
-        };
-        let other = self.round.files.iter().filter(is_whole).map(|(_, it)| (it.first_ms, it.last_ms)).max();
-        let is_log = |(path, it): &(&String, &Written)| {
-            let Some(trace) = self.traces.get(*path).filter(|trace| trace.updates == 0) else { return false };
-            if it.step.is_some() || trace.is_torn == Some(true) {
-                return false;
-            }
-            // It has grown since a save that had it.
-            let has_outlasted = trace.appends > 0
-                && !it.is_new
-                && trace.begun_ms < self.save.as_ref().map_or(0, |it| it.ended_ms);
-            if has_outlasted && self.history.has_recurring_data && self.history.has_other_data(&it.role) {
-                return true;
-            }
-            let Some((begun_ms, ended_ms)) = other else { return false };
-            let goes_on =
-                trace.used == Use::Open || (trace.appends >= 2 && (has_next || it.last_ms > ended_ms));
-            let is_slow =
-                it.size <= LOG_RATE * u64::try_from(it.last_ms - trace.begun_ms).unwrap_or(0).max(1_000);
-            let is_earlier = trace.begun_ms + LEAD_MS <= begun_ms;
-            let is_later = trace.appends >= 2 && it.last_ms - ended_ms > self.settle.as_millis() as i64;
-            goes_on
-                && (has_outlasted || !self.history.has(&it.role))
-                && (has_next || (is_slow && (is_earlier || is_later)))
-        };
-        let logs = self.round.files.iter().filter(is_log);
-        let logs: Vec<(String, String)> = logs.map(|(path, it)| (path.clone(), it.role.clone())).collect();
-        for (path, role) in &logs {
-            self.history.add_log(path, role);
-        }
-        let has_data = self.round.has_data || self.history.has_recurring_data;
-        let (traces, history) = (&self.traces, &mut self.history);
-        self.round.retain(|path, it| {
-            let is_restless = has_data && traces.get(path).is_some_and(|trace| trace.is_restless);
-            if is_restless {
-                history.forget(&it.role);
-            }
-            !is_restless && !history.logs.contains(path)
-        });
     }
 }

@@ -1,0 +1,110 @@
+//! Tells the files that a program is still saving from those that it writes beside its saves, whatever their
+//! names: logs, trajectories and reports of progress. Everything here blocks.
+
+use super::naming::Class;
+use super::round::Written;
+use super::scan::{Node, ms};
+use super::trace::{How, Use, open_among};
+use super::tracker::{Change, Tracker};
+
+/// A text that changes this often without any data reports progress, and is no part of a save.
+const RESTLESS: u32 = 3;
+/// A file that the program began this long before a save, and still writes after it, is a log, ms.
+const LEAD_MS: i64 = 1_000;
+/// What grows faster is being saved, bytes for each millisecond.
+const LOG_RATE: u64 = 1 << 10;
+/// A signal has ended the programs without a handler within this time, ms.
+pub(super) const SIGNAL_MS: i64 = 100;
+
+impl Tracker {
+    /// Counts the changes of texts that come without any data.
+    pub(super) fn find_restless(&mut self, changes: &[Change]) {
+        if changes.iter().any(|change| change.written.class == Class::Data) {
+            self.traces.values_mut().for_each(|trace| trace.alone = 0);
+            return;
+        }
+        for change in changes {
+            let Some(trace) = self.traces.get_mut(&change.path) else { continue };
+            trace.alone +=
+                u32::from(change.how != How::Continued || trace.appends + trace.updates > RESTLESS);
+            trace.is_restless |= trace.alone > RESTLESS;
+        }
+    }
+
+    /// Finds out which files of the round and of a save that is not held yet are open for writing.
+    pub(super) fn look_for_writers(&mut self) {
+        let stopped_ms = self.stopped_ms;
+        let saved = self.save.iter().filter(|save| !save.is_held).flat_map(|save| save.files.keys());
+        let is_unsure = |path: &&String| {
+            self.traces.get(*path).is_some_and(|trace| matches!(trace.used, Use::Unknown | Use::Open))
+        };
+        let paths = self.round.files.keys().chain(saved).filter(is_unsure);
+        let files: Vec<(&str, &Node)> =
+            paths.filter_map(|path| Some((path.as_str(), self.now.tree.get(path)?))).collect();
+        if files.is_empty() {
+            return;
+        }
+        let open = open_among(files.iter().copied());
+        let traces = &mut self.traces;
+        self.place.with_rights(|| {
+            for (path, node) in files {
+                let Some(trace) = traces.get_mut(path) else { continue };
+                let was_signalled = stopped_ms.is_some_and(|at| ms(node.changed) < at + SIGNAL_MS);
+                if node.stamp().is_some_and(|stamp| open.contains(&(stamp.dev, stamp.ino))) {
+                    trace.used = Use::Open;
+                // The program may have written the rest and closed it since the look.
+                } else if Node::at(&self.place.path.join(path)).is_some_and(|now| now.kind == node.kind) {
+                    trace.used = if was_signalled { Use::Abandoned } else { Use::Closed };
+                }
+            }
+        });
+    }
+
+    /// Takes those files out of the round that the program writes beside its saves. `has_next`: it has begun
+    /// another save, which no file of a save outlasts.
+    pub(super) fn find_logs(&mut self, has_next: bool) {
+        let is_closed = |path: &String| self.traces.get(path).is_some_and(|trace| trace.used != Use::Open);
+        let is_whole = |(path, it): &(&String, &Written)| {
+            let is_steady = self.traces.get(*path).is_some_and(|trace| trace.appends < 2);
+            matches!(it.class, Class::Data | Class::Text) && is_closed(path) && is_steady
+        };
+        let other = self.round.files.iter().filter(is_whole).map(|(_, it)| (it.first_ms, it.last_ms)).max();
+        let is_log = |(path, it): &(&String, &Written)| {
+            let Some(trace) = self.traces.get(*path).filter(|trace| trace.updates == 0) else { return false };
+            if it.step.is_some() || trace.is_torn == Some(true) {
+                return false;
+            }
+            // It has grown since a save that had it.
+            let has_outlasted = trace.appends > 0
+                && !it.is_new
+                && trace.begun_ms < self.save.as_ref().map_or(0, |it| it.ended_ms);
+            if has_outlasted && self.history.has_recurring_data && self.history.has_other_data(&it.role) {
+                return true;
+            }
+            let Some((begun_ms, ended_ms)) = other else { return false };
+            let goes_on =
+                trace.used == Use::Open || (trace.appends >= 2 && (has_next || it.last_ms > ended_ms));
+            let is_slow =
+                it.size <= LOG_RATE * u64::try_from(it.last_ms - trace.begun_ms).unwrap_or(0).max(1_000);
+            let is_earlier = trace.begun_ms + LEAD_MS <= begun_ms;
+            let is_later = trace.appends >= 2 && it.last_ms - ended_ms > self.settle.as_millis() as i64;
+            goes_on
+                && (has_outlasted || !self.history.has(&it.role))
+                && (has_next || (is_slow && (is_earlier || is_later)))
+        };
+        let logs = self.round.files.iter().filter(is_log);
+        let logs: Vec<(String, String)> = logs.map(|(path, it)| (path.clone(), it.role.clone())).collect();
+        for (path, role) in &logs {
+            self.history.add_log(path, role);
+        }
+        let has_data = self.round.has_data || self.history.has_recurring_data;
+        let (traces, history) = (&self.traces, &mut self.history);
+        self.round.retain(|path, it| {
+            let is_restless = has_data && traces.get(path).is_some_and(|trace| trace.is_restless);
+            if is_restless {
+                history.forget(&it.role);
+            }
+            !is_restless && !history.logs.contains(path)
+        });
+    }
+}
