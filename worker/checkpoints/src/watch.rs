@@ -18,6 +18,7 @@ pub(crate) mod formats;
 mod found;
 mod full_disk;
 pub(crate) mod group;
+mod lacking;
 #[cfg(test)]
 mod layouts_test;
 pub(crate) mod links;
@@ -128,6 +129,7 @@ pub(crate) struct Watch {
     torn: Option<String>,
     /// The last save that could not be committed, and the reason.
     failure: Option<(String, String)>,
+    lacking: Option<lacking::Lacking>,
     /// The program saves on request, see `checkpoint.every`.
     is_requested: bool,
     resuming: Arc<crate::Resuming>,
@@ -175,6 +177,7 @@ impl Watch {
             ends: Vec::new(),
             torn: None,
             failure: None,
+            lacking: None,
             is_requested: whose.spec.every_ms.is_some(),
             resuming: Arc::default(),
         })
@@ -267,6 +270,7 @@ impl Watch {
             }
             When::Ended { complete } => self.seen.ended(now, complete, self.is_gang, &self.end),
         };
+        self.hold_back_lacking(whose, when, &mut all).await?;
         if self.is_gang {
             // A name that had no step in two saves never has one.
             let is_nameless = |due: &&Due| due.number.is_none() && self.seen.endless(due).is_some();
@@ -377,6 +381,7 @@ impl Watch {
         self.has_committed = true;
         self.pace.committed();
         self.failure = None;
+        self.lacking = None;
         match self.spare.as_ref().filter(|_| next.is_copied) {
             Some(spare) => {
                 self.seen.copied(&next.due, &spare.files);
