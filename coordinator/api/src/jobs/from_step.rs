@@ -41,6 +41,14 @@ pub(super) fn continue_from(
                 "keep the parameters of the matrix, or leave out --from-step".to_owned(),
             ));
         }
+        let dir = old.common(*no).checkpoint.as_ref().and_then(|checkpoint| checkpoint.dir.as_deref());
+        if dir.is_some_and(|dir| dir.starts_with('/') || old.spec.directory.is_some()) {
+            let why = format!(
+                "{name} cannot go back to step {step}: its `checkpoint.dir` is on a shared file system, where \
+                 Muster copies and restores nothing"
+            );
+            return Err(refused(why, "remove the later saves there, and leave out --from-step".to_owned()));
+        }
         let kept = || state.checkpoints_of(old.id, Some(*no)).map(|(_, it)| it).filter(|it| it.step == step);
         if !kept().all(Checkpoint::is_stored) {
             let why = format!("checkpoint {step} of {name} is only on workers, and not in the store yet");

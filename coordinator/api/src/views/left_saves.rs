@@ -40,6 +40,8 @@ struct Ended {
     /// Another attempt has followed.
     is_repeated: bool,
     has_diverged: bool,
+    /// `checkpoint.dir`.
+    dir: Option<Box<str>>,
 }
 
 impl Service {
@@ -55,6 +57,13 @@ impl Service {
         for (ended, end) in ended.iter().zip(ends) {
             let note =
                 end.and_then(|end| left_save::note(&ended.name, &end, ended.is_repeated, ended.has_diverged));
+            // The folder is kept with the rest of the workdir.
+            let note = note.map(|note| match note.rsplit_once("/checkpoints").zip(ended.dir.as_deref()) {
+                Some(((place, rest), dir)) if rest.is_empty() || rest.starts_with("; to ") => {
+                    format!("{place}/workdir/{dir}{rest}")
+                }
+                _ => note,
+            });
             doc.tasks[ended.task].notes.extend(note);
         }
     }
@@ -69,8 +78,8 @@ impl Service {
 
 /// The last attempts of the document that may have left a save that is newer than all checkpoints.
 fn ended(job: &Job, doc: &JobDoc, now: i64) -> Vec<Ended> {
-    // Only tasks with `checkpoint.watch` leave saves. A large job may have none.
-    let watches = |no: TaskNo| job.common(no).checkpoint.as_ref().is_some_and(|spec| spec.watch.is_some());
+    // Only tasks with `checkpoint.watch` or `dir` leave saves. A large job may have none.
+    let watches = |no: TaskNo| job.common(no).checkpoint.as_ref().is_some_and(|spec| spec.is_watched());
     let numbers = (0..).zip(&job.spec.tasks).map(|(no, task)| (&*task.name, TaskNo(no)));
     let numbers: BTreeMap<&str, TaskNo> = numbers.filter(|(_, no)| watches(*no)).collect();
     let mut all = Vec::new();
@@ -98,6 +107,7 @@ fn ended(job: &Job, doc: &JobDoc, now: i64) -> Vec<Ended> {
                     at,
                     is_repeated,
                     has_diverged,
+                    dir: job.common(no).checkpoint.as_ref().and_then(|spec| spec.dir.clone()),
                 });
             }
             if attempt.state == "succeeded" || attempt.checkpoint_step.is_some() {

@@ -26,7 +26,9 @@ pub(super) fn notes<'a>(
 ) -> Vec<String> {
     let common = job.common(no);
     let checkpoint = common.checkpoint.as_deref();
-    let watch = checkpoint.and_then(|checkpoint| checkpoint.watch.as_deref());
+    let dir = checkpoint.and_then(|checkpoint| checkpoint.dir.as_deref());
+    let watch = dir.or(checkpoint.and_then(|checkpoint| checkpoint.watch.as_deref()));
+    let field = if dir.is_some() { "dir" } else { "watch" };
     let name = |at: IndexRef, number: u32| attempt_name(&job.spec, job.id, at.task, at.index, number);
     let mut ended: Vec<&History> = ended.filter(|attempt| attempt.started.is_some()).collect();
     ended.order_by_key(|attempt| (attempt.ended.tick, attempt.number));
@@ -60,7 +62,7 @@ pub(super) fn notes<'a>(
                     name()
                 ));
             }
-            (_, Some(watch)) => unsaved = without_commit(attempt, watch, &name()).or(unsaved),
+            (_, Some(watch)) => unsaved = without_commit(attempt, field, watch, &name()).or(unsaved),
             // A program that saves on request commits by itself.
             (_, None) if common.stop.signal == StopSpec::default().signal => {
                 unsaved = without_watch(attempt, &name()).or(unsaved);
@@ -76,7 +78,8 @@ pub(super) fn notes<'a>(
                 && attempt.started.is_some_and(|started| silent_ms(started.tick) >= SILENT_MS)
         })?;
         let minutes = silent_ms(attempt.started?.tick) / 60_000;
-        let gang = if attempt.seats.len() > 1 {
+        let rule = if dir.is_some() { "be in" } else { "match" };
+        let gang = if attempt.seats.len() > 1 && dir.is_none() {
             ", and have the step in their names, as in `step-500.pt`"
         } else {
             ""
@@ -84,7 +87,7 @@ pub(super) fn notes<'a>(
         let name = name(attempt.at, attempt.number);
         Some(format!(
             "{name} has run for {minutes} min without a checkpoint; if it has saved, `muster logs {name} \
-             --stderr` names the reason; its files must match `checkpoint.watch` ({watch:?}){gang}"
+             --stderr` names the reason; its files must {rule} `checkpoint.{field}` ({watch:?}){gang}"
         ))
     });
     let stopping = watch.and_then(|_| {
@@ -123,9 +126,9 @@ fn resized(state: &State, job: &Job, no: TaskNo, ended: &[&History]) -> Option<S
     })
 }
 
-/// The note about an attempt with `checkpoint.watch` that has committed nothing. A task that fails
+/// The note about an attempt with `checkpoint.watch` or `dir` that has committed nothing. A task that fails
 /// early has another problem.
-fn without_commit(attempt: &History, watch: &str, name: &str) -> Option<(IndexRef, String)> {
+fn without_commit(attempt: &History, field: &str, watch: &str, name: &str) -> Option<(IndexRef, String)> {
     let is_long = attempt.started.is_some_and(|at| attempt.ended.tick.since(at.tick) >= LONG_MS);
     let reason = format!("the end of `muster logs {name} --stderr` names the reason");
     let checkpoint = if attempt.resumed.is_some() { "a new checkpoint" } else { "a checkpoint" };
@@ -133,7 +136,9 @@ fn without_commit(attempt: &History, watch: &str, name: &str) -> Option<(IndexRe
         // Its worker may not have reported its output.
         cause if cause.is_lost() => format!("{name} was lost before it committed {checkpoint}"),
         _ if is_long => {
-            format!("{name} has committed no checkpoint, although `checkpoint.watch` is {watch:?}; {reason}")
+            format!(
+                "{name} has committed no checkpoint, although `checkpoint.{field}` is {watch:?}; {reason}"
+            )
         }
         Cause::Evicted(_) | Cause::Timeout | Cause::Idle | Cause::Device(_) => {
             format!("{name} was stopped before it committed {checkpoint}; {reason}")

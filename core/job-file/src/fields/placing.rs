@@ -89,6 +89,14 @@ pub(crate) fn resolve(file: &JobFile, spec: &mut JobSpec) -> Result<(), SpecErro
         common.constraints.extend(constraints.iter().cloned());
         let dir = common.checkpoint.as_deref().and_then(|checkpoint| checkpoint.dir.as_deref());
         let shared = dir.and_then(super::checkpoint_dir::shared_part).map(|dir| format!("{SHARES}{dir}"));
+        let is_shared = shared.is_some() || (dir.is_some() && file.directory.is_some());
+        if is_shared && common.process.guard.as_ref().is_some_and(|guard| guard.rollbacks > 0) {
+            let message = "`guard` cannot roll back, because `checkpoint.dir` is on a shared file system, where \
+                           Muster restores nothing";
+            return Err(
+                invalid("guard", message).hint("write `action: fail`, or save in a folder of a workdir")
+            );
+        }
         common.constraints.extend(shared);
     }
     Ok(())
