@@ -2,6 +2,7 @@
 //! lost data.
 
 pub mod evictions;
+pub mod folders;
 pub mod gangs;
 pub mod notices;
 pub mod spot;
