@@ -27,8 +27,11 @@ pub async fn vacate(devices: &dyn Devices, held: &[HeldDevice]) {
 
 async fn within(patience: Duration, pause: Duration, devices: &dyn Devices, held: &[HeldDevice]) {
     let give_up = Instant::now() + patience;
+    // One device can use up the time. The readings of the others during that wait count for them.
+    let ended = std::time::Instant::now();
     for HeldDevice { uuid, shared } in held {
-        let mut since = std::time::Instant::now();
+        let mut since = ended;
+        let mut last_left = None;
         loop {
             let is_late = Instant::now() >= give_up;
             match devices.residue(uuid, *shared, since) {
@@ -38,9 +41,13 @@ async fn within(patience: Duration, pause: Duration, devices: &dyn Devices, held
                     devices.not_clean(uuid, &reason);
                     break;
                 }
-                Residue::Left(_) => since = std::time::Instant::now(),
+                Residue::Left(reason) => {
+                    last_left = Some(reason);
+                    since = std::time::Instant::now();
+                }
                 Residue::Unknown if is_late => {
-                    devices.not_clean(uuid, "the driver did not report whether the GPU is free");
+                    let silence = "the driver did not report whether the GPU is free";
+                    devices.not_clean(uuid, last_left.as_deref().unwrap_or(silence));
                     break;
                 }
                 Residue::Unreadable if is_late => {
@@ -113,6 +120,43 @@ mod tests {
         let script = Script::new(&[Residue::Left("still in use by process 7".into())]);
         within(Duration::ZERO, Duration::ZERO, &script, &held()).await;
         assert_eq!(*script.told.lock(), ["GPU-a: still in use by process 7"]);
+    }
+
+    /// `GPU-a` stays in use. Each GPU was last read when `GPU-a` was first asked about.
+    #[derive(Default)]
+    struct OneInUse {
+        read: std::sync::OnceLock<std::time::Instant>,
+        told: Mutex<Vec<String>>,
+    }
+
+    impl Devices for OneInUse {
+        fn fingerprint(&self) -> Vec<Device> {
+            Vec::new()
+        }
+        fn sample(&self) -> Vec<Sample> {
+            Vec::new()
+        }
+        fn events(&self) -> Vec<Event> {
+            Vec::new()
+        }
+        fn residue(&self, uuid: &str, _: bool, since: std::time::Instant) -> Residue {
+            match uuid {
+                _ if *self.read.get_or_init(|| since) < since => Residue::Unknown,
+                "GPU-a" => Residue::Left("in use".into()),
+                _ => Residue::Clean,
+            }
+        }
+        fn not_clean(&self, uuid: &str, reason: &str) {
+            self.told.lock().push(format!("{uuid}: {reason}"));
+        }
+    }
+
+    #[tokio::test]
+    async fn gpu_cleanup_blames_only_the_device_that_stays_in_use() {
+        let devices = OneInUse::default();
+        let held = ["GPU-a", "GPU-b"].map(|uuid| HeldDevice { uuid: uuid.into(), shared: false });
+        within(Duration::from_millis(20), Duration::from_millis(1), &devices, &held).await;
+        assert_eq!(*devices.told.lock(), ["GPU-a: in use"]);
     }
 
     #[tokio::test]
