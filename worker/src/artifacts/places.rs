@@ -27,6 +27,17 @@ impl SharedDirectory {
         let path = order.directory.as_deref()?.to_owned();
         Some(Self { path, has_outputs: order.index.is_none() && rank == 0 })
     }
+
+    /// The line for the log of a task whose outputs cannot be in this directory, if one is missing. Blocks.
+    pub fn remark(&self, out: &Path, outputs: &[(String, String)]) -> Option<String> {
+        let is_missing = |output: &&(String, String)| out.join(plain(&output.1)).symlink_metadata().is_err();
+        let (name, _) = outputs.iter().filter(|_| !self.has_outputs).find(is_missing)?;
+        Some(format!(
+            "muster: output {name} is not taken from {}, because other indices or ranks write there too; write \
+             it to $MUSTER_OUTPUT_DIR",
+            self.path
+        ))
+    }
 }
 
 /// Where the outputs of one attempt are.
@@ -143,5 +154,7 @@ mod tests {
         assert_eq!(in_start(&dirs, Some(&shared), "earlier new temporary"), ["new"]);
         shared.has_outputs = false;
         assert!(in_start(&dirs, Some(&shared), "new").is_empty());
+        let remark = shared.remark(&dirs.out, &[("model".to_owned(), "new".to_owned())]).unwrap();
+        assert!(remark.starts_with("muster: output model is not taken from "), "{remark}");
     }
 }

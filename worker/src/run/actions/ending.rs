@@ -53,6 +53,10 @@ impl ActionRunner {
             if is_untouched { (exit, None) } else { contained::recorded(&self.preparer, exit) };
         let ended = unstarted.unwrap_or_else(|| outcome(&exit, &local.more, self.stopping));
         let ended = leases::outcome_after_timeout(local, ended);
+        if local.remark.is_none() && ended == Outcome::Exit(0) {
+            local.remark =
+                local.more.shared.as_ref().and_then(|it| it.remark(&dirs.out, &local.kept.outputs));
+        }
         let ended = contract::outcome(local, &dirs, ended);
         if local.remark.is_none() && !exit.stopped && matches!(ended, Outcome::Exit(code) if code != 0) {
             local.remark = isolated::remark(&dirs, self.preparer.log_cap)

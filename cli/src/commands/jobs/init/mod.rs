@@ -87,6 +87,10 @@ fn draft(dir: &Path) -> Draft {
     if packages.is_none() {
         warnings.push(without_packages(&project));
     }
+    if let Some(list) = packages.filter(|list| project.lacks_itself(list)) {
+        warnings
+            .push(format!("{list} does not install the project in src; if the task imports it, add `-e .`"));
+    }
     let others: Vec<&str> = lists.iter().copied().filter(|name| Some(*name) != packages).collect();
     let others =
         if others.is_empty() { String::new() } else { format!("  # also here: {}", others.join(", ")) };
@@ -202,6 +206,8 @@ mod tests {
             ("pyproject.toml", "[tool.poetry]", "packages: pyproject.toml"),
             ("pyproject.toml", "[project]\ndependencies = []\nscripts = {fit = 'a:b'}", "run: [\"fit\"]"),
             ("src/train.py", "", "run: [python3, \"src/train.py\"]"),
+            ("train.sh", "", "run: [bash, train.sh]"),
+            ("poetry.lock", "", "packages: poetry.lock"),
             ("uv.lock", "", "packages: uv.lock"),
             ("uv.lock", "", "workdir: {path: ., gitignore: true, ignore: [\"!/uv.lock\"]}"),
             ("train.py", "# /// script", "packages: train.py"),
@@ -226,6 +232,19 @@ mod tests {
             std::fs::write(dir.path().join("pyproject.toml"), project).unwrap();
             let text = draft(dir.path()).text;
             assert!(text.contains(ignore), "{tool}: {text}");
+        }
+    }
+
+    #[test]
+    fn init_warns_if_the_requirements_lack_a_project_in_src() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("src")).unwrap();
+        for name in ["setup.py", "train.py"] {
+            std::fs::write(dir.path().join(name), "").unwrap();
+        }
+        for (list, warnings) in [("numpy", 1), ("numpy\n-e .", 0), (".[gpu]", 0)] {
+            std::fs::write(dir.path().join("requirements.txt"), list).unwrap();
+            assert_eq!(draft(dir.path()).warnings.len(), warnings, "{list}");
         }
     }
 

@@ -76,7 +76,9 @@ impl<'a> Project<'a> {
         let is_of_poetry = self.setting("tool.poetry").is_some();
         // Many projects have a `pyproject.toml` only for the settings of tools, or list their packages elsewhere.
         let is_project = self.setting("project").is_some() || is_of_poetry;
-        let is_dynamic = self.setting("tool.setuptools.dynamic.dependencies").is_some();
+        let dynamic = self.setting("project.dynamic").and_then(toml::Value::as_array);
+        let is_dynamic =
+            dynamic.is_some_and(|all| all.iter().any(|key| key.as_str() == Some("dependencies")));
         let has_packages = self.setting("project.dependencies").is_some() || is_dynamic || is_of_poetry;
         let is_built = self.setting("build-system").is_some();
         let includes = |name: &&str| self.text(name).contains("requirements.txt");
@@ -89,6 +91,17 @@ impl<'a> Project<'a> {
         all.extend((!has_packages && (is_project || is_built)).then_some("pyproject.toml"));
         all.retain(|name| self.has(name) && Kind::of(name).is_some());
         all
+    }
+
+    /// Whether the modules of the project can only be imported after an installation that `packages` lacks.
+    pub fn lacks_itself(&self, packages: &str) -> bool {
+        let is_package = self.has("setup.py") || self.setting("build-system").is_some();
+        let is_own = |line: &str| {
+            let path = line.split_whitespace().last().unwrap_or_default().trim_matches(['"', '\'']);
+            matches!(path, "." | "./" | "-e.") || path.starts_with(".[")
+        };
+        let is_list = matches!(Kind::of(packages), Some(Kind::Requirements | Kind::Conda));
+        is_list && is_package && self.dir.join("src").is_dir() && !self.text(packages).lines().any(is_own)
     }
 
     /// The most likely entry. `packages` decides whether the project itself is installed.
@@ -122,6 +135,9 @@ impl<'a> Project<'a> {
     fn likelihood(&self, path: &str) -> Option<Likelihood> {
         let (stem, end) = path.rsplit('/').next()?.rsplit_once('.')?;
         Some(match (stem, end) {
+            // A script at the top often calls the one in a folder with its arguments.
+            ("train", "py") if path.contains('/') => Likelihood::TrainShell,
+            ("main" | "run", "py") if path.contains('/') => Likelihood::RunShell,
             ("train", "py") => Likelihood::TrainScript,
             ("main" | "run", "py") => Likelihood::MainScript,
             // Such a script builds or starts a container.

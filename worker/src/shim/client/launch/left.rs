@@ -37,8 +37,8 @@ const LOST: &str = "lost";
 /// and are not waited for: a copy without changes is then kept too.
 const PAUSE: Duration = Duration::from_millis(1);
 const PAUSES_MAX: u32 = 20;
-/// Maximum number of files among which the largest ones are named.
-const COMPARED_MAX: usize = 10_000;
+/// More files than a list names, so that it can end with "and more".
+const NAMED_MAX: usize = 8;
 /// What Muster itself creates in the directory of an attempt. Everything else is from the task.
 const OWN: &[&str] = &[
     RESUMED,
@@ -243,12 +243,18 @@ impl Left {
             files.map(move |file| {
                 let below = file.path().strip_prefix(dir).unwrap_or(file.path());
                 let size = file.metadata().map_or(0, |found| found.len());
-                (Reverse(size), format!("{name}/{}", below.display()).trim_end_matches('/').to_owned())
+                let name = format!("{name}/{}", below.display()).trim_end_matches('/').to_owned();
+                // Hidden files are caches and environments.
+                ((name.contains("/."), Reverse(size)), name)
             })
         });
-        let mut files: Vec<(Reverse<u64>, String)> = files.take(COMPARED_MAX).collect();
-        files.sort_by_key(|file| file.0);
-        listed(files.into_iter().map(|(_, name)| name))
+        let mut first = Vec::new();
+        for file in files {
+            first.push(file);
+            first.sort_by_key(|file| file.0);
+            first.truncate(NAMED_MAX);
+        }
+        listed(first.into_iter().map(|(_, name)| name))
     }
 
     /// The disk space of the files.
