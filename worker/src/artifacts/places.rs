@@ -4,7 +4,7 @@
 
 use super::plain;
 use crate::shim::client::AttemptDirs;
-use crate::shim::client::launch::placed_at;
+use crate::shim::client::launch::{placed_at, restored_folder};
 use muster_format::Stored;
 use muster_isolation::with_rights_of;
 use muster_model::workers::instruction::LaunchOrder;
@@ -63,7 +63,7 @@ impl Places {
             None if dirs.work().exists() => dirs.work(),
             None => dirs.scratch.clone(),
         };
-        let is_there = |path: &&str| is_in_start(&dirs.root, &dirs.out.join(path), &start.join(path));
+        let is_there = |path: &&str| is_in_start(&dirs.root, &dirs.out.join(path), &start, path);
         let paths = outputs.iter().map(|(_, path)| plain(path));
         let in_start = with_rights_of(&dirs.out, || paths.filter(is_there).map(str::to_owned).collect());
         Self { out: dirs.out.clone(), start, in_start }
@@ -89,16 +89,21 @@ impl Places {
     }
 }
 
-/// Whether an output of the attempt in `root` is at `in_start` instead of `in_out`. Files that were only
-/// shipped, or that an earlier job left in a shared directory, are no result.
-pub(crate) fn is_in_start(root: &Path, in_out: &Path, in_start: &Path) -> bool {
+/// Whether an output of the attempt in `root` is `below` the directory `start` instead of at `in_out`. Files that were only
+/// shipped, or that an earlier job left in a shared directory, are no result. Those that earlier attempts
+/// saved in `checkpoint.dir` are: the best model may be older than the last interruption.
+pub(crate) fn is_in_start(root: &Path, in_out: &Path, start: &Path, below: &str) -> bool {
     if in_out.symlink_metadata().is_ok() {
         return false;
     }
-    let since = placed_at(root);
+    let in_start = start.join(below);
+    let is_restored =
+        |folder: PathBuf| in_start.starts_with(&folder) || (folder.starts_with(&in_start) && folder.exists());
+    let has_earlier = restored_folder(root).map(|folder| start.join(folder)).is_some_and(is_restored);
+    let since = if has_earlier { (0, 0) } else { placed_at(root) };
     // Unlike the time of modification, this one is also new for files that were unpacked or moved.
     let is_new = |found: std::fs::Metadata| !found.is_dir() && (found.ctime(), found.ctime_nsec()) >= since;
-    let below = WalkDir::new(in_start).into_iter().filter_entry(|entry| entry.file_name() != "__pycache__");
+    let below = WalkDir::new(&in_start).into_iter().filter_entry(|entry| entry.file_name() != "__pycache__");
     let mut below = below.flatten().filter_map(|entry| entry.metadata().ok());
     // The output can be a new link, or an old link to a new file.
     in_start.symlink_metadata().is_ok_and(is_new)
@@ -109,7 +114,7 @@ pub(crate) fn is_in_start(root: &Path, in_out: &Path, in_start: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shim::client::launch::mark;
+    use crate::shim::client::launch::{mark, mark_restored};
     use std::os::unix::fs::symlink;
 
     fn write(dir: &Path, names: &[&str]) {
@@ -139,6 +144,17 @@ mod tests {
         symlink("shipped", work.join("new-link")).unwrap();
         let all = "shipped changed code mixed old-link to-new .//new both empty new-link none";
         assert_eq!(in_start(&dirs, None, all), ["changed", "mixed", "new", "new-link", "to-new"]);
+    }
+
+    #[tokio::test]
+    async fn output_that_an_earlier_attempt_saved_in_the_checkpoint_folder_is_taken() {
+        let top = tempfile::tempdir().unwrap();
+        let dirs = AttemptDirs::below(top.path(), 1);
+        write(&dirs.work(), &["runs/a/best", "runs/shipped"]);
+        mark(&dirs, "1.main-2").await.unwrap();
+        mark_restored(&dirs, "./runs/a/").unwrap();
+        let all = "runs runs/a runs/a/best runs/a/none runs/shipped";
+        assert_eq!(in_start(&dirs, None, all), ["runs", "runs/a", "runs/a/best"]);
     }
 
     #[tokio::test]

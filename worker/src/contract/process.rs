@@ -59,9 +59,10 @@ fn supervise(root: &Path, argv: &[OsString]) -> io::Result<i32> {
                 }
             }
             for one in &mut plan {
-                let in_start = one.below.as_ref().map(|below| workdir.join(below));
-                if let Some(path) = in_start.filter(|path| is_in_start(root, &one.path, path)) {
-                    one.path = path;
+                if let Some(below) =
+                    one.below.as_ref().filter(|below| is_in_start(root, &one.path, &workdir, below))
+                {
+                    one.path = workdir.join(below);
                 }
             }
             // The check of one output can change another, so all are compared at the end.

@@ -9,7 +9,9 @@ use crate::container::Containers;
 use crate::container::images::Image;
 use crate::container::tools::Tools;
 use crate::machine::cpus;
-use crate::shim::client::launch::{argv, begin_preparing, end_preparing, mark, mark_resumed, moved};
+use crate::shim::client::launch::{
+    argv, begin_preparing, end_preparing, mark, mark_restored, mark_resumed, moved,
+};
 use crate::shim::client::{AttemptDirs, Dirs, GangEnv, HostEnv, Launch, Run, TaskEnv, environment};
 use crate::stacks::recorder::with_recorder;
 use crate::usage::tensorboard;
@@ -149,6 +151,9 @@ impl Preparer {
         if order.launch.directory.is_some() && !order.launch.outputs.is_empty() {
             // Older files in the directory are no outputs.
             mark(&dirs, &kept_name(order)).await.map_err(|e| refused("its directories", e))?;
+        }
+        if let Some(dir) = order.launch.checkpoint.dir.as_deref().filter(|_| order.launch.resume.is_some()) {
+            mark_restored(&dirs, dir).map_err(|e| refused("its directories", e))?;
         }
         files.exported = batch::exported(&order.launch, &dirs.work(), self.account(order)?.as_ref())?;
         for input in &order.launch.inputs {

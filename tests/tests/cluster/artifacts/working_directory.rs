@@ -1,9 +1,12 @@
 //! Results of unchanged programs, which save in their working directory, and the files that a project ships.
 
 use crate::workers::isolation::isolated;
-use muster_tests::Cluster;
+use muster_tests::{Cluster, until};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
+
+const SOON: Duration = Duration::from_secs(60);
 
 fn start(workers: usize) -> Cluster {
     Cluster::start(1, workers, &["--cpus", "4", "--notice-sources", ""])
@@ -108,6 +111,33 @@ fn output_in_a_shared_directory_stays_there_and_is_never_an_older_file() {
     assert_eq!(states, ["succeeded", "failed", "failed"], "{job:#}");
     assert_eq!(cluster.cli.run(&["artifact", "get", "1.new.m", "-"]).ok(), "new\n");
     assert_eq!(read(&dir, "m"), "new\n");
+}
+
+#[test]
+fn output_that_an_earlier_attempt_saved_in_its_checkpoint_folder_is_stored() {
+    let cluster = start(1);
+    let go = cluster.dir.path().join("go");
+    let job = format!(
+        "
+workdir: .
+tasks:
+  train:
+    run: test -e out/best && exit; mkdir out; echo best > out/best; until test -e {}; do sleep 0.05; done; exit 1
+    retry: {{attempts: 2}}
+    checkpoint: {{dir: out, settle: 1s}}
+    outputs: {{best: {{path: out/best, check: 'grep best $MUSTER_OUTPUT'}}}}",
+        go.display()
+    );
+    let dir = project(&cluster, &[("job.yaml", &job)]);
+    let id = cluster.submit(dir.join("job.yaml").to_str().unwrap());
+    until("a checkpoint", SOON, || {
+        let doc = cluster.cli.json(&["checkpoint", "list", &id.to_string()])?;
+        doc["checkpoints"].get(0).map(drop).ok_or_else(|| doc.to_string())
+    });
+    std::fs::write(go, "").unwrap();
+    let doc = cluster.finished(id, SOON);
+    assert_eq!(doc["state"], "succeeded", "{doc:#}");
+    assert_eq!(cluster.cli.run(&["artifact", "get", "last.train.best", "-"]).ok(), "best\n");
 }
 
 #[test]

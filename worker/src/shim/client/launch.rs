@@ -11,8 +11,8 @@ pub(crate) mod moved;
 pub(crate) mod stray;
 mod untouched;
 
-pub(crate) use left::placed_at;
 pub use left::{begin_preparing, end_preparing, mark, mark_resumed};
+pub(crate) use left::{mark_restored, placed_at, restored_folder};
 
 use std::collections::BTreeSet;
 use std::io;

@@ -26,6 +26,8 @@ use walkdir::{DirEntry, WalkDir};
 const PLACED: &str = "placed";
 /// Written when the copies of the resumed checkpoint are complete.
 pub(super) const RESUMED: &str = "resumed";
+/// A link whose text is `checkpoint.dir`, if that folder has the saves of earlier attempts.
+const RESTORED: &str = "restored";
 /// Written when the processes of an attempt have ended, if there may be files. It contains the name
 /// under which they are kept, and the outputs that are stored, separated by zero bytes.
 const LEFT: &str = "left";
@@ -68,6 +70,7 @@ const OWN: &[&str] = &[
     crate::usage::tensorboard::FILE,
     crate::training::vitals::LEARNED_FILE,
     PLACED,
+    RESTORED,
     LEFT,
     PREPARING,
     LOST,
@@ -107,6 +110,22 @@ pub async fn mark_resumed(dirs: &AttemptDirs) -> io::Result<()> {
 /// The time of [`mark`] for the attempt in `root`. Without a mark, the attempt has started in an empty directory.
 pub(crate) fn placed_at(root: &Path) -> (i64, i64) {
     std::fs::metadata(root.join(PLACED)).map(|placed| time(&placed)).unwrap_or_default()
+}
+
+/// Records that the `folder` of `checkpoint.dir` has files that earlier attempts wrote.
+///
+/// # Errors
+/// Errors of the file system.
+pub(crate) fn mark_restored(dirs: &AttemptDirs, folder: &str) -> io::Result<()> {
+    match std::os::unix::fs::symlink(folder, dirs.root.join(RESTORED)) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// The folder of [`mark_restored`] for the attempt in `root`, as the job file has it.
+pub(crate) fn restored_folder(root: &Path) -> Option<PathBuf> {
+    std::fs::read_link(root.join(RESTORED)).ok()
 }
 
 async fn write_mark(file: PathBuf, name: &str) -> io::Result<()> {
