@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const SLOW_BELOW: u64 = 80;
 /// Maximum number of partners of a machine in one round. That covers all pairs of 16 machines.
 const TURNS_MAX: usize = 8;
-const NEEDS: &str = "GPUs need dcgmi or all_reduce_perf on the worker's PATH, and links need ib_write_bw \
-    and a second worker with the same pool and GPUs in the test";
+const NEEDS: &str = "GPUs need dcgmi or all_reduce_perf on the worker's PATH and must not be in MIG mode, \
+    and links need ib_write_bw and a second worker with the same pool and GPUs in the test";
 
 /// The positions of two machines, or twice that of one.
 pub type Trial = (usize, usize);
