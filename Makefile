@@ -6,7 +6,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
 
-SUITES := $(addprefix test-,upgrade full counts wheel packages gpu real resume faults tune loop docs clients serving slurm ui ansible machines)
+SUITES := $(addprefix test-,upgrade full counts wheel packages gpu real resume faults tune loop docs clients serving slurm ui ansible machines machine-files)
 .PHONY: help setup build wheel package profile demo test test-system test-all $(SUITES) sim sim-plants model fuzz chaos soak check check-macos fix bench bench-pairs bench-pipelines bench-serving docs clean
 
 help: ## list the targets
@@ -58,6 +58,9 @@ test-wheel: build ## install the wheel, and run the quick start of the README; n
 
 test-packages: build ## install, upgrade and remove the packages in an empty directory; needs root
 	@packaging/test.sh
+
+test-machine-files: ## replay recorded and published GPU machines through one list of checks
+	@scripts/test-machine-files.sh
 
 test-gpu: build ## run the GPU tests with this machine's driver; skipped without a GPU
 	@scripts/test-gpu.sh

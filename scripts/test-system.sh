@@ -15,6 +15,7 @@ step docs scripts/test-docs.sh README.md docs/src/getting-started/*.md
 step real scripts/test-real.sh make packages
 step slurm scripts/test-slurm-clients.sh short
 step serving scripts/test-serving.sh short
+step machine-files scripts/test-machine-files.sh vgpu-a100 rtx4080-kde-desktop
 scripts/count-tools.sh
 step counts bench/counts.py --short
 step wheel scripts/test-wheel.sh short

@@ -1,0 +1,117 @@
+"""Machines that are written from published facts. `origin` names the sources, and what is assumed."""
+
+import json
+import pathlib
+
+from case import Case
+from machine import Gpu, Machine, Memory, Process
+
+RECORDED = pathlib.Path(__file__).parent / "recorded"
+BRIDGE_BOARD = "MT_0000001121"
+
+
+def board(name, capability, mib, links, **facts):
+    """The 8 GPUs of an HGX board. Their addresses are assumed."""
+    return [
+        Gpu(name, f"00000000:1{n}:00.0", capability, Memory(mib), n, links=[True] * links, temperature=33, **facts)
+        for n in range(8)
+    ]
+
+
+def hgx_h100(origin):
+    gpus = board("NVIDIA H100 80GB HBM3", (9, 0), 81559, 18, has_fabric=True, activity=(12.5, 2.0))
+    return Machine(origin).add_driver("570.86.15", "12.8", gpus)
+
+
+def hgx_b200(link_layer):
+    machine = Machine("NVIDIA's Fabric Manager guide: four ports that manage the NVLink switches; rates assumed")
+    machine.add_driver("580.95.05", "13.0", board("NVIDIA B200", (10, 0), 183359, 18, has_fabric=True))
+    for number in range(4):
+        # Only the first functions have the mark, and the PCI address tells that the others belong to them.
+        top, address = f"sys/class/infiniband/mlx5_{number}", f"0000:05:00.{number}"
+        machine.add_port(f"mlx5_{number}", "InfiniBand", 100, board=BRIDGE_BOARD if number == 0 else None)
+        machine.files[f"{top}/device"] = {"link": address}
+        machine.files[f"{top}/{address}/vpd"] = "SMDL=SW_MNG" if number < 2 else ""
+    for number in (4, 7, 8, 9, 10, 13, 14, 15):
+        machine.add_port(f"mlx5_{number}", link_layer, 400)
+    return machine.document()
+
+
+def hgx_a100_without_links():
+    gpus = board("NVIDIA A100-SXM4-80GB", (8, 0), 81920, 12)
+    gpus[2].links = [False] * 12
+    return Machine("NVIDIA/DCGM, issue 198").add_driver("535.104.05", "12.2", gpus).document()
+
+
+def hgx_h100_without_a_gpu():
+    machine = hgx_h100("an HGX H100 whose driver lists 7 of the 8 GPUs on its bus")
+    machine.answer("DeviceGetCount_v2", [], 7)
+    return machine.document()
+
+
+def hgx_h100_without_a_driver():
+    machine = Machine("an HGX H100 after an update of its kernel")
+    for number in range(8):
+        machine.add_pci_device(f"0000:1{number}:00.0", "0x10de", "0x030200")
+    return machine.document()
+
+
+def wsl2():
+    gpu = Gpu("NVIDIA GeForce RTX 4060", "00000000:01:00.0", (8, 9), Memory(8188, 232, 900), minor=None)
+    machine = Machine("NVIDIA/k8s-device-plugin, issue 332: /dev/dxg, and no minor numbers")
+    machine.files["dev/dxg"] = {"device": [120, 1]}
+    return machine.add_driver("591.86", "13.1", [gpu]).document()
+
+
+def grace_hopper():
+    gpu = Gpu("NVIDIA GH200 480GB", "00000009:01:00.0", (9, 0), Memory(97871, 0, 1), 0, temperature=33, watts=70,
+              watts_limit=700, ecc=(0, 0), links=[False] * 18, numa_node=1, activity=(0.0, 0.0))
+    origin = "published output of nvidia-smi 550; leptonai/gpud, pull request 1206: no fabric; address, links assumed"
+    return Machine(origin).add_driver("550.127.08", "12.4", [gpu]).document()
+
+
+def dgx_spark():
+    gpu = Gpu("NVIDIA GB10", "0000000F:01:00.0", (12, 1), None, 0, temperature=36, watts=3,
+              processes=[Process(2000, 18, "G")])
+    machine = Machine("NVIDIA/k8s-device-plugin, issue 1482; leptonai/gpud, pull request 1170: no memory of its own")
+    machine.files["proc/meminfo"] = "MemTotal:       125489508 kB\n"
+    return machine.add_driver("580.95.05", "13.0", [gpu]).document()
+
+
+def aws_efa():
+    machine = hgx_h100("Linux, efa_query_port; linux-rdma/rdma-core, pull request 884; 4 of the cards, names assumed")
+    for bus in (79, 80, 96, 113):
+        machine.add_port(f"rdmap{bus}s0", "Unknown", 100, has_counters=False)
+    return machine.document()
+
+
+def has_activity(worker):
+    samples = [gpu["sample"] for gpu in worker["gpus"]]
+    assert {(it["sm_permille"], it["tensor_permille"]) for it in samples} == {(125, 20)}, samples
+
+
+def has_memory_of_spark(worker):
+    assert worker["gpus"][0]["memory"] == 128501256192, worker["gpus"]
+
+
+def recorded():
+    """Each file in `recorded` is a healthy machine."""
+    return [Case(it.stem, lambda it=it: json.loads(it.read_text())) for it in sorted(RECORDED.glob("*.json"))]
+
+
+EIGHT_PORTS = {"MUSTER_DEVICES_MIN_PORTS": "8"}
+CASES = [
+    Case("hgx-b200", lambda: hgx_b200("InfiniBand"), {"B200": 8}, tested_ports=8, settings=EIGHT_PORTS),
+    Case("hgx-b200-roce", lambda: hgx_b200("Ethernet"), {"B200": 8}, tested_ports=8, settings=EIGHT_PORTS),
+    Case("wsl2", wsl2, {"GeForce RTX 4060": 1}, burn_in=("passed", "dcgmi diag skipped")),
+    Case("grace-hopper", grace_hopper, {"GH200": 1}),
+    Case("dgx-spark", dgx_spark, {"GB10": 1}, facts=has_memory_of_spark),
+    Case("aws-efa", aws_efa, {"H100": 8}, burn_in=("passed", "no link was tested"), facts=has_activity,
+         settings={"MUSTER_DEVICES_MIN_PORTS": "4"}),
+    Case("hgx-a100-without-links", hgx_a100_without_links, {"A100": 8}, warnings=["GPU 2: it has 0 active NVLinks"]),
+    Case("hgx-h100-without-a-gpu", hgx_h100_without_a_gpu, {"H100": 7}, warnings=["7 of"],
+         findings=["only 7 of 8 GPUs"]),
+    Case("hgx-h100-without-a-driver", hgx_h100_without_a_driver, {}, warnings=["8 NVIDIA GPUs are missing"],
+         findings=["cannot use the GPUs"], burn_in=("incomplete", "nothing was tested")),
+    *recorded(),
+]
