@@ -15,7 +15,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 fn options(library: &Path, root: &Path, deadline: Duration) -> Options {
     let library = Source { root: root.to_owned(), ..library.to_owned().into() };
-    Options { library, period: Duration::from_millis(50), deadline }
+    Options { library, period: Duration::from_millis(500), deadline }
 }
 
 fn recorded(library: &Path, root: &Path, deadline: Duration) -> MachineFile {

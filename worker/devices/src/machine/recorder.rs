@@ -12,13 +12,16 @@ use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsString;
 use std::sync::Arc;
 use std::thread::ThreadId;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// How long the driver may need to open, in deadlines of a reading. The session itself waits six of them for
 /// a single GPU.
 const OPENING: u32 = 8;
-/// Rates need two readings, and the first one belongs to the opening.
+/// Rates need two readings with a period between them, and the first one belongs to the opening.
 const READINGS: u32 = 3;
+/// Each reading of a device has this call once.
+const ONCE_PER_READING: &str = "nvmlDeviceGetUtilizationRates";
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// The addresses of NVML's functions, by name.
 type Functions = BTreeMap<&'static str, usize>;
@@ -32,6 +35,8 @@ struct Recorder {
 struct Notes {
     handles: Handles,
     answers: BTreeMap<String, Answer>,
+    /// How often each device was read.
+    readings: BTreeMap<Vec<String>, u32>,
     /// The questions that are in the library now, and since when.
     pending: HashMap<ThreadId, (Instant, Vec<String>)>,
 }
@@ -57,10 +62,10 @@ pub fn record(options: &Options, file: &mut MachineFile) -> Result<(), MachineEr
     let recorder = Arc::new(Recorder { functions, notes: Mutex::default() });
     let responder: Arc<dyn Responder> = recorder.clone();
     let path = stub::create(&responder, |call| recorder.functions.contains_key(call.name))?;
-    observe(&Options {
-        library: Source { path: path.into(), ..options.library.clone() },
-        ..options.clone()
-    })?;
+    observe(
+        &recorder,
+        &Options { library: Source { path: path.into(), ..options.library.clone() }, ..options.clone() },
+    )?;
     let notes = recorder.notes.lock();
     file.nvml = notes.answers.clone();
     let hung = notes.pending.values().filter(|(since, _)| since.elapsed() > options.deadline / 2);
@@ -83,14 +88,19 @@ fn load(path: &OsString) -> Result<Functions, String> {
 }
 
 /// Runs one session. A driver that fails or hangs is no error here, because its answers say so.
-fn observe(options: &Options) -> Result<(), MachineError> {
+fn observe(recorder: &Recorder, options: &Options) -> Result<(), MachineError> {
     let opened = match Opening::start(options, Record::default()) {
         Ok(mut opening) => opening.wait(options.deadline * OPENING),
         Err(error) => Some(Err(error)),
     };
     match opened {
         Some(Ok(session)) => {
-            std::thread::sleep(options.period * READINGS);
+            // Another thread takes over from one that hangs after a deadline.
+            let end = Instant::now() + options.deadline * 2;
+            let is_read = || recorder.notes.lock().readings.values().all(|count| *count >= READINGS);
+            while !is_read() && Instant::now() < end {
+                std::thread::sleep(PAUSE);
+            }
             // A call that prevents this is still pending.
             let _ = session.shut_down(options.deadline);
             Ok(())
@@ -116,6 +126,9 @@ impl Responder for Recorder {
         let status = unsafe { (call.forward)(self.functions[call.name], words) };
         let mut notes = self.notes.lock();
         notes.pending.remove(&thread);
+        if call.name == ONCE_PER_READING {
+            *notes.readings.entry(questions.clone()).or_default() += 1;
+        }
         let is_length = matches!(status, SUCCESS | INSUFFICIENT_SIZE) && exchange.is_partial();
         // Neither the length of a list nor a wait without an event replaces what is known.
         let is_weak = is_length || status == TIMEOUT && call.args.contains(&Arg::Timeout);
