@@ -20,9 +20,10 @@ import unittest
 import zipfile
 from unittest import mock
 
-from cluster import Cluster
+from cluster import BINARY, Cluster, until
 
 UV = pathlib.Path(os.environ.get("MUSTER_TEST_UV", "/nonexistent"), "uv")
+IMAGE = "localhost/muster-empty:1"
 MICROMAMBA = shutil.which("micromamba")
 SETUPTOOLS = '[build-system]\nrequires = ["setuptools", "setuptools-scm"]\nbuild-backend = "setuptools.build_meta"\n'
 EXTENSION = """#include <Python.h>
@@ -77,10 +78,23 @@ class Projects(unittest.TestCase):
         variables.update(PATH=f"/usr/bin:/bin:{programs}", UV_DEFAULT_INDEX=f"{cls.url}/main", UV_HTTP_RETRIES="0")
         cls.enterClassContext(mock.patch.dict(os.environ, variables, clear=True))
         os.environ["UV_CACHE_DIR"] = str(cls.served / "laptop")
-        # Isolated tasks must reach the worker's directory.
-        with mock.patch("tempfile.mkdtemp", lambda prefix, make=tempfile.mkdtemp: opened(make(prefix=prefix))):
-            cls.cluster = Cluster("--isolation", cls.ISOLATION)
+        cls.cluster = Cluster("--workers", "0")
         cls.addClassCleanup(cls.cluster.stop)
+        cls.add_worker()
+
+    @classmethod
+    def add_worker(cls):
+        top = cls.cluster.top
+        # Isolated tasks must reach the worker's directory.
+        top.chmod(0o711)
+        cls.cluster.muster("token", "create", "--role", "worker", "--token-file", f"{top}/token")
+        cls.address = re.findall(r"address:\s+(\S+)", cls.cluster.log.read_text())[0]
+        command = [BINARY, "worker", "--name", "w1", "--data-dir", f"{top}/w1", "--join", cls.address]
+        command += ["--join-token-file", f"{top}/token", "--notice-sources", "", "--isolation", cls.ISOLATION]
+        worker = subprocess.Popen(command, env=cls.cluster.env, stderr=subprocess.DEVNULL)
+        cls.addClassCleanup(worker.wait)
+        cls.addClassCleanup(worker.kill)
+        until("the worker", lambda: re.search(" w1 +ready", cls.cluster.muster("workers").stdout))
 
     @classmethod
     def publish(cls, index, name, version):
@@ -124,12 +138,7 @@ class Projects(unittest.TestCase):
         return done.stderr
 
     def builds(self):
-        return self.cluster.muster("logs", "last", "--build").stdout.count(" on dev")
-
-
-def opened(folder):
-    os.chmod(folder, 0o711)
-    return folder
+        return self.cluster.muster("logs", "last", "--build").stdout.count(" on w1")
 
 
 class Forms(Projects):
@@ -313,4 +322,36 @@ class SharingInSandboxes(Sharing):
         self.write({"r.txt": "engine"})
         inode = "m('os').stat(m('engine').__file__).st_ino"
         own = self.value("--packages r.txt", inode)
-        self.assertNotEqual(self.value(f"--token-file {token} --packages r.txt", inode), own)
+        login = ["--context", "ann", "--token-file", token, "--address", self.address]
+        with mock.patch.dict(self.cluster.env, MUSTER_CONFIG_DIR=str(self.cluster.top / "ann")):
+            self.cluster.muster("context", "create", *login)
+            self.assertNotEqual(self.value("--packages r.txt", inode), own)
+
+
+@unittest.skipUnless(os.geteuid() == 0 and shutil.which("podman"), "containers need root and podman")
+class InContainers(Projects):
+    """The image is empty: the programs of this machine are mounted."""
+
+    ISOLATION = "user"
+
+    @classmethod
+    def setUpClass(cls):
+        top = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        storage = top / "storage.conf"
+        storage.write_text(f'[storage]\ndriver = "vfs"\ngraphroot = "{top}/images"\nrunroot = "{top}/run"\n')
+        cls.enterClassContext(mock.patch.dict(os.environ, CONTAINERS_STORAGE_CONF=str(storage)))
+        (top / "empty.tar").write_bytes(bytes(1024))
+        command = ["podman", "import", "--quiet", "--change=ENV PYTHONPATH=/of-image", f"{top}/empty.tar", IMAGE]
+        subprocess.run(command, check=True, capture_output=True)
+        super().setUpClass()
+
+    def test_container_has_muster_task_with_and_without_packages(self):
+        if "podman" not in self.cluster.json("worker", "show", "w1").get("containers", []):
+            self.skipTest("workers on this machine cannot use podman")
+        self.write({"r.txt": "engine"})
+        mounts = [f"{path}:ro" for path in ("/usr", "/bin", "/lib", "/lib64") if os.path.exists(path)]
+        plain = {"container": {"image": IMAGE, "pull": "never", "mounts": mounts}}
+        plain["run"] = "test $PYTHONPATH = /of-image:/muster/python && python3 -c 'import muster.task'"
+        built = {**plain, "packages": "r.txt", "run": "python -I -c 'import engine, muster.task'"}
+        job = self.cluster.submit({"plain": plain, "built": built}, self.dir)
+        self.assertEqual(self.cluster.end(job), 0, self.cluster.muster("show", job).stdout + self.cluster.logs(job))
