@@ -164,6 +164,8 @@ class Forms(Projects):
         script = "uv sync --extra gpu && . .venv/bin/activate && uv run train.py --extra cpu"
         self.assertEqual(self.run_with(options, "sh", "-c", script).stdout, "1\n")
         self.assertIn("`--group NAME`", self.failure(options, "python", "-c", "import tool"))
+        self.write({"pyproject.toml": (self.dir / "pyproject.toml").read_text().replace('"tool"', '"tool", "other"')})
+        self.assertIn("run `uv lock`", self.failure("--packages uv.lock --group train"))
 
     def test_pip_file_names_what_another_index_hides(self):
         self.write({"r.txt": f"--extra-index-url {self.url}/ours\nengine\n"})

@@ -49,6 +49,12 @@ impl Choice {
         Ok(Self { installed, options })
     }
 
+    /// Whether the environment has all these extras and groups.
+    pub fn includes(&self, part: &Selection) -> bool {
+        part.extras.iter().all(|name| self.installed.extras.contains(name))
+            && part.groups.iter().all(|name| self.installed.groups.contains(name))
+    }
+
     /// The settings of `guard.py`.
     pub fn for_guard(&self, file: &str, kind: Kind, project: &Project) -> String {
         let settings = serde_json::json!({

@@ -3,6 +3,7 @@
 //!
 //! Out of scope: errors in requirements, which the resolver explains better.
 
+use super::lock::{UnlockedPart, unlocked_parts};
 use muster_model::jobs::packages::Kind;
 use muster_portable::project::{Project, at, decoded, texts};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +41,7 @@ pub struct Content {
     /// The `variables` of a conda file.
     pub for_task: Vec<(String, String)>,
     pub project: Project,
+    pub unlocked: Vec<UnlockedPart>,
 }
 
 /// How a path counts.
@@ -171,6 +173,9 @@ impl Scan {
                 let project = self.table(&dir.join(path).join("pyproject.toml"));
                 if let Some(line) = project.as_ref().and_then(|it| super::lock::unlocked(it, entry)) {
                     return Err(format!("it lacks {line:?} of {path}/pyproject.toml; run `uv lock`"));
+                }
+                if let Some(project) = project.filter(|_| path == ".") {
+                    self.content.unlocked = unlocked_parts(&project, entry);
                 }
             }
         }

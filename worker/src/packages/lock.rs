@@ -1,6 +1,7 @@
 //! Finds a requirement that is newer than `uv.lock`. `uv lock --check` would also refuse a good file on a
 //! worker that uses a mirror of the index.
 
+use muster_model::jobs::packages::{Selection, normal_name};
 use muster_portable::project::{at, texts};
 use toml::Value;
 
@@ -16,6 +17,44 @@ pub fn unlocked<'a>(project: &'a Value, entry: &Value) -> Option<&'a str> {
         let is_locked = |line: &str| locked.into_iter().flatten().any(|it| records(it, line));
         texts(at(project, wanted)).into_iter().find(|line| !is_locked(line))
     })
+}
+
+/// A requirement of an extra or a group that the lock file lacks. Only tasks that install that part fail.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnlockedPart {
+    pub part: Selection,
+    pub line: String,
+}
+
+/// Like [`unlocked`], for each extra and group.
+pub fn unlocked_parts(project: &Value, entry: &Value) -> Vec<UnlockedPart> {
+    let own = at(project, "project.name").and_then(Value::as_str).map(normal_name);
+    let mut found = Vec::new();
+    for (keys, is_extra) in [("project.optional-dependencies", true), ("dependency-groups", false)] {
+        for (name, lines) in at(project, keys).and_then(Value::as_table).into_iter().flatten() {
+            let name = normal_name(name);
+            let mut part = Selection::default();
+            let locked = if is_extra {
+                part.extras.push(name);
+                at(entry, "metadata.requires-dist")
+            } else {
+                let locked = at(entry, "metadata.requires-dev").and_then(|groups| groups.get(name.as_str()));
+                part.groups.push(name);
+                locked
+            };
+            let locked = locked.and_then(Value::as_array);
+            // uv can replace a reference to another extra of the project by its requirements.
+            let is_own = |line: &str| {
+                line.split_once('[').map(|(name, _)| normal_name(name.trim())) == own && own.is_some()
+            };
+            let is_new =
+                |line: &&str| !is_own(line) && !locked.into_iter().flatten().any(|it| records(it, line));
+            if let Some(line) = texts(Some(lines)).into_iter().find(is_new) {
+                found.push(UnlockedPart { part, line: line.to_owned() });
+            }
+        }
+    }
+    found
 }
 
 fn records(locked: &Value, line: &str) -> bool {
@@ -58,6 +97,9 @@ mod tests {
         ] {
             let project = parse(&format!("project.dependencies = [\"{line}\"]"));
             assert_eq!(unlocked(&project, &entry), is_new.then_some(line));
+            let project =
+                parse(&format!("project = {{name = 'p', optional-dependencies.x = ['p[y]', \"{line}\"]}}"));
+            assert_eq!(unlocked_parts(&project, &entry).len(), usize::from(is_new), "{line}");
         }
     }
 }

@@ -82,6 +82,10 @@ impl Preparer {
         let mut content = Box::pin(self.content_of(order, (file, kind), cancel)).await?;
         let choice = Choice::of(&order.launch, kind, &content.project);
         let choice = choice.map_err(|why| failed(CauseKind::Requirements, file, &why.to_string()))?;
+        if let Some(new) = content.unlocked.iter().find(|it| choice.includes(&it.part)) {
+            let why = format!("it lacks {:?} of pyproject.toml; run `uv lock`", new.line);
+            return Err(failed(CauseKind::Requirements, file, &why));
+        }
         fs::write(dirs.root.join(failure::MARK), choice.hint(file, kind, &content.project))
             .map_err(unwritten)?;
         if order.launch.process.selection.is_some() {

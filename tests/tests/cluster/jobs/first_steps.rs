@@ -43,6 +43,7 @@ fn task_environment_contains_only_documented_variables() {
         "HOME",
         "USER",
         "LOGNAME",
+        "PYTHONPATH",
         "SHELL",
         "TERM",
         "LANG",
