@@ -80,7 +80,7 @@ pub struct Saver {
     resumed: Mutex<Option<Base>>,
     garbage: tokio::sync::Mutex<Garbage>,
     /// Objects were stored that will not be committed.
-    has_left: AtomicBool,
+    pub(crate) has_left: AtomicBool,
     /// Verdicts by step that no commit has read yet.
     verdicts: Mutex<BTreeMap<u64, Verdict>>,
     answered: Notify,

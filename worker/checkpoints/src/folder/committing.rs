@@ -10,6 +10,7 @@ use crate::watch::names::STEP_MAX;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 /// Maximum time for which a save waits for what the program adds to it or removes after it.
@@ -67,7 +68,7 @@ impl Saver {
                 let hold = if status.ended.is_some() {
                     // The other ranks may have an older save, and not the newest.
                     Some(status.holds.pop_front()?)
-                } else if due.is_some_and(|due| due <= Instant::now() || status.stop.is_some()) {
+                } else if due.is_some_and(|due| due <= Instant::now() || status.stops_until().is_some()) {
                     status.holds.drain(..).next_back()
                 } else {
                     None
@@ -110,6 +111,7 @@ impl Saver {
             Ok(()) => return self.on_committed(hold, step).await,
             Err(error) => error,
         };
+        self.has_left.store(true, Ordering::Relaxed);
         tracing::warn!(token = %self.whose.token, step, %error, "cannot commit the folder of a task");
         let hint = Some(error.hint())
             .filter(|_| matches!(error, CommitError::Store(_) | CommitError::LargeManifest { .. }));
@@ -164,7 +166,7 @@ impl Saver {
         if !Path::new(&ask.path).starts_with(&place.path) && Path::new(&ask.path).is_absolute() {
             return Err(CommitError::BesideFolder { path: ask.path.clone().into(), dir: dir.to_owned() });
         }
-        self.has_asked.store(true, std::sync::atomic::Ordering::Relaxed);
+        self.has_asked.store(true, Ordering::Relaxed);
         self.folder.status.lock().holds.clear();
         if self.whose.rank >= place.ranks {
             // Rank 0 commits for all.

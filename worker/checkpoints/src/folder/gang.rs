@@ -26,7 +26,7 @@ const PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2
 const CALL_MAX: Duration = Duration::from_secs(5);
 /// How long an ended rank waits for rank 0 to propose its last save: if the gang has ended in order, or not.
 const LINGER: Duration = Duration::from_secs(60);
-const LINGER_BRIEFLY: Duration = Duration::from_secs(3);
+const LINGER_BRIEFLY: Duration = Duration::from_secs(5);
 /// Minimum time for which a rank that has never saved may be about to.
 const LAG_MIN: Duration = Duration::from_secs(2);
 const HINT_AFTER: Duration = Duration::from_secs(10);
@@ -323,7 +323,7 @@ impl Saver {
         // A rank that hangs before its first save looks like one that never saves, and prints nothing.
         let Some((_, seen, seen_at)) = follower.seen else { return Answer::Undecided };
         let is_alive = super::signs::alive_ms(&self.whose.root) > ms_of(seen_at);
-        let lag = if status.stop.is_some() {
+        let lag = if status.stops_until().is_some() {
             LAG_MIN
         } else {
             settle.saturating_mul(if is_alive { 1 } else { 2 }).max(LAG_MIN)

@@ -73,7 +73,7 @@ impl Tracker {
         let is_there =
             |path: &String| self.now.tree.contains_key(path) && !self.round.files.contains_key(path);
         self.round.files.values().all(|written| written.is_new || written.class == Class::Description)
-            && self.save.as_ref().is_some_and(|save| save.files.keys().all(is_there))
+            && self.save.as_ref().is_some_and(|save| !save.is_superseded && save.files.keys().all(is_there))
     }
 
     /// Holds the folder in the new directory `dir`.

@@ -115,7 +115,7 @@ impl Tracker {
             (Fit::Lacks(role), _) => Doubt::Lacks(role),
             // Processes that save at the same time finish in any order.
             (Fit::Mixed(ms), _)
-                if self.round.has_repeats || ms as u128 * 2 >= self.round.idle.as_millis() =>
+                if self.round.repeated_ms.is_some() || ms as u128 * 2 >= self.round.idle.as_millis() =>
             {
                 Doubt::Mixed
             }

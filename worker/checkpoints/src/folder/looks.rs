@@ -284,7 +284,7 @@ impl Saver {
         let is_endless = matches!(unsaved, Some((_, Doubt::Unsettled))) && age / PATIENCE >= patience;
         let is_stuck = is_endless
             || (age >= patience
-                && (tracker.round.has_repeats || tracker.round.since.elapsed() >= HINT_AFTER));
+                && (tracker.round.repeated_ms.is_some() || tracker.round.since.elapsed() >= HINT_AFTER));
         let is_told = is_stuck || matches!(unsaved, Some((_, Doubt::DiskFull(_))));
         let mut why =
             unsaved.map(|(path, doubt)| format!("{} was not committed: {doubt}", path.escape_debug()));

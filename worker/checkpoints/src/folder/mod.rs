@@ -2,15 +2,16 @@
 //! a complete save, and the next attempt finds it in the same place.
 //!
 //! ```text
-//! looks:    scan ──► tracker (round, trace, naming) ──► judge (history, signs) ──► hold
-//!                                                                                   │
-//! commits:  rank 0: committing ──► saver        other ranks: gang (identity) ◄──────┘
+//! looks:    scan ──► tracker, writers, dividing (round) ──► judge (history) ──► hold
+//!                                                                                │
+//! commits:  rank 0: committing ──► saver        other ranks: gang (identity) ◄───┘
 //! next attempt: restore ◄── notes (the parts of all ranks as one folder)
 //! ```
 //!
 //! Looks go on during an upload, so the newest complete save is always held.
 
 mod committing;
+mod dividing;
 mod gang;
 mod history;
 mod hold;
@@ -102,6 +103,13 @@ struct Status {
     hints: Vec<String>,
 }
 
+impl Status {
+    /// Until when a stop waits for a save. A notice can be withdrawn, and the task then runs on.
+    fn stops_until(&self) -> Option<Instant> {
+        self.stop.map(|(_, until)| until).filter(|until| *until > Instant::now())
+    }
+}
+
 impl Folder {
     /// The other ranks have stored this step.
     pub fn awaits(&self, step: u64) {
@@ -125,10 +133,9 @@ impl Saver {
         supervise::spawn_restarting("checkpoint_folder", self.clone(), |saver| async move {
             let looking = async {
                 loop {
-                    let until = saver.folder.status.lock().stop.map(|(_, until)| until);
+                    let until = saver.folder.status.lock().stops_until();
                     let pause = saver.look_at_folder(Moment::Running { until }).await;
-                    let is_awaited = until.is_some_and(|until| until > Instant::now());
-                    let pause = if is_awaited { (pause / 4).max(AWAIT_EVERY) } else { pause };
+                    let pause = if until.is_some() { (pause / 4).max(AWAIT_EVERY) } else { pause };
                     let _ = tokio::time::timeout(pause, saver.folder.stops.notified()).await;
                 }
             };
@@ -184,7 +191,8 @@ impl Saver {
     pub(crate) async fn await_folder(self: &Arc<Self>, end: Instant) {
         {
             let stop = &mut self.folder.status.lock().stop;
-            *stop = Some((stop.map_or_else(Instant::now, |(since, _)| since), end));
+            // Another end is that of another stop.
+            *stop = stop.filter(|(_, until)| *until == end).or(Some((Instant::now(), end)));
         }
         self.folder.news.notify_one();
         self.folder.stops.notify_one();

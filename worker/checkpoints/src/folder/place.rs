@@ -3,6 +3,7 @@
 
 use super::history::History;
 use super::scan::Tree;
+use super::trace::Processes;
 use crate::listing::{Kind, Stamp};
 use muster_host::replace::replace;
 use serde::{Deserialize, Serialize};
@@ -64,6 +65,8 @@ pub(super) struct Start {
     pub entries: BTreeMap<String, Option<Stamp>>,
     /// The files that this rank has written in earlier attempts. Rank 0 stores all, and has none here.
     pub own: BTreeSet<String>,
+    /// The processes of the machine. None of them writes for the task, and most open files are theirs.
+    pub strangers: Processes,
     pub history: History,
 }
 

@@ -3,6 +3,7 @@
 use super::notes::drop_stale;
 use super::place::{Place, Start, User};
 use super::scan::scan;
+use super::trace::processes;
 use crate::fetch::{FILES_AT_ONCE, download, finish, make, read_manifest, restore, unwritten};
 use crate::known::{Base, KnownFile};
 use crate::local::Nearest;
@@ -83,8 +84,13 @@ impl Savers {
             u32::try_from(hosts).unwrap_or(u32::MAX)
         };
         let place = Place { path: path.clone(), is_shared, ranks, user };
-        let mut start =
-            Start { place, entries: Default::default(), own: BTreeSet::new(), history: Default::default() };
+        let mut start = Start {
+            place,
+            entries: Default::default(),
+            own: BTreeSet::new(),
+            strangers: BTreeSet::new(),
+            history: Default::default(),
+        };
         if let Some(resume) = &launch.resume {
             let base = Box::pin(self.resume_folder(order, resume, &mut start)).await?;
             // A manifest cannot name the files of another job.
@@ -100,6 +106,7 @@ impl Savers {
                 start.entries =
                     if is_shared { start.place.with_rights(list) } else { list() }.unwrap_or_default();
             }
+            start.strangers = processes().map(|(id, _)| id).collect();
             start.write(&root)
         };
         let recorded =

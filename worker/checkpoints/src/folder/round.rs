@@ -13,6 +13,8 @@ const PARTS_MS: i64 = 100;
 const QUICK_MAX: u32 = 3;
 /// Maximum number of overwritten files of one role whose order is compared.
 const ORDERED_MAX: u32 = 32;
+/// In a round with more files, their numbers count them.
+const FEW: usize = 1_024;
 /// A file that is only appended to counts as saved again if it is smaller than this, bytes.
 const SMALL: u64 = 64 << 10;
 
@@ -76,14 +78,20 @@ pub struct Round {
     pub since: Instant,
     /// For how long the looks had found no change before the first one.
     pub idle: Duration,
-    /// It has files of more than one save, because its end was not seen.
-    pub has_repeats: bool,
+    /// It has a file that can make a save.
+    pub is_begun: bool,
+    /// The time between the look that found the first change and the one before.
+    pub blind: Duration,
+    /// When the program began another save although this one was not seen to end, ms since 1970.
+    pub repeated_ms: Option<i64>,
+    /// The greatest number in a new name that may be a step.
+    number_max: Option<u64>,
     /// The disk was full while the program wrote this file.
     pub spoiled: Option<String>,
 }
 
 impl Round {
-    pub fn new(now: Instant, idle: Duration) -> Self {
+    pub fn new(now: Instant) -> Self {
         Self {
             files: BTreeMap::new(),
             steps: HashMap::new(),
@@ -92,8 +100,11 @@ impl Round {
             has_data: false,
             began: now,
             since: now,
-            idle,
-            has_repeats: false,
+            idle: Duration::ZERO,
+            is_begun: false,
+            blind: Duration::ZERO,
+            repeated_ms: None,
+            number_max: None,
             spoiled: None,
         }
     }
@@ -103,6 +114,9 @@ impl Round {
         if let Some((name, step)) = &written.step {
             let greatest = self.steps.entry(name.clone()).or_default();
             *greatest = (*greatest).max(*step);
+        }
+        if written.is_new && written.step.is_none() && self.files.len() < FEW {
+            self.number_max = self.number_max.max(likely_step(path));
         }
         if let Some(other) = self.newest.insert(written.role.clone(), path.to_owned())
             && self.files.get(&other).is_some_and(|before| written.first_ms - before.last_ms <= PARTS_MS)
@@ -133,6 +147,23 @@ impl Round {
         }
     }
 
+    /// Removes the files before the longest pause, if the first look may have found the end of one save and
+    /// the beginning of another. `next_ms`: when the program wrote a file again. Returns whether it has.
+    pub fn drop_earlier_save(&mut self, next_ms: i64) -> bool {
+        let mut times: Vec<i64> = self.files.values().map(|written| written.last_ms).collect();
+        times.sort_unstable();
+        let longest = times.windows(2).map(|pair| (pair[1] - pair[0], pair[0])).max();
+        let (Some((pause_ms, ended_ms)), [first_ms, .., last_ms]) = (longest, &times[..]) else {
+            return false;
+        };
+        let is_dropped =
+            self.blind.as_millis() as i64 >= pause_ms.min(next_ms - first_ms) && pause_ms > next_ms - last_ms;
+        if is_dropped {
+            self.retain(|_, written| written.last_ms > ended_ms);
+        }
+        is_dropped
+    }
+
     /// Whether this change belongs to the next save.
     pub fn next(&self, path: &str, written: &Written, how: How, settle: Duration) -> Option<Next> {
         if let Some((name, step)) = &written.step {
@@ -152,18 +183,20 @@ impl Round {
         let quick = self.quick.get(&role_of(name)).copied().unwrap_or(0);
         let has_paused = written.first_ms - before.last_ms > PARTS_MS && quick < QUICK_MAX;
         let (number, earlier) = (likely_step(name)?, likely_step(earlier)?);
-        let is_next = number > earlier && (is_long || number - earlier > 1);
+        // `optimizer_5.pt` follows `model_5.pt`.
+        let is_next =
+            number > earlier && self.number_max != Some(number) && (is_long || number - earlier > 1);
         (how == How::New && has_paused && is_next).then_some(Next::Number)
     }
 
-    /// The files that are needed in a save. `is_first`: with the times of their first versions.
+    /// The files that are needed in a save. `is_first`: with the times at which the program began their first versions.
     pub fn layout(&self, is_first: bool) -> Layout {
         let mut layout = Layout::new();
         let is_current = |written: &&Written| {
             written.step.as_ref().is_none_or(|(name, step)| self.steps.get(name) == Some(step))
         };
         for written in self.files.values().filter(|it| it.class != Class::Description).filter(is_current) {
-            let at_ms = if is_first && written.is_repeated { written.first_ms } else { written.last_ms };
+            let at_ms = if is_first { written.first_ms } else { written.last_ms };
             if let Some(role) = layout.get_mut(&written.role) {
                 role.count += 1;
                 role.size = role.size.min(written.size);
@@ -177,7 +210,7 @@ impl Round {
         // `shard-0.pt` can be of a later save than `shard-1.pt`.
         for (path, written) in self.files.iter().filter(|(_, it)| !it.is_new && it.class == Class::Data) {
             if layout.get(&written.role).is_some_and(|role| (2..=ORDERED_MAX).contains(&role.count)) {
-                let at_ms = if is_first && written.is_repeated { written.first_ms } else { written.last_ms };
+                let at_ms = if is_first { written.first_ms } else { written.last_ms };
                 layout.insert(path.clone(), Role { count: 1, size: written.size, at_ms, is_data: true });
             }
         }

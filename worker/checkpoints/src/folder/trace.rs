@@ -2,10 +2,10 @@
 //! open. Everything here blocks.
 
 use super::scan::{Node, ms, name_of};
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::File;
 use std::hash::{DefaultHasher, Hasher};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirEntryExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 /// Size of the two pieces of a file that show what has changed, bytes.
@@ -47,6 +47,8 @@ pub struct Trace {
     /// When the program began this version, ms since 1970.
     pub begun_ms: i64,
     pub used: Use,
+    /// The last search has found this version open, and it has changed since.
+    pub was_open: bool,
     /// How often this version has grown at its end, and how often its old bytes have changed while it was open.
     pub appends: u32,
     pub updates: u32,
@@ -87,6 +89,7 @@ impl Trace {
             same.is_none() && (old.is_some() || new.changed != new.modified) && !self.is_overwritten;
         self.has_old_end = same.is_some_and(|old| old.size() == new.size())
             && before.zip(self.ends).is_some_and(|(old, new)| old.head != new.head && old.tail == new.tail);
+        self.was_open = used == Use::Open && (has_grown || is_updated);
         if has_grown || is_updated {
             self.appends += u32::from(has_grown);
             self.updates += u32::from(!has_grown);
@@ -102,6 +105,11 @@ impl Trace {
         self.updates = 0;
         if old.is_some() { How::Again } else { How::New }
     }
+
+    /// Whether the last search for writers has found one.
+    pub fn is_open(&self) -> bool {
+        self.used == Use::Open || (self.used == Use::Unknown && self.was_open)
+    }
 }
 
 fn ends(file: &File, size: u64) -> Option<Ends> {
@@ -115,9 +123,20 @@ fn ends(file: &File, size: u64) -> Option<Ends> {
     Some(Ends { head: digest(0)?, tail: digest(size.saturating_sub(PIECE))? })
 }
 
+/// Processes by their ID and the inode of their directory in `/proc`, which tells those with one ID apart.
+pub type Processes = BTreeSet<(u32, u64)>;
+
+pub fn processes() -> impl Iterator<Item = ((u32, u64), std::fs::DirEntry)> {
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| Some(((entry.file_name().to_str()?.parse().ok()?, entry.ino()), entry)))
+}
+
 /// Those of the files that a process has open for writing. A sandbox or container has other paths, so the
-/// identity of the file decides.
-pub fn open_among<'a>(files: impl Iterator<Item = (&'a str, &'a Node)>) -> HashSet<(u64, u64)> {
+/// identity of the file decides. `strangers`: processes that are older than the task.
+pub fn open_among<'a>(
+    files: impl Iterator<Item = (&'a str, &'a Node)>,
+    strangers: &Processes,
+) -> HashSet<(u64, u64)> {
     let mut wanted: HashMap<&str, Vec<(u64, u64)>> = HashMap::new();
     for (path, node) in files {
         wanted.entry(name_of(path)).or_default().extend(node.stamp().map(|stamp| (stamp.dev, stamp.ino)));
@@ -132,7 +151,7 @@ pub fn open_among<'a>(files: impl Iterator<Item = (&'a str, &'a Node)>) -> HashS
         Some((found.dev(), found.ino())).filter(|file| candidates.contains(file))
     };
     // Processes of other users have no readable list.
-    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let processes = processes().filter(|(id, _)| !strangers.contains(id)).map(|(_, process)| process);
     let links =
         processes.flat_map(|process| std::fs::read_dir(process.path().join("fd")).into_iter().flatten());
     links.flatten().filter_map(written).collect()

@@ -1,25 +1,21 @@
-//! Follows the changes of a folder from look to look, and divides them into saves. Everything here blocks.
+//! Follows the changes of a folder from look to look. Everything here blocks.
 
-use super::history::{Fit, History, Layout};
+use super::history::History;
 use super::identity::{Counter, SaveId};
 use super::naming::{Class, Naming};
 use super::place::{Committed, Place, RECORDS, Start};
-use super::round::{Next, Round, Written};
-use super::scan::{Node, Scan, Tree, ms, ms_of, scan};
-use super::trace::{How, Trace, Use};
+use super::round::{Round, Written};
+use super::scan::{Node, Scan, Tree, ms, scan};
+use super::trace::{How, Processes, Trace};
 use crate::listing::{Kind, Stamp};
 use crate::saver::Whose;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
 use std::path::PathBuf;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 /// Maximum number of changed files that one look reads to see how they have changed.
 const READ_MAX: usize = 1_024;
-/// A disk with less free space is full, bytes.
-const FREE_MIN: u64 = 1 << 20;
-/// No program makes its first two saves within this time, unless it goes on like that.
-const FIRST_BLIND_MAX: Duration = Duration::from_secs(1);
 
 /// The last complete save.
 #[derive(Debug)]
@@ -32,6 +28,8 @@ pub(super) struct Save {
     pub reported: Option<u64>,
     /// The folder has not changed since it was held.
     pub is_held: bool,
+    /// The folder has files of a later save that is not complete.
+    pub is_superseded: bool,
 }
 
 /// All that is known about the folder of an attempt.
@@ -46,6 +44,7 @@ pub(super) struct Tracker {
     /// See [`Start`].
     pub start: BTreeMap<String, Option<Stamp>>,
     pub own: BTreeSet<String>,
+    pub strangers: Processes,
     pub now: Scan,
     /// The number of looks, and that of the last one with a change.
     pub looks: u64,
@@ -70,7 +69,7 @@ pub(super) struct Tracker {
     committed_ms: Option<i64>,
     /// The last look with a change in a save, and the last look.
     pub active: Instant,
-    looked: Instant,
+    pub looked: Instant,
 }
 
 /// A file of a save that has changed.
@@ -82,7 +81,7 @@ pub(super) struct Change {
 
 impl Tracker {
     pub fn new(whose: &Whose) -> io::Result<Self> {
-        let Start { place, entries, own, history } = Start::read(&whose.root)?;
+        let Start { place, entries, own, strangers, history } = Start::read(&whose.root)?;
         let committed = Committed::read(&whose.root);
         let dir = whose.spec.dir.as_deref().unwrap_or_default();
         // An earlier agent may have started the task.
@@ -96,6 +95,7 @@ impl Tracker {
             naming: Naming::new(whose.spec.watch.as_deref(), dir).map_err(io::Error::other)?,
             start: entries,
             own,
+            strangers,
             now: Scan::default(),
             looks: 0,
             changed: 0,
@@ -104,7 +104,7 @@ impl Tracker {
             traces: HashMap::new(),
             touched: HashSet::new(),
             removed: BTreeSet::new(),
-            round: Round::new(now, Duration::ZERO),
+            round: Round::new(now),
             save: None,
             counter: Counter::new(committed.is_none()),
             logged_ms: 0,
@@ -140,7 +140,7 @@ impl Tracker {
         if is_running {
             self.look_for_writers();
         }
-        self.find_logs(false);
+        self.find_logs();
         self.looked = began;
         Ok(())
     }
@@ -230,104 +230,5 @@ impl Tracker {
             self.temporary.take_if(|(path, _)| !tree.contains_key(path));
             self.thinned = self.looks;
         }
-    }
-
-    /// Adds the changes to the round, and ends it where the next save begins.
-    fn divide(&mut self, changes: Vec<Change>) {
-        if changes.is_empty() {
-            return;
-        }
-        let now = Instant::now();
-        if self.round.files.is_empty() {
-            self.round = Round::new(now, self.looked.saturating_duration_since(self.active));
-            // A long pause between two looks may hide a whole save.
-            let blind_max = if self.save.is_some() { self.round.idle } else { FIRST_BLIND_MAX };
-            self.counter.is_exact &=
-                now - self.looked <= blind_max || changes.iter().all(|it| it.written.class != Class::Data);
-        }
-        let is_full = rustix::fs::statvfs(&self.place.path)
-            .is_ok_and(|disk| disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_MIN);
-        let spoiled = changes.last().filter(|_| is_full).map(|change| change.path.clone());
-        // The look can be late. The times of a renamed directory's files and of a clock that was set are wrong.
-        let last_ms = changes.last().map_or(0, |change| change.written.last_ms);
-        let age = Duration::from_millis(u64::try_from(ms_of(SystemTime::now()) - last_ms).unwrap_or(0));
-        let since = now - age.min(now - self.looked);
-        let roles: HashSet<String> = changes.iter().map(|change| change.written.role.clone()).collect();
-        // The time of a file that was overwritten twice since the last look hides its first version. So
-        // each file counts for the round, unless its name tells that it is of the next save.
-        let is_sure = |change: &Change| {
-            !self.round.files.contains_key(&change.path)
-                && (change.how != How::New || !change.written.role.contains('#'))
-        };
-        let (sure, others): (Vec<Change>, Vec<Change>) = changes.into_iter().partition(is_sure);
-        for Change { path, written, how } in sure {
-            self.round.add(&path, written, how);
-        }
-        for Change { path, mut written, how } in others {
-            if let Some(next) = self.round.next(&path, &written, how, self.settle) {
-                self.end_round(next, written.first_ms, &roles);
-                written.is_new &= next != Next::Path;
-            }
-            self.round.add(&path, written, how);
-        }
-        self.round.spoiled = spoiled.or(self.round.spoiled.take());
-        self.round.since = since;
-        self.active = since;
-    }
-
-    /// The program has begun its next save at this time, so it regards the round as complete. `roles`: those
-    /// that have changed since the last look.
-    fn end_round(&mut self, next: Next, begun_ms: i64, roles: &HashSet<String>) {
-        self.find_logs(true);
-        let fit = self.history.fit(&self.round.layout(false));
-        let is_open = |path: &String| self.traces.get(path).is_some_and(|trace| trace.used == Use::Open);
-        // The looks have missed the end of a save, or another process is still saving.
-        let is_unclear = matches!(fit, Fit::Mixed(_)) && next == Next::Path;
-        if self.round.spoiled.is_none() && (is_unclear || self.round.files.keys().any(is_open)) {
-            self.round.has_repeats = true;
-            self.counter.is_exact = false;
-            return;
-        }
-        let is_later = |it: &Written| it.step.is_none() && (it.last_ms >= begun_ms || it.is_repeated);
-        let later = self.round.files.iter().filter(|(_, it)| is_later(it));
-        let later: Vec<(String, Written)> = later.map(|(path, it)| (path.clone(), it.clone())).collect();
-        let is_partial = matches!(&fit, Fit::Lacks(role) if roles.contains(role));
-        if self.round.spoiled.is_some() || is_partial || !self.is_save() {
-            self.counter.is_exact = false;
-            self.save = None;
-            self.round = Round::new(Instant::now(), Duration::ZERO);
-        } else {
-            let mut layout = self.round.layout(true);
-            if next == Next::Number {
-                layout.values_mut().for_each(|role| role.count = 1);
-            }
-            self.accept_as(layout);
-        }
-        for (path, it) in later {
-            let written = Written { first_ms: it.last_ms, is_new: false, is_repeated: false, ..it };
-            self.round.add(&path, written, How::New);
-        }
-    }
-
-    /// Whether the round has more than descriptions and reports.
-    pub fn is_save(&self) -> bool {
-        self.round.has_data || (!self.history.has_recurring_data && self.round.last().is_some())
-    }
-
-    /// Makes the round the last complete save.
-    pub fn accept(&mut self) {
-        self.accept_as(self.round.layout(false));
-    }
-
-    fn accept_as(&mut self, layout: Layout) {
-        let round = std::mem::replace(&mut self.round, Round::new(Instant::now(), Duration::ZERO));
-        let before = self.save.take().map(|save| save.id);
-        let is_sequel = round.told().is_some() && round.told() == before.as_ref().and_then(|id| id.told);
-        let id = self.counter.identify(&round, &layout, before);
-        self.history.has_recurring_data |= round.has_data && round.told().is_some();
-        self.history.learn(layout, is_sequel);
-        let reported = super::signs::reported_step(&self.root);
-        self.save =
-            Some(Save { id, ended_ms: round.ended_ms(), files: round.files, reported, is_held: false });
     }
 }

@@ -4,15 +4,17 @@
 use super::naming::Class;
 use super::round::Written;
 use super::scan::{Node, ms};
-use super::trace::{How, Use, open_among};
+use super::trace::{How, Trace, Use, open_among};
 use super::tracker::{Change, Tracker};
 
 /// A text that changes this often without any data reports progress, and is no part of a save.
 const RESTLESS: u32 = 3;
 /// A file that the program began this long before a save, and still writes after it, is a log, ms.
-const LEAD_MS: i64 = 1_000;
+const LEAD_MS: i64 = 500;
 /// What grows faster is being saved, bytes for each millisecond.
 const LOG_RATE: u64 = 1 << 10;
+/// A larger file may grow from look to look although it is saved at once, bytes.
+const LARGE: u64 = 1 << 20;
 /// A signal has ended the programs without a handler within this time, ms.
 pub(super) const SIGNAL_MS: i64 = 100;
 
@@ -44,7 +46,7 @@ impl Tracker {
         if files.is_empty() {
             return;
         }
-        let open = open_among(files.iter().copied());
+        let open = open_among(files.iter().copied(), &self.strangers);
         let traces = &mut self.traces;
         self.place.with_rights(|| {
             for (path, node) in files {
@@ -60,13 +62,11 @@ impl Tracker {
         });
     }
 
-    /// Takes those files out of the round that the program writes beside its saves. `has_next`: it has begun
-    /// another save, which no file of a save outlasts.
-    pub(super) fn find_logs(&mut self, has_next: bool) {
-        let is_closed = |path: &String| self.traces.get(path).is_some_and(|trace| trace.used != Use::Open);
+    /// Takes those files out of the round that the program writes beside its saves.
+    pub(super) fn find_logs(&mut self) {
         let is_whole = |(path, it): &(&String, &Written)| {
-            let is_steady = self.traces.get(*path).is_some_and(|trace| trace.appends < 2);
-            matches!(it.class, Class::Data | Class::Text) && is_closed(path) && is_steady
+            let is_done = |trace: &Trace| trace.used == Use::Closed && (trace.appends < 2 || it.size > LARGE);
+            matches!(it.class, Class::Data | Class::Text) && self.traces.get(*path).is_some_and(is_done)
         };
         let other = self.round.files.iter().filter(is_whole).map(|(_, it)| (it.first_ms, it.last_ms)).max();
         let is_log = |(path, it): &(&String, &Written)| {
@@ -74,23 +74,29 @@ impl Tracker {
             if it.step.is_some() || trace.is_torn == Some(true) {
                 return false;
             }
-            // It has grown since a save that had it.
-            let has_outlasted = trace.appends > 0
-                && !it.is_new
-                && trace.begun_ms < self.save.as_ref().map_or(0, |it| it.ended_ms);
+            // 1. It has grown since a save that had it.
+            let saved_ms = self.save.as_ref().map_or(0, |save| save.ended_ms);
+            let has_outlasted = trace.appends > 0 && !it.is_new && trace.begun_ms < saved_ms;
             if has_outlasted && self.history.has_recurring_data && self.history.has_other_data(&it.role) {
                 return true;
             }
-            let Some((begun_ms, ended_ms)) = other else { return false };
-            let goes_on =
-                trace.used == Use::Open || (trace.appends >= 2 && (has_next || it.last_ms > ended_ms));
-            let is_slow =
-                it.size <= LOG_RATE * u64::try_from(it.last_ms - trace.begun_ms).unwrap_or(0).max(1_000);
-            let is_earlier = trace.begun_ms + LEAD_MS <= begun_ms;
-            let is_later = trace.appends >= 2 && it.last_ms - ended_ms > self.settle.as_millis() as i64;
-            goes_on
-                && (has_outlasted || !self.history.has(&it.role))
-                && (has_next || (is_slow && (is_earlier || is_later)))
+            if self.history.has(&it.role) && !has_outlasted {
+                return false;
+            }
+            // 2. It is still open although the program has saved twice since it began.
+            let is_same = trace.appends >= 2 || trace.look < self.looks;
+            if trace.used == Use::Open
+                && is_same
+                && self.round.repeated_ms.is_some_and(|at_ms| trace.begun_ms < at_ms)
+            {
+                return true;
+            }
+            // 3. The program began it well before another file, and goes on with it slowly.
+            let lasted_ms = u64::try_from(it.last_ms - trace.begun_ms).unwrap_or(0);
+            other.is_some_and(|(begun_ms, ended_ms)| {
+                let goes_on = trace.used == Use::Open || (trace.appends >= 2 && it.last_ms > ended_ms);
+                goes_on && trace.begun_ms + LEAD_MS <= begun_ms && it.size <= LARGE.max(LOG_RATE * lasted_ms)
+            })
         };
         let logs = self.round.files.iter().filter(is_log);
         let logs: Vec<(String, String)> = logs.map(|(path, it)| (path.clone(), it.role.clone())).collect();
