@@ -65,7 +65,7 @@ pub(crate) fn on_committed(world: &mut World, m: usize, at: IndexRef, token: Tok
     }
     // The furthest one may then be a skipped one, which is only set aside until the steps reach it.
     let has_fallen_back = folders.fallen_back.contains(&at);
-    let is_marked = attempt.verdicts.has_started_anew();
+    let is_marked = attempt.verdicts.has_started_over();
     let furthest = kept.iter().filter_map(|it| folders.name(it)).max();
     let is_kept = furthest >= Some(before) || has_fallen_back;
     if name < before && !(is_marked && is_kept) {
@@ -74,9 +74,9 @@ pub(crate) fn on_committed(world: &mut World, m: usize, at: IndexRef, token: Tok
         ));
     } else if is_marked && name == step {
         world
-            .violate(format!("I34: token {token} of {at:?} continues at {name}, but counts as started anew"));
+            .violate(format!("I34: token {token} of {at:?} continues at {name}, but counts as started over"));
     } else if is_marked {
-        world.oracle.seen.insert("StartedAnew".to_owned());
+        world.oracle.seen.insert("StartedOver".to_owned());
     }
 }
 

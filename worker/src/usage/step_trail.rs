@@ -1,4 +1,4 @@
-//! Follows the steps of one metric of an attempt, which show whether the program has started anew. Metrics
+//! Follows the steps of one metric of an attempt, which show whether the program has started over. Metrics
 //! count in different units, so it is the first one that has two steps. No I/O.
 
 use muster_model::training::bearing::{MetricSteps, name_hash};

@@ -22,14 +22,14 @@ pub fn warnings(job: &JobDoc, part: Option<(&TaskDoc, Option<u32>)>) -> Vec<Stri
         if let Some(last) = last.filter(|last| last.state == "succeeded") {
             // These are about earlier attempts too.
             let lasts =
-                |kind| matches!(kind, CauseKind::StartedAnew | CauseKind::BestMissing | CauseKind::Evictions);
+                |kind| matches!(kind, CauseKind::StartedOver | CauseKind::BestMissing | CauseKind::Evictions);
             flaws.retain(|flaw| flaw.index.is_none() || lasts(flaw.kind));
             flaws.extend(last.flaws.iter().filter(|flaw| !lasts(flaw.kind)));
         }
-        if index.is_some() && flaws.iter().all(|flaw| flaw.kind != CauseKind::StartedAnew) {
+        if index.is_some() && flaws.iter().all(|flaw| flaw.kind != CauseKind::StartedOver) {
             let own = task.attempts.iter().filter(|attempt| attempt.index == index);
             flaws.extend(
-                own.flat_map(|attempt| &attempt.flaws).find(|flaw| flaw.kind == CauseKind::StartedAnew),
+                own.flat_map(|attempt| &attempt.flaws).find(|flaw| flaw.kind == CauseKind::StartedOver),
             );
         }
     }

@@ -89,7 +89,7 @@ impl Service {
             let page = TaskPage { limit: NOTED_MAX, ..TaskPage::default() };
             let job = self.get_job_page(id, &page).await?.0;
             known.notes = job.tasks.into_iter().map(|task| (task.name, task.notes)).collect();
-            let repeats = |kind| matches!(kind, CauseKind::Evictions | CauseKind::StartedAnew);
+            let repeats = |kind| matches!(kind, CauseKind::Evictions | CauseKind::StartedOver);
             for flaw in job.flaws.into_iter().filter(|flaw| repeats(flaw.kind)) {
                 known.notes.entry(flaw.task).or_default().push(flaw.text);
             }

@@ -31,7 +31,7 @@ impl Service {
             let mut began: BTreeMap<(IndexRef, u64), Resumed> = BTreeMap::new();
             history.visit(id, task, index, &mut |ended| {
                 if let Some(step) =
-                    ended.resumed.filter(|_| has_begun(&ended.cause) && !ended.verdicts.has_started_anew())
+                    ended.resumed.filter(|_| has_begun(&ended.cause) && !ended.verdicts.has_started_over())
                 {
                     began.entry((ended.at, step)).or_default().insert(ended.token, ended.number);
                 }
@@ -45,7 +45,7 @@ impl Service {
         self.forward.read(|state| {
             let job = found.job(state)?;
             for attempt in state.live_of_job(id) {
-                if let Some(step) = attempt.progress.resumed.filter(|_| !attempt.verdicts.has_started_anew())
+                if let Some(step) = attempt.progress.resumed.filter(|_| !attempt.verdicts.has_started_over())
                 {
                     began.entry((attempt.at, step)).or_default().insert(attempt.token, attempt.number);
                 }

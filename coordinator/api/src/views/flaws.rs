@@ -33,7 +33,7 @@ pub(super) fn of_attempt(spec: &JobSpec, ended: &History) -> Vec<FlawDoc> {
 /// The flaw of an attempt, live or ended, that does not continue its checkpoint.
 pub(super) fn of_verdicts(spec: &JobSpec, at: IndexRef, verdicts: &Verdicts) -> Option<FlawDoc> {
     let setback = verdicts.setback.as_deref()?;
-    Some(doc(spec, at.task, Some(at.index), &Flaw::StartedAnew(*setback), false))
+    Some(doc(spec, at.task, Some(at.index), &Flaw::StartedOver(*setback), false))
 }
 
 pub(super) fn kept(ended: &History) -> Vec<KeptFilesDoc> {

@@ -125,12 +125,12 @@ fn of_attempt(
             ranks => format!("{ranks} workers"),
         };
         all.push(entry(started, "attempt_started", format!("{name} started on {place}")));
-        if attempt.resumed_step.is_none() && attempt.flaws.iter().any(|it| it.kind == CauseKind::StartedAnew)
+        if attempt.resumed_step.is_none() && attempt.flaws.iter().any(|it| it.kind == CauseKind::StartedOver)
         {
             all.push(entry(
                 started,
-                "attempt_started_anew",
-                format!("{name} started anew, without the saved work"),
+                "attempt_started_over",
+                format!("{name} started from scratch, without the saved work"),
             ));
         }
         if let Some(step) = attempt.resumed_step {

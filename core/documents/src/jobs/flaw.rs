@@ -13,7 +13,7 @@ pub struct FlawDoc {
     /// `output_incomplete`, `output_dropped`, `output_unpublished`, `input_missing`, `background` or
     /// `alias_replaced`.
     /// These fail no strict task: `output_undeclared`, `output_abandoned`, `checkpoint_misplaced`,
-    /// `checkpoint_missing`, `not_finite`, `guard_unreported`, `started_anew`, `best_missing`, `evictions`.
+    /// `checkpoint_missing`, `not_finite`, `guard_unreported`, `started_over`, `best_missing`, `evictions`.
     #[schemars(with = "String")]
     pub kind: CauseKind,
     /// The output, the input or the programs.

@@ -287,7 +287,7 @@ pub struct AttemptDoc {
     pub ended: Option<String>,
     #[serde(default)]
     pub token: u64,
-    /// Step of the checkpoint that the attempt resumed from. `null` also if the program has started anew.
+    /// Step of the checkpoint that the attempt resumed from. `null` also if the program has started over.
     #[serde(default)]
     pub resumed_step: Option<u64>,
     /// The newest step that the attempt committed.

@@ -83,7 +83,7 @@ pub enum CauseKind {
     /// The files of `packages` have a fault that another build would meet again.
     Requirements,
     /// An attempt has not continued its checkpoint. This kind and the next two only warn.
-    StartedAnew,
+    StartedOver,
     BestMissing,
     Evictions,
     /// In a document of a member with another version.
@@ -188,7 +188,7 @@ impl CauseKind {
             Self::Evictions => {
                 (Nothing, Never, "set `checkpoint.dir`, save more often, or use machines that stay longer")
             }
-            Self::NotFinite | Self::StartedAnew => (
+            Self::NotFinite | Self::StartedOver => (
                 Nothing,
                 Never,
                 "`muster rerun JOB --from-step N` continues from a step of `muster checkpoint list JOB`",

@@ -75,7 +75,7 @@ pub enum Flaw {
         why: String,
     },
     /// It is recorded while the attempt runs, as are the next two.
-    StartedAnew(Setback),
+    StartedOver(Setback),
     /// The resumed checkpoint names a best one that the attempt does not have.
     BestMissing {
         name: String,
@@ -103,7 +103,7 @@ impl Flaw {
             Self::NotFinite(_) => CauseKind::NotFinite,
             Self::Unguarded { .. } => CauseKind::GuardUnreported,
             Self::Unscored { .. } => CauseKind::Unscored,
-            Self::StartedAnew(_) => CauseKind::StartedAnew,
+            Self::StartedOver(_) => CauseKind::StartedOver,
             Self::BestMissing { .. } => CauseKind::BestMissing,
             Self::Evictions { .. } => CauseKind::Evictions,
         }
@@ -120,7 +120,7 @@ impl Flaw {
                 | Self::Uncommitted { .. }
                 | Self::NotFinite(_)
                 | Self::Unguarded { .. }
-                | Self::StartedAnew(_)
+                | Self::StartedOver(_)
                 | Self::BestMissing { .. }
                 | Self::Evictions { .. }
         )
@@ -142,7 +142,7 @@ impl Flaw {
             Self::Undeclared { files } | Self::Misplaced { files } | Self::Uncommitted { files } => files,
             Self::Abandoned { files } => files.first().map_or("", String::as_str),
             Self::BestMissing { name } => name,
-            Self::StartedAnew(_) | Self::Evictions { .. } => "",
+            Self::StartedOver(_) | Self::Evictions { .. } => "",
         }
     }
 
@@ -173,7 +173,7 @@ impl fmt::Display for Flaw {
             }
             Self::Unscored { metric, why } => write!(f, "the trial has no value of {metric:?}: {why}"),
             Self::NotFinite(found) => write!(f, "{found}"),
-            Self::StartedAnew(setback) => write!(f, "{setback}"),
+            Self::StartedOver(setback) => write!(f, "{setback}"),
             Self::BestMissing { name } => write!(
                 f,
                 "the resumed checkpoint names {name} as the best one, which has not come back, so the program may \

@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn names_go_back_only_if_they_count_steps() {
         for (case, old, is_step, new, goes_back) in [
-            ("starts anew", &[9_000][..], true, 10, true),
+            ("starts over", &[9_000][..], true, 10, true),
             ("continues", &[9_000], true, 9_010, false),
             ("saves the same step again", &[9_000], true, 9_000, false),
             ("a plain number that has grown", &[70, 80, 90], false, 10, true),
@@ -181,7 +181,7 @@ mod tests {
     fn metrics_go_back_only_if_they_begin_as_the_training_did() {
         let old = reported(2, 5, 150);
         for (case, new, goes_back) in [
-            ("starts anew", reported(2, 9, 400), true),
+            ("starts over", reported(2, 9, 400), true),
             ("the commit came 50 steps after the save", reported(102, 105, 110), false),
             ("repeats its history", reported(2, 151, 160), false),
             ("is fast, and has opened nothing", Bearing { is_unopened: true, ..reported(2, 400, 400) }, true),

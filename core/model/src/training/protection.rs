@@ -93,7 +93,7 @@ pub struct Protection {
     pub is_lent: bool,
     /// Such a metric may still be reported, see [`hold`].
     pub is_held: bool,
-    /// It is the furthest one from before a program started anew.
+    /// It is the furthest one from before a program started over.
     pub is_furthest: bool,
     /// It is the furthest one, and the new run counts its steps from the beginning. It precedes all others
     /// in spite of its step, and no attempt resumes from it.

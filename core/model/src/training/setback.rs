@@ -51,7 +51,7 @@ impl Setback {
                 format!("has not continued checkpoint {step}: its steps went back from {from} to {to}")
             }
             Symptom::Unopened => {
-                format!("has started anew: it has saved, but never opened checkpoint {step}")
+                format!("has started from scratch: it has saved, but never opened checkpoint {step}")
             }
             Symptom::OnlyStep => format!("has committed a later step, but never opened checkpoint {step}"),
         }

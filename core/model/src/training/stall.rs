@@ -87,7 +87,7 @@ pub struct Verdicts {
 impl Verdicts {
     /// Whether the attempt does the work of the earlier ones again.
     #[must_use]
-    pub fn has_started_anew(&self) -> bool {
+    pub fn has_started_over(&self) -> bool {
         self.setback.as_ref().is_some_and(|setback| setback.loses_work())
     }
 

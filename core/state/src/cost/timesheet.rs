@@ -32,7 +32,7 @@ impl State {
             None if progress.committed.is_some() => return None,
             None => {
                 let from = self.checkpoints(at).iter().rfind(|kept| Some(kept.step) <= progress.resumed);
-                let from = from.filter(|_| !verdicts.has_started_anew());
+                let from = from.filter(|_| !verdicts.has_started_over());
                 Timesheet { from_ms: from.map_or(0, |from| from.worked_ms), ..Timesheet::default() }
             }
         };

@@ -60,7 +60,7 @@ fn golden_setbacks() {
     let mut golden = super::open("setback");
     let symptoms =
         [Symptom::Unusable, Symptom::StepsBack { from: 3, to: 4 }, Symptom::Unopened, Symptom::OnlyStep];
-    let flaws = every_variant(symptoms).into_iter().map(|(_, symptom)| Flaw::StartedAnew(setback(symptom)));
+    let flaws = every_variant(symptoms).into_iter().map(|(_, symptom)| Flaw::StartedOver(setback(symptom)));
     let flaws =
         flaws.chain([Flaw::BestMissing { name: "b".into() }, Flaw::Evictions { total_timeout_ms: Some(5) }]);
     let remnants = flaws.map(Remnant::Flaw).chain([Remnant::Resume(Box::new(resume_news()))]).collect();
@@ -93,7 +93,7 @@ fn golden_flaws() {
         Flaw::NotFinite(divergence()),
         Flaw::Unguarded { metric: "t".into() },
         Flaw::Unscored { metric: "u".into(), why: "v".into() },
-        Flaw::StartedAnew(setback(Symptom::Unopened)),
+        Flaw::StartedOver(setback(Symptom::Unopened)),
         Flaw::BestMissing { name: "w".into() },
         Flaw::Evictions { total_timeout_ms: None },
     ]);

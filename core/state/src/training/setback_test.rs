@@ -81,7 +81,7 @@ fn steps_that_go_back_lose_the_earlier_work_and_keep_the_furthest_checkpoint() {
     let mut test = evicted(&watched(), CURRENT);
     let token = begin(&mut test);
     save(&mut test, token, &[10, 20, 30]);
-    assert_eq!((warnings(&test), test.kept(AT)), (vec![CauseKind::StartedAnew], vec![900, 902, 903]));
+    assert_eq!((warnings(&test), test.kept(AT)), (vec![CauseKind::StartedOver], vec![900, 902, 903]));
     assert_eq!(worked_minutes(&test), 3);
     // The second run has taken longer, and the first one has come further.
     evict(&mut test, token);
@@ -114,7 +114,7 @@ fn metrics_that_go_back_are_a_setback_without_a_save() {
     assert!(is_new(&test));
     test.apply(Command::NoteResume { token, news: Box::new(news.clone()) });
     assert!(!is_new(&test));
-    assert_eq!(warnings(&test), [CauseKind::BestMissing, CauseKind::StartedAnew]);
+    assert_eq!(warnings(&test), [CauseKind::BestMissing, CauseKind::StartedOver]);
     let sheet = test.state.timesheet(test.state.attempt(token).expect("lives"));
     assert_eq!(sheet.map(|sheet| sheet.from_ms), Some(0));
 }
@@ -133,7 +133,7 @@ fn start_from_the_beginning_sets_the_furthest_checkpoint_aside() {
     assert_eq!([fail(&mut test), fail(&mut test)], [Some(900), Some(800)]);
     let token = begin(&mut test);
     save(&mut test, token, &[10, 20, 30]);
-    assert_eq!((warnings(&test), test.kept(AT)), (vec![CauseKind::StartedAnew], vec![900, 20, 30]));
+    assert_eq!((warnings(&test), test.kept(AT)), (vec![CauseKind::StartedOver], vec![900, 20, 30]));
     evict(&mut test, token);
     assert_eq!([fail(&mut test), fail(&mut test)], [Some(30), Some(20)]);
     let token = begin(&mut test);

@@ -6,7 +6,7 @@ pub mod folders;
 pub mod gangs;
 pub mod notices;
 pub mod spot;
-pub mod started_anew;
+pub mod started_over;
 pub mod watched_saves;
 
 use muster_tests::{Cluster, ScriptedTask, until};

@@ -24,7 +24,7 @@ pub(super) fn number_of_save(dir: &Path, due: &Due) -> Option<SaveNumber> {
 }
 
 /// The number of a save in a folder. `file`: its last file. `likely`: a number in its names that no word calls a
-/// step. A program that starts anew overwrites names that exist, so these count too.
+/// step. A program that starts over overwrites names that exist, so these count too.
 pub(crate) fn number_in_folder(file: &str, likely: Option<u64>) -> Option<SaveNumber> {
     let mut paths = std::iter::once(file).chain(file.rmatch_indices('/').map(|(at, _)| &file[..at]));
     let told = |path: &str| {

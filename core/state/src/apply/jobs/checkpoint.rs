@@ -53,7 +53,7 @@ impl Apply<'_> {
         let kept = self.state.checkpoints.get(&at).map_or(&[][..], Vec::as_slice);
         // The attempt may have resumed from an older one than the newest, or from none.
         let before = kept.iter().rfind(|checkpoint| Some(checkpoint.step) <= attempt.progress.step());
-        let before = before.filter(|it| it.token == token || !attempt.verdicts.has_started_anew());
+        let before = before.filter(|it| it.token == token || !attempt.verdicts.has_started_over());
         let worked_ms = Checkpoint::worked(before, attempt, self.stamp.tick);
         if let Some(before) = before {
             let old = before.protection.mark.bearing;

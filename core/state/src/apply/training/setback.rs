@@ -110,17 +110,17 @@ impl Apply<'_> {
         let job = self.job_mut(at.job);
         let is_milder = |one: &JobFlaw| {
             (one.task, one.index) == (at.task, Some(at.index))
-                && matches!(one.flaw, Flaw::StartedAnew(old) if setback.loses_work() && !old.loses_work())
+                && matches!(one.flaw, Flaw::StartedOver(old) if setback.loses_work() && !old.loses_work())
         };
         job.facts_mut().flaws.retain(|one| !is_milder(one));
-        job.record_flaw(at.task, Some(at.index), Flaw::StartedAnew(setback));
+        job.record_flaw(at.task, Some(at.index), Flaw::StartedOver(setback));
     }
 
     /// Takes the warning about a start from the beginning back if the attempt has failed too, and the next one
     /// returns to a checkpoint.
     pub(crate) fn revoke_setback(&mut self, attempt: &Attempt, cause: &Cause, resumes: Option<u64>) {
         let Some(setback) = attempt.verdicts.setback.as_deref() else { return };
-        let (at, flaw) = (attempt.at, Flaw::StartedAnew(*setback));
+        let (at, flaw) = (attempt.at, Flaw::StartedOver(*setback));
         let returns = resumes.is_some() && attempt.progress.step().is_none() && cause.is_charged();
         if returns && let Some(job) = self.state.jobs.get_mut(at.job) {
             let own = JobFlaw { task: at.task, index: Some(at.index), flaw };

@@ -25,7 +25,7 @@ fn finish(cluster: &Cluster, task: &ScriptedTask<'_>) -> (String, bool) {
 }
 
 #[test]
-fn started_anew_is_told_unless_the_program_opens_its_checkpoint() {
+fn started_over_is_told_unless_the_program_opens_its_checkpoint() {
     let cluster = Cluster::start(1, 1, &["--cpus", "2"]);
     for reads in [false, true] {
         let task = ScriptedTask::submit(&cluster, &format!("reads-{reads}"), WATCH);
@@ -43,7 +43,7 @@ fn started_anew_is_told_unless_the_program_opens_its_checkpoint() {
 }
 
 #[test]
-fn started_anew_with_a_folder_asks_for_the_option_to_resume() {
+fn started_over_with_a_folder_asks_for_the_option_to_resume() {
     let cluster = Cluster::start(1, 1, &["--cpus", "2"]);
     let task = ScriptedTask::submit(&cluster, "folder", "checkpoint: {dir: out, settle: 100ms, keep: 1}");
     task.ask(1, "os.makedirs('out', exist_ok=True)");
