@@ -137,8 +137,8 @@ fn doubtful_checkpoints_are_replaced_by_the_first_one_of_a_new_start() {
     test.tick += HOUR;
     assert_eq!((resumed, test.kept(AT)), (None, vec![10, 20, 30]));
     assert!(test.save(1, token, 0, AT, stored(5, 1)));
-    assert_eq!(test.kept(AT), [5]);
-    assert_eq!(test.state.checkpoints(AT)[0].worked_ms, HOUR);
+    assert_eq!(test.kept(AT), [30, 5], "the furthest one is set aside");
+    assert_eq!(test.state.checkpoints(AT)[1].worked_ms, HOUR);
 }
 
 #[test]

@@ -472,7 +472,8 @@ mod tests {
             MUSTER_JOB_ID=42\nMUSTER_MEMORY=\nMUSTER_METRICS_FILE=/d/attempts/99/metrics.jsonl\nMUSTER_OUTPUT_DIR=/d/attempts/99/out\nMUSTER_POOL=spot\nMUSTER_QUEUE=default\nMUSTER_RESTART_COUNT=1\n\
             MUSTER_RESUME_ALL=\nMUSTER_RESUME_FROM=\nMUSTER_RESUME_RANKS=\n\
             MUSTER_RESUME_STEP=\nMUSTER_SCRATCH_DIR=/d/attempts/99/scratch\nMUSTER_SOCKET=\nMUSTER_SPOT=1\n\
-            MUSTER_TASK=train\nMUSTER_WORKDIR=/d/attempts/99/scratch\nMUSTER_WORKER=w1\nNVIDIA_VISIBLE_DEVICES=void\nPATH=/opt/muster:/bin";
+            MUSTER_TASK=train\nMUSTER_WORKDIR=/d/attempts/99/scratch\nMUSTER_WORKER=w1\nNVIDIA_VISIBLE_DEVICES=void\nPATH=/opt/muster:/bin\n\
+            PYTHONUNBUFFERED=1";
         assert_eq!(text.join("\n"), expected);
     }
 
