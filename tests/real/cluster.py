@@ -155,18 +155,9 @@ class Cluster:
 
     def processes(self) -> set[int]:
         """Processes of tasks: all descendants of the cluster's shims, which inherit orphans too."""
-        parents: dict[int, int] = {}
-        for entry in pathlib.Path("/proc").iterdir():
-            if entry.name.isdigit():
-                with contextlib.suppress(OSError):
-                    fields = (entry / "stat").read_text(errors="replace").rpartition(")")[2].split()
-                    if fields[0] != "Z":
-                        parents[int(entry.name)] = int(fields[1])
-        found = {pid for pid in parents if self._is_shim(pid)}
-        shims = set(found)
-        while more := {pid for pid, parent in parents.items() if parent in found} - found:
-            found |= more
-        return found - shims
+        known = parents()
+        shims = {pid for pid in known if self._is_shim(pid)}
+        return with_descendants(shims, known) - shims
 
     def _is_shim(self, pid: int) -> bool:
         words = read(pid, "cmdline").split(b"\0")
@@ -233,6 +224,25 @@ def unwarned(done: subprocess.CompletedProcess[str]) -> subprocess.CompletedProc
     if any(line.startswith("warning:") for line in done.stderr.splitlines()):
         raise AssertionError(f"{done.args}: {done.stderr}")
     return done
+
+
+def parents() -> dict[int, int]:
+    """The parent of each process that has not ended."""
+    found: dict[int, int] = {}
+    for entry in pathlib.Path("/proc").iterdir():
+        if entry.name.isdigit():
+            with contextlib.suppress(OSError):
+                fields = (entry / "stat").read_text(errors="replace").rpartition(")")[2].split()
+                if fields[0] != "Z":
+                    found[int(entry.name)] = int(fields[1])
+    return found
+
+
+def with_descendants(pids: Set[int], known: dict[int, int]) -> set[int]:
+    found = set(pids)
+    while more := {pid for pid, parent in known.items() if parent in found} - found:
+        found |= more
+    return found
 
 
 def read(pid: int, name: str) -> bytes:

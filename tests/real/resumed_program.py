@@ -16,7 +16,7 @@ import tempfile
 import time
 from typing import ClassVar
 
-from cluster import Cluster, Json, until
+from cluster import Cluster, Json, parents, until, with_descendants
 from real_program import PROJECTS, RealProgram
 
 PROGRESS = re.compile(r"(?:^|(?<=[\r\n]))step (\d+)(?=[\r\n,])")
@@ -63,7 +63,9 @@ class ResumedProgram(RealProgram):
         return lines, sorted(path.name for path in out.iterdir())
 
     def set_pace(self, seconds_per_save: float) -> None:
-        (self.control / "pace").write_text(str(int(1000 * seconds_per_save / self.save_lines)))
+        # A program that reads an empty file would not pause.
+        (self.control / "new").write_text(str(int(1000 * seconds_per_save / self.save_lines)))
+        (self.control / "new").rename(self.control / "pace")
 
     # --- as a job
 
@@ -157,7 +159,8 @@ class ResumedProgram(RealProgram):
             printed += more.decode(errors="replace")
             done = max(steps_in(printed), default=0)
             if end is not None and done >= end:
-                for pid in family(program.pid):
+                # The processes of torchrun have sessions of their own.
+                for pid in with_descendants({program.pid}, parents()):
                     kill(pid)
                 break
             if end is not None and done >= end - self.save_steps:
@@ -167,12 +170,6 @@ class ResumedProgram(RealProgram):
 
 def steps_in(printed: str) -> list[int]:
     return [int(step) for step in PROGRESS.findall(printed)]
-
-
-def family(pid: int) -> list[int]:
-    """A process and its descendants. Those of torchrun have sessions of their own."""
-    lists = pathlib.Path(f"/proc/{pid}/task").glob("*/children")
-    return [pid, *(member for file in lists for child in file.read_text().split() for member in family(int(child)))]
 
 
 def kill(pid: int) -> None:
