@@ -5,6 +5,8 @@ begins with `result`. Its first line of progress therefore names the save from w
 gives the program its pace, and holds it in a save.
 """
 
+from __future__ import annotations
+
 import contextlib
 import os
 import pathlib
