@@ -32,7 +32,7 @@ class ResumedProgram(RealProgram):
     # Steps between two saves, and lines of progress in this time.
     save_steps: ClassVar[int] = 5
     save_lines: ClassVar[int] = 5
-    half_written: ClassVar[str]  # the file in which a save is killed, as a pattern
+    half_written: ClassVar[str]  # the path of the file in which a save is killed, as a pattern
     is_gang: ClassVar[bool] = False  # two workers with two processes each
 
     def setUp(self) -> None:
@@ -100,7 +100,7 @@ class ResumedProgram(RealProgram):
         cluster.muster("drill", "lose-worker", (second.get("ranks") or [second])[-1]["worker"], codes=(0, 1))
         # 3. A kill in a save.
         self.saved(job, 3)
-        (self.control / "hold").write_text(f"*/out/{self.half_written}")
+        (self.control / "hold").write_text(self.half_written)
         cluster.before_end(job, "a half-written save", (self.control / "held").exists, seconds=START)
         time.sleep(HANG)
         (self.control / "hold").unlink()

@@ -13,7 +13,7 @@ class XGBoost(ResumedProgram):
     modules = ("xgboost",)
     project = "xgboost"
     command = "python3 train.py"
-    half_written = "model_*"
+    half_written = "*/out/model_*"
 
     def test_resume_xgboost(self) -> None:
         self.assert_survives()
@@ -27,7 +27,7 @@ class Gromacs(ResumedProgram):
     command = "mkdir -p out; exec gmx mdrun -s water.tpr -deffnm out/md -cpi -cpt 0 -nt 1 -reprod -v -stepout 10"
     save_steps = 50
     save_lines = 10  # it flushes twice for each
-    half_written = "*.cpt"
+    half_written = "*/out/*.cpt"
 
     def setUp(self) -> None:
         super().setUp()
@@ -48,7 +48,7 @@ class Keras(ResumedProgram):
     modules = ("keras", "torch")
     project = "keras"
     command = "python3 train.py"
-    half_written = "*.h5"
+    half_written = "*/out/*.h5"
 
     def test_resume_keras(self) -> None:
         self.assert_survives()
@@ -60,7 +60,7 @@ class Lightning(ResumedProgram):
     modules = ("lightning",)
     project = "lightning"
     command = "python3 train.py"
-    half_written = "*"
+    half_written = "/tmp/tmp????????"  # it moves each complete file into the folder
 
     def test_resume_lightning(self) -> None:
         self.assert_survives()
