@@ -54,7 +54,8 @@ class ResumedProgram(RealProgram):
         except AssertionError as error:
             shown = self.cluster.muster("show", job).stdout
             raise AssertionError(f"{error}\n{shown}\n{self.cluster.logs(job, '--all-attempts')[-8000:]}") from None
-        self.cluster.muster("artifact", "get", f"{job}.train.out", str(self.cluster.top / "inside"))
+        output = f"{job}.train.out" + ("-rank0" if self.is_gang else "")
+        self.cluster.muster("artifact", "get", output, str(self.cluster.top / "inside"))
         inside = self.result(self.cluster.logs(job, "--attempt", "4", "--rank", "0"), self.cluster.top / "inside")
         self.assertEqual(inside, self.restarted_outside(starts))
 
@@ -83,7 +84,7 @@ class ResumedProgram(RealProgram):
             "env": self.env,
             "lease": "10s",
             "retry": {"attempts": 2, "backoff": {"initial": "100ms"}},
-            "outputs": {"out": {"path": "out"}},
+            "outputs": {"out": {"path": "out", "per_rank": self.is_gang}},
         }
         self.set_pace(SAVE_EVERY)
         return self.cluster.submit({"train": task | ({"workers": 2} if self.is_gang else {})}, self.workdir)
