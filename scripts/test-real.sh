@@ -9,7 +9,8 @@ cd "$(dirname "$0")/.."
 . scripts/env.sh
 
 named=$#
-[ "$#" -gt 0 ] || set -- joblib pytest make cargo packages torchrun torchrun_containers ray jupyter tensorboard
+[ "$#" -gt 0 ] || set -- joblib pytest make cargo packages packages_long torchrun torchrun_containers \
+    ray jupyter tensorboard
 small=() large=() # the large environment is installed only if a program needs it
 for program in "$@"; do
     [ -e "tests/real/test_$program.py" ] || {
@@ -17,12 +18,12 @@ for program in "$@"; do
         exit 2
     }
     case $program in
-    joblib | pytest | make | cargo | packages) small+=("test_$program") ;;
+    joblib | pytest | make | cargo | packages*) small+=("test_$program") ;;
     *) large+=("test_$program") ;;
     esac
 done
 use_program
-if [[ " $* " == *" packages "* ]]; then
+if [[ " $* " == *" packages"* ]]; then
     MUSTER_TEST_UV=$(scripts/python-env.sh moto)
     MUSTER_TEST_WHEELS=$MUSTER_CACHE/wheels-$(sha256sum <tests/real/requirements-packages.txt | cut -c1-12)
     if [ ! -d "$MUSTER_TEST_WHEELS" ]; then
