@@ -2,6 +2,7 @@
 //! has created its files with `nvidia-ctk cdi generate`. Otherwise, the container gets the device files and
 //! the libraries of the driver.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -19,6 +20,8 @@ const LIBRARIES: [&str; 4] = ["libcuda.so", "libnvidia-", "libnvcuvid.so", "libc
 /// The libraries of WSL2, and the drivers of Windows, which they load from this path.
 const WSL: [&str; 2] = ["/usr/lib/wsl/lib", "/usr/lib/wsl/drivers"];
 const TOOL: &str = "/usr/bin/nvidia-smi";
+/// The `PATH` of an ordinary user on Debian has no `sbin`.
+const LDCONFIG: [&str; 3] = ["ldconfig", "/sbin/ldconfig", "/usr/sbin/ldconfig"];
 
 /// What a container gets for its GPUs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,18 +36,20 @@ pub struct Gpus {
 
 impl Gpus {
     /// For an attempt with the devices `granted`, which can open the device files `nodes`.
-    #[must_use]
-    pub fn of(engine: &Engine, granted: &[&Device], nodes: &[PathBuf]) -> Self {
+    ///
+    /// # Errors
+    /// If the libraries of the driver are needed, and `ldconfig` cannot list them.
+    pub fn of(engine: &Engine, granted: &[&Device], nodes: &[PathBuf]) -> io::Result<Self> {
         let real: Vec<&Device> =
             granted.iter().copied().filter(|it| !it.simulated && it.amd.is_none()).collect();
         if real.is_empty() {
-            return Self::default();
+            return Ok(Self::default());
         }
         if real.iter().any(|it| it.minor.is_none()) && Path::new(WSL[0]).is_dir() {
-            return Self::of_wsl();
+            return Ok(Self::of_wsl());
         }
         match engine.cdi.map_or(Ok(None), |newest| cdi::names(&cdi::DIRS.map(Path::new), newest, &real)) {
-            Ok(Some(names)) => return Self::described(names, nodes),
+            Ok(Some(names)) => return Ok(Self::described(names, nodes)),
             Ok(None) => {}
             Err(reason) => tracing::warn!(
                 reason,
@@ -55,17 +60,21 @@ impl Gpus {
         let devices = nodes.iter().map(|node| node.display().to_string()).collect();
         if engine.runtime == Runtime::Apptainer {
             // Its option `--nv` finds the libraries.
-            return Self { devices, ..Self::default() };
+            return Ok(Self { devices, ..Self::default() });
         }
-        let cache = Command::new("ldconfig").arg("-p").output();
-        let cache = cache.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
-        let found = libraries(&cache.unwrap_or_default()).into_iter();
+        let found = libraries(&loader_cache(&LDCONFIG)?);
+        if !found.iter().any(|(name, _)| name.starts_with("libcuda.so")) {
+            tracing::warn!(
+                hint = "install the driver's CUDA library and run `ldconfig` as root",
+                "`ldconfig -p` lists no libcuda, so the container starts without it"
+            );
+        }
         let mut files: Vec<(PathBuf, String)> =
-            found.map(|(name, path)| (path, format!("{PLACE}/{name}"))).collect();
+            found.into_iter().map(|(name, path)| (path, format!("{PLACE}/{name}"))).collect();
         if Path::new(TOOL).is_file() {
             files.push((TOOL.into(), TOOL.to_owned()));
         }
-        Self { devices, files, libraries: vec![PLACE.to_owned()] }
+        Ok(Self { devices, files, libraries: vec![PLACE.to_owned()] })
     }
 
     /// CDI does not name single GPUs there. `/dev/dxg` reaches the container with the other device files.
@@ -81,6 +90,25 @@ impl Gpus {
         devices.extend(nodes.filter(|node| BESIDE_CDI.iter().any(|start| node.starts_with(start))));
         Self { devices, ..Self::default() }
     }
+}
+
+/// The output of `ldconfig -p`, from the first of `programs` that works.
+fn loader_cache(programs: &[&str]) -> io::Result<String> {
+    let mut failures = Vec::new();
+    for program in programs {
+        match Command::new(program).arg("-p").output() {
+            Ok(output) if output.status.success() => {
+                return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+            }
+            Ok(output) => failures.push(format!("{program}: {}", output.status)),
+            Err(error) => failures.push(format!("{program}: {error}")),
+        }
+    }
+    Err(io::Error::other(format!(
+        "cannot list the libraries of the GPU driver ({}); hint: put `ldconfig` on the worker's PATH, or run \
+         `nvidia-ctk cdi generate`",
+        failures.join(", ")
+    )))
 }
 
 /// The libraries of the driver in the output of `ldconfig -p`, by name.
@@ -123,6 +151,13 @@ mod tests {
     fn simulated_gpus_need_nothing_in_a_container() {
         let engine = Engine::new(Runtime::Podman, "/bin/false".into());
         let device = Device { simulated: true, ..Device::default() };
-        assert_eq!(Gpus::of(&engine, &[&device], &["/dev/x".into()]), Gpus::default());
+        assert_eq!(Gpus::of(&engine, &[&device], &["/dev/x".into()]).unwrap(), Gpus::default());
+    }
+
+    #[test]
+    fn missing_ldconfig_is_an_error_and_no_empty_cache() {
+        let error = loader_cache(&["/missing/ldconfig", "false"]).unwrap_err().to_string();
+        assert!(error.contains("/missing/ldconfig: ") && error.contains("false: "), "{error}");
+        assert!(loader_cache(&["/missing/ldconfig", "false", "true"]).unwrap().is_empty());
     }
 }

@@ -175,7 +175,8 @@ impl Preparer {
         let (nodes, devices): (Vec<PathBuf>, Vec<PathBuf>) = special_devices(&launch.limits.denied, devices)
             .into_iter()
             .partition(|device| device.to_string_lossy().starts_with("/dev/nvidia"));
-        let gpus = Gpus::of(&image.engine, granted, &nodes);
+        let gpus = Gpus::of(&image.engine, granted, &nodes)
+            .map_err(|error| Outcome::Launch(CauseKind::Machine.because(error.to_string())))?;
         // 2. Write the program for the first process of the container.
         let file = private.as_ref().unwrap_or(root).join(PROGRAM);
         let host = host_of(&self.host, account, root);

@@ -306,7 +306,7 @@ impl Step<'_> {
         let (nodes, devices): (Vec<PathBuf>, Vec<PathBuf>) = special_devices(&host.limits.denied, &more)
             .into_iter()
             .partition(|device| device.to_string_lossy().starts_with("/dev/nvidia"));
-        let gpus = Gpus::of(&image.engine, &granted, &nodes);
+        let gpus = Gpus::of(&image.engine, &granted, &nodes)?;
         let gang = host.gang.clone().map(|(addresses, rank)| muster_srun::Gang { addresses, rank });
         let (job, muster) =
             ([(JOB_VARIABLE.to_owned(), String::new())], Path::new(&Tools::path()).join("muster"));
