@@ -17,7 +17,7 @@ const OF_INSTALLATION: [&str; 9] = [
 /// Tests that only read what the driver knows, and put no load on a GPU.
 const WITHOUT_LOAD: [&str; 4] = ["software", "Page Retirement/Row Remap", "Inforom", "Fabric Manager"];
 /// Parts of the messages about settings, rights and other programs, in lower case and without spaces.
-const SETTINGS: [&str; 17] = [
+const SETTINGS: [&str; 18] = [
     "persistencemode",
     "denylist",
     "cannotopenlibrary",
@@ -35,6 +35,8 @@ const SETTINGS: [&str; 17] = [
     "driverversionisinsufficient",
     "nokernelimage",
     "busyorunavailable",
+    // The width or generation of PCIe. Some cloud machines have fewer lanes by design than DCGM expects.
+    "minimumallowedlink",
 ];
 
 /// The result of a test. A later one weighs more.

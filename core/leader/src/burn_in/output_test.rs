@@ -12,6 +12,8 @@ const SUMMED: &str = "# Out of bounds values : 0 OK\n# Avg bus bandwidth    : 47
 const SKIPPED: &str = "| software | Pass |\n| | GPU0: Pass |\n| memory | Skip |\n| pcie | Skip |";
 const PERSISTENCE: &str = "| software | Fail |\n| | GPU0: Fail |\n\
     | Warning: GPU0 | Persistence mode for GPU 0 is disabled. Enabl  |\n| | e persistence mode |\n";
+const NARROW: &str = "| pcie | Fail |\n| Warning: GPU0 | GPU 0 is running at PCI link width 8X, which |\n\
+    | | is below the minimum allowed link generation |\n| | of 16 (parameter 'min_pci_width') |";
 
 /// The tool, its output and its exit code.
 type Ran<'a> = (&'a str, &'a str, u8);
@@ -83,6 +85,7 @@ fn burn_in_is_incomplete_if_a_tool_cannot_test() {
     for (run, expected) in [
         ((DCGM, PERSISTENCE, 226), "is disabled. Enable persistence mode"),
         ((DCGM, "| Graphics Processes | Fail |", 226), "Graphics Processes: Fail"),
+        ((DCGM, NARROW, 226), "link width 8X"),
         ((DCGM, "| PCIe | Warn - All |", 0), "PCIe: Warn - All"),
         ((DCGM, "Error: Detected unsupported Cuda version", 226), "unsupported Cuda version"),
         ((DCGM, "error while loading shared libraries", 127), "shared libraries"),
@@ -100,6 +103,21 @@ fn burn_in_is_incomplete_if_a_tool_cannot_test() {
         assert!(found.grade == Grade::Incomplete && found.detail.contains(expected), "{found:?}");
     }
     assert_eq!(read(0, &[("ib_write_bw ", " Did not detect devices", 1)]), Outcome::default());
+}
+
+#[test]
+fn burn_in_judges_a_hang_by_its_repetition_without_p2p() {
+    for (hung, again, code, grade, expected) in [
+        ("", SUMMED, 0, Grade::Incomplete, "ACS and the IOMMU"),
+        ("", "Test NCCL failure 'unhandled system error'", 3, Grade::Incomplete, "cannot test"),
+        ("", "", 124, Grade::Failed, "timed out"),
+        ("uncorrectable ECC error", SUMMED, 0, Grade::Failed, "uncorrectable"),
+        ("# Out of bounds values : 2 FAILED", SUMMED, 0, Grade::Failed, "2 FAILED"),
+    ] {
+        let text = format!("{hung}\n## exit 124\n## again without P2P\n{again}");
+        let found = verdict(read(2, &[(NCCL, text.as_str(), code)]), &[]);
+        assert!(found.grade == grade && found.detail.contains(expected), "{found:?}");
+    }
 }
 
 #[test]

@@ -5,6 +5,8 @@ use super::diagnosis::{self, Mark};
 
 /// The exit code after the time limit.
 const TIMED_OUT: &str = "124";
+/// The mark of `tools.sh` between a run of NCCL that hung, and its repetition.
+const WITHOUT_P2P: &str = "## again without P2P";
 /// Exit codes of `dcgmi`: the GPU must be drained, needs a reset, or is lost.
 const DCGM_DEFECTS: [&str; 3] = ["205", "237", "238"];
 /// Errors of CUDA that are defects, even before the first collective.
@@ -60,7 +62,37 @@ impl Run<'_> {
 
     /// `is_single`: it ran on one GPU.
     pub fn of_nccl(self, is_single: bool) -> Finding {
+        let Some((hung, again)) = self.output.split_once(WITHOUT_P2P) else {
+            return self.of_collective(is_single);
+        };
+        // The hang alone proves nothing, but what the tool has printed before it still counts.
+        let before = Run { output: hung, code: TIMED_OUT };
+        if before.says(&CUDA_DEFECTS) {
+            return Finding::Defect(before.message());
+        }
+        if let Some(wrong) = before.wrong_values() {
+            return wrong;
+        }
+        let repetition = Run { output: again, code: self.code };
+        match repetition.of_collective(is_single) {
+            Finding::Bandwidth(..) | Finding::Clean => Finding::Refusal(
+                "it hangs, but passes with NCCL_P2P_DISABLE=1; hint: turn off PCIe ACS and the IOMMU, which \
+                 can block transfers between GPUs"
+                    .to_owned(),
+            ),
+            Finding::Refusal(why) => {
+                Finding::Refusal(format!("it hangs, and cannot test with NCCL_P2P_DISABLE=1: {why}"))
+            }
+            defect @ Finding::Defect(_) => defect,
+        }
+    }
+
+    fn wrong_values(self) -> Option<Finding> {
         let is_wrong = |line: &&str| line.starts_with("# Out of bounds values") && line.contains("FAILED");
+        self.output.lines().find(is_wrong).map(|line| Finding::Defect(line[2..].to_owned()))
+    }
+
+    fn of_collective(self, is_single: bool) -> Finding {
         // The head of the table follows the setup of all ranks.
         let has_begun = self.says(&["out-of-place"]);
         let has_broken = has_begun && self.says(&["test cuda failure", "test nccl failure"]);
@@ -68,8 +100,8 @@ impl Run<'_> {
             .output
             .rsplit_once("# Avg bus bandwidth")
             .and_then(|(_, rest)| thousandths(rest.split_once(':')?.1.split_whitespace().next()?));
-        if let Some(line) = self.output.lines().find(is_wrong) {
-            return Finding::Defect(line[2..].to_owned());
+        if let Some(wrong) = self.wrong_values() {
+            return wrong;
         }
         match (self.code, average) {
             (TIMED_OUT, _) => Finding::Defect("timed out".to_owned()),
