@@ -1,6 +1,7 @@
 //! What a Python project offers besides the file that `packages` names: its extras and groups, and the lock
 //! files and indexes of other tools. Clients check this before a submission, and workers before a build.
 
+use crate::indexes::{address, is_pypi};
 use muster_model::jobs::packages::{Kind, Selection, export_command, normal_name};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -76,6 +77,17 @@ impl Project {
                     hint: next_step(lock),
                 });
             }
+        }
+        let is_lost = |url: &&str| !is_pypi(url) && !own.contains(address(url));
+        if kind == Kind::Conda && pixi_indexes(&of_pixi).iter().any(is_lost) {
+            return Err(Refusal {
+                message: format!(
+                    "{file} lacks an index that the manifest of pixi names, so a build would take packages \
+                     with the same names from the public index"
+                ),
+                hint: "add `--index-url URL` to its `pip` list, or name each such package as `NAME @ URL`"
+                    .to_owned(),
+            });
         }
         unread.retain(|lock| match *lock {
             "uv.lock" if kind == Kind::Lock => false,
@@ -203,6 +215,18 @@ fn names_index(of_pixi: &Value) -> bool {
     })
 }
 
+fn pixi_indexes(of_pixi: &Value) -> Vec<&str> {
+    let mut found = Vec::new();
+    for (key, value) in of_pixi.as_table().into_iter().flatten() {
+        if matches!(key.as_str(), "index" | "index-url" | "extra-index-urls") {
+            // A task or a dependency can have such a name too.
+            found.extend(texts(Some(value)).into_iter().filter(|it| it.contains("://")));
+        }
+        found.extend(pixi_indexes(value));
+    }
+    found
+}
+
 fn list(value: Option<&Value>) -> impl Iterator<Item = &Value> {
     value.and_then(Value::as_array).into_iter().flatten()
 }
@@ -263,6 +287,13 @@ mod tests {
         ] {
             assert!(of("pyproject.toml", &[("pyproject.toml", text)]).unwrap_err().hint.contains(command));
         }
+    }
+
+    #[test]
+    fn conda_file_without_an_index_of_pixi_is_refused() {
+        let pixi = ("pixi.toml", "pypi-dependencies.a = {index = 'https://b/simple/'}");
+        assert!(of("e.yml", &[pixi, ("e.yml", "- a==1")]).is_err());
+        assert!(of("e.yml", &[pixi, ("e.yml", "- --index-url https://b/simple\n- a==1")]).is_ok());
     }
 
     #[test]

@@ -111,6 +111,16 @@ with_uv() {
         "$uv" sync --frozen ${no_index:+"$no_index"} "$@"
         return
     fi
+    if has locked; then
+        VIRTUAL_ENV=$env "$uv" sync --frozen --active --script "$file" ${no_index:+"$no_index"} "$@"
+        return
+    fi
+    # As the user's settings, the indexes of a script precede those of the worker. `uv sync` would take no pins.
+    if grep -qs . "$tools/script.toml"; then
+        mkdir -p "$tmp/config/uv"
+        cp "$tools/script.toml" "$tmp/config/uv/uv.toml"
+        export XDG_CONFIG_HOME="$tmp/config"
+    fi
     ! has clones || "$python" -I "$tools/clone.py" "$root" "$file" >>"$tmp/pins"
     has package && set -- "$@" --editable .
     [ -s "$tmp/versions" ] && set -- "$@" --constraints "file://$url/versions"

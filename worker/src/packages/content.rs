@@ -3,8 +3,9 @@
 //!
 //! Out of scope: errors in requirements, which the resolver explains better.
 
-use super::lock::{UnlockedPart, unlocked_parts};
+use super::lock::{UnlockedPart, unlocked_of_script, unlocked_parts};
 use muster_model::jobs::packages::Kind;
+use muster_portable::indexes::in_uv_settings;
 use muster_portable::project::{Project, at, decoded, texts};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -31,9 +32,12 @@ pub struct Content {
     /// `index`: the files name their main index. `uv`: pip would install something else. `indexes`: they
     /// name further ones. `clones`: they have `-e git+`. `poetry`: Poetry builds, and with `only-poetry` nothing
     /// else can. `dynamic`: a build backend may read any file. `git`: it asks git for the version.
+    /// `own-index`: settings of uv name an index for all packages. `locked`: a script has a lock file.
     pub traits: BTreeSet<&'static str>,
     /// The Python that a script requires.
     pub python: String,
+    /// The indexes of a script as a `uv.toml`, because `uv pip install` does not read them.
+    pub script_settings: String,
     /// Those of a project or a script, for pip, or the text of a conda file.
     pub dependencies: String,
     /// The variables that the files use as `${NAME}`.
@@ -94,6 +98,16 @@ impl Content {
                 scan.content.python = texts(script.get("requires-python")).concat();
                 scan.content.dependencies = texts(script.get("dependencies")).join("\n");
                 scan.metadata(&script, &dir);
+                scan.content.script_settings = index_settings(&script);
+                if let Some(lock) = scan.text(&top.join(format!("{file}.lock"))) {
+                    let lock = parse(&lock).map_err(|why| format!("{file}.lock is invalid: {why}"))?;
+                    if let Some(line) = unlocked_of_script(&script, &lock) {
+                        return Err(format!("{file}.lock lacks {line:?}; run `uv lock --script {file}`"));
+                    }
+                    scan.note("uv", true);
+                    scan.note("locked", true);
+                    scan.sources(&lock, &dir);
+                }
             }
             Kind::Project | Kind::Poetry => scan.main_project(&dir, kind, &project)?,
             Kind::Lock => {
@@ -112,7 +126,12 @@ impl Content {
                 scan.open.push((Role::Editable, above.to_owned()));
             } else {
                 // uv reads its settings there for all files.
-                scan.text(&above.join("pyproject.toml"));
+                let table = scan.table(&above.join("pyproject.toml"));
+                let is_read = kind != Kind::Conda && scan.start.starts_with(above);
+                let uv = table.as_ref().and_then(|it| at(it, "tool.uv"));
+                if let Some(uv) = uv.filter(|uv| is_read && !in_uv_settings(uv).is_empty()) {
+                    scan.uv_settings(uv, above);
+                }
             }
         }
         Ok(Self { project, ..scan.finish() })
@@ -310,6 +329,7 @@ impl Scan {
         let keys =
             ["sources", "index", "index-url", "extra-index-url", "pip.index-url", "pip.extra-index-url"];
         self.note("uv", keys.iter().any(|key| at(uv, key).is_some()));
+        self.note("own-index", !in_uv_settings(uv).is_empty());
         self.sources(uv, dir);
     }
 
@@ -350,6 +370,12 @@ impl Scan {
             }
         }
     }
+}
+
+fn index_settings(script: &Value) -> String {
+    let keys = ["index", "index-url", "extra-index-url", "index-strategy"];
+    let setting = |key: &str| Some((key.to_owned(), at(script, "tool.uv")?.get(key)?.clone()));
+    keys.into_iter().filter_map(setting).collect::<toml::Table>().to_string()
 }
 
 fn starts_dependencies(line: &str) -> bool {
@@ -433,6 +459,22 @@ mod tests {
         };
         assert_eq!(of("a", "1"), of("a", "2"));
         assert_ne!(of("a", "1"), of("b", "1"));
+    }
+
+    #[test]
+    fn packages_use_the_index_of_a_project_and_the_lock_of_a_script() {
+        let top = tempfile::tempdir().unwrap();
+        let write = |file: &str, text: &str| std::fs::write(top.path().join(file), text).unwrap();
+        let of = |file: &str| Content::of(top.path(), file, Kind::of(file).unwrap());
+        write("r.txt", "a");
+        write("pyproject.toml", "tool.uv.index = [{url = 'http://b', default = true}]");
+        assert!(of("r.txt").unwrap().traits.contains("index"));
+        write("s.py", "# /// script\n# dependencies = ['a']\n# tool.uv.index = [{url = 'http://c'}]\n# ///");
+        assert!(of("s.py").unwrap().script_settings.contains("http://c"));
+        write("s.py.lock", "manifest.requirements = [{name = 'a'}]");
+        assert!(of("s.py").unwrap().traits.contains("locked"));
+        write("s.py.lock", "manifest.requirements = []");
+        assert!(of("s.py").unwrap_err().contains("uv lock --script"));
     }
 
     #[test]

@@ -2,11 +2,13 @@
 //! because the user, sandbox or container of a task may not reach them.
 
 use super::content::Content;
-use std::collections::BTreeMap;
+use muster_portable::indexes::{self, EXTRA_INDEX, MAIN_INDEX};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use toml::{Table, Value};
 
 pub type Variables = BTreeMap<String, String>;
 
@@ -20,8 +22,6 @@ const OF_TASK: &str = "UV_ PIP_ POETRY_ CONDA_ MAMBA_ CMAKE_ SETUPTOOLS_ GIT_CON
     CUDA_HOME MAX_JOBS CFLAGS CXXFLAGS LDFLAGS LD_LIBRARY_PATH HTTP_PROXY HTTPS_PROXY ALL_PROXY NO_PROXY";
 /// Those of them that change what a compiler makes of a download.
 const OF_COMPILERS: &str = "CC CXX CMAKE_ TORCH_CUDA_ARCH CUDA_HOME CFLAGS LDFLAGS";
-/// The names of one setting.
-const MAIN_INDEX: [&str; 3] = ["UV_DEFAULT_INDEX", "UV_INDEX_URL", "PIP_INDEX_URL"];
 const CERTIFICATES: [&str; 6] = [
     "SSL_CERT_FILE",
     "PIP_CERT",
@@ -51,18 +51,34 @@ fn path_in(variable: &str) -> PathBuf {
     std::env::var_os(variable).unwrap_or_default().into()
 }
 
-/// The settings in a `pip.conf`, as variables.
-fn of_pip(text: &str) -> Variables {
-    let setting = |line: &str| {
-        let (key, value) = line.split_once(['=', ':'])?;
-        Some((format!("PIP_{}", key.trim().to_uppercase().replace('-', "_")), value.trim().to_owned()))
+/// The worker's `uv.toml` without the indexes that uv would ask before those of the job, or in their place.
+fn without_indexes(text: String, keeps_main: bool) -> String {
+    // uv explains a syntax error.
+    let Ok(mut settings) = toml::from_str::<Table>(&text) else { return text };
+    let strip = |table: &mut Table| {
+        table.remove("extra-index-url");
+        if !keeps_main {
+            table.remove("index-url");
+        }
+        if let Some(Value::Array(all)) = table.get_mut("index") {
+            all.retain(|it| keeps_main && it.get("default").and_then(Value::as_bool) == Some(true));
+        }
     };
-    text.replace("\n ", " ").replace("\n\t", " ").lines().filter_map(setting).collect()
+    strip(&mut settings);
+    if let Some(Value::Table(pip)) = settings.get_mut("pip") {
+        strip(pip);
+    }
+    settings.to_string()
 }
 
 /// Fills the directory `tools` of a build, and returns the variables of the worker. `beside` is the directory
-/// of this program, and `own` has the names of the variables and secrets of the task.
-pub fn provide(tools: &Path, beside: Option<PathBuf>, own: &[String]) -> io::Result<Variables> {
+/// of this program, and `own` has the names of the variables and secrets of the task. `traits`: see [`Content`].
+pub fn provide(
+    tools: &Path,
+    beside: Option<PathBuf>,
+    own: &[String],
+    traits: &BTreeSet<&str>,
+) -> io::Result<Variables> {
     // 1. Copy the programs.
     let dirs: Vec<PathBuf> = beside.into_iter().chain(std::env::split_paths(&path_in("PATH"))).collect();
     for name in ["uv", "micromamba"] {
@@ -73,19 +89,16 @@ pub fn provide(tools: &Path, beside: Option<PathBuf>, own: &[String]) -> io::Res
     }
     // 2. Read the settings. Later ones replace earlier ones.
     let home = path_in("HOME");
-    let files = [
-        "/etc/pip.conf".into(),
-        home.join(".pip/pip.conf"),
-        home.join(".config/pip/pip.conf"),
-        path_in("PIP_CONFIG_FILE"),
-    ];
-    let mut all: Variables =
-        files.iter().flat_map(fs::read_to_string).flat_map(|text| of_pip(&text)).collect();
+    let mut all = indexes::of_pip();
     all.extend(std::env::vars_os().filter_map(|(k, v)| k.into_string().ok().zip(v.into_string().ok())));
     let named = CERTIFICATES.iter().filter_map(|name| all.get(*name)).map(String::as_str);
-    let bundles: std::collections::BTreeSet<Vec<u8>> = named.chain(BUNDLES).flat_map(fs::read).collect();
+    let bundles: BTreeSet<Vec<u8>> = named.chain(BUNDLES).flat_map(fs::read).collect();
     let has_index = own.iter().any(|name| MAIN_INDEX.contains(&name.as_str()));
     all.retain(|name, _| is_in(OF_WORKER, name) && !(has_index && MAIN_INDEX.contains(&name.as_str())));
+    // uv would ask the worker's further indexes first.
+    let has_main = has_index || traits.contains("index");
+    let has_any = has_main || traits.contains("own-index");
+    all.retain(|name, _| !(has_any && EXTRA_INDEX.contains(&name.as_str())));
     // 3. Copy the files.
     let mut point = |variable: &str, name: &str| {
         all.insert(variable.to_owned(), tools.join(name).display().to_string());
@@ -97,8 +110,8 @@ pub fn provide(tools: &Path, beside: Option<PathBuf>, own: &[String]) -> io::Res
         }
     }
     let first = |files: [PathBuf; 3]| files.iter().find_map(|file| fs::read(file).ok());
-    let uv = [path_in("UV_CONFIG_FILE"), home.join(".config/uv/uv.toml"), "/etc/uv/uv.toml".into()];
-    if let Some(text) = first(uv) {
+    if let Some(text) = indexes::of_uv() {
+        let text = if has_any { without_indexes(text, !has_main) } else { text };
         fs::create_dir_all(tools.join("etc/uv"))?;
         fs::write(tools.join("etc/uv/uv.toml"), text)?;
         point("XDG_CONFIG_DIRS", "etc");
@@ -115,12 +128,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packages_use_the_indexes_of_pip() {
-        let all = of_pip("[global]\nindex-url = http://a/\nextra-index-url =\n http://b/\n http://c/\n");
-        assert_eq!(
-            (&*all["PIP_INDEX_URL"], &*all["PIP_EXTRA_INDEX_URL"]),
-            ("http://a/", "http://b/ http://c/")
-        );
+    fn packages_of_a_job_with_an_index_use_none_of_the_worker_before_it() {
+        let text =
+            "pip.extra-index-url = ['extra']\nindex = [{url = 'first'}, {url = 'main', default = true}]";
+        for keeps_main in [true, false] {
+            let left = without_indexes(text.to_owned(), keeps_main);
+            assert!(!left.contains("extra") && !left.contains("first"), "{left}");
+            assert_eq!(left.contains("main"), keeps_main);
+        }
         assert!(is_in(OF_WORKER, "https_proxy") && !is_in(OF_WORKER, "PIP_USER"));
     }
 }

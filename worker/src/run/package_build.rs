@@ -116,6 +116,7 @@ impl Preparer {
             ("from_poetry.py", include_str!("../packages/from_poetry.py")),
             ("guard.py", include_str!("../packages/guard.py")),
             ("pins", pins),
+            ("script.toml", content.script_settings.as_str()),
             ("requires-python", content.python.as_str()),
             ("dependencies", content.dependencies.as_str()),
             ("options", choice.options.join("\n").as_str()),
@@ -128,7 +129,8 @@ impl Preparer {
         let own: Vec<String> =
             what.env.iter().map(|it| &it.0).chain(what.process.secrets.keys()).cloned().collect();
         let beside = self.host.muster_dir.clone();
-        let of_worker = blocking(move || settings::provide(&tools, beside, &own)).await?;
+        let traits = content.traits.clone();
+        let of_worker = blocking(move || settings::provide(&tools, beside, &own, &traits)).await?;
         what.env.splice(..0, of_worker.into_iter().chain(recipe.cuda.clone()));
         let script = dirs.root.join(SCRIPT).display().to_string();
         let root = dirs.root.display().to_string();

@@ -4,6 +4,7 @@ use crate::failure::Failure;
 use crate::output;
 use muster_job_file::JobFile;
 use muster_model::jobs::packages::Kind;
+use muster_portable::indexes::{self, EXTRA_INDEX, MAIN_INDEX, address, is_pypi};
 use muster_portable::project::{Project, Refusal, decoded};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -16,6 +17,7 @@ pub fn check(job: &JobFile, dir: Option<&Path>) -> Result<(), Failure> {
     let Some(dir) = dir else { return Ok(()) };
     let refused = |why: Refusal| Failure::new("WORKDIR", format!("packages: {}", why.message)).hint(why.hint);
     let mut projects = BTreeMap::new();
+    let mut named = String::new();
     for (_, packages) in job.packages() {
         let path = dir.join(&packages.file);
         if !path.is_file() {
@@ -27,6 +29,11 @@ pub fn check(job: &JobFile, dir: Option<&Path>) -> Result<(), Failure> {
             let file = Some(path.with_file_name(name)).filter(|file| file.is_file())?;
             std::fs::read(file).ok().map(|bytes| decoded(&bytes))
         };
+        // A lock file has the address of each package.
+        if !matches!(kind, Kind::Lock | Kind::Poetry) && !projects.contains_key(&packages.file) {
+            let own = packages.file.rsplit('/').next().unwrap_or_default();
+            named.extend([own, "pyproject.toml", "uv.toml"].into_iter().filter_map(read));
+        }
         let project =
             projects.entry(&packages.file).or_insert_with(|| Project::of(&packages.file, kind, read));
         let project = project.as_ref().map_err(|why| refused(why.clone()))?;
@@ -36,5 +43,67 @@ pub fn check(job: &JobFile, dir: Option<&Path>) -> Result<(), Failure> {
     for warning in warnings {
         output::talk(&format!("warning: packages: {warning}"));
     }
+    if !named.is_empty() {
+        let job = job.to_json();
+        for warning in own_indexes().iter().filter_map(|it| it.warning(&job, &named)).collect::<BTreeSet<_>>()
+        {
+            output::talk(&format!("warning: packages: {warning}"));
+        }
+    }
     Ok(())
+}
+
+/// An index that installers use on this machine.
+struct OwnIndex {
+    /// The variable that gives it to a build.
+    variable: &'static str,
+    url: String,
+}
+
+impl OwnIndex {
+    /// `job` and `files`: the texts that can name the index.
+    fn warning(&self, job: &str, files: &str) -> Option<String> {
+        let variable = self.variable;
+        let place = address(&self.url);
+        let same = if MAIN_INDEX.contains(&variable) { MAIN_INDEX } else { EXTRA_INDEX };
+        let is_set = job.split(['"', '=']).any(|word| same.contains(&word));
+        // The path can contain a token.
+        let host = place.split(['/', '?', '#']).next().filter(|it| !it.is_empty()).unwrap_or("a local path");
+        (!is_set && !is_pypi(&self.url) && !files.contains(place) && !job.contains(place)).then(|| {
+            format!(
+                "this machine uses an index at {host} that the job does not name, so the task can get other \
+                 packages; unless the workers use it too, add `--secret {variable}=env` with its URL in {variable}"
+            )
+        })
+    }
+}
+
+fn own_indexes() -> Vec<OwnIndex> {
+    let of_pip = indexes::of_pip();
+    let mut found = Vec::new();
+    for variable in MAIN_INDEX.into_iter().chain(EXTRA_INDEX) {
+        let urls = std::env::var(variable).ok().or_else(|| of_pip.get(variable).cloned()).unwrap_or_default();
+        found.extend(urls.split_whitespace().map(|url| OwnIndex { variable, url: url.to_owned() }));
+    }
+    if let Some(settings) = indexes::of_uv().and_then(|text| toml::from_str::<toml::Table>(&text).ok()) {
+        let settings = toml::Value::Table(settings);
+        let urls = indexes::in_uv_settings(&settings).into_iter();
+        found.extend(urls.map(|url| OwnIndex { variable: "PIP_INDEX_URL", url: url.to_owned() }));
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn index_that_the_job_does_not_name_is_reported_without_credentials() {
+        let index = OwnIndex { variable: "PIP_INDEX_URL", url: "https://u:s3@ours/t0k/simple".to_owned() };
+        let warning = index.warning("{}", "a").unwrap();
+        assert!(warning.contains("at ours that") && warning.contains("--secret PIP_INDEX_URL=env"));
+        assert!(!warning.contains("s3") && !warning.contains("t0k"));
+        assert_eq!(index.warning("{\"UV_INDEX_URL\":1}", "a"), None);
+        assert_eq!(index.warning("{}", "-i https://ours/t0k/simple/"), None);
+    }
 }
