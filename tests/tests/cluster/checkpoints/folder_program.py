@@ -2,6 +2,7 @@
 
 Usage: folder_program.py TOLD LAYOUT PAUSE. In its first run it stops after the save of step 30, or with the
 pause `half` inside the next one, until it is killed. It tells the test what it sees, in the directory TOLD.
+After each of these saves it waits until the test says there that the save is committed.
 """
 
 import hashlib
@@ -43,11 +44,22 @@ def hang():
         time.sleep(0.2)
 
 
+def wait_for(name):
+    while not (told / name).exists():
+        print("waiting", flush=True)
+        time.sleep(0.1)
+
+
 def place(step):
     return out if layout == "overwrite" else out / f"checkpoint-{step}"
 
 
 def save(step, state, is_cut):
+    # A removal after the save could come too late for its checkpoint.
+    if rank == 0 and step > 20:
+        if is_first and layout == "ranks":
+            wait_for(f"saved-{step - 20}-1")
+        shutil.rmtree(out / f"checkpoint-{step - 20}", ignore_errors=True)
     place(step).mkdir(parents=True, exist_ok=True)
     (place(step) / f"weights{own}.bin").write_text(f"{step} {state}")
     if is_cut:
@@ -61,7 +73,6 @@ def save(step, state, is_cut):
         (out / "best.bin").chmod(0o440)
         os.link(out / "best.bin", out / "best-again.bin")
         (out / "best").symlink_to("best.bin")
-    shutil.rmtree(out / f"checkpoint-{step - 20}", ignore_errors=True)
 
 
 def save_and_exit(*_):
@@ -84,13 +95,14 @@ is_first = not (told / f"paused{rank}").exists()
 if not is_first:
     tell("found", describe(False))
     tell("times-found", describe(True))
-step, state = load()
+step, state = (0, "") if is_first else load()
 while step < 50:
     time.sleep(0.4)
     step += 10
     state = hashlib.sha256(f"{state}{step}".encode()).hexdigest()
     if is_first and step == 40:
-        tell("times-saved", describe(True))
+        if rank == 0:
+            tell("times-saved", describe(True))
         if pause == "signal":
             signal.signal(signal.SIGTERM, save_and_exit)
         if pause != "half":
@@ -100,4 +112,7 @@ while step < 50:
     if is_first and step == 40:
         hang()
     print("step", step, flush=True)
+    if is_first:
+        tell(f"saved-{step}-", "")
+        wait_for(f"committed-{step}")
 tell("result", state)

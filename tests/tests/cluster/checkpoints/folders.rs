@@ -11,6 +11,13 @@ use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(90);
 const PROGRAM: &str = include_str!("folder_program.py");
+/// The whole saves of the first run.
+const STEPS: [u32; 3] = [10, 20, 30];
+
+/// Lets the program go on after this save.
+fn confirm(dir: &Path, step: u32) {
+    std::fs::write(dir.join(format!("committed-{step}")), "").unwrap();
+}
 
 /// What the program has told under this name.
 fn told(dir: &Path, name: &str) -> String {
@@ -26,6 +33,9 @@ fn kill_paused(dir: &Path, rank: u32) {
 fn outside(cluster: &Cluster, layout: &str, ranks: u32) -> PathBuf {
     let dir = cluster.dir.path().join(format!("outside-{layout}"));
     std::fs::create_dir(&dir).unwrap();
+    for step in STEPS {
+        confirm(&dir, step);
+    }
     let start = |rank: u32| {
         let mut command = Command::new("python3");
         command.args(["-c", PROGRAM, ".", layout, "after"]).env("NODE_RANK", rank.to_string());
@@ -61,16 +71,21 @@ impl<'a> Training<'a> {
         Self { cluster, job, told }
     }
 
-    /// Waits until the program has paused and its third save is committed. Returns the worker of rank 0.
+    /// Waits until each whole save is committed and the program has paused. Returns the worker of rank 0.
     fn paused(&self) -> String {
-        told(&self.told, "paused0");
         let to = self.told.join("downloaded");
-        until("the commit of step 30", SOON, || {
-            let _ = std::fs::remove_dir_all(&to);
-            let ran = self.cluster.cli.run(&["checkpoint", "get", &self.job, &to.display().to_string()]);
-            let weights = std::fs::read_to_string(to.join("weights.bin")).unwrap_or_default();
-            (weights.starts_with("30 ") || to.join("checkpoint-30").exists()).then_some(()).ok_or(ran.stderr)
-        });
+        for step in STEPS {
+            until(&format!("the commit of step {step}"), SOON, || {
+                let _ = std::fs::remove_dir_all(&to);
+                let ran = self.cluster.cli.run(&["checkpoint", "get", &self.job, &to.display().to_string()]);
+                let weights = std::fs::read_to_string(to.join("weights.bin")).unwrap_or_default();
+                let is_there = weights.starts_with(&format!("{step} "))
+                    || to.join(format!("checkpoint-{step}")).exists();
+                is_there.then_some(()).ok_or(ran.stderr)
+            });
+            confirm(&self.told, step);
+        }
+        told(&self.told, "paused0");
         let doc = self.cluster.cli.json(&["show", &self.job]).unwrap();
         doc["tasks"][0]["attempts"][0]["worker"].as_str().unwrap().to_owned()
     }
