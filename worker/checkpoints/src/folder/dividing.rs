@@ -154,9 +154,11 @@ impl Tracker {
 
     fn accept_as(&mut self, layout: Layout) {
         let round = std::mem::replace(&mut self.round, Round::new(Instant::now()));
+        let saved = self.save.iter().flat_map(|save| save.files.keys());
+        let number = round.number(saved.chain(self.start.keys()));
         let before = self.save.take().map(|save| save.id);
         let is_sequel = round.told().is_some() && round.told() == before.as_ref().and_then(|id| id.told);
-        let id = self.counter.identify(&round, &layout, before);
+        let id = self.counter.identify(&round, &layout, number, before);
         self.history.has_recurring_data |= round.has_data && round.told().is_some();
         self.history.learn(layout, is_sequel);
         let reported = super::signs::reported_step(&self.root);

@@ -91,6 +91,11 @@ impl History {
         }
     }
 
+    /// Whether no attempt has made a save.
+    pub fn is_empty(&self) -> bool {
+        self.layouts.is_empty()
+    }
+
     pub fn has(&self, role: &str) -> bool {
         self.layouts.iter().any(|layout| layout.contains_key(role))
     }

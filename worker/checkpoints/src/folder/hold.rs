@@ -5,6 +5,7 @@
 use super::identity::SaveId;
 use super::naming::Class;
 use super::notes::FolderNotes;
+use super::results::Portion;
 use super::scan::{Node, ancestors, ms, name_of};
 use super::tracker::Tracker;
 use crate::known::Base;
@@ -60,6 +61,8 @@ pub(super) struct Holding {
 pub(super) enum Scope {
     /// Not those that the program has begun for its next save.
     LastSave,
+    /// There is no save. Of the result files, only the portions in [`Tracker::results`].
+    Results,
     All,
 }
 
@@ -95,16 +98,17 @@ impl Tracker {
         let save = self.save.as_ref();
         let last = save
             .and_then(|save| save.files.iter().max_by_key(|(_, it)| (it.class == Class::Data, it.last_ms)));
+        let is_all = match scope {
+            Scope::LastSave => self.round.files.is_empty(),
+            Scope::Results => self.has_all_results(),
+            Scope::All => true,
+        };
         Ok(Hold {
             id: save.map(|save| save.id.clone()).unwrap_or_default(),
             reported: save.and_then(|save| save.reported),
-            name: last.map(|(path, _)| path.clone()).unwrap_or_default(),
+            name: last.map(|(path, _)| path).or(self.results.keys().next_back()).cloned().unwrap_or_default(),
             ended_ms: save.map_or(0, |save| save.ended_ms),
-            look: if scope == Scope::All || self.round.files.is_empty() {
-                self.changed
-            } else {
-                self.changed - 1
-            },
+            look: if is_all { self.changed } else { self.changed - 1 },
             made: Instant::now(),
             listing: Arc::new(listing),
             dir,
@@ -161,7 +165,11 @@ impl Tracker {
                 } else {
                     let is_small = stamp.size <= SMALL && copies < SMALL_FILES_MAX;
                     let changes = holding.copies_all || trace.is_some_and(|trace| trace.is_overwritten);
-                    if is_log {
+                    let portion = self.results.get(path).filter(|_| scope == Scope::Results);
+                    if let Some(portion) = portion {
+                        let size = if let Portion::Beginning(size) = portion { *size } else { stamp.size };
+                        *stamp = copy(&open(&from)?, &to, &Stamp { size, ..*stamp })?;
+                    } else if is_log {
                         *stamp = copy_log(&from, &to)?;
                     } else if is_small || changes || std::fs::hard_link(&from, &to).is_err() {
                         *stamp = copy_or_link(&from, &to, stamp)?;
@@ -172,7 +180,8 @@ impl Tracker {
                     } else {
                         copied += stamp.size;
                     }
-                    taken.extend(Some((path, node)).filter(|_| !is_log));
+                    let is_exact = !is_log || matches!(portion, Some(Portion::Version(_)));
+                    taken.extend(Some((path, node)).filter(|_| is_exact));
                     held.names.insert(path.clone(), number.to_string());
                     held.former.extend(trace.and_then(|it| Some((path.clone(), it.former.clone()?))));
                 }
@@ -210,7 +219,12 @@ impl Tracker {
     /// The entries of a hold, sorted by path.
     fn select(&self, scope: Scope) -> Vec<(&String, &Node)> {
         let ended_ms = self.save.as_ref().filter(|_| scope == Scope::LastSave).map(|save| save.ended_ms);
+        let is_results = scope == Scope::Results;
         let is_next = |path: &String, node: &Node| {
+            if is_results {
+                return self.results.get(path) == Some(&Portion::Nothing)
+                    || (self.traces.contains_key(path) && self.class(path, node) == Class::Temporary);
+            }
             let Some(ended_ms) = ended_ms.filter(|_| self.traces.contains_key(path)) else { return false };
             self.round.files.get(path).is_some_and(|written| written.is_new)
                 || (self.class(path, node) == Class::Temporary && ms(node.changed) >= ended_ms)
@@ -225,13 +239,18 @@ impl Tracker {
             .filter(|(path, node)| !node.is_dir() && is_own(path) && !is_next(path, node));
         let mut selected: Vec<(&String, &Node)> = files.collect();
         // A program would take the directory of its next save for the newest one, even if it is empty.
-        let saves = selected
-            .iter()
-            .filter(|(path, node)| !self.traces.contains_key(*path) || self.class(path, node) != Class::Log);
+        let saves = selected.iter().filter(|(path, node)| {
+            let is_kept = if is_results {
+                self.results.contains_key(*path)
+            } else {
+                self.class(path, node) != Class::Log
+            };
+            is_kept || !self.traces.contains_key(*path)
+        });
         let used: HashSet<&str> = saves.flat_map(|(path, _)| ancestors(path).skip(1)).collect();
         let is_begun = |(path, node): &(&String, &Node)| {
-            let is_later =
-                ended_ms.is_some_and(|ended_ms| ms(node.born.unwrap_or(node.modified)) >= ended_ms);
+            let is_later = is_results
+                || ended_ms.is_some_and(|ended_ms| ms(node.born.unwrap_or(node.modified)) >= ended_ms);
             let is_numbered = name_of(path).contains(|c: char| c.is_ascii_digit());
             node.is_dir()
                 && is_later
@@ -290,7 +309,7 @@ fn copy(from: &File, to: &Path, original: &Stamp) -> io::Result<Stamp> {
     Stamp::of_file(&copy)
 }
 
-fn open(path: &Path) -> io::Result<File> {
+pub(super) fn open(path: &Path) -> io::Result<File> {
     File::options().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)
 }
 

@@ -74,7 +74,13 @@ impl Counter {
 
     /// The identity of a complete save. What only adds to the one `before`, such as the best model, has the
     /// identity of that one.
-    pub fn identify(&mut self, round: &Round, layout: &Layout, before: Option<SaveId>) -> SaveId {
+    pub fn identify(
+        &mut self,
+        round: &Round,
+        layout: &Layout,
+        number: Option<u64>,
+        before: Option<SaveId>,
+    ) -> SaveId {
         let told = round.told();
         if let Some(before) = before.as_ref().filter(|before| told.is_some() && told == before.told) {
             return before.clone();
@@ -96,7 +102,7 @@ impl Counter {
         };
         before.filter(is_addition).unwrap_or_else(|| SaveId {
             told,
-            number: round.number(),
+            number,
             counts,
             is_counted: self.is_exact,
             ended_ms: round.ended_ms(),

@@ -5,6 +5,7 @@ use super::hold::{HELD, Hold, Scope};
 use super::judge::{Doubt, Moment, PATIENCE, QUIET};
 use super::naming::Class;
 use super::place::mark_stored;
+use super::results::{PACE, Portion, Portions};
 use super::scan::{ms, ms_of};
 use super::signs::Steps;
 use super::tracker::Tracker;
@@ -40,6 +41,8 @@ pub(super) struct Looker {
     /// The look of the last hold, and when the next one may be made.
     held: u64,
     next_hold: Instant,
+    /// When the results of a program without saves are held next.
+    next_results: Instant,
 }
 
 impl Looker {
@@ -103,6 +106,7 @@ impl Looker {
             }
             Scope::LastSave
         } else {
+            self.hold_results(saver, moment)?;
             return Ok(unsaved);
         };
         match self.hold(saver, scope) {
@@ -113,6 +117,38 @@ impl Looker {
         }
         saver.folder.news.notify_one();
         Ok(unsaved)
+    }
+
+    /// Holds the results of a program that makes no saves, now and then and at its end.
+    fn hold_results(&mut self, saver: &Saver, moment: Moment) -> io::Result<()> {
+        let is_early = matches!(moment, Moment::Running { .. }) && Instant::now() < self.next_results;
+        if is_early || !self.tracker.has_only_results() {
+            return Ok(());
+        }
+        // The round has only descriptions.
+        let described = self.tracker.round.files.clone();
+        if self.tracker.flaw(&described, moment).is_some() {
+            return Ok(());
+        }
+        let Some(portions) = self.tracker.portions(moment) else { return Ok(()) };
+        let is_new = |(path, portion): (&String, &Portion)| {
+            *portion != Portion::Nothing && self.tracker.results.get(path) != Some(portion)
+        };
+        if portions.iter().any(is_new) {
+            let before: Portions = std::mem::replace(&mut self.tracker.results, portions);
+            match self.hold(saver, Scope::Results) {
+                Ok(hold) => saver.folder.status.lock().add(hold, false),
+                Err(error) => {
+                    self.tracker.results = before;
+                    let is_changed =
+                        matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::NotFound);
+                    return if is_changed { Ok(()) } else { Err(error) };
+                }
+            }
+            saver.folder.news.notify_one();
+        }
+        self.next_results = Instant::now() + PACE;
+        Ok(())
     }
 
     /// Whether the program is in the middle of a save that can be complete `until` a stop.
@@ -248,6 +284,7 @@ impl Saver {
             made: Vec::new(),
             held: 0,
             next_hold: Instant::now(),
+            next_results: Instant::now() + PACE,
         }))
     }
 
@@ -290,7 +327,7 @@ impl Saver {
             unsaved.map(|(path, doubt)| format!("{} was not committed: {doubt}", path.escape_debug()));
         if until.is_some() {
             why.iter().filter(|_| is_told).for_each(|why| self.hint(why.clone()));
-        } else if tracker.save.is_none() && !is_own && self.whose.rank == 0 {
+        } else if tracker.save.is_none() && tracker.results.is_empty() && !is_own && self.whose.rank == 0 {
             why = why.or_else(|| self.beside_folder()).or_else(|| looker.why_none(self));
         }
         let bytes = tracker.round.files.values().map(|written| written.size).sum();

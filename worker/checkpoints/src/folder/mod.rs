@@ -22,6 +22,7 @@ mod naming;
 pub(crate) mod notes;
 mod place;
 mod restore;
+mod results;
 mod round;
 pub(crate) mod scan;
 pub(crate) mod signs;

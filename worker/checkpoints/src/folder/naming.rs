@@ -14,6 +14,9 @@ const LOG_DIRS: [&str; 2] = ["wandb", "__pycache__"];
 const IMAGES: [&str; 6] = ["png", "jpg", "jpeg", "svg", "html", "md"];
 /// A greater number that no word calls a step is a time or an ID.
 const NUMBER_MAX: u64 = 1_000_000_000;
+/// Words that count saves with a number right after them, as in `ep5.pkl`.
+const COUNTERS: [&str; 10] =
+    ["e", "ep", "it", "ckpt", "chk", "checkpoint", "save", "snapshot", "gen", "round"];
 /// A word of at least this many hexadecimal digits is a hash.
 const HASH_MIN: usize = 16;
 
@@ -49,6 +52,10 @@ impl Naming {
             watch.strip_prefix(dir).and_then(|rest| rest.strip_prefix('/')).unwrap_or(watch)
         });
         Ok(Self { watch: below.map(Pattern::new).transpose()?, any: Pattern::new("*")? })
+    }
+
+    pub fn has_watch(&self) -> bool {
+        self.watch.is_some()
     }
 
     pub fn class(&self, path: &str, is_link: bool) -> Class {
@@ -119,8 +126,23 @@ pub fn likely_step(path: &str) -> Option<u64> {
     ancestors(path).find_map(|above| {
         let number = number_of(above).filter(|number| *number < NUMBER_MAX)?;
         let mut words = name_of(above).split(|c: char| !c.is_alphanumeric());
-        words.any(|word| word.parse() == Ok(number)).then_some(number)
+        let is_step = |word: &str| {
+            let digits = word.trim_start_matches(char::is_alphabetic);
+            let letters = word[..word.len() - digits.len()].to_ascii_lowercase();
+            digits.parse() == Ok(number) && (letters.is_empty() || COUNTERS.contains(&letters.as_str()))
+        };
+        words.any(is_step).then_some(number)
     })
+}
+
+/// The number in a path such as `net7.pt`, if it is greater than in the `earlier` paths of the same role.
+/// Without such paths, only 0 and 1 begin a count.
+pub fn rising_step<'a>(path: &str, earlier: impl Iterator<Item = &'a String>) -> Option<u64> {
+    let number_in = |path: &str| ancestors(path).find_map(number_of).filter(|number| *number < NUMBER_MAX);
+    let number = number_in(path)?;
+    let role = role_of(path);
+    let before = earlier.filter(|other| role_of(other) == role).filter_map(|other| number_in(other)).max();
+    before.map_or(number <= 1, |before| number > before).then_some(number)
 }
 
 /// Whether the name calls the file the part of the first of several ranks.
@@ -166,6 +188,13 @@ mod tests {
         assert_eq!(told_step("42/model.pt"), None);
         assert_eq!(likely_step("500/state/data"), Some(500));
         assert_eq!(likely_step("resnet50.pt"), None);
+        assert_eq!(likely_step("ep5.pkl"), Some(5));
+        let earlier = ["net7.pt".to_owned(), "resnet50.pt".to_owned()];
+        for (path, step) in
+            [("net8.pt", Some(8)), ("w1.pt", Some(1)), ("resnet50.pt", None), ("vgg16.pt", None)]
+        {
+            assert_eq!(rising_step(path, earlier.iter()), step, "{path}");
+        }
         assert_eq!(likely_step("model_1700000000.pt"), None);
         assert_eq!(role_of("7/d/0123456789abcdef0123"), role_of("9/d/fedcba9876543210fedc"));
         assert!(is_first_part("step-5/rank0.pt") && !is_first_part("rank01.pt"));

@@ -1,7 +1,7 @@
 //! The files that a program has written since its last complete save.
 
 use super::history::{Layout, Role};
-use super::naming::{Class, likely_step, role_of, told_step};
+use super::naming::{Class, likely_step, rising_step, role_of, told_step};
 use super::trace::How;
 use crate::watch::group::parent;
 use std::collections::{BTreeMap, HashMap};
@@ -233,8 +233,8 @@ impl Round {
         self.files.values().filter_map(|written| Some(written.step.as_ref()?.1)).max()
     }
 
-    /// A number in the new names that may be the step.
-    pub fn number(&self) -> Option<u64> {
+    /// A number in the new names that may be the step. `earlier`: the paths of earlier saves.
+    pub fn number<'a>(&self, earlier: impl Iterator<Item = &'a String>) -> Option<u64> {
         let class = self.last()?.1.class;
         let new = self.files.iter().filter(|(_, it)| it.is_new && it.class == class && it.role.contains('#'));
         let (path, written) = new.max_by_key(|(_, written)| written.last_ms)?;
@@ -242,7 +242,11 @@ impl Round {
             |(other, it): &(&String, &Written)| it.role == written.role && parent(other) == parent(path);
         // The numbers of several files in one directory count them.
         let is_part = self.files.iter().filter(is_beside).nth(1).is_some();
-        likely_step(if is_part { parent(path) } else { path })
+        if is_part {
+            likely_step(parent(path))
+        } else {
+            likely_step(path).or_else(|| rising_step(path, earlier))
+        }
     }
 }
 

@@ -57,6 +57,8 @@ pub struct Trace {
     pub is_restless: bool,
     /// The program has changed it in place, so a hard link does not keep its content.
     pub is_overwritten: bool,
+    /// It has lost or changed bytes that it had, so it does not only grow.
+    pub is_rewritten: bool,
     /// It was complete before it got this name.
     pub is_renamed: bool,
     /// Its beginning is new, and its end is that of the version before.
@@ -84,6 +86,9 @@ impl Trace {
         // Some formats get their header last.
         let is_updated = same.is_some_and(|old| used == Use::Open && old.size() <= new.size());
         self.is_torn = None;
+        self.is_rewritten |= old.is_some_and(|old| {
+            !has_grown && (new.size() < old.size() || (before.is_some() && before != ends_at(old.size())))
+        });
         self.is_overwritten |= same.is_some_and(|old| old.modified != new.modified);
         self.is_renamed =
             same.is_none() && (old.is_some() || new.changed != new.modified) && !self.is_overwritten;

@@ -4,6 +4,7 @@ use super::history::History;
 use super::identity::{Counter, SaveId};
 use super::naming::{Class, Naming};
 use super::place::{Committed, Place, RECORDS, Start};
+use super::results::Portions;
 use super::round::{Round, Written};
 use super::scan::{Node, Scan, Tree, ms, scan};
 use super::trace::{How, Processes, Trace};
@@ -62,6 +63,8 @@ pub(super) struct Tracker {
     pub round: Round,
     pub save: Option<Save>,
     pub counter: Counter,
+    /// What the last hold of results has.
+    pub results: Portions,
     /// The last change of a log and of a temporary file, ms since 1970.
     pub logged_ms: i64,
     pub temporary: Option<(String, i64)>,
@@ -107,6 +110,7 @@ impl Tracker {
             round: Round::new(now),
             save: None,
             counter: Counter::new(committed.is_none()),
+            results: Portions::new(),
             logged_ms: 0,
             temporary: None,
             committed_ms: committed.as_ref().map(|it| it.ended_ms),

@@ -2,6 +2,7 @@
 //! names: logs, trajectories and reports of progress. Everything here blocks.
 
 use super::naming::Class;
+use super::results::is_result;
 use super::round::Written;
 use super::scan::{Node, ms};
 use super::trace::{How, Trace, Use, open_among};
@@ -33,14 +34,19 @@ impl Tracker {
         }
     }
 
-    /// Finds out which files of the round and of a save that is not held yet are open for writing.
+    /// Finds out which files of the round, of a save that is not held yet and of the results are open for writing.
     pub(super) fn look_for_writers(&mut self) {
         let stopped_ms = self.stopped_ms;
         let saved = self.save.iter().filter(|save| !save.is_held).flat_map(|save| save.files.keys());
         let is_unsure = |path: &&String| {
             self.traces.get(*path).is_some_and(|trace| matches!(trace.used, Use::Unknown | Use::Open))
         };
-        let paths = self.round.files.keys().chain(saved).filter(is_unsure);
+        let results: Vec<String> = if self.has_only_results() {
+            self.traces.keys().filter(is_unsure).filter(|path| is_result(path)).cloned().collect()
+        } else {
+            Vec::new()
+        };
+        let paths = self.round.files.keys().chain(saved).filter(is_unsure).chain(&results);
         let files: Vec<(&str, &Node)> =
             paths.filter_map(|path| Some((path.as_str(), self.now.tree.get(path)?))).collect();
         if files.is_empty() {
