@@ -73,7 +73,7 @@ CASES = [
     smi("h200-mig-shared-memory", H200_PROFILES, **MIG),
     smi("h200-mig-shared-memory", H200_PROFILES, LOAD, facts=shares_used_memory, **MIG),
     smi("8x-rtx4090-minors-out-of-order", {"GeForce RTX 4090": 8}, burn_in=GEFORCE),
-    smi("8x-h100-power-brake", {"H100": 8}, warnings=["power brake"] * 8),
+    smi("8x-h100-power-brake", {"H100": 8}, warnings=["power brake"] * 8, findings=["power brake"] * 8),
     ibstat("a100-infiniband", tested_ports=8, settings=EIGHT_PORTS),
     ibstat("h100-infiniband-unused-ports", tested_ports=8, settings=EIGHT_PORTS),
     ibstat("h100-roce", tested_ports=8, settings=RAILS),

@@ -1,9 +1,10 @@
-//! Whether the driver lists all NVIDIA GPUs of this machine.
+//! Whether the driver lists all NVIDIA GPUs of this machine, and what a worker would warn about.
 
 use super::finding::Finding;
 use crate::daemon_failure::chain;
-use muster_devices::bus;
 use muster_devices::nvml::{Listed, Nvml, NvmlError, Options};
+use muster_devices::{Sample, bus};
+use muster_leader::burn_in::warnings::lacking_links;
 use muster_model::workers::gpu_count::GpuMaker;
 use muster_worker::config::DevicesConfig;
 
@@ -12,20 +13,47 @@ const CHECK: &str = "gpus";
 const KERNEL_DRIVER: &str = "proc/driver/nvidia/version";
 
 /// Opens the driver, which can take some seconds.
-pub fn check(devices: &DevicesConfig) -> Finding {
+pub fn check(devices: &DevicesConfig) -> Vec<Finding> {
     let root = devices.root();
     let gpus =
         if bus::is_restricted(&root) { 0 } else { bus::count(&root, GpuMaker::Nvidia, 0).on_bus as usize };
     if gpus == 0 && devices.nvml_path.is_none() && !root.join(KERNEL_DRIVER).exists() {
-        return Finding::skipped(CHECK, "this machine has no NVIDIA GPU");
+        return vec![Finding::skipped(CHECK, "this machine has no NVIDIA GPU")];
     }
     let options = Options { library: devices.nvml(), ..Options::default() };
     let opened = Nvml::open(&options);
-    let unready = opened.iter().flat_map(muster_devices::Devices::sample).find_map(|it| it.fabric?.unready);
-    match unready {
+    let samples: Vec<Sample> = opened.iter().flat_map(muster_devices::Devices::sample).collect();
+    let warned = opened.as_ref().map(|nvml| warnings(nvml.listed(), &samples)).unwrap_or_default();
+    let first = match samples.into_iter().find_map(|it| it.fabric?.unready) {
         Some(why) => Finding::error(CHECK, why, "see `Fabric` in `nvidia-smi -q`"),
         None => judge(gpus, opened.map(|nvml| nvml.listed().clone())),
+    };
+    std::iter::once(first).chain(warned).collect()
+}
+
+fn warnings(listed: &Listed, samples: &[Sample]) -> Vec<Finding> {
+    let mut all = Vec::new();
+    let sample_of = |uuid: &str| samples.iter().find(|sample| sample.uuid == uuid);
+    for (number, device) in listed.devices.iter().enumerate() {
+        let Some(sample) = sample_of(&device.uuid) else { continue };
+        let same_model = listed.devices.iter().filter(|it| it.model == device.model);
+        let alike: Vec<&Sample> = same_model.filter_map(|it| sample_of(&it.uuid)).collect();
+        let hint = format!("see `nvidia-smi -q -i {}`", device.uuid);
+        for text in flaws(sample, &alike) {
+            all.push(Finding::warning(CHECK, format!("GPU {number}: {text}"), hint.as_str()));
+        }
     }
+    all
+}
+
+fn flaws(sample: &Sample, alike: &[&Sample]) -> Vec<String> {
+    let mut all: Vec<String> = sample.conditions().into_iter().map(|(_, text)| text).collect();
+    all.extend(lacking_links(sample, alike));
+    // A worker waits for three such readings, and then quarantines the GPU.
+    if sample.throttle.iter().any(|reason| reason == "hw_thermal_slowdown") {
+        all.push("thermal throttling by the hardware; check the cooling".to_owned());
+    }
+    all
 }
 
 fn judge(gpus: usize, listed: Result<Listed, NvmlError>) -> Finding {
@@ -55,6 +83,16 @@ mod tests {
     use super::super::finding::State;
     use super::*;
     use std::time::Duration;
+
+    #[test]
+    fn gpus_that_the_hardware_slows_down_get_a_warning() {
+        let found = |reason: &str| {
+            flaws(&Sample { throttle: vec![reason.to_owned()], ..Sample::default() }, &[]).concat()
+        };
+        assert!(found("hw_power_brake_slowdown").contains("power brake"));
+        assert!(found("hw_thermal_slowdown").contains("cooling"));
+        assert_eq!(found("sw_power_cap"), "");
+    }
 
     #[test]
     fn gpus_that_the_driver_does_not_list_are_an_error() {

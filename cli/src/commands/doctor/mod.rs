@@ -194,9 +194,9 @@ async fn machine(
     }
     line.show("checking the GPUs");
     let devices = worker.map(|config| config.devices.clone()).unwrap_or_default();
-    findings.push(match worker.and_then(|config| config.gpus.as_deref()) {
-        Some("") => Finding::skipped("gpus", "the worker offers none"),
-        Some(gpus) => Finding::skipped("gpus", format!("the worker simulates {gpus}")),
+    findings.extend(match worker.and_then(|config| config.gpus.as_deref()) {
+        Some("") => vec![Finding::skipped("gpus", "the worker offers none")],
+        Some(gpus) => vec![Finding::skipped("gpus", format!("the worker simulates {gpus}"))],
         None => gpus::check(&devices),
     });
     if worker.is_none_or(|config| config.gpus.is_none()) {

@@ -19,6 +19,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::Command;
+use tokio::signal::unix::{Signal as Signals, SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
 
 pub const SEND: &str =
@@ -38,9 +39,16 @@ pub async fn check(own: &WorkerConfig, image: Option<&str>) -> Vec<Finding> {
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let (version, arch) = (env!("CARGO_PKG_VERSION"), std::env::consts::ARCH);
     let mut all = vec![Finding::ok("machine", format!("Muster {version}, Linux {}, {arch}", kernel.trim()))];
+    // One listener for all trials, so that a signal between two of them is not lost.
+    let mut terminate = match signal(SignalKind::terminate()) {
+        Ok(signals) => signals,
+        Err(error) => {
+            return vec![Finding::error("machine", format!("cannot handle SIGTERM: {error}"), SEND)];
+        }
+    };
     for (name, level) in [("plain task", Level::None), ("sandbox task", Level::Sandbox)] {
         muster_client::output::talk(&format!("starting a temporary cluster for the {name}"));
-        let found = async { Trial::new()?.run(own, level, image).await }.await;
+        let found = async { Trial::new()?.run(own, level, image, &mut terminate).await }.await;
         match found {
             Ok(found) => all.extend(found),
             Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {
@@ -106,7 +114,13 @@ impl Trial {
         }
     }
 
-    async fn run(self, own: &WorkerConfig, level: Level, image: Option<&str>) -> Result<Vec<Finding>> {
+    async fn run(
+        self,
+        own: &WorkerConfig,
+        level: Level,
+        image: Option<&str>,
+        terminate: &mut Signals,
+    ) -> Result<Vec<Finding>> {
         let address = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
         let mut member =
             self.command(&["coordinator", "--bootstrap", "--ballast", "0", "--listen", &address]);
@@ -136,6 +150,7 @@ impl Trial {
             found = self.tasks(level, image) => found,
             Err(error) = worker => Err(error),
             _ = tokio::signal::ctrl_c() => Err(std::io::ErrorKind::Interrupted.into()),
+            _ = terminate.recv() => Err(std::io::ErrorKind::Interrupted.into()),
         };
         let _ = member.kill().await;
         self.stop_shim().await;

@@ -78,11 +78,7 @@ fn worker_doc(state: &State, now: Tick, worker: &Worker, detail: Detail) -> Work
         links: if detail == Detail::Full { links(device) } else { Vec::new() },
         mig: device.mig.clone(),
         health: if state.is_quarantined(&device.uuid) { "quarantined" } else { health(device) }.to_owned(),
-        reason: state
-            .devices()
-            .get(&device.uuid)
-            .and_then(|d| d.quarantine())
-            .map(|quarantine| quarantine.reason.clone()),
+        reason: state.quarantine_reason(device),
         held_by: u16::try_from(number).ok().and_then(|number| holders.get(&number).cloned()),
         sample: None,
     };

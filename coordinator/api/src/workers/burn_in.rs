@@ -6,6 +6,7 @@ use crate::service::{Service, changed};
 use futures::future::try_join_all;
 use muster_documents::BurnInDoc;
 use muster_job_file::{Format, check, parse};
+use muster_leader::burn_in::warnings::doubt;
 use muster_leader::burn_in::{Group, Outcome, TOOLS, Trial, due};
 use muster_model::command::{Command, Request};
 use muster_model::ids::{IndexRef, JobId, TaskNo, WorkerId};
@@ -119,8 +120,18 @@ impl Test {
                 self.group.search.outcomes.extend(turn.into_iter().zip(outcomes));
             }
         }
+        self.add_doubts().await;
         let verdicts = self.group.workers.iter().copied().zip(self.group.search.verdicts()).collect();
         self.propose(BurnInStep::End(verdicts)).await.map(drop)
+    }
+
+    async fn add_doubts(&mut self) {
+        let measured = self.service.telemetry().await;
+        for (machine, id) in self.group.workers.iter().enumerate() {
+            let samples = measured.workers.get(id).map(|it| it.devices.as_slice()).unwrap_or_default();
+            let found = self.service.forward.read(|state| doubt(state.worker(*id)?, samples));
+            self.group.search.doubts.extend(found.map(|text| (machine, text)));
+        }
     }
 
     async fn propose(&self, step: BurnInStep) -> Result<Reply, ApiError> {

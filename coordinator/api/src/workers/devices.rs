@@ -124,6 +124,7 @@ fn device_docs(state: &State, now: Tick, worker: &Worker, measured: &Measured) -
         doc.breaker = breaker.clone();
         if let Some(record) = state.devices().get(&device.uuid) {
             add_record(&mut doc, record);
+            doc.reason = state.quarantine_reason(device);
         }
         doc.sample = measured.workers.get(&worker.id).and_then(|of| GpuSampleDoc::of(of, &doc.uuid));
         if doc.health == "unknown" {

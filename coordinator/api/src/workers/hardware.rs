@@ -1,6 +1,7 @@
 //! Warnings about hardware that makes tasks slow without an error. They follow from the last
 //! measurements, and decide nothing.
 
+use muster_leader::burn_in::warnings::{lacking_links, median};
 use muster_model::compat::order::knows_fields;
 use muster_model::ids::WorkerId;
 use muster_model::time::Tick;
@@ -67,19 +68,6 @@ fn of_gpus(state: &State, now: Tick, spec: &WorkerSpec, samples: &[DeviceSample]
     all
 }
 
-/// The warning for a GPU that has had fewer links since its start than those of its model in the machine.
-fn lacking_links(sample: &DeviceSample, alike: &[&DeviceSample]) -> Option<String> {
-    let links = || alike.iter().filter_map(|it| it.nvlinks);
-    let most = sample.most_nvlinks;
-    let is_board = alike.iter().any(|it| it.has_board_links || it.fabric.is_some());
-    // A board gives each GPU the same number, even if most have lost some. A card may have no bridge.
-    let usual = if is_board { links().max()? } else { median(links()) };
-    // The driver may refuse all questions about the links of a GPU that has none. MIG instances have none.
-    let is_known = sample.nvlinks.is_some() || (sample.utilization_permille.is_some() && most == 0);
-    (is_known && sample.unhealthy.is_none() && most < usual && (most > 0 || is_board))
-        .then(|| format!("it has {most} active NVLinks, and the other GPUs have {usual}"))
-}
-
 /// The workers with fewer or slower good ports than half of them have.
 fn behind(workers: &[(WorkerId, &[PortSample])]) -> Vec<(WorkerId, String)> {
     let count = |ports: &[PortSample]| ports.iter().filter(|port| port.is_good).count();
@@ -102,35 +90,9 @@ fn behind(workers: &[(WorkerId, &[PortSample])]) -> Vec<(WorkerId, String)> {
     workers.iter().filter_map(|it| Some((it.0, compared(it.1)?))).collect()
 }
 
-/// The higher one if there are two.
-fn median<T: Ord + Copy + Default>(values: impl Iterator<Item = T>) -> T {
-    let mut values: Vec<T> = values.collect();
-    values.sort_unstable();
-    values.get(values.len() / 2).copied().unwrap_or_default()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn nvlinks_are_missed_on_a_board_but_a_bridge_is_optional() {
-        let warned = |links: &[u32], is_board: bool| -> Vec<usize> {
-            let sample = |count: &u32| DeviceSample {
-                nvlinks: Some(*count),
-                most_nvlinks: *count,
-                has_board_links: is_board && *count > 0,
-                ..DeviceSample::default()
-            };
-            let samples: Vec<DeviceSample> = links.iter().map(sample).collect();
-            let alike: Vec<&DeviceSample> = samples.iter().collect();
-            (0..links.len()).filter(|at| lacking_links(alike[*at], &alike).is_some()).collect()
-        };
-        assert_eq!(warned(&[12, 12, 0, 12], true), [2]);
-        assert_eq!(warned(&[0, 0, 10, 12], true), [0, 1, 2]);
-        assert_eq!(warned(&[12, 12, 0, 8], false), [3]);
-        assert!(warned(&[0, 0], true).is_empty());
-    }
 
     #[test]
     fn ports_are_compared_with_the_usual_ones_of_the_pool() {

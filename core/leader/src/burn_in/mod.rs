@@ -9,12 +9,14 @@ mod runs;
 mod search;
 #[cfg(test)]
 mod search_test;
+pub mod warnings;
 
 pub use output::Outcome;
 pub use search::{Search, Trial};
 
 use muster_model::ids::WorkerId;
 use muster_model::time::Tick;
+use muster_model::workers::burn_in::Readings;
 use muster_model::workers::worker::{Worker, WorkerState};
 use muster_state::State;
 use std::collections::BTreeMap;
@@ -40,6 +42,12 @@ fn kind<'a>(state: &State, worker: &'a Worker) -> (&'a str, Option<&'a str>, usi
     (&worker.spec.pool, model, state.tested_gpus(worker).len())
 }
 
+/// The readings of the worker's last pass that a test of `gpus` GPUs can be compared with.
+fn past(worker: &Worker, gpus: usize) -> Readings {
+    let readings = worker.burn_in.as_ref().map(|test| test.verdict.readings.clone()).unwrap_or_default();
+    search::comparable(readings, gpus, worker.spec.devices.len())
+}
+
 /// The tests to start now.
 pub fn due(state: &State, now: Tick, is_running: impl Fn(WorkerId) -> bool) -> Vec<Group> {
     let present = || state.workers().filter(|it| it.state != WorkerState::Lost);
@@ -59,8 +67,9 @@ pub fn due(state: &State, now: Tick, is_running: impl Fn(WorkerId) -> bool) -> V
         all.truncate(all.len().div_ceil(all.len().div_ceil(GROUP_MAX).max(1)));
         let cpu_milli = all.iter().map(|it| it.spec.cpu_milli).min()?;
         let peers = state.workers().filter(|it| kind(state, it) == of);
-        let earlier = peers.filter_map(|it| Some(it.burn_in.as_ref()?.verdict.readings.clone())).collect();
+        let earlier = peers.map(|it| past(it, of.2)).collect();
         let mut search = Search::new(all.iter().map(|it| it.spec.name.clone()).collect(), earlier);
+        search.past = all.iter().map(|it| past(it, of.2)).collect();
         search.owed = all.iter().filter_map(|it| Some(it.pending_test()?.verdict.owed.clone())).collect();
         Some(Group { workers: all.iter().map(|it| it.id).collect(), gpus: of.2, cpu_milli, search })
     });

@@ -176,3 +176,31 @@ fn burn_in_blames_no_partner_of_a_machine_whose_tool_refuses() {
     let grades: Vec<Grade> = search.verdicts().iter().map(|it| it.grade).collect();
     assert_eq!(grades, [Grade::Passed, Grade::Passed, Grade::Passed, Grade::Incomplete]);
 }
+
+#[test]
+fn burn_in_compares_bandwidths_of_equal_numbers_of_gpus() {
+    let passed = verdict(read(3, &[(NCCL, SUMMED, 0)]), &[]).readings;
+    let slow = SUMMED.replace("470.25", "240");
+    let again = |gpus: usize| {
+        let past = vec![super::search::comparable(passed.clone(), gpus, 4)];
+        let mut search = Search::new(vec!["w1".to_owned()], past.clone());
+        search.past = past;
+        search.outcomes.insert((0, 0), read(gpus, &[(NCCL, slow.as_str(), 0)]));
+        search.verdicts().remove(0)
+    };
+    assert_eq!(again(2).grade, Grade::Passed);
+    assert_eq!(again(3).detail, "all_reduce_perf GB/s: 240, but its last pass had 470.2");
+}
+
+#[test]
+fn burn_in_with_a_doubt_is_no_pass_and_hides_no_failure() {
+    let doubted = |outcome: Outcome| {
+        let mut search = Search::new(vec!["w1".to_owned()], Vec::new());
+        search.doubts.insert(0, "GPUs are missing".to_owned());
+        search.outcomes.insert((0, 0), outcome);
+        search.verdicts().remove(0).text()
+    };
+    assert!(doubted(read(2, &[(NCCL, SUMMED, 0)])).starts_with("burn-in incomplete: GPUs are missing; "));
+    assert!(doubted(read(2, &[(NCCL, "", 124)])).starts_with("burn-in failed"));
+    assert!(doubted(read(0, &[])).ends_with("GPUs are missing; nothing was tested; no GPU is in service"));
+}

@@ -12,6 +12,8 @@ const SLOW_BELOW: u64 = 80;
 const TURNS_MAX: usize = 8;
 const NEEDS: &str = "GPUs need dcgmi or all_reduce_perf on the worker's PATH and must not be in MIG mode, \
     and links need ib_write_bw and a second worker with the same pool and GPUs in the test";
+/// The reading of a pass that tells on how many GPUs NCCL has measured its bandwidth.
+const GPU_COUNT: &str = "tested GPUs";
 
 /// The positions of two machines, or twice that of one.
 pub type Trial = (usize, usize);
@@ -20,6 +22,10 @@ pub struct Search {
     pub names: Vec<String>,
     /// For each machine, the parts that it has failed since its last pass.
     pub owed: Vec<Vec<String>>,
+    /// For each machine, the readings of its own last pass.
+    pub past: Vec<Readings>,
+    /// By machine, why it cannot pass, whatever the tools say.
+    pub doubts: BTreeMap<usize, String>,
     /// The readings of peers that have passed before.
     earlier: Vec<Readings>,
     /// The last result of each trial.
@@ -45,12 +51,23 @@ fn shown(name: &str, milli: u64) -> String {
     format!("{}: {}", if is_count(name) { PORTS } else { name }, number(milli))
 }
 
-/// What is wrong with a result.
-fn flaw(outcome: &Outcome, usual: &Readings) -> Option<String> {
+/// The readings of a pass, without a bandwidth of another number of GPUs than `gpus`. A pass of an older
+/// release has no count, and is taken to have tested all `installed` ones.
+pub(super) fn comparable(mut readings: Readings, gpus: usize, installed: usize) -> Readings {
+    if readings.remove(GPU_COUNT).unwrap_or(1_000 * installed as u64) != 1_000 * gpus as u64 {
+        readings.retain(|name, _| !name.starts_with(NCCL));
+    }
+    readings
+}
+
+/// What is wrong with a result. `own`: the last pass of the machine, if it is tested alone.
+fn flaw(outcome: &Outcome, usual: &Readings, own: Option<&Readings>) -> Option<String> {
     let slow = outcome.readings.iter().find_map(|(name, value)| {
         let (usual, percent) = (*usual.get(name)?, if is_count(name) { 100 } else { SLOW_BELOW });
+        let is_own = own.and_then(|it| it.get(name)) == Some(&usual);
+        let reference = if is_own { "its last pass had" } else { "its peers have" };
         (value * 100 < usual * percent)
-            .then(|| format!("{}, but its peers have {}", shown(name, *value), number(usual)))
+            .then(|| format!("{}, but {reference} {}", shown(name, *value), number(usual)))
     });
     outcome.failure.clone().or(slow)
 }
@@ -74,7 +91,15 @@ impl Search {
     #[must_use]
     pub fn new(names: Vec<String>, earlier: Vec<Readings>) -> Self {
         let half = Some(names.len().next_power_of_two() / 2);
-        Self { owed: vec![Vec::new(); names.len()], names, earlier, outcomes: BTreeMap::new(), half }
+        Self {
+            owed: vec![Vec::new(); names.len()],
+            past: Vec::new(),
+            doubts: BTreeMap::new(),
+            names,
+            earlier,
+            outcomes: BTreeMap::new(),
+            half,
+        }
     }
 
     /// The turns of the next round. No machine is in two trials of a turn.
@@ -147,7 +172,8 @@ impl Search {
             usual.entry(name).and_modify(|value| *value = before.max(*value));
         }
         let whole = self.outcomes.iter().filter(|((a, b), it)| a == b || it.gap.is_none());
-        whole.filter_map(|(trial, it)| Some((*trial, flaw(it, &usual)?))).collect()
+        let own = |(a, b): Trial| self.past.get(a).filter(|_| a == b);
+        whole.filter_map(|(trial, it)| Some((*trial, flaw(it, &usual, own(*trial))?))).collect()
     }
 
     /// Explains the flaws with few faults: machines that are bad alone, then those with the most bad pairs,
@@ -183,8 +209,16 @@ impl Search {
     #[must_use]
     pub fn verdicts(&self) -> Vec<Verdict> {
         let mut faults = self.faults();
-        let verdict = |machine: usize| faults.remove(&machine).unwrap_or_else(|| self.without_fault(machine));
+        let verdict = |machine: usize| faults.remove(&machine).unwrap_or_else(|| self.with_doubt(machine));
         (0..self.names.len()).map(verdict).collect()
+    }
+
+    /// The verdict on a machine in which the tools have found no fault.
+    fn with_doubt(&self, machine: usize) -> Verdict {
+        let verdict = self.without_fault(machine);
+        let Some(doubt) = self.doubts.get(&machine) else { return verdict };
+        let rest = if verdict.grade == Grade::Passed { "the tools found no fault: " } else { "" };
+        Verdict::new(Grade::Incomplete, format!("{doubt}; {rest}{}", verdict.detail))
     }
 
     fn has_run(&self, machine: usize, part: &str) -> bool {
@@ -207,10 +241,13 @@ impl Search {
             return Verdict::new(Grade::Incomplete, why);
         }
         let alone = self.outcomes.get(&(machine, machine)).cloned().unwrap_or_default();
+        // Tools are of no use without GPUs.
+        let lacks_gpus = alone.gpus == 0 && self.doubts.contains_key(&machine);
+        let needs = if lacks_gpus { "no GPU is in service" } else { NEEDS };
         let skipped =
             (!alone.skipped.is_empty()).then(|| format!("dcgmi diag skipped {}", alone.skipped.join(", ")));
         if let Some(part) = self.owed[machine].iter().find(|part| !self.has_run(machine, part)) {
-            let why = skipped.as_deref().filter(|_| part.starts_with(DCGM)).unwrap_or(NEEDS);
+            let why = skipped.as_deref().filter(|_| part.starts_with(DCGM)).unwrap_or(needs);
             let detail = format!("the failed test with {part} was not repeated; {why}");
             return Verdict::new(Grade::Incomplete, detail);
         }
@@ -219,9 +256,9 @@ impl Search {
                 format!("{skipped}, so nothing has tested the GPUs; put {NCCL} on the worker's PATH");
             return Verdict::new(Grade::Incomplete, detail);
         }
-        let readings = self.best(machine);
+        let mut readings = self.best(machine);
         if !alone.has_tested_gpus && readings.keys().all(|name| is_count(name)) {
-            return Verdict::new(Grade::Incomplete, format!("nothing was tested; {NEEDS}"));
+            return Verdict::new(Grade::Incomplete, format!("nothing was tested; {needs}"));
         }
         let values = readings.iter().filter(|(name, value)| !is_count(name) || **value > 0);
         let mut parts: Vec<String> = values.map(|(name, value)| shown(name, *value)).collect();
@@ -238,6 +275,9 @@ impl Search {
         ];
         parts.extend(notes.iter().filter(|(holds, _)| *holds).map(|(_, note)| (*note).to_owned()));
         parts.extend(skipped);
+        if readings.keys().any(|name| name.starts_with(NCCL)) {
+            readings.insert(GPU_COUNT.to_owned(), 1_000 * alone.gpus as u64);
+        }
         Verdict { readings, ..Verdict::new(Grade::Passed, parts.join("; ")) }
     }
 }

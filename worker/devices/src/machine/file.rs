@@ -115,6 +115,8 @@ pub enum FileFault {
     Answer(String),
     #[error("has more than {} devices in {:?}", DEVICES_MAX, .0)]
     Devices(String),
+    #[error("has the UUID {0:?} for two devices")]
+    Duplicate(String),
 }
 
 impl MachineError {
@@ -210,6 +212,7 @@ impl MachineFile {
     }
 
     fn check_answers(&self) -> Result<(), FileFault> {
+        let mut uuids = BTreeSet::new();
         for (question, answer) in &self.nvml {
             // A later release may have recorded further calls.
             let Some(call) = call_of(question) else { continue };
@@ -222,6 +225,12 @@ impl MachineFile {
             };
             if COUNTS.contains(&call.name) && values.first().and_then(Value::as_u64) > Some(DEVICES_MAX) {
                 return Err(FileFault::Devices(short(question)));
+            }
+            if call.name == "nvmlDeviceGetUUID"
+                && let Some(uuid) = values.first().and_then(Value::as_str)
+                && !uuids.insert(uuid)
+            {
+                return Err(FileFault::Duplicate(short(uuid)));
             }
         }
         Ok(())

@@ -205,6 +205,10 @@ fn machine_file_that_is_invalid_is_refused() {
         (json!({"nvml": {"nvmlDeviceGetMemoryInfo_v2(gpu0)": [1, 2]}}), "cannot return"),
         (json!({"nvml": {"nvmlDeviceGetName(gpu0)": {"error": 0}}}), "cannot return"),
         (json!({"nvml": {"nvmlDeviceGetName(gpu0)": "H100"}}), "is invalid"),
+        (
+            json!({"nvml": {"nvmlDeviceGetUUID(gpu0)": ["a"], "nvmlDeviceGetUUID(gpu1)": ["a"]}}),
+            "two devices",
+        ),
     ] {
         let message = written(members).unwrap_err();
         assert!(message.contains(expected), "{message}");

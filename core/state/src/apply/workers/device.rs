@@ -5,6 +5,7 @@
 //! processes have ended. Until then its index, its other devices and its resources stay in use, so
 //! that nothing is granted twice (I3, I4).
 
+use crate::State;
 use crate::apply::{Answer, Apply};
 use muster_model::command::Placement;
 use muster_model::event::Event;
@@ -15,7 +16,28 @@ use muster_model::reply::{Rejection, Reply};
 use muster_model::workers::device_event::{DeviceEventKind, Fault, Judged, Returns, Verdict, cut};
 use muster_model::workers::device_record::{DeviceHealth, DeviceNote, DeviceRecord, NOTES_MAX, Quarantine};
 use muster_model::workers::fault_record::Source;
-use muster_model::workers::worker::{Incarnation, Worker};
+use muster_model::workers::worker::{Device, Incarnation, Worker};
+
+const VANISHED: &str = "the worker restarted and no longer finds the device";
+
+impl State {
+    /// Why a device in the list of a worker is quarantined, for display.
+    #[must_use]
+    pub fn quarantine_reason(&self, device: &Device) -> Option<String> {
+        let record = self.devices.get(&device.uuid)?;
+        let reason = &record.quarantine()?.reason;
+        // A GPU that falls off the bus again stays in the list, and keeps the first reason.
+        let lost = Fault::LostFromBus.to_string();
+        let last_loss = record.notes.iter().rfind(|note| note.what == lost);
+        let is_back =
+            !device.absent && reason == VANISHED && last_loss.is_none_or(|note| note.text == VANISHED);
+        Some(if is_back {
+            format!("it was missing and is back; it waits for `muster gpus return {}`", device.uuid)
+        } else {
+            reason.clone()
+        })
+    }
+}
 
 impl Apply<'_> {
     /// Applies device events that a worker reports. The worker repeats events until they are
@@ -114,9 +136,8 @@ impl Apply<'_> {
 
     /// Quarantines a device that the worker no longer lists after a restart of its agent.
     pub(crate) fn device_vanished(&mut self, id: WorkerId, uuid: &str) {
-        let text = "the worker restarted and no longer finds the device";
-        self.note_device(id, uuid, Fault::LostFromBus.to_string(), text.to_owned());
-        self.quarantine(id, uuid, Fault::LostFromBus, Returns::Operator, text);
+        self.note_device(id, uuid, Fault::LostFromBus.to_string(), VANISHED.to_owned());
+        self.quarantine(id, uuid, Fault::LostFromBus, Returns::Operator, VANISHED);
     }
 
     /// Quarantines a device for an operator.
