@@ -5,6 +5,7 @@ pub mod beside;
 pub mod definition;
 pub mod home;
 pub mod ignored;
+pub mod stale;
 
 mod schemas;
 mod slurm_surroundings;
@@ -154,7 +155,10 @@ impl Loaded {
             let files =
                 muster_blobs::Workdir { dir, ignore: &self.ignore, gitignore: self.gitignore, times: false };
             let message = ignored::warning(&files, ignored::PatternPlace::JobFile);
-            self.warnings.extend(message.map(|message| SpecWarning { field: "workdir".to_owned(), message }));
+            let old = stale::warnings(&self.spec, &files, ignored::PatternPlace::JobFile);
+            let messages = message.into_iter().chain(old);
+            self.warnings
+                .extend(messages.map(|message| SpecWarning { field: "workdir".to_owned(), message }));
         }
         if self.needs_environment {
             let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());

@@ -16,6 +16,7 @@ pub mod pack;
 mod packed;
 mod read;
 mod retry;
+mod shipped;
 mod store;
 #[cfg(test)]
 mod test_dir;

@@ -11,7 +11,7 @@ use muster_client::failure::{DONE, Done, Failure, UNREACHABLE};
 use muster_client::global::Global;
 use muster_client::interrupt::{Interrupt, Interrupts};
 use muster_client::job_input::ignored::{self, PatternPlace};
-use muster_client::job_input::{beside, home};
+use muster_client::job_input::{beside, home, stale};
 use muster_client::jobs::cause::{Printed, print_cause_of, print_missing_file};
 use muster_client::jobs::flaws::print_warnings_with_attempts;
 use muster_client::jobs::results::KeptPaths;
@@ -223,6 +223,11 @@ impl Args {
         let files = dir.as_deref().map(of);
         if let Some(warning) = files.and_then(|files| ignored::warning(&files, PatternPlace::Options)) {
             output::talk(&format!("warning: --gitignore: {warning}"));
+        }
+        if let Some(files) = &files {
+            for warning in stale::warnings(&checked.spec, files, PatternPlace::Options) {
+                output::talk(&format!("warning: {warning}"));
+            }
         }
         let (workdir, mut interrupts) = if passes_stdin {
             let mut interrupts = Interrupts::listen();
