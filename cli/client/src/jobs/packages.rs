@@ -25,6 +25,9 @@ pub fn check(job: &JobFile, dir: Option<&Path>) -> Result<(), Failure> {
             return Err(failure.hint("the path is relative to the workdir"));
         }
         let Some(kind) = Kind::of(&packages.file) else { continue };
+        if matches!(kind, Kind::Script) {
+            check_script(&path)?;
+        }
         let read = |name: &str| {
             let file = Some(path.with_file_name(name)).filter(|file| file.is_file())?;
             std::fs::read(file).ok().map(|bytes| decoded(&bytes))
@@ -51,6 +54,21 @@ pub fn check(job: &JobFile, dir: Option<&Path>) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Refuses a script that lists no packages. The build reports a file that cannot be read.
+fn check_script(path: &Path) -> Result<(), Failure> {
+    let Ok(bytes) = std::fs::read(path) else { return Ok(()) };
+    if decoded(&bytes).lines().any(|line| line.trim_end() == "# /// script") {
+        return Ok(());
+    }
+    let hint = if path.ends_with("setup.py") {
+        "to install this project, run `echo '-e .' > requirements.txt`, and name that file"
+    } else {
+        "`uv add --script` adds one; or list what the script imports in requirements.txt, and name that file"
+    };
+    let message = format!("packages: {} has no `# /// script` block", path.display());
+    Err(Failure::new("WORKDIR", message).hint(hint))
 }
 
 /// An index that installers use on this machine.

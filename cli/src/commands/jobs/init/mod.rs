@@ -7,6 +7,7 @@ use muster_client::failure::{DONE, Done, Failure};
 use muster_client::job_input::ignored::{self, PatternPlace};
 use muster_client::jobs::ship::Workdir;
 use muster_client::output;
+use muster_model::jobs::packages::Kind;
 use muster_model::values::shell::quoted;
 use project::{Entry, Project};
 use shipping::Shipping;
@@ -91,11 +92,17 @@ fn draft(dir: &Path) -> Draft {
         warnings
             .push(format!("{list} does not install the project in src; if the task imports it, add `-e .`"));
     }
-    let others: Vec<&str> = lists.iter().copied().filter(|name| Some(*name) != packages).collect();
+    let mut others: Vec<String> =
+        lists.iter().copied().filter(|name| Some(*name) != packages).map(str::to_owned).collect();
+    let more = project.requirements();
+    others.extend(
+        more.iter().map(String::as_str).filter(|name| lists.iter().all(|list| list != name)).map(yaml),
+    );
+    let choices = choices(&project, packages);
     let others =
         if others.is_empty() { String::new() } else { format!("  # also here: {}", others.join(", ")) };
     let packages = packages.map_or_else(
-        || "# packages: requirements.txt".to_owned(),
+        || format!("# packages: requirements.txt{others}"),
         |name| format!("packages: {}{others}", yaml(name)),
     );
     let run = entry.map_or_else(|| "echo replace this command".to_owned(), |entry| command(&entry));
@@ -122,7 +129,7 @@ tasks:
   main:
     run: {run}
     # The worker builds this environment once, and puts it first on PATH.
-    {packages}
+    {packages}{choices}
     resources:
       cpus: 1
       # memory: 16GiB
@@ -136,6 +143,29 @@ tasks:
 "
     );
     Draft { text, warnings }
+}
+
+/// A comment with the extras and groups of the project, on a new line. Empty if it has none.
+fn choices(project: &Project<'_>, packages: Option<&str>) -> String {
+    let mut parts = Vec::new();
+    for (field, tables) in [
+        ("extras", ["project.optional-dependencies", "tool.poetry.extras"]),
+        ("groups", ["dependency-groups", "tool.poetry.group"]),
+    ] {
+        let names: Vec<String> = project.names_in(tables).into_iter().map(yaml).collect();
+        if !names.is_empty() {
+            parts.push(format!("{field}: [{}]", names.join(", ")));
+        }
+    }
+    if parts.is_empty() {
+        return String::new();
+    }
+    let file = packages.filter(|name| Kind::of(name).is_some_and(Kind::has_project));
+    format!(
+        "\n    # The project has optional parts. Name those that the task needs:\n    # packages: {{file: {}, {}}}",
+        file.unwrap_or("pyproject.toml"),
+        parts.join(", ")
+    )
 }
 
 /// The warning about a job without `packages`.
@@ -156,6 +186,7 @@ fn command(entry: &Entry) -> String {
     };
     match entry {
         Entry::Python(script) => format!("[python3, {}]", word(script)),
+        Entry::Module(module) => format!("[python3, -m, {}]", word(module)),
         Entry::Shell(script) => format!("[bash, {}]", word(script)),
         Entry::Installed(program) => format!("[{}]", word(program)),
     }
@@ -245,6 +276,22 @@ mod tests {
         for (list, warnings) in [("numpy", 1), ("numpy\n-e .", 0), (".[gpu]", 0)] {
             std::fs::write(dir.path().join("requirements.txt"), list).unwrap();
             assert_eq!(draft(dir.path()).warnings.len(), warnings, "{list}");
+        }
+    }
+
+    #[test]
+    fn init_finds_a_module_and_lists_other_packages() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("pkg")).unwrap();
+        for (file, content, part) in [
+            ("pkg/train.py", "if __name__ == '__main__':", "run: [python3, -m, pkg.train]"),
+            ("requirements-gpu.txt", "", "# also here: requirements-gpu.txt"),
+            ("pyproject.toml", "[project.optional-dependencies]\nviz = []", "extras: [\"viz\"]"),
+            ("pyproject.toml", "[dependency-groups]\ntrain = []", "groups: [\"train\"]"),
+        ] {
+            std::fs::write(dir.path().join(file), content).unwrap();
+            let text = draft(dir.path()).text;
+            assert!(text.contains(part), "{file}: {text}");
         }
     }
 

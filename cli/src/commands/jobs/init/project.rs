@@ -30,6 +30,8 @@ pub(super) struct Project<'a> {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Entry {
     Python(String),
+    /// A module of a package, which may import its neighbours.
+    Module(String),
     Shell(String),
     /// A program that the installation of the project creates.
     Installed(String),
@@ -45,6 +47,7 @@ enum Likelihood {
     NamedForTraining,
     Program,
     RunShell,
+    GuardedModule,
     GuardedScript,
     OtherScript,
 }
@@ -120,7 +123,41 @@ impl<'a> Project<'a> {
             let is_python = Path::new(&path).extension().is_some_and(|end| end == "py");
             Some((order, if is_python { Entry::Python(path) } else { Entry::Shell(path) }))
         });
-        programs.chain(scripts).min_by(|a, b| a.0.cmp(&b.0)).map(|(_, entry)| entry)
+        let modules = self.modules().into_iter().map(|name| {
+            let rank = usize::from(!name.contains(".train"));
+            ((Likelihood::GuardedModule, rank, name.clone()), Entry::Module(name))
+        });
+        programs.chain(scripts).chain(modules).min_by(|a, b| a.0.cmp(&b.0)).map(|(_, entry)| entry)
+    }
+
+    /// The modules in folders at the top that have a usual name and a `__main__` guard, as in `pkg.train`.
+    fn modules(&self) -> Vec<String> {
+        let entries = self.dir.read_dir().into_iter().flatten().flatten();
+        let folders = entries.filter_map(|entry| entry.file_name().into_string().ok());
+        let folders = folders.filter(|name| name.chars().all(|c| c.is_alphanumeric() || c == '_'));
+        let mut all = Vec::new();
+        for folder in folders.filter(|name| !matches!(name.as_str(), "test" | "tests")) {
+            let is_guarded = |stem: &&str| self.text(&format!("{folder}/{stem}.py")).contains("__main__");
+            let stems = ["train", "main", "run"].into_iter().filter(is_guarded);
+            all.extend(stems.map(|stem| format!("{folder}.{stem}")));
+        }
+        all
+    }
+
+    /// The names in these tables of `pyproject.toml`.
+    pub fn names_in(&self, tables: [&str; 2]) -> Vec<&str> {
+        let tables = tables.map(|path| self.setting(path)?.as_table());
+        tables.into_iter().flatten().flat_map(toml::Table::keys).map(String::as_str).collect()
+    }
+
+    /// All files of requirements, such as `requirements-dev.txt` and `requirements/train.txt`.
+    pub fn requirements(&self) -> Vec<String> {
+        let mut all = [self.scripts_in(""), self.scripts_in("requirements")].concat();
+        all.retain(|name| {
+            name.contains("requirements") && matches!(Kind::of(name), Some(Kind::Requirements))
+        });
+        all.sort();
+        all
     }
 
     fn scripts_in(&self, folder: &str) -> Vec<String> {
