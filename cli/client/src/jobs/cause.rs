@@ -220,8 +220,17 @@ fn lines(job: u64, task: &TaskDoc, attempt: &AttemptDoc, written: &Written) -> V
     });
     let rank = attempt.failed_rank.filter(|_| attempt.ranks.len() > 1);
     let rank = rank.map_or_else(String::new, |rank| format!(" --rank {rank}"));
-    let hint = attempt
-        .rerun_hint(job)
+    let has_resumed = attempt.resumed_step.is_some() && attempt.number > 1;
+    let earlier = (kind == CauseKind::OutputMissing && has_resumed).then(|| {
+        format!(
+            "an earlier attempt may have written it outside `checkpoint.dir`, and only that folder comes back \
+             after a resume; `muster show {job}` lists what is left, and `muster cp '{name}#{}:' DIR` fetches \
+             the files of that attempt for a day; save the output in that folder",
+            attempt.number - 1
+        )
+    });
+    let hint = earlier
+        .or_else(|| attempt.rerun_hint(job))
         .or(rejected)
         .or_else(|| super::remedy::remedy(attempt, task.image.is_some()))
         .unwrap_or_else(|| {
@@ -359,6 +368,19 @@ mod tests {
             let expected = [format!("task \"main\" failed on w1: {text}"), format!("hint: {hint}")];
             assert_eq!(explained(cause, text, None, &Written::default()), expected, "{cause}");
         }
+    }
+
+    #[test]
+    fn cause_of_an_output_that_is_missing_after_a_resume_names_the_earlier_attempt() {
+        let attempt = AttemptDoc {
+            number: 2,
+            cause: Some("contract(output: x)".into()),
+            resumed_step: Some(5),
+            ..AttemptDoc::default()
+        };
+        let task = TaskDoc { name: "main".into(), ..TaskDoc::default() };
+        let hint = lines(4, &task, &attempt, &Written::default()).pop().unwrap();
+        assert!(hint.contains("`muster cp '4.main#1:' DIR`"), "{hint}");
     }
 
     #[test]

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// Timeout of the request. The job has ended, so its exit code does not wait for a member that has failed.
 const WITHIN: Duration = Duration::from_secs(5);
+/// Number of tasks whose attempts are read for the warnings of a job.
+const TASKS_MAX: u32 = 16;
 
 /// One warning for each flaw of a job, or of one of its tasks or indices, and then the hints.
 #[must_use]
@@ -46,7 +48,16 @@ pub fn warnings(job: &JobDoc, part: Option<(&TaskDoc, Option<u32>)>) -> Vec<Stri
 
 /// Prints the warnings of a job that has ended. Returns its brief document.
 pub async fn print_warnings(client: &mut Client, job: u64) -> Option<JobDoc> {
-    print_and_fetch(client, job, true).await
+    let brief = print_and_fetch(client, job, true).await?;
+    // Outputs that lack the part of an earlier attempt are only known with the attempts, which take longer.
+    let request = JobPageRequest { id: job.to_string(), limit: TASKS_MAX, ..JobPageRequest::default() };
+    if let Ok(Ok(page)) = tokio::time::timeout(WITHIN, fetch(client, &request)).await {
+        let printed = warnings(&brief, None);
+        for line in warnings(&page.job, None).iter().filter(|line| !printed.contains(line)) {
+            output::talk(line);
+        }
+    }
+    Some(brief)
 }
 
 /// As [`print_warnings`]. The document has the attempts of the first task.

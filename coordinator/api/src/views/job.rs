@@ -171,13 +171,15 @@ impl Service {
             }
             let next =
                 order.get(tasks.len()).map(|no| no.0).filter(|_| page.is_some_and(|p| p.from.is_some()));
-            let doc = JobDoc {
+            let mut doc = JobDoc {
                 timeline: if is_brief { Vec::new() } else { timeline(state, job, &order, &tasks) },
                 tasks_omitted: (order.len() - tasks.len()) as u64,
                 tasks,
                 params: params.map(|(name, value)| (name.clone(), value.plain())).collect(),
                 ..head(state, job)
             };
+            doc.flaws
+                .extend(doc.tasks.iter().flat_map(|task| super::partial_outputs::flaws(&job.spec, task)));
             Ok(Some((doc, next)))
         })
     }

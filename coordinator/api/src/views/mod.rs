@@ -16,6 +16,7 @@ mod job;
 mod jobs;
 mod left_saves;
 mod outputs;
+mod partial_outputs;
 mod pools;
 mod preparing;
 mod queues;
