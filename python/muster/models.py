@@ -560,6 +560,7 @@ class CheckpointDoc(TypedDict):
 class CheckpointFile(TypedDict):
     """How a task saves progress, and how it is asked to stop."""
 
+    dir: NotRequired[str | None]
     every: NotRequired[Duration | None]
     exit_zero: NotRequired[ExitZeroFile | None]
     grace: NotRequired[Duration | None]
@@ -781,7 +782,7 @@ class DefaultsFile(TypedDict):
     container: NotRequired[ContainerFile | None]
     env: NotRequired[TextMap | None]
     lease: NotRequired[Duration | None]
-    packages: NotRequired[str | None]
+    packages: NotRequired[Packages | None]
     resources: NotRequired[ResourcesFile | None]
     retry: NotRequired[RetryFile | None]
     rule: NotRequired[RuleFile | None]
@@ -926,6 +927,7 @@ class DeviceDoc(TypedDict):
     index: int | None
     memory: int
     model: str
+    name: NotRequired[str | None]
     reason: str | None
     returns_by_itself: bool
     sample: GpuSampleDoc | None
@@ -955,6 +957,7 @@ class DevicesDoc(TypedDict):
 
     devices: list[DeviceDoc]
     next: str | None
+    warnings: NotRequired[list[str]]
 
 
 class Drain(TypedDict):
@@ -1113,6 +1116,7 @@ class GpuDoc(TypedDict):
     memory: int
     mig: str | None
     model: str
+    name: NotRequired[str | None]
     numa: int | None
     reason: str | None
     sample: GpuSampleDoc | None
@@ -1126,7 +1130,9 @@ class GpuPointDoc(TypedDict):
     memory: int | None
     permille: int | None
     power_milliwatts: int | None
+    sm_permille: int | None
     temperature: int | None
+    tensor_permille: int | None
     unix_ms: int
 
 
@@ -1158,7 +1164,9 @@ class GpuSampleDoc(TypedDict):
     retired_pages: int | None
     retired_pending: bool | None
     sm_clock_mhz: int | None
+    sm_permille: int | None
     temperature: int | None
+    tensor_permille: int | None
     throttle: list[str]
     time: str
     unhealthy: str | None
@@ -1190,6 +1198,8 @@ class GpuUsageDoc(TypedDict):
     memory: MeanPeakDoc | None
     memory_total: int
     permille: MeanPeakDoc | None
+    sm_permille: MeanPeakDoc | None
+    tensor_permille: MeanPeakDoc | None
     uuid: str
 
 
@@ -1769,6 +1779,17 @@ class OwnerUpdate(TypedDict):
     protect: NotRequired[bool | None]
     to: NotRequired[str | None]
     users: NotRequired[list[str] | None]
+
+
+Packages: TypeAlias = "str | PackagesTable"
+
+
+class PackagesTable(TypedDict):
+    """The packages of a project with some of its optional parts."""
+
+    extras: NotRequired[Texts | None]
+    file: str
+    groups: NotRequired[Texts | None]
 
 
 ParamMap: TypeAlias = "dict[str, Any]"
@@ -2909,7 +2930,7 @@ class TaskFile(TypedDict):
     metrics: NotRequired[MetricsFile | None]
     needs: NotRequired[Needs | None]
     outputs: NotRequired[OutputMap | None]
-    packages: NotRequired[str | None]
+    packages: NotRequired[Packages | None]
     resources: NotRequired[ResourcesFile | None]
     retry: NotRequired[RetryFile | None]
     rule: NotRequired[RuleFile | None]
@@ -3055,7 +3076,7 @@ class UnusedDoc(TypedDict):
 
 
 class UnusedTaskDoc(TypedDict):
-    """A task with a larger request than it needed. Requests are those of one worker."""
+    """A task with a larger request than it needed, or whose GPUs mostly wait. Requests are those of one worker."""
 
     attempts: int
     enough_gpus: float | None
@@ -3069,9 +3090,12 @@ class UnusedTaskDoc(TypedDict):
     name: str
     queue: str
     running: bool
+    sm_permille: int | None
     task: str
+    tensor_permille: int | None
     unused_gpu_seconds: float
     user: str
+    waiting_gpu_seconds: float | None
 
 
 class UploadedWorkdir(TypedDict):
@@ -3100,6 +3124,8 @@ class UsagePointDoc(TypedDict):
     gpu_permille: int | None
     memory: int | None
     power_milliwatts: int | None
+    sm_permille: int | None
+    tensor_permille: int | None
     unix_ms: int
 
 
@@ -3113,6 +3139,8 @@ class UsageSummaryDoc(TypedDict):
     memory: MeanPeakDoc | None
     power_milliwatts: MeanPeakDoc | None
     samples: int
+    sm_permille: MeanPeakDoc | None
+    tensor_permille: MeanPeakDoc | None
 
 
 class UseDoc(TypedDict):
