@@ -243,8 +243,7 @@ fn upgraded_cluster_accepts_a_worker_of_0_3_but_no_such_member() {
 
 #[test]
 fn old_shim_is_replaced_when_it_has_no_tasks() {
-    // A shim of 0.3.0 has the current protocol, so it stays.
-    let Some(released) = V0_2.program() else { return };
+    let Some(released) = V0_3.program() else { return };
     let mut cluster = Cluster::start_with(&released, 1, 1, &WORKER);
     cluster.program = binary();
     restart_member(&mut cluster, 0);
