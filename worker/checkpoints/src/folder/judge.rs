@@ -106,7 +106,7 @@ impl Tracker {
         if flaw.is_some() || moment == Moment::Done {
             return flaw;
         }
-        let quiet = self.round.since.elapsed();
+        let quiet = self.quiet();
         let ended_ms = self.round.ended_ms();
         let is_late = quiet >= self.settle.saturating_mul(PATIENCE);
         let has_gone_on = is_late && stepped_ms > ended_ms + PAUSE.as_millis() as i64;
@@ -129,9 +129,15 @@ impl Tracker {
         (!has_gone_on).then_some(doubt)
     }
 
+    /// For how long the round is known to be unchanged. A look at many files takes seconds, and does not see
+    /// what the program writes meanwhile.
+    fn quiet(&self) -> Duration {
+        self.looked.saturating_duration_since(self.round.since)
+    }
+
     /// Whether a save of a new kind is complete.
     fn has_settled(&self, moment: Moment, format: Format) -> bool {
-        let quiet = self.round.since.elapsed();
+        let quiet = self.quiet();
         // A program that hangs between two files looks like one that has saved and computes in silence.
         let life_ms = alive_ms(&self.root).max(self.logged_ms) - self.round.ended_ms();
         let needed = match format {
@@ -168,6 +174,7 @@ impl Tracker {
     /// What is wrong with one of these files.
     pub fn flaw(&mut self, files: &BTreeMap<String, Written>, moment: Moment) -> Option<Doubt> {
         let place = self.place.clone();
+        let is_settled = self.quiet() >= self.settle;
         place.with_rights(|| {
             files.iter().find_map(|(path, written)| {
                 let node = self.now.tree.get(path)?;
@@ -176,7 +183,7 @@ impl Tracker {
                 let is_read = files.len() <= READ_MAX || written.size >= LARGE;
                 let is_torn = *trace.is_torn.get_or_insert_with(|| is_read && is_torn(&file, written.size));
                 // A database stays open, and is consistent between two changes.
-                let is_idle = is_database(path) && self.round.since.elapsed() >= self.settle;
+                let is_idle = is_database(path) && is_settled;
                 let is_after_stop = self.stopped_ms.is_some_and(|at| written.last_ms >= at + SIGNAL_MS);
                 let is_sure = match (trace.used, moment) {
                     (Use::Closed, _) | (_, Moment::Done) | (Use::Unknown, Moment::Stopped) => true,
@@ -189,7 +196,7 @@ impl Tracker {
                         let was_killed = matches!(moment, Moment::Cut { was_killed: true, .. });
                         let is_text = written.class != Class::Data && written.size > 0;
                         // No look has seen the task run, and nothing tells how large the file is.
-                        let is_old = usual.is_none() && self.round.since.elapsed() >= self.settle;
+                        let is_old = usual.is_none() && is_settled;
                         let is_likely = used != Use::Open && (trace.is_renamed || is_text || is_old);
                         is_likely || torn::is_whole(&file, usual.filter(|_| used != Use::Open), was_killed)
                     }
