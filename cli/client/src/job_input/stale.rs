@@ -19,7 +19,7 @@ pub fn warnings(spec: &JobSpec, workdir: &Workdir<'_>, place: PatternPlace) -> V
         // Shipping fails with the same error.
         let file = workdir.first_shipped_in(Path::new(folder)).ok()??;
         let (what, effect) = if saves.contains(folder) {
-            ("`checkpoint.dir`", "the program may resume from them instead of starting anew")
+            ("`checkpoint.dir`", "the program may resume from them instead of starting over")
         } else {
             ("the output", "if the program writes there, they are stored with its results")
         };

@@ -1,4 +1,4 @@
-//! Lets the ranks of a gang commit the same save, although nobody says which of them save.
+//! Lets the ranks of a gang commit the same save, although the job does not say which of them save.
 //!
 //! Rank 0 proposes each of its saves with a step, in a small object of the store. Another rank stores its
 //! own hold of that save under this step, waits if it lags, and declines if it has passed it. A rank that

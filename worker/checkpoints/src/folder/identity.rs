@@ -46,7 +46,7 @@ impl SaveId {
             Some((own, other)) if is_counted => return own.cmp(other),
             _ => {}
         }
-        // Ranks that train together save at the same time, and seldom compared with the error of a clock.
+        // Ranks that train together save at the same time, and rarely compared with the error of a clock.
         let apart = self.ended_ms.abs_diff(other.ended_ms);
         let idle_ms = self.idle_ms.min(other.idle_ms);
         let has_same_count = is_counted && self.counts.values().max() == other.counts.values().max();

@@ -27,7 +27,7 @@ pub enum Use {
     #[default]
     Unknown,
     Open,
-    /// Nobody had it open after its last change. A signal may have ended its writer.
+    /// No process had it open after its last change. A signal may have ended its writer.
     Abandoned,
     Closed,
 }
