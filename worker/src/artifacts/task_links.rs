@@ -18,15 +18,15 @@ pub(crate) fn translate(dirs: &AttemptDirs, outputs: &[(String, String)]) {
         for path in paths {
             let way: Vec<&Path> = path.ancestors().take_while(|dir| *dir != dirs.root).collect();
             // A link that stays is reported as broken when its output is stored.
-            let mend = |link: &Path| drop(replace_if_broken(link, &dirs.root));
-            way.into_iter().rev().for_each(mend);
+            let repair = |link: &Path| drop(replace_if_broken(link, &dirs.root));
+            way.into_iter().rev().for_each(repair);
             // The output can be a link to a directory of the machine.
             if path
                 .canonicalize()
                 .is_ok_and(|real| dirs.root.canonicalize().is_ok_and(|own| real.starts_with(own)))
             {
                 let entries = WalkDir::new(&path).into_iter().flatten();
-                entries.filter(DirEntry::path_is_symlink).for_each(|entry| mend(entry.path()));
+                entries.filter(DirEntry::path_is_symlink).for_each(|entry| repair(entry.path()));
             }
         }
     });

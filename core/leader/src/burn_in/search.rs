@@ -63,7 +63,8 @@ pub(super) fn comparable(mut readings: Readings, gpus: usize, installed: usize) 
 /// What is wrong with a result. `own`: the last pass of the machine, if it is tested alone.
 fn flaw(outcome: &Outcome, usual: &Readings, own: Option<&Readings>) -> Option<String> {
     let slow = outcome.readings.iter().find_map(|(name, value)| {
-        let (usual, percent) = (*usual.get(name)?, if is_count(name) { 100 } else { SLOW_BELOW });
+        let usual = *usual.get(name)?;
+        let percent = if is_count(name) { 100 } else { SLOW_BELOW };
         let is_own = own.and_then(|it| it.get(name)) == Some(&usual);
         let reference = if is_own { "its last pass had" } else { "its peers have" };
         (value * 100 < usual * percent)

@@ -93,7 +93,8 @@ impl Bearing {
     }
 
     fn earlier_name(&self, kept: &[Checkpoint]) -> Option<Symptom> {
-        let (resumed, new) = (kept.last()?, self.first?);
+        let resumed = kept.last()?;
+        let new = self.first?;
         let old = resumed.protection.mark.bearing.newest.filter(|old| old.series == new.series)?;
         let numbers: Vec<u64> = kept
             .iter()

@@ -40,7 +40,8 @@ impl Args {
             warn();
             return output::data(&text).map(|()| DONE);
         }
-        let (path, name) = (Path::new(&self.file), quoted(&self.file));
+        let path = Path::new(&self.file);
+        let name = quoted(&self.file);
         let is_yaml = path.extension().is_some_and(|end| end == "yaml" || end == "yml");
         if !is_yaml || self.file.trim_start_matches("./").contains('/') {
             let hint = "run `muster init NAME.yaml` in the folder of the project";

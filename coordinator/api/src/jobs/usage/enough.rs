@@ -45,7 +45,8 @@ pub(super) fn gpu_milli(requested: u32, all: &[&UsageSummaryDoc]) -> Option<u64>
 /// A smaller request does not end a wait, so this does not change [`gpu_milli`]. `None` if unknown.
 pub(super) fn waiting_milli(summary: &UsageSummaryDoc) -> Option<u64> {
     let waiting = |gpu: &GpuUsageDoc| {
-        let (busy, active) = (gpu.permille?.mean, gpu.sm_permille?.mean);
+        let busy = gpu.permille?.mean;
+        let active = gpu.sm_permille?.mean;
         let waits = busy >= LITTLE_PERMILLE && active < LITTLE_PERMILLE.min(busy / 2);
         Some(if waits { busy - active } else { 0 })
     };

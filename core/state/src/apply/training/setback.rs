@@ -30,7 +30,8 @@ impl State {
     #[must_use]
     pub fn lacks_resume_news(&self, attempt: &Attempt, news: &ResumeNews) -> bool {
         let lacks_warning = |best: &String| {
-            let (at, flaw) = (attempt.at, Flaw::BestMissing { name: best.clone() });
+            let at = attempt.at;
+            let flaw = Flaw::BestMissing { name: best.clone() };
             self.job(at.job).is_some_and(|job| job.takes_flaw(at.task, Some(at.index), &flaw))
         };
         self.rules().resumes_are_judged()
@@ -49,7 +50,8 @@ impl Apply<'_> {
     pub(crate) fn note_resume(&mut self, token: Token, news: &ResumeNews) -> Reply {
         let attempt = self.state.live.get(&token).filter(|_| self.state.rules().resumes_are_judged());
         let Some(attempt) = attempt else { return Reply::Done };
-        let (at, bearing) = (attempt.at, of_one_rank(attempt, news.bearing));
+        let at = attempt.at;
+        let bearing = of_one_rank(attempt, news.bearing);
         if let Some(name) = news.missing_best.clone() {
             self.job_mut(at.job).record_flaw(at.task, Some(at.index), Flaw::BestMissing { name });
         }
@@ -120,7 +122,8 @@ impl Apply<'_> {
     /// returns to a checkpoint.
     pub(crate) fn revoke_setback(&mut self, attempt: &Attempt, cause: &Cause, resumes: Option<u64>) {
         let Some(setback) = attempt.verdicts.setback.as_deref() else { return };
-        let (at, flaw) = (attempt.at, Flaw::StartedOver(*setback));
+        let at = attempt.at;
+        let flaw = Flaw::StartedOver(*setback);
         let returns = resumes.is_some() && attempt.progress.step().is_none() && cause.is_charged();
         if returns && let Some(job) = self.state.jobs.get_mut(at.job) {
             let own = JobFlaw { task: at.task, index: Some(at.index), flaw };
