@@ -1,7 +1,7 @@
 //! The Grafana dashboard and the alert rules with a real Prometheus, which reads a cluster with TLS.
 
 use crate::monitoring::prometheus::{Prometheus, program};
-use muster_fake_nvml::{Scenario, install};
+use muster_fake_nvml::{Activity, Scenario, install};
 use muster_proto::channel::Tls;
 use muster_tests::chaos::pki::Pki;
 use muster_tests::{Cluster, free_port, in_checkout, until};
@@ -41,7 +41,9 @@ fn dashboard_has_data_for_every_query() {
     let pool = "[[pool]]\nname = \"gpu\"\nmax = 2\nusd_per_hour = 20.0\n\
         template = { cpus = 2, memory = \"1GiB\", gpus = \"2xH100-80GB\" }\n";
     let mut cluster = Cluster::start_configured(1, &format!("{}{pool}", section(&tls)));
-    let nvml = install(files.path(), &Scenario::healthy(0x2020, 2)).expect("a driver");
+    let mut machine = Scenario::healthy(0x2020, 2);
+    machine.gpus[0].activity = Activity { sm: Some(12.0), tensor: Some(3.0) };
+    let nvml = install(files.path(), &machine).expect("a driver");
     let metrics = format!("127.0.0.1:{}", free_port());
     let worker = format!(
         "{}[metrics]\nlisten = \"{metrics}\"\n[devices]\nnvml_path = \"{}\"\n",
