@@ -80,10 +80,11 @@ fn burn_in_tests_only_the_ports_of_gangs() {
             std::fs::write(port.join(file), text).unwrap();
         }
     }
-    for name in ["w1", "w2"] {
+    // A verdict names the workers in the order in which they have joined.
+    for (name, count) in [("w1", 1), ("w2", 2)] {
         add_with(&mut cluster, name, "--gpus=2xB200", "^=mlx5_5");
+        cluster.wait_workers(count);
     }
-    cluster.wait_workers(2);
 
     let expected = "passed: active ports: 2; all_reduce_perf GB/s: 400; ib_write_bw mlx5_10:1 Gb/s: 800; \
         ib_write_bw mlx5_4:1 Gb/s: 800; dcgmi diag: pass";
