@@ -10,18 +10,15 @@ use muster_format::Format;
 use muster_model::automation::mlflow::{AWAITED_MS, Tracking};
 use muster_model::command::{Report, ReportKind};
 use muster_model::ids::{Token, WorkerId};
-use muster_model::jobs::attempt::{Attempt, AttemptState, RankState, StopReason, TERM_TO_KILL_MS};
+use muster_model::jobs::attempt::{
+    Attempt, AttemptState, PEER_GRACE_MS, QUICK_GRACE_MS, RankState, StopReason, TERM_TO_KILL_MS,
+};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::services::service::Health;
 use muster_model::training::protection::Mark;
 use muster_model::workers::instruction::Instruction;
 use muster_model::workers::lease::RENEW_MS;
 
-/// Maximum grace period of a rank when another rank of its gang has failed, ms, so that all ranks end within
-/// 5 s.
-const PEER_GRACE_MS: u64 = 3_000;
-/// The same for a task with a setting for quick restarts. SIGKILL follows 2 s later.
-const QUICK_GRACE_MS: u64 = 500;
 /// Time in which the other ranks of a replica end when one has failed, ms.
 const BROKEN_REPLICA_MS: u64 = 6_000;
 

@@ -272,6 +272,11 @@ impl From<Unstarted> for Outcome {
 pub const EXIT_SAVED: i32 = 85;
 /// Time from SIGTERM to SIGKILL of a requested stop, ms.
 pub const TERM_TO_KILL_MS: u64 = 2_000;
+/// Maximum grace period of a rank when another rank of its gang has failed, ms, so that all ranks end within
+/// 5 s.
+pub const PEER_GRACE_MS: u64 = 3_000;
+/// The same for a task with a setting for quick restarts. SIGKILL follows 2 s later.
+pub const QUICK_GRACE_MS: u64 = 500;
 /// An attempt on a draining worker is stopped this much earlier than it needs to end, ms, because
 /// the instruction and the report take time. The replicated state depends on this value, so it may
 /// change only together with a new cluster version.

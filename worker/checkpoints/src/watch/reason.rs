@@ -5,6 +5,7 @@ use super::silent_rank::REMEDY;
 use super::{Watch, names, resumed};
 use crate::listing::Stamp;
 use crate::saver::{Saver, Whose};
+use muster_model::jobs::attempt::{PEER_GRACE_MS, QUICK_GRACE_MS};
 use muster_model::jobs::left_save::PLACE_FOLLOWS;
 use muster_model::sort::Order;
 use muster_model::values::duration::Millis;
@@ -16,8 +17,11 @@ use std::path::Path;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GraceOver {
     pub grace_ms: u64,
-    /// `checkpoint.grace`. A drain or a notice can leave less time.
+    /// `checkpoint.grace`. A drain, a notice or the end of another rank can leave less time. All other stops
+    /// give the whole of it, or none.
     pub wanted_ms: u64,
+    /// A drain or a notice has set a time by which the task must be gone.
+    pub has_deadline: bool,
 }
 
 impl GraceOver {
@@ -43,14 +47,20 @@ impl GraceOver {
         })
     }
 
-    /// How much time a drain or a notice has left, if it is less than the grace period.
+    /// How much time the stop has left and why, if it is less than the grace period.
     fn cut(self) -> Option<String> {
-        let left = Millis(self.grace_ms / 1_000 * 1_000);
+        let left = Millis(if self.grace_ms < 1_000 { self.grace_ms } else { self.grace_ms / 1_000 * 1_000 });
+        // A rank can also fail long before the deadline of a notice.
+        let is_for_peer = !self.has_deadline || [PEER_GRACE_MS, QUICK_GRACE_MS].contains(&self.grace_ms);
         (self.grace_ms < self.wanted_ms).then(|| {
-            format!(
-                "the drain or the notice left it only {left} to save, and `checkpoint.grace` is {}",
-                Millis(self.wanted_ms)
-            )
+            if is_for_peer {
+                format!("another rank of the gang failed or was lost, so this one was stopped within {left}")
+            } else {
+                format!(
+                    "the drain or the notice left it only {left} to save, and `checkpoint.grace` is {}",
+                    Millis(self.wanted_ms)
+                )
+            }
         })
     }
 }
@@ -287,4 +297,27 @@ fn misplaced(root: &Path, pattern: &names::Pattern) -> Option<String> {
     let dir = if work.is_dir() { work } else { root.join("scratch") };
     let new = pattern.find(&dir).into_iter().filter(|found| found.modified > since);
     new.max_by_key(|found| found.modified).map(|found| found.path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_grace_period_names_its_cause() {
+        for (grace_ms, has_deadline, cause) in [
+            (PEER_GRACE_MS, false, "another rank of the gang failed or was lost"),
+            (PEER_GRACE_MS, true, "another rank of the gang failed or was lost"),
+            (QUICK_GRACE_MS, false, "another rank of the gang failed or was lost"),
+            (20_400, true, "the drain or the notice left it only 20s"),
+            // A preemption, the end of a time slice, or a cancel.
+            (60_000, false, "set a longer `checkpoint.grace`"),
+            (60_000, true, "set a longer `checkpoint.grace`"),
+        ] {
+            let over = GraceOver { grace_ms, wanted_ms: 60_000, has_deadline };
+            for line in [over.hint(), over.without_a_save()] {
+                assert!(line.contains(cause), "{line}");
+            }
+        }
+    }
 }

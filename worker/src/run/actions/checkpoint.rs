@@ -176,7 +176,13 @@ fn grace_over(local: &Local, exit: &Exit) -> Option<GraceOver> {
     let grace = local.grace.filter(|grace| exit.ended_boot_ms >= grace.until)?;
     let spec = &local.kept.checkpoint;
     let saves = spec.is_watched() || spec.every_ms.is_some() || can_ask(local.kept.signal);
-    saves.then_some(GraceOver { grace_ms: grace.ms, wanted_ms: local.more.grace_ms })
+    // A later order may have made the end earlier.
+    let grace_ms = grace.ms.min(grace.until.saturating_sub(grace.begun));
+    saves.then_some(GraceOver {
+        grace_ms,
+        wanted_ms: local.more.grace_ms,
+        has_deadline: local.gone_at.is_some(),
+    })
 }
 
 /// A program without a handler dies at once, also in the middle of a save.
