@@ -147,7 +147,8 @@ impl Saver {
         *self.lacks.lock() =
             hold.listing.warnings.first().map(|first| format!("checkpoint {step} is not complete: {first}"));
         let history = hold.listing.notes().map(|notes| notes.history.clone()).unwrap_or_default();
-        let (record, root) = (Committed { ended_ms: hold.ended_ms, history }, self.whose.root.clone());
+        let record = Committed { ended_ms: hold.ended_ms, history, files: hold.originals.clone() };
+        let root = self.whose.root.clone();
         let _ = muster_proto::tasks::blocking(move || record.write(&root)).await;
         let mut status = self.folder.status.lock();
         status.holding.stored = base.map(|base| (Arc::new(base), hold.look));

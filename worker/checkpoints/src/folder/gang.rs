@@ -125,8 +125,7 @@ impl Saver {
             sleep(pause).await;
             pause = (pause * 2).min(PAUSES[1]);
             if self.read_note(DECLINED).await == Some(step) {
-                return "another rank of the gang has not made the same save; if the ranks save at different \
-                        times, put the step in the names, as in `step-500`";
+                return why_declined(&hold.id);
             }
             // The other ranks may wait for this one in a collective, until they hear of its failure.
             if self.is_storing() || !self.has_failed.load(Relaxed) {
@@ -363,8 +362,29 @@ impl Saver {
     }
 }
 
+/// Why a save of rank 0 that another rank has declined is no checkpoint.
+fn why_declined(id: &SaveId) -> &'static str {
+    if id.told.is_some() {
+        "another rank of the gang has not stored its part of this step"
+    } else {
+        "another rank of the gang has not made the same save; if the ranks save at different times, put the \
+         step in the names, as in `step-500`"
+    }
+}
+
 /// Whether a rank saves again and again, and has not only prepared something.
 fn saves(last: Option<&SaveId>, history: &History) -> bool {
     history.has_recurring_data
         || last.is_some_and(|id| id.told.is_some() || id.counts.values().any(|count| *count > 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn folder_gang_asks_for_a_step_only_if_the_names_have_none() {
+        assert!(why_declined(&SaveId::default()).contains("put the step in the names"));
+        assert!(!why_declined(&SaveId { told: Some(5), ..SaveId::default() }).contains("names"));
+    }
 }

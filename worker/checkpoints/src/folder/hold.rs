@@ -11,7 +11,7 @@ use super::tracker::Tracker;
 use crate::known::Base;
 use crate::listing::{Entry, Held, Kind, Listing, Stamp};
 use muster_blobs::times;
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -41,6 +41,8 @@ pub(super) struct Hold {
     pub look: u64,
     pub made: Instant,
     pub listing: Arc<Listing>,
+    /// The files of the folder that it has whole, as they are there.
+    pub originals: BTreeMap<String, Stamp>,
     pub dir: PathBuf,
     /// The inodes that have a link here, and the size of the copies.
     pub linked: Vec<u64>,
@@ -103,6 +105,12 @@ impl Tracker {
             Scope::Results => self.has_all_results(),
             Scope::All => true,
         };
+        let original = |entry: &Entry| {
+            let Kind::File { stamp, .. } = &entry.kind else { return None };
+            let original = self.now.tree.get(&entry.path)?.stamp()?;
+            (original.size == stamp.size).then(|| (entry.path.clone(), *original))
+        };
+        let originals = listing.entries.iter().filter_map(original).collect();
         Ok(Hold {
             id: save.map(|save| save.id.clone()).unwrap_or_default(),
             reported: save.and_then(|save| save.reported),
@@ -111,6 +119,7 @@ impl Tracker {
             look: if is_all { self.changed } else { self.changed - 1 },
             made: Instant::now(),
             listing: Arc::new(listing),
+            originals,
             dir,
             linked,
             copied,

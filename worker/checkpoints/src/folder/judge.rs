@@ -157,7 +157,7 @@ impl Tracker {
                     (was_stopped && life_ms >= 0) || (was_killed && life_ms >= PAUSE.as_millis() as i64);
                 quiet >= needed
                     || format == Format::Whole
-                    || (format == Format::Unknown && lived_on && quiet >= QUIET)
+                    || (matches!(format, Format::Unknown | Format::Part) && lived_on && quiet >= QUIET)
             }
         }
     }
@@ -224,6 +224,9 @@ impl Tracker {
         if has(".metadata") || has("trainer_state.json") {
             return Format::Whole;
         }
+        if self.rank > 0 && name_of(last).starts_with("rng_state_") {
+            return Format::Part;
+        }
         let beside = self.round.files.keys().filter(|path| parent(path) == dir);
         let entry = |path: &String| Entry { path: name_of(path).to_owned(), kind: Kind::Dir { mode: 0 } };
         match formats::whole(dir, &beside.map(entry).collect::<Vec<_>>()) {
@@ -241,6 +244,8 @@ enum Format {
     Lacks(&'static str),
     /// Some programs write nothing more.
     Perhaps,
+    /// It ends as the part of a rank above 0 does with the `Trainer`. Such a rank prints nothing.
+    Part,
     Unknown,
 }
 

@@ -69,7 +69,8 @@ impl Looker {
         let began = cpu_time();
         let holding = saver.folder.status.lock().holding.clone();
         // An earlier agent may have left other holds.
-        let dir = saver.whose.dir.join(format!("{HELD}{}-{}", ms_of(SystemTime::now()), self.tracker.looks));
+        let name = format!("{HELD}{}-{}-{}", ms_of(SystemTime::now()), self.tracker.looks, self.made.len());
+        let dir = saver.whose.dir.join(name);
         let is_gang = self.tracker.place.ranks > 1;
         let hold = Arc::new(self.tracker.hold(dir, scope, &holding, is_gang)?);
         self.next_hold = Instant::now() + cpu_time().saturating_sub(began) * REST_IN_SAVES;
@@ -87,7 +88,10 @@ impl Looker {
         if self.tracker.is_save() {
             match self.tracker.doubt(moment, self.steps.at_ms) {
                 Some(doubt) => unsaved = self.tracker.round.last().map(|(path, _)| (path.clone(), doubt)),
-                None => self.tracker.accept(),
+                None => {
+                    self.hold_before_next(saver, moment)?;
+                    self.tracker.accept();
+                }
             }
         }
         let tracker = &mut self.tracker;
@@ -109,6 +113,28 @@ impl Looker {
             self.hold_results(saver, moment)?;
             return Ok(unsaved);
         };
+        self.add_hold(saver, scope)?;
+        Ok(unsaved)
+    }
+
+    /// Holds the last save of a rank above 0 before the next one replaces it. One look can find both complete,
+    /// since a first save may count only when the second begins. Rank 0 may have proposed the first by then.
+    fn hold_before_next(&mut self, saver: &Saver, moment: Moment) -> io::Result<()> {
+        let tracker = &mut self.tracker;
+        let is_due = moment != Moment::Running { until: None } || self.next_hold <= Instant::now();
+        let is_wanted = is_due && tracker.rank > 0 && tracker.has_last_save();
+        let Some(save) = tracker.save.as_ref().filter(|save| is_wanted && !save.is_held) else {
+            return Ok(());
+        };
+        let files = save.files.clone();
+        if tracker.flaw(&files, moment).is_some() {
+            return Ok(());
+        }
+        self.add_hold(saver, Scope::LastSave)
+    }
+
+    /// Holds a save, and passes it on to the commits.
+    fn add_hold(&mut self, saver: &Saver, scope: Scope) -> io::Result<()> {
         match self.hold(saver, scope) {
             Ok(hold) => saver.folder.status.lock().add(hold, self.tracker.place.ranks > 1),
             // The next look sees what has changed.
@@ -116,7 +142,7 @@ impl Looker {
             Err(error) => return Err(error),
         }
         saver.folder.news.notify_one();
-        Ok(unsaved)
+        Ok(())
     }
 
     /// Holds the results of a program that makes no saves, now and then and at its end.

@@ -18,6 +18,8 @@ mod hold;
 mod identity;
 mod judge;
 mod looks;
+#[cfg(test)]
+mod looks_test;
 mod naming;
 pub(crate) mod notes;
 mod place;
@@ -30,7 +32,7 @@ mod trace;
 mod tracker;
 mod writers;
 
-pub use place::{RECORDS, User, stored};
+pub use place::{RECORDS, User, committed_files, stored};
 
 use crate::saver::Saver;
 use history::History;

@@ -2,12 +2,12 @@
 //! A restarted agent continues from this record, and from `folder-saves`.
 
 use super::history::History;
-use super::scan::Tree;
+use super::scan::{Node, Tree};
 use super::trace::Processes;
 use crate::listing::{Kind, Stamp};
 use muster_host::replace::replace;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -91,6 +91,9 @@ pub(super) struct Committed {
     /// When the last file of the save was written, ms since 1970.
     pub ended_ms: i64,
     pub history: History,
+    /// The files of the folder that the checkpoint has.
+    #[serde(default)]
+    pub files: BTreeMap<String, Stamp>,
 }
 
 impl Committed {
@@ -119,4 +122,21 @@ pub(super) fn mark_stored(root: &Path, place: &Place) {
 #[must_use]
 pub fn stored(root: &Path) -> Option<PathBuf> {
     Some(root.join(std::fs::read_to_string(root.join(STORED)).ok()?))
+}
+
+/// The files in the folder of the attempt in `root` that are as its last checkpoint has them, or as they were
+/// before the program started. Blocks.
+#[must_use]
+pub fn committed_files(root: &Path) -> HashSet<PathBuf> {
+    let Some(start) = Start::read(root).ok().filter(|start| !start.place.is_shared) else {
+        return HashSet::new();
+    };
+    let Start { place, entries, .. } = start;
+    let restored = entries.into_iter().filter_map(|(path, stamp)| Some((path, stamp?)));
+    let committed = Committed::read(root).into_iter().flat_map(|committed| committed.files);
+    let unchanged = |(path, stamp): (String, Stamp)| {
+        let file = place.path.join(path);
+        (Node::at(&file)?.stamp() == Some(&stamp)).then_some(file)
+    };
+    place.with_rights(|| restored.chain(committed).filter_map(unchanged).collect())
 }

@@ -14,6 +14,7 @@ use muster_host::ballast;
 use muster_isolation::{ROOM, with_rights_of};
 use muster_model::jobs::flaw::listed;
 use std::cmp::Reverse;
+use std::collections::HashSet;
 use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -214,6 +215,9 @@ pub(super) struct Left {
     parts: Vec<(String, PathBuf)>,
     /// What is stored.
     stored: Vec<PathBuf>,
+    /// The files of `checkpoint.dir` that a checkpoint has. They are not named, but stay in a folder that is
+    /// kept, because a newer save may need them.
+    saved: HashSet<PathBuf>,
     /// The output directory, which belongs to the user of the attempt.
     out: PathBuf,
     /// Older files are those of the job's workdir.
@@ -240,8 +244,9 @@ impl Left {
             (dirs.scratch.clone(), (0, 0))
         };
         stored.extend(stored_paths(&start, fields.filter(|path| path.starts_with('/'))));
+        let saved = folder::committed_files(&dirs.root);
         let mut parts = Vec::new();
-        if has_files(&start, since, &stored) {
+        if changed(&start, since, &stored).any(|file| !file.is_ok_and(|file| saved.contains(file.path()))) {
             parts.push(("workdir".to_owned(), start));
         }
         let named = [("output".to_owned(), dirs.out.clone()), ("checkpoints".to_owned(), dirs.ckpt.clone())];
@@ -250,7 +255,7 @@ impl Left {
         parts.extend(named.into_iter().chain(others).filter(|(_, path)| has_files(path, (0, 0), &stored)));
         let copies = super::stray::misplaced(dirs).into_iter();
         parts.extend(copies.map(|(copy, _)| (copy.to_owned(), dirs.root.join(copy))));
-        (!parts.is_empty()).then(|| Self { name, parts, stored, out: dirs.out.clone(), since })
+        (!parts.is_empty()).then(|| Self { name, parts, stored, saved, out: dirs.out.clone(), since })
     }
 
     /// The largest files that the task has written, as paths in the kept directory. A model is usually one.
@@ -259,7 +264,7 @@ impl Left {
             // The copies of a checkpoint are beside their mark, and younger than the workdir.
             let resumed = dir.with_file_name(RESUMED).metadata().map(|found| time(&found));
             let files = changed(dir, resumed.unwrap_or(self.since), &self.stored).flatten();
-            files.map(move |file| {
+            files.filter(|file| !self.saved.contains(file.path())).map(move |file| {
                 let below = file.path().strip_prefix(dir).unwrap_or(file.path());
                 let size = file.metadata().map_or(0, |found| found.len());
                 let name = format!("{name}/{}", below.display()).trim_end_matches('/').to_owned();
