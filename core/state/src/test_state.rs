@@ -173,6 +173,18 @@ impl TestJob {
         self
     }
 
+    /// Gives the last task outputs, whose names are their paths.
+    pub fn outputs(mut self, paths: &[&str]) -> Self {
+        let output = |path: &&str| muster_model::jobs::job_spec::OutputSpec {
+            name: (*path).into(),
+            path: (*path).into(),
+            is_per_rank: false,
+        };
+        let task = self.0.tasks.last_mut().expect("a task");
+        task.extra.get_or_insert_default().outputs = paths.iter().map(output).collect();
+        self
+    }
+
     /// Gives the last task a `checkpoint.dir`.
     pub fn dir(mut self) -> Self {
         self.last().checkpoint.get_or_insert_default().dir = Some("out".into());

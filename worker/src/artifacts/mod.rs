@@ -4,6 +4,7 @@
 //! A finished result is never discarded because of the store: the upload is repeated until it
 //! succeeds or the attempt is stopped.
 
+pub(crate) mod begun;
 pub(crate) mod items;
 pub(crate) mod places;
 mod remarks;

@@ -178,8 +178,13 @@ impl Service {
                 params: params.map(|(name, value)| (name.clone(), value.plain())).collect(),
                 ..head(state, job)
             };
-            doc.flaws
-                .extend(doc.tasks.iter().flat_map(|task| super::partial_outputs::flaws(&job.spec, task)));
+            for flaw in doc.tasks.iter().flat_map(|task| super::partial_outputs::flaws(&job.spec, task)) {
+                let mut known = doc.flaws.iter();
+                if !known.any(|it| it.task == flaw.task && it.kind == flaw.kind && it.subject == flaw.subject)
+                {
+                    doc.flaws.push(flaw);
+                }
+            }
             Ok(Some((doc, next)))
         })
     }

@@ -1,5 +1,6 @@
 //! Outputs in the working directory that an earlier attempt wrote too. Only `checkpoint.dir` comes back after a
-//! resume, so a file to which the program appends has lost its beginning.
+//! resume, so a file to which the program appends has lost its beginning. The state records the outputs that had
+//! bytes at the save. This adds those that got them later, as when a program flushes its rows at its exit.
 
 use muster_documents::{AttemptDoc, FlawDoc, TaskDoc};
 use muster_model::jobs::cause_kind::CauseKind;

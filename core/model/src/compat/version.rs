@@ -121,6 +121,8 @@ rules! {
         /// An attempt that does not continue its checkpoint and a series of evictions are warnings, and a failed
         /// load of a checkpoint is no evidence against a worker.
         resumes_are_judged,
+        /// The ledger rebooks saved work as lost when a later attempt has started over.
+        repeated_work_is_lost,
     }
 }
 

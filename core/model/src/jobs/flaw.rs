@@ -84,6 +84,14 @@ pub enum Flaw {
     Evictions {
         total_timeout_ms: Option<u64>,
     },
+    /// This attempt had begun an output outside `checkpoint.dir`, and another one has resumed from its save. It
+    /// counts once the index has succeeded.
+    Partial {
+        output: String,
+        path: String,
+        dir: String,
+        attempt: u32,
+    },
 }
 
 impl Flaw {
@@ -97,7 +105,7 @@ impl Flaw {
             Self::Unpublished { .. } => CauseKind::OutputUnpublished,
             Self::Replaced { .. } => CauseKind::AliasReplaced,
             Self::Undeclared { .. } => CauseKind::OutputUndeclared,
-            Self::Abandoned { .. } => CauseKind::OutputAbandoned,
+            Self::Abandoned { .. } | Self::Partial { .. } => CauseKind::OutputAbandoned,
             Self::Misplaced { .. } => CauseKind::CheckpointMisplaced,
             Self::Uncommitted { .. } => CauseKind::CheckpointMissing,
             Self::NotFinite(_) => CauseKind::NotFinite,
@@ -116,6 +124,7 @@ impl Flaw {
             self,
             Self::Undeclared { .. }
                 | Self::Abandoned { .. }
+                | Self::Partial { .. }
                 | Self::Misplaced { .. }
                 | Self::Uncommitted { .. }
                 | Self::NotFinite(_)
@@ -142,6 +151,7 @@ impl Flaw {
             Self::Undeclared { files } | Self::Misplaced { files } | Self::Uncommitted { files } => files,
             Self::Abandoned { files } => files.first().map_or("", String::as_str),
             Self::BestMissing { name } => name,
+            Self::Partial { path, .. } => path,
             Self::StartedOver(_) | Self::Evictions { .. } => "",
         }
     }
@@ -149,8 +159,9 @@ impl Flaw {
     /// Whether one warning covers both.
     #[must_use]
     pub fn is_like(&self, other: &Self) -> bool {
+        let is_of_output = matches!(self, Self::Partial { .. }) || matches!(other, Self::Partial { .. });
         self.kind() == other.kind()
-            && (self.only_warns()
+            && ((self.only_warns() && !is_of_output)
                 || self.kind() == CauseKind::Background
                 || self.subject() == other.subject())
     }
@@ -201,6 +212,11 @@ impl fmt::Display for Flaw {
                     listed(files.iter().cloned())
                 )
             }
+            Self::Partial { output, path, dir, attempt } => write!(
+                f,
+                "output \"{output}\" lacks what attempt {attempt} wrote to {path}, unless the program wrote all \
+                 of it again: only `checkpoint.dir` comes back after a resume, so save it in {dir}"
+            ),
             Self::Misplaced { files } => {
                 write!(f, "files saved into the resumed checkpoint are not committed: {files}")
             }

@@ -66,6 +66,8 @@ pub struct Mark {
     pub is_spoiled: bool,
     pub has_metrics: bool,
     pub bearing: Bearing,
+    /// The outputs that have bytes outside `checkpoint.dir`, which a resume loses. Bit 0 is the task's first one.
+    pub begun_outputs: u64,
 }
 
 impl Mark {
@@ -79,6 +81,7 @@ impl Mark {
             is_spoiled: self.is_spoiled || other.is_spoiled,
             has_metrics: self.has_metrics || other.has_metrics,
             bearing: self.bearing.with(other.bearing),
+            begun_outputs: self.begun_outputs | other.begun_outputs,
         }
     }
 }

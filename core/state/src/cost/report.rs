@@ -245,7 +245,7 @@ impl State {
     /// `muster_lost_work_gpu_seconds_total` and `muster_cost_usd_total{queue}`.
     #[must_use]
     pub fn counters(&self) -> Counters {
-        let mut counters = Counters { classes: self.ledger().totals().booked, ..Counters::default() };
+        let mut counters = Counters { classes: self.ledger().totals().counted(), ..Counters::default() };
         for account in self.ledger().accounts().filter(|account| !account.key.queue.is_empty()) {
             *counters.queues.entry(account.key.queue.clone()).or_default() += account.amounts.total();
         }

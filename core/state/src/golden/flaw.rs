@@ -51,6 +51,10 @@ pub fn resume_news() -> ResumeNews {
     ResumeNews { bearing, missing_best: Some("a".into()) }
 }
 
+fn partial() -> Flaw {
+    Flaw::Partial { output: "a".into(), path: "b".into(), dir: "c".into(), attempt: 4 }
+}
+
 fn setback(symptom: Symptom) -> Setback {
     Setback { attempt: 1, step: 2, symptom, has_dir: true }
 }
@@ -74,6 +78,8 @@ fn golden_setbacks() {
     let setback = Some(Box::new(setback(Symptom::Unopened)));
     let verdicts = Verdicts { setback, is_failed_load: true, ..Verdicts::default() };
     golden.value("history", &crate::History { verdicts, ..super::attempt::history() });
+    golden.value("partial", &partial());
+    golden.value("begun_outputs", &Mark { begun_outputs: 5, ..Mark::default() });
     golden.finish();
 }
 
@@ -96,6 +102,7 @@ fn golden_flaws() {
         Flaw::StartedOver(setback(Symptom::Unopened)),
         Flaw::BestMissing { name: "w".into() },
         Flaw::Evictions { total_timeout_ms: None },
+        partial(),
     ]);
     // The bytes of this sample are those of 0.3.0. Later flaws have samples of their own.
     let flaws = flaws.into_iter().take(13);

@@ -50,6 +50,7 @@ fn memory(cause: Cause) -> Memory {
         seating: None,
         rollbacks: 0,
         evicted: 0,
+        saved: Vec::new(),
         last_metrics: Default::default(),
     }
 }

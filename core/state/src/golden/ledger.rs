@@ -3,7 +3,8 @@
 use super::basic::stamp;
 use muster_golden::every_variant;
 use muster_model::cost::accounting::{
-    Account, AccountKey, Amount, Amounts, Class, CpuMeter, EmptyPart, JobBooks, Meter, Spell, Tab, Totals,
+    Account, AccountKey, Amount, Amounts, Class, CpuMeter, EmptyPart, JobBooks, Meter, SavedWork, Spell, Tab,
+    Totals,
 };
 use muster_model::cost::month::Month;
 use muster_model::time::Tick;
@@ -30,6 +31,7 @@ pub fn totals() -> Totals {
         last_account: 306,
         unpriced: 0,
         checked: 0,
+        useful_peak: Amount::default(),
     }
 }
 
@@ -69,7 +71,7 @@ pub fn tab() -> Tab {
         looked: Tick(354),
         open: vec![(Month(202_611), Amount { time: 355, money: 356, unpriced: 0 })],
     };
-    Tab { spells: vec![spell], idle: Some(stamp(357)) }
+    Tab { spells: vec![spell], idle: Some(stamp(357)), saved: Vec::new() }
 }
 
 pub fn job_books() -> JobBooks {
@@ -97,5 +99,11 @@ fn ledger_encoding_is_stable() {
     golden.value("unpriced_totals", &Totals { unpriced: 385, checked: 386, ..totals() });
     let cpus = Some(CpuMeter { milli: 387, since: Tick(388) });
     golden.value("unpriced_meter", &Meter { unpriced: 389, cpus, ..meter() });
+    let amount = Amount { time: 391, money: 392, unpriced: 393 };
+    let saved = vec![SavedWork { account: 394, amount }];
+    golden.value("totals_with_peak", &Totals { useful_peak: amount, ..totals() });
+    let memory = crate::jobs::job::indices::Memory { saved: saved.clone(), ..Default::default() };
+    golden.value("memory_with_saved_work", &memory);
+    golden.value("tab_with_saved_work", &Tab { saved, ..tab() });
     golden.finish();
 }

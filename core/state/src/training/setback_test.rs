@@ -3,6 +3,7 @@
 use crate::test_state::{TestJob, TestState, stored};
 use muster_model::command::{Command, Report, ReportKind};
 use muster_model::compat::version::{CURRENT, ClusterVersion};
+use muster_model::cost::accounting::Class;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
 use muster_model::jobs::attempt::{Outcome, StopReason};
 use muster_model::jobs::cause_kind::CauseKind;
@@ -182,4 +183,81 @@ fn three_evictions_without_a_new_checkpoint_are_a_warning() {
         evict(&mut test, token);
     }
     assert_eq!((warnings(&test), test.index_state(AT)), (vec![CauseKind::Evictions], IndexState::Pending));
+}
+
+/// A task on one GPU.
+fn on_a_gpu() -> TestState {
+    let mut test = TestState::with_worker(1);
+    test.apply(Command::SetVersion { version: CURRENT });
+    test.submit(&watched().gpus(1));
+    test
+}
+
+fn begin_on_a_gpu(test: &mut TestState) -> u64 {
+    test.tick += MINUTE;
+    let token = test.place(AT, &[0]).expect("placed");
+    test.start(1, token, AT);
+    token
+}
+
+/// The useful and the lost GPU minutes of the job, which are also those of the cluster.
+fn booked_minutes(test: &TestState) -> [u128; 2] {
+    let ledger = test.state.ledger();
+    [Class::Useful, Class::Lost].map(|class| {
+        assert_eq!(ledger.job(AT.job).of(class), ledger.totals().booked.of(class));
+        ledger.job(AT.job).of(class).time / 1_000 / u128::from(MINUTE)
+    })
+}
+
+#[test]
+fn ledger_loses_the_work_before_each_setback_once() {
+    let mut test = on_a_gpu();
+    for (names, expected) in [
+        (&[800, 900][..], [2, 0]),
+        (&[910], [3, 0]),
+        (&[50, 60], [2, 3]),
+        (&[70], [3, 3]),
+        (&[10, 20], [2, 6]),
+    ] {
+        let token = begin_on_a_gpu(&mut test);
+        save(&mut test, token, names);
+        evict(&mut test, token);
+        assert_eq!(booked_minutes(&test), expected, "{names:?}");
+    }
+}
+
+#[test]
+fn ledger_waits_until_an_attempt_that_started_over_saves_or_succeeds() {
+    for (outcome, expected) in [(Outcome::Exit(0), [1, 2]), (Outcome::Fenced, [2, 1])] {
+        let mut test = on_a_gpu();
+        let token = begin_on_a_gpu(&mut test);
+        save(&mut test, token, &[800, 900]);
+        evict(&mut test, token);
+        let token = begin_on_a_gpu(&mut test);
+        let steps = Some(MetricSteps { metric: 1, second: 800, seen: 810, reached: 810 });
+        let news = ResumeNews { bearing: Bearing { steps, ..Bearing::default() }, missing_best: None };
+        test.apply(Command::NoteResume { token: Token(token), news: Box::new(news) });
+        test.tick += MINUTE;
+        test.end(token, AT, outcome);
+        assert_eq!(booked_minutes(&test), expected);
+    }
+}
+
+#[test]
+fn output_that_was_begun_at_a_save_is_a_warning_after_a_lost_worker() {
+    for (begun_outputs, expected) in [(0b101, vec!["a.csv", "c.csv"]), (0, vec![])] {
+        let job = TestJob::new().task(&[]).dir().outputs(&["a.csv", "b.pt", "c.csv"]);
+        let mut test = submitted(&job, CURRENT);
+        let token = begin(&mut test);
+        let mark = Mark { begun_outputs, ..Mark::default() };
+        assert!(test.save(1, token, 0, AT, Saved { mark, ..stored(1, 1) }));
+        test.lose("a");
+        test.tick += MINUTE;
+        let token = test.place_on(2, AT, &[]).expect("placed");
+        assert_eq!(test.state.job(AT.job).expect("there").distinct_flaws().count(), 0);
+        test.end_rank(2, token, 0, AT, Outcome::Exit(0));
+        let job = test.state.job(AT.job).expect("there");
+        let paths: Vec<&str> = job.distinct_flaws().map(|(one, _)| one.flaw.subject()).collect();
+        assert_eq!(paths, expected);
+    }
 }

@@ -55,3 +55,26 @@ fn started_over_with_a_folder_asks_for_the_option_to_resume() {
     assert!(said.contains("went back from 900 to 10") && said.contains("option to resume"), "{said}");
     assert_eq!((has_resumed, task.steps().first()), (false, Some(&900)));
 }
+
+#[test]
+fn output_that_was_begun_outside_the_folder_is_a_warning_after_a_resume() {
+    let cluster = Cluster::start(1, 1, &["--cpus", "2"]);
+    let fields =
+        "checkpoint: {dir: out, settle: 100ms}, outputs: {rows: {path: rows.csv}, end: {path: end.txt}}";
+    let task = ScriptedTask::submit(&cluster, "begun", fields);
+    let write = |attempt: u32, name: &str| {
+        task.ask(
+            attempt,
+            &format!("pathlib.Path(os.environ['MUSTER_OUTPUT_DIR'], '{name}').write_text('1')"),
+        );
+    };
+    task.ask(1, "os.makedirs('out', exist_ok=True)");
+    write(1, "rows.csv");
+    save(&task, 1, "pathlib.Path('out/step-900.pt')", 900);
+    task.exit(1, 85);
+    task.started(2, 0);
+    write(2, "rows.csv");
+    write(2, "end.txt");
+    let (said, _) = finish(&cluster, &task);
+    assert!(said.contains("lacks what attempt 1 wrote to rows.csv") && !said.contains("end.txt"), "{said}");
+}

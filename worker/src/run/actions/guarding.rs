@@ -98,9 +98,14 @@ impl ActionRunner {
         let Some(local) = self.attempts.get_mut(&token.0) else { return Some(Input::Saved { token, saved }) };
         let (watch, internal, step) = (watch_of(local), self.internal.clone(), saved.step);
         let resuming = local.saver.resuming.clone();
+        let dirs = self.preparer.dirs.of(token.0);
+        // Only rank 0 has all outputs, in the order of the task.
+        let dir = local.kept.checkpoint.dir.clone().filter(|_| local.kept.rank == 0);
+        let outputs = local.kept.outputs.clone();
         let mark = move || {
             let mark = watch.mark(step);
-            Mark { bearing: resuming.bearing(step, watch.steps()), ..mark }
+            let begun_outputs = dir.map_or(0, |dir| crate::artifacts::begun::outputs(&dirs, &dir, &outputs));
+            Mark { bearing: resuming.bearing(step, watch.steps()), begun_outputs, ..mark }
         };
         let earlier = OptionFuture::from(local.guarding.reading.take());
         local.guarding.reading = Some(tokio::spawn(async move {

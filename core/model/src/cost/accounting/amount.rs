@@ -102,6 +102,16 @@ impl Amounts {
         self.0[class as usize] += amount;
     }
 
+    /// Moves an amount from `useful` to `lost`, at most what is there. Returns what it has moved.
+    pub fn lose(&mut self, mut amount: Amount) -> Amount {
+        let mut lacking = amount;
+        lacking -= self.of(Class::Useful);
+        amount -= lacking;
+        self.0[Class::Useful as usize] -= amount;
+        self.add(Class::Lost, amount);
+        amount
+    }
+
     /// Adds all amounts of `other`.
     pub fn add_all(&mut self, other: &Self) {
         Class::ALL.into_iter().for_each(|class| self.add(class, other.of(class)));

@@ -6,6 +6,7 @@ use super::class::Class;
 use super::meter::{Meter, Tab};
 use super::month::split;
 use super::price::rate;
+use super::saved::SavedWork;
 use crate::change_tracking::{Single, Table};
 use crate::compat::version::ClusterVersion;
 use crate::cost::budget::{BudgetRow, Scope};
@@ -40,9 +41,22 @@ pub struct Totals {
     /// The cost of the capacity when the budgets were last updated, in attoUSD. 0 if unknown.
     #[serde(skip)]
     pub checked: u128,
+    /// The most useful time that was booked before work was rebooked as lost.
+    #[serde(skip)]
+    pub useful_peak: Amount,
 }
 
 impl Totals {
+    /// `booked` for counters, which must never fall. Useful time waits at its peak until the books are there again.
+    #[must_use]
+    pub fn counted(&self) -> Amounts {
+        let mut ahead = self.useful_peak;
+        ahead -= self.booked.of(Class::Useful);
+        let mut counted = self.booked;
+        counted.add(Class::Useful, ahead);
+        counted
+    }
+
     /// The capacity until `now`.
     #[must_use]
     pub fn capacity_at(&self, now: Tick) -> Amount {
@@ -237,6 +251,33 @@ impl Ledger {
         }
     }
 
+    /// Books an amount that a checkpoint has made useful, and adds it to `saved`.
+    pub fn post_saved(
+        &mut self,
+        owner: &Owner<'_>,
+        month: Month,
+        amount: Amount,
+        saved: &mut Vec<SavedWork>,
+    ) {
+        if !amount.is_none() {
+            self.post(owner, Class::Useful, month, amount);
+            let account = self.number(owner.key(month, self.prefers_short_labels));
+            SavedWork { account, amount }.add_to(saved);
+        }
+    }
+
+    /// Rebooks saved work of a job as lost, in the account that has it. No sum of all classes changes.
+    pub fn lose(&mut self, job: JobId, work: SavedWork) {
+        let totals = self.totals.edit();
+        totals.useful_peak = totals.counted().of(Class::Useful);
+        let amounts = self.accounts.get_mut(&work.account).map_or(&mut totals.dropped, |it| &mut it.amounts);
+        let moved = amounts.lose(work.amount);
+        totals.booked.lose(moved);
+        if let Some(books) = self.jobs.get_mut(&job) {
+            books.amounts.lose(moved);
+        }
+    }
+
     /// The number of the account with this key. Creates the account, or uses the one for [`OTHER`]
     /// if there are too many.
     fn number(&mut self, key: AccountKey) -> u64 {
@@ -400,5 +441,25 @@ mod tests {
         assert_eq!(booked.of(Class::Idle), Amount { time: 15_000, money: 30_000, unpriced: 0 });
         assert_eq!(booked.of(Class::Unhealthy), Amount { time: 5_000, money: 10_000, unpriced: 0 });
         assert_eq!((ledger.meters[&WorkerId(1)].spent, ledger.meters[&WorkerId(1)].at), (20, Tick(10)));
+    }
+
+    #[test]
+    fn ledger_loses_saved_work_in_the_month_of_its_booking() {
+        let mut ledger = Ledger::default();
+        let owner = Owner { job: Some(JobId(1)), ..Owner::unassigned("p") };
+        let mut saved = Vec::new();
+        for (month, time) in [(202_612, 5), (202_701, 3), (202_701, 4)] {
+            ledger.post_saved(&owner, Month(month), Amount { time, ..Amount::default() }, &mut saved);
+        }
+        for work in saved {
+            ledger.lose(JobId(1), work);
+        }
+        let times = |amounts: Amounts| [Class::Useful, Class::Lost].map(|class| amounts.of(class).time);
+        let months: Vec<_> = ledger.accounts().map(|it| (it.key.month.0, times(it.amounts))).collect();
+        assert_eq!(months, [(202_612, [0, 5]), (202_701, [0, 7])]);
+        assert_eq!([ledger.totals.booked, ledger.job(JobId(1))].map(times), [[0, 12]; 2]);
+        assert_eq!(times(ledger.totals.counted()), [12, 12], "a counter does not fall");
+        ledger.post(&owner, Class::Useful, Month(202_701), Amount { time: 13, ..Amount::default() });
+        assert_eq!(ledger.totals.counted(), ledger.totals.booked);
     }
 }

@@ -24,7 +24,8 @@ pub enum Class {
     Starting = 4,
     /// Held by a later attempt that is starting, or by one that resumes from a checkpoint.
     Restarting = 5,
-    /// Lost work: the attempt ended without success before it saved the work, or it was stalled.
+    /// Lost work: the attempt ended without success before it saved the work, or it was stalled,
+    /// or a later attempt has started over.
     Lost = 6,
     /// Out of service, and not held by any attempt.
     Unhealthy = 7,

@@ -15,6 +15,7 @@
 use super::amount::Amount;
 use super::class::Class;
 use super::month::split;
+use super::saved::SavedWork;
 use crate::cost::month::Month;
 use crate::jobs::attempt::{Attempt, RankState};
 use crate::jobs::placement::{Seat, WHOLE};
@@ -166,6 +167,9 @@ pub struct Tab {
     pub spells: Vec<Spell>,
     /// When the attempt was last reported as idle for too long.
     pub idle: Option<Stamp>,
+    /// What its checkpoints have made useful. Empty before cluster version 4.
+    #[serde(skip)]
+    pub saved: Vec<SavedWork>,
 }
 
 /// The use of one seat since its last change.

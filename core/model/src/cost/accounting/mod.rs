@@ -14,9 +14,11 @@ pub mod class;
 pub mod meter;
 pub mod month;
 pub mod price;
+pub mod saved;
 
 pub use account::{Account, AccountKey};
 pub use amount::{Amount, Amounts};
 pub use books::{JobBooks, Ledger, Owner, Totals};
 pub use class::Class;
 pub use meter::{CpuMeter, EmptyPart, Meter, Spell, Tab};
+pub use saved::SavedWork;

@@ -121,7 +121,10 @@ impl Apply<'_> {
             Remnant::Flaw(flaw) if is_inherited(flaw) => Some(flaw.clone()),
             _ => None,
         });
-        let flaws = flaws.collect();
+        // These are recorded when an attempt resumes, so they are not among its remnants.
+        let own_flaws = job.flaws.iter().filter(|one| one.task == at.task && one.index == Some(at.index));
+        let partial = own_flaws.map(|one| &one.flaw).filter(|flaw| matches!(flaw, Flaw::Partial { .. }));
+        let flaws = flaws.chain(partial.cloned()).collect();
         let last_metrics = job.index_metrics(at.task, at.index);
         let result = CachedResult {
             job: at.job,
@@ -149,7 +152,10 @@ impl Apply<'_> {
 
 /// Whether a flaw stays with a result whose artifacts do not show it.
 fn is_inherited(flaw: &Flaw) -> bool {
-    matches!(flaw, Flaw::Background { .. } | Flaw::Abandoned { .. } | Flaw::NotFinite(_))
+    matches!(
+        flaw,
+        Flaw::Background { .. } | Flaw::Abandoned { .. } | Flaw::Partial { .. } | Flaw::NotFinite(_)
+    )
 }
 
 /// The value of `MUSTER_INDEX` at a position. An element from data keeps its result if it moves.

@@ -4,6 +4,7 @@
 use crate::apply::{Answer, Apply};
 use crate::cost::accounting::owner;
 use muster_model::command::EmptyClaim;
+use muster_model::cost::accounting::month::split;
 use muster_model::cost::accounting::{Class, CpuMeter, Meter, Spell, Tab};
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, Cause};
@@ -36,7 +37,7 @@ impl Apply<'_> {
             Spell::new(class, units, meters.get(id), self.stamp.tick)
         };
         let spells = workers.iter().zip(is).map(begin).collect();
-        self.state.ledger.tabs.insert(token, Tab { spells, idle: None });
+        self.state.ledger.tabs.insert(token, Tab { spells, ..Tab::default() });
     }
 
     /// The class or the units of only this rank have changed.
@@ -89,14 +90,29 @@ impl Apply<'_> {
     /// fails later.
     pub(crate) fn count_saved(&mut self, token: Token) {
         self.state.enter_save(token, self.stamp.tick);
+        self.count_repeated(token);
         let Some(mut tab) = self.state.ledger.tabs.remove(&token) else { return };
         self.decide(token, &mut tab, Class::Useful);
         self.state.ledger.tabs.insert(token, tab);
     }
 
+    /// Rebooks the saved work of the earlier attempts as lost, if this one has started over. It must have saved or
+    /// succeeded: until then, the next attempt may still continue that work.
+    pub(crate) fn count_repeated(&mut self, token: Token) {
+        let attempt = self.state.live.get(&token).filter(|attempt| attempt.verdicts.has_started_over());
+        let Some(at) = attempt.map(|attempt| attempt.at) else { return };
+        let memory = self.state.job(at.job).and_then(|job| job.task(at.task).indices.memory(at.index));
+        if memory.is_some_and(|memory| !memory.saved.is_empty()) {
+            for work in std::mem::take(&mut self.job_mut(at.job).remember(at.task, at.index).saved) {
+                self.state.ledger.lose(at.job, work);
+            }
+        }
+    }
+
     /// Books the attempt's open useful time as `class`.
     fn decide(&mut self, token: Token, tab: &mut Tab, class: Class) {
         let Self { state, stamp, .. } = self;
+        let may_be_lost = class == Class::Useful && state.rules().repeated_work_is_lost();
         let Some(attempt) = state.live.get(&token) else { return };
         for (spell, seat) in tab.spells.iter_mut().zip(&attempt.seats) {
             let meter = state.ledger.meters.get(&seat.worker);
@@ -105,10 +121,15 @@ impl Apply<'_> {
                 _ => Default::default(),
             };
             let owner = owner(&state.jobs, &state.workers, attempt.at.job, seat.worker);
-            for (month, amount) in std::mem::take(&mut spell.open) {
-                state.ledger.post(&owner, class, month, amount);
+            let mut parts = std::mem::take(&mut spell.open);
+            split(ms, amount, stamp.wall, |month, part| parts.push((month, part)));
+            for (month, part) in parts {
+                if may_be_lost {
+                    state.ledger.post_saved(&owner, month, part, &mut tab.saved);
+                } else {
+                    state.ledger.post(&owner, class, month, part);
+                }
             }
-            state.ledger.book(&owner, class, (ms, amount), *stamp);
         }
     }
 
@@ -145,8 +166,11 @@ impl Apply<'_> {
     /// Books the time of an attempt that ends with this cause. The attempt is still live.
     pub(crate) fn count_end_of(&mut self, token: Token, cause: &Cause) {
         self.count_cpus(token, None);
-        let Some(mut tab) = self.state.ledger.tabs.remove(&token) else { return };
         let class = if *cause == Cause::Exit(0) { Class::Useful } else { Class::Lost };
+        if class == Class::Useful {
+            self.count_repeated(token);
+        }
+        let Some(mut tab) = self.state.ledger.tabs.remove(&token) else { return };
         self.decide(token, &mut tab, class);
         let Self { state, stamp, .. } = self;
         let Some(attempt) = state.live.get(&token) else { return };
@@ -154,6 +178,14 @@ impl Apply<'_> {
             let came_to = spell.amount(state.ledger.meters.get(&seat.worker), stamp.tick);
             let owner = owner(&state.jobs, &state.workers, attempt.at.job, seat.worker);
             state.ledger.book(&owner, spell.class, came_to, *stamp);
+        }
+        let at = attempt.at;
+        if class == Class::Lost
+            && let Some(job) = state.jobs.get_mut(at.job)
+        {
+            for work in tab.saved {
+                work.add_to(&mut job.remember(at.task, at.index).saved);
+            }
         }
     }
 

@@ -31,6 +31,7 @@ impl Apply<'_> {
         let mut saved = *saved;
         if !self.state.rules().resumes_are_judged() {
             saved.mark.bearing = Bearing::default();
+            saved.mark.begun_outputs = 0;
         }
         let saved = &saved;
         let Some(attempt) = self.state.live.get_mut(&token) else { return };

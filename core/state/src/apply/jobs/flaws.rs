@@ -321,7 +321,7 @@ impl Job {
     /// The recorded flaws, each once for its task, with whether other indices have it too.
     pub fn distinct_flaws(&self) -> impl Iterator<Item = (&JobFlaw, bool)> {
         let counts = move |one: &JobFlaw| {
-            !matches!(one.flaw, Flaw::Abandoned { .. })
+            !matches!(one.flaw, Flaw::Abandoned { .. } | Flaw::Partial { .. })
                 || one.index.and_then(|i| self.tasks().get(one.task.0 as usize)?.indices.state(i))
                     == Some(IndexState::Succeeded)
         };

@@ -140,6 +140,7 @@ impl Apply<'_> {
             verdicts: Verdicts::default(),
         });
         self.judge_start(token);
+        self.note_partial_outputs(token);
         self.count_attempt(token);
         self.events.push(Event::AttemptPlaced { at, number, token, worker });
         token

@@ -2,5 +2,6 @@
 
 mod copies;
 mod evictions;
+mod partial_outputs;
 mod setback;
 pub(crate) mod stall;

@@ -98,6 +98,7 @@ impl Apply<'_> {
         let has_dir = spec.is_some_and(|spec| spec.dir.is_some());
         let setback = Setback { attempt: attempt.number, step, symptom, has_dir };
         attempt.verdicts.setback = Some(Box::new(setback));
+        let has_saved = attempt.progress.committed.is_some();
         // Its own checkpoints, if it has any already, have counted the earlier work.
         let sheet = attempt.progress.timesheet.as_deref_mut().filter(|_| setback.loses_work());
         let lost_ms = sheet.map_or(0, |sheet| std::mem::take(&mut sheet.from_ms));
@@ -106,6 +107,12 @@ impl Apply<'_> {
             let (earlier, own) = kept.split_at_mut(earlier);
             keep_furthest(earlier);
             own.iter_mut().for_each(|it| it.worked_ms = it.worked_ms.saturating_sub(lost_ms));
+        }
+        if has_saved {
+            self.count_repeated(token);
+        }
+        if setback.loses_work() {
+            self.forget_partial_outputs(at);
         }
         // One that is no longer the furthest must not stay beyond `keep`.
         self.rotate(at);

@@ -51,6 +51,9 @@ pub struct Memory {
     /// Number of evictions since its last checkpoint or failure.
     #[serde(skip)]
     pub evicted: u8,
+    /// What the checkpoints of its ended attempts have made useful, since it last started over.
+    #[serde(skip)]
+    pub saved: Vec<muster_model::cost::accounting::SavedWork>,
 }
 
 /// States of up to 4,096 consecutive indices.

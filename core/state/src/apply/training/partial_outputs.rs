@@ -1,0 +1,45 @@
+//! Outputs that a program had begun outside `checkpoint.dir` at the save from which it resumes. The mark of the
+//! checkpoint names them, so the worker of the earlier attempt may be lost.
+
+use crate::apply::Apply;
+use muster_model::ids::{IndexRef, Token};
+use muster_model::jobs::flaw::{Flaw, JobFlaw};
+
+impl Apply<'_> {
+    /// Records the flaws of a new attempt.
+    pub(crate) fn note_partial_outputs(&mut self, token: Token) {
+        let Some(attempt) = self.state.live.get(&token) else { return };
+        let at = attempt.at;
+        let Some(step) = attempt.progress.resumed else { return self.forget_partial_outputs(at) };
+        let resumed = self.state.checkpoints(at).iter().rfind(|it| it.step == step);
+        let Some(resumed) = resumed else { return };
+        let Some(job) = self.state.job(at.job) else { return };
+        let Some(task) = job.spec.task(at.task) else { return };
+        let Some(dir) = job.common(at.task).checkpoint.as_deref().and_then(|it| it.dir.as_deref()) else {
+            return;
+        };
+        let begun = resumed.protection.mark.begun_outputs;
+        let outputs = (0..u64::BITS).zip(task.outputs()).filter(|(bit, _)| begun & (1_u64 << *bit) != 0);
+        let flaws: Vec<Flaw> = outputs
+            .map(|(_, output)| Flaw::Partial {
+                output: output.name.to_string(),
+                path: output.path.to_string(),
+                dir: dir.to_owned(),
+                attempt: resumed.attempt,
+            })
+            .collect();
+        for flaw in flaws {
+            self.job_mut(at.job).record_flaw(at.task, Some(at.index), flaw);
+        }
+    }
+
+    /// The program starts from the beginning, and so writes all of its outputs.
+    pub(crate) fn forget_partial_outputs(&mut self, at: IndexRef) {
+        let is_own = |one: &JobFlaw| {
+            (one.task, one.index) == (at.task, Some(at.index)) && matches!(one.flaw, Flaw::Partial { .. })
+        };
+        if self.state.job(at.job).is_some_and(|job| job.flaws.iter().any(is_own)) {
+            self.job_mut(at.job).facts_mut().flaws.retain(|one| !is_own(one));
+        }
+    }
+}
