@@ -166,6 +166,24 @@ class Forms(Projects):
         self.write({"pyproject.toml": (self.dir / "pyproject.toml").read_text().replace('"tool"', '"tool", "other"')})
         self.assertIn("run `uv lock`", self.failure("--packages uv.lock --group train"))
 
+    def test_code_has_the_files_that_its_build_reads(self):
+        script = "# /// script\n# dependencies = ['engine']\n# ///\nimport engine; print(engine.VERSION)"
+        self.write({"s.py": script, "deps/r.txt": "-c ../c.txt\nengine", "c.txt": "engine==1"})
+        self.local("uv", "lock", "--script", "s.py", "--upgrade-package", "engine==1")
+        for file in ("s.py", "deps/r.txt"):
+            task = {"run": "python s.py", "code": ["s.py"], "packages": file}
+            self.write({"job.json": json.dumps({"workdir": ".", "tasks": {"a": task}})})
+            self.cluster.muster("submit", "--wait", str(self.dir / "job.json"))
+            self.assertEqual(self.cluster.muster("logs", "last").stdout.split()[-1], "1", file)
+
+    def test_own_installs_use_the_index_of_the_worker_unless_they_name_one(self):
+        self.write({"r.txt": "tool", "ours.txt": f"-i {self.url}/ours\nengine"})
+        show = "python -c 'import engine; print(engine.VERSION)'"
+        script = f"""set -e; export HOME=$PWD; uv run --with engine {show}
+            pip config debug | grep -q "index-url: {self.url}/main"
+            uv venv; . .venv/bin/activate; uv pip install -r ours.txt; {show}"""
+        self.assertEqual(self.run_with("--packages r.txt", "sh", "-c", script).stdout.split(), ["2", "1.5"])
+
     def test_pip_file_names_what_another_index_hides(self):
         self.write({"r.txt": f"--extra-index-url {self.url}/ours\nengine\n"})
         for _ in ("built", "cached"):
@@ -217,7 +235,8 @@ class Forms(Projects):
 
     def test_other_tools_are_named_and_their_indexes_never_replaced(self):
         self.write({"pyproject.toml": 'project = {name = "app", version = "1"}', "pdm.lock": ""})
-        self.assertRegex(self.run_with("--packages pyproject.toml", "true").stderr, "warning: .*`pdm export")
+        said = self.run_with("--packages pyproject.toml", "true").stderr
+        self.assertEqual(len(re.findall("warning: .*`pdm export", said)), 1, said)
         self.write({"pyproject.toml": 'project = {name = "app", version = "1"}\ntool.pdm.source = [{url = "a"}]'})
         self.assertIn("public index", self.failure("--packages pyproject.toml"))
 

@@ -367,7 +367,10 @@ impl JobFile {
     pub fn needs_version_4(&self) -> bool {
         let usual = self.defaults.iter().filter_map(|defaults| defaults.checkpoint.as_ref());
         let own = self.tasks.0.iter().filter_map(|(_, task)| task.checkpoint.as_deref());
+        let mut constraints =
+            self.tasks.0.iter().filter_map(|(_, task)| task.constraints.as_ref()).flat_map(|it| &it.0);
         usual.chain(own).any(|checkpoint| checkpoint.dir.is_some())
+            || constraints.any(|text| text == muster_model::compat::order::KNOWS_VERSION_4)
             || self
                 .packages()
                 .any(|(_, it)| it.selection().is_some() || Kind::of(&it.file) == Some(Kind::Poetry))

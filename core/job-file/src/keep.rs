@@ -60,6 +60,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn keep_waits_for_a_worker_that_knows_it() {
+        let options = crate::RunOptions { keep: vec!["a".to_owned()], ..crate::RunOptions::default() };
+        let job = options.job(crate::value::RunFile::Shell("x".to_owned())).unwrap();
+        assert!(job.needs_version_4());
+        let spec = crate::check(&job, None).unwrap().spec;
+        assert_eq!(spec.commons[0].constraints, [muster_model::compat::order::KNOWS_VERSION_4]);
+    }
+
+    #[test]
     fn keep_gives_each_path_its_own_valid_name() {
         let paths = ["./model.pt", "model.pt", "a/model.tar.gz", "out/", "my plot (1).png", "模型", ".state"];
         let all = outputs(&paths.map(str::to_owned)).unwrap();

@@ -240,6 +240,11 @@ impl RunOptions {
             watch: self.checkpoint.clone(),
             ..CheckpointFile::default()
         };
+        let mut constraints = self.constraint.clone();
+        // An older worker takes no output from the working directory.
+        if !self.keep.is_empty() {
+            constraints.push(muster_model::compat::order::KNOWS_VERSION_4.to_owned());
+        }
         let task = TaskFile {
             run: Some(run),
             inputs: read
@@ -255,7 +260,7 @@ impl RunOptions {
             env: read.pairs("env", &self.env).into_iter().map(|(k, v)| (k, plain(&v))).collect(),
             secrets: (!self.secret.is_empty()).then(|| SecretsFile::of_options(&self.secret)),
             resources: (resources != ResourcesFile::default()).then(|| Box::new(resources)),
-            constraints: (!self.constraint.is_empty()).then(|| Texts(self.constraint.clone())),
+            constraints: (!constraints.is_empty()).then_some(Texts(constraints)),
             retry: attempts
                 .map(|attempts| Box::new(RetryFile { attempts: Some(attempts), ..RetryFile::default() })),
             timeout: read.option("time", self.time.as_deref(), TimeoutFile::parse),

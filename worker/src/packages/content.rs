@@ -3,7 +3,7 @@
 //!
 //! Out of scope: errors in requirements, which the resolver explains better.
 
-use super::lock::{UnlockedPart, unlocked_of_script, unlocked_parts};
+use super::lock::{UnlockedPart, removed, unlocked, unlocked_of_script, unlocked_parts, with_sources_of};
 use muster_model::jobs::packages::Kind;
 use muster_portable::indexes::in_uv_settings;
 use muster_portable::project::{Project, at, decoded, texts};
@@ -75,7 +75,7 @@ impl Content {
         let start = if kind == Kind::Requirements { top.clone() } else { dir.clone() };
         let mut scan = Scan { top: top.clone(), start, ..Scan::default() };
         let text = scan.text(&path).ok_or("the workdir has no such file; check `ignore` and `gitignore`")?;
-        let project =
+        let mut project =
             Project::of(file, kind, |name| scan.peek(&dir.join(name))).map_err(|why| why.to_string())?;
         match kind {
             Kind::Requirements => scan.requirements(&text, &dir),
@@ -102,7 +102,10 @@ impl Content {
                 if let Some(lock) = scan.text(&top.join(format!("{file}.lock"))) {
                     let lock = parse(&lock).map_err(|why| format!("{file}.lock is invalid: {why}"))?;
                     if let Some(line) = unlocked_of_script(&script, &lock) {
-                        return Err(format!("{file}.lock lacks {line:?}; run `uv lock --script {file}`"));
+                        return Err(format!(
+                            "{file}.lock {}; run `uv lock --script {file}`",
+                            line.fault(file)
+                        ));
                     }
                     scan.note("uv", true);
                     scan.note("locked", true);
@@ -113,7 +116,7 @@ impl Content {
             Kind::Lock => {
                 scan.note("uv", true);
                 let lock = parse(&text)?;
-                scan.check_lock(&lock, &dir)?;
+                project.warnings.extend(scan.check_lock(&lock, &dir)?);
                 scan.sources(&lock, &dir);
             }
         }
@@ -186,19 +189,30 @@ impl Scan {
         Ok(())
     }
 
-    fn check_lock(&mut self, lock: &Value, dir: &Path) -> Result<(), String> {
+    /// Returns the warnings. What the lock file has in addition does not stop a task.
+    fn check_lock(&mut self, lock: &Value, dir: &Path) -> Result<Vec<String>, String> {
+        let root = self.peek(&dir.join("pyproject.toml")).and_then(|text| parse(&text).ok());
+        let mut warnings = Vec::new();
         for entry in lock.get("package").and_then(Value::as_array).into_iter().flatten() {
             for path in texts(at(entry, "source.editable").or(at(entry, "source.virtual"))) {
-                let project = self.table(&dir.join(path).join("pyproject.toml"));
-                if let Some(line) = project.as_ref().and_then(|it| super::lock::unlocked(it, entry)) {
-                    return Err(format!("it lacks {line:?} of {path}/pyproject.toml; run `uv lock`"));
+                let Some(project) = self.table(&dir.join(path).join("pyproject.toml")) else { continue };
+                let project = with_sources_of(root.as_ref(), project);
+                let file = format!("{path}/pyproject.toml");
+                if let Some(line) = unlocked(&project, entry) {
+                    return Err(format!("it {}; run `uv lock`", line.fault(&file)));
                 }
-                if let Some(project) = project.filter(|_| path == ".") {
+                warnings.extend(removed(&project, entry).map(|what| {
+                    format!(
+                        "uv.lock still has {what}, which {file} does not name, so the task can get other \
+                         packages; run `uv lock`"
+                    )
+                }));
+                if path == "." {
                     self.content.unlocked = unlocked_parts(&project, entry);
                 }
             }
         }
-        Ok(())
+        Ok(warnings)
     }
 
     fn note(&mut self, name: &'static str, holds: bool) {

@@ -167,6 +167,28 @@ def leave_environment(venv: Path) -> None:
             del os.environ[name]
 
 
+def names_index(file: Path, seen: set[Path]) -> bool:
+    """Whether these requirements, or those that they include, name their main index."""
+    if not file.is_file() or file.resolve() in seen:
+        return False
+    seen.add(file.resolve())
+    text = file.read_text("utf-8", "replace")
+    included = re.findall(r"(?m)^\s*(?:-[rc]|--requirement|--constraint)[ =]*(\S+)", text)
+    is_named = bool(re.search(r"(?m)^\s*(-i|--index-url)", text))
+    return is_named or any(names_index(file.parent / name, seen) for name in included)
+
+
+def prefer_own_index(words: list[str]) -> None:
+    """uv prefers any setting to the index in a file of requirements, so such a call gets none of the worker."""
+    option = r"(?:^|\0)(?:-r|--(?:with-)?requirements?)[=\0]?([^\0]+)"
+    files = re.findall(option, "\0".join(words))
+    if "compile" in words[:3]:
+        files += [word for word in words if word.endswith((".in", ".txt"))]
+    first, _, others = os.environ.get("XDG_CONFIG_DIRS", "").partition(":")
+    if first.endswith("/indexes") and any(names_index(Path(file), set()) for file in files):
+        os.environ["XDG_CONFIG_DIRS"] = others
+
+
 def uv(words: list[str]) -> None:
     call = Call(words, VALUED)
     project = project_of(call, Path.cwd())
@@ -190,6 +212,8 @@ def uv(words: list[str]) -> None:
                     venv.symlink_to(ENV)
                 print("[muster] the worker has installed these packages", file=sys.stderr)
                 return
+    # The words after the command of `uv run` are not for uv.
+    prefer_own_index(words[: len(words) - len(call.rest)] if call.verb == "run" else words)
     execute_real("uv", words)
 
 

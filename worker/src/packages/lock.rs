@@ -6,32 +6,107 @@ use muster_portable::indexes::address;
 use muster_portable::project::{at, texts};
 use toml::Value;
 
+/// The keys of a locked requirement that does not come from an index.
+const PLACES: [&str; 6] = ["git", "url", "path", "directory", "editable", "virtual"];
+
+/// A requirement that the lock file does not record as it is written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnlockedLine {
+    line: String,
+    has_other_source: bool,
+}
+
+impl UnlockedLine {
+    /// What the lock file does, as the rest of a sentence. `file` has the requirement.
+    pub fn fault(&self, file: &str) -> String {
+        let line = &self.line;
+        if self.has_other_source {
+            format!("takes {line:?} from another index or source than {file} does")
+        } else {
+            format!("lacks {line:?} of {file}")
+        }
+    }
+}
+
+/// The first of these lines of `project` that the list `locked` does not record.
+fn first_unlocked(project: &Value, lines: &[&str], locked: Option<&Value>) -> Option<UnlockedLine> {
+    lines.iter().find_map(|line| {
+        let all = locked.and_then(Value::as_array).into_iter().flatten();
+        let same: Vec<&Value> = all.filter(|it| has_same_versions(it, line)).collect();
+        let is_locked = same.iter().any(|it| has_same_source(project, it, line));
+        (!is_locked).then(|| UnlockedLine { line: (*line).to_owned(), has_other_source: !same.is_empty() })
+    })
+}
+
 /// The first requirement of `project` that its `entry` in the lock file does not record.
-pub fn unlocked<'a>(project: &'a Value, entry: &Value) -> Option<&'a str> {
+pub fn unlocked(project: &Value, entry: &Value) -> Option<UnlockedLine> {
     [
         ("project.dependencies", "metadata.requires-dist"),
         ("dependency-groups.dev", "metadata.requires-dev.dev"),
     ]
     .into_iter()
-    .find_map(|(wanted, locked)| {
-        let locked = at(entry, locked).and_then(Value::as_array);
-        let is_locked = |line: &str| locked.into_iter().flatten().any(|it| records(project, it, line));
-        texts(at(project, wanted)).into_iter().find(|line| !is_locked(line))
-    })
+    .find_map(|(wanted, locked)| first_unlocked(project, &texts(at(project, wanted)), at(entry, locked)))
 }
 
 /// Like [`unlocked`], for the metadata of a script.
-pub fn unlocked_of_script<'a>(script: &'a Value, lock: &Value) -> Option<&'a str> {
-    let locked = at(lock, "manifest.requirements").and_then(Value::as_array);
-    let is_locked = |line: &str| locked.into_iter().flatten().any(|it| records(script, it, line));
-    texts(script.get("dependencies")).into_iter().find(|line| !is_locked(line))
+pub fn unlocked_of_script(script: &Value, lock: &Value) -> Option<UnlockedLine> {
+    first_unlocked(script, &texts(script.get("dependencies")), at(lock, "manifest.requirements"))
+}
+
+/// A member of a workspace with an empty source, which fits all, for each package whose source `root` supplies.
+pub fn with_sources_of(root: Option<&Value>, mut member: Value) -> Value {
+    let supplied = root.and_then(|root| at(root, "tool.uv.sources")).and_then(Value::as_table);
+    let empty = || Value::Table(toml::Table::new());
+    let own = ["tool", "uv", "sources"]
+        .into_iter()
+        .try_fold(&mut member, |value, key| Some(value.as_table_mut()?.entry(key).or_insert_with(empty)));
+    if let Some(own) = own.and_then(Value::as_table_mut) {
+        for (name, _) in supplied.into_iter().flatten() {
+            own.entry(name.as_str()).or_insert_with(empty);
+        }
+    }
+    member
+}
+
+/// An extra, a requirement or an extra of a requirement that `entry` has, and `project` no longer.
+pub fn removed(project: &Value, entry: &Value) -> Option<String> {
+    let own = normal_name(at(project, "project.name")?.as_str()?);
+    if texts(at(project, "project.dynamic")).iter().any(|it| it.ends_with("dependencies")) {
+        return None;
+    }
+    let mut lines = texts(at(project, "project.dependencies"));
+    let mut extras = Vec::new();
+    for (name, listed) in
+        at(project, "project.optional-dependencies").and_then(Value::as_table).into_iter().flatten()
+    {
+        extras.push(normal_name(name));
+        lines.extend(texts(Some(listed)));
+    }
+    let provided = texts(at(entry, "metadata.provides-extras"));
+    if let Some(extra) = provided.into_iter().find(|it| !extras.contains(&normal_name(it))) {
+        return Some(format!("the extra {extra}"));
+    }
+    at(entry, "metadata.requires-dist")?.as_array()?.iter().find_map(|locked| {
+        let name = normal_name(locked.get("name")?.as_str()?);
+        if name == own {
+            return None;
+        }
+        let same: Vec<&str> =
+            lines.iter().copied().filter(|line| normal_name(name_in(line)) == name).collect();
+        if same.is_empty() {
+            return Some(name);
+        }
+        let wanted: Vec<String> = same.into_iter().flat_map(extras_in).collect();
+        let extra = texts(locked.get("extras")).into_iter().find(|it| !wanted.contains(&normal_name(it)))?;
+        Some(format!("{name}[{extra}]"))
+    })
 }
 
 /// A requirement of an extra or a group that the lock file lacks. Only tasks that install that part fail.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnlockedPart {
     pub part: Selection,
-    pub line: String,
+    pub line: UnlockedLine,
 }
 
 /// Like [`unlocked`], for each extra and group.
@@ -50,46 +125,55 @@ pub fn unlocked_parts(project: &Value, entry: &Value) -> Vec<UnlockedPart> {
                 part.groups.push(name);
                 locked
             };
-            let locked = locked.and_then(Value::as_array);
             // uv can replace a reference to another extra of the project by its requirements.
             let is_own = |line: &str| {
                 line.split_once('[').map(|(name, _)| normal_name(name.trim())) == own && own.is_some()
             };
-            let is_new = |line: &&str| {
-                !is_own(line) && !locked.into_iter().flatten().any(|it| records(project, it, line))
-            };
-            if let Some(line) = texts(Some(lines)).into_iter().find(is_new) {
-                found.push(UnlockedPart { part, line: line.to_owned() });
+            let lines: Vec<&str> = texts(Some(lines)).into_iter().filter(|line| !is_own(line)).collect();
+            if let Some(line) = first_unlocked(project, &lines, locked) {
+                found.push(UnlockedPart { part, line });
             }
         }
     }
     found
 }
 
-fn records(project: &Value, locked: &Value, line: &str) -> bool {
+fn name_in(line: &str) -> &str {
+    line.trim().split(|c: char| !c.is_alphanumeric() && !"-_.".contains(c)).next().unwrap_or_default()
+}
+
+fn extras_in(line: &str) -> Vec<String> {
+    let line = line.split([';', '@']).next().unwrap_or_default();
+    let extras = line.split(['[', ']']).nth(1).unwrap_or_default();
+    extras.split(',').map(str::trim).filter(|it| !it.is_empty()).map(normal_name).collect()
+}
+
+fn has_same_versions(locked: &Value, line: &str) -> bool {
     let line = line.split([';', '@']).next().unwrap_or_default().trim();
-    let name = line.split(|c: char| !c.is_alphanumeric() && !"-_.".contains(c)).next().unwrap_or_default();
+    let name = name_in(line);
     let plain = |name: &str| name.to_lowercase().replace(['-', '_', '.'], "");
     let field = |key: &str| locked.get(key).and_then(Value::as_str);
     // With such a source, uv records no versions.
-    let has_source = "git url path directory editable virtual".split(' ').any(|key| field(key).is_some());
+    let has_source = PLACES.into_iter().any(|key| field(key).is_some());
     let known = bounds(field("specifier").unwrap_or_default());
     let wanted = bounds(line[name.len()..].rsplit(']').next().unwrap_or_default());
-    let extras = line.split(['[', ']']).nth(1).unwrap_or_default();
-    let mut extras = extras.split(',').map(str::trim).filter(|it| !it.is_empty());
     let known_extras: Vec<String> = texts(locked.get("extras")).into_iter().map(plain).collect();
     field("name").map(plain) == Some(plain(name))
-        && extras.all(|it| known_extras.contains(&plain(it)))
-        && has_same_source(project, locked, name)
+        && extras_in(line).iter().all(|it| known_extras.contains(&plain(it)))
         && (has_source || wanted.iter().all(|it| known.contains(it)))
 }
 
 /// Whether `[tool.uv.sources]` agrees with a locked requirement. A source that holds only for some
-/// platforms, extras or groups counts as the same, and so does none: a workspace can supply it.
-fn has_same_source(project: &Value, locked: &Value, name: &str) -> bool {
+/// platforms, extras or groups counts as the same.
+fn has_same_source(project: &Value, locked: &Value, line: &str) -> bool {
+    let name = normal_name(name_in(line));
     let mut sources = at(project, "tool.uv.sources").and_then(Value::as_table).into_iter().flatten();
-    let Some((_, source)) = sources.find(|(key, _)| normal_name(key) == normal_name(name)) else {
-        return true;
+    let Some((_, source)) = sources.find(|(key, _)| normal_name(key) == name) else {
+        let has_address = line.split(';').next().is_some_and(|it| it.contains('@'));
+        let is_own = at(project, "project.name").and_then(Value::as_str).map(normal_name) == Some(name);
+        return has_address
+            || is_own
+            || PLACES.into_iter().chain(["index"]).all(|key| locked.get(key).is_none());
     };
     let is_partial = ["marker", "extra", "group"].into_iter().any(|key| source.get(key).is_some());
     if is_partial || at(project, "tool.uv.no-sources").is_some() {
@@ -100,7 +184,7 @@ fn has_same_source(project: &Value, locked: &Value, name: &str) -> bool {
     if let Some(index) = wanted("index") {
         let mut all = at(project, "tool.uv.index").and_then(Value::as_array).into_iter().flatten();
         let named = all.find(|it| it.get("name").and_then(Value::as_str) == Some(index));
-        // uv rewrites local paths.
+        // A member of a workspace can use an index of the root. uv rewrites local paths.
         let url = named.and_then(|it| it.get("url")?.as_str()).filter(|it| it.starts_with("http"));
         return url.is_none_or(|url| known("index").map(spelling) == Some(spelling(url)));
     }
@@ -154,6 +238,33 @@ mod tests {
     }
 
     #[test]
+    fn packages_whose_source_was_removed_are_found_unless_the_workspace_has_it() {
+        let parse = |text: &str| Value::Table(toml::from_str(text).unwrap());
+        let project = parse("project.dependencies = ['a']");
+        let entry = parse("metadata.requires-dist = [{name = 'a', index = 'https://p/simple'}]");
+        assert!(unlocked(&project, &entry).unwrap().fault("f").contains("another index"));
+        let root = parse("tool.uv.sources.a = {index = 'p'}");
+        assert_eq!(unlocked(&with_sources_of(Some(&root), project), &entry), None);
+    }
+
+    #[test]
+    fn packages_that_only_the_lock_file_has_are_found() {
+        let parse = |text: &str| Value::Table(toml::from_str(text).unwrap());
+        let entry =
+            parse("metadata = {requires-dist = [{name = 'a', extras = ['x']}], provides-extras = ['g']}");
+        for (fields, expected) in [
+            ("optional-dependencies.G = ['A[X]>1']", None),
+            ("optional-dependencies.g = ['a']", Some("a[x]")),
+            ("optional-dependencies.g = []", Some("a")),
+            ("dependencies = ['a[x]']", Some("the extra g")),
+            ("dynamic = ['dependencies']", None),
+        ] {
+            let project = parse(&format!("project = {{name = 'p', {fields}}}"));
+            assert_eq!(removed(&project, &entry).as_deref(), expected, "{fields}");
+        }
+    }
+
+    #[test]
     fn packages_that_the_lock_file_lacks_are_found() {
         let parse = |text: &str| Value::Table(toml::from_str(text).unwrap());
         let entry = parse(
@@ -161,14 +272,14 @@ mod tests {
         );
         for (line, is_new) in [
             ("A_b[x] (<2.0, >= 1.02) ; os_name == 'posix'", false),
-            ("c>=3", false),
+            ("c>=3", true),
             ("c @ git+x", false),
             ("a-b>=1.20", true),
             ("a-b[y]", true),
             ("idna", true),
         ] {
             let project = parse(&format!("project.dependencies = [\"{line}\"]"));
-            assert_eq!(unlocked(&project, &entry), is_new.then_some(line));
+            assert_eq!(unlocked(&project, &entry).map(|it| it.line).as_deref(), is_new.then_some(line));
             let project =
                 parse(&format!("project = {{name = 'p', optional-dependencies.x = ['p[y]', \"{line}\"]}}"));
             assert_eq!(unlocked_parts(&project, &entry).len(), usize::from(is_new), "{line}");

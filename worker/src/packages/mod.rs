@@ -4,7 +4,8 @@
 //! Code map: `content` what an environment depends on · `choice` its extras and groups · `settings` what a
 //! build gets from the worker · `downloads` what builds share · `shim` its processes · `traces` what it reads
 //! and writes · `handover`, `built` its result · `changes` writes to it · `lock` outdated lock files ·
-//! `failure` causes and hints · `client` the package `muster` of all tasks. `run::packages` has the steps.
+//! `failure` causes and hints · `client` the package `muster` of all tasks · `task_indexes` the indexes of a
+//! task's own installs. `run::packages` has the steps.
 
 pub mod built;
 pub mod changes;
@@ -17,6 +18,7 @@ pub mod handover;
 mod lock;
 pub mod settings;
 pub mod shim;
+pub mod task_indexes;
 pub mod traces;
 
 use muster_model::artifacts::blob::BlobId;

@@ -52,7 +52,7 @@ fn path_in(variable: &str) -> PathBuf {
 }
 
 /// The worker's `uv.toml` without the indexes that uv would ask before those of the job, or in their place.
-fn without_indexes(text: String, keeps_main: bool) -> String {
+pub(super) fn without_indexes(text: String, keeps_main: bool) -> String {
     // uv explains a syntax error.
     let Ok(mut settings) = toml::from_str::<Table>(&text) else { return text };
     let strip = |table: &mut Table| {

@@ -5,6 +5,7 @@ use crate::container::images::Image;
 use crate::packages::built::{self, Built};
 use crate::packages::choice::Choice;
 use crate::packages::content::Content;
+use crate::packages::task_indexes::{self, TaskIndexes};
 use crate::packages::{FailedBuild, client, failure, settings, traces};
 use crate::shim::client::launch::begin_preparing;
 use crate::shim::client::logs;
@@ -16,6 +17,7 @@ use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::packages::Kind;
 use muster_model::jobs::process::ProcessSpec;
+use muster_portable::indexes::MAIN_INDEX;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
@@ -83,7 +85,7 @@ impl Preparer {
         let choice = Choice::of(&order.launch, kind, &content.project);
         let choice = choice.map_err(|why| failed(CauseKind::Requirements, file, &why.to_string()))?;
         if let Some(new) = content.unlocked.iter().find(|it| choice.includes(&it.part)) {
-            let why = format!("it lacks {:?} of pyproject.toml; run `uv lock`", new.line);
+            let why = format!("it {}; run `uv lock`", new.line.fault("pyproject.toml"));
             return Err(failed(CauseKind::Requirements, file, &why));
         }
         fs::write(dirs.root.join(failure::MARK), choice.hint(file, kind, &content.project))
@@ -117,6 +119,32 @@ impl Preparer {
         }
         order.launch.env.splice(..0, built.defaults(&recipe.content.for_task));
         order.launch.env.extend(built.variables(kind));
+        self.add_indexes(order, &recipe.content, &dirs.root).await
+    }
+
+    /// Gives the worker's indexes to the installers that the task runs itself.
+    async fn add_indexes(
+        &self,
+        order: &mut StartOrder,
+        content: &Content,
+        attempt: &Path,
+    ) -> Result<(), Outcome> {
+        let what = &order.launch;
+        let is_set = |name: &str| {
+            what.process.secrets.contains_key(name)
+                || self.host.passed.iter().chain(&what.env).any(|(known, _)| known == name)
+        };
+        if is_set(task_indexes::VARIABLE) {
+            return Ok(());
+        }
+        let has_own = MAIN_INDEX.into_iter().any(is_set)
+            || content.traits.contains("index")
+            || content.traits.contains("own-index");
+        let root = attempt.to_owned();
+        let written = blocking(move || TaskIndexes::of_worker(has_own).write(&root)).await?;
+        let Some(value) = written else { return Ok(()) };
+        self.give(order, vec![TaskIndexes::dir(attempt)]).await?;
+        order.launch.env.push((task_indexes::VARIABLE.to_owned(), value));
         Ok(())
     }
 

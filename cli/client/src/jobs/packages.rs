@@ -9,12 +9,12 @@ use muster_portable::project::{Project, Refusal, decoded};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// `dir`: the workdir of the job.
+/// `dir`: the workdir of the job. Returns the printed warnings that the log of a task has too.
 ///
 /// # Errors
 /// A file, an extra or a group does not exist, or the build would ignore a private index.
-pub fn check(job: &JobFile, dir: Option<&Path>) -> Result<(), Failure> {
-    let Some(dir) = dir else { return Ok(()) };
+pub fn check(job: &JobFile, dir: Option<&Path>) -> Result<BTreeSet<String>, Failure> {
+    let Some(dir) = dir else { return Ok(BTreeSet::new()) };
     let refused = |why: Refusal| Failure::new("WORKDIR", format!("packages: {}", why.message)).hint(why.hint);
     let mut projects = BTreeMap::new();
     let mut named = String::new();
@@ -32,6 +32,18 @@ pub fn check(job: &JobFile, dir: Option<&Path>) -> Result<(), Failure> {
             let file = Some(path.with_file_name(name)).filter(|file| file.is_file())?;
             std::fs::read(file).ok().map(|bytes| decoded(&bytes))
         };
+        if kind == Kind::Lock && !projects.contains_key(&packages.file) {
+            let own = own_indexes().into_iter().map(|it| it.url);
+            let known: String =
+                ["pyproject.toml", "uv.toml"].into_iter().filter_map(read).chain(own).collect();
+            if let Some(host) = unnamed_index(&read("uv.lock").unwrap_or_default(), &known) {
+                output::talk(&format!(
+                    "warning: packages: {} takes packages from an index at {host} that neither the project nor \
+                     this machine names; if it was removed, run `uv lock`",
+                    packages.file
+                ));
+            }
+        }
         // A lock file has the address of each package.
         if !matches!(kind, Kind::Lock | Kind::Poetry) && !projects.contains_key(&packages.file) {
             let own = packages.file.rsplit('/').next().unwrap_or_default();
@@ -43,7 +55,7 @@ pub fn check(job: &JobFile, dir: Option<&Path>) -> Result<(), Failure> {
         project.check(&packages.selection().unwrap_or_default()).map_err(refused)?;
     }
     let warnings: BTreeSet<String> = projects.into_values().flatten().flat_map(|it| it.warnings).collect();
-    for warning in warnings {
+    for warning in &warnings {
         output::talk(&format!("warning: packages: {warning}"));
     }
     if !named.is_empty() {
@@ -53,7 +65,18 @@ pub fn check(job: &JobFile, dir: Option<&Path>) -> Result<(), Failure> {
             output::talk(&format!("warning: packages: {warning}"));
         }
     }
-    Ok(())
+    Ok(warnings)
+}
+
+/// The host of an index in a `uv.lock` that is not in the text `known`. A worker cannot tell an index that was
+/// removed from one in the settings of this machine. It does check those that a source names.
+fn unnamed_index<'a>(lock: &'a str, known: &str) -> Option<&'a str> {
+    let urls: BTreeSet<&str> =
+        lock.split("registry = \"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
+    let is_named = |url: &str| known.contains(address(url)) || lock.contains(&format!("index = \"{url}"));
+    let url = urls.into_iter().find(|url| url.starts_with("http") && !is_pypi(url) && !is_named(url))?;
+    // The path can contain a token.
+    address(url).split(['/', '?', '#']).next()
 }
 
 /// Refuses a script that lists no packages. The build reports a file that cannot be read.
@@ -114,6 +137,13 @@ fn own_indexes() -> Vec<OwnIndex> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn index_that_only_the_lock_file_names_is_found() {
+        let lock = "source = { registry = \"https://pypi.org/simple\" }\nsource = { registry = \"https://ours/t0k/\" }";
+        assert_eq!(unnamed_index(lock, ""), Some("ours"));
+        assert_eq!(unnamed_index(lock, "url = 'https://u@ours/t0k'"), None);
+    }
 
     #[test]
     fn index_that_the_job_does_not_name_is_reported_without_credentials() {

@@ -28,13 +28,28 @@ pub struct Printer {
     seen: HashMap<Source, u64>,
     /// The output that is printed at the end, in the order of its times.
     by_time: Option<ByTime>,
+    /// The worker's lines in stderr that the user has already seen.
+    said: Vec<String>,
 }
 
 impl Printer {
     #[must_use]
     pub fn new(all_to_stdout: bool, prefix: bool) -> Self {
         let starts = LineStarts::new(prefix);
-        Self { all_to_stdout, starts, whole: None, first: None, seen: HashMap::new(), by_time: None }
+        Self {
+            all_to_stdout,
+            starts,
+            whole: None,
+            first: None,
+            seen: HashMap::new(),
+            by_time: None,
+            said: Vec::new(),
+        }
+    }
+
+    /// Omits these warnings of the submission where the worker repeats them.
+    pub fn omit_warnings(&mut self, said: impl IntoIterator<Item = String>) {
+        self.said.extend(said.into_iter().map(|warning| format!("[muster] warning: {warning}\n")));
     }
 
     /// Adds the number of the attempt to the name of the task before each line.
@@ -118,13 +133,17 @@ impl Printer {
         let skip = usize::try_from(seen.saturating_sub(chunk.offset)).unwrap_or(0);
         *seen = end;
         let fresh = &chunk.bytes[skip..];
-        let shown = if self.starts.are_printed() {
+        let mut shown = if self.starts.are_printed() {
             self.starts.add(&source, on_terminal, end - fresh.len() as u64, fresh)
         } else if let Some(whole) = self.whole.as_mut().filter(|_| !on_terminal) {
             whole.add(&source, fresh)
         } else {
             fresh.to_vec()
         };
+        if chunk.stderr && !self.said.is_empty() {
+            let is_new = |line: &&[u8]| !self.said.iter().any(|said| line.ends_with(said.as_bytes()));
+            shown = shown.split_inclusive(|byte| *byte == b'\n').filter(is_new).flatten().copied().collect();
+        }
         (!shown.is_empty()).then_some(shown)
     }
 
@@ -232,6 +251,15 @@ mod tests {
         let found =
             [("a", 2), ("a", 1), ("a", 3), ("b", 1)].map(|(task, n)| printer.is_earlier(&chunk(task, n)));
         assert_eq!(found, [false, true, false, false]);
+    }
+
+    #[test]
+    fn log_omits_a_warning_of_the_submission() {
+        let bytes = "[muster] warning: a\n[muster] warning: b\n".into();
+        let chunk = LogChunk { task: "a".into(), stderr: true, bytes, ..LogChunk::default() };
+        let mut printer = Printer::new(false, false);
+        printer.omit_warnings(["a".to_owned()]);
+        assert_eq!(printer.fresh(&chunk, false), Some(b"[muster] warning: b\n".to_vec()));
     }
 
     #[test]

@@ -202,7 +202,7 @@ impl Args {
         for warning in &checked.warnings {
             output::talk(&format!("warning: {}: {}", option_of(&warning.field), warning.message));
         }
-        packages::check(&file, dir.as_deref())?;
+        let said = packages::check(&file, dir.as_deref())?;
         let ignore = [file.ignore_globs(), ignore].concat();
         if let Some(named) = named.filter(|_| dir.is_none()) {
             output::talk(&format!(
@@ -275,6 +275,7 @@ impl Args {
         }
         // 4. Print its output until it ends.
         let mut printer = follow::Printer::new(false, array && follow::Printer::for_people());
+        printer.omit_warnings(said);
         let over = tokio::select! {
             ended = waiting::beside(global, job, stream(&mut client, job, &mut printer)) => Ok(ended),
             interrupt = interrupts.next() => Err(interrupt),

@@ -8,10 +8,16 @@ use muster_model::artifacts::blob::BlobId;
 use muster_model::artifacts::tree::times::{Modified, NAME};
 use muster_model::artifacts::tree::{BadTree, CHUNK_BYTES, EntryKind, Manifest, Tree};
 use muster_model::jobs::job_spec::{JobSpec, TaskCommon};
+use muster_model::jobs::packages::Kind;
 use muster_model::values::nearest::nearest;
 use muster_node::error::ApiError;
 use muster_node::store::{Store, StoreError};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum size of a list of requirements that is searched for further files.
+const LIST_BYTES_MAX: u64 = 4 << 20;
+/// Maximum number of files that are added for one list of packages.
+const COMPANIONS_MAX: usize = 200;
 
 /// A stored directory.
 #[derive(Default)]
@@ -19,6 +25,8 @@ struct Files {
     /// Without the file of times.
     tree: Tree,
     times: BTreeMap<String, Modified>,
+    /// By list of packages: the other files that its build reads.
+    companions: BTreeMap<String, BTreeSet<String>>,
 }
 
 fn has_code(common: &TaskCommon) -> bool {
@@ -35,7 +43,17 @@ impl Service {
         if !spec.commons.iter().any(has_code) {
             return Ok(());
         }
-        let files = read(&self.store, spec.workdir).await?;
+        let mut files = read(&self.store, spec.workdir).await?;
+        let lists: BTreeSet<String> = spec
+            .commons
+            .iter()
+            .filter(|common| common.reuse.code.is_some())
+            .filter_map(|common| common.process.packages.as_deref().map(str::to_owned))
+            .collect();
+        for list in lists {
+            let found = Box::pin(companions(&self.store, &files.tree, &list)).await?;
+            files.companions.insert(list, found);
+        }
         let mut owned = spec.clone();
         let selected = tokio::task::spawn_blocking(move || add_code(&mut owned, &files).map(|b| (owned, b)));
         let (resolved, blobs) = selected.await??;
@@ -99,7 +117,65 @@ async fn read(store: &Store, workdir: Option<BlobId>) -> Result<Files, ApiError>
             tree.entries.remove(at);
         }
     }
-    Ok(Files { tree, times })
+    Ok(Files { tree, times, companions: BTreeMap::new() })
+}
+
+/// The files of `tree` that a build of `list` reads. Without most of them it would succeed, with other packages.
+async fn companions(store: &Store, tree: &Tree, list: &str) -> Result<BTreeSet<String>, ApiError> {
+    let mut found = BTreeSet::new();
+    let Some(kind) = Kind::of(list).filter(|kind| *kind != Kind::Conda) else { return Ok(found) };
+    let list = beside("", list);
+    let mut open = vec![list.clone()];
+    if kind == Kind::Script {
+        open.push(format!("{list}.lock"));
+    } else if matches!(kind, Kind::Project | Kind::Poetry) {
+        open.extend(["poetry.lock", "poetry.toml"].map(|name| beside(&list, name)));
+    }
+    for depth in 0..=list.matches('/').count() {
+        let up = "../".repeat(depth);
+        let names = ["uv.toml", ".python-version", "pyproject.toml"];
+        open.extend(names.map(|name| beside(&list, &format!("{up}{name}"))));
+    }
+    while let Some(path) = open.pop() {
+        let Ok(at) = tree.entries.binary_search_by(|entry| entry.path.cmp(&path)) else { continue };
+        let EntryKind::File { chunks, .. } = &tree.entries[at].kind else { continue };
+        if found.contains(&path) || found.len() >= COMPANIONS_MAX {
+            continue;
+        }
+        let is_project = path.ends_with("pyproject.toml");
+        if (is_project || kind == Kind::Requirements) && tree.entries[at].size() <= LIST_BYTES_MAX {
+            let bytes = joined(store, chunks).await?;
+            let text = String::from_utf8_lossy(&bytes);
+            // The settings of other tools must not change the key of a cached task.
+            if is_project && !text.contains("tool.uv") {
+                continue;
+            }
+            open.extend(text.lines().filter_map(included).map(|name| beside(&path, name)));
+        }
+        found.insert(path);
+    }
+    Ok(found)
+}
+
+/// The file of requirements or constraints that a line includes.
+fn included(line: &str) -> Option<&str> {
+    let options = ["--requirement", "--constraint", "-r", "-c"];
+    let rest = options.into_iter().find_map(|option| line.trim_start().strip_prefix(option))?;
+    rest.trim_start_matches('=').split_whitespace().next()
+}
+
+/// The path in the workdir of `name`, which is relative to the directory of `file`.
+fn beside(file: &str, name: &str) -> String {
+    let mut parts: Vec<&str> = file.split('/').collect();
+    parts.pop();
+    for part in name.split('/').filter(|part| !matches!(*part, "" | ".")) {
+        if part == ".." && parts.last().is_some_and(|last| *last != "..") {
+            parts.pop();
+        } else {
+            parts.push(part);
+        }
+    }
+    parts.join("/")
 }
 
 /// Sets the files of the tasks. Returns the blobs of the new trees.
@@ -113,7 +189,9 @@ fn add_code(spec: &mut JobSpec, files: &Files) -> Result<BTreeMap<BlobId, Bytes>
             None if common.reuse.is_cached => (whole, None, whole_link),
             None => continue,
             Some(paths) => {
-                let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
+                let more = common.process.packages.as_deref().and_then(|list| files.companions.get(list));
+                let paths: Vec<&str> =
+                    paths.iter().chain(more.into_iter().flatten()).map(String::as_str).collect();
                 let name = paths.join("\n");
                 if !known.contains_key(&name) {
                     let part =

@@ -252,7 +252,12 @@ impl Service {
             let stalls = spec.commons.iter_mut().filter_map(|common| common.process.stall.as_mut());
             stalls.for_each(|stall| stall.has_stated_start = false);
         }
-        if spec.commons.iter().any(muster_model::compat::order::needs_version_4) {
+        // `--keep` shows only in this constraint.
+        let knows = muster_model::compat::order::KNOWS_VERSION_4;
+        if spec.commons.iter().any(|common| {
+            muster_model::compat::order::needs_version_4(common)
+                || common.constraints.iter().any(|it| it == knows)
+        }) {
             Box::pin(muster_node::compat::versions::check_version_4(&self.forward)).await?;
         }
         let (format, is_large) = (self.forward.format(), spec.tasks.len() > 100);

@@ -158,6 +158,10 @@ impl<'a> Commons<'a> {
             deploy,
         };
         for (i, text) in common.constraints.iter().enumerate() {
+            // `--keep` adds this one, which is no expression.
+            if text == muster_model::compat::order::KNOWS_VERSION_4 {
+                continue;
+            }
             let result =
                 self.checked.entry(text.clone()).or_insert_with(|| expr::check(text, &Scope::Worker).err());
             if let Some(error) = result {
