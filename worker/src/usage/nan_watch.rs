@@ -23,6 +23,7 @@ const UNREPORTED_AFTER_MS: u64 = 600_000;
 #[derive(Debug)]
 pub struct NanWatch {
     rank: u32,
+    is_resumed: bool,
     root: std::path::PathBuf,
     /// Identifies the processes of the task.
     variable: String,
@@ -40,6 +41,7 @@ impl NanWatch {
         file.onsets = Some(Onsets::new(guarded));
         Self {
             rank: whose.rank,
+            is_resumed: whose.resumed.is_some(),
             root: whose.root.clone(),
             variable: format!("MUSTER_CHECKPOINT_DIR={}", whose.dir.display()),
             file: Mutex::new(file),
@@ -97,7 +99,13 @@ impl NanWatch {
     #[must_use]
     pub fn finish(&self) -> (Vec<Flaw>, Vec<String>) {
         let tried = self.tried.lock();
-        let flaws = self.flaws(true);
+        let mut flaws = self.flaws(true);
+        // A short attempt that resumes from the last save has no step left to report. Its silence says nothing
+        // about the earlier ones. A gang has the warning only if rank 0 has it.
+        let is_silent = tried.is_empty() && self.file.lock().last_values.is_empty();
+        if self.is_resumed && self.rank == 0 && is_silent {
+            flaws.retain(|flaw| !matches!(flaw, Flaw::Unguarded { .. }));
+        }
         let mut lines = self.lines(&flaws, 0);
         lines.retain(|line| !tried.iter().any(|(old, is_written)| *is_written && old == line));
         (flaws, lines)
@@ -139,5 +147,35 @@ impl NanWatch {
             _ => Some(format!("[muster] {flaw}")),
         };
         flaws.iter().filter_map(line).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
+    use muster_model::jobs::job_spec::CheckpointSpec;
+
+    #[test]
+    fn guard_does_not_warn_of_a_resumed_attempt_without_steps() {
+        let misspelled = "{\"step\": 6, \"los\": 1.5}\n";
+        for (resumed, metrics, warns) in [(Some(5), "", false), (Some(5), misspelled, true), (None, "", true)]
+        {
+            let top = tempfile::tempdir().unwrap();
+            std::fs::write(top.path().join(METRICS_FILE), metrics).unwrap();
+            let whose = Whose {
+                at: IndexRef::new(JobId(42), TaskNo(1), 0),
+                attempt: 2,
+                token: Token(17),
+                rank: 0,
+                spec: CheckpointSpec::default(),
+                resumed,
+                root: top.path().to_owned(),
+                dir: top.path().join("ckpt"),
+            };
+            let (flaws, _) = NanWatch::new(&whose, Some("loss".to_owned())).finish();
+            let has_warning = flaws.iter().any(|flaw| matches!(flaw, Flaw::Unguarded { .. }));
+            assert_eq!(has_warning, warns, "{resumed:?} {metrics:?}");
+        }
     }
 }
