@@ -32,6 +32,7 @@ use openraft::raft::{
 };
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -39,6 +40,10 @@ use tonic::{Code, Status};
 /// Timeout of an append stream that has unanswered requests and receives no reply. It is far longer
 /// than a slow fsync, because heartbeats detect failures, not this timeout.
 const APPEND_STALL: Duration = Duration::from_secs(2);
+
+/// Time between an append stream that could not be opened and the next one. openraft's own backoff
+/// delays only the requests in a stream, and nothing reads those of a refused connection.
+const REOPEN_AFTER: Duration = Duration::from_millis(50);
 
 /// Timeout of a call for a read (the leader's read index, a follower's term).
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -147,7 +152,13 @@ impl<A: Answer> RaftNetworkFactory<C<A>> for Network {
                 "cannot connect to a member; check its address"
             );
         }
-        Peer { target, address: node.addr.clone(), caller: self.0.clone(), client: client.ok() }
+        Peer {
+            target,
+            address: node.addr.clone(),
+            caller: self.0.clone(),
+            client: client.ok(),
+            reopens: None,
+        }
     }
 }
 
@@ -158,6 +169,8 @@ pub struct Peer {
     caller: Arc<Caller>,
     /// `None` while the certificates cannot be read, for example because they are being replaced.
     client: Option<Client>,
+    /// The earliest time of the next append stream, unless the last one was opened.
+    reopens: Option<Instant>,
 }
 
 fn failed<A: Answer>(status: &Status) -> RPCError<C<A>> {
@@ -251,6 +264,10 @@ impl<A: Answer> RaftNetworkV2<C<A>> for Peer {
         S: Stream<Item = AppendEntriesRequest<C<A>>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
+            if let Some(at) = self.reopens.filter(|at| *at > Instant::now()) {
+                tokio::time::sleep_until(at).await;
+            }
+            self.reopens = Some(Instant::now() + REOPEN_AFTER);
             let mut client = self.client::<A>()?;
             let sent = Arc::new(AtomicU64::new(0));
             let counted = sent.clone();
@@ -277,6 +294,7 @@ impl<A: Answer> RaftNetworkV2<C<A>> for Peer {
                 Ok(Err(status)) => return Err(failed(&status)),
                 Err(_) => return Err(self.timeout(RPCTypes::AppendEntries, limit)),
             };
+            self.reopens = None;
             let peer: &'s Peer = self;
             let replies = stream::unfold(Some((replies, 0u64, closer)), move |state| {
                 let sent = sent.clone();
@@ -409,4 +427,27 @@ fn look_for_damage(copy: Checkpoint) {
             );
         }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn appends_to_a_dead_member_are_paced() {
+        // Nothing listens on a socket that is only bound.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = socket.local_addr().unwrap().to_string();
+        let caller = Arc::new(Caller::new("cluster".to_owned(), 1, Bearer::new("token"), None));
+        let mut peer = Peer { target: 2, address, caller, client: None, reopens: None };
+        let began = Instant::now();
+        for _ in 0..3 {
+            let input = stream::empty::<AppendEntriesRequest<C<u64>>>();
+            let option = RPCOption::new(APPEND_STALL);
+            let opened = RaftNetworkV2::<C<u64>>::stream_append(&mut peer, input, option).await;
+            assert!(opened.is_err());
+        }
+        assert!(began.elapsed() >= REOPEN_AFTER * 2);
+    }
 }
