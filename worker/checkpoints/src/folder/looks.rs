@@ -261,12 +261,9 @@ impl Saver {
             }
             // On a busy machine, a look takes long without any work. A save may be missed then.
             let took = cpu_time().saturating_sub(began_cpu);
-            let is_saving = looker.as_ref().is_some_and(|looker| looker.tracker.active.elapsed() < QUIET);
-            let pause = (took * REST).min(if is_saving {
-                (took * REST_IN_SAVES).max(EVERY_IN_SAVES)
-            } else {
-                Duration::MAX
-            });
+            // A look at many files can take longer than a pause in a save, so the time counts until its begin.
+            let idle = looker.as_ref().map(|looker| began.saturating_duration_since(looker.tracker.active));
+            let pause = rest(took, idle);
             let is_shared = saver.folder.status.lock().is_shared;
             pause.max(if is_shared { EVERY_SHARED.max(began.elapsed() * REST_IN_SAVES) } else { EVERY })
         };
@@ -393,6 +390,15 @@ impl Saver {
             looker.hold(&saver, Scope::All)
         };
         muster_proto::tasks::blocking(hold).await.unwrap_or_else(|error| Err(io::Error::other(error)))
+    }
+}
+
+/// The pause after a look that `took` this processor time. `idle`: for how long no save had changed before it.
+pub(super) fn rest(took: Duration, idle: Option<Duration>) -> Duration {
+    if idle.is_some_and(|idle| idle < QUIET) {
+        (took * REST).min((took * REST_IN_SAVES).max(EVERY_IN_SAVES))
+    } else {
+        took * REST
     }
 }
 

@@ -13,6 +13,7 @@ use std::collections::HashSet;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Rank 1 of a gang. None of its saves is unchanged for `settle`.
 fn second_rank(root: &Path) -> Arc<Saver> {
@@ -75,4 +76,11 @@ async fn folder_files_count_as_committed_until_they_change() {
     assert_eq!(committed_files(top.path()), HashSet::from([file(2), file(3)]));
     fs::write(file(2), "another random state").unwrap();
     assert_eq!(committed_files(top.path()), HashSet::from([file(3)]));
+}
+
+#[test]
+fn folder_look_that_finds_a_save_is_followed_soon() {
+    let took = Duration::from_secs(3);
+    assert_eq!(super::looks::rest(took, Some(Duration::ZERO)), Duration::from_secs(15));
+    assert_eq!(super::looks::rest(took, Some(took)), Duration::from_secs(60));
 }
