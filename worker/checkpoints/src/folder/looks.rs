@@ -254,6 +254,7 @@ impl Saver {
         let look = move || {
             let mut looker = saver.folder.looker.lock();
             let (began, began_cpu) = (Instant::now(), cpu_time());
+            let active = looker.as_ref().map(|looker| looker.tracker.active);
             // A look that has waited for the last one must not take the end for a pause.
             let is_over = matches!(moment, Moment::Running { .. }) && saver.unwatched.is_cancelled();
             if !is_over && let Err(error) = saver.look_now(&mut looker, moment) {
@@ -261,8 +262,11 @@ impl Saver {
             }
             // On a busy machine, a look takes long without any work. A save may be missed then.
             let took = cpu_time().saturating_sub(began_cpu);
-            // A look at many files can take longer than a pause in a save, so the time counts until its begin.
-            let idle = looker.as_ref().map(|looker| began.saturating_duration_since(looker.tracker.active));
+            // Looks at many files are slow and rare, so a change that this one has found counts as recent.
+            let idle = looker
+                .as_ref()
+                .map(|looker| looker.tracker.active)
+                .map(|now| if active.is_some_and(|old| old != now) { Duration::ZERO } else { now.elapsed() });
             let pause = rest(took, idle);
             let is_shared = saver.folder.status.lock().is_shared;
             pause.max(if is_shared { EVERY_SHARED.max(began.elapsed() * REST_IN_SAVES) } else { EVERY })
@@ -393,7 +397,7 @@ impl Saver {
     }
 }
 
-/// The pause after a look that `took` this processor time. `idle`: for how long no save had changed before it.
+/// The pause after a look that `took` this processor time. `idle`: for how long no save has changed.
 pub(super) fn rest(took: Duration, idle: Option<Duration>) -> Duration {
     if idle.is_some_and(|idle| idle < QUIET) {
         (took * REST).min((took * REST_IN_SAVES).max(EVERY_IN_SAVES))
