@@ -93,6 +93,15 @@ fn doubtful_checkpoints_are_skipped_one_by_one_without_a_charge() {
 }
 
 #[test]
+fn doubtful_checkpoints_that_all_fail_leave_the_final_cause() {
+    let mut test = evicted(&job().dir().retry(1, 0), HOUR);
+    assert_eq!([(); 3].map(|()| fail(&mut test, SECOND))[2], (Some(10), IndexState::Failed));
+    let reason = test.state.job(AT.job).expect("there").task(AT.task).reason.clone().expect("a reason");
+    assert!(reason.starts_with("the last attempt (4) ended: "), "{reason}");
+    assert!(reason.ends_with("all checkpoints, which are kept"), "{reason}");
+}
+
+#[test]
 fn doubtful_checkpoints_are_tried_once_if_the_program_always_fails() {
     let mut test = evicted(&job().watch().retry(3, 0), HOUR);
     let pending = [30, 20, 10, 30].map(|step| (Some(step), IndexState::Pending));

@@ -42,6 +42,9 @@ impl Saver {
                 let numbers = [hold.id.told, hold.reported.filter(|_| !is_addition), hold.id.number];
                 let step = step_of(numbers, newest);
                 taken = Some(step);
+                if likely != Some(step) {
+                    self.folder.status.lock().guessed.add(step, hold.ended_ms);
+                }
                 let done = if is_gang {
                     Box::pin(self.lead(&hold, step, &mut is_alone)).await
                 } else {

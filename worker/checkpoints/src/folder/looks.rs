@@ -3,7 +3,7 @@
 use super::Status;
 use super::hold::{HELD, Hold, Scope};
 use super::judge::{Doubt, Moment, PATIENCE, QUIET};
-use super::naming::Class;
+use super::naming::{Class, role_of};
 use super::place::mark_stored;
 use super::results::{PACE, Portion, Portions};
 use super::scan::{ms, ms_of};
@@ -11,6 +11,7 @@ use super::signs::Steps;
 use super::tracker::Tracker;
 use crate::saver::Saver;
 use crate::watch::links::is_own;
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -43,6 +44,22 @@ pub(super) struct Looker {
     next_hold: Instant,
     /// When the results of a program without saves are held next.
     next_results: Instant,
+    doubts: Doubts,
+}
+
+/// Since when the files of each role have kept the save from being complete.
+#[derive(Debug, Default)]
+struct Doubts(BTreeMap<String, Instant>);
+
+impl Doubts {
+    /// For how long a file like `path` has done so. A round may be much older than its last file.
+    fn age(&mut self, path: Option<&str>, now: Instant) -> Duration {
+        let Some(path) = path else {
+            self.0.clear();
+            return Duration::ZERO;
+        };
+        now.saturating_duration_since(*self.0.entry(role_of(path)).or_insert(now))
+    }
 }
 
 impl Looker {
@@ -312,6 +329,7 @@ impl Saver {
             held: 0,
             next_hold: Instant::now(),
             next_results: Instant::now() + PACE,
+            doubts: Doubts::default(),
         }))
     }
 
@@ -340,6 +358,7 @@ impl Saver {
         // A program that commits by itself knows best when a save is complete.
         let is_own = self.has_asked.load(Ordering::Relaxed);
         let unsaved = if is_own { None } else { looker.hold_save(self, moment)? };
+        let doubted = looker.doubts.age(unsaved.as_ref().map(|(path, _)| path.as_str()), Instant::now());
         let tracker = &looker.tracker;
         let is_saving =
             !is_own && looker.is_saving(unsaved.as_ref().map(|(_, doubt)| doubt), until.flatten());
@@ -349,9 +368,11 @@ impl Saver {
         let is_stuck = is_endless
             || (age >= patience
                 && (tracker.round.repeated_ms.is_some() || tracker.round.since.elapsed() >= HINT_AFTER));
-        let is_told = is_stuck || matches!(unsaved, Some((_, Doubt::DiskFull(_))));
-        let mut why =
-            unsaved.map(|(path, doubt)| format!("{} was not committed: {doubt}", path.escape_debug()));
+        let is_lost = matches!(unsaved, Some((_, Doubt::DiskFull(_))));
+        let is_told = is_lost || (is_stuck && doubted >= HINT_AFTER);
+        // The line stays in the log, and a running task may still complete the save.
+        let verdict = if until.is_some() && !is_lost { "is not committed yet" } else { "was not committed" };
+        let mut why = unsaved.map(|(path, doubt)| format!("{} {verdict}: {doubt}", path.escape_debug()));
         if until.is_some() {
             why.iter().filter(|_| is_told).for_each(|why| self.hint(why.clone()));
         } else if tracker.save.is_none() && tracker.results.is_empty() && !is_own && self.whose.rank == 0 {
@@ -410,4 +431,21 @@ pub(super) fn rest(took: Duration, idle: Option<Duration>) -> Duration {
 fn cpu_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn folder_doubt_of_a_new_file_is_young_in_an_old_round() {
+        let mut doubts = Doubts::default();
+        let began = Instant::now();
+        let later = began + HINT_AFTER;
+        doubts.age(Some("training.json"), began);
+        assert_eq!(doubts.age(Some("snapshot"), later), Duration::ZERO);
+        assert_eq!(doubts.age(Some("training.json"), later), HINT_AFTER);
+        doubts.age(None, later);
+        assert_eq!(doubts.age(Some("training.json"), later), Duration::ZERO);
+    }
 }

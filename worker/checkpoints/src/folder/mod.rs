@@ -13,6 +13,7 @@
 mod committing;
 mod dividing;
 mod gang;
+mod guessed;
 mod history;
 mod hold;
 mod identity;
@@ -104,6 +105,7 @@ struct Status {
     /// The step for which the gang waits.
     awaited: Option<u64>,
     hints: Vec<String>,
+    guessed: guessed::GuessedSaves,
 }
 
 impl Status {

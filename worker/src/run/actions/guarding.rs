@@ -102,8 +102,13 @@ impl ActionRunner {
         // Only rank 0 has all outputs, in the order of the task.
         let dir = local.kept.checkpoint.dir.clone().filter(|_| local.kept.rank == 0);
         let outputs = local.kept.outputs.clone();
+        let saver = local.saver.clone();
         let mark = move || {
-            let mark = watch.mark(step);
+            let mut mark = watch.mark(step);
+            let good_ms = crate::usage::tensorboard::good_ms(&saver.whose.root);
+            // A save may have a bad value that the event files do not show yet, or show with a later step.
+            let doubtful = good_ms.and_then(|good_ms| saver.first_guessed_since(good_ms));
+            mark.step = mark.step.into_iter().chain(doubtful).min();
             let begun_outputs = dir.map_or(0, |dir| crate::artifacts::begun::outputs(&dirs, &dir, &outputs));
             Mark { bearing: resuming.bearing(step, watch.steps()), begun_outputs, ..mark }
         };

@@ -4,6 +4,7 @@
 //! The progress is a file in the directory of the attempt. Its lock orders the callers, and the next agent
 //! continues from it.
 
+mod health;
 mod records;
 mod scalars;
 
@@ -43,6 +44,8 @@ struct Progress {
     tags: BTreeMap<String, PathBuf>,
     has_too_many: bool,
     error: Option<String>,
+    #[serde(default)]
+    health: health::Health,
 }
 
 /// Records the directory of an attempt that is being prepared. `dir` may have variables of `env`.
@@ -85,6 +88,17 @@ pub fn skip_existing(root: &Path) {
 /// Appends the new scalars to the metrics file, if the attempt has `metrics.tensorboard`.
 pub fn copy(root: &Path, is_last: bool) {
     update(root, |progress| progress.copy(&root.join(METRICS_FILE), is_last));
+}
+
+/// When the last good value was logged, ms since 1970. `None` without `metrics.tensorboard`.
+#[must_use]
+pub fn good_ms(root: &Path) -> Option<i64> {
+    let mut good_ms = None;
+    update(root, |progress| {
+        good_ms = Some(progress.health.good_ms);
+        Ok(())
+    });
+    good_ms
 }
 
 /// What is left out, and why.
@@ -173,8 +187,11 @@ impl Progress {
             };
             let is_nested = folder.ancestors().skip(1).any(|above| folders.contains(above));
             let append = |data: &[u8]| -> io::Result<()> {
+                let logged_ms = scalars::logged_ms(data);
                 for (step, tag, value) in scalars::of_event(data).into_iter().filter(|it| it.1 != "step") {
-                    let name = Value::from(name(&mut self.tags, folder, is_nested, tag));
+                    let name = name(&mut self.tags, folder, is_nested, tag);
+                    self.health.add(&name, value.is_finite(), logged_ms);
+                    let name = Value::from(name);
                     let value = if value.is_finite() { Value::from(value) } else { Value::from("nan") };
                     out.write_all(format!("{{\"step\":{step},{name}:{value}}}\n").as_bytes())?;
                 }
@@ -251,6 +268,7 @@ mod tests {
             .map(|name| format!("{{\"step\":300,\"{name}\":0.5}}\n"));
         assert_eq!(std::fs::read_to_string(root.join(METRICS_FILE)).unwrap().trim_start(), lines.concat());
         assert!(notes(root).is_empty());
+        assert_eq!(good_ms(root), Some(1_001_000));
     }
 
     #[test]

@@ -71,6 +71,17 @@ impl Value {
     }
 }
 
+#[derive(Message)]
+struct EventTime {
+    #[prost(double, tag = "1")]
+    seconds: f64,
+}
+
+/// When the program has logged the event, ms since 1970. 0 if it does not say.
+pub fn logged_ms(data: &[u8]) -> i64 {
+    (EventTime::decode(data).unwrap_or_default().seconds * 1_000.0) as i64
+}
+
 /// The step, the tag and the value of each scalar.
 pub fn of_event(data: &[u8]) -> Vec<(i64, String, f64)> {
     let Event { step, summary } = Event::decode(data).unwrap_or_default();

@@ -95,11 +95,18 @@ impl Apply<'_> {
         let Some(common) = self.state.jobs.get(&at.job).map(|job| job.common(at.task)) else { return };
         let keep = common.checkpoint.as_deref().map_or(CheckpointSpec::default().keep, |it| it.keep) as usize;
         let is_guarded = common.process.guard.is_some();
+        let may_lag = self.metrics_may_lag(at);
         let Some(kept) = self.state.checkpoints.get_mut(&at) else { return };
         protect(kept, keep);
+        for checkpoint in kept.iter_mut().filter(|_| may_lag) {
+            checkpoint.protection.is_held = false;
+        }
         // A program may also report the metrics of a step only after its commit.
         if (has_unheard_ranks || keep == 1) && (is_guarded || mark.has_metrics) {
             hold(kept, keep, self.stamp.tick);
+        }
+        if may_lag {
+            super::guard::hold_last_good(kept);
         }
     }
 

@@ -80,6 +80,10 @@ impl Apply<'_> {
         if attempt.is_outdated() {
             self.state.checkpoints.remove(&at);
         }
+        let oldest =
+            self.state.checkpoints(at).iter().find(|it| !it.protection.is_set_aside).map(|it| it.step);
+        let have_all_failed = self.state.has_dir(at)
+            && matches!(remembered, Cause::BadCheckpoint { step, .. } if doubt.is_some() && Some(*step) == oldest);
         let Some(job) = self.state.jobs.get_mut(at.job) else { return };
         let failed = doubt.as_ref().and_then(|doubt| doubt.failed).filter(|_| !job.cancels(at.task));
         let mut next = match failed {
@@ -88,6 +92,24 @@ impl Apply<'_> {
         };
         if cause.kind() == CauseKind::NotFinite && next.state == IndexState::Failed {
             (next.state, next.reason) = super::guard::roll_back(job, at, resumes, is_clean);
+        }
+        // The reason of an earlier attempt announces a next one.
+        let is_outdated = attempt.number > 1 && job.task(at.task).reason.is_some();
+        if matches!(next.state, IndexState::Failed | IndexState::Cancelled)
+            && next.reason.is_none()
+            && (is_outdated || have_all_failed)
+            && rules.has_additions_of_0_4()
+        {
+            let kept = if have_all_failed {
+                "; the program has failed with all checkpoints, which are kept"
+            } else {
+                ""
+            };
+            next.reason = Some(format!(
+                "{}the last attempt ({}) ended: {cause}{kept}",
+                of_index(job, &attempt),
+                attempt.number
+            ));
         }
         let next = if out_of_time.is_some()
             && !matches!(next.state, IndexState::Succeeded | IndexState::Cancelled)

@@ -10,10 +10,19 @@ use muster_model::jobs::checkpoint::{Checkpoint, REPEATED_MAX_MS};
 use muster_model::jobs::flaw::{Flaw, JobFlaw, Remnant};
 use muster_model::jobs::job::IndexState;
 use muster_model::reply::Reply;
+use muster_model::time::Tick;
 use muster_model::training::guard::{Course, Divergence};
 use muster_model::training::protection::{Metrics, protect_before};
 
+/// Writers of event files flush every 120 s by default. A value arrives at most this long after a save, ms.
+const LAG_MAX_MS: u64 = 150_000;
+
 impl Apply<'_> {
+    /// Whether the step of a checkpoint may be that of metrics that lag behind its files.
+    pub(super) fn metrics_may_lag(&self, at: IndexRef) -> bool {
+        self.state.rules().has_additions_of_0_4() && self.state.has_dir(at)
+    }
+
     /// Records what a rank has found, as a warning of the job.
     pub(crate) fn note_divergence(&mut self, token: Token, found: &Divergence) -> Reply {
         let is_new = |attempt: &Attempt| found.replaces(attempt.progress.divergence.as_deref());
@@ -23,13 +32,15 @@ impl Apply<'_> {
         let Some(attempt) = self.state.live.get_mut(&token) else { return Reply::Done };
         attempt.progress.divergence = Some(Box::new(found.clone()));
         let at = attempt.at;
+        let doubtful = first_doubtful(self.state.checkpoints(at), token, self.stamp.tick)
+            .filter(|_| self.metrics_may_lag(at));
         // No marked save may follow: the rank saves nothing, or the attempt ends and releases what is held.
         if found.course != Course::NeverFinite
             && let Some(step) = found.step
             && let Some(kept) = self.state.checkpoints.get_mut(&at)
             && (found.rank > 0 || kept.iter().any(|it| it.protection.is_held))
         {
-            protect_before(kept, step, Metrics::of(&found.metric));
+            protect_before(kept, doubtful.map_or(step, |it| it.min(step)), Metrics::of(&found.metric));
         }
         // After a resume from a spoiled checkpoint, the warning of the earlier attempt has the first step.
         let is_outdated = |one: &JobFlaw| {
@@ -70,8 +81,22 @@ impl Apply<'_> {
         let first = found.and_then(|found| found.step);
         // Checkpoints may count in another unit, such as tokens.
         let first = first.filter(|first| kept.iter().any(|it| it.step <= *first));
+        let lagged = found.filter(|_| self.metrics_may_lag(at));
+        let doubtful = lagged.and_then(|_| first_doubtful(kept, attempt.token, self.stamp.tick));
+        let first = first.into_iter().chain(doubtful).min();
+        let has_earlier = |step: u64| kept.iter().any(|it| it.step < step && !it.protection.is_set_aside);
+        let memory = self.state.jobs.get(&at.job).and_then(|job| job.task(at.task).indices.memory(at.index));
+        let is_again = memory.is_some_and(|memory| memory.rollbacks > 0);
+        let has_good = kept.iter().any(|it| {
+            it.token == attempt.token
+                && !it.protection.mark.is_spoiled
+                && first.is_none_or(|first| it.step < first)
+        });
+        let has_misled = !has_good && lagged.is_some_and(|found| is_at_once(attempt, found, is_again));
+        let misleading = attempt.progress.resumed.filter(|step| has_misled && has_earlier(*step));
         let is_spoiled = |it: &Checkpoint| {
             it.protection.mark.is_spoiled
+                || misleading == Some(it.step)
                 || (it.token == attempt.token && first.is_some_and(|first| it.step >= first))
         };
         let good = kept.iter().position(is_spoiled).unwrap_or(kept.len());
@@ -90,6 +115,44 @@ impl Apply<'_> {
         }
         true
     }
+}
+
+/// Keeps the last checkpoint that is known to be good, and the next one, which takes its place when the metrics
+/// have caught up. The mark of the newest one has the first step that is not known to be good.
+pub(super) fn hold_last_good(kept: &mut [Checkpoint]) {
+    let Some(step) = kept.last().and_then(|newest| newest.protection.mark.step) else { return };
+    let Some(next) = kept.iter().position(|it| it.step >= step && !it.protection.is_set_aside) else {
+        return;
+    };
+    for checkpoint in &mut kept[next.saturating_sub(1)..=next] {
+        checkpoint.protection.is_held = true;
+    }
+}
+
+/// The first checkpoint of an attempt that may have a bad value that arrives `now`, whatever its step says:
+/// no good value is known to have followed it.
+fn first_doubtful(kept: &[Checkpoint], token: Token, now: Tick) -> Option<u64> {
+    let from = kept.last().filter(|newest| newest.token == token)?.protection.mark.step?;
+    let is_doubtful = |it: &&Checkpoint| {
+        let mark = it.protection.mark;
+        it.token == token
+            && it.step >= from
+            && mark.step.is_some()
+            && mark.turned.is_empty()
+            && now.since(it.committed.tick) < LAG_MAX_MS
+    };
+    kept.iter().find(is_doubtful).map(|it| it.step)
+}
+
+/// Whether the bad value came with the first step after the resume. `is_again`: the attempt follows a rollback.
+fn is_at_once(attempt: &Attempt, found: &Divergence, is_again: bool) -> bool {
+    let Some((bad, resumed)) = found.step.zip(attempt.progress.resumed) else { return false };
+    let steps = attempt.remnants.iter().find_map(|remnant| match remnant {
+        Remnant::Resume(news) => news.bearing.steps,
+        _ => None,
+    });
+    // Some programs repeat their history, so that their first steps tell nothing.
+    steps.map_or(is_again, |steps| bad < steps.second || (is_again && bad <= resumed.saturating_add(1)))
 }
 
 fn tripped(attempt: &Attempt) -> Option<&Divergence> {
@@ -154,6 +217,24 @@ mod tests {
             assert!(test.save(1, token, 0, AT, Saved { mark, ..stored(step, 1) }));
         }
         assert_eq!(test.kept(AT), [10, 35, 38, 40]);
+    }
+
+    #[test]
+    fn nan_that_arrives_late_finds_the_last_checkpoint_that_is_known_to_be_good() {
+        let mut test = TestState::with_worker(0);
+        test.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
+        test.submit(&TestJob::new().task(&[]).dir().keep(2));
+        let token = test.place(AT, &[]).expect("placed");
+        test.start(1, token, AT);
+        for step in 1..=8 {
+            let mark = Mark { has_metrics: true, step: Some(step.min(3)), ..Mark::default() };
+            assert!(test.save(1, token, 0, AT, Saved { mark, ..stored(step, 1) }));
+        }
+        assert!(test.kept(AT).contains(&2), "{:?}", test.kept(AT));
+        let found = Divergence { metric: "loss".into(), step: Some(39), rank: 0, course: Course::Guarded };
+        test.apply(Command::NoteDivergence { token: Token(token), found });
+        test.end(token, AT, Outcome::Signal(9));
+        assert_eq!(test.kept(AT).last(), Some(&2));
     }
 
     #[test]
