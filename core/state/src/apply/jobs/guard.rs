@@ -108,6 +108,14 @@ impl Apply<'_> {
         }
         if good == 0 {
             self.state.checkpoints.remove(&at);
+        } else if self.metrics_may_lag(at)
+            && let Some(kept) = self.state.checkpoints.get_mut(&at)
+        {
+            // One of the newest may be held too. And a bad value that was never flushed shows only after a resume.
+            kept.truncate(good);
+            kept.iter_mut().for_each(|it| it.protection.is_held = false);
+            hold_last_good(kept);
+            self.rotate(at);
         } else if let Some(kept) = self.state.checkpoints.get_mut(&at) {
             kept.truncate(good);
             kept[good - 1].protection.is_held = false;
@@ -235,6 +243,21 @@ mod tests {
         test.apply(Command::NoteDivergence { token: Token(token), found });
         test.end(token, AT, Outcome::Signal(9));
         assert_eq!(test.kept(AT).last(), Some(&2));
+    }
+
+    #[test]
+    fn end_of_an_attempt_keeps_the_newest_checkpoints_and_the_last_good_one() {
+        let mut test = TestState::with_worker(0);
+        test.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
+        test.submit(&TestJob::new().task(&[]).dir().keep(2));
+        let token = test.place(AT, &[]).expect("placed");
+        test.start(1, token, AT);
+        for step in 1..=5 {
+            let mark = Mark { has_metrics: true, step: Some(step.min(4)), ..Mark::default() };
+            assert!(test.save(1, token, 0, AT, Saved { mark, ..stored(step, 1) }));
+        }
+        test.end(token, AT, Outcome::Signal(9));
+        assert_eq!(test.kept(AT), [3, 4, 5]);
     }
 
     #[test]
