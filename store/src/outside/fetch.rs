@@ -72,7 +72,7 @@ impl Download<'_> {
             let before = left.start;
             let Err(error) = self.receive(&mut left).await else { break };
             failures = if left.start > before { 0 } else { failures + 1 };
-            if !error.may_pass || failures > RETRIES {
+            if !error.is_worth_repeating() || failures > RETRIES {
                 return Err(error);
             }
             tokio::time::sleep(RETRY_PAUSE * (1_u32 << failures)).await;

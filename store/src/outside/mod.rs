@@ -3,11 +3,13 @@
 //! from the environment of this process. Out of scope: the worker's cache.
 
 mod bucket;
+mod error;
 mod fetch;
 mod files;
 mod hub;
 mod web;
 
+pub use error::{Fault, OutsideError};
 pub use files::{Listing, RemoteFile};
 pub use web::Reach;
 
@@ -24,41 +26,6 @@ use web::Web;
 
 /// Maximum number of parallel requests for one input.
 pub const REQUESTS_MAX: usize = 16;
-
-/// Why an input cannot be read.
-#[derive(Debug, thiserror::Error)]
-#[error("{reason}; {hint}")]
-pub struct OutsideError {
-    pub reason: String,
-    pub hint: &'static str,
-    /// Whether another try, or another machine, may succeed.
-    pub may_pass: bool,
-}
-
-impl OutsideError {
-    /// The reason may quote a server.
-    pub fn new(reason: impl AsRef<str>, hint: &'static str) -> Self {
-        let reason = reason.as_ref().chars().filter(|c| !c.is_control()).take(500).collect();
-        Self { reason, hint, may_pass: false }
-    }
-
-    fn unreachable(reason: &str) -> Self {
-        let hint = "check the server, and the network, HTTPS_PROXY and SSL_CERT_FILE of the machine";
-        // The TLS library appends a link to its manual.
-        let reason = reason.split(": https://docs.rs/").next().unwrap_or(reason);
-        Self { may_pass: true, ..Self::new(format!("the request failed: {reason}"), hint) }
-    }
-
-    fn changed(file: &RemoteFile, how: &str) -> Self {
-        Self::new(format!("{:?} has {how} since it was pinned", file.path), "submit the job again")
-    }
-}
-
-impl From<std::io::Error> for OutsideError {
-    fn from(error: std::io::Error) -> Self {
-        Self::new(format!("the worker cannot write it: {error}"), "check the disk of the worker")
-    }
-}
 
 type Result<T> = std::result::Result<T, OutsideError>;
 /// The position in the file at which an answer begins, and its bytes.
@@ -147,16 +114,5 @@ impl Source {
             Server::Hub(hub) => hub.web.read(&hub.url_of(listing, file), file, range, false).await,
             Server::Web(web, url) => web.read(url, file, range, file.sha256.is_none()).await,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn outside_error_of_a_cut_answer_does_not_call_the_server_unreachable() {
-        let error = OutsideError::unreachable("peer closed connection: https://docs.rs/rustls");
-        assert_eq!(error.reason, "the request failed: peer closed connection");
     }
 }

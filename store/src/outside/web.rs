@@ -1,5 +1,6 @@
 //! Reads files of web servers. A user chooses the host, so each address is checked, also after a redirect.
 
+use super::error::BARRED;
 use super::{Body, OutsideError, RemoteFile, Result};
 use crate::limits::{CONNECT_WITHIN, REQUEST_WITHIN};
 use futures::{StreamExt, TryStreamExt};
@@ -14,7 +15,6 @@ use std::ops::Range;
 use url::{Host, Url};
 
 pub(super) const HINT: &str = "check the URL; the file must be readable without a login";
-const BARRED: &str = "members read no private addresses, and workers none in `isolation.blocked`";
 const REDIRECTS_MAX: usize = 10;
 
 /// The addresses to which a URL may lead.
@@ -107,18 +107,13 @@ impl Web {
         }
         let said = header(&answer, "x-error-message").map(|text| format!(": {text}")).unwrap_or_default();
         let reason = format!("the answer for {} is {status}{said}", url.path());
-        Err(match status.as_u16() {
-            408 | 429 | 500.. => {
-                OutsideError { may_pass: true, ..OutsideError::new(reason, "try again later") }
-            }
-            _ => OutsideError::new(reason, self.hint),
-        })
+        Err(OutsideError::of_answer(&answer, &reason, self.hint))
     }
 
     /// A signed URL allows only GET.
     pub(super) async fn head(&self, url: &str) -> Result<Response> {
         match self.ask(Method::HEAD, url, None).await {
-            Err(_) => self.ask(Method::GET, url, None).await,
+            Err(error) if error.wait.is_none() => self.ask(Method::GET, url, None).await,
             answer => answer,
         }
     }
@@ -163,12 +158,6 @@ impl Web {
             return Err(OutsideError::unreachable("it has sent another range"));
         }
         Ok((if is_part { start } else { 0 }, answer.bytes_stream().map_err(OutsideError::from).boxed()))
-    }
-}
-
-impl From<reqwest::Error> for OutsideError {
-    fn from(error: reqwest::Error) -> Self {
-        Self::unreachable(&crate::error::reason(&error.without_url()))
     }
 }
 

@@ -13,7 +13,7 @@ use muster_model::ids::{JobId, TaskNo};
 use muster_model::jobs::job_spec::JobSpec;
 use muster_node::error::ApiError;
 use muster_security::access::call;
-use muster_store::outside::{OutsideError, Reach, Source, is_credential};
+use muster_store::outside::{Fault, OutsideError, Reach, Source, is_credential};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -57,7 +57,7 @@ impl Service {
                 let version = listing.revision.as_deref().unwrap_or(&manifest[..12]);
                 return Ok((format!("{url}@{version}"), format!("{LISTED}{manifest}")));
             }
-            Ok(Err(error)) if error.may_pass => error.reason,
+            Ok(Err(error)) if error.fault != Fault::Final => error.reason,
             Ok(Err(error)) if spec.is_strict() => {
                 return Err(ArtifactFault::invalid(
                     format!("cannot read {url}: {}", error.reason),

@@ -90,7 +90,7 @@ impl Fetch<'_> {
     fn source(&self) -> Result<Source, OutsideError> {
         let (is_offline, blocked) = self.preparer.isolator.network();
         if is_offline && self.name.origin == Origin::Web {
-            return Err(OutsideError::new(
+            return Err(OutsideError::local(
                 "the worker has `isolation.offline`",
                 "put the file into a bucket",
             ));
@@ -161,7 +161,7 @@ impl Fetch<'_> {
         let (free, others) = (free(&pool.dir)?, usage.bytes.saturating_sub(has));
         if needs > free && (needs - free > others || !entry.displace(needs - free)) {
             let (needs, free, worker) = (needs >> 20, free >> 20, &self.preparer.worker);
-            return Err(OutsideError::new(
+            return Err(OutsideError::local(
                 format!("it needs {needs} MiB of disk space, and worker {worker} has {free} MiB"),
                 "select files with #include=PATTERN, or ask for a larger disk with `resources.disk`",
             ));
