@@ -85,6 +85,7 @@ impl World {
                     invariants::i10_final::on_ended(self, *at, *token, cause);
                     invariants::i25_cache::on_ended(self, m, *at, *token, cause);
                     invariants::i20_clock::on_ended(self, *at, *token, cause);
+                    invariants::i35_servers::on_ended(self, m, *at, *token, cause);
                     if !invariants::i34_folders::on_ended(self, *at, *token, cause) {
                         invariants::i11_liveness::on_ended(self, *at, cause);
                     }

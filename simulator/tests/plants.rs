@@ -56,3 +56,15 @@ fn seeds_without_planted_bug_hold_every_property() {
         assert!(outcome.violations.is_empty(), "seed {seed}: {:?}\n  again: {command}", outcome.violations);
     }
 }
+
+#[test]
+fn outages_of_servers_fail_a_task_only_with_the_planted_bug() {
+    assert!(Plant::EndsAtOutage.hunt(0..CAUGHT_WITHIN).is_some());
+    let mut is_reached = false;
+    for seed in (1_003..1_043).step_by(8) {
+        let outcome = run_with(Options::hostile(seed));
+        assert!(outcome.violations.is_empty(), "seed {seed}: {:?}", outcome.violations);
+        is_reached |= outcome.seen.contains("ServerOutage");
+    }
+    assert!(is_reached);
+}

@@ -31,6 +31,10 @@ impl Leader {
     pub(crate) fn on_possible_failure(&mut self, worker: WorkerId, report: &Report) {
         let Some(attempt) = self.view.live.get(&report.token).map(|live| &live.attempt) else { return };
         let (at, tick) = (attempt.at, self.tick(self.clock));
+        if matches!(&report.kind, ReportKind::Ended { outcome: Outcome::Launch(why), .. } if why.outage.is_some())
+        {
+            return self.view.try_others(at, worker, tick);
+        }
         let started = attempt.started.map_or(tick, |started| started.tick);
         let (ran_ms, is_gang) = (failed_after(attempt, &report.kind), attempt.port > 0);
         let is_fast = ran_ms.is_some_and(|ms| ms < FAST_MS);

@@ -318,7 +318,7 @@ impl State {
         let run = job.task(no);
         let (mut ranges, mut delayed) = (Vec::new(), Vec::new());
         if run.phase == Phase::Open && !run.held {
-            ranges = job.placeable(no);
+            ranges = self.without_held_back(job, no, job.placeable(no));
             let late = run.indices.memories().filter(|(i, m)| {
                 m.not_before > self.tick() && run.indices.state(*i) == Some(IndexState::Pending)
             });

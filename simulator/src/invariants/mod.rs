@@ -26,6 +26,7 @@ pub mod i31_stalls;
 pub mod i32_seating;
 pub mod i33_copies;
 pub mod i34_folders;
+pub mod i35_servers;
 pub mod i3_one_process;
 pub mod i4_devices;
 pub mod i5_parents;

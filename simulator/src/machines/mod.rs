@@ -1,6 +1,7 @@
 //! The machines of workers, and the processes on them.
 
 pub(crate) mod copies;
+mod downloads;
 pub(crate) mod folders;
 pub(crate) mod habits;
 pub(crate) mod hangs;

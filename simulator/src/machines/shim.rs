@@ -35,6 +35,8 @@ impl World {
             Some(Outcome::Launch(CauseKind::Launch.because("this worker has no such device")))
         } else if let Some(bad) = self.unusable(order) {
             Some(bad)
+        } else if let Some(outage) = self.server_outage(w, order) {
+            Some(outage)
         } else {
             Some(fate.outcome.clone()).filter(|o| matches!(o, Outcome::Launch(_)))
         };

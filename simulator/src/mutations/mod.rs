@@ -123,6 +123,7 @@ pub enum Plant {
     MissesSteps,
     IgnoresVitals,
     HidesNames,
+    EndsAtOutage,
 }
 
 /// Plant, name, invariant that must catch it, description.
@@ -361,6 +362,7 @@ const TABLE: &[(Plant, &str, &str, &str)] = &[
     (Plant::MissesSteps, "misses-steps", "I31", "a worker sees no step after the first one"),
     (Plant::IgnoresVitals, "ignores-vitals", "I31", "the leader does not learn that a process hangs"),
     (Plant::HidesNames, "hides-names", "I34", "a worker does not tell the numbers of the saves in a folder"),
+    (Plant::EndsAtOutage, "ends-at-outage", "I35", "a worker reports a passing fault like any failed start"),
 ];
 
 impl Plant {

@@ -5,6 +5,8 @@ use crate::world::World;
 use muster_agent::Action;
 use muster_model::command::{Report, ReportKind};
 use muster_model::ids::Token;
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::CauseKind;
 
 /// Excess of the deadline in `long-lease`, ms. In `reports-early` processes survive for a tenth of
 /// it.
@@ -31,6 +33,16 @@ impl World {
             Action::Report(mut reports) if self.planted.is(Plant::SaysOnce) => {
                 let reported = &mut self.machines[w].reported;
                 reports.retain(|r| !matches!(r.kind, ReportKind::Running) || reported.insert(r.token));
+                Action::Report(reports)
+            }
+            Action::Report(mut reports) if self.planted.is(Plant::EndsAtOutage) => {
+                for report in &mut reports {
+                    if let ReportKind::Ended { outcome: Outcome::Launch(why), .. } = &mut report.kind
+                        && why.outage.take().is_some()
+                    {
+                        why.kind = CauseKind::Input;
+                    }
+                }
                 Action::Report(reports)
             }
             other => other,

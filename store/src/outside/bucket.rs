@@ -108,7 +108,7 @@ impl Bucket {
         } else if matches!(error, Error::InvalidPath { .. }) {
             OutsideError::new(error.to_string(), "rename that object")
         } else {
-            OutsideError::unreachable(&reason)
+            OutsideError::of_bucket(&reason, &error.to_string(), CHECK_URL)
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::RemoteFile;
 use super::web::header;
+use muster_model::artifacts::outside::{Origin, OutsideName};
 use reqwest::Response;
 use std::time::{Duration, SystemTime};
 use url::Url;
@@ -49,6 +50,31 @@ impl OutsideError {
     #[must_use]
     pub fn is_worth_repeating(&self) -> bool {
         self.fault == Fault::Passing && self.wait.is_none()
+    }
+
+    /// The server that has failed for this input.
+    #[must_use]
+    pub fn server_for(&self, name: &OutsideName) -> String {
+        let of_url = |url: &str| server_of(&Url::parse(url).ok()?);
+        let own = || match name.origin {
+            Origin::Hub => crate::foreign::own_value("HF_ENDPOINT")
+                .map_or_else(|| Some("huggingface.co".to_owned()), |url| of_url(&url)),
+            Origin::Web => of_url(&name.url),
+            Origin::Bucket => of_url(&name.url).map(|bucket| format!("the bucket {bucket}")),
+        };
+        self.server.clone().or_else(own).unwrap_or_else(|| name.url.clone())
+    }
+
+    /// For an error of a bucket's client, which has the status and the address only in its text.
+    pub(super) fn of_bucket(reason: &str, whole: &str, hint: &'static str) -> Self {
+        let status = reason.split(' ').next().and_then(|word| word.parse::<u16>().ok());
+        // S3 answers a slow request with 400.
+        let may_pass = matches!(status, Some(408 | 429)) || reason.contains("RequestTimeout");
+        if matches!(status, Some(300..500)) && !may_pass {
+            return Self::new(format!("the request was refused: {reason}"), hint);
+        }
+        let url = whole.split(' ').find(|word| word.starts_with("http://") || word.starts_with("https://"));
+        Self { server: url.and_then(|url| server_of(&Url::parse(url).ok()?)), ..Self::unreachable(reason) }
     }
 
     pub(super) fn unreachable(reason: &str) -> Self {
@@ -121,6 +147,16 @@ mod tests {
         assert_eq!(error.reason, "the request failed: peer closed connection");
         assert_eq!(error.fault, Fault::Passing);
         assert_eq!(OutsideError::unreachable(BARRED).fault, Fault::Local);
+    }
+
+    #[test]
+    fn outside_error_of_a_bucket_passes_unless_it_is_a_refusal() {
+        let of = |reason| OutsideError::of_bucket(reason, "Error performing GET http://s3:9000/b in 3s", "");
+        assert_eq!(of("503 Service Unavailable").server.as_deref(), Some("s3:9000"));
+        for reason in ["503 Slow Down", "429 Too Many Requests", "400 Bad Request: RequestTimeout", "reset"] {
+            assert_eq!(of(reason).fault, Fault::Passing, "{reason}");
+        }
+        assert_eq!(of("400 Bad Request: InvalidBucketName").fault, Fault::Final);
     }
 
     #[test]

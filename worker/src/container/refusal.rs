@@ -61,6 +61,13 @@ const TEXTS: [(Refusal, &[&str]); 6] = [
             "502 bad",
             "503 service",
             "504 gateway",
+            "timed out",
+            "\": eof",
+            "status: 5",
+            "statuscode: 5",
+            "status code 5",
+            "status: 408",
+            "statuscode: 408",
         ],
     ),
 ];
@@ -82,10 +89,12 @@ impl Refusal {
             Self::RateLimit => CauseKind::RateLimit,
             _ => CauseKind::Image,
         };
-        Unstarted {
+        let why = Unstarted {
             errno: (self == Self::NoSpace).then_some(libc::ENOSPC),
             ..kind.because(self.message(image, text))
-        }
+        };
+        let passes = matches!(self, Self::Unreachable | Self::RateLimit);
+        if passes { why.during_outage(super::login::registry(image), None) } else { why }
     }
 
     /// The message for the user. `text`: what the engine has printed.
@@ -152,6 +161,9 @@ mod tests {
         ] {
             assert_eq!(Refusal::of(text), expected, "{text}");
         }
+        let text = "received unexpected HTTP status: 522";
+        let outage = Refusal::of(text).cause("quay.io/a/b", text).outage;
+        assert_eq!(outage.map(|it| it.server).as_deref(), Some("quay.io"));
         let text = "Trying to pull x...\nError: broken\n\n";
         assert_eq!(Refusal::Other.message("x", text), "cannot pull image \"x\": Error: broken");
     }

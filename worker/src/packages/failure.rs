@@ -69,7 +69,7 @@ pub fn progress(log: &str, root: &Path) -> Option<String> {
     Some(one_line(line.trim_start_matches(STEP), root).chars().take(100).collect())
 }
 
-fn last_step(log: &str) -> &str {
+pub(super) fn last_step(log: &str) -> &str {
     log.rfind(&format!("\n{STEP}")).map_or(log, |start| &log[start..])
 }
 

@@ -15,6 +15,7 @@ pub mod content;
 pub mod downloads;
 pub mod failure;
 pub mod handover;
+pub mod index_fault;
 mod lock;
 pub mod settings;
 pub mod shim;

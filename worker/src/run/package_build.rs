@@ -6,6 +6,7 @@ use crate::container::leftovers;
 use crate::packages::built::{Finished, Inputs};
 use crate::packages::downloads::{self, Loan};
 use crate::packages::handover::Handover;
+use crate::packages::index_fault::IndexFault;
 use crate::packages::traces::Snapshot;
 use crate::packages::{failure, settings};
 use crate::secrets;
@@ -14,7 +15,7 @@ use muster_agent::StartOrder;
 use muster_blobs::DiskUse;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::jobs::attempt::Outcome;
-use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::cause_kind::{CauseKind, Unstarted};
 use muster_model::jobs::packages::builds_key;
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, Permissions};
@@ -197,6 +198,7 @@ impl Preparer {
             why = watch => Err(why),
         };
         let log = store().await;
+        let mut of_server = None;
         let (is_lasting, why) = match ended {
             Ok(exit) if exit.oom => {
                 (true, "the build ran out of memory; raise the memory of the task".to_owned())
@@ -206,18 +208,23 @@ impl Preparer {
                 (false, format!("the build ended with {}", exit.status))
             }
             Ok(exit) => {
-                let may_pass =
-                    exit.status == ExitStatus::Code(failure::WORKER_LACKS) || failure::may_pass(&log);
+                of_server = IndexFault::of(&log);
+                let may_pass = exit.status == ExitStatus::Code(failure::WORKER_LACKS)
+                    || failure::may_pass(&log)
+                    || matches!(of_server, Some(IndexFault::Passing { .. }));
                 (!may_pass, failure::reason(&log, &dirs.root))
             }
             Err(why) => (false, why),
         };
         // With pins, another worker has built the same files.
         let has_pins = fs::symlink_metadata(dirs.root.join("tools/pins")).is_ok_and(|pins| pins.len() > 0);
-        Err(failed(
-            if is_lasting && !has_pins { CauseKind::Requirements } else { CauseKind::Packages },
-            file,
-            &why,
-        ))
+        let kind = if is_lasting && !has_pins { CauseKind::Requirements } else { CauseKind::Packages };
+        Err(match (failed(kind, file, &why), of_server) {
+            (Outcome::Launch(why), Some(IndexFault::Passing { server })) => {
+                why.during_outage(&server, None).into()
+            }
+            (Outcome::Launch(why), Some(IndexFault::Refused)) => Unstarted { is_final: true, ..why }.into(),
+            (outcome, _) => outcome,
+        })
     }
 }

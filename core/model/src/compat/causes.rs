@@ -45,7 +45,7 @@ impl Unstarted {
         let begun = BEGINNINGS.into_iter().find(|(beginning, _)| text.starts_with(beginning));
         let kind = kind.or(begun.map(|(_, kind)| kind)).unwrap_or(CauseKind::Launch);
         let errno = MACHINE_ERRORS.into_iter().find(|errno| text.contains(&format!("(os error {errno})")));
-        Self { kind, detail: text.to_owned(), errno, program }
+        Self { errno, program, ..kind.because(text) }
     }
 }
 

@@ -123,6 +123,8 @@ rules! {
         resumes_are_judged,
         /// The ledger rebooks saved work as lost when a later attempt has started over.
         repeated_work_is_lost,
+        /// A start waits for a server with a passing fault, and fails at once after a refusal.
+        servers_are_awaited,
     }
 }
 

@@ -2,10 +2,16 @@
 //! users, so no decision reads them. Blame and retry are replicated, so a change needs a cluster version.
 
 use super::flaw::Flaw;
+use crate::compat::version::Rules;
 use muster_format::Stored;
 use serde::{Deserialize, Serialize};
 use std::error::Error;
 use std::fmt;
+use std::time::Duration;
+
+/// The longest wait that a server can ask for.
+const WAIT_MAX: Duration = Duration::from_secs(24 * 3_600);
+const SERVER_CHARS_MAX: usize = 260;
 
 /// Numbers of Linux errors that do not depend on the command: I/O error, no free processes, memory or
 /// descriptors, full disk, read-only file system.
@@ -86,6 +92,8 @@ pub enum CauseKind {
     StartedOver,
     BestMissing,
     Evictions,
+    /// A bucket, hub, web server, index or registry that the start needs has a passing fault.
+    Outage,
     /// In a document of a member with another version.
     #[default]
     #[serde(other)]
@@ -120,6 +128,8 @@ pub enum Retry {
     Endless,
     /// The same, with the longer pauses for an outage of the store.
     AfterStore,
+    /// The same, with the pauses for an outage of another server.
+    AfterServer,
     /// Nothing was tried, so it neither adds to earlier failures nor ends their series.
     Untried,
     Never,
@@ -138,7 +148,7 @@ impl CauseKind {
     #[must_use]
     pub fn meaning(self) -> Meaning {
         use Blame::{Command, Engine, Machine, Needs, Nothing};
-        use Retry::{AfterStore, Charged, Endless, Free, Limited, Never, Untried};
+        use Retry::{AfterServer, AfterStore, Charged, Endless, Free, Limited, Never, Untried};
         const DOCTOR: &str = "`muster doctor` on the worker checks its machine";
         const OUTPUT: &str = "write it in the working directory or in $MUSTER_OUTPUT_DIR; a file that was only shipped is no result";
         let (blame, retry, hint) = match self {
@@ -211,6 +221,7 @@ impl CauseKind {
             Self::NoShim => (Machine, Endless, DOCTOR),
             Self::DiskFull | Self::AgentRestarted | Self::Check => (Nothing, Untried, ""),
             Self::StoreSilent | Self::StoreDenied | Self::RateLimit => (Nothing, AfterStore, ""),
+            Self::Outage => (Nothing, AfterServer, ""),
             Self::Evicted | Self::Lost | Self::Device | Self::Saved | Self::Checkpoint => (Nothing, Free, ""),
             Self::Success | Self::Cancelled => (Nothing, Never, ""),
         };
@@ -239,7 +250,14 @@ impl CauseKind {
 
     /// A failed start of this kind.
     pub fn because(self, detail: impl Into<String>) -> Unstarted {
-        Unstarted { kind: self, detail: detail.into(), errno: None, program: None }
+        Unstarted {
+            kind: self,
+            detail: detail.into(),
+            errno: None,
+            program: None,
+            outage: None,
+            is_final: false,
+        }
     }
 }
 
@@ -253,9 +271,45 @@ pub struct Unstarted {
     pub errno: Option<i32>,
     /// The program that was not found or is not executable.
     pub program: Option<Box<str>>,
+    /// The server that the task waits for.
+    pub outage: Option<Box<ServerOutage>>,
+    /// A server has refused, so no further start is tried.
+    pub is_final: bool,
+}
+
+/// A passing fault of a server that a start needs.
+#[derive(Debug, Clone, PartialEq, Eq, Stored)]
+pub struct ServerOutage {
+    /// Its host and port, without credentials.
+    pub server: String,
+    /// How long it has asked to wait, ms.
+    pub wait_ms: u64,
 }
 
 impl Unstarted {
+    /// Marks the failure as a passing fault of this server. [`Self::under`] then sets its kind.
+    #[must_use]
+    pub fn during_outage(self, server: &str, wait: Option<Duration>) -> Self {
+        let server = server.chars().filter(|c| !c.is_control()).take(SERVER_CHARS_MAX).collect();
+        let wait_ms = wait.unwrap_or_default().min(WAIT_MAX).as_secs() * 1_000;
+        Self { outage: Some(Box::new(ServerOutage { server, wait_ms })), ..self }
+    }
+
+    /// The form in which a worker reports it to a cluster with these rules.
+    #[must_use]
+    pub fn under(self, rules: Rules) -> Self {
+        if !rules.servers_are_awaited() {
+            return Self { outage: None, is_final: false, ..self };
+        }
+        match &self.outage {
+            Some(outage) if !matches!(self.kind, CauseKind::RateLimit | CauseKind::Outage) => {
+                let detail = format!("{} is unavailable: {}", outage.server, self.detail);
+                Self { kind: CauseKind::Outage, detail, ..self }
+            }
+            _ => self,
+        }
+    }
+
     /// Adds the error of the kernel that has caused this one.
     #[must_use]
     pub fn by(self, error: &(dyn Error + 'static)) -> Self {
@@ -306,5 +360,14 @@ impl fmt::Display for BadOutput {
             Self::Unstored { output, reason } => write!(f, "{output}: {reason}"),
             Self::Violated { output, violation } => write!(f, "{output}: violated: {violation}"),
         }
+    }
+}
+
+impl super::attempt::Cause {
+    /// The outage because of which the attempt did not start.
+    #[must_use]
+    pub fn server_outage(&self) -> Option<&ServerOutage> {
+        let Self::Launch(why) = self else { return None };
+        why.outage.as_deref()
     }
 }

@@ -470,3 +470,14 @@ fn explain_says_that_tasks_of_a_job_on_hold_continue() {
     let reason = "the job is on hold; tasks that already run continue";
     assert_eq!(why(&test, job), (vec![blocker(reason, 1, &[])], Some(format!("muster release {job}"))));
 }
+
+#[test]
+fn explain_names_the_server_that_an_array_waits_for() {
+    let mut test = TestState::with_worker(0);
+    test.apply(Command::SetVersion { version: CURRENT });
+    let job = test.submit(&TestJob::new().task(&[]).array(5, None));
+    let outage = CauseKind::Input.because("503").during_outage("hub:80", None).under(CURRENT.rules());
+    test.run(at(job, 0, 0), Outcome::Launch(outage));
+    let reason = "the task waits for hub:80 (503); the next attempt starts in 2 s";
+    assert_eq!(why(&test, job), (vec![blocker(reason, 5, &[])], None));
+}

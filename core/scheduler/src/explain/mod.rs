@@ -3,6 +3,7 @@
 //! state, so that every member can answer. Out of scope: the start time (`forecast`).
 
 mod avoided_worker;
+mod awaited_server;
 mod away;
 pub(crate) mod blocker;
 pub(crate) mod checkpoint;
@@ -453,6 +454,9 @@ fn of_job(
         let reason = format!("{live} indices are running, and max_running is {max}");
         return Some((vec![Blocker::new(reason, 1)], Some(format!("raise max_running above {max}"))));
     }
+    if let Some(blocker) = awaited_server::blocker(cluster, job, no, index, now) {
+        return Some((vec![blocker], None));
+    }
     let late = run.indices.memories().filter(|(i, memory)| {
         memory.not_before > now
             && run.indices.state(*i) == Some(IndexState::Pending)
@@ -463,7 +467,8 @@ fn of_job(
     let is_all = index.is_some() || late.len() as u32 == count(IndexState::Pending);
     if let Some((ms, cause)) = late.iter().min_by_key(|(ms, _)| *ms).filter(|_| is_all) {
         let least = ms.div_ceil(1000);
-        let reason = match cause.and_then(|cause| cause.kind().outage()) {
+        let server = cause.and_then(awaited_server::of_cause);
+        let reason = match server.as_deref().or(cause.and_then(|cause| cause.kind().outage())) {
             Some(why) => format!("{why}; the next attempt starts in {least} s"),
             None => format!("the next attempt after a failure starts in {least} s"),
         };

@@ -100,6 +100,17 @@ impl View {
         self.failed_late.add(at, worker, now);
     }
 
+    /// A server has failed for the index on the worker, and may answer others. If it has failed there before,
+    /// no other worker was left, so the round begins again.
+    pub fn try_others(&mut self, at: IndexRef, worker: WorkerId, now: Tick) {
+        if let Some((_, tried)) = self.failed_late.workers.get_mut(&at)
+            && tried.contains(&worker)
+        {
+            tried.clear();
+        }
+        self.failed_late.add(at, worker, now);
+    }
+
     /// An attempt of this index that started at `started` has succeeded on the worker.
     pub fn trust(&mut self, at: IndexRef, worker: WorkerId, started: Tick) {
         if !self.avoided.workers.is_empty() {

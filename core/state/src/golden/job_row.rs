@@ -172,3 +172,13 @@ fn golden_seating() {
     golden.value("memory", &Memory { seating: Some(Box::new(seating)), ..Memory::default() });
     golden.finish();
 }
+
+#[test]
+fn golden_server_outage() {
+    use muster_model::jobs::cause_kind::{CauseKind, Unstarted};
+    let wait = Some(std::time::Duration::from_secs(35));
+    let why = Unstarted { is_final: true, ..CauseKind::Outage.because("503").during_outage("hub:80", wait) };
+    let mut golden = super::open("server_outage");
+    golden.value("memory", &Memory { cause: Some(Cause::Launch(why)), ..Memory::default() });
+    golden.finish();
+}

@@ -19,6 +19,7 @@ mod job_change_test;
 #[cfg(test)]
 mod rerun_test;
 mod search_variables;
+pub(crate) mod server_waits;
 #[cfg(test)]
 mod storing_test;
 mod task_paths;

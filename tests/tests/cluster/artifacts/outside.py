@@ -44,6 +44,8 @@ class Handler(BaseHTTPRequestHandler):
             self.answer(200, json.dumps(nodes[1:] if is_last else nodes[:1]).encode(), link)
         elif "/resolve/" in self.path and self.headers["Authorization"] != "Bearer good":
             self.answer(401, b"", {})
+        elif self.command == "GET" and (TOP / "down").exists():
+            self.answer(429, b"", {"RateLimit": '"resolvers";r=0;t=3'})
         elif name in files:
             self.download(name, files[name])
         else:

@@ -97,3 +97,14 @@ fn input_from_a_gated_model_shows_progress_and_needs_the_token_of_the_task() {
     let job = rig.run("--detach --input d=hf://org/model#include=*.json").ok();
     rig.wait_for(&["show", job.trim(), "--output", "json"], "gated or private");
 }
+
+#[test]
+fn input_waits_for_the_rate_limit_of_a_hub_and_names_it() {
+    let rig = Rig::start(&["w1"]);
+    rig.write("files/a", "text\n");
+    rig.write("down", "");
+    let job = rig.run("--detach --env HF_TOKEN=good --input d=hf://org/model").ok();
+    rig.wait_for(&["explain", job.trim()], "the task waits for 127.0.0.1:");
+    std::fs::remove_file(rig.cluster.dir.path().join("down")).expect("the file");
+    let _ = rig.cluster.cli.run(&["wait", job.trim()]).ok();
+}

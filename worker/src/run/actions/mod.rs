@@ -18,6 +18,7 @@ mod other_ranks;
 mod reading;
 mod reporting;
 mod resuming;
+mod server_outages;
 mod serving;
 mod shim_ends;
 mod stacks;
@@ -157,6 +158,7 @@ pub struct ActionRunner {
     monitors: vitals::SharedMonitors,
     uploads: Arc<Semaphore>,
     prepare_permits: Arc<Semaphore>,
+    server_outages: server_outages::ServerOutages,
     term: u64,
     /// The format of the cluster. A worker that goes back to its version can read the journal.
     pub format: Format,
@@ -210,6 +212,7 @@ impl ActionRunner {
             monitors: Arc::default(),
             uploads: Arc::new(Semaphore::new(UPLOADING_MAX)),
             prepare_permits: Arc::new(Semaphore::new(PREPARING_MAX)),
+            server_outages: server_outages::ServerOutages::new(),
             term,
             uploading: false,
             format: Format::Positional,
@@ -353,13 +356,18 @@ impl ActionRunner {
             let (preparer, permits, internal) =
                 (self.preparer.clone(), self.prepare_permits.clone(), self.internal.clone());
             let rules = self.rules;
+            let server_outages = self.server_outages.clone();
             tokio::spawn(async move {
                 let work = async {
                     checked.await?;
+                    let at = order.at;
                     // A large image must not delay the files of others.
-                    let image = preparer.image(&order).await?;
-                    preparer.add_packages(&mut order, image.as_ref(), rules, &cancel).await?;
-                    preparer.fetch_outside(&order).await?;
+                    let with_servers = Box::pin(async {
+                        let image = preparer.image(&order).await?;
+                        preparer.add_packages(&mut order, image.as_ref(), rules, &cancel).await?;
+                        preparer.fetch_outside(&order).await.map(|()| image)
+                    });
+                    let image = server_outages.watching(at, rules, with_servers).await?;
                     preparer.await_place(&order).await;
                     let permit = permits.acquire().await;
                     let launch = preparer.prepare(&order, image, &cancel).await?;

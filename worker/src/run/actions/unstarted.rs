@@ -28,7 +28,7 @@ pub fn cause(failure: &LaunchFailure, detail: String) -> Unstarted {
         }
         _ => (CauseKind::Launch, None, None),
     };
-    Unstarted { kind, detail, errno, program }
+    Unstarted { errno, program, ..kind.because(detail) }
 }
 
 /// The text for this failure. The kernel takes a carriage return as a part of the interpreter's name,

@@ -13,8 +13,8 @@ use muster_model::artifacts::outside::{Origin, OutsideName};
 use muster_model::artifacts::task_artifacts::PinnedInput;
 use muster_model::artifacts::tree::EntryKind;
 use muster_model::jobs::attempt::Outcome;
-use muster_model::jobs::cause_kind::CauseKind;
-use muster_store::outside::{Listing, OutsideError, REQUESTS_MAX, Reach, Source, is_credential};
+use muster_model::jobs::cause_kind::{CauseKind, Unstarted};
+use muster_store::outside::{Fault, Listing, OutsideError, REQUESTS_MAX, Reach, Source, is_credential};
 use pool::{Pool, Wanted};
 use std::fs::{self, Permissions};
 use std::io;
@@ -83,7 +83,13 @@ impl Fetch<'_> {
 
     fn failed(&self, error: &OutsideError) -> Outcome {
         let (name, url) = (&self.input.name, &self.name.url);
-        CauseKind::Input.because(format!("cannot fetch input {name} from {url}: {error}")).into()
+        let because =
+            |why: &str| CauseKind::Input.because(format!("cannot fetch input {name} from {url}: {why}"));
+        Outcome::Launch(match error.fault {
+            Fault::Passing => because(&error.reason).during_outage(&error.server_for(&self.name), error.wait),
+            Fault::Local => because(&error.to_string()),
+            Fault::Final => Unstarted { is_final: true, ..because(&error.to_string()) },
+        })
     }
 
     /// The worker reaches no host for a task that the task cannot reach.

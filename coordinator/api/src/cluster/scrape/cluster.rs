@@ -13,6 +13,8 @@ use muster_state::State;
 use muster_state::cost::report::Counters as Books;
 use std::collections::BTreeMap;
 
+/// Users choose the servers, so further ones share a label.
+const SERVERS_MAX: usize = 20;
 /// All of them exist from the start, so that a query does not lack one.
 const JOB_STATES: [JobState; 6] = [
     JobState::Pending,
@@ -31,6 +33,8 @@ pub struct Seen {
     leases: u64,
     stalled: u64,
     stragglers: u64,
+    /// The number of indices that wait for each server.
+    servers: BTreeMap<String, u64>,
     pub names: BTreeMap<WorkerId, String>,
     books: Books,
     /// When the last backup was written, ms since 1970.
@@ -83,7 +87,13 @@ pub fn seen(state: &State) -> Seen {
         pools.insert(pool.clone(), ());
         *workers.entry((pool, worker_state(state, worker))).or_default() += 1;
     }
+    let mut servers: BTreeMap<String, u64> = BTreeMap::new();
+    for (server, count) in state.awaited_servers() {
+        let server = bounded(&servers, server, SERVERS_MAX).to_owned();
+        *servers.entry(server).or_default() += count;
+    }
     Seen {
+        servers,
         queues,
         workers,
         jobs,
@@ -130,6 +140,11 @@ pub fn write_state(all: &mut Exposition, seen: &Seen) {
         .count(&[], seen.stalled);
     all.family(Kind::Gauge, "muster_stragglers", "Ranks that are slower than the rest of their gang.")
         .count(&[], seen.stragglers);
+    let help = "Task indices that wait for a server with a passing fault.";
+    let mut waiting = all.family(Kind::Gauge, "muster_tasks_waiting_for_server", help);
+    for (server, count) in &seen.servers {
+        waiting.count(&[("server", server)], *count);
+    }
     let mut workers = all.family(Kind::Gauge, "muster_workers", "Workers by state and pool.");
     for ((pool, state), count) in &seen.workers {
         workers.count(&[("state", state), ("pool", pool)], *count);

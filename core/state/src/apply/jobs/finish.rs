@@ -32,6 +32,10 @@ const LAUNCH_BACKOFF_MS: u64 = 200;
 /// at most [`STORE_DOUBLINGS`] times: an attempt that waits for the store holds its GPUs.
 const STORE_BACKOFF_MS: u64 = 30_000;
 const STORE_DOUBLINGS: u8 = 4;
+/// The first and the longest delay after a passing fault of another server, ms. The leader forgets after three
+/// minutes on which workers a start has failed, so the longest one is shorter.
+const SERVER_BACKOFF_MS: u64 = 2_000;
+const SERVER_BACKOFF_MAX_MS: u64 = 120_000;
 /// How often the delay after a launch failure is doubled at most. Only launches without a shim are
 /// repeated that often.
 const LAUNCH_DOUBLINGS: u8 = 7;
@@ -65,6 +69,9 @@ impl Apply<'_> {
         let Some(attempt) = self.state.unlink(token) else { return };
         self.count_ended(&attempt);
         let at = attempt.at;
+        if cause.server_outage().is_some() || self.state.has_met_outage(at) {
+            self.changes.reread(at.job, at.task);
+        }
         let counts_cancelled = rules.cancelled_attempts_count();
         let has_saved = attempt.progress.committed.is_some();
         let cause = if cause == Cause::Exit(EXIT_SAVED) && has_saved { Cause::Saved } else { cause };
@@ -332,9 +339,10 @@ fn next_of(
         cause if cause.is_lost() && !got_on => memory.lost + u8::from(!by_cluster),
         _ => 0,
     };
-    // Launches that lacked the store or the shim are counted apart from others, and never fail the
+    // Launches that lacked a server or the shim are counted apart from others, and never fail the
     // index.
-    let apart = |kind: Retry| matches!(kind, Retry::AfterStore | Retry::Endless).then_some(kind);
+    let apart =
+        |kind: Retry| matches!(kind, Retry::AfterStore | Retry::AfterServer | Retry::Endless).then_some(kind);
     let is_same_kind = memory.cause.as_ref().and_then(|last| apart(rules.retry(last.kind()))) == apart(kind);
     memory.launch = match cause {
         Cause::Launch(_) if is_same_kind => memory.launch.saturating_add(1),
@@ -363,7 +371,13 @@ fn next_of(
         Cause::Oom => retry.tries_again(ChargedEnd::Oom, charged),
         Cause::Timeout | Cause::Idle => retry.tries_again(ChargedEnd::Timeout, charged),
         Cause::Contract(_) => kind == Retry::Charged && retry.tries_again(ChargedEnd::Contract, charged),
-        Cause::Launch(why) if why.kind == CauseKind::Requirements => false,
+        Cause::Launch(why) if why.kind == CauseKind::Requirements || why.is_final => false,
+        Cause::Launch(why) if kind == Retry::AfterServer => {
+            let own = SERVER_BACKOFF_MS << launch.saturating_sub(1).min(LAUNCH_DOUBLINGS);
+            let asked = why.outage.as_ref().map_or(0, |outage| outage.wait_ms);
+            let wait_ms = own.min(SERVER_BACKOFF_MAX_MS).max(asked);
+            return Next { state: IndexState::Pending, wait_ms, reason: None };
+        }
         Cause::Launch(_) if kind == Retry::AfterStore => {
             let doublings = launch.saturating_sub(1).min(STORE_DOUBLINGS);
             return Next { state: IndexState::Pending, wait_ms: STORE_BACKOFF_MS << doublings, reason: None };

@@ -133,6 +133,9 @@ impl Apply<'_> {
         }
         let (at, number) = (attempt.at, attempt.number);
         self.events.push(Event::AttemptRunning { at, number, token });
+        if self.state.has_met_outage(at) {
+            self.changes.reread(at.job, at.task);
+        }
         self.count_attempt(token);
     }
 }

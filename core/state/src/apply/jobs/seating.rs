@@ -24,6 +24,8 @@ impl Apply<'_> {
         let is_fault = (cause.is_charged() && !matches!(cause, Cause::Timeout | Cause::Idle))
             || cause.is_lost()
             || matches!(cause, Cause::Launch(_) | Cause::Device(_));
+        // A gang that waits for a server keeps no workers, and has no culprit.
+        let is_fault = is_fault && cause.server_outage().is_none();
         let backoff_ms = job.remember(at.task, at.index).not_before.since(now);
         let common = job.common(at.task);
         let needs_spare =

@@ -1,0 +1,42 @@
+//! The servers that starts need, such as hubs and indexes. Their outages come and go until the heal, for all
+//! workers or for one.
+
+use crate::rng::{Rng, mix};
+use crate::world::World;
+use muster_agent::StartOrder;
+use muster_model::jobs::attempt::Outcome;
+use muster_model::jobs::cause_kind::CauseKind;
+use std::ops::Range;
+use std::time::Duration;
+
+/// Other seeds have no such outages, because tests name them for what their runs reach.
+const SEEDS: Range<u64> = 1_000..5_000_000;
+/// How long a server stays in one condition, ms.
+const PERIOD_MS: u64 = 25_000;
+const SERVERS: [&str; 2] = ["hub", "index"];
+
+impl World {
+    /// The end of a start whose server has a passing fault now.
+    pub(crate) fn server_outage(&self, w: usize, order: &StartOrder) -> Option<Outcome> {
+        let seed = self.options.seed;
+        let is_wanted = self
+            .options
+            .plant
+            .map_or(SEEDS.contains(&seed) && seed % 8 == 3, |plant| plant.invariant() == "I35");
+        if !is_wanted || self.healed || order.launch.listening.is_some() {
+            return None;
+        }
+        // A third of the jobs need none.
+        let server = SERVERS.get((mix(seed ^ order.at.job.0) % 3) as usize)?;
+        let mut rng = Rng::new(seed ^ mix(self.now / PERIOD_MS), server);
+        let is_away = match rng.below(4) {
+            0 => false,
+            1 => rng.index(self.machines.len()) == w,
+            _ => true,
+        };
+        let asked = rng.chance(300).then(|| Duration::from_millis(PERIOD_MS - self.now % PERIOD_MS));
+        let rules = self.members[self.most_applied()].state.rules();
+        let why = CauseKind::Input.because("503").during_outage(server, asked).under(rules);
+        (is_away && why.outage.is_some()).then_some(Outcome::Launch(why))
+    }
+}
