@@ -45,6 +45,9 @@ pub struct ClusterDoc {
     /// Upgraded workers that still start tasks with the shim of an earlier version.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub old_shims: Vec<String>,
+    /// The jobs with an attempt or a start that is reported as stalled.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stalled_jobs: Vec<u64>,
 }
 
 impl ClusterDoc {

@@ -196,6 +196,9 @@ pub struct TaskFile {
     /// Maximum run time of all attempts of an index together, including evicted ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub total_timeout: Option<Millis>,
+    /// Maximum time for the downloads, the pull and the build before each attempt. Default: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_timeout: Option<Millis>,
     /// Time from the submission until the task has to be done. It decides between spot and
     /// on-demand workers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -244,7 +247,8 @@ pub struct TaskFile {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container: Option<Box<ContainerFile>>,
     /// Secrets of the queue's namespace that the task gets, as files in `$MUSTER_SECRETS_DIR`, or
-    /// with `{NAME: env}` as variables. `muster secret set` sets them.
+    /// with `{NAME: env}` as variables. `{NAME: {from: OTHER}}` gives the secret `OTHER` as `NAME`.
+    /// `muster secret set` sets them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secrets: Option<SecretsFile>,
     /// Deploys the command as a service with replicas. The task ends with the rollout.
@@ -314,6 +318,9 @@ pub struct DefaultsFile {
     /// Default total timeout of tasks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub total_timeout: Option<Millis>,
+    /// Default limit for the start of an attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_timeout: Option<Millis>,
     /// Default limits for the time without progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stall: Option<StallFile>,
@@ -370,6 +377,13 @@ impl JobFile {
         let mut constraints =
             self.tasks.0.iter().filter_map(|(_, task)| task.constraints.as_ref()).flat_map(|it| &it.0);
         usual.chain(own).any(|checkpoint| checkpoint.dir.is_some())
+            || self
+                .defaults
+                .iter()
+                .any(|it| it.start_timeout.is_some() || it.secrets.iter().any(SecretsFile::has_table))
+            || self.tasks.0.iter().any(|(_, it)| {
+                it.start_timeout.is_some() || it.secrets.iter().any(SecretsFile::has_table) || it.names_own()
+            })
             || constraints.any(|text| text == muster_model::compat::order::KNOWS_VERSION_4)
             || self
                 .packages()

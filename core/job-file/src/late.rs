@@ -23,11 +23,11 @@ const USES_MAX: usize = 250;
 const WORK_MAX: usize = 250_000;
 const WAIT_MAX_MS: u64 = 365 * 24 * 3_600_000;
 
-/// An input that may not exist.
+/// An input that may not exist, or of which each index gets a part.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct InputTable {
-    /// A version of a collection, as in `models/houses@prod`.
+    /// A version of a collection, as in `models/houses@prod`. With `own`, `TASK.OUTPUT`.
     pub from: String,
     /// The task also runs without it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -35,6 +35,9 @@ pub struct InputTable {
     /// How long the task waits for it, without resources.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait: Option<Millis>,
+    /// Each index gets only its element of the directory or of the array in `from`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub own: Option<bool>,
 }
 
 /// An input: its source, or a table.
@@ -42,6 +45,10 @@ pub struct InputTable {
 pub struct InputFile(pub InputTable);
 
 impl InputFile {
+    pub(crate) fn is_own(&self) -> bool {
+        self.0.own == Some(true)
+    }
+
     fn uncertain(&self) -> Option<Uncertain> {
         let (is_optional, wait_ms) = (self.0.optional == Some(true), self.0.wait.map_or(0, Millis::get));
         (is_optional || wait_ms > 0).then_some(Uncertain { is_optional, wait_ms, has_expired: false })
@@ -71,7 +78,11 @@ impl fmt::Display for InputFile {
 
 impl Serialize for InputFile {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.uncertain().is_some() { self.0.serialize(serializer) } else { serializer.serialize_str(self) }
+        if self.uncertain().is_some() || self.is_own() {
+            self.0.serialize(serializer)
+        } else {
+            serializer.serialize_str(self)
+        }
     }
 }
 
@@ -81,7 +92,7 @@ impl<'de> Deserialize<'de> for InputFile {
         impl<'de> Visitor<'de> for V {
             type Value = InputFile;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("the name of an artifact, or a table with from, optional and wait")
+                f.write_str("the name of an artifact, or a table with from, optional, wait and own")
             }
             fn visit_str<E: de::Error>(self, text: &str) -> Result<InputFile, E> {
                 Ok(text.to_owned().into())

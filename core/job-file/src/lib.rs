@@ -57,7 +57,7 @@ pub use fields::policy::{
     SpotFile,
 };
 pub use fields::request::{Fraction, GpuTable, GpusFile, LinkFile, ResourcesFile};
-pub use fields::secrets::SecretsFile;
+pub use fields::secrets::{SecretForm, SecretTable, SecretsFile};
 pub use fields::service_file::{DeployFile, ServiceFile};
 pub use fields::slo::{FreshnessFile, SloFile};
 pub use fields::stall::{StallActionFile, StallFile};

@@ -195,6 +195,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     crate::search::complete(file, &mut spec)?;
     spec.commons.iter_mut().for_each(|common| common.process.is_strict = file.strict == Some(true));
     spec.commons.iter_mut().for_each(muster_model::compat::order::keep_from_old_workers);
+    crate::search::own_share::complete(file, &mut spec)?;
     if file.slurm.as_ref().is_some_and(|batch| !batch.container.is_empty()) {
         let knows = muster_model::compat::order::KNOWS_FIELDS;
         spec.commons.iter_mut().for_each(|common| common.constraints.push(knows.to_owned()));
@@ -320,6 +321,7 @@ impl<'a> Resolver<'a> {
         let array = if task.has_table() { self.table(name, task) } else { array };
         let mut needs = self.needs(number, name, task);
         let mut inputs = self.inputs(number, name, task, &mut needs);
+        self.own_items(task, &mut needs, &mut inputs);
         crate::search::need_items(task, array.as_ref(), &mut needs, &mut inputs);
         let outputs = self.outputs(name, task);
         // Templates are not checked if the array is invalid, because further errors about its index

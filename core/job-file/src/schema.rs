@@ -10,7 +10,7 @@ use crate::fields::array_file::{ArrayFile, AxisFile, MatrixFile};
 use crate::fields::packages::{PackagesFile, PackagesTable};
 use crate::fields::param_file::ParamFile;
 use crate::fields::request::{Fraction, GpuTable, GpusFile};
-use crate::fields::secrets::SecretsFile;
+use crate::fields::secrets::{SecretForm, SecretTable, SecretsFile};
 use crate::fields::service_file::{ReplicaRangeFile, ReplicasFile};
 use crate::fields::timeout::TimeoutFile;
 use crate::file::{JobFile, OutputFile};
@@ -96,8 +96,16 @@ schema!(GpusFile, "Gpus", false, |g| {
     let table = g.subschema_for::<GpuTable>();
     json_schema!({ "description": "A number of GPUs, `2xH100`, `H100`, or a table.", "anyOf": [{"type": ["integer", "string"], "format": "muster-gpus"}, table] })
 });
+schema!(SecretForm, "SecretForm", false, |g| {
+    let table = g.subschema_for::<SecretTable>();
+    json_schema!({ "description": "`file`, `env`, or a table with from and as.", "anyOf": [{"type": "string"}, table] })
+});
+schema!(SecretMap, "SecretMap", false, |g| {
+    let form = g.subschema_for::<SecretForm>();
+    json_schema!({ "description": "Secrets by the name under which a task gets them.", "type": "object", "additionalProperties": form })
+});
 schema!(SecretsFile, "Secrets", false, |g| {
-    let forms = g.subschema_for::<TextMap>();
+    let forms = g.subschema_for::<SecretMap>();
     json_schema!({
         "description": "The name of a secret, a list of names, or a table of names with `file` or `env`.",
         "anyOf": [{"type": "string"}, {"type": "array", "items": {"type": "string"}}, forms]
@@ -125,6 +133,8 @@ pub(crate) struct TextMap;
 pub(crate) struct ParamMap;
 /// Inputs by name.
 pub(crate) struct InputMap;
+/// Secrets by name.
+struct SecretMap;
 /// Outputs by name.
 pub(crate) struct OutputMap;
 
@@ -137,7 +147,7 @@ schema!(ParamMap, "ParamMap", false, |_g| json_schema!({
 }));
 schema!(crate::late::InputFile, "InputFile", false, |g| {
     let table = g.subschema_for::<crate::late::InputTable>();
-    json_schema!({ "description": "The name of an artifact, or a table with from, optional and wait.", "anyOf": [{"type": "string"}, table] })
+    json_schema!({ "description": "The name of an artifact, or a table with from, optional, wait and own.", "anyOf": [{"type": "string"}, table] })
 });
 schema!(InputMap, "InputMap", false, |g| {
     let input = g.subschema_for::<crate::late::InputFile>();

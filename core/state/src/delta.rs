@@ -357,9 +357,9 @@ impl State {
                 total_ms.saturating_sub(memory.map_or(0, |memory| memory.ran_ms))
             });
             for input in job.spec.tasks[attempt.at.task.0 as usize].inputs() {
-                inputs.push(job.input_order(input));
+                inputs.push(job.input_of_index(attempt.at, input));
             }
-            missing = job.missing_inputs(attempt.at.task);
+            missing = job.missing_of_index(attempt.at);
             inputs.extend(job.common(attempt.at.task).pinned_inputs().iter().filter_map(PinnedInput::order));
         }
         LiveDelta {

@@ -382,12 +382,12 @@ impl Job {
             attempt,
             code: BlobId::of(&code),
             params: of_matrix.chain(of_job).take(RECORDED_MAX).collect(),
-            inputs: self.used_inputs(no),
+            inputs: self.used_inputs(no, position),
         }
     }
 
     /// The inputs of a task, then those of the tasks that made them.
-    fn used_inputs(&self, first: TaskNo) -> Vec<UsedInput> {
+    fn used_inputs(&self, first: TaskNo, position: u32) -> Vec<UsedInput> {
         let (mut used, mut seen, mut work) = (Vec::new(), BTreeSet::from([first]), VecDeque::from([first]));
         while let Some(no) = work.pop_front().filter(|_| used.len() < RECORDED_MAX) {
             let task = &self.spec.tasks[no.0 as usize];
@@ -414,7 +414,13 @@ impl Job {
                     .filter(|_| input.is_best || producer.array().is_none())
                     .map(|a| a.manifest.to_string());
                 let reference = format!("{}.{}", self.id, self.source_of(input));
-                add(&input.name, reference, digest.unwrap_or_default());
+                let share = if no == first { self.own_share(no, position, input) } else { None };
+                if let Some((index, made)) = share.and_then(|share| share.index.zip(share.artifact)) {
+                    let reference = format!("{}.{}[{index}].{}", self.id, producer.name, input.output);
+                    add(&input.name, reference, made.manifest.to_string());
+                } else {
+                    add(&input.name, reference, digest.unwrap_or_default());
+                }
                 if seen.insert(input.task) {
                     work.push_back(input.task);
                 }

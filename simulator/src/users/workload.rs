@@ -378,6 +378,7 @@ fn task(rng: &mut Rng, no: u32) -> TaskSpec {
             output: "out".into(),
             is_best: false,
             is_items: false,
+            is_own: false,
         })
         .collect();
     let array = rng.chance(350).then(|| {

@@ -61,7 +61,7 @@ fn read(path: &Path, tree: &Tree) -> Result<Items, String> {
 }
 
 /// Whether the entry may be a link to the files of another element. A link out of the output has mode 0.
-fn may_link_to_other(entry: &Entry) -> bool {
+pub(crate) fn may_link_to_other(entry: &Entry) -> bool {
     entry.mode != 0 && entry.target().is_some_and(|to| !entry.path.contains('/') || to.contains(".."))
 }
 

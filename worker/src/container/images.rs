@@ -158,6 +158,11 @@ impl Images {
         self.pulls.report(image, &self.store, key).await
     }
 
+    /// The process that pulls the image now.
+    pub fn puller(&self, image: &str) -> Option<u32> {
+        self.pulls.pid(image)
+    }
+
     fn held(&self, engine: Engine, container: Container, id: String) -> Image {
         let hold = self.pulled.hold(engine.runtime, &id);
         Image { engine, container, id, hold }

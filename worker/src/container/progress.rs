@@ -31,9 +31,15 @@ impl Pulls {
         pid
     }
 
+    /// The process of the pull. `None` if none runs.
+    pub(super) fn pid(&self, image: &str) -> Option<u32> {
+        let pid = self.0.lock().get(image)?.upgrade()?.load(Ordering::Relaxed);
+        (pid != 0).then_some(pid)
+    }
+
     /// Bytes that the pull has written. `None` if no pull runs.
     fn written(&self, image: &str) -> Option<u64> {
-        let pid = self.0.lock().get(image)?.upgrade()?.load(Ordering::Relaxed);
+        let pid = self.pid(image)?;
         let text = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
         text.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok())
     }

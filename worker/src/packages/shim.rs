@@ -6,6 +6,7 @@ use muster_host::clock::boot_ms;
 use muster_proto::supervise;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::{OnceCell, broadcast};
 
@@ -29,7 +30,7 @@ impl Drop for Running<'_> {
 
 impl Shim {
     /// Waits until all processes of a build have ended. `worker`: the directory of the worker.
-    pub async fn run(&self, worker: &Path, launch: Launch) -> Result<Exit, String> {
+    pub async fn run(&self, worker: &Path, launch: Launch, first: &AtomicU32) -> Result<Exit, String> {
         let (client, events) =
             self.0.get_or_try_init(|| start(worker)).await.map_err(|error| error.to_string())?;
         // An attempt can have two builds.
@@ -40,6 +41,7 @@ impl Shim {
             client.renew(boot_ms() + LEASE_MS, Vec::new());
             let Ok(event) = tokio::time::timeout(RENEW_EVERY, events.recv()).await else { continue };
             match event.map_err(|error| error.to_string())? {
+                ShimEvent::Started { token, pid, .. } if token == own => first.store(pid, Relaxed),
                 ShimEvent::Exited(exit) if exit.token == own => return Ok(exit),
                 ShimEvent::LaunchFailed { token, reason } if token == own => return Err(reason.to_string()),
                 ShimEvent::Vanished { token } if token == own => return Err("its shim has ended".to_owned()),

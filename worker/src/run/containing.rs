@@ -1,6 +1,7 @@
 //! Prepares the container of an attempt: its image, its files, and the command line of the engine.
 
 use super::prepare::{Preparer, refused};
+use super::start_watch::{Gauge, StartStep};
 use crate::container::arguments::Order;
 use crate::container::gpus::Gpus;
 use crate::container::images::Image;
@@ -84,8 +85,11 @@ impl Preparer {
         let namespace =
             order.launch.namespace.clone().unwrap_or_else(|| format!("queue {}", order.launch.queue));
         let asker = Asker { namespace: &namespace, login: login.as_ref() };
+        let step = StartStep::new(order.token.0, format!("pulling image {name}")).about(name.as_str());
+        let gauge = || Gauge::of_pull(containers.images.puller(&name));
+        let get = Box::pin(containers.images.get(container, pinning_job(order), asker));
         tokio::select! {
-            image = containers.images.get(container, pinning_job(order), asker) => image.map(Some),
+            image = self.starts.during(step, gauge, get) => image.map(Some),
             never = containers.images.report_pull(&name, &key), if reports => match never {},
         }
     }

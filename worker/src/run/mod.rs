@@ -20,6 +20,7 @@ mod inventory;
 mod isolating;
 mod objects;
 mod outside;
+mod own_element;
 mod own_thread;
 mod package_build;
 mod packages;
@@ -30,6 +31,7 @@ mod shim_events;
 mod shutdown;
 mod staging;
 mod start;
+mod start_watch;
 mod step_containers;
 
 pub use error::WorkerError;
@@ -298,6 +300,7 @@ async fn run_worker(
     let tunnels = Tunnels::new(client.clone(), dirs.clone(), bearer.clone());
     let (checks, _checking) = crate::checks::Checks::start(&config, &spec.name);
     let preparer = Preparer {
+        starts: start_watch::StartWatch::default(),
         checks,
         packages: crate::packages::Packages::new(dirs.worker_dir()),
         worker: spec.name.clone(),

@@ -21,6 +21,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, Permissions};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 /// The time limit of a task has not begun yet. Large CUDA extensions compile for hours.
@@ -177,6 +178,9 @@ impl Preparer {
                     log = log.replace(value.trim(), "****");
                 }
             }
+            let sizes =
+                [dirs.stdout(), dirs.stderr()].map(|path| fs::metadata(path).map_or(0, |it| it.len()));
+            recipe.printed.store(sizes.iter().sum(), Relaxed);
             *recipe.progress.lock() = failure::progress(&log, &dirs.root);
             let text = format!("[muster] {job}.{}: {file} on {}\n{log}", order.launch.task_name, self.worker);
             let _ = self.cache.store().put_soon(&key, text.into()).await;
@@ -194,9 +198,10 @@ impl Preparer {
             format!("the build did not end within {BUILD_HOURS} hours")
         };
         let ended = tokio::select! {
-            ended = self.packages.shim.run(self.dirs.worker_dir(), launch) => ended,
+            ended = self.packages.shim.run(self.dirs.worker_dir(), launch, &recipe.pid) => ended,
             why = watch => Err(why),
         };
+        recipe.pid.store(0, Relaxed);
         let log = store().await;
         let mut of_server = None;
         let (is_lasting, why) = match ended {

@@ -1,6 +1,7 @@
 //! Gives an attempt the environment of its `packages`: from the cache, or after a build.
 
 use super::prepare::{Preparer, disk_full, refused, unplaced};
+use super::start_watch::{Gauge, StartStep};
 use crate::container::images::Image;
 use crate::packages::built::{self, Built};
 use crate::packages::choice::Choice;
@@ -24,6 +25,7 @@ use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -48,6 +50,22 @@ pub(super) struct Recipe<'a> {
     pub cancel: &'a CancellationToken,
     /// What the build does now.
     pub progress: Mutex<Option<String>>,
+    /// The first process of the build while it runs, else 0.
+    pub pid: AtomicU32,
+    /// The size of its log.
+    pub printed: AtomicU64,
+}
+
+impl Recipe<'_> {
+    fn gauge(&self) -> Gauge {
+        let printed = self.printed.load(Relaxed);
+        match self.pid.load(Relaxed) {
+            0 => Gauge::Unknown,
+            // The processes of a container do not descend from the engine's command.
+            _ if self.image.is_some() => Gauge::Machine { printed },
+            pid => Gauge::Program { pid, printed },
+        }
+    }
 }
 
 impl Preparer {
@@ -105,12 +123,16 @@ impl Preparer {
             image,
             cancel,
             progress,
+            pid: AtomicU32::new(0),
+            printed: AtomicU64::new(0),
         };
         let doing = || {
             let step = recipe.progress.lock().as_ref().map_or_else(String::new, |step| format!(": {step}"));
             format!("is building the packages of {file}{step}")
         };
-        let built = self.showing(order, doing, Box::pin(self.environment(&recipe, &dirs.root))).await?;
+        let step = StartStep::new(order.token.0, format!("building the packages of {file}"));
+        let shown = Box::pin(self.showing(order, doing, Box::pin(self.environment(&recipe, &dirs.root))));
+        let built = self.starts.during(step.about(pin_name(&recipe)), || recipe.gauge(), shown).await?;
         // A task that finds its environment in the cache differs from the project in the same way.
         let notes = recipe.content.project.warnings.iter().chain(&built.notes);
         let notes: Vec<String> = notes.map(|note| format!("[muster] warning: {note}")).collect();

@@ -73,6 +73,7 @@ pub struct Preparer {
     pub log_cap: u64,
     pub packages: crate::packages::Packages,
     pub checks: Arc<crate::checks::Checks>,
+    pub starts: super::start_watch::StartWatch,
 }
 
 /// What one attempt gets from the store and from a member.
@@ -157,6 +158,10 @@ impl Preparer {
         }
         files.exported = batch::exported(&order.launch, &dirs.work(), self.account(order)?.as_ref())?;
         for input in &order.launch.inputs {
+            if let Some(path) = self.place_element(input, &dirs, cancel).await? {
+                files.inputs.push((input.name.clone(), path));
+                continue;
+            }
             let place = || self.place_input(input, &dirs, cancel);
             let placed = patiently(STORE_PATIENCE, &input.name, place).await;
             let path = placed.map_err(|e| unplaced(&format!("input {}", input.name), &e))?;

@@ -22,6 +22,7 @@ impl Rig {
         let store = Store::open(&format!("file://{}/store", top.path().display())).unwrap();
         let cache = Cache::open(top.path().join("cache"), store.clone(), 1 << 20).unwrap();
         let preparer = Preparer {
+            starts: crate::run::start_watch::StartWatch::default(),
             checks: std::sync::Arc::default(),
             gang_network: Vec::new(),
             packages: crate::packages::Packages::default(),
@@ -207,6 +208,7 @@ async fn inputs_are_placed_directly_or_by_array_index() {
         name: name.into(),
         from_array,
         manifests: manifests.to_vec(),
+        element: None,
     };
     let inputs = vec![input("one", false, &[(0, a)]), input("many", true, &[(0, a), (7, b)])];
     let what = LaunchOrder { argv: vec!["true".into()], inputs, ..LaunchOrder::default() };

@@ -130,6 +130,7 @@ impl Monitor {
         let scores = self.subject.watch.as_ref().and_then(|watch| watch.scores());
         let vitals = Vitals {
             token: whose.token,
+            start: None,
             curve: scores.map(|it| Box::new(it.curve)).filter(|curve| curve.is_reported()),
             ran_ms: now.saturating_sub(self.subject.started),
             step: learned.reader.step(),

@@ -282,6 +282,7 @@ fn stalled(setup: &Setup, attempt: &Attempt, cut: u64) -> Option<(u64, Command)>
         waits_permille: None,
         probe: None,
         curve: Default::default(),
+        start: None,
     };
     let all: Vec<Vitals> = (0..setup.ranks).map(of_rank).collect();
     let heard: Vec<Heard<'_>> = all.iter().map(|vitals| Heard { vitals, age_ms: 0 }).collect();

@@ -134,6 +134,7 @@ fn judge(cluster: &ClusterDoc, workers: &[WorkerDoc]) -> (State, Vec<String>) {
     reasons.extend(cluster.members.iter().filter_map(warning));
     reasons.extend(certificates.expiring);
     reasons.extend(unmet_isolation(workers));
+    reasons.extend(stalls(&cluster.stalled_jobs));
     reasons.extend(crate::commands::workers::hardware::summary(workers));
     reasons.extend(cluster.different_settings.iter().map(|line| format!("warning: {line}")));
     if !cluster.different_settings.is_empty() {
@@ -141,6 +142,13 @@ fn judge(cluster: &ClusterDoc, workers: &[WorkerDoc]) -> (State, Vec<String>) {
     }
     reasons.extend(next_steps(cluster, workers));
     (state, reasons)
+}
+
+/// A stall is the fault of a job, so the cluster stays `ok`.
+fn stalls(jobs: &[u64]) -> Option<String> {
+    let first = jobs.first()?;
+    let more = if jobs.len() > 1 { format!(", as are {} more", jobs.len() - 1) } else { String::new() };
+    Some(format!("warning: job {first} is stalled{more}; `muster explain {first}` shows why"))
 }
 
 /// What an operator does about silent members, an unusable store and lost workers.

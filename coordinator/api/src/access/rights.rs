@@ -43,7 +43,11 @@ fn check_as(state: &State, act: Act, object: &Object, user: &str) -> Result<(), 
     let hint = match (act, object.kind) {
         (Act::Protect, _) | (_, ObjectKind::Job) => "ask its owner or an operator".to_owned(),
         (Act::Change, ObjectKind::Secret) => {
-            "choose another name, or ask its owner or an operator".to_owned()
+            let name = &object.name;
+            format!(
+                "choose another name, as in MY_{name}, and write `secrets: {{{name}: {{from: MY_{name}}}}}` in your \
+                 job; or ask its owner or an operator"
+            )
         }
         _ => {
             let users: Vec<&str> = held.users.iter().map(String::as_str).chain([user]).collect();

@@ -85,15 +85,16 @@ impl Service {
     ) -> Result<Option<Vec<(String, String)>>, ApiError> {
         let common = spec.common(&spec.tasks[no.0 as usize]);
         let ids = self.forward.read(|state| {
-            let all = state.secrets_of(&spec.queue, common);
-            let ids: Vec<SecretId> = all.filter(|id| is_credential(name, &id.name)).collect();
-            rights::may_use(state, &spec.queue, &ids, &request.user).then_some(ids)
+            let all = common.process.secrets.keys().cloned().zip(state.secrets_of(&spec.queue, common));
+            let (names, ids): (Vec<String>, Vec<SecretId>) =
+                all.filter(|it| is_credential(name, &it.0)).unzip();
+            rights::may_use(state, &spec.queue, &ids, &request.user).then_some((names, ids))
         });
-        let Some(ids) = ids else { return Ok(None) };
+        let Some((names, ids)) = ids else { return Ok(None) };
         let env = Renderer::new().render(spec, JobId(0), no, 0).map(|it| it.env).unwrap_or_default();
         let mut all: Vec<(String, String)> = env.into_iter().collect();
-        for id in ids {
-            let (name, value) = self.secrets.value(id).await?;
+        for (name, id) in names.into_iter().zip(ids) {
+            let (_, value) = self.secrets.value(id).await?;
             all.push((name, String::from_utf8_lossy(value.bytes()).into_owned()));
         }
         Ok(Some(all))

@@ -69,6 +69,11 @@ impl Service {
             let old = there.filter(|worker| worker.spec.labels.contains_key(OLD_SHIM_LABEL));
             old.map(|worker| worker.spec.name.clone()).collect()
         });
+        doc.stalled_jobs = self.forward.read(|state| {
+            let stalled = state.live().filter(|attempt| attempt.verdicts.is_stalled());
+            let jobs: std::collections::BTreeSet<u64> = stalled.map(|attempt| attempt.at.job.0).collect();
+            jobs.into_iter().collect()
+        });
         doc.last_backup = backup.map(|wall| rfc3339(wall.0));
         doc
     }

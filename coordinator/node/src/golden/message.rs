@@ -87,6 +87,7 @@ fn vitals() -> Vitals {
             }],
         }),
         curve: Default::default(),
+        start: None,
     }
 }
 

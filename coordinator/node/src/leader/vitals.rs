@@ -38,10 +38,10 @@ impl LastVitals {
             all.old = std::mem::take(&mut all.new);
             all.since = now;
         }
-        for one in vitals {
+        for one in vitals.iter().filter(|one| one.start.is_none()) {
             all.new.insert(
                 (one.token, worker),
-                Heard { at: now, vitals: Vitals { probe: None, curve: None, ..*one } },
+                Heard { at: now, vitals: Vitals { probe: None, curve: None, start: None, ..*one } },
             );
         }
     }

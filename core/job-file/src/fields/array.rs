@@ -273,7 +273,7 @@ mod tests {
                 ("seed".to_owned(), AxisFile::Template(text.into())),
                 ("lr".to_owned(), AxisFile::Values(vec![json!(0.1).into(), json!("auto").into()])),
             ];
-            let file = MatrixFile { matrix: crate::Ordered(axes), max_running: None, from: None };
+            let file = MatrixFile { matrix: crate::Ordered(axes), max_running: None, from: None, own: false };
             resolve(&ArrayFile::Matrix(file), &params, "tasks.t.array")
         };
         let array = matrix("{{ params.seeds }}").expect("array");

@@ -33,6 +33,9 @@ pub struct MatrixFile {
     /// `TASK.OUTPUT` instead of `matrix`: one index for each element of this JSON list or directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
+    /// With `from`: each index gets only its element. `from` can then be the output of an array too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub own: bool,
 }
 
 /// The values of an axis.

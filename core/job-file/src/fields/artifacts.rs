@@ -93,6 +93,7 @@ impl Resolver<'_> {
                 output: output.into(),
                 is_best: best.is_some(),
                 is_items: false,
+                is_own: source.is_own(),
             });
         }
         inputs

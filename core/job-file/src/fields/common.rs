@@ -98,7 +98,13 @@ impl<'a> Commons<'a> {
                 "timeout is 0, so the task would be stopped immediately".into(),
             );
         }
-        let mut secrets = secrets::resolve(task, defaults, &env, faults);
+        let start_timeout_ms = task.start_timeout.or(defaults.start_timeout).map(Millis::get);
+        if start_timeout_ms == Some(0) {
+            let message = "start_timeout is 0, so the task could never start";
+            faults.push(SpecCode::InvalidValue, "start_timeout", message.into());
+        }
+        let secrets::TaskSecrets { uses: mut secrets, sources } =
+            secrets::resolve(task, defaults, &env, faults);
         let container = container::resolve(task, defaults, &mut secrets, faults);
         let needed = container.as_ref().map(Container::constraint);
         constraints.extend(needed.or((!secrets.is_empty()).then_some(GIVES_SECRETS)).map(str::to_owned));
@@ -119,6 +125,8 @@ impl<'a> Commons<'a> {
         let process = ProcessSpec {
             container: container.map(Box::new),
             secrets,
+            secret_sources: sources,
+            start_timeout_ms,
             exit_zero: field.map(ExitZero::from).or_else(|| ExitZero::parse(&variable?)),
             has_stated_cpus: request.cpus.is_some() && resources.cpu_milli == Resources::default().cpu_milli,
             has_no_end: timeout == Some(TimeoutFile::Forever) && total_timeout_ms.is_none(),

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Serialize, Serializer};
 
@@ -20,23 +21,84 @@ const ENV: &str = "env";
 
 /// The secrets of a task: a name, a list of names, or a table of names with `file` or `env`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SecretsFile(pub BTreeMap<String, String>);
+pub struct SecretsFile(pub BTreeMap<String, SecretForm>);
+
+/// How a task gets one secret.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(untagged)]
+pub enum SecretForm {
+    /// `file` or `env`.
+    Word(String),
+    Table(SecretTable),
+}
+
+/// A secret that the task gets under another name.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SecretTable {
+    /// The name of the stored secret. Default: the name under which the task gets it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// `file` or `env`. Default: `file`.
+    #[serde(default, rename = "as", skip_serializing_if = "Option::is_none")]
+    pub form: Option<String>,
+}
+
+/// The secrets of a task, as in `ProcessSpec`.
+pub(crate) struct TaskSecrets {
+    pub uses: BTreeMap<String, SecretUse>,
+    pub sources: BTreeMap<String, String>,
+}
+
+impl<'de> Deserialize<'de> for SecretForm {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct V;
+        impl<'de> Visitor<'de> for V {
+            type Value = SecretForm;
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("`file`, `env`, or a table with from and as")
+            }
+            fn visit_str<E: Error>(self, v: &str) -> Result<SecretForm, E> {
+                Ok(SecretForm::Word(v.to_owned()))
+            }
+            // The usual error would repeat a number, which may be the value.
+            fn visit_u64<E: Error>(self, _: u64) -> Result<SecretForm, E> {
+                self.visit_str("")
+            }
+            fn visit_i64<E: Error>(self, _: i64) -> Result<SecretForm, E> {
+                self.visit_str("")
+            }
+            fn visit_f64<E: Error>(self, _: f64) -> Result<SecretForm, E> {
+                self.visit_str("")
+            }
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<SecretForm, A::Error> {
+                SecretTable::deserialize(MapAccessDeserializer::new(map)).map(SecretForm::Table)
+            }
+        }
+        deserializer.deserialize_any(V)
+    }
+}
 
 impl SecretsFile {
+    /// Whether a secret has the form that 0.3.0 cannot parse.
+    pub(crate) fn has_table(&self) -> bool {
+        self.0.values().any(|form| matches!(form, SecretForm::Table(_)))
+    }
+
     fn files(names: impl IntoIterator<Item = String>) -> Self {
-        Self(names.into_iter().map(|name| (name, FILE.to_owned())).collect())
+        Self(names.into_iter().map(|name| (name, SecretForm::Word(FILE.to_owned()))).collect())
     }
 
     /// The secrets of `--secret` options: `NAME`, or `NAME=env`.
     pub(crate) fn of_options(options: &[String]) -> Self {
         let forms = options.iter().map(|option| option.split_once('=').unwrap_or((option.as_str(), FILE)));
-        Self(forms.map(|(name, form)| (name.to_owned(), form.to_owned())).collect())
+        Self(forms.map(|(name, form)| (name.to_owned(), SecretForm::Word(form.to_owned()))).collect())
     }
 }
 
 impl Serialize for SecretsFile {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.0.values().all(|form| form == FILE) {
+        if self.0.values().all(|form| matches!(form, SecretForm::Word(word) if word == FILE)) {
             serializer.collect_seq(self.0.keys())
         } else {
             self.0.serialize(serializer)
@@ -64,7 +126,7 @@ impl<'de> Deserialize<'de> for SecretsFile {
             }
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<SecretsFile, A::Error> {
                 let mut forms = BTreeMap::new();
-                while let Some((name, form)) = map.next_entry::<String, String>()? {
+                while let Some((name, form)) = map.next_entry::<String, SecretForm>()? {
                     forms.insert(name, form);
                 }
                 Ok(SecretsFile(forms))
@@ -80,17 +142,32 @@ pub(crate) fn resolve(
     defaults: &DefaultsFile,
     env: &BTreeMap<String, String>,
     faults: &mut Faults,
-) -> BTreeMap<String, SecretUse> {
+) -> TaskSecrets {
     let written = defaults.secrets.iter().chain(&task.secrets).flat_map(|secrets| &secrets.0);
-    let forms: BTreeMap<&String, &String> = written.collect();
+    let forms: BTreeMap<&String, &SecretForm> = written.collect();
     let mut uses = BTreeMap::new();
+    let mut sources = BTreeMap::new();
     for (name, form) in forms {
-        let how = match form.as_str() {
+        let (word, source) = match form {
+            SecretForm::Word(word) => (word.as_str(), None),
+            SecretForm::Table(table) => (table.form.as_deref().unwrap_or(FILE), table.from.as_ref()),
+        };
+        if let Some(source) = source.filter(|source| *source != name) {
+            if name_fault(source).is_some() {
+                let message = format!("`from` of secret {name:?} is not the name of a secret");
+                let hint = "write a name from `muster secret list`, not a value";
+                faults.push_with(SpecCode::InvalidName, "secrets", message, hint);
+            }
+            sources.insert(name.clone(), source.clone());
+        }
+        let how = match word {
             FILE => SecretUse::File,
             ENV => SecretUse::Variable,
             _ => {
                 let message = format!("secret {name:?} is neither `file` nor `env`");
-                let hint = format!("write {{{name}: env}}; `muster secret set {name}` sets its value");
+                let hint = format!(
+                    "write {{{name}: env}} or {{{name}: {{from: OTHER}}}}; `muster secret set {name}` sets its value"
+                );
                 faults.push_with(SpecCode::InvalidValue, "secrets", message, &hint);
                 continue;
             }
@@ -109,7 +186,7 @@ pub(crate) fn resolve(
         let message = format!("the task has {} secrets; a task has at most {SECRETS}", uses.len());
         faults.push(SpecCode::TooLarge, "secrets", message);
     }
-    uses
+    TaskSecrets { uses, sources }
 }
 
 #[cfg(test)]
@@ -145,6 +222,18 @@ mod tests {
     }
 
     #[test]
+    fn secret_can_have_another_name() {
+        let text = b"tasks: {a: {run: x, secrets: {A: {from: my.key, as: env}, b: {from: c}, d: {from: d}}}}";
+        let (file, checked) = load(text, Format::Yaml, "job.yaml", &[] as &[&str]).expect("a job");
+        let process = &checked.spec.common(&checked.spec.tasks[0]).process;
+        let uses: Vec<SecretUse> = process.secrets.values().copied().collect();
+        assert_eq!(uses, [SecretUse::Variable, SecretUse::File, SecretUse::File]);
+        let sources = [("A", "my.key"), ("b", "c")].map(|(name, from)| (name.to_owned(), from.to_owned()));
+        assert_eq!(process.secret_sources, BTreeMap::from(sources));
+        assert!(file.needs_version_4());
+    }
+
+    #[test]
     fn secrets_need_a_worker_that_gives_them() {
         let text = b"tasks: {a: {run: x, secrets: [KEY]}}";
         let (_, checked) = load(text, Format::Yaml, "job.yaml", &[] as &[&str]).expect("a job");
@@ -154,13 +243,14 @@ mod tests {
     #[test]
     fn secrets_of_options_are_those_of_a_job_file() {
         let options = ["a", "B=env"].map(str::to_owned);
-        let expected = [("B", "env"), ("a", "file")].map(|(name, form)| (name.to_owned(), form.to_owned()));
+        let expected = [("B", "env"), ("a", "file")]
+            .map(|(name, form)| (name.to_owned(), SecretForm::Word(form.to_owned())));
         assert_eq!(SecretsFile::of_options(&options), SecretsFile(expected.into()));
     }
 
     #[test]
     fn secrets_are_sent_as_they_were_written() {
-        for secrets in ["[a, b]", "{a: env, b: file}"] {
+        for secrets in ["[a, b]", "{a: env, b: file}", "{a: {from: b, as: env}, c: {from: d}}"] {
             let text = format!("tasks: {{a: {{run: x, secrets: {secrets}}}}}");
             let read =
                 |text: &str, format| -> JobFile { parse(text.as_bytes(), format, "x").expect("a job") };

@@ -1,5 +1,6 @@
 //! `search` and `array.from`: arrays with a row of values for each index, and the task of a sampler.
 
+pub(crate) mod own_share;
 #[cfg(test)]
 mod search_test;
 mod space;
@@ -167,8 +168,14 @@ impl Resolver<'_> {
         let array = match (&task.search, task.array.as_deref()) {
             (Some(search), _) => search.resolve(task),
             (_, Some(ArrayFile::Matrix(it))) if it.matrix.0.is_empty() => {
-                let table = self.data_table(name, it.from.as_deref()?);
-                table.map(|table| table.into_array(1, it.max_running)).map_err(|why| ("array.from", why))
+                let from = it.from.as_deref()?;
+                let array = if it.own {
+                    self.array_like(name, from)
+                } else {
+                    self.data_table(name, from).map(|table| table.into_array(1, None))
+                };
+                let limited = |array: ArraySpec| ArraySpec { max_running: it.max_running, ..array };
+                array.map(limited).map_err(|why| ("array.from", why))
             }
             _ => Err(("array", "an array cannot have both `from` and `matrix`; remove one".to_owned())),
         };
@@ -204,7 +211,10 @@ impl Resolver<'_> {
             return Err(format!("task {producer:?} has no output {output:?}; declare it in its `outputs`"));
         };
         if written.has_indices() || declared.per_rank {
-            return Err(format!("{from} has a part for each index or rank; add a task that writes one list"));
+            return Err(format!(
+                "{from} has a part for each index or rank; add a task that writes one list, \
+                 or `own: true` to follow its array"
+            ));
         }
         let origin = Origin::Data { task, output: output.to_owned(), contents: Vec::new() };
         Ok(Table { names: vec![ITEM.to_owned()], rows: Vec::new(), origin })
@@ -226,10 +236,15 @@ pub(crate) fn need_items(
         needs.push(Need { task: *task, when: NeedWhen::Unsaid });
     }
     let is_read = inputs.iter().any(|input| input.task == *task && *input.output == **output);
-    if !is_read && !file.inputs.keys().any(|name| name.eq_ignore_ascii_case(ITEMS_INPUT)) {
+    if !is_read && !has_items_input(file, inputs) {
         let (name, output) = (ITEMS_INPUT.into(), output.as_str().into());
-        inputs.push(InputSpec { name, task: *task, output, is_best: false, is_items: true });
+        inputs.push(InputSpec { name, task: *task, output, is_best: false, is_items: true, is_own: false });
     }
+}
+
+fn has_items_input(file: &TaskFile, inputs: &[InputSpec]) -> bool {
+    let mut names = file.inputs.keys().map(String::as_str).chain(inputs.iter().map(|input| &*input.name));
+    names.any(|name| name.eq_ignore_ascii_case(ITEMS_INPUT))
 }
 
 /// Adds the tasks of samplers, and tells workers what to read of the results.
@@ -292,6 +307,8 @@ fn sampler(spec: &JobSpec, search: &TaskSpec, origin: Origin) -> (TaskSpec, Task
     common.process.packages.clone_from(&of.process.packages);
     common.process.selection.clone_from(&of.process.selection);
     common.process.secrets.clone_from(&of.process.secrets);
+    common.process.secret_sources.clone_from(&of.process.secret_sources);
+    common.process.start_timeout_ms = of.process.start_timeout_ms;
     let array =
         Some(Table { names: Vec::new(), rows: Vec::new(), origin }.into_array(search.count(), Some(1)));
     let outputs = vec![OutputSpec { name: "values".into(), path: "values.json".into(), is_per_rank: false }];

@@ -5,6 +5,7 @@ pub(crate) mod large_gangs;
 mod large_gangs_test;
 mod peer_ports;
 pub(crate) mod pruning;
+mod slow_starts;
 mod spares;
 pub(crate) mod stalls;
 #[cfg(test)]

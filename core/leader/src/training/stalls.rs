@@ -2,6 +2,7 @@
 //! measurements with the log, so a lost proposal and a new leader need no code of their own. An attempt is
 //! only judged while all its ranks report.
 
+use super::slow_starts::SlowStarts;
 use muster_model::command::Command;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, AttemptState, RankState};
@@ -18,9 +19,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Time between two judgements, ms.
 const JUDGE_EVERY_MS: u64 = VITALS_MS / 2;
 /// Older vitals tell nothing, ms.
-const FRESH_MS: u64 = 5 * VITALS_MS;
+pub(super) const FRESH_MS: u64 = 5 * VITALS_MS;
 /// Time for a proposal to reach the log before the next one, ms.
-const PROPOSE_AGAIN_MS: u64 = 2_000;
+pub(super) const PROPOSE_AGAIN_MS: u64 = 2_000;
 /// How long a verdict waits for stacks and dumps, ms.
 const PROBES_MS: u64 = 5_000;
 /// The suspects of a stall change at most this often, ms.
@@ -38,6 +39,7 @@ pub(crate) struct Stalls {
     watched: BTreeMap<Token, Watched>,
     /// Those with new vitals.
     changed: BTreeSet<Token>,
+    starts: SlowStarts,
     next: u64,
 }
 
@@ -66,6 +68,12 @@ impl Stalls {
         for vitals in all {
             let Some(attempt) = view.live.get(&vitals.token).map(|live| &live.attempt) else { continue };
             let Some((rank, _)) = attempt.seat_on(worker) else { continue };
+            if let Some(start) = &vitals.start {
+                if view.version.rules().has_additions_of_0_4() {
+                    self.starts.on_vitals(attempt.token, rank, now, (**start).clone());
+                }
+                continue;
+            }
             let is_new = !self.watched.contains_key(&attempt.token);
             if is_new && !process_of(view, attempt).is_some_and(|it| can_stall(attempt, it, &vitals)) {
                 continue;
@@ -91,11 +99,12 @@ impl Stalls {
 
     /// The verdicts that the log lacks.
     pub fn due(&mut self, view: &View, now: u64, tick: Tick) -> Vec<Command> {
-        if now < self.next || self.changed.is_empty() {
+        if now < self.next || (self.changed.is_empty() && self.starts.is_empty()) {
             return Vec::new();
         }
         self.next = now + JUDGE_EVERY_MS;
         let changed = std::mem::take(&mut self.changed);
+        let of_starts = self.starts.due(view, now, tick);
         let judge = |token: Token| {
             let (attempt, watched) = (&view.live.get(&token)?.attempt, self.watched.get_mut(&token)?);
             if attempt.state != AttemptState::Running || watched.has_proposed(now, PROPOSE_AGAIN_MS) {
@@ -105,12 +114,12 @@ impl Stalls {
             watched.proposed = Some(now);
             Some(Command::JudgeAttempt { token, finding })
         };
-        changed.into_iter().filter_map(judge).collect()
+        changed.into_iter().filter_map(judge).chain(of_starts).collect()
     }
 }
 
 /// `None` for a replica, which has health checks instead.
-fn process_of<'a>(view: &'a View, attempt: &Attempt) -> Option<&'a ProcessSpec> {
+pub(super) fn process_of<'a>(view: &'a View, attempt: &Attempt) -> Option<&'a ProcessSpec> {
     let spec = &view.job(attempt.at.job).filter(|job| job.spec.replica.is_none())?.spec;
     Some(&spec.common(spec.task(attempt.at.task)?).process)
 }

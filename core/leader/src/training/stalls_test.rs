@@ -7,6 +7,7 @@ use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, Cause, Outcome, StopReason};
 use muster_model::jobs::job::IndexState;
 use muster_model::training::evidence::{Place, Probe};
+use muster_model::training::slow_start::StartVitals;
 use muster_model::training::stall::{STALLS_MAX, StallAction};
 use muster_model::training::vitals::{Rhythm, Vitals};
 use muster_state::test_state::{TestJob, TestState, at};
@@ -135,4 +136,32 @@ fn stall_before_the_first_step_needs_a_rank_that_waits_all_the_time() {
         });
         assert_eq!(attempt.verdicts.stall.is_some(), expected, "{usual:?} {rare:?}");
     }
+}
+
+#[test]
+fn slow_start_is_reported_until_it_gets_on_and_stops_nothing() {
+    let mut test = submitted(&gang());
+    test.tick += 100_000;
+    let token = Token(test.gang(at(1, 0, 0), &[1, 2]).expect("placed"));
+    let heard = |test: &mut TestState, quiet_ms: u64| {
+        judged_by(test, token, &[1, 2], 3_000, |worker, _| {
+            let start = StartVitals {
+                step: "fetching input m".to_owned(),
+                took_ms: 50_000,
+                quiet_ms: if worker == 2 { quiet_ms } else { 0 },
+                limit_ms: Some(30_000),
+                is_ready: false,
+            };
+            Vitals { start: Some(Box::new(start)), ..Vitals::default() }
+        })
+    };
+    assert!(!heard(&mut test, 10_000).verdicts.is_stalled());
+    let slow = heard(&mut test, 40_000);
+    assert_eq!((slow.verdicts.slow_start.map(|it| it.rank), slow.stop), (Some(1), None));
+    assert!(!heard(&mut test, 0).verdicts.is_stalled());
+    assert!(heard(&mut test, 40_000).verdicts.is_stalled());
+    for (worker, rank) in [(1, 0), (2, 1)] {
+        test.report(worker, Report { token, rank, at: at(1, 0, 0), kind: ReportKind::Running });
+    }
+    assert!(!test.state.attempt(token).expect("live").verdicts.is_stalled());
 }

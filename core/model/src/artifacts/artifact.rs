@@ -67,4 +67,7 @@ pub struct InputOrder {
     pub from_array: bool,
     /// (index, manifest)
     pub manifests: Vec<(u32, BlobId)>,
+    /// The only entry of the directory that the attempt gets.
+    #[serde(skip)]
+    pub element: Option<String>,
 }

@@ -105,6 +105,7 @@ impl PinnedInput {
         Some(InputOrder {
             name: self.name.clone(),
             from_array: false,
+            element: None,
             manifests: vec![(0, self.manifest()?)],
         })
     }

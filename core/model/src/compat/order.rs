@@ -47,6 +47,8 @@ pub const KNOWS_VERSION_4: &str = "worker of version 0.4.0";
 #[must_use]
 pub fn needs_version_4(task: &TaskCommon) -> bool {
     task.process.selection.is_some()
+        || task.process.start_timeout_ms.is_some()
+        || !task.process.secret_sources.is_empty()
         || task.process.packages.as_deref().and_then(Kind::of) == Some(Kind::Poetry)
         || task.checkpoint.as_deref().is_some_and(|spec| spec.dir.is_some())
 }

@@ -94,6 +94,8 @@ pub enum CauseKind {
     Evictions,
     /// A bucket, hub, web server, index or registry that the start needs has a passing fault.
     Outage,
+    /// The worker has not prepared it within `start_timeout`.
+    StartTimeout,
     /// In a document of a member with another version.
     #[default]
     #[serde(other)]
@@ -163,6 +165,9 @@ impl CauseKind {
                 "`muster stacks JOB` shows where; after a normal pause, raise `stall.after` or set \
                  `on: [step, output]`",
             ),
+            Self::StartTimeout => {
+                (Nothing, Charged, "check the server of that step, or raise `start_timeout`")
+            }
             Self::OutputMissing => (Command, Charged, OUTPUT),
             Self::InputMissing => (Command, Limited, ""),
             Self::OutputIncomplete => (Command, Charged, "write an output as readable files"),
@@ -231,7 +236,7 @@ impl CauseKind {
     /// Whether the program started, so that it may have written something.
     #[must_use]
     pub fn has_run(self) -> bool {
-        !matches!(self, Self::Checkpoint | Self::Requirements)
+        !matches!(self, Self::Checkpoint | Self::Requirements | Self::StartTimeout)
             && matches!(self.meaning().retry, Retry::Charged | Retry::Free | Retry::Never)
     }
 

@@ -391,6 +391,9 @@ pub struct InputSpec {
     /// `array.from` has added it. For the cache, each index reads only its own element.
     #[serde(skip)]
     pub is_items: bool,
+    /// Each index gets only its element of the directory, or the output of the index with its number.
+    #[serde(skip)]
+    pub is_own: bool,
 }
 
 /// An artifact that a task must produce.

@@ -42,6 +42,10 @@ pub struct ProcessSpec {
     pub tensorboard: Option<Box<str>>,
     /// The extras and groups of `packages`.
     pub selection: Option<Box<super::packages::Selection>>,
+    /// The longest time in which a worker prepares an attempt.
+    pub start_timeout_ms: Option<u64>,
+    /// For each name in `secrets` that is not that of its secret: the name of the secret.
+    pub secret_sources: BTreeMap<String, String>,
 }
 
 /// What exit code 0 means after an order to stop.

@@ -93,6 +93,7 @@ mod tests {
             waits_permille: None,
             probe: Some(Probe { place, ..Probe::default() }),
             curve: Default::default(),
+            start: None,
         }
     }
 

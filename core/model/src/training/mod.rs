@@ -11,6 +11,7 @@ pub mod protection;
 pub mod quiet;
 pub mod seating;
 pub mod setback;
+pub mod slow_start;
 pub mod stall;
 pub mod straggler;
 pub mod timesheet;

@@ -1,6 +1,7 @@
 //! Stalls: the setting of a task, and the leader's verdicts about an attempt.
 
 use super::evidence::Suspect;
+use super::slow_start::SlowStart;
 use crate::time::{Stamp, Tick};
 use muster_format::Stored;
 
@@ -51,6 +52,8 @@ pub enum Finding {
     /// It makes progress again.
     Resumed,
     Straggler(Option<Suspect>),
+    /// The verdict about an attempt that has not started. `None` if it gets on again.
+    SlowStart(Option<SlowStart>),
 }
 
 /// A time without progress.
@@ -82,9 +85,17 @@ pub struct Verdicts {
     pub setback: Option<Box<super::setback::Setback>>,
     /// It has failed while it may have been loading its checkpoint, so no worker is to blame.
     pub is_failed_load: bool,
+    /// Set while its start does not get on. That is no stall of its program, and blames no worker.
+    pub slow_start: Option<Box<SlowStart>>,
 }
 
 impl Verdicts {
+    /// Whether its program or its start is reported as stalled.
+    #[must_use]
+    pub fn is_stalled(&self) -> bool {
+        self.stall.is_some() || self.slow_start.is_some()
+    }
+
     /// Whether the attempt does the work of the earlier ones again.
     #[must_use]
     pub fn has_started_over(&self) -> bool {

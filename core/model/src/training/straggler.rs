@@ -98,6 +98,7 @@ mod tests {
             waits_permille,
             probe: None,
             curve: Default::default(),
+            start: None,
         };
         let all: Vec<Vitals> = ranks.iter().map(vitals).collect();
         straggler(&all.iter().map(Some).collect::<Vec<_>>()).map(|suspect| suspect.rank)

@@ -39,4 +39,6 @@ pub struct Vitals {
     pub probe: Option<Probe>,
     /// Only for a trial that has reported the metric of its search.
     pub curve: Option<Box<crate::search::curve::Curve>>,
+    /// Only while the rank is being prepared. Of the other fields, only `token` is set then.
+    pub start: Option<Box<super::slow_start::StartVitals>>,
 }

@@ -68,7 +68,9 @@ impl<'a> Reasons<'a> {
         }
         let all = || (0..).map(TaskNo).take(job.tasks().len());
         if job.live > 0 {
-            return standstill(self.state, self.state.live_of_job(job.id))
+            return self
+                .slow_start(job)
+                .or_else(|| standstill(self.state, self.state.live_of_job(job.id)))
                 .or_else(|| self.verdict(job))
                 .or_else(|| all().find_map(|no| self.hold(job, no)));
         }
@@ -135,6 +137,14 @@ impl<'a> Reasons<'a> {
             self.known.insert((common, self.reserved.known_holders(job, no)), reason.clone());
         }
         reason
+    }
+
+    /// A start in the job that does not get on.
+    fn slow_start(&self, job: &Job) -> Option<String> {
+        let is_slow = |it: &&Attempt| {
+            it.verdicts.slow_start.is_some() && it.stop.is_none() && !self.state.is_unreachable(it)
+        };
+        self.state.verdict_text(self.state.live_of_job(job.id).find(is_slow)?, self.now)
     }
 
     /// A stall in the job, or else a straggler.

@@ -42,15 +42,15 @@ impl State {
     }
 
     /// The secrets of a task. They are in the namespace that the queue had when the job was submitted, also
-    /// after it has moved to another one.
+    /// after it has moved to another one. Their order is that of the names under which the task gets them.
     pub fn secrets_of(&self, queue: &str, task: &TaskCommon) -> impl Iterator<Item = SecretId> {
         let namespace =
             task.process.secrets_namespace.as_deref().unwrap_or_else(|| self.access().namespace_of(queue));
         let namespace = namespace.to_owned();
-        task.process
-            .secrets
-            .keys()
-            .map(move |name| SecretId { namespace: namespace.clone(), name: name.to_owned() })
+        task.process.secrets.keys().map(move |name| {
+            let name = task.process.secret_sources.get(name).unwrap_or(name).clone();
+            SecretId { namespace: namespace.clone(), name }
+        })
     }
 
     /// The numbers of the unfinished jobs that use each secret.

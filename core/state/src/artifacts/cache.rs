@@ -137,6 +137,10 @@ impl State {
         let versions: Vec<_> = self.secrets_of(&spec.queue, common).map(version).collect();
         let uses: Vec<(&str, u8)> =
             common.process.secrets.iter().map(|(name, how)| (name.as_str(), *how as u8)).collect();
+        let mut secrets = Digest::of(&(uses, common.process.secrets_namespace.as_deref(), versions));
+        for (name, source) in &common.process.secret_sources {
+            secrets = Digest::of(&(secrets, name, source));
+        }
         Shared {
             owner: Digest::of(&(self.access().namespace_of(&spec.queue), &task.name)),
             code: match common.reuse.files {
@@ -149,7 +153,7 @@ impl State {
                 inputs_digest(job, no)
             },
             outputs: Digest::of(&(task.outputs(), common.process.contracts.as_ref().map(contracts_text))),
-            secrets: Digest::of(&(uses, common.process.secrets_namespace.as_deref(), versions)),
+            secrets,
             hardware: Digest::of(&(
                 common.resources.gpus.as_ref().map(lower_request),
                 &common.constraints,
@@ -173,7 +177,9 @@ fn origins(job: &Job, no: TaskNo) -> Vec<JobId> {
 /// The digest of the inputs that an attempt of the task would get now, by name and content.
 pub(crate) fn inputs_digest(job: &Job, no: TaskNo) -> Digest {
     let mut inputs = Vec::new();
-    for input in job.spec.tasks[no.0 as usize].inputs().iter().filter(|input| !input.is_items) {
+    for input in
+        job.spec.tasks[no.0 as usize].inputs().iter().filter(|input| !input.is_items && !input.is_own)
+    {
         let order = job.input_order(input);
         let manifests =
             order.manifests.iter().map(|(i, manifest)| (order.from_array.then_some(*i), *manifest));

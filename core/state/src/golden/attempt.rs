@@ -149,6 +149,15 @@ fn golden_stalls() {
     let verdicts = Verdicts { stall, stalled_ms: 3, straggler: Some(suspect.clone()), ..Verdicts::default() };
     golden.value("attempt", &Attempt { verdicts: verdicts.clone(), ..attempt() });
     golden.value("history", &History { verdicts, ..history() });
+    let step = "fetching input m".to_owned();
+    let slow = muster_model::training::slow_start::SlowStart {
+        rank: 1,
+        step,
+        since: stamp(5).tick,
+        is_overdue: true,
+    };
+    let starting = Verdicts { slow_start: Some(Box::new(slow)), ..Verdicts::default() };
+    golden.value("slow_start", &Attempt { verdicts: starting, ..attempt() });
     let stalled = Finding::Stalled { since: stamp(4).tick, suspects: vec![suspect.clone()], stops: true };
     for (name, finding) in [("stalled", stalled), ("straggler", Finding::Straggler(Some(suspect)))] {
         golden.value(name, &Command::JudgeAttempt { token: Token(5), finding });

@@ -27,6 +27,7 @@ fn launch_order() -> LaunchOrder {
             name: "data".to_owned(),
             from_array: true,
             manifests: vec![(1_105, blob(6))],
+            element: None,
         }],
         outputs: vec![("model".to_owned(), "out/model.bin".to_owned())],
         restart_count: 1_106,

@@ -55,6 +55,7 @@ pub fn job_spec() -> JobSpec {
             output: "train".into(),
             is_best: false,
             is_items: false,
+            is_own: false,
         }],
         outputs: vec![OutputSpec { name: "model".into(), path: "out/model.bin".into(), is_per_rank: false }],
         when: Some("params.lr > 0".into()),

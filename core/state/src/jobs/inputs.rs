@@ -18,18 +18,23 @@ impl Job {
         if input.is_best {
             let made = self.best_of(input).into_iter().flat_map(|i| indices.artifacts(i));
             let manifests = made.filter(|it| *it.name == *input.output).map(|it| (0, it.manifest));
-            return InputOrder { name, from_array: false, manifests: manifests.collect() };
+            return InputOrder { name, from_array: false, manifests: manifests.collect(), element: None };
         }
         if parent.outputs().iter().any(|output| output.is_per_rank && output.name == input.output) {
             let parts = indices.artifacts(0).iter();
             let parts = parts.filter_map(|part| Some((part.rank_in(&input.output)?, part.manifest)));
-            return InputOrder { name, from_array: true, manifests: parts.collect() };
+            return InputOrder { name, from_array: true, manifests: parts.collect(), element: None };
         }
         let manifests = indices.with_artifacts().filter_map(|i| {
             let found = indices.artifacts(i).iter().find(|artifact| *artifact.name == *input.output)?;
             Some((parent.array().map_or(Some(0), |array| array.index(i))?, found.manifest))
         });
-        InputOrder { name, from_array: parent.array().is_some(), manifests: manifests.collect() }
+        InputOrder {
+            name,
+            from_array: parent.array().is_some(),
+            manifests: manifests.collect(),
+            element: None,
+        }
     }
 
     /// The inputs of a task that have no result for any reason, as `data`, or as `models/7` for an index.

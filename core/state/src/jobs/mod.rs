@@ -16,6 +16,7 @@ mod inputs;
 pub mod job;
 #[cfg(test)]
 mod job_change_test;
+mod own_share;
 #[cfg(test)]
 mod rerun_test;
 mod search_variables;

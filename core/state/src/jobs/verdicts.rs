@@ -7,16 +7,25 @@ use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::placement::Seat;
 use muster_model::time::Tick;
 use muster_model::training::evidence::Suspect;
+use muster_model::training::slow_start::SlowStart;
 use muster_model::training::stall::Stall;
 use muster_model::values::shell::quoted;
 
 /// Maximum number of suspects in a text, and of attempts in the notes of a task.
 const NAMED_MAX: usize = 3;
 
+fn length_text(ms: u64) -> String {
+    let seconds = ms / 1_000;
+    if seconds < 120 { format!("{seconds} s") } else { format!("{} min", seconds / 60) }
+}
+
 impl State {
     /// The stall or the straggler of a live attempt.
     #[must_use]
     pub fn verdict_text(&self, attempt: &Attempt, now: Tick) -> Option<String> {
+        if let Some(slow) = &attempt.verdicts.slow_start {
+            return Some(self.slow_start_text(slow, &attempt.seats, now));
+        }
         if let Some(stall) = &attempt.verdicts.stall {
             return Some(self.stall_text(stall, &attempt.seats, now));
         }
@@ -27,8 +36,7 @@ impl State {
     /// The length of a stall until `now`, and its suspects.
     #[must_use]
     pub fn stall_text(&self, stall: &Stall, seats: &[Seat], now: Tick) -> String {
-        let seconds = now.since(stall.since.tick) / 1_000;
-        let length = if seconds < 120 { format!("{seconds} s") } else { format!("{} min", seconds / 60) };
+        let length = length_text(now.since(stall.since.tick));
         let named: Vec<_> =
             stall.suspects.iter().take(NAMED_MAX).map(|it| self.suspect_text(it, seats)).collect();
         let why = match stall.suspects.len() {
@@ -50,6 +58,11 @@ impl State {
             let name = format!("{}.{}{own}", job.id, task.name);
             let id = quoted(&name);
             Some(match (&attempt.verdicts.stall, attempt.stop) {
+                (None, _) if attempt.verdicts.slow_start.is_some() => {
+                    format!(
+                        "{text}; `muster requeue {id}` starts it again, and `start_timeout` limits a start"
+                    )
+                }
                 (None, _) => format!("{text}; `muster ranks {id}` compares the ranks"),
                 (Some(_), Some(_)) => format!("{text}; {name} is being stopped"),
                 (Some(_), None) => {
@@ -59,6 +72,20 @@ impl State {
         };
         let live = self.live_of_task(job.id, no).filter(|it| index.is_none_or(|index| it.at.index == index));
         live.filter_map(note).take(NAMED_MAX).collect()
+    }
+
+    fn slow_start_text(&self, slow: &SlowStart, seats: &[Seat], now: Tick) -> String {
+        let worker = seats.get(slow.rank as usize).and_then(|seat| self.worker(seat.worker));
+        let worker = worker.map_or("its worker", |worker| worker.spec.name.as_str());
+        let length = length_text(now.since(slow.since));
+        let step = slow.step.replace(char::is_control, " ");
+        if slow.is_overdue {
+            format!(
+                "stalled in its start: after {length}, which exceeds `stall.start`, {worker} is still {step}"
+            )
+        } else {
+            format!("stalled for {length} in its start: {worker} makes almost no progress in {step}")
+        }
     }
 
     fn suspect_text(&self, suspect: &Suspect, seats: &[Seat]) -> String {

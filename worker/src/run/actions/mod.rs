@@ -32,6 +32,7 @@ mod vitals;
 use super::STOP_PATIENCE;
 use super::attempt::{Local, Phase, Result3, fate};
 use super::prepare::{Preparer, is_quick};
+use super::start_watch::{Gauge, StartStep};
 use crate::journal::Journal;
 use crate::logs_upload::AttemptLogs;
 use crate::replica::Ports;
@@ -356,6 +357,7 @@ impl ActionRunner {
             let (preparer, permits, internal) =
                 (self.preparer.clone(), self.prepare_permits.clone(), self.internal.clone());
             let rules = self.rules;
+            let timeout_ms = order.launch.process.start_timeout_ms;
             let server_outages = self.server_outages.clone();
             tokio::spawn(async move {
                 let work = async {
@@ -370,16 +372,27 @@ impl ActionRunner {
                     let image = server_outages.watching(at, rules, with_servers).await?;
                     preparer.await_place(&order).await;
                     let permit = permits.acquire().await;
-                    let launch = preparer.prepare(&order, image, &cancel).await?;
+                    let step = StartStep::new(token, "placing its files");
+                    let files = Box::pin(preparer.prepare(&order, image, &cancel));
+                    let launch = preparer.starts.during(step, || Gauge::Worker, files).await?;
                     drop(permit);
-                    preparer.await_ranks(&order).await.map(|()| launch)
+                    let step = StartStep::new(token, "waiting for the other ranks");
+                    let ranks = Box::pin(preparer.await_ranks(&order));
+                    preparer.starts.during(step, || Gauge::Ready, ranks).await.map(|()| launch)
                 };
+                let step = StartStep::new(token, "preparing it");
+                let work = preparer.starts.during(step, || Gauge::Untimed, Box::pin(work));
                 let launch = tokio::select! {
                     launch = supervise::caught("preparation", work) => match launch {
                         Ok(launch) => launch.map(Box::new),
                         Err(panic) => Err(internal_error(&panic)),
                     },
                     () = cancel.cancelled() => Err(Outcome::Fenced),
+                    outcome = preparer.starts.time_out(token, timeout_ms) => {
+                        // Copies run on threads of their own.
+                        cancel.cancel();
+                        Err(outcome)
+                    }
                 };
                 let _ = internal.send(Internal::Prepared { token, launch });
             });

@@ -7,6 +7,7 @@ use crate::training::vitals::{Monitor, Subject};
 use crate::usage::Processes;
 use muster_format::Format;
 use muster_host::clock::boot_ms;
+use muster_model::ids::Token;
 use muster_model::training::vitals::{VITALS_MS, Vitals};
 use muster_proto::convert::pack_tagged;
 use muster_proto::worker::VitalsMessage;
@@ -37,7 +38,7 @@ impl Monitors {
         for (token, subject) in running {
             self.all.insert(token, earlier.remove(&token).unwrap_or_else(|| Monitor::new(subject)));
         }
-        if self.list_at <= now {
+        if self.list_at <= now && !self.all.is_empty() {
             self.list_at = now + LIST_EVERY_MS;
             let processes = Processes::read();
             self.all.values_mut().for_each(|monitor| monitor.follow(&processes));
@@ -70,16 +71,27 @@ impl ActionRunner {
         }
         let running: Vec<_> =
             self.attempts.iter().filter_map(|(token, local)| Some((*token, subject(local, now)?))).collect();
-        if running.is_empty() {
+        let is_starting = |local: &Local| {
+            matches!(local.phase, Phase::Preparing { .. }) && self.rules.has_additions_of_0_4()
+        };
+        let starting: Vec<u64> =
+            self.attempts.iter().filter(|(_, local)| is_starting(local)).map(|(token, _)| *token).collect();
+        if running.is_empty() && starting.is_empty() {
             monitors.all.clear();
             return;
         }
         monitors.sample_at = now + VITALS_MS;
         // A member of 0.2.0 ends the session at a message that it does not know.
         let outbox = outbox.filter(|_| self.format == Format::Tagged).cloned();
+        let preparer = self.preparer.clone();
         tokio::task::spawn_blocking(move || {
-            let vitals = monitors.round(running, now);
-            if let Some(outbox) = outbox {
+            let mut vitals = monitors.round(running, now);
+            preparer.starts.measure(now);
+            vitals.extend(starting.into_iter().filter_map(|token| {
+                let start = Some(Box::new(preparer.starts.vitals(token, now)?));
+                Some(Vitals { token: Token(token), start, ..Vitals::default() })
+            }));
+            if let Some(outbox) = outbox.filter(|_| !vitals.is_empty()) {
                 outbox.send(Up::Vitals(VitalsMessage { vitals: pack_tagged(&vitals) }));
             }
         });

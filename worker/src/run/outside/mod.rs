@@ -3,6 +3,7 @@
 mod pool;
 
 use super::prepare::{Preparer, refused, unplaced, without_directories};
+use super::start_watch::{Gauge, StartStep};
 use crate::shim::client::launch::begin_preparing;
 use futures::{StreamExt, TryStreamExt, stream};
 use muster_agent::StartOrder;
@@ -66,7 +67,10 @@ impl Preparer {
             let credentials = of_task.iter().filter(|it| is_credential(&name, &it.0)).cloned().collect();
             let (arrived, total) = (AtomicU64::new(0), AtomicU64::new(0));
             let fetch = Fetch { preparer: self, order, input, name, credentials, arrived, total };
-            Box::pin(self.showing(order, || fetch.progress(), fetch.run(&dirs.root))).await?;
+            let step = StartStep::new(order.token.0, format!("fetching input {}", input.name));
+            let gauge = || Gauge::of_download(fetch.arrived.load(Relaxed), fetch.total.load(Relaxed));
+            let shown = Box::pin(self.showing(order, || fetch.progress(), fetch.run(&dirs.root)));
+            self.starts.during(step.about(fetch.name.url.to_string()), gauge, shown).await?;
         }
         Ok(())
     }

@@ -32,8 +32,8 @@ impl Secrets {
         worker: &str,
     ) -> Result<Vec<(String, SecretValue)>, ApiError> {
         self.forward.catch_up().await?;
-        let ids = self.forward.read(|state| granted(state, token, worker));
-        let ids = ids.ok_or(Rejection::Fenced { token })?;
+        let found = self.forward.read(|state| granted(state, token, worker).zip(given_names(state, token)));
+        let (ids, names) = found.ok_or(Rejection::Fenced { token })?;
         let refusal = self.forward.read(|state| {
             let job = state.job(state.attempt(token)?.at.job)?;
             ids.iter().find_map(|id| {
@@ -47,7 +47,8 @@ impl Secrets {
             });
         }
         // Programs may take a while, so they run at the same time.
-        try_join_all(ids.into_iter().map(|id| self.value(id))).await
+        let values = try_join_all(ids.into_iter().map(|id| self.value(id))).await?;
+        Ok(names.into_iter().zip(values).map(|(name, (_, value))| (name, value)).collect())
     }
 
     pub(crate) async fn value(&self, id: SecretId) -> Result<(String, SecretValue), ApiError> {
@@ -99,6 +100,13 @@ fn granted(state: &State, token: Token, worker: &str) -> Option<Vec<SecretId>> {
     attempt.seats.iter().find(|seat| seat.worker == worker.id)?;
     let spec = &state.job(attempt.at.job)?.spec;
     Some(state.secrets_of(&spec.queue, spec.common(spec.task(attempt.at.task)?)).collect())
+}
+
+/// The names under which the attempt gets these secrets.
+fn given_names(state: &State, token: Token) -> Option<Vec<String>> {
+    let at = state.attempt(token)?.at;
+    let spec = &state.job(at.job)?.spec;
+    Some(spec.common(spec.task(at.task)?).process.secrets.keys().cloned().collect())
 }
 
 #[cfg(test)]

@@ -66,7 +66,7 @@ pub fn seen(state: &State) -> Seen {
     let (mut leases, mut stalled, mut stragglers) = (0, 0, 0);
     for attempt in state.live() {
         leases += attempt.seats.len() as u64;
-        stalled += u64::from(attempt.verdicts.stall.is_some());
+        stalled += u64::from(attempt.verdicts.is_stalled());
         stragglers += u64::from(attempt.verdicts.straggler.is_some());
         let Some(job) = state.job(attempt.at.job) else { continue };
         let queue = if queues.contains_key(&job.spec.queue) { &job.spec.queue } else { OTHER };

@@ -45,6 +45,7 @@ impl Apply<'_> {
         let (mut indices, mut hits) = (Vec::new(), Vec::new());
         for i in first..run.indices.len().min(first + CHUNK) {
             let own = own.get((i - first) as usize).copied().flatten().filter(|_| search.obstacle.is_none());
+            let own = own.map(|own| job.with_shares(no, i, own));
             let earlier = job.lookup(no, chunk).and_then(|lookup| lookup.indices.get((i - first) as usize));
             indices.push(match run.indices.state(i) {
                 Some(IndexState::Pending) => {

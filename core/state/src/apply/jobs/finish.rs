@@ -367,6 +367,9 @@ fn next_of(
     let again = match cause {
         Cause::Exit(code) => retry.tries_again(ChargedEnd::Exit(*code), charged),
         Cause::Signal(n) => retry.tries_again(ChargedEnd::Signal(*n), charged),
+        Cause::Launch(why) if why.kind == CauseKind::StartTimeout => {
+            retry.tries_again(ChargedEnd::Timeout, charged)
+        }
         Cause::Stalled => stall::restarts(job, attempt, charged),
         Cause::Oom => retry.tries_again(ChargedEnd::Oom, charged),
         Cause::Timeout | Cause::Idle => retry.tries_again(ChargedEnd::Timeout, charged),

@@ -133,6 +133,7 @@ impl Apply<'_> {
         }
         let (at, number) = (attempt.at, attempt.number);
         self.events.push(Event::AttemptRunning { at, number, token });
+        self.on_slow_start(token, None);
         if self.state.has_met_outage(at) {
             self.changes.reread(at.job, at.task);
         }

@@ -10,19 +10,24 @@ use muster_model::jobs::attempt::{Attempt, AttemptState, StopReason};
 use muster_model::reply::Reply;
 use muster_model::time::{Stamp, Tick, Wall};
 use muster_model::training::evidence::{Evidence, Suspect};
+use muster_model::training::slow_start::SlowStart;
 use muster_model::training::stall::{Finding, STALLS_MAX, Stall, StallAction};
 use muster_model::workers::fault_record::Proof;
 
 impl Apply<'_> {
     /// A finding about an attempt that no longer runs changes nothing, and neither does a repeated one.
     pub(crate) fn judge_attempt(&mut self, token: Token, finding: &Finding) -> Reply {
-        let runs = self.state.live.get(&token).is_some_and(|attempt| attempt.state == AttemptState::Running);
-        if !runs || !self.state.rules().is_tagged() {
+        let is_of_start =
+            matches!(finding, Finding::SlowStart(_)) && self.state.rules().has_additions_of_0_4();
+        let judged = if is_of_start { AttemptState::Starting } else { AttemptState::Running };
+        let applies = self.state.live.get(&token).is_some_and(|attempt| attempt.state == judged);
+        if !applies || !self.state.rules().is_tagged() {
             return Reply::Changed { indices: 0 };
         }
         match finding {
             Finding::Stalled { since, suspects, stops } => self.on_stalled(token, *since, suspects, *stops),
             Finding::Resumed => self.on_resumed(token),
+            Finding::SlowStart(slow) => self.on_slow_start(token, slow.as_ref().filter(|_| is_of_start)),
             Finding::Straggler(suspect) => self.on_straggler(token, suspect.as_ref()),
         }
         self.count_attempt(token);
@@ -53,6 +58,21 @@ impl Apply<'_> {
         }
         if stops || known.is_none() {
             self.announce_verdict(token, JobEventKind::Stalled);
+        }
+    }
+
+    /// Records the verdict about a start, or its end.
+    pub(crate) fn on_slow_start(&mut self, token: Token, slow: Option<&SlowStart>) {
+        let Some(attempt) = self.state.live.get_mut(&token) else { return };
+        let known = std::mem::replace(&mut attempt.verdicts.slow_start, slow.cloned().map(Box::new));
+        let at = attempt.at;
+        match (known, slow) {
+            (None, Some(_)) => {
+                self.recorded.push(Happened::new(ClusterEventKind::JobStalled, at.job.to_string(), ""));
+                self.announce_verdict(token, JobEventKind::Stalled);
+            }
+            (Some(_), None) => self.announce_progress(at, JobEventKind::Recovered, "continues its start"),
+            _ => {}
         }
     }
 

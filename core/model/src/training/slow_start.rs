@@ -1,0 +1,81 @@
+//! A start that does not get on: what its worker measures, and the verdict. It is only reported. The
+//! worker itself enforces `start_timeout`.
+
+use super::stall::StallSpec;
+use crate::time::Tick;
+use muster_format::Stored;
+
+/// The measurements of a rank whose program has not started.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Stored)]
+pub struct StartVitals {
+    /// The current step for users, as in `fetching input model`.
+    pub step: String,
+    /// Time since the worker began to prepare the rank.
+    pub took_ms: u64,
+    /// Time since the step made progress worth the name.
+    pub quiet_ms: u64,
+    /// From this length on, that pause is a stall. `None` if the step only waits for something else.
+    pub limit_ms: Option<u64>,
+    /// The rank is ready, and waits for the others.
+    pub is_ready: bool,
+}
+
+/// The verdict about a start.
+#[derive(Debug, Clone, PartialEq, Eq, Stored)]
+pub struct SlowStart {
+    pub rank: u32,
+    pub step: String,
+    /// The last progress. If the start is overdue, its beginning.
+    pub since: Tick,
+    /// It makes progress, but has exceeded `stall.start`.
+    pub is_overdue: bool,
+}
+
+impl StartVitals {
+    /// The verdict about this rank. The default of `stall.start` is made for programs, so it only shortens
+    /// the pause that a step may make, and a large download that advances is no stall.
+    #[must_use]
+    pub fn verdict(&self, rank: u32, spec: Option<&StallSpec>, now: Tick) -> Option<SlowStart> {
+        let start_ms = spec.map_or(u64::MAX, |spec| spec.start_ms);
+        let is_stuck = self.limit_ms.is_some_and(|limit_ms| self.quiet_ms >= limit_ms.min(start_ms));
+        let is_late = spec.is_some_and(|spec| spec.has_stated_start) && self.took_ms >= start_ms;
+        let ms = if is_stuck { self.quiet_ms } else { self.took_ms };
+        (!self.is_ready && (is_stuck || is_late)).then(|| SlowStart {
+            rank,
+            step: self.step.clone(),
+            since: Tick(now.0.saturating_sub(ms)),
+            is_overdue: !is_stuck,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::training::stall::StallAction;
+
+    #[test]
+    fn slow_start_is_stuck_or_exceeds_a_stated_limit() {
+        let spec = |has_stated_start| StallSpec {
+            after_ms: 5_000,
+            start_ms: 15_000,
+            action: StallAction::Fail,
+            on: Vec::new(),
+            has_stated_attempts: false,
+            has_stated_start,
+        };
+        for (case, quiet_ms, is_ready, spec, is_overdue) in [
+            ("advances", 29_000, false, None, None),
+            ("trickles", 30_000, false, None, Some(false)),
+            ("advances past the default", 0, false, Some(spec(false)), None),
+            ("pauses past the default", 15_000, false, Some(spec(false)), Some(false)),
+            ("advances past the limit", 0, false, Some(spec(true)), Some(true)),
+            ("waits for other ranks", 0, true, Some(spec(true)), None),
+        ] {
+            let limit_ms = Some(30_000);
+            let vitals = StartVitals { step: String::new(), took_ms: 600_000, quiet_ms, limit_ms, is_ready };
+            let verdict = vitals.verdict(0, spec.as_ref(), Tick(900_000));
+            assert_eq!(verdict.map(|it| it.is_overdue), is_overdue, "{case}");
+        }
+    }
+}
