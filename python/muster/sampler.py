@@ -6,12 +6,17 @@ It keeps nothing between trials, because the cluster has them all. After an evic
 from __future__ import annotations
 
 import importlib
+import itertools
 import json
 import os
+import random
 import sys
 from typing import Any
 
 from . import task
+
+# How often Optuna is asked for values that no trial has had.
+_ASKS = 10
 
 
 def _distribution(optuna: Any, space: Any) -> Any:
@@ -22,6 +27,28 @@ def _distribution(optuna: Any, space: Any) -> Any:
     if kind == "int":
         return optuna.distributions.IntDistribution(int(low), int(high))
     return optuna.distributions.FloatDistribution(low, high, log=kind == "log")
+
+
+def _key(values: dict[str, Any]) -> str:
+    return json.dumps(values, sort_keys=True)
+
+
+def _untried(params: dict[str, Any], tried: set[str], seed: int) -> dict[str, Any] | None:
+    """A combination that no trial has had. None if all are tried, or if a range has real numbers."""
+    lists: list[list[Any]] = []
+    for space in params.values():
+        if isinstance(space, list):
+            lists.append(list({json.dumps(one, sort_keys=True): one for one in space}.values()))
+        elif "int" in space:
+            low, high = map(int, space["int"])
+            lists.append(list(range(low, high + 1)[: len(tried) + 1]))
+        else:
+            return None
+    chance = random.Random(seed)
+    for one in lists:
+        chance.shuffle(one)
+    rows = ({name: row[at] for at, name in enumerate(params)} for row in itertools.product(*lists))
+    return next((row for row in rows if _key(row) not in tried), None)
 
 
 def suggest(search: dict[str, Any]) -> dict[str, Any]:
@@ -50,7 +77,13 @@ def suggest(search: dict[str, Any]) -> dict[str, Any]:
         elif trial["value"] is not None and trial["state"] == "pruned":
             told["intermediate_values"] = {int(trial["step"] or 0): trial["value"]}
         study.add_trial(optuna.trial.create_trial(params=params, distributions=spaces, **told))
-    return {name: json.loads(value) if name in choices else value for name, value in study.ask(spaces).params.items()}
+    tried = {_key({name: trial["values"][name] for name in spaces}) for trial in search["trials"]}
+    for _ in range(_ASKS):
+        asked = study.ask(spaces).params
+        values = {name: json.loads(value) if name in choices else value for name, value in asked.items()}
+        if _key(values) not in tried:
+            return values
+    return _untried(search["params"], tried, seed) or values
 
 
 def main() -> None:

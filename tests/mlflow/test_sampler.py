@@ -30,3 +30,11 @@ class Sampler(unittest.TestCase):
             values = suggest(search("min", trials))
             trials.append({"index": index, "state": state, "values": values, "value": None, "step": None})
         self.assertEqual(len({trial["values"]["rate"] for trial in trials}), 15)
+
+    def test_sampler_repeats_no_values_while_others_are_left(self):
+        params = {"a": [1, 2, 3], "b": ["x", "y", "z"], "c": {"int": [1, 3]}}
+        trials = []
+        for index in range(28):
+            values = suggest({**search("min", trials), "params": params})
+            trials.append({"index": index, "state": "succeeded", "values": values, "value": values["a"], "step": 1})
+        self.assertEqual(len({tuple(sorted(trial["values"].items())) for trial in trials[:27]}), 27)

@@ -117,6 +117,9 @@ impl Expressions {
     /// Also if a metric that decides has no value.
     pub fn when_with(&mut self, text: &str, facts: &WhenFacts, known: &Known) -> Result<bool, ExprError> {
         let compiled = cached(&mut self.when, text, &Scope::When(None))?;
+        if let Some(why) = metrics::why_unusable(&metrics::in_expression(text), known) {
+            return Err(ExprError::Values(why));
+        }
         truth(Value::resolve(&compiled.0, &when_context(text, facts, known)), false).map_err(|error| {
             let why = metrics::why_missing(&metrics::in_expression(text), known);
             // CEL has no `has(a['b'])`.

@@ -3,7 +3,7 @@
 
 use crate::written_values::{rewritten, tokens};
 use minijinja::value::{Serde, Value};
-use muster_model::artifacts::late::{Known, LastMetrics};
+use muster_model::artifacts::late::{Known, LastMetrics, UNUSABLE};
 use serde_json::{Map, Value as Json, json};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,17 @@ impl Named {
         (self.rest.len() > 1).then(|| self.rest[1..].join("."))
     }
 
+    fn why_unusable(&self, known: &Known) -> Option<String> {
+        let (of, name) = (self.of.as_ref()?, self.metric()?);
+        let (kind, all) = if self.is_input { ("input", &known.inputs) } else { ("task", &known.tasks) };
+        let why = all.get(of)?.as_ref()?.get(&name)?.strip_prefix(UNUSABLE)?;
+        Some(format!("the metric {name:?} of {kind} {of} cannot be used: {why}"))
+    }
+
     fn why_missing(&self, known: &Known) -> Option<String> {
+        if let Some(why) = self.why_unusable(known) {
+            return Some(why);
+        }
         let (of, name) = (self.of.as_ref()?, self.metric()?);
         let (kind, all, absent) = if self.is_input {
             ("input", &known.inputs, "is absent")
@@ -114,6 +124,11 @@ pub(crate) fn why_missing(named: &BTreeSet<Named>, known: &Known) -> Option<Stri
     named.iter().filter_map(|one| one.why_missing(known)).take(3).reduce(|all, next| format!("{all}; {next}"))
 }
 
+/// Why one of these is stale or ambiguous. Such a metric is not absent, so `has()` must not decide either.
+pub(crate) fn why_unusable(named: &BTreeSet<Named>, known: &Known) -> Option<String> {
+    named.iter().find_map(|one| one.why_unusable(known))
+}
+
 pub(crate) fn finite(text: &str) -> Option<Json> {
     serde_json::Number::from_f64(text.parse().ok()?).map(Json::Number)
 }
@@ -172,7 +187,7 @@ mod tests {
 
     #[test]
     fn metrics_decide_conditions_and_missing_ones_are_errors() {
-        let values = [("f1", "0.95"), ("eval.rows", "100"), ("loss", "NaN")];
+        let values = [("f1", "0.95"), ("eval.rows", "100"), ("loss", "NaN"), ("old", "unknown: line 2")];
         let metrics: LastMetrics = values.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let known =
             Known { tasks: [("a".into(), Some(metrics))].into(), inputs: [("old".into(), None)].into() };
@@ -190,6 +205,7 @@ mod tests {
         }
         for (text, why) in [
             ("tasks.a.metrics.loss < 1.0", "\"loss\" of task a is NaN"),
+            ("!has(tasks.a.metrics.old)", "cannot be used: line 2"),
             ("tasks.a.metrics.f2 > 0.9", "task a has no metric \"f2\""),
             ("tasks.a.metrics['val/f1'] * 100 > 90", "'NAME' in"),
             ("inputs.old.metrics.f1 > 0.9", "input old is absent"),

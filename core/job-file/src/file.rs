@@ -384,6 +384,11 @@ impl JobFile {
             || self.tasks.0.iter().any(|(_, it)| {
                 it.start_timeout.is_some() || it.secrets.iter().any(SecretsFile::has_table) || it.names_own()
             })
+            || self
+                .tasks
+                .0
+                .iter()
+                .any(|(_, task)| task.metrics.as_ref().is_some_and(|it| it.pattern.is_some()))
             || constraints.any(|text| text == muster_model::compat::order::KNOWS_VERSION_4)
             || self
                 .packages()

@@ -217,6 +217,7 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
     warnings.extend(hidden::hidden_failures(&spec, spec.is_strict()));
     warnings.extend(ignored::budget_warning(&spec));
     warnings.extend(shell_use::warnings(file));
+    warnings.extend(crate::search::warnings(file));
     warnings.extend(crate::checks::input_use::warning(file, &spec));
     warnings.extend(crate::checks::credentials::warnings(file));
     warnings.extend(crate::checks::open_schema::warnings(file));

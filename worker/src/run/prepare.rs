@@ -14,7 +14,7 @@ use crate::shim::client::launch::{
 };
 use crate::shim::client::{AttemptDirs, Dirs, GangEnv, HostEnv, Launch, Run, TaskEnv, environment};
 use crate::stacks::recorder::with_recorder;
-use crate::usage::tensorboard;
+use crate::usage::{printed, tensorboard};
 use crate::{batch, contract, secrets};
 use muster_agent::StartOrder;
 use muster_blobs::{BlobError, Cache, STORE_PATIENCE, outage_reason, patiently};
@@ -101,6 +101,7 @@ pub fn is_quick(order: &StartOrder) -> bool {
     let has_files = what.workdir.is_some() || !what.inputs.is_empty() || what.resume.is_some();
     let has_files = has_files || what.directory.is_some() || !what.objects.is_empty();
     let has_files = has_files || what.process.packages.is_some() || what.process.tensorboard.is_some();
+    let has_files = has_files || what.process.pattern.is_some();
     let has_files = has_files || what.checkpoint.dir.is_some();
     !has_files && what.process.secrets.is_empty() && what.process.container.is_none()
 }
@@ -194,6 +195,7 @@ impl Preparer {
         let launch = self.launch(order, dirs, files)?;
         if order.launch.process.tensorboard.is_some() {
             let root = self.dirs.root(order.token.0);
+            tensorboard::earlier::inherit(&root, order, self.cache.store()).await;
             let skipped = tokio::task::spawn_blocking(move || tensorboard::skip_existing(&root));
             let _ = cancel.run_until_cancelled(skipped).await.ok_or(Outcome::Fenced)?;
         }
@@ -365,6 +367,9 @@ impl Preparer {
             deadline_boot_ms: 0,
             isolation,
         };
+        if let Some(pattern) = &what.process.pattern {
+            printed::prepare(&root, pattern, self.log_cap).map_err(|error| refused("its metrics", error))?;
+        }
         if let Some(dir) = &what.process.tensorboard {
             tensorboard::prepare(&root, dir, &launch.env, account.is_some()).map_err(|error| {
                 CauseKind::Launch

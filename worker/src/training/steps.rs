@@ -1,12 +1,12 @@
 //! Follows `step` in the metrics file of a task. The values of metrics, and their limits, belong to `usage`.
 
 use super::sign::Interval;
-use crate::usage::parse_metrics;
+use crate::usage::records::{self, Record};
 use muster_format::Stored;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
-/// A sample reads only the newest bytes, and parses only the newest lines with a step.
+/// A sample reads only the newest bytes, and counts only the newest steps.
 const READ_MAX: u64 = 1 << 20;
 const LINES_MAX: usize = 32;
 /// Number of bytes before the offset that show whether the file was replaced.
@@ -32,13 +32,9 @@ impl Steps {
     /// Reads the new lines. Returns when a new step was written, if there is one.
     pub fn read(&mut self, file: &File, interval: Interval) -> Option<u64> {
         let found = file.metadata().ok()?;
-        let bytes = self.new_bytes(file, found.len())?;
-        let lines = bytes.rsplit(|byte| *byte == b'\n');
-        let with_step = lines.filter(|line| line.windows(6).any(|word| word == b"\"step\""));
-        let steps: Vec<f64> =
-            with_step.take(LINES_MAX).filter_map(|line| parse_metrics(line)?.get("step")?.as_f64()).collect();
+        let steps = self.new_steps(file, found.len())?;
         let (earlier, mut is_new, mut went_back) = (self.step(), false, false);
-        for step in steps.into_iter().rev() {
+        for step in steps[steps.len().saturating_sub(LINES_MAX)..].iter().copied() {
             let bits = Some(step.to_bits());
             if bits != self.last && bits != self.before {
                 went_back |= self.last.is_some_and(|last| step < f64::from_bits(last));
@@ -53,8 +49,8 @@ impl Steps {
         Some(at)
     }
 
-    /// A last line without its end is returned again by the next call.
-    fn new_bytes(&mut self, file: &File, length: u64) -> Option<Vec<u8>> {
+    /// An object without its end is read again by the next call.
+    fn new_steps(&mut self, file: &File, length: u64) -> Option<Vec<f64>> {
         let between = |from: u64, to: u64| {
             let mut bytes = vec![0u8; usize::try_from(to.checked_sub(from)?).ok()?];
             file.read_exact_at(&mut bytes, from).ok().map(|()| bytes)
@@ -66,9 +62,17 @@ impl Steps {
         let offset = if hash_before(self.offset) == Some(self.seen) { self.offset } else { 0 };
         let from = offset.max(length.saturating_sub(READ_MAX));
         let bytes = between(from, length).filter(|bytes| !bytes.is_empty())?;
-        self.offset = from + bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end as u64 + 1);
+        let mut steps = Vec::new();
+        let mut rest = bytes.as_slice();
+        while let Some((record, used)) = records::first(rest, false) {
+            if let Record::Object(object) = record {
+                steps.extend(records::step(&object));
+            }
+            rest = &rest[used..];
+        }
+        self.offset = length - rest.len() as u64;
         self.seen = hash_before(self.offset).unwrap_or(0);
-        Some(bytes)
+        Some(steps)
     }
 
     /// The last new step, without its fraction.
@@ -106,6 +110,8 @@ mod tests {
             ("{\"step\": 0}\n", true, Some(0)),
             ("{\"step\": 0.5}\n", true, Some(0)),
             (flood.as_str(), true, Some(3)),
+            ("{'step': 6}{\n \"step\": \"7\"\n}{step: 8}", true, Some(8)),
+            ("", false, Some(8)),
         ] {
             file.write_all(text.as_bytes()).unwrap();
             assert_eq!((steps.read(&file, at(1)).is_some(), steps.step()), (is_new, step), "{text:.40}");

@@ -4,10 +4,12 @@
 //!
 //! An attempt gets its recorder with its first sample, so most short attempts cost nothing.
 
+mod copying;
 mod fraction;
 mod metrics;
 pub mod nan_watch;
 mod onsets;
+pub mod printed;
 mod processes;
 pub mod recent;
 mod step_trail;
@@ -17,7 +19,7 @@ pub mod unsent;
 
 pub use fraction::Fraction;
 use metrics::MetricsFile;
-pub use metrics::parse as parse_metrics;
+pub use metrics::records;
 use muster_blobs::{BlobError, Store};
 use muster_documents::MeasuredDoc;
 use muster_model::jobs::usage::MEASURED_FROM_MS;
@@ -157,7 +159,7 @@ impl Recorder {
     pub async fn finish(self: Arc<Self>, largest_process: u64, store: Store) {
         let recorder = self.clone();
         let _ = muster_proto::tasks::blocking(move || {
-            tensorboard::copy(&recorder.root, true);
+            copying::copy(&recorder.root, true);
             recorder.metrics.lock().read(true)
         })
         .await;
@@ -185,11 +187,12 @@ impl Recorder {
 
     fn json(&self, is_final: bool) -> Vec<u8> {
         let (summary, points) = self.tally.lock().docs();
-        let (metrics, mut notes) = self.metrics.lock().docs();
-        notes.extend(self.excess());
-        notes.extend(tensorboard::notes(&self.root));
-        let incomplete = !is_final && !metrics.is_empty();
-        serde_json::to_vec(&MeasuredDoc { summary, points, metrics, notes, incomplete }).unwrap_or_default()
+        let mut doc = self.metrics.lock().doc();
+        doc.notes.extend(self.excess());
+        doc.notes.extend(tensorboard::notes(&self.root));
+        doc.notes.extend(printed::note(&self.root));
+        let incomplete = !is_final && !doc.metrics.is_empty();
+        serde_json::to_vec(&MeasuredDoc { summary, points, incomplete, ..doc }).unwrap_or_default()
     }
 }
 

@@ -6,7 +6,7 @@ use super::metrics::MetricsFile;
 use super::onsets::Onsets;
 use muster_checkpoints::Whose;
 use muster_host::running_stderr;
-use muster_model::artifacts::late::LastMetrics;
+use muster_model::artifacts::late::{LAST_METRICS_MAX, LastMetrics, UNUSABLE};
 use muster_model::jobs::flaw::Flaw;
 use muster_model::search::{table::Search, trial::Scores};
 use muster_model::training::bearing::MetricSteps;
@@ -38,6 +38,7 @@ impl NanWatch {
     #[must_use]
     pub fn new(whose: &Whose, guarded: Option<String>) -> Self {
         let mut file = MetricsFile::new(whose.root.join(METRICS_FILE));
+        file.known.extend(guarded.clone());
         file.onsets = Some(Onsets::new(guarded));
         Self {
             rank: whose.rank,
@@ -55,6 +56,7 @@ impl NanWatch {
     #[must_use]
     pub fn with_search(mut self, search: Option<Search>) -> Self {
         let scores = Scores { rank: self.rank, ..Scores::default() };
+        self.file.get_mut().known.extend(search.iter().map(|search| search.metric.clone()));
         self.file.get_mut().trial = search.map(|search| (search, scores));
         self
     }
@@ -63,7 +65,17 @@ impl NanWatch {
     pub fn scores(&self) -> Option<Scores> {
         self.file.lock().trial.as_ref()?;
         self.read(false, |_| ());
-        self.file.lock().trial.as_ref().map(|trial| trial.1.clone())
+        let file = self.file.lock();
+        let (search, mut scores) = file.trial.clone()?;
+        for name in file.unusable().keys() {
+            scores.metrics.remove(name);
+        }
+        if file.folders.withdrawn().any(|(tag, _)| tag == search.metric) {
+            scores.curve.withdraw();
+        } else if file.unusable().contains_key(&search.metric) {
+            scores.curve.forget_value();
+        }
+        Some(scores)
     }
 
     /// The result of the last read.
@@ -116,14 +128,24 @@ impl NanWatch {
     pub fn last_metrics(&self) -> Option<LastMetrics> {
         let text =
             |value: Option<f64>| format!("{:?}", value.unwrap_or(f64::NAN)).trim_end_matches(".0").to_owned();
-        let all: LastMetrics =
-            self.file.lock().last_values.iter().map(|(name, it)| (name.clone(), text(*it))).collect();
+        let file = self.file.lock();
+        let mut all: LastMetrics =
+            file.last_values.iter().map(|(name, it)| (name.clone(), text(*it))).collect();
+        // These also replace the values of earlier attempts.
+        let unusable = file.unusable().into_iter().map(|(name, why)| (name, format!("{UNUSABLE}{why}")));
+        let full =
+            file.last_values.iter().filter_map(|(tag, it)| Some((file.folders.full_name(tag)?, text(*it))));
+        for (name, value) in unusable.chain(full) {
+            if all.len() < 2 * LAST_METRICS_MAX || all.contains_key(&name) {
+                all.insert(name, value);
+            }
+        }
         (self.rank == 0 && !all.is_empty()).then_some(all)
     }
 
     fn read<T>(&self, is_last: bool, then: impl FnOnce(&mut Onsets) -> T) -> T {
         let mut file = self.file.lock();
-        super::tensorboard::copy(&self.root, is_last);
+        super::copying::copy(&self.root, is_last);
         file.read(is_last);
         *self.steps.lock() = file.trail.steps();
         let onsets = file.onsets.get_or_insert_with(Onsets::default);
@@ -133,9 +155,21 @@ impl NanWatch {
     }
 
     fn flaws(&self, is_last: bool) -> Vec<Flaw> {
-        let unguarded =
-            self.read(is_last, |onsets| onsets.unreported().map(|metric| Flaw::Unguarded { metric }));
-        self.found().map(Flaw::NotFinite).into_iter().chain(unguarded).collect()
+        let (guarded, unreported) =
+            self.read(is_last, |onsets| (onsets.guarded().map(str::to_owned), onsets.unreported()));
+        let file = self.file.lock();
+        let unusable = file.unusable();
+        // While the task runs, its next line can still replace a stale value.
+        let is_final = |name: &String| is_last || file.folders.withdrawn().any(|(tag, _)| tag == *name);
+        let doubt = |name: Option<String>| {
+            name.filter(is_final).and_then(|it| Some((unusable.get(&it)?.clone(), it)))
+        };
+        let blind = doubt(guarded).map(|(why, metric)| Flaw::BlindGuard { metric, why });
+        let goal = file.trial.as_ref().map(|(search, _)| search.metric.clone());
+        let unscored = doubt(goal).map(|(why, metric)| Flaw::Unscored { metric, why });
+        let unguarded = blind.or(unreported.map(|metric| Flaw::Unguarded { metric }));
+        let unread = file.unread().filter(|_| is_last).map(|lines| Flaw::Unread { lines });
+        self.found().map(Flaw::NotFinite).into_iter().chain(unguarded).chain(unscored).chain(unread).collect()
     }
 
     fn lines(&self, flaws: &[Flaw], age_ms: u64) -> Vec<String> {
@@ -144,6 +178,8 @@ impl NanWatch {
                 Some(format!("[muster] {flaw}; `guard` ends the attempt"))
             }
             Flaw::Unguarded { .. } if self.rank > 0 || age_ms < UNREPORTED_AFTER_MS => None,
+            // `run` and `wait` print it.
+            Flaw::Unread { .. } => None,
             _ => Some(format!("[muster] {flaw}")),
         };
         flaws.iter().filter_map(line).collect()

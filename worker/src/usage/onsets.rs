@@ -61,6 +61,19 @@ impl Onsets {
         metric.is_finite = is_finite;
     }
 
+    /// Continues a metric under another name. A guard that has tripped stays so.
+    pub fn rename(&mut self, old: &str, new: &str) {
+        let has_tripped =
+            self.guarded.as_deref() == Some(old) && self.all.get(old).is_some_and(|it| it.onset.is_some());
+        if !has_tripped && let Some(metric) = self.all.remove(old) {
+            self.all.entry(new.to_owned()).or_insert(metric);
+        }
+    }
+
+    pub fn guarded(&self) -> Option<&str> {
+        self.guarded.as_deref()
+    }
+
     /// The mark of the save of this step.
     pub fn mark(&mut self, save: u64) -> Mark {
         let mut all = Mark { has_metrics: !self.all.is_empty(), ..Mark::default() };

@@ -25,11 +25,10 @@ pub fn note(root: &Path, json: &[u8]) {
 fn read(root: &Path) -> Option<MeasuredDoc> {
     let json = std::fs::read(root.join(FILE)).ok()?;
     Some(serde_json::from_slice(&json).unwrap_or_else(|_| {
-        super::tensorboard::copy(root, true);
+        super::copying::copy(root, true);
         let mut file = MetricsFile::new(root.join(METRICS_FILE));
         file.read(true);
-        let (metrics, notes) = file.docs();
-        MeasuredDoc { metrics, notes, ..MeasuredDoc::default() }
+        file.doc()
     }))
 }
 

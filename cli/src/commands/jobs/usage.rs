@@ -103,6 +103,9 @@ impl UsageArgs {
                 "warning: the order may be wrong; attempts with incomplete metrics: {count}"
             ));
         }
+        for note in &doc.unranked {
+            output::talk(&format!("warning: {}", visible(note)));
+        }
         if doc.more {
             output::talk("further attempts are not listed; --limit N shows up to 1000");
         }
@@ -175,7 +178,7 @@ fn cost_line(cost: &CostRowDoc) -> String {
 /// Names the first attempt of a sorted list, with the values of its matrix.
 async fn best_line(client: &mut Client, first: &AttemptUsageDoc, metric: &str, lowest: bool) -> String {
     let name = visible(metric);
-    let Some(value) = first.measured.metric(metric).and_then(|metric| metric.last) else {
+    let Some(value) = first.measured.usable(metric).and_then(|metric| metric.last) else {
         return format!("no attempt has a finite last value of {name}\n\n");
     };
     let index = first.attempt.split('#').next().unwrap_or_default();
@@ -250,7 +253,10 @@ fn table(attempts: &[AttemptUsageDoc], metrics: &[&str]) -> String {
     let mut table = Table::new(&headings.iter().map(String::as_str).collect::<Vec<_>>());
     for (one, cells) in attempts.iter().zip(&cells) {
         let rank = one.rank.map_or_else(String::new, |rank| format!(" rank {rank}"));
-        let values = metrics.iter().map(|name| one.measured.metric(name).map_or_else(String::new, last));
+        let values = metrics.iter().map(|name| {
+            let mark = if one.measured.usable(name).is_some() { "" } else { " (stale)" };
+            one.measured.metric(name).map_or_else(String::new, |metric| last(metric) + mark)
+        });
         let used = measured.iter().map(|at| cells[*at].1.clone());
         let matrix = axes.iter().map(|axis| one.matrix.get(*axis).cloned().unwrap_or_default());
         let mark = if one.measured.incomplete { " (incomplete)" } else { "" };

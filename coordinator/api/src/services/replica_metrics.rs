@@ -52,7 +52,7 @@ fn compared(state: &State) -> Vec<Compared> {
 /// The mean of the last values of the replicas that report a metric. One NaN leaves it without a value.
 fn means(names: &[String], replicas: &[MeasuredDoc]) -> Metrics {
     let mean = |name: &String| {
-        let values = replicas.iter().filter_map(|it| it.metric(name)).map(|it| it.last);
+        let values = replicas.iter().filter(|it| it.metric(name).is_some()).map(|it| it.usable(name)?.last);
         let mean = values.clone().sum::<Option<f64>>()? / values.count() as f64;
         mean.is_finite().then(|| (format!("{METRICS}{name}"), mean))
     };

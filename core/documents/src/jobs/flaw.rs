@@ -10,9 +10,11 @@ pub struct FlawDoc {
     pub task: String,
     /// Index of the array. `null` without an array, and for a flaw of the whole task.
     pub index: Option<u32>,
-    /// `output_incomplete`, `output_dropped`, `output_unpublished`, `input_missing`, `background` or
+    /// `output_incomplete`, `output_dropped`, `output_unpublished`, `input_missing`, `guard_blind`,
+    /// `background` or
     /// `alias_replaced`.
     /// These fail no strict task: `output_undeclared`, `output_abandoned`, `checkpoint_misplaced`,
+    /// `metrics_unread`,
     /// `checkpoint_missing`, `not_finite`, `guard_unreported`, `started_over`, `best_missing`, `evictions`.
     #[schemars(with = "String")]
     pub kind: CauseKind,

@@ -116,6 +116,12 @@ pub struct MeasuredDoc {
     pub notes: Vec<String>,
     /// Whether the store lacks the last metrics of an ended attempt, so that a value may not be final.
     pub incomplete: bool,
+    /// The metrics that are stale or ambiguous, with the reason. They rank as if they had no value.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unusable: BTreeMap<String, String>,
+    /// The folders of TensorBoard that have each tag.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub folders: BTreeMap<String, Vec<String>>,
 }
 
 impl TaskMetricDoc {
@@ -124,10 +130,23 @@ impl TaskMetricDoc {
 }
 
 impl MeasuredDoc {
-    /// The metric with this name.
+    /// The metric with this name. `FOLDER/TAG` also finds a tag that only this folder has.
     #[must_use]
     pub fn metric(&self, name: &str) -> Option<&TaskMetricDoc> {
-        self.metrics.iter().find(|metric| metric.name == name)
+        let is_full_name = |metric: &&TaskMetricDoc| {
+            let folder = name.strip_suffix(metric.name.as_str()).and_then(|rest| rest.strip_suffix('/'));
+            folder.is_some_and(|folder| self.folders.get(&metric.name).is_some_and(|all| *all == [folder]))
+        };
+        self.metrics
+            .iter()
+            .find(|metric| metric.name == name)
+            .or_else(|| self.metrics.iter().find(is_full_name))
+    }
+
+    /// The same, unless it is stale or ambiguous.
+    #[must_use]
+    pub fn usable(&self, name: &str) -> Option<&TaskMetricDoc> {
+        self.metric(name).filter(|metric| !self.unusable.contains_key(&metric.name))
     }
 }
 
@@ -167,6 +186,9 @@ pub struct UsageDoc {
     /// Number of attempts with incomplete metrics, also of those that were compared but are not listed.
     #[serde(default)]
     pub incomplete: u64,
+    /// The first attempts that are not ranked because their value is stale or ambiguous, with the reason.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unranked: Vec<String>,
 }
 
 /// The samples of a worker in the last 30 minutes, oldest first.

@@ -137,6 +137,7 @@ impl<'a> Commons<'a> {
             selection: packages.and_then(super::packages::PackagesFile::selection).map(Box::new),
             guard: super::guard::resolve(task, faults),
             tensorboard: super::metrics::resolve(task, faults),
+            pattern: super::metrics::pattern(task, faults),
             stall: super::stall::resolve(task, defaults, faults).map(Box::new),
             ..ProcessSpec::default()
         };

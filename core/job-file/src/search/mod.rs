@@ -14,6 +14,8 @@ use muster_model::ids::TaskNo;
 use muster_model::jobs::job_spec::{
     ArraySpec, InputSpec, JobSpec, Need, NeedWhen, OutputSpec, Run, TaskCommon, TaskExtra, TaskSpec,
 };
+use muster_model::jobs::limits::ERRORS;
+use muster_model::jobs::warning::SpecWarning;
 use muster_model::search::table::{ITEM, Origin, ROWS_MAX, Search, Table, Wanted};
 use muster_model::training::guard::METRIC_NAME_MAX;
 use muster_model::values::plain_text::is_template;
@@ -148,6 +150,25 @@ impl SearchFile {
         let max_running = self.max_running.or(self.has_optuna().then_some(OPTUNA_RUNNING));
         Ok(Table { names, rows, origin }.into_array(count as u32, max_running))
     }
+}
+
+/// Warns about searches that must run some values again.
+pub(crate) fn warnings(file: &JobFile) -> Vec<SpecWarning> {
+    let warning = |name: &str, search: &SearchFile| {
+        let Ok((_, Space::Sampled(all))) = space::parse(&search.params.0) else { return None };
+        let trials = ROWS_MAX.min(search.trials? as usize);
+        let count = space::too_few(&all, trials)?;
+        let message = format!(
+            "{trials} trials are more than the {count} combinations of `params`, so values repeat; set `trials: {count}`"
+        );
+        Some(SpecWarning { field: format!("tasks.{name}.search.trials"), message })
+    };
+    file.tasks
+        .0
+        .iter()
+        .filter_map(|(name, task)| warning(name, task.search.as_deref()?))
+        .take(ERRORS)
+        .collect()
 }
 
 impl TaskFile {

@@ -37,3 +37,16 @@ fn search_refuses_unusable_parameters() {
         assert!(values(fields).unwrap_err().contains(error), "{fields}");
     }
 }
+
+#[test]
+fn search_warns_of_more_trials_than_combinations() {
+    for (trials, warns) in [(6, false), (7, true)] {
+        let search = format!(
+            "{{metric: m, goal: min, trials: {trials}, params: {{x: [1, 2, 2], z: {{int: [1, 3]}}}}}}"
+        );
+        let text =
+            format!("tasks: {{t: {{run: 'f {{{{ matrix.x }}}} {{{{ matrix.z }}}}', search: {search}}}}}");
+        let checked = load(text.as_bytes(), Format::Yaml, "x.yaml", &[] as &[&str]).unwrap().1;
+        assert_eq!(checked.warnings.iter().any(|it| it.message.contains("the 6 combinations")), warns);
+    }
+}

@@ -99,6 +99,19 @@ impl Values {
         all.iter().map(|it| it.0.len()).max().unwrap_or(0)
     }
 
+    /// The first `most` different values. `None` for a range of real numbers.
+    fn listed(&self, most: usize) -> Option<Vec<JsonText>> {
+        match *self {
+            Self::Choices(ref all) => {
+                Some(all.iter().collect::<BTreeSet<_>>().into_iter().take(most).cloned().collect())
+            }
+            Self::Int(low, high) => {
+                Some((low as i64..=high as i64).take(most).map(|n| JsonText::of(&n.into())).collect())
+            }
+            Self::Range(..) | Self::Log(..) => None,
+        }
+    }
+
     /// The value at a `share` of the way, from 0 to 1.
     fn at(&self, share: f64) -> JsonText {
         let between = |low: f64, high: f64| low * (1.0 - share) + high * share;
@@ -117,6 +130,28 @@ impl Values {
     }
 }
 
+/// The number of different combinations, if it is below `trials`.
+pub(super) fn too_few(params: &[Values], trials: usize) -> Option<usize> {
+    let count = params.iter().try_fold(1_usize, |count, it| count.checked_mul(it.listed(trials)?.len()))?;
+    (count < trials).then_some(count)
+}
+
+/// Up to `most` different combinations in their order. None if a parameter is a range of real numbers.
+fn grid(params: &[Values], most: usize) -> Vec<Vec<JsonText>> {
+    let Some(lists) = params.iter().map(|it| it.listed(most)).collect::<Option<Vec<_>>>() else {
+        return Vec::new();
+    };
+    let row = |mut n: usize| {
+        let mut row = Vec::new();
+        for list in &lists {
+            row.push(list[n % list.len()].clone());
+            n /= list.len();
+        }
+        row
+    };
+    (0..too_few(params, most).unwrap_or(most)).map(row).collect()
+}
+
 /// The first different points of a scrambled Halton sequence. They repeat if there are too few.
 pub(super) fn sample(params: &[Values], trials: usize, seed: u64) -> Vec<Vec<JsonText>> {
     let primes: Vec<u64> =
@@ -125,7 +160,9 @@ pub(super) fn sample(params: &[Values], trials: usize, seed: u64) -> Vec<Vec<Jso
         params.iter().zip(&primes).map(|(it, base)| it.at(halton(n, *base, seed))).collect::<Vec<_>>()
     };
     let mut seen = BTreeSet::new();
-    let points = (0..10 * trials as u64 + 100).map(point).filter(|row| seen.insert(row.clone()));
+    // The sequence can miss the last free combinations.
+    let rest = std::iter::once_with(|| grid(params, trials)).flatten();
+    let points = (0..10 * trials as u64 + 100).map(point).chain(rest).filter(|row| seen.insert(row.clone()));
     let different: Vec<_> = points.take(trials).collect();
     different.iter().cycle().take(trials).cloned().collect()
 }

@@ -13,6 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum number of metrics of a result or a version.
 pub const LAST_METRICS_MAX: usize = 64;
 
+/// In place of a value that is stale or ambiguous, [`LastMetrics`] has this and then the reason.
+pub const UNUSABLE: &str = "unknown: ";
+
 /// The last value of each metric as text, because stored values have no floats. `NaN` if it is not finite.
 pub type LastMetrics = BTreeMap<String, String>;
 

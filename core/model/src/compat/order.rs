@@ -49,6 +49,7 @@ pub fn needs_version_4(task: &TaskCommon) -> bool {
     task.process.selection.is_some()
         || task.process.start_timeout_ms.is_some()
         || !task.process.secret_sources.is_empty()
+        || task.process.pattern.is_some()
         || task.process.packages.as_deref().and_then(Kind::of) == Some(Kind::Poetry)
         || task.checkpoint.as_deref().is_some_and(|spec| spec.dir.is_some())
 }

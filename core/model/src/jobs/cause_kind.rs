@@ -96,6 +96,10 @@ pub enum CauseKind {
     Outage,
     /// The worker has not prepared it within `start_timeout`.
     StartTimeout,
+    /// Lines of the metrics file cannot be read. It only warns.
+    MetricsUnread,
+    /// The metric of `guard` is stale or ambiguous.
+    GuardBlind,
     /// In a document of a member with another version.
     #[default]
     #[serde(other)]
@@ -209,7 +213,12 @@ impl CauseKind {
                 "`muster rerun JOB --from-step N` continues from a step of `muster checkpoint list JOB`",
             ),
             Self::ArrayFrom => (Nothing, Never, "let that task write a JSON list or a directory"),
-            Self::GuardUnreported | Self::Unscored => {
+            Self::MetricsUnread => (
+                Nothing,
+                Never,
+                "write objects of up to 64 KiB with numbers, as in {\"step\": 1, \"loss\": 0.5}",
+            ),
+            Self::GuardUnreported | Self::GuardBlind | Self::Unscored => {
                 (Nothing, Never, "`muster show JOB --usage` lists the reported metrics")
             }
             Self::Program => (Command, Limited, "check the spelling, or install the program"),

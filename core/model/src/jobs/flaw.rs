@@ -92,6 +92,15 @@ pub enum Flaw {
         dir: String,
         attempt: u32,
     },
+    /// The number of lines of the metrics file that cannot be read, and the first of them.
+    Unread {
+        lines: String,
+    },
+    /// The metric of the guard is stale or ambiguous.
+    BlindGuard {
+        metric: String,
+        why: String,
+    },
 }
 
 impl Flaw {
@@ -110,6 +119,8 @@ impl Flaw {
             Self::Uncommitted { .. } => CauseKind::CheckpointMissing,
             Self::NotFinite(_) => CauseKind::NotFinite,
             Self::Unguarded { .. } => CauseKind::GuardUnreported,
+            Self::Unread { .. } => CauseKind::MetricsUnread,
+            Self::BlindGuard { .. } => CauseKind::GuardBlind,
             Self::Unscored { .. } => CauseKind::Unscored,
             Self::StartedOver(_) => CauseKind::StartedOver,
             Self::BestMissing { .. } => CauseKind::BestMissing,
@@ -129,6 +140,7 @@ impl Flaw {
                 | Self::Uncommitted { .. }
                 | Self::NotFinite(_)
                 | Self::Unguarded { .. }
+                | Self::Unread { .. }
                 | Self::StartedOver(_)
                 | Self::BestMissing { .. }
                 | Self::Evictions { .. }
@@ -144,8 +156,10 @@ impl Flaw {
             | Self::Replaced { output, .. }
             | Self::Unpublished { output, .. } => output,
             Self::Background { programs } => programs,
+            Self::Unread { lines } => lines,
             Self::NotFinite(Divergence { metric, .. })
             | Self::Unguarded { metric }
+            | Self::BlindGuard { metric, .. }
             | Self::Unscored { metric, .. } => metric,
             Self::MissingInput { input, .. } => input,
             Self::Undeclared { files } | Self::Misplaced { files } | Self::Uncommitted { files } => files,
@@ -183,6 +197,8 @@ impl fmt::Display for Flaw {
                 write!(f, "work in the background was killed when the program ended: {programs}")
             }
             Self::Unscored { metric, why } => write!(f, "the trial has no value of {metric:?}: {why}"),
+            Self::Unread { lines } => write!(f, "unreadable lines of $MUSTER_METRICS_FILE: {lines}"),
+            Self::BlindGuard { metric, why } => write!(f, "`guard` cannot judge {metric:?}: {why}"),
             Self::NotFinite(found) => write!(f, "{found}"),
             Self::StartedOver(setback) => write!(f, "{setback}"),
             Self::BestMissing { name } => write!(

@@ -10,6 +10,9 @@ use std::collections::BTreeMap;
 /// The variable with which a user can set [`ExitZero`] too, and from which programs learn it.
 pub const EXIT_ZERO_VARIABLE: &str = "MUSTER_EXIT_ZERO";
 
+/// Maximum size of a compiled [`ProcessSpec::pattern`] in bytes. The time for a byte of output grows with it.
+pub const PATTERN_COMPILED_MAX: usize = 4 << 20;
+
 /// A new field counts for the cache where it is set, unless [`crate::artifacts::cache_key`] excludes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Stored)]
 pub struct ProcessSpec {
@@ -46,6 +49,8 @@ pub struct ProcessSpec {
     pub start_timeout_ms: Option<u64>,
     /// For each name in `secrets` that is not that of its secret: the name of the secret.
     pub secret_sources: BTreeMap<String, String>,
+    /// The regular expression whose named groups in the output are metrics.
+    pub pattern: Option<Box<str>>,
 }
 
 /// What exit code 0 means after an order to stop.

@@ -43,6 +43,18 @@ impl Curve {
         self.push(step, value.map_or(f64::INFINITY, |value| search.loss(value)));
     }
 
+    /// The last value is not known, so the trial cannot win.
+    pub fn forget_value(&mut self) {
+        self.last = Some(Real::of(f64::NAN));
+    }
+
+    /// The name of the metric is ambiguous, so no point counts, also none of an earlier attempt.
+    pub fn withdraw(&mut self) {
+        self.forget_value();
+        self.points.clear();
+        self.is_counted = true;
+    }
+
     /// A step that is repeated replaces all from there on.
     fn push(&mut self, step: f64, loss: f64) {
         self.points.retain(|point| point.0.get() < step);

@@ -51,6 +51,14 @@ pub fn resume_news() -> ResumeNews {
     ResumeNews { bearing, missing_best: Some("a".into()) }
 }
 
+fn unread() -> Flaw {
+    Flaw::Unread { lines: "a".into() }
+}
+
+fn blind_guard() -> Flaw {
+    Flaw::BlindGuard { metric: "a".into(), why: "b".into() }
+}
+
 fn partial() -> Flaw {
     Flaw::Partial { output: "a".into(), path: "b".into(), dir: "c".into(), attempt: 4 }
 }
@@ -79,6 +87,8 @@ fn golden_setbacks() {
     let verdicts = Verdicts { setback, is_failed_load: true, ..Verdicts::default() };
     golden.value("history", &crate::History { verdicts, ..super::attempt::history() });
     golden.value("partial", &partial());
+    golden.value("unread", &unread());
+    golden.value("blind_guard", &blind_guard());
     golden.value("begun_outputs", &Mark { begun_outputs: 5, ..Mark::default() });
     golden.finish();
 }
@@ -103,6 +113,8 @@ fn golden_flaws() {
         Flaw::BestMissing { name: "w".into() },
         Flaw::Evictions { total_timeout_ms: None },
         partial(),
+        unread(),
+        blind_guard(),
     ]);
     // The bytes of this sample are those of 0.3.0. Later flaws have samples of their own.
     let flaws = flaws.into_iter().take(13);
@@ -178,5 +190,7 @@ fn golden_flaws() {
     trial.process.wanted = Some(Box::new(Wanted { search: Some(search), listed: vec!["parts".into()] }));
     trial.process.tensorboard = Some("runs".into());
     golden.value("wanted", &trial);
+    trial.process.pattern = Some("(?P<loss>.+)".into());
+    golden.value("pattern", &trial);
     golden.finish();
 }

@@ -110,7 +110,7 @@ tasks:
       report() { echo "{\"accuracy\": $1, \"loss\": $2}" >> $MUSTER_METRICS_FILE; }
       case $MUSTER_INDEX in
         0) report 0.5 0.1 ;;
-        1) report 0.9 0.3; printf '{"accuracy": 1' >> $MUSTER_METRICS_FILE ;;
+        1) report 0.9 0.3; printf 'done' >> $MUSTER_METRICS_FILE ;;
         2) report 0.99 0.01; report NaN Infinity ;;
         3) echo '{"accuracy": 7}' > $MUSTER_SCRATCH_DIR/x; ln -s $MUSTER_SCRATCH_DIR/x $MUSTER_METRICS_FILE ;;
       esac

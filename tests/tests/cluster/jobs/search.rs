@@ -121,3 +121,39 @@ fn search_winner_with_other_values_is_a_new_input_for_the_cache() {
         assert_eq!(job["tasks"][1]["reused"], reused, "{job}");
     }
 }
+
+#[test]
+fn search_tunes_a_program_that_only_prints_its_loss() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let trial = r#"for s in 1 2 3 4 5; do printf 'iter %s: loss \033[1m{{ matrix.x }}.5\033[0m\r' $s >&2; done
+        if test {{ matrix.x }} = 9; then exec sleep 600; fi"#;
+    let search = json!({"metric": "loss", "goal": "min", "params": [{"x": 9}, {"x": 1}], "stop_early": true});
+    let metrics = json!({"pattern": r"iter (?P<step>\d+): loss (?P<loss>[\d.]+)"});
+    let tune = json!({"search": search, "run": trial, "metrics": metrics});
+    let check = json!({"needs": "tune", "run": "test {{ tasks.tune.metrics.loss }} = 1.5"});
+    let job = run(&cluster, json!({"tune": tune, "use": check}));
+    assert_eq!((&job["state"], &job["counts"]["pruned"]), (&json!("succeeded"), &json!(1)), "{job}");
+}
+
+#[test]
+fn unreadable_metric_fails_only_the_decisions_that_need_it() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let report = r#"printf '%s\n' '{"loss": 2, "f1": .5}' '{"loss": oops}' >> $MUSTER_METRICS_FILE"#;
+    let after = |when: &str| json!({"needs": "fit", "when": when, "run": "true"});
+    let job = run(&cluster, json!({"fit": {"run": report}, "use": after("tasks.fit.metrics.f1 == 0.5")}));
+    assert_eq!(
+        (&job["state"], &job["flaws"][0]["kind"]),
+        (&json!("succeeded"), &json!("metrics_unread")),
+        "{job}"
+    );
+
+    let search = json!({"metric": "loss", "goal": "min", "params": [{"x": 1}]});
+    for tasks in [
+        json!({"fit": {"run": report}, "use": after("tasks.fit.metrics.loss > 1")}),
+        json!({"fit": {"run": report, "search": search}}),
+        json!({"fit": {"run": report, "guard": {"metric": "loss", "action": "fail"}}}),
+    ] {
+        let job = run(&cluster, tasks);
+        assert!(job["state"] == "failed" && job.to_string().contains("unreadable line 2"), "{job}");
+    }
+}

@@ -202,7 +202,7 @@ pub(super) async fn store(
             remnants.extend(told.await.unwrap_or_default());
         }
         let trial = nan_watch.clone().filter(|_| wanted.is_some());
-        remnants.extend(super::guarding::remnants(nan_watch.clone(), &logs).await);
+        remnants.extend(super::guarding::remnants(nan_watch.clone(), &logs, rules).await);
         remnants.extend(super::resuming::remnant(resumer, nan_watch).await);
         if let Some(watch) = trial {
             let scores = tokio::task::spawn_blocking(move || watch.scores()).await;

@@ -1,32 +1,29 @@
 //! `metrics.tensorboard`: appends the scalars of event files to the metrics file of their attempt, so that
 //! all readers of that file get them. Everything here blocks.
-//!
-//! The progress is a file in the directory of the attempt. Its lock orders the callers, and the next agent
-//! continues from it.
 
+pub mod earlier;
 mod health;
 mod records;
 mod scalars;
 
 use super::METRICS_FILE;
+use super::copying::{self, open};
+use super::metrics::{folders::FOLDER_KEY, records::value_of};
 use muster_host::environ::Environ;
 use muster_isolation::with_rights_of;
 use muster_model::sort::Order;
 use records::Cursor;
-use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{File, OpenOptions};
-use std::io::{self, BufWriter, Read, Write};
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use walkdir::{DirEntry, WalkDir};
 
 /// The name of the file with the [`Progress`].
 pub const FILE: &str = "event-files";
-const FILE_BYTES_MAX: u64 = 16 << 20;
 const ENTRIES_MAX: usize = 10_000;
 const FILES_MAX: usize = 1_000;
 const TAGS_MAX: usize = 256;
@@ -40,7 +37,7 @@ struct Progress {
     within: PathBuf,
     /// By the path below `dir`.
     files: BTreeMap<String, Cursor>,
-    /// The folder that has written each tag first, or a folder above it that has the tag too.
+    /// The last folder of each tag.
     tags: BTreeMap<String, PathBuf>,
     has_too_many: bool,
     error: Option<String>,
@@ -104,8 +101,7 @@ pub fn good_ms(root: &Path) -> Option<i64> {
 /// What is left out, and why.
 #[must_use]
 pub fn notes(root: &Path) -> Vec<String> {
-    let file = open(&root.join(FILE), File::options().read(true)).ok();
-    let Some((_, progress)) = file.as_ref().and_then(load) else { return Vec::new() };
+    let Some(progress) = copying::progress::<Progress>(&root.join(FILE)) else { return Vec::new() };
     let sum = |of: fn(&Cursor) -> u64| progress.files.values().map(of).fold(0, u64::saturating_add);
     let (damaged, skipped, dir) = (sum(|it| it.damaged), sum(|it| it.skipped), progress.dir.display());
     let all = [
@@ -118,34 +114,12 @@ pub fn notes(root: &Path) -> Vec<String> {
     all.into_iter().flatten().map(|note| format!("metrics.tensorboard: {note}")).collect()
 }
 
-/// Opens a regular file. The task may have replaced it with a link or a pipe.
-fn open(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
-    let file = options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_NOCTTY).open(path)?;
-    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("not a regular file")) }
-}
-
-fn load(file: &File) -> Option<(Vec<u8>, Progress)> {
-    let mut bytes = Vec::new();
-    file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
-    let progress = serde_json::from_slice(&bytes).ok()?;
-    Some((bytes, progress))
-}
-
 fn update(root: &Path, change: impl FnOnce(&mut Progress) -> io::Result<()>) {
-    let Ok(file) = open(&root.join(FILE), File::options().read(true).write(true)) else { return };
-    let _ = rustix::io::retry_on_intr(|| flock(&file, FlockOperation::LockExclusive));
-    let Some((old, mut progress)) = load(&file) else { return };
-    if let Err(error) = with_rights_of(&root.join("out"), || change(&mut progress)) {
-        progress.error = Some(format!("cannot append to $MUSTER_METRICS_FILE: {error}"));
-    }
-    let Ok(mut new) = serde_json::to_vec(&progress) else { return };
-    // With the padding, one write replaces the whole content.
-    new.resize(new.len().max(old.len()), b' ');
-    if new != old
-        && let Err(error) = file.write_all_at(&new, 0)
-    {
-        tracing::warn!(%error, "cannot record how far event files are read; values may repeat");
-    }
+    copying::update(&root.join(FILE), |progress: &mut Progress| {
+        if let Err(error) = with_rights_of(&root.join("out"), || change(progress)) {
+            progress.error = Some(format!("cannot append to $MUSTER_METRICS_FILE: {error}"));
+        }
+    });
 }
 
 impl Progress {
@@ -164,15 +138,7 @@ impl Progress {
     }
 
     fn copy(&mut self, metrics: &Path, is_last: bool) -> io::Result<()> {
-        let mut out = open(metrics, File::options().read(true).append(true).create(true))?;
-        let mut end = *b"\n";
-        out.read_at(&mut end, out.metadata()?.len().saturating_sub(1))?;
-        match end {
-            [b'\n'] => {}
-            _ if is_last => out.write_all(b"\n")?,
-            // The task is writing a line of its own.
-            _ => return Ok(()),
-        }
+        let Some(out) = copying::open_metrics(metrics, is_last)? else { return Ok(()) };
         let (mut out, mut budget, listed) = (BufWriter::new(out), RECORDS_MAX, self.list());
         if self.files.len() > FILES_MAX {
             self.files.retain(|path, _| listed.contains_key(path));
@@ -185,15 +151,16 @@ impl Progress {
             let Some(folder) = Path::new(path).parent().filter(|_| cursor.offset != *length) else {
                 continue;
             };
-            let is_nested = folder.ancestors().skip(1).any(|above| folders.contains(above));
+            let above = folder.ancestors().skip(1).find(|above| folders.contains(*above));
             let append = |data: &[u8]| -> io::Result<()> {
                 let logged_ms = scalars::logged_ms(data);
                 for (step, tag, value) in scalars::of_event(data).into_iter().filter(|it| it.1 != "step") {
-                    let name = name(&mut self.tags, folder, is_nested, tag);
-                    self.health.add(&name, value.is_finite(), logged_ms);
-                    let name = Value::from(name);
-                    let value = if value.is_finite() { Value::from(value) } else { Value::from("nan") };
-                    out.write_all(format!("{{\"step\":{step},{name}:{value}}}\n").as_bytes())?;
+                    let Some(curve) = curve(&mut self.tags, folder, above, tag) else { continue };
+                    self.health.add(&format!("{}/{}", curve.folder, curve.tag), value.is_finite(), logged_ms);
+                    let [folder, tag] = [curve.folder, curve.tag].map(Value::from);
+                    let line =
+                        format!("{{\"step\":{step},\"{FOLDER_KEY}\":{folder},{tag}:{}}}\n", value_of(value));
+                    out.write_all(line.as_bytes())?;
                 }
                 Ok(())
             };
@@ -213,23 +180,38 @@ impl Progress {
     }
 }
 
-/// The name of a metric. Folders often have a time or a host in their names, so they only count where a tag
-/// is ambiguous. `is_nested`: a folder above this one has event files too.
-fn name(tags: &mut BTreeMap<String, PathBuf>, folder: &Path, is_nested: bool, tag: String) -> String {
-    // `add_hparams` repeats a tag in a subfolder, which is often flushed before the curve.
-    if tags.get(&tag).map_or(tags.len() < TAGS_MAX, |first| first != folder && first.starts_with(folder)) {
+/// What a value belongs to. The reader of the metrics file makes a name of it.
+#[derive(Debug)]
+struct CurveName {
+    folder: String,
+    tag: String,
+}
+
+/// `above`: the nearest folder above this one that has event files too. `None` for a value that repeats a curve.
+fn curve(
+    tags: &mut BTreeMap<String, PathBuf>,
+    folder: &Path,
+    above: Option<&Path>,
+    tag: String,
+) -> Option<CurveName> {
+    let leaf = folder.file_name().and_then(|leaf| leaf.to_str()).filter(|_| above.is_some());
+    // `add_hparams` writes the results of a run to a subfolder that is named by the seconds since 1970.
+    let is_summary =
+        leaf.is_some_and(|leaf| leaf.contains('.') && leaf.parse::<f64>().is_ok_and(|it| it > 1e9));
+    if is_summary && tags.get(&tag).map(PathBuf::as_path) == above {
+        return None;
+    }
+    if tags.len() < TAGS_MAX || tags.contains_key(&tag) {
         tags.insert(tag.clone(), folder.to_owned());
     }
     // `add_scalars` writes each key to a folder: `TAG_KEY` in PyTorch, and `TAG/KEY` in tensorboardX.
-    let key = folder.file_name().filter(|_| is_nested).and_then(|leaf| {
-        let (leaf, flat) = (leaf.to_str()?, tag.replace('/', "_") + "_");
+    let key = leaf.and_then(|leaf| {
+        let flat = tag.replace('/', "_") + "_";
         if folder.parent()?.ends_with(&tag) { Some(leaf) } else { leaf.strip_prefix(flat.as_str()) }
     });
-    match key {
-        Some(key) => format!("{tag}/{key}"),
-        None if tags.get(&tag).is_some_and(|first| first != folder) => folder.join(tag).display().to_string(),
-        None => tag,
-    }
+    let run = above.filter(|_| is_summary || key.is_some()).unwrap_or(folder).display().to_string();
+    let tag = key.map_or_else(|| tag.clone(), |key| format!("{tag}/{key}"));
+    Some(CurveName { folder: if run.is_empty() { ".".to_owned() } else { run }, tag })
 }
 
 #[cfg(test)]
@@ -264,8 +246,8 @@ mod tests {
             log(&root.join("7/7a").join(folder));
             copy(root, false);
         }
-        let lines = ["val/acc", "val/acc/a", "val/acc/b", "two/val/acc"]
-            .map(|name| format!("{{\"step\":300,\"{name}\":0.5}}\n"));
+        let lines = [("one", "val/acc"), ("one", "val/acc/a"), ("one", "val/acc/b"), ("two", "val/acc")]
+            .map(|(folder, tag)| format!("{{\"step\":300,\"$folder\":\"{folder}\",\"{tag}\":0.5}}\n"));
         assert_eq!(std::fs::read_to_string(root.join(METRICS_FILE)).unwrap().trim_start(), lines.concat());
         assert!(notes(root).is_empty());
         assert_eq!(good_ms(root), Some(1_001_000));
@@ -289,12 +271,9 @@ mod tests {
         let root = top.path();
         prepare(root, "runs", &env(root), false).unwrap();
         log(&root.join("runs/x"));
-        log(&root.join("runs/x/17"));
+        log(&root.join("runs/x/1700000000.25"));
         copy(root, true);
-        assert!(std::fs::read_to_string(root.join(METRICS_FILE)).unwrap().contains("\"x/17/val/acc\""));
-
-        let mut tags = BTreeMap::new();
-        let names = ["x/17", "x", "x/17"].map(|it| name(&mut tags, Path::new(it), false, "loss".into()));
-        assert_eq!(names, ["loss", "loss", "x/17/loss"]);
+        let lines = std::fs::read_to_string(root.join(METRICS_FILE)).unwrap();
+        assert_eq!(lines.trim(), r#"{"step":300,"$folder":"x","val/acc":0.5}"#);
     }
 }

@@ -42,8 +42,9 @@ impl Run {
     fn into_doc(mut self, query: &Compared, values: &[String], metrics: &[String]) -> ComparedRunDoc {
         let cut = |name: &String| Some((name.clone(), self.value(name)?.chars().take(VALUE_MAX).collect()));
         self.doc.values = values.iter().filter_map(cut).collect();
-        let metrics = metrics.iter().filter_map(|name| self.measured.metric(name)).map(|it| {
-            ComparedMetricDoc { name: it.name.clone(), value: value(query, it), points: it.points.clone() }
+        let metrics = metrics.iter().filter_map(|name| {
+            let it = self.measured.usable(name)?;
+            Some(ComparedMetricDoc { name: name.clone(), value: value(query, it), points: it.points.clone() })
         });
         ComparedRunDoc { metrics: metrics.collect(), ..self.doc }
     }
@@ -66,7 +67,18 @@ impl Service {
         notes.extend((incomplete > 0).then(|| format!("runs with incomplete metrics: {incomplete}")));
         // 2. Choose the columns.
         let known = metric_names(runs.iter().map(|run| &run.measured));
-        if let Some(sort) = query.metric.iter().find(|name| !known.contains(name)).cloned() {
+        let doubts = |name: &String| -> Vec<String> {
+            let doubt =
+                |run: &Run| Some(super::unranked_note(&run.doc.id, name, run.measured.unusable.get(name)?));
+            runs.iter().filter_map(doubt).take(super::UNRANKED_MAX).collect()
+        };
+        let shown = if query.metric.is_empty() { &known } else { &query.metric };
+        notes.extend(shown.iter().flat_map(doubts).take(super::UNRANKED_MAX));
+        let is_missing = |name: &&String| runs.iter().all(|run| run.measured.usable(name).is_none());
+        if let Some(sort) = query.metric.iter().find(is_missing).cloned() {
+            if let Some(first) = doubts(&sort).into_iter().next() {
+                return Err(ApiError::BadRequest(first));
+            }
             let id = "this selection".to_owned();
             return Err(no_metric(&UsageQuery { id, sort, ..UsageQuery::default() }, &known));
         }
@@ -81,7 +93,7 @@ impl Service {
         // 3. Sort and limit the rows.
         if let Some(first) = query.metric.first() {
             let (sign, best) = if is_lowest(query, first) { (1.0, "lowest") } else { (-1.0, "highest") };
-            let of = |run: &Run| value(query, run.measured.metric(first)?);
+            let of = |run: &Run| value(query, run.measured.usable(first)?);
             let key = |run: &Run| of(run).map_or(f64::INFINITY, |value| sign * value);
             runs.order_by(|a, b| key(a).total_cmp(&key(b)));
             if query.lowest.is_none() && TaskMetricDoc::is_direction_guessed(first) {
@@ -157,7 +169,8 @@ impl Service {
         let mut reporting = BTreeSet::new();
         for ((ran, rank), measured) in self.measured_of(ranks, false).await? {
             if let Some(run) = runs.get_mut(&ran.at)
-                && measured.metrics.len() > run.measured.metrics.len()
+                && (measured.metrics.len(), measured.unusable.len())
+                    > (run.measured.metrics.len(), run.measured.unusable.len())
             {
                 (run.measured, run.doc.rank) = (measured, (ran.ranks > 1).then_some(rank));
                 reporting.insert(ran.at.task);

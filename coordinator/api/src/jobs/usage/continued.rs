@@ -52,7 +52,23 @@ pub(super) async fn read(store: Store, ran: &Ran, rank: u32) -> Result<Option<Me
     Ok(Some(all))
 }
 
-fn continued(before: MeasuredDoc, mut next: MeasuredDoc) -> MeasuredDoc {
+fn continued(mut before: MeasuredDoc, mut next: MeasuredDoc) -> MeasuredDoc {
+    // A second folder withdraws the plain tag for the earlier attempts too.
+    for metric in &mut before.metrics {
+        if next.folders.get(&metric.name).is_some_and(|all| all.len() > 1)
+            && let Some([folder]) = before.folders.get(&metric.name).map(Vec::as_slice)
+        {
+            metric.name = format!("{folder}/{}", metric.name);
+        }
+    }
+    for (name, why) in std::mem::take(&mut before.unusable) {
+        if next.metric(&name).is_none() {
+            next.unusable.entry(name).or_insert(why);
+        }
+    }
+    for (tag, folders) in std::mem::take(&mut before.folders) {
+        next.folders.entry(tag).or_insert(folders);
+    }
     let keeps_last = before.metrics.iter().any(|metric| next.metric(&metric.name).is_none());
     next.incomplete |= before.incomplete && keeps_last;
     for metric in std::mem::replace(&mut next.metrics, before.metrics) {

@@ -170,8 +170,17 @@ impl Service {
             .collect();
         read.retain(|((ran, rank), it)| !it.incomplete || reporting.contains(&(ran.at.task, *rank)));
         let incomplete = read.iter().filter(|(_, measured)| measured.incomplete).count() as u64;
+        let doubt = |((ran, _), measured): &((Ran, u32), MeasuredDoc)| {
+            let why = measured.unusable.get(&query.sort)?;
+            let attempt = attempt_name(&spec, ran.at.job, ran.at.task, ran.at.index, ran.number);
+            Some(unranked_note(&attempt, &query.sort, why))
+        };
+        let unranked: Vec<String> = read.iter().filter_map(doubt).take(UNRANKED_MAX).collect();
         if is_sorted {
-            if !read.iter().any(|(_, measured)| measured.metric(&query.sort).is_some()) {
+            if !read.iter().any(|(_, measured)| measured.usable(&query.sort).is_some()) {
+                if let Some(first) = unranked.first() {
+                    return Err(ApiError::BadRequest(first.clone()));
+                }
                 return Err(no_metric(query, &metric_names(read.iter().map(|(_, measured)| measured))));
             }
             read.order_by(|(_, a), (_, b)| by_metric(a, b, query));
@@ -187,7 +196,7 @@ impl Service {
         let of_job =
             |state: &State, tick| state.cost_of_jobs(&[target.job.0], Stamp { wall, tick }, &|_| true);
         let cost = if target.task.is_none() { self.forward.read_now(of_job).pop() } else { None };
-        Ok(UsageDoc { attempts: attempts.collect(), metrics, more, cost, incomplete })
+        Ok(UsageDoc { attempts: attempts.collect(), metrics, more, cost, incomplete, unranked })
     }
 
     /// The recent samples of the worker with this name or ID. A worker that is not connected has none.
@@ -269,6 +278,13 @@ impl Service {
     }
 }
 
+/// Maximum number of stale or ambiguous values that an answer explains.
+const UNRANKED_MAX: usize = 10;
+
+fn unranked_note(run: &str, metric: &str, why: &str) -> String {
+    format!("{run} has no usable value of {metric:?}: {why}")
+}
+
 fn ranks_of(ran: &[Ran]) -> Vec<(Ran, u32)> {
     ran.iter().flat_map(|ran| (0..ran.ranks).map(move |rank| (ran.clone(), rank))).collect()
 }
@@ -295,7 +311,7 @@ fn row(spec: &JobSpec, ran: &Ran, rank: u32, measured: MeasuredDoc) -> AttemptUs
 
 /// Attempts without a finite last value are last in both directions.
 fn by_metric(a: &MeasuredDoc, b: &MeasuredDoc, query: &UsageQuery) -> Ordering {
-    let value = |measured: &MeasuredDoc| measured.metric(&query.sort).and_then(|metric| metric.last);
+    let value = |measured: &MeasuredDoc| measured.usable(&query.sort).and_then(|metric| metric.last);
     match (value(a), value(b)) {
         (Some(a), Some(b)) if query.lowest => a.total_cmp(&b),
         (Some(a), Some(b)) => b.total_cmp(&a),

@@ -273,6 +273,8 @@ fn of_ranks(remnants: &[Remnant]) -> Vec<Flaw> {
     let mut flaws: Vec<Flaw> = Vec::new();
     for remnant in remnants {
         let flaw = match remnant {
+            // Another rank may have a value, so `end_trial` decides.
+            Remnant::Flaw(Flaw::Unscored { .. }) => continue,
             Remnant::Flaw(flaw) => flaw.clone(),
             Remnant::Content { output, rank, digest, files, is_in_workdir } => {
                 let is_stored = |first: &Remnant| matches!(first, Remnant::Content { rank: 0, digest: stored, .. } if stored == digest);

@@ -49,6 +49,14 @@ impl Apply<'_> {
             _ => None,
         });
         let scores = ranks.min_by_key(|it| (!it.curve.is_reported(), it.rank)).cloned();
+        let doubt = attempt.remnants.iter().find_map(|it| match it {
+            Remnant::Flaw(Flaw::Unscored { why, .. }) => Some(why.clone()),
+            _ => None,
+        });
+        let unread = attempt.remnants.iter().find_map(|it| match it {
+            Remnant::Flaw(flaw @ Flaw::Unread { .. }) => Some(format!("; {flaw}")),
+            _ => None,
+        });
         let ran_ms = attempt.started.map_or(0, |started| self.stamp.tick.since(started.tick));
         let milli: u64 = attempt.seats.iter().flat_map(|it| &it.devices).map(|it| u64::from(it.milli)).sum();
         let has_resumed = attempt.progress.resumed.is_some();
@@ -71,7 +79,16 @@ impl Apply<'_> {
             names if names.is_empty() => "it has reported no metric".to_owned(),
             names => format!("it has only reported {names}"),
         };
+        // Without one usable value, it counts as a trial that has not reported the metric.
+        if doubt.is_some() && trial.curve.step().is_none() {
+            trial.curve = Curve::default();
+        }
+        let is_in_doubt = doubt.is_some();
+        let why = doubt.unwrap_or_else(|| why + unread.as_deref().unwrap_or_default());
         let flaw = Flaw::Unscored { metric, why };
+        if is_in_doubt {
+            job.record_flaw(at.task, Some(at.index), flaw.clone());
+        }
         if job.task(at.task).indices.count(IndexState::Failed) + 1 >= UNREPORTED_MAX
             && job.trials(at.task).all(|(.., trial)| !trial.curve.is_reported())
         {
@@ -107,7 +124,10 @@ pub(super) fn outcome(job: &mut Job, no: TaskNo, usual: TaskOutcome) -> TaskOutc
     let (run, has_winner) = (job.task(no), job.winner(no).is_some());
     let unfinished = run.indices.count(IndexState::Cancelled) + run.indices.count(IndexState::Skipped);
     let dismissed = job.trials(no).filter(|it| it.1 == IndexState::Cancelled && it.2.is_dismissed).count();
-    if has_winner && unfinished as usize == dismissed {
+    // A trial whose value is unreadable or ambiguous may have been the best one.
+    let is_in_doubt = job.common(no).process.is_strict
+        && job.flaws.iter().any(|one| one.task == no && matches!(one.flaw, Flaw::Unscored { .. }));
+    if has_winner && !is_in_doubt && unfinished as usize == dismissed {
         return TaskOutcome::Succeeded;
     }
     if let Some(cause) = super::rerun::first_cause(run) {

@@ -69,6 +69,7 @@ const OWN: &[&str] = &[
     logs_upload::UNSENT,
     crate::usage::METRICS_FILE,
     crate::usage::tensorboard::FILE,
+    crate::usage::printed::FILE,
     crate::training::vitals::LEARNED_FILE,
     PLACED,
     RESTORED,

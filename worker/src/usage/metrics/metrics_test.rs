@@ -1,0 +1,116 @@
+//! Tests of the reader of a metrics file.
+
+use super::*;
+use std::io::Write;
+
+fn new() -> (tempfile::TempDir, MetricsFile) {
+    let top = tempfile::tempdir().unwrap();
+    let file = MetricsFile::new(top.path().join("metrics"));
+    (top, file)
+}
+
+fn append(file: &mut MetricsFile, text: &str) {
+    let mut opened = OpenOptions::new().append(true).create(true).open(&file.path).unwrap();
+    opened.write_all(text.as_bytes()).unwrap();
+    file.read(false);
+}
+
+fn last(file: &MetricsFile) -> Vec<(String, f64, Option<f64>)> {
+    file.docs().0.into_iter().map(|metric| (metric.name, metric.step, metric.last)).collect()
+}
+
+#[test]
+fn metrics_wait_for_the_end_of_a_torn_line() {
+    let (_top, mut file) = new();
+    append(&mut file, "{\"step\": 10, \"loss\": 0.5, \"phase\": \"train\"}\n{\"step\": 20, \"lo");
+    assert_eq!(last(&file), [("loss".to_owned(), 10.0, Some(0.5))]);
+    append(&mut file, "ss\": 0.25}\r\n\nnot json\n{\"eval\": {\"f1\": 1}}");
+    assert_eq!(last(&file)[0], ("loss".to_owned(), 20.0, Some(0.25)));
+    assert_eq!(last(&file)[1], ("eval.f1".to_owned(), 5.0, Some(1.0)));
+    assert!(file.docs().1[0].ends_with(": 1; the first is line 4: not json"), "{:?}", file.docs().1);
+}
+
+#[test]
+fn metrics_that_are_not_finite_have_no_value_and_keep_their_line() {
+    let (_top, mut file) = new();
+    append(&mut file, "{\"a\": 1}\n{\"a\": NaN, \"b\": -Infinity, \"c \\\" NaN\": 2, \"d\": null}\n");
+    let expected = [("a", None), ("b", None), ("c \" NaN", Some(2.0))];
+    assert_eq!(last(&file), expected.map(|(name, value)| (name.to_owned(), 2.0, value)));
+    let (metrics, notes) = file.docs();
+    assert_eq!((metrics[0].min, metrics[0].points.len(), notes.len()), (Some(1.0), 1, 0));
+}
+
+#[test]
+fn metrics_are_thinned_and_limited() {
+    let (_top, mut file) = new();
+    let lines: Vec<String> = (1..=5_000).map(|n| format!("{{\"loss\": {n}, \"m{n}\": 0}}\n")).collect();
+    append(&mut file, &lines.concat());
+    let (metrics, notes) = file.docs();
+    let loss = &metrics[0];
+    assert_eq!((metrics.len(), loss.count, loss.max, notes.len()), (METRICS_MAX, 5_000, Some(5e3), 1));
+    assert!((POINTS_MAX / 2..=POINTS_MAX + 1).contains(&loss.points.len()));
+    assert_eq!((loss.points[0].value, loss.points.last().unwrap().value), (1.0, 5e3));
+}
+
+#[test]
+fn metrics_of_a_huge_file_are_read_from_its_end() {
+    let (_top, mut file) = new();
+    File::create(&file.path).unwrap().set_len(1 << 36).unwrap();
+    file.read(false);
+    append(&mut file, "\n{\"loss\": 3}\n");
+    assert_eq!(last(&file)[0].2, Some(3.0));
+    assert!(file.docs().1[0].contains("were skipped"));
+}
+
+#[test]
+fn metrics_of_a_rewritten_file_replace_the_earlier_ones() {
+    let (_top, mut file) = new();
+    append(&mut file, "{\"loss\": 3}\n");
+    std::fs::write(&file.path, "{\"loss\": 2}\n").unwrap();
+    assert_eq!(file.read(false), 2);
+    assert_eq!((last(&file)[0].2, file.docs().0[0].count), (Some(2.0), 1));
+}
+
+#[test]
+fn metrics_file_is_neither_a_link_nor_a_pipe() {
+    let (top, mut file) = new();
+    std::fs::write(top.path().join("other"), "{\"private\": 1}\n").unwrap();
+    std::os::unix::fs::symlink("other", &file.path).unwrap();
+    file.read(true);
+    std::fs::remove_file(&file.path).unwrap();
+    nix::unistd::mkfifo(&file.path, nix::sys::stat::Mode::S_IRWXU).unwrap();
+    file.read(true);
+    assert!(last(&file).is_empty() && file.docs().1[0].contains("not a regular file"));
+}
+
+#[test]
+fn metric_is_stale_from_an_unreadable_line_until_its_next_value() {
+    let (_top, mut file) = new();
+    append(&mut file, "{'loss': 2, 'f1': 1}{'loss': 1}\ncomputing the loss\n");
+    assert!(file.unusable().is_empty() && file.unread().is_some());
+    for line in ["{\"loss\": }", "{\"loss\": \"tensor(1.)\"}", "loss=0.5"] {
+        append(&mut file, &format!("{line}\n"));
+        let unusable = file.unusable();
+        assert!(unusable.len() == 1 && unusable["loss"].ends_with(line), "{unusable:?}");
+        append(&mut file, "{\"loss\": .5}\n");
+        assert!(file.unusable().is_empty());
+    }
+}
+
+#[test]
+fn tensorboard_tag_is_withdrawn_by_a_second_folder() {
+    let (_top, mut file) = new();
+    append(&mut file, "{\"$folder\": \"train\", \"loss\": 1}\n");
+    assert!(file.doc().metric("loss").is_some() && file.doc().metric("train/loss").is_some());
+    append(&mut file, "{\"$folder\": \"eval\", \"loss\": 2}\n{\"$folder\": \"train\", \"loss\": 3}\n");
+    let expected = [("train/loss".to_owned(), 3.0, Some(3.0)), ("eval/loss".to_owned(), 2.0, Some(2.0))];
+    assert_eq!(last(&file), expected);
+    assert!(file.unusable()["loss"].ends_with("eval/loss, train/loss"));
+
+    let (_top, mut resumed) = new();
+    append(
+        &mut resumed,
+        "{\"$earlier\": {\"loss\": {\"train\": 0}}}\n{\"$folder\": \"eval\", \"loss\": 2}\n",
+    );
+    assert_eq!(resumed.unusable(), file.unusable());
+}

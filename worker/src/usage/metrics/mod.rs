@@ -1,0 +1,344 @@
+//! Reads the metrics that a task appends to its file. `records` splits the text, `doubts` has what is
+//! unreadable, and `folders` names the tags of TensorBoard.
+//!
+//! The task controls the file, and the worker may be root. Links are not followed, and time and memory are
+//! limited whatever the file contains.
+
+mod doubts;
+pub mod folders;
+#[cfg(test)]
+mod metrics_test;
+pub mod records;
+
+use super::onsets::Onsets;
+use doubts::{BadLine, Doubts};
+use folders::{Claim, EARLIER_KEY, FOLDER_KEY, Folders};
+use muster_documents::{MeasuredDoc, MetricPointDoc, TaskMetricDoc};
+use muster_model::jobs::flaw::Flaw;
+use muster_model::search::{table::Search, trial::Scores};
+use records::Record;
+use serde_json::{Map, Value};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{File, OpenOptions};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::PathBuf;
+
+/// Maximum number of bytes in one read. If more are new, the older ones are skipped.
+const READ_MAX: u64 = 16 << 20;
+const METRICS_MAX: usize = 64;
+const NAME_MAX: usize = 128;
+/// Maximum number of points of a curve. After that, every second one is dropped.
+const POINTS_MAX: usize = 256;
+/// Number of bytes before the offset that show whether the file was replaced.
+const SEEN: u64 = 256;
+
+/// The values of one metric.
+#[derive(Debug, Default)]
+struct Series {
+    doc: TaskMetricDoc,
+    /// Number of finite values. The curve has every `2^halved`-th one.
+    finite: u64,
+    halved: u32,
+}
+
+impl Series {
+    fn add(&mut self, step: f64, value: Option<f64>) {
+        let doc = &mut self.doc;
+        (doc.count, doc.step, doc.last) = (doc.count + 1, step, value);
+        let Some(value) = value else { return };
+        doc.min = Some(doc.min.map_or(value, |min| min.min(value)));
+        doc.max = Some(doc.max.map_or(value, |max| max.max(value)));
+        if self.finite.trailing_zeros() >= self.halved {
+            if doc.points.len() >= POINTS_MAX {
+                doc.points = doc.points.iter().copied().step_by(2).collect();
+                self.halved += 1;
+            }
+            doc.points.push(MetricPointDoc { step, value });
+        }
+        self.finite += 1;
+    }
+
+    fn doc(&self) -> TaskMetricDoc {
+        let mut doc = self.doc.clone();
+        let last = doc.last.map(|value| MetricPointDoc { step: doc.step, value });
+        let missing = last.filter(|last| doc.points.last() != Some(last));
+        doc.points.extend(missing);
+        doc
+    }
+}
+
+/// The file of one attempt, and what was read of it.
+#[derive(Debug, Default)]
+pub struct MetricsFile {
+    path: PathBuf,
+    offset: u64,
+    /// The last bytes before `offset`.
+    seen: Vec<u8>,
+    /// `offset` is in a line that is too long, or whose start was skipped.
+    is_in_line: bool,
+    /// Number of newlines before `offset`.
+    lines: u64,
+    /// Number of records and empty lines: the step of a value without one.
+    position: u64,
+    /// Whether the line at `offset` has had a record.
+    has_record: bool,
+    /// The metrics that have had a value or that a decision needs, and those of the last object.
+    pub known: BTreeSet<String>,
+    recent: Vec<String>,
+    series: Vec<Series>,
+    /// Changes with each new line. 0 before the first one.
+    revision: u64,
+    doubts: Doubts,
+    pub folders: Folders,
+    skipped_bytes: u64,
+    has_other_names: bool,
+    is_no_file: bool,
+    /// Takes the values in place of `series`. It outlasts a replacement of the file.
+    pub onsets: Option<Onsets>,
+    /// The same for a trial.
+    pub trial: Option<(Search, Scores)>,
+    /// The steps of the metrics, beside `onsets`.
+    pub trail: super::step_trail::StepTrail,
+    /// The last value of each metric, beside `onsets`.
+    pub last_values: BTreeMap<String, Option<f64>>,
+}
+
+impl MetricsFile {
+    pub fn new(path: PathBuf) -> Self {
+        Self { path, ..Self::default() }
+    }
+
+    /// Reads the new lines, and returns the revision. An object without its end is unreadable if `is_last`.
+    pub fn read(&mut self, is_last: bool) -> u64 {
+        let Ok(found) = std::fs::symlink_metadata(&self.path) else { return self.revision };
+        self.is_no_file = !found.is_file();
+        // The task may replace the file in the meantime.
+        let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_NOCTTY;
+        if found.is_file()
+            && let Ok(file) = OpenOptions::new().read(true).custom_flags(flags).open(&self.path)
+            && let Ok(opened) = file.metadata()
+            && opened.is_file()
+        {
+            self.read_to(&file, opened.len(), is_last);
+        }
+        self.revision
+    }
+
+    fn read_to(&mut self, file: &File, length: u64, is_last: bool) {
+        let between = |from: u64, to: u64| {
+            let mut bytes = vec![0u8; usize::try_from(to.checked_sub(from)?).ok()?];
+            file.read_exact_at(&mut bytes, from).ok().map(|()| bytes)
+        };
+        let before = |offset: u64| between(offset.saturating_sub(SEEN), offset);
+        if before(self.offset).as_ref() != Some(&self.seen) {
+            *self = Self {
+                revision: self.revision,
+                onsets: self.onsets.take(),
+                trial: self.trial.take(),
+                trail: std::mem::take(&mut self.trail),
+                known: std::mem::take(&mut self.known),
+                doubts: std::mem::take(&mut self.doubts),
+                folders: std::mem::take(&mut self.folders),
+                ..Self::new(std::mem::take(&mut self.path))
+            };
+        }
+        let from = self.offset.max(length.saturating_sub(READ_MAX));
+        let Some(bytes) = between(from, length) else { return };
+        if from > self.offset {
+            self.skipped_bytes += from - self.offset;
+            (self.offset, self.is_in_line) = (from, true);
+            let why = "its last value may be in a part of the file that was skipped; write fewer lines";
+            self.doubts.add_stale(self.known.iter().cloned().collect(), why);
+        }
+        let mut rest = bytes.as_slice();
+        while let Some(length) = self.add_first(rest, is_last) {
+            self.lines += rest[..length].iter().filter(|byte| **byte == b'\n').count() as u64;
+            self.has_record &= rest[length - 1] != b'\n';
+            self.offset += length as u64;
+            rest = &rest[length..];
+        }
+        self.seen = before(self.offset).unwrap_or_default();
+    }
+
+    /// Adds the first record, and returns its length.
+    fn add_first(&mut self, bytes: &[u8], is_last: bool) -> Option<usize> {
+        if self.is_in_line && !bytes.is_empty() {
+            let end = records::end_of_line(bytes);
+            self.is_in_line = end.is_none();
+            return Some(end.unwrap_or(bytes.len()));
+        }
+        let (record, length) = records::first(bytes, is_last)?;
+        let line = BadLine { number: self.lines + 1, bytes: &bytes[..length] };
+        if record == Record::Blank {
+            self.position += u64::from(line.bytes == b"\n" && !self.has_record);
+            return Some(length);
+        }
+        self.position += 1;
+        self.revision += 1;
+        self.has_record = true;
+        if let Record::Object(object) = &record {
+            self.add_object(object, &line);
+            return Some(length);
+        }
+        let mut names = line.names(self.known.iter());
+        if record == Record::Cut {
+            // The missing part most likely has what the object before it had.
+            names.extend(self.recent.iter().cloned());
+            self.is_in_line = !line.bytes.ends_with(b"\n");
+        }
+        self.doubts.add_line(&line, names);
+        Some(length)
+    }
+
+    fn add_object(&mut self, object: &Map<String, Value>, line: &BadLine<'_>) {
+        if let Some(Value::Object(tags)) = object.get(EARLIER_KEY) {
+            for (tag, folders) in tags {
+                for folder in folders.as_object().into_iter().flat_map(Map::keys) {
+                    self.folders.add(tag, folder, true);
+                }
+            }
+            return;
+        }
+        let step = records::step(object);
+        let folder = object.get(FOLDER_KEY).and_then(Value::as_str);
+        let mut garbled = Vec::new();
+        self.recent.clear();
+        for (key, value) in object.iter().filter(|(key, _)| *key != FOLDER_KEY) {
+            let is_step = key == "step";
+            let name = match folder {
+                Some(folder) if !is_step => self.name_of_tag(key, folder),
+                _ => key.clone(),
+            };
+            if let Some(step) = step.filter(|_| self.onsets.is_some() && name.len() <= NAME_MAX)
+                && (!is_step || object.len() == 1)
+            {
+                // The curve that is followed keeps its name when a second folder gets its tag.
+                let is_first = folder.is_some_and(|folder| self.folders.is_first(key, folder));
+                self.trail.add(if is_first { key } else { &name }, step);
+            }
+            if !is_step {
+                self.add_value(&name, value, step, &mut garbled);
+            }
+        }
+        if !garbled.is_empty() {
+            self.doubts.add_line(line, garbled);
+        }
+    }
+
+    /// The name for a value of this tag. What the plain tag has had moves to its folder when a second one comes.
+    fn name_of_tag(&mut self, tag: &str, folder: &str) -> String {
+        match self.folders.add(tag, folder, false) {
+            Claim::Sole => return tag.to_owned(),
+            Claim::Shared => {}
+            Claim::Second(first) => {
+                let full = format!("{first}/{tag}");
+                for series in self.series.iter_mut().filter(|series| series.doc.name == tag) {
+                    series.doc.name.clone_from(&full);
+                }
+                if let Some(onsets) = &mut self.onsets {
+                    onsets.rename(tag, &full);
+                }
+                if let Some((_, scores)) = &mut self.trial
+                    && let Some(last) = scores.metrics.remove(tag)
+                {
+                    scores.metrics.insert(full.clone(), last);
+                }
+                if let Some(last) = self.last_values.remove(tag) {
+                    self.last_values.insert(full, last);
+                }
+            }
+        }
+        format!("{folder}/{tag}")
+    }
+
+    /// Adds a number, or the numbers in an object under names such as `eval.loss`. `garbled` gets the metrics that
+    /// have something else in place of their number.
+    fn add_value(&mut self, name: &str, value: &Value, step: Option<f64>, garbled: &mut Vec<String>) {
+        if name.len() > NAME_MAX {
+            self.has_other_names = true;
+            return;
+        }
+        if let Value::Object(inner) = value {
+            for (key, value) in inner {
+                self.add_value(&format!("{name}.{key}"), value, step, garbled);
+            }
+            return;
+        }
+        let Some(number) = records::number(value) else {
+            garbled.extend((!value.is_null() && self.known.contains(name)).then(|| name.to_owned()));
+            return;
+        };
+        let value = number.is_finite().then_some(number);
+        // A search or a guard may name the folder of a tag that is still plain.
+        let full = self.folders.full_name(name).filter(|full| self.known.contains(full));
+        for name in std::iter::once(name).chain(full.as_deref()) {
+            self.doubts.stale.remove(name);
+            if let Some((search, scores)) = &mut self.trial {
+                scores.add(search, name, step, value);
+            }
+            if let Some(onsets) = &mut self.onsets {
+                onsets.add(name, step, value.is_some());
+            }
+        }
+        if self.known.len() < 2 * METRICS_MAX && !self.known.contains(name) {
+            self.known.insert(name.to_owned());
+        }
+        self.recent.push(name.to_owned());
+        if self.onsets.is_some() {
+            if let Some(last) = self.last_values.get_mut(name) {
+                *last = value;
+            } else if self.last_values.len() < METRICS_MAX {
+                self.last_values.insert(name.to_owned(), value);
+            }
+            return;
+        }
+        let at = self.series.iter().position(|series| series.doc.name == name).unwrap_or(self.series.len());
+        if at == self.series.len() && at < METRICS_MAX {
+            let doc = TaskMetricDoc { name: name.to_owned(), ..TaskMetricDoc::default() };
+            self.series.push(Series { doc, ..Series::default() });
+        }
+        match self.series.get_mut(at) {
+            Some(series) => {
+                series.doc.steps_are_lines =
+                    step.is_none() && (series.doc.count == 0 || series.doc.steps_are_lines);
+                series.add(step.unwrap_or(self.position as f64), value);
+            }
+            None => self.has_other_names = true,
+        }
+    }
+
+    /// The metrics on which no decision may rest, each with the reason.
+    pub fn unusable(&self) -> BTreeMap<String, String> {
+        self.doubts.stale.clone().into_iter().chain(self.folders.withdrawn()).collect()
+    }
+
+    /// The number of unreadable lines, and the first of them.
+    pub fn unread(&self) -> Option<String> {
+        self.doubts.unread()
+    }
+
+    /// The document of the metrics alone.
+    pub fn doc(&self) -> MeasuredDoc {
+        let (metrics, notes) = self.docs();
+        let unusable = self.unusable();
+        MeasuredDoc { metrics, notes, unusable, folders: self.folders.doc(), ..MeasuredDoc::default() }
+    }
+
+    /// The metrics, and notes about what is left out.
+    pub fn docs(&self) -> (Vec<TaskMetricDoc>, Vec<String>) {
+        let mut notes = Vec::new();
+        if self.is_no_file {
+            notes.push("$MUSTER_METRICS_FILE is not read, because it is not a regular file".to_owned());
+        }
+        notes.extend(self.unread().map(|lines| Flaw::Unread { lines }.to_string()));
+        if self.skipped_bytes > 0 {
+            let bytes = self.skipped_bytes;
+            notes.push(format!("{bytes} bytes of $MUSTER_METRICS_FILE were skipped; write fewer lines"));
+        }
+        if self.has_other_names {
+            notes
+                .push(format!("only {METRICS_MAX} metrics are kept, with names of at most {NAME_MAX} bytes"));
+        }
+        (self.series.iter().map(Series::doc).collect(), notes)
+    }
+}

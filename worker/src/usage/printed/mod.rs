@@ -1,0 +1,180 @@
+//! `metrics.pattern`: appends the values in the output of an attempt to its metrics file, so that all readers of
+//! that file get them. Everything here blocks.
+
+mod line;
+
+use super::metrics::records::value_of;
+use super::{METRICS_FILE, copying};
+use crate::shim::client::logs;
+use muster_model::jobs::process::PATTERN_COMPILED_MAX;
+use regex::bytes::{Regex, RegexBuilder};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+/// The name of the file with the [`Progress`].
+pub const FILE: &str = "printed-metrics";
+const STREAMS: [&str; 2] = ["stdout.log", "stderr.log"];
+/// A longer line is searched in pieces, which overlap so that no match is cut.
+const PIECE: usize = 256 << 10;
+const OVERLAP: usize = 4 << 10;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Progress {
+    pattern: String,
+    log_cap: u64,
+    /// Where the next line of each stream begins.
+    offsets: [u64; 2],
+    /// The last step. A program may print it in a line of its own.
+    step: Option<f64>,
+    has_matched: bool,
+    error: Option<String>,
+}
+
+/// Records the pattern of an attempt that is being prepared. What its logs have until now is not from its program.
+///
+/// # Errors
+/// Errors of the file system.
+pub fn prepare(root: &Path, pattern: &str, log_cap: u64) -> io::Result<()> {
+    let [out, err] = STREAMS.map(|name| logs::tail(&root.join(name), log_cap, 0));
+    let progress =
+        Progress { pattern: pattern.to_owned(), log_cap, offsets: [out?, err?], ..Progress::default() };
+    // An attempt with an empty metrics file is not measured at its end.
+    std::fs::write(root.join(METRICS_FILE), "\n")?;
+    std::fs::write(root.join(FILE), serde_json::to_vec(&progress)?)
+}
+
+/// Appends the values of the new lines to the metrics file, if the attempt has `metrics.pattern`.
+pub fn copy(root: &Path, is_last: bool) {
+    copying::update(&root.join(FILE), |progress: &mut Progress| {
+        progress.error =
+            progress.copy(root, is_last).err().map(|error| format!("cannot copy values: {error}"));
+    });
+}
+
+/// Why values are missing.
+#[must_use]
+pub fn note(root: &Path) -> Option<String> {
+    let progress: Progress = copying::progress(&root.join(FILE))?;
+    let unmatched = (!progress.has_matched).then(|| "no line of the output has matched".to_owned());
+    progress.error.or(unmatched).map(|note| format!("metrics.pattern: {note}"))
+}
+
+/// Progress bars end their lines with a carriage return or with backspaces.
+fn is_end(byte: &u8) -> bool {
+    matches!(byte, b'\n' | b'\r' | 8)
+}
+
+impl Progress {
+    fn copy(&mut self, root: &Path, is_last: bool) -> io::Result<()> {
+        let paths: [PathBuf; 2] = STREAMS.map(|name| root.join(name));
+        let ends = [logs::tail(&paths[0], self.log_cap, 0)?, logs::tail(&paths[1], self.log_cap, 0)?];
+        if ends == self.offsets {
+            return Ok(());
+        }
+        let pattern = RegexBuilder::new(&self.pattern).size_limit(PATTERN_COMPILED_MAX).build();
+        let pattern = pattern.map_err(io::Error::other)?;
+        let Some(mut out) = copying::open_metrics(&root.join(METRICS_FILE), is_last)? else { return Ok(()) };
+        for (stream, (path, end)) in paths.iter().zip(ends).enumerate() {
+            while self.offsets[stream] < end {
+                let piece = self.piece(path, self.offsets[stream])?;
+                let mut lines = String::new();
+                let used = self.search(&pattern, &piece, is_last, &mut lines);
+                out.write_all(lines.as_bytes())?;
+                self.offsets[stream] = piece.offset + used as u64;
+                if used == 0 {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// A read ends with a file of the log, but a line does not.
+    fn piece(&self, path: &Path, offset: u64) -> io::Result<logs::Chunk> {
+        let mut piece = logs::read(path, self.log_cap, offset, PIECE)?;
+        while piece.bytes.len() < PIECE {
+            let next = logs::read(path, self.log_cap, piece.next(), PIECE - piece.bytes.len())?;
+            if next.bytes.is_empty() {
+                break;
+            } else if next.skipped > 0 {
+                piece = logs::Chunk { skipped: next.offset - offset, ..next };
+            } else {
+                piece.bytes.extend(next.bytes);
+            }
+        }
+        Ok(piece)
+    }
+
+    /// Adds the lines for the metrics file to `out`. Returns how many bytes need no further search.
+    fn search(&mut self, pattern: &Regex, piece: &logs::Chunk, is_last: bool, out: &mut String) -> usize {
+        let bytes = piece.bytes.as_slice();
+        if piece.skipped > 0 {
+            // The reader takes the metrics that an unreadable line names as stale.
+            let names: Vec<&str> = pattern.capture_names().flatten().collect();
+            *out +=
+                &format!("`log_cap` has cut {} bytes of output with: {}\n", piece.skipped, names.join(", "));
+            return bytes.iter().position(is_end).map_or(bytes.len(), |at| at + 1);
+        }
+        let whole = match bytes.iter().rposition(is_end) {
+            Some(at) => at + 1,
+            None if bytes.len() == PIECE => {
+                self.add_line(pattern, bytes, PIECE - OVERLAP / 2, out);
+                return PIECE - OVERLAP;
+            }
+            None if is_last => bytes.len(),
+            None => 0,
+        };
+        for text in bytes[..whole].split(is_end).filter(|it| !it.is_empty() && !it.starts_with(b"[muster")) {
+            self.add_line(pattern, text, usize::MAX, out);
+        }
+        whole
+    }
+
+    fn add_line(&mut self, pattern: &Regex, text: &[u8], until: usize, out: &mut String) {
+        let mut object = Map::new();
+        for (name, value) in line::values(pattern, text, until) {
+            self.has_matched = true;
+            match line::number(&value) {
+                Some(number) => {
+                    if name == "step" {
+                        self.step = number.is_finite().then_some(number);
+                    }
+                    object.insert(name.to_owned(), value_of(number));
+                }
+                None => *out += &format!("metrics.pattern has found no number in \"{name}\": {value}\n"),
+            }
+        }
+        if !object.is_empty() {
+            object.extend(self.step.map(|step| ("step".to_owned(), Value::from(step))));
+            *out += &format!("{}\n", Value::Object(object));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::metrics::MetricsFile;
+    use super::*;
+
+    #[test]
+    fn pattern_reads_each_line_of_both_streams_once() {
+        let top = tempfile::tempdir().unwrap();
+        let root = top.path();
+        prepare(root, r"epoch (?P<step>\d+)|loss (?P<loss>[\d.]+)", 64 << 20).unwrap();
+        assert!(note(root).is_some());
+        let long = format!("epoch 1 loss 4\repoch 2\n{} loss 3 \nepoch 3 loss 2", "x".repeat(3 * PIECE));
+        std::fs::write(root.join(STREAMS[0]), &long).unwrap();
+        copy(root, false);
+        std::fs::write(root.join(STREAMS[0]), long + ".5\n").unwrap();
+        std::fs::write(root.join(STREAMS[1]), "epoch 4 loss 1").unwrap();
+        copy(root, true);
+        copy(root, true);
+        let mut file = MetricsFile::new(root.join(METRICS_FILE));
+        file.read(true);
+        let points: Vec<_> = file.docs().0[0].points.iter().map(|it| (it.step, it.value)).collect();
+        assert_eq!(points, [(1.0, 4.0), (2.0, 3.0), (3.0, 2.5), (4.0, 1.0)]);
+        assert_eq!(note(root), None);
+    }
+}
