@@ -20,6 +20,7 @@
 #   scripts/python-env.sh lint      ruff, mypy and typos, for `make check`
 #   scripts/python-env.sh k8s       kubernetes-validate, for `make check`
 #   scripts/python-env.sh pytest    pytest with xdist, which tests/real runs as a job
+#   scripts/python-env.sh gcs       an emulator of Google Cloud Storage, for `make test-real`
 #   scripts/python-env.sh tune      examples/tune with Optuna and MLflow, for `make test-tune`
 #   scripts/python-env.sh loop      examples/loop with Feast and Evidently, for `make test-loop`
 #   scripts/python-env.sh torch     examples/torch-ddp, examples/hf-trainer and `make test-real` (6 GB, only on
@@ -114,6 +115,11 @@ pytest)
     requirements=(tests/real/requirements.txt)
     what="pytest and pytest-xdist for tests/real into $venv (about 20 MB, once)"
     ;;
+gcs)
+    venv="$MUSTER_CACHE/venv-gcs"
+    requirements=(tests/real/requirements-sources.txt)
+    what="fake-gcs-server into $venv (about 50 MB, once)"
+    ;;
 tune)
     venv="$MUSTER_CACHE/venv-tune"
     requirements=(examples/tune/requirements.txt)
@@ -131,7 +137,7 @@ torch)
     ;;
 *)
     echo "error: unknown environment \"$1\"" >&2
-    echo "hint: scripts/python-env.sh [digits|moto|api|ansible|clients|generator|airflow|prefect|slurm|workflows|serving|embedding|k8s|lint|lineage|pytest|messages|tune|loop|torch]" >&2
+    echo "hint: scripts/python-env.sh [digits|moto|api|ansible|clients|generator|airflow|prefect|slurm|workflows|serving|embedding|k8s|lint|lineage|pytest|gcs|messages|tune|loop|torch]" >&2
     exit 2
     ;;
 esac

@@ -10,7 +10,7 @@ cd "$(dirname "$0")/.."
 
 named=$#
 [ "$#" -gt 0 ] || set -- joblib pytest make cargo packages packages_long torchrun torchrun_containers \
-    ray jupyter tensorboard
+    ray jupyter tensorboard sources
 small=() large=() # the large environment is installed only if a program needs it
 for program in "$@"; do
     [ -e "tests/real/test_$program.py" ] || {
@@ -18,7 +18,7 @@ for program in "$@"; do
         exit 2
     }
     case $program in
-    joblib | pytest | make | cargo | packages*) small+=("test_$program") ;;
+    joblib | pytest | make | cargo | packages* | sources) small+=("test_$program") ;;
     *) large+=("test_$program") ;;
     esac
 done
@@ -34,6 +34,10 @@ if [[ " $* " == *" packages"* ]]; then
         mv "$MUSTER_TEST_WHEELS.part" "$MUSTER_TEST_WHEELS"
     fi
     export MUSTER_TEST_UV MUSTER_TEST_WHEELS
+fi
+if [[ " $* " == *" sources "* ]]; then
+    MUSTER_TEST_GCS=$(find "$(scripts/python-env.sh gcs)/../lib" -type f -name 'fake-gcs-server-linux-*')
+    export MUSTER_TEST_GCS
 fi
 export PYTHONDONTWRITEBYTECODE=1
 

@@ -5,7 +5,8 @@ use crate::address::{Address, Cloud, StoreOptions};
 use crate::{Store, StoreError};
 
 /// The variables of a task that are used: its key, and the region of the bucket.
-const OF_TASK: [&str; 4] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_REGION"];
+const OF_TASK: [&str; 5] =
+    ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION"];
 const OF_GOOGLE: [&str; 1] = ["GOOGLE_SERVICE_ACCOUNT_KEY"];
 const ACCOUNT: &str = "AZURE_STORAGE_ACCOUNT_NAME";
 const OF_AZURE: [&str; 3] = [ACCOUNT, "AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_SAS_TOKEN"];
@@ -88,10 +89,14 @@ fn azure_settings(of_task: &[(String, String)]) -> Result<Vec<(String, String)>,
 /// The settings of the client. Without a key, requests are not signed, so that the client does not look for
 /// the credentials of the machine.
 fn settings(of_task: &[(String, String)]) -> Result<Vec<(String, String)>, &'static str> {
-    let value = |name: &str| value(of_task, name);
+    let value = |name: &str| match name {
+        "AWS_REGION" => value(of_task, name).or_else(|| value(of_task, "AWS_DEFAULT_REGION")),
+        "AWS_DEFAULT_REGION" => None,
+        _ => value(of_task, name),
+    };
     // The region becomes a part of the host name, and the key a part of a header.
     if value("AWS_REGION").is_some_and(|text| !text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')) {
-        return Err("AWS_REGION of the task is not the name of a region");
+        return Err("AWS_REGION or AWS_DEFAULT_REGION of the task is not the name of a region");
     }
     if OF_TASK.iter().filter_map(|name| value(name)).any(|text| !text.bytes().all(|b| b.is_ascii_graphic())) {
         return Err("the AWS key of the task has blanks or characters that are not ASCII");
@@ -121,6 +126,10 @@ mod tests {
         assert_eq!(names(&ignored).expect("valid"), ["AWS_SKIP_SIGNATURE"]);
         let key = [("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b\n")];
         assert_eq!(names(&key).expect("valid"), ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"]);
+        assert_eq!(
+            names(&[("AWS_DEFAULT_REGION", "a")]).expect("valid"),
+            ["AWS_REGION", "AWS_SKIP_SIGNATURE"]
+        );
         assert!(names(&key[..1]).is_err() && names(&[("AWS_REGION", "a.b/")]).is_err());
     }
 

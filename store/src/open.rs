@@ -13,6 +13,7 @@ use object_store::multipart::MultipartStore;
 use object_store::path::Path as Key;
 use object_store::signer::Signer;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
+use reqwest::header::{ACCEPT_ENCODING, HeaderMap, HeaderValue};
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
@@ -140,11 +141,13 @@ fn google(
     environment: &[(String, String)],
     time: Duration,
 ) -> object_store::Result<GoogleCloudStorage> {
+    // Otherwise Google unpacks an object with the encoding gzip, and sends neither its length nor ranges.
+    let as_stored = HeaderMap::from_iter([(ACCEPT_ENCODING, HeaderValue::from_static("gzip"))]);
     let mut builder = settings(environment, "GOOGLE_")
         .fold(GoogleCloudStorageBuilder::new(), |builder, (key, value)| builder.with_config(key, value))
         .with_bucket_name(bucket)
         .with_retry(retries())
-        .with_client_options(client(options, time));
+        .with_client_options(client(options, time).with_default_headers(as_stored));
     if let Some(endpoint) = &options.endpoint {
         builder = builder.with_base_url(endpoint);
     }

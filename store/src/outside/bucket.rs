@@ -1,17 +1,24 @@
 //! Lists and reads objects of S3, Google and Azure. An entity tag pins each object.
 
+use super::web::region_of;
 use super::{Body, OutsideError, RemoteFile, Result, Selection};
+use crate::address::{Address, Cloud};
 use crate::{Store, StoreError};
 use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path as Key;
-use object_store::{Error, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt};
+use object_store::{Attribute, Error, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt};
 use std::ops::Range;
+use tokio::sync::OnceCell;
 
 const CHECK_URL: &str =
     "check the bucket and the key; a prefix ends with /, and a pattern follows it as #include=*.csv";
 
 pub(super) struct Bucket {
     store: Store,
+    /// The bucket in the region that S3 has named after a failure, if that is another one.
+    moved: OnceCell<Option<Store>>,
+    own: Store,
+    of_task: Vec<(String, String)>,
     /// Empty, or with a final slash.
     prefix: String,
     login_hint: &'static str,
@@ -39,22 +46,81 @@ impl Bucket {
                     login_hint,
                 ),
             })?;
-        Ok(Self { store, prefix: key[..key.rfind('/').map_or(0, |at| at + 1)].to_owned(), login_hint })
+        let prefix = key[..key.rfind('/').map_or(0, |at| at + 1)].to_owned();
+        Ok(Self {
+            store,
+            moved: OnceCell::new(),
+            own: own.clone(),
+            of_task: of_task.to_vec(),
+            prefix,
+            login_hint,
+        })
+    }
+
+    /// Whether a request that has failed should be repeated, because the bucket is in another region. The client
+    /// hides the headers of a failed request, so S3 is asked once more.
+    async fn has_moved(&self) -> bool {
+        let find = || async {
+            let Ok(Address::Cloud { cloud: Cloud::S3, bucket, options, .. }) =
+                Address::parse(self.store.url())
+            else {
+                return None;
+            };
+            let endpoint = options.endpoint.as_deref().unwrap_or("https://s3.amazonaws.com");
+            let region = region_of(&format!("{}/{bucket}", endpoint.trim_end_matches('/'))).await?;
+            if region == options.region.as_deref().unwrap_or("us-east-1") {
+                return None;
+            }
+            let mut of_task = self.of_task.clone();
+            of_task.push(("AWS_REGION".to_owned(), region));
+            self.own.open_foreign(&format!("s3://{bucket}"), &of_task).ok()
+        };
+        self.moved.get_or_init(find).await.is_some()
+    }
+
+    pub(super) async fn look(&self, path: &str) -> Result<RemoteFile> {
+        let looked = self.look_here(path).await;
+        if looked.is_err() && self.has_moved().await { self.look_here(path).await } else { looked }
+    }
+
+    pub(super) async fn list(&self, found: &mut Selection) -> Result<()> {
+        let listed = self.list_here(found).await;
+        if listed.is_err() && self.has_moved().await { self.list_here(found).await } else { listed }
+    }
+
+    pub(super) async fn read(&self, file: &RemoteFile, range: Range<u64>) -> Result<Body> {
+        let error = match self.read_here(file, range.clone()).await {
+            Ok(body) => return Ok(body),
+            Err(error) => error,
+        };
+        if self.has_moved().await { self.read_here(file, range).await } else { Err(error) }
+    }
+
+    /// Whether Google keeps the object compressed, and its own tools would unpack it.
+    pub(super) async fn is_compressed(&self, file: &RemoteFile) -> Result<bool> {
+        if !self.store.url().starts_with("gs://") {
+            return Ok(false);
+        }
+        let (objects, key) = self.locate(&file.path)?;
+        let got = objects.get_opts(&key, GetOptions { head: true, ..GetOptions::default() }).await;
+        let got = got.map_err(|error| self.fault(&file.path, &error))?;
+        Ok(got.attributes.get(&Attribute::ContentEncoding).is_some_and(|value| &**value == "gzip"))
     }
 
     fn locate(&self, path: &str) -> Result<(&dyn ObjectStore, Key)> {
         let invalid = |reason: String| OutsideError::new(reason, CHECK_URL);
         let key = Key::parse(format!("{}{path}", self.prefix)).map_err(|error| invalid(error.to_string()))?;
-        Ok((self.store.objects(path).map_err(|error| invalid(error.to_string()))?, key))
+        let store = self.moved.get().and_then(Option::as_ref).unwrap_or(&self.store);
+        Ok((store.objects(path).map_err(|error| invalid(error.to_string()))?, key))
     }
 
-    pub(super) async fn look(&self, path: &str) -> Result<RemoteFile> {
+    async fn look_here(&self, path: &str) -> Result<RemoteFile> {
         let (objects, key) = self.locate(path)?;
         let meta = objects.head(&key).await.map_err(|error| self.fault(path, &error))?;
         Ok(file_of(path, &meta))
     }
 
-    pub(super) async fn list(&self, found: &mut Selection) -> Result<()> {
+    async fn list_here(&self, found: &mut Selection) -> Result<()> {
         let (objects, key) = self.locate("")?;
         let mut all = objects.list(Some(&key));
         while let Some(meta) = all.try_next().await.map_err(|error| self.fault(&self.prefix, &error))? {
@@ -78,7 +144,7 @@ impl Bucket {
         Ok(())
     }
 
-    pub(super) async fn read(&self, file: &RemoteFile, range: Range<u64>) -> Result<Body> {
+    async fn read_here(&self, file: &RemoteFile, range: Range<u64>) -> Result<Body> {
         let (objects, key) = self.locate(&file.path)?;
         let (start, is_all) = (range.start, range == (0..file.size));
         let if_match = file.version.starts_with('"').then(|| file.version.clone());

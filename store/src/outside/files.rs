@@ -30,15 +30,25 @@ pub struct RemoteFile {
 }
 
 /// What the URL of an input meant at one time. The hash of its JSON is a part of cache keys.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listing {
     pub url: String,
     /// The commit of a repository.
     pub revision: Option<String>,
     pub files: Vec<RemoteFile>,
+    /// Whether the URL names a path in a repository, and not only a revision with a slash.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_path: bool,
 }
 
 impl Listing {
+    /// The SHA-1 that git has for the content of a small file of a repository.
+    #[must_use]
+    pub fn git_hash<'a>(&self, file: &'a RemoteFile) -> Option<&'a str> {
+        let is_own = self.revision.as_ref().is_some_and(|commit| *commit != file.version);
+        (is_own && file.sha256.is_none() && file.version.len() == 40).then_some(file.version.as_str())
+    }
+
     #[must_use]
     pub fn encode(&self) -> Bytes {
         serde_json::to_vec(self).unwrap_or_default().into()
@@ -74,6 +84,8 @@ pub(super) struct Selection {
     include: GlobSet,
     exclude: GlobSet,
     pub files: BTreeMap<String, RemoteFile>,
+    /// The file or folder of a repository that is wanted. Empty for all.
+    pub below: String,
     seen: usize,
     name_bytes: usize,
 }
@@ -92,14 +104,21 @@ impl Selection {
             all.build().map_err(invalid)
         };
         let (include, exclude) = (set(&name.include)?, set(&name.exclude)?);
-        Ok(Self { include, exclude, files: BTreeMap::new(), seen: 0, name_bytes: 0 })
+        Ok(Self { include, exclude, files: BTreeMap::new(), below: String::new(), seen: 0, name_bytes: 0 })
     }
 
     pub(super) fn add(&mut self, file: RemoteFile) -> Result<()> {
         self.seen += 1;
-        if (self.include.is_empty() || self.include.is_match(&file.path))
-            && !self.exclude.is_match(&file.path)
-        {
+        let inner = if self.below.is_empty() {
+            Some(file.path.as_str())
+        } else if file.path == self.below {
+            file.path.rsplit('/').next()
+        } else {
+            file.path.strip_prefix(self.below.as_str()).and_then(|rest| rest.strip_prefix('/'))
+        };
+        if inner.is_some_and(|path| {
+            (self.include.is_empty() || self.include.is_match(path)) && !self.exclude.is_match(path)
+        }) {
             self.name_bytes +=
                 file.path.len() + file.version.len() + file.sha256.as_ref().map_or(0, String::len);
             self.files.insert(file.path.clone(), file);
@@ -127,11 +146,15 @@ impl Selection {
         }
         let mut files: Vec<RemoteFile> = self.files.into_values().collect();
         let Some(first) = files.first_mut() else {
-            let reason = if self.seen == 0 { "it has no files" } else { "none of its files is selected" };
+            let reason = match (self.below.as_str(), self.seen) {
+                ("", 0) => "it has no files".to_owned(),
+                ("", _) => "none of its files is selected".to_owned(),
+                (path, _) => format!("it has no file {path:?}, and no selected file below it"),
+            };
             return Err(OutsideError::new(reason, "check the URL and its patterns"));
         };
         first.sha256 = name.sha256.clone().or(first.sha256.take());
-        Ok(Listing { url: name.url.clone(), revision, files })
+        Ok(Listing { url: name.url.clone(), revision, files, has_path: !self.below.is_empty() })
     }
 }
 

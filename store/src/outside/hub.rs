@@ -1,8 +1,9 @@
 //! Repositories of Hugging Face, through the routes that its own client uses, so that mirrors work too.
 
 use super::web::{Reach, Web, header};
-use super::{Listing, OutsideError, RemoteFile, Result, Selection};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use super::{Fault, Listing, OutsideError, RemoteFile, Result, Selection};
+use muster_model::artifacts::outside::OutsideName;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use reqwest::{Method, Response};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -57,26 +58,48 @@ impl Hub {
     }
 
     /// Returns the commit that the revision means now.
-    pub(super) async fn list(&self, revision: &str, found: &mut Selection) -> Result<String> {
+    pub(super) async fn list(&self, name: &OutsideName, found: &mut Selection) -> Result<String> {
         let kind = if self.repository.starts_with("datasets/") { "" } else { "models/" };
         let api = format!("{}/api/{kind}{}", self.endpoint, self.repository);
-        let url = format!("{api}/revision/{}", utf8_percent_encode(revision, SEGMENT));
-        let Revision { sha } = json(self.web.ask(Method::GET, &url, None).await?).await?;
-        if !is_hash(&sha) {
-            return Err(unexpected());
-        }
+        let sha = match self.commit(&api, &name.selector).await {
+            Ok(sha) => {
+                found.below.clone_from(&name.path);
+                sha
+            }
+            // The name of a branch can have a slash. Git never has both `a` and `a/b`.
+            Err(error) if error.fault == Fault::Final && !name.path.is_empty() => {
+                let whole = self.commit(&api, &format!("{}/{}", name.selector, name.path)).await;
+                whole.map_err(|second| if second.fault == Fault::Final { error } else { second })?
+            }
+            Err(error) => return Err(error),
+        };
+        // The path can be a file, and only folders have a list.
+        let folder =
+            found.below.rsplit_once('/').map(|(above, _)| format!("/{}", utf8_percent_encode(above, PATH)));
+        let folder = folder.unwrap_or_default();
         let mut next = Some("recursive=true&expand=false".to_owned());
         while let Some(query) = next {
-            let answer = self.web.ask(Method::GET, &format!("{api}/tree/{sha}?{query}"), None).await?;
+            let answer =
+                self.web.ask(Method::GET, &format!("{api}/tree/{sha}{folder}?{query}"), None).await?;
             next = header(&answer, "link").and_then(next_query);
             let page: Vec<Node> = json(answer).await?;
             for Node { path, oid, size, lfs, .. } in page.into_iter().filter(|node| node.r#type == "file") {
+                let is_large = lfs.is_some();
                 let sha256 = lfs.map(|large| large.oid).filter(|digits| is_hash(digits));
-                let version = if is_hash(&oid) { oid } else { sha.clone() };
+                // The git hash of a large file is that of its pointer, so it must not be taken for a digest.
+                let version =
+                    if is_hash(&oid) && (sha256.is_some() || !is_large) { oid } else { sha.clone() };
                 found.add(RemoteFile { path, size, version, sha256, is_whole: false })?;
             }
         }
         Ok(sha)
+    }
+
+    async fn commit(&self, api: &str, revision: &str) -> Result<String> {
+        let revision = percent_decode_str(revision).decode_utf8_lossy();
+        let url = format!("{api}/revision/{}", utf8_percent_encode(&revision, SEGMENT));
+        let Revision { sha } = json(self.web.ask(Method::GET, &url, None).await?).await?;
+        if is_hash(&sha) { Ok(sha) } else { Err(unexpected()) }
     }
 
     pub(super) fn url_of(&self, listing: &Listing, file: &RemoteFile) -> String {

@@ -7,10 +7,14 @@ mod error;
 mod fetch;
 mod files;
 mod hub;
+mod partial;
+mod shared;
+mod turn;
 mod web;
 
 pub use error::{Fault, OutsideError};
 pub use files::{Listing, RemoteFile};
+pub use shared::{SharedFile, remove_unused_copies};
 pub use web::Reach;
 
 use crate::Store;
@@ -21,6 +25,7 @@ use futures::stream::BoxStream;
 use hub::Hub;
 use muster_model::artifacts::outside::{Origin, OutsideName};
 use std::ops::Range;
+use std::sync::atomic::AtomicU64;
 use tokio::sync::Semaphore;
 use web::Web;
 
@@ -46,10 +51,14 @@ pub struct Source {
     name: OutsideName,
     server: Server,
     requests: Semaphore,
+    /// Limits the parts on their way to or from the store.
+    parts: Semaphore,
+    /// Bytes from the server and to the store.
+    received: AtomicU64,
 }
 
 enum Server {
-    Bucket(Bucket),
+    Bucket(Box<Bucket>),
     Hub(Hub),
     Web(Web, String),
 }
@@ -61,7 +70,7 @@ impl Source {
     /// The credentials or the settings are invalid.
     pub fn open(own: &Store, name: &OutsideName, of_task: &[(String, String)], reach: Reach) -> Result<Self> {
         let server = match name.origin {
-            Origin::Bucket => Server::Bucket(Bucket::open(own, &name.url, of_task)?),
+            Origin::Bucket => Server::Bucket(Box::new(Bucket::open(own, &name.url, of_task)?)),
             Origin::Hub => Server::Hub(Hub::open(&name.url, of_task)?),
             Origin::Web => {
                 let mark = if name.selector.is_empty() { "" } else { "?" };
@@ -71,7 +80,13 @@ impl Source {
                 )
             }
         };
-        Ok(Self { name: name.clone(), server, requests: Semaphore::new(REQUESTS_MAX) })
+        Ok(Self {
+            name: name.clone(),
+            server,
+            requests: Semaphore::new(REQUESTS_MAX),
+            parts: Semaphore::new(shared::PARTS_AT_ONCE),
+            received: AtomicU64::new(0),
+        })
     }
 
     /// The files that the URL means now.
@@ -84,7 +99,7 @@ impl Source {
         match (&self.server, self.name.file_name()) {
             (Server::Bucket(bucket), Some(name)) => found.add(bucket.look(name).await?)?,
             (Server::Bucket(bucket), None) => bucket.list(&mut found).await?,
-            (Server::Hub(hub), _) => revision = Some(hub.list(&self.name.selector, &mut found).await?),
+            (Server::Hub(hub), _) => revision = Some(hub.list(&self.name, &mut found).await?),
             (Server::Web(web, url), _) => found.add(web.look(url, &self.name).await?)?,
         }
         let listing = found.finish(&self.name, revision)?;

@@ -59,6 +59,7 @@ impl Resolve for Reach {
     }
 }
 
+#[derive(Clone)]
 pub(super) struct Web {
     client: Client,
     reach: Reach,
@@ -110,6 +111,17 @@ impl Web {
         Err(OutsideError::of_answer(&answer, &reason, self.hint))
     }
 
+    /// For an address that has its own signature.
+    pub(super) fn without_token(&self) -> Self {
+        Self { token: None, ..self.clone() }
+    }
+
+    /// The address at which the file is, if that is another one. A signature can be valid only for GET.
+    pub(super) async fn redirect_of(&self, url: &str) -> Result<Option<String>> {
+        let answer = self.ask(Method::GET, url, Some(0..1)).await?;
+        Ok((Url::parse(url).ok().as_ref() != Some(answer.url())).then(|| answer.url().to_string()))
+    }
+
     /// A signed URL allows only GET.
     pub(super) async fn head(&self, url: &str) -> Result<Response> {
         match self.ask(Method::HEAD, url, None).await {
@@ -159,6 +171,13 @@ impl Web {
         }
         Ok((if is_part { start } else { 0 }, answer.bytes_stream().map_err(OutsideError::from).boxed()))
     }
+}
+
+/// S3 names the region of a bucket in each answer, also in a refusal.
+pub(super) async fn region_of(bucket_url: &str) -> Option<String> {
+    let client = Client::builder().redirect(redirect::Policy::none()).timeout(CONNECT_WITHIN).build().ok()?;
+    let answer = client.head(bucket_url).send().await.ok()?;
+    header(&answer, "x-amz-bucket-region").map(str::to_owned)
 }
 
 pub(super) fn header<'a>(answer: &'a Response, name: &str) -> Option<&'a str> {

@@ -2,19 +2,21 @@
 //! periodically lists the jobs with checkpoints in the store and removes those of jobs that no
 //! longer exist. This also finds checkpoints that were uploaded late, or whose job was removed
 //! under another leader. Jobs that are newer than the member's state are never removed, so a member
-//! that lags behind deletes nothing by mistake.
+//! that lags behind deletes nothing by mistake. The same loop removes unused copies of downloads.
 
 use crate::core_machine::CoreMachine;
 use crate::store::{Store, StoreError};
 use muster_model::ids::JobId;
 use muster_raft::{Node, Role};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
 
 /// Delay of the first run after a start.
 const FIRST: Duration = Duration::from_secs(60);
 /// Interval between runs.
 const EVERY: Duration = Duration::from_secs(10 * 60);
+/// Interval between looks at the copies of downloads, which need a list for each file.
+const COPIES_EVERY: Duration = Duration::from_secs(12 * 3_600);
 /// Interval between checks whether a run is due and this member leads.
 const LOOK: Duration = Duration::from_secs(1);
 /// The folder of checkpoints in the store. It has one subfolder for each job.
@@ -23,12 +25,19 @@ const PREFIX: &str = "checkpoints";
 /// Removes checkpoints periodically while this member leads, until it stops.
 pub async fn run(node: Node<CoreMachine>, store: Store) {
     let mut due = Instant::now() + FIRST;
+    let mut copies_due = due;
     while node.status().borrow().role != Role::Stopped {
         tokio::time::sleep(LOOK).await;
         if Instant::now() < due || node.status().borrow().role != Role::Leader {
             continue;
         }
         due = Instant::now() + EVERY;
+        if Instant::now() >= copies_due {
+            copies_due = Instant::now() + COPIES_EVERY;
+            if let Err(error) = muster_store::outside::remove_unused_copies(&store, SystemTime::now()).await {
+                tracing::warn!(%error, "cannot remove unused copies of downloads from the object store");
+            }
+        }
         let is_gone = |job: JobId| {
             let machine = node.machine().read();
             let state = machine.state();

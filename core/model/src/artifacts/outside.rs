@@ -25,6 +25,8 @@ pub struct OutsideName {
     pub url: String,
     /// The revision of a repository, or the query of a web address. Empty if there is none.
     pub selector: String,
+    /// The file or folder in a repository. Empty for all of it.
+    pub path: String,
     /// Patterns for paths below the URL. Without `include`, all files are included.
     pub include: Vec<String>,
     pub exclude: Vec<String>,
@@ -32,14 +34,52 @@ pub struct OutsideName {
     pub sha256: Option<String>,
 }
 
+/// The parts of `[models/|datasets/]ORG/NAME[@REVISION][/PATH]`.
+struct HubPlace<'a> {
+    repository: &'a str,
+    revision: &'a str,
+    path: &'a str,
+}
+
+impl<'a> HubPlace<'a> {
+    /// From the texts before and after the `@`.
+    fn of(before: &'a str, after: &'a str, has_revision: bool) -> Self {
+        // `models/NAME` is a repository of the organisation `models`.
+        let before = before.strip_prefix("models/").filter(|rest| rest.contains('/')).unwrap_or(before);
+        let split = |text: &'a str, parts: usize| match text.match_indices('/').nth(parts - 1) {
+            Some((at, _)) => (&text[..at], text[at + 1..].trim_end_matches('/')),
+            None => (text, ""),
+        };
+        if has_revision {
+            let (revision, path) = split(after, if after.starts_with("refs/") { 3 } else { 1 });
+            Self { repository: before, revision, path }
+        } else {
+            let (repository, path) = split(before, if before.starts_with("datasets/") { 3 } else { 2 });
+            Self { repository, revision: after, path }
+        }
+    }
+}
+
+/// Whether a program of 0.3.0 would refuse or misread this source of an input.
+#[must_use]
+pub fn is_new_hub_form(source: &str) -> bool {
+    let name = source.strip_prefix("hf://").and_then(|text| OutsideName::parse("hf", text).ok());
+    // A path after a revision can be the rest of a branch's name, which 0.3.0 reads.
+    name.is_some_and(|name| {
+        let is_path = !source.contains('@') || name.selector == "main" || name.selector.len() == 40;
+        !source.starts_with(&name.url) || (!name.path.is_empty() && is_path)
+    })
+}
+
 impl OutsideName {
     /// The URL may contain a password, so errors do not repeat it.
     pub(super) fn parse(scheme: &str, text: &str) -> Result<Self, ArtifactFault> {
         let (origin, form) = match scheme {
             "s3" | "gs" | "az" => (Origin::Bucket, "BUCKET/PREFIX/ or BUCKET/KEY"),
-            "hf" => {
-                (Origin::Hub, "ORG/NAME or datasets/ORG/NAME, optionally with @REVISION and #include=FILE")
-            }
+            "hf" => (
+                Origin::Hub,
+                "ORG/NAME or datasets/ORG/NAME, optionally with @REVISION, /PATH and #include=FILE",
+            ),
             "https" => (Origin::Web, "HOST/PATH of one file"),
             _ => {
                 return Err(ArtifactFault::invalid(
@@ -54,6 +94,9 @@ impl OutsideName {
             Origin::Hub => rest.split_once('@').unwrap_or((rest.trim_end_matches('/'), "main")),
             Origin::Web => rest.split_once('?').unwrap_or((rest, "")),
         };
+        let place = (origin == Origin::Hub).then(|| HubPlace::of(path, selector, rest.contains('@')));
+        let (path, selector, inner) =
+            place.map_or((path, selector, ""), |it| (it.repository, it.revision, it.path));
         let (host, key) = path.split_once('/').unwrap_or((path, ""));
         let has_only =
             |text: &str, signs: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c));
@@ -65,7 +108,11 @@ impl OutsideName {
             }
             Origin::Hub => {
                 let parts = path.strip_prefix("datasets/").unwrap_or(path).split('/').count();
-                parts <= 2 && has_only(path, "-._/") && is_relative(path) && is_relative(selector)
+                parts <= 2
+                    && has_only(path, "-._/")
+                    && is_relative(path)
+                    && is_relative(selector)
+                    && (inner.is_empty() || is_relative(inner))
             }
             Origin::Web => has_only(host, "-.:[]") && !host.is_empty() && is_relative(key),
         };
@@ -75,7 +122,16 @@ impl OutsideName {
         }
         let slash = if origin == Origin::Bucket && host == path { "/" } else { "" };
         let (url, selector) = (format!("{scheme}://{path}{slash}"), selector.to_owned());
-        Self { origin, url, selector, include: Vec::new(), exclude: Vec::new(), sha256: None }.with(options)
+        Self {
+            origin,
+            url,
+            selector,
+            path: inner.to_owned(),
+            include: Vec::new(),
+            exclude: Vec::new(),
+            sha256: None,
+        }
+        .with(options)
     }
 
     fn with(mut self, options: &str) -> Result<Self, ArtifactFault> {
@@ -119,6 +175,20 @@ mod tests {
     use crate::artifacts::artifact_name::ArtifactName;
 
     #[test]
+    fn hub_address_has_a_kind_a_revision_and_a_path() {
+        for (text, expected) in [
+            ("hf://models/o/n", ("hf://o/n", "main", "")),
+            ("hf://models/n", ("hf://models/n", "main", "")),
+            ("hf://datasets/o/n/data/a.csv", ("hf://datasets/o/n", "main", "data/a.csv")),
+            ("hf://o/n@v1/onnx/", ("hf://o/n", "v1", "onnx")),
+            ("hf://models/o/n@refs/pr/1/a.json", ("hf://o/n", "refs/pr/1", "a.json")),
+        ] {
+            let Ok(ArtifactName::Outside(name)) = ArtifactName::parse(text) else { panic!("{text}") };
+            assert_eq!((&*name.url, &*name.selector, &*name.path), expected);
+        }
+    }
+
+    #[test]
     fn outside_input_is_a_prefix_an_object_a_repository_or_a_web_address() {
         for (text, expected) in [
             ("s3://data", ("s3://data/", "", None)),
@@ -131,7 +201,7 @@ mod tests {
             let Ok(ArtifactName::Outside(name)) = ArtifactName::parse(text) else { panic!("{text}") };
             assert_eq!((&*name.url, &*name.selector, name.file_name()), expected);
         }
-        let bad = "s3:// az://a/../ s3://a:b@c/ hf://a/b/c hf://a/b@ hf://a/b#x=1 http://h/a https://a:b@h/a https://h/";
+        let bad = "s3:// az://a/../ s3://a:b@c/ hf://a/b/c@d hf://a/b/../c hf://a/b@ hf://a/b#x=1 http://h/a https://a:b@h/a https://h/";
         for text in bad.split(' ') {
             assert!(ArtifactName::parse(text).is_err(), "{text}");
         }

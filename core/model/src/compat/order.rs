@@ -2,6 +2,7 @@
 
 use super::settings::{Variables, from_json, json, parsed};
 use super::version::understood_by;
+use crate::artifacts::outside::is_new_hub_form;
 use crate::artifacts::task_artifacts::TaskArtifacts;
 use crate::ids::JobId;
 use crate::jobs::packages::Kind;
@@ -50,6 +51,7 @@ pub fn needs_version_4(task: &TaskCommon) -> bool {
         || task.process.start_timeout_ms.is_some()
         || !task.process.secret_sources.is_empty()
         || task.process.pattern.is_some()
+        || task.artifacts.iter().flat_map(|all| &all.inputs).any(|input| is_new_hub_form(&input.source))
         || task.process.packages.as_deref().and_then(Kind::of) == Some(Kind::Poetry)
         || task.checkpoint.as_deref().is_some_and(|spec| spec.dir.is_some())
 }

@@ -108,3 +108,16 @@ fn input_waits_for_the_rate_limit_of_a_hub_and_names_it() {
     std::fs::remove_file(rig.cluster.dir.path().join("down")).expect("the file");
     let _ = rig.cluster.cli.run(&["wait", job.trim()]).ok();
 }
+
+#[test]
+fn gated_model_is_sent_once_and_the_store_gives_it_only_to_tasks_with_access() {
+    let rig = Rig::start(&["w1", "w2", "w3"]);
+    rig.write("files/a", "text\n");
+    let on = |worker: &str| format!("--input d=hf://org/model --constraint worker.name=='{worker}'");
+    for worker in ["w1", "w2"] {
+        assert_eq!(rig.run(&format!("--env HF_TOKEN=good {}", on(worker))).ok(), "text\n");
+    }
+    let job = rig.run(&format!("--detach {}", on("w3"))).ok();
+    rig.wait_for(&["show", job.trim(), "--output", "json"], "gated or private");
+    assert_eq!(rig.downloads(), "a ");
+}

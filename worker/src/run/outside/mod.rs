@@ -33,7 +33,9 @@ const SYNC_AFTER: Duration = Duration::from_secs(60);
 /// Where the attempt in `root` finds an input. `None` for one of another kind.
 pub(super) fn path_of(root: &Path, input: &PinnedInput) -> Option<PathBuf> {
     let mut path = root.join(OUTSIDE).join(&input.name);
-    path.extend(input.outside()?.file_name());
+    let name = input.outside()?;
+    path.extend(name.file_name());
+    path.extend(name.path.split_terminator('/'));
     Some(path)
 }
 
@@ -108,6 +110,14 @@ impl Fetch<'_> {
         Source::open(self.preparer.cache.store(), &self.name, &self.credentials, Reach::Except(blocked))
     }
 
+    /// The server's consent holds for one job with the same credentials, on workers that may reach the same hosts.
+    fn reader(&self) -> BlobId {
+        let (job, namespace) = (self.order.at.job.0, &self.order.launch.namespace);
+        let (_, blocked) = self.preparer.isolator.network();
+        let blocked = if self.name.origin == Origin::Web { blocked } else { Vec::new() };
+        BlobId::of(format!("{job} {namespace:?} {:?} {blocked:?}", self.credentials).as_bytes())
+    }
+
     async fn run(&self, root: &Path) -> Result<(), Outcome> {
         let namespace = &self.order.launch.namespace;
         // Containers of two accounts of Azure can have the same URL.
@@ -149,7 +159,10 @@ impl Fetch<'_> {
         let wanted = blocking(pool, Pool::wanted).await?;
         if wanted != Wanted::default() {
             let (source, listing) = (&self.source()?, &pool.listing);
-            let checks = stream::iter(wanted.unproven).map(move |n| source.check(listing, &listing.files[n]));
+            let (store, reader) = (self.preparer.cache.store(), self.reader());
+            let checks = stream::iter(wanted.unproven).map(move |n| async move {
+                source.shared(store, listing, &listing.files[n], reader).check().await
+            });
             checks.buffer_unordered(REQUESTS_MAX).try_collect::<()>().await?;
             if !wanted.missing.is_empty() {
                 self.reserve(entry, pool).await?;
@@ -159,7 +172,12 @@ impl Fetch<'_> {
         }
         // The links work without it, but the removal of their files would free no space.
         let _ = entry.hold(root);
-        let to = root.join(OUTSIDE).join(&self.input.name);
+        let mut to = root.join(OUTSIDE).join(&self.input.name);
+        // The path was the rest of a branch's name, and the task finds the whole repository there.
+        for part in self.name.path.split_terminator('/').filter(|_| !pool.listing.has_path) {
+            make_for(&to, None)?;
+            to.push(part);
+        }
         Ok(blocking(pool, move |pool| pool.link(&to)).await?)
     }
 
@@ -189,7 +207,8 @@ impl Fetch<'_> {
         let sync = blocking(pool, Pool::begin_writing).await?;
         let all = stream::iter(missing).map(move |n| async move {
             let file = &pool.listing.files[n];
-            source.fetch(&pool.listing, file, &pool.partial(file), &self.arrived).await?;
+            let shared = source.shared(self.preparer.cache.store(), &pool.listing, file, self.reader());
+            Box::pin(shared.fetch(&pool.partial(file), &self.arrived)).await?;
             blocking(pool, move |pool| pool.seal(&pool.listing.files[n])).await.map_err(OutsideError::from)
         });
         all.buffer_unordered(REQUESTS_MAX).try_collect::<()>().await?;

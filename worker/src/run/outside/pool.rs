@@ -52,8 +52,10 @@ impl Pool {
         for (n, file) in self.listing.files.iter().enumerate() {
             let id = id_of(file);
             // A task without isolation has the rights of the worker, and can write through its link.
+            // An object of Google can have been unpacked.
+            let size = |found: u64| if self.listing.url.starts_with("gs://") { file.size } else { found };
             let found =
-                fs::metadata(self.path(id)).map(|it| (it.len(), it.modified().ok(), it.mode() & 0o666));
+                fs::metadata(self.path(id)).map(|it| (size(it.len()), it.modified().ok(), it.mode() & 0o666));
             if found.ok() != Some((file.size, Some(time_of(id)), READ_ONLY)) {
                 wanted.missing.push(n);
             } else if !proven.contains(&id.0) {
@@ -142,7 +144,9 @@ impl Pool {
 
 fn id_of(file: &RemoteFile) -> BlobId {
     let RemoteFile { path, size, version, sha256, is_whole } = file;
-    BlobId::of(format!("{path}\0{size}\0{version}\0{sha256:?}{is_whole}").as_bytes())
+    // 0.3.0 has not checked files against their git hash, so its copies of them do not count.
+    let checked = if sha256.is_none() && version.len() == 40 { " checked" } else { "" };
+    BlobId::of(format!("{path}\0{size}\0{version}\0{sha256:?}{is_whole}{checked}").as_bytes())
 }
 
 /// A time in the past that differs between versions, because programs key their own caches by it.
@@ -163,7 +167,7 @@ mod tests {
     fn cached_input_counts_only_if_it_is_intact_and_the_credentials_have_read_it() {
         let (dir, attempt) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let file = RemoteFile { path: "a/b".into(), size: 2, ..RemoteFile::default() };
-        let listing = Listing { url: String::new(), revision: None, files: vec![file.clone()] };
+        let listing = Listing { files: vec![file.clone()], ..Listing::default() };
         let of =
             |key: u8| Pool { dir: dir.path().into(), listing: listing.clone(), reader: BlobId([key; 32]) };
         let pool = of(1);

@@ -1,0 +1,392 @@
+//! Lets a hub or web server send a file once for the whole cluster. One worker downloads it and puts each part
+//! into the store, from which the others copy it meanwhile. A job gets the file only after the server has
+//! accepted its credentials for it. If the store fails or is full, each worker downloads for itself.
+//!
+//! Below `downloads/FILE/` are `parts/N`, each followed by a hash, the claims in `turns/`, and for each reader
+//! `readers/READER/allowed` with the claims for that check.
+
+use super::partial::{Partial, blocking};
+use super::turn::{Stage, Turns};
+use super::{Fault, Listing, OutsideError, RemoteFile, Result, Server, Source};
+use crate::open::Backend;
+use crate::{Store, StoreError};
+use bytes::Bytes;
+use futures::channel::mpsc;
+use futures::{StreamExt, TryStreamExt, future, stream};
+use muster_model::artifacts::blob::BlobId;
+use std::collections::HashSet;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, SystemTime};
+use tokio::sync::Semaphore;
+
+const FOLDER: &str = "downloads";
+/// A copy is deleted when no worker has used it for so long.
+const KEEP: Duration = Duration::from_secs(7 * 24 * 3_600);
+const LOOK_FIRST: Duration = Duration::from_millis(20);
+const LOOK_EVERY: Duration = Duration::from_millis(400);
+/// After so many others have failed, a worker asks the server itself, so that not all wait in a row.
+const FAILURES_MAX: usize = 2;
+/// Parts that one input has in memory.
+pub(super) const PARTS_AT_ONCE: usize = 4;
+/// What a copy leaves free in a directory, for checkpoints and results. On a small disk, a twentieth of it.
+const RESERVE: u64 = 16 << 30;
+
+/// Why a worker does not get a file together with the others.
+enum Setback {
+    Input(OutsideError),
+    Store(StoreError),
+    /// The others cannot help.
+    Alone,
+}
+
+impl From<OutsideError> for Setback {
+    fn from(error: OutsideError) -> Self {
+        Self::Input(error)
+    }
+}
+
+impl From<StoreError> for Setback {
+    fn from(error: StoreError) -> Self {
+        Self::Store(error)
+    }
+}
+
+impl From<std::io::Error> for Setback {
+    fn from(error: std::io::Error) -> Self {
+        Self::Input(error.into())
+    }
+}
+
+type Step<T> = std::result::Result<T, Setback>;
+
+/// One file for one reader.
+pub struct SharedFile<'a> {
+    source: &'a Source,
+    store: &'a Store,
+    listing: &'a Listing,
+    file: &'a RemoteFile,
+    folder: String,
+    reader: String,
+    memory: &'a Semaphore,
+}
+
+impl Source {
+    /// `reader` stands for the job and all that decides what it may read.
+    #[must_use]
+    pub fn shared<'a>(
+        &'a self,
+        store: &'a Store,
+        listing: &'a Listing,
+        file: &'a RemoteFile,
+        reader: BlobId,
+    ) -> SharedFile<'a> {
+        // The query can be what grants the access, or select the content.
+        let url = if let Server::Web(_, url) = &self.server { url } else { &self.name.url };
+        let RemoteFile { path, size, version, sha256, .. } = file;
+        let id = BlobId::of(format!("{url}\0{path}\0{size}\0{version}\0{sha256:?}").as_bytes());
+        let (folder, reader) = (format!("{FOLDER}/{id}"), reader.to_string());
+        SharedFile { source: self, store, listing, file, folder, reader, memory: &self.parts }
+    }
+}
+
+impl SharedFile<'_> {
+    /// A bucket serves many readers as well as the store does.
+    fn is_shared(&self) -> bool {
+        !matches!(self.source.server, Server::Bucket(_)) && self.file.size > 0
+    }
+
+    /// Like [`Source::check`], with one request for all workers of the reader.
+    ///
+    /// # Errors
+    /// The task may not read the file.
+    pub async fn check(&self) -> Result<()> {
+        match if self.is_shared() { self.admit().await } else { Err(Setback::Alone) } {
+            Ok(()) => Ok(()),
+            Err(Setback::Input(error)) => Err(error),
+            Err(Setback::Store(_) | Setback::Alone) => self.source.check(self.listing, self.file).await,
+        }
+    }
+
+    /// Like [`Source::fetch`]. The progress of the worker that downloads counts for `arrived`.
+    ///
+    /// # Errors
+    /// The pinned version cannot be read or written, or the task may not read it.
+    pub async fn fetch(&self, to: &Path, arrived: &AtomicU64) -> Result<()> {
+        if !self.is_shared() {
+            return self.source.fetch(self.listing, self.file, to, arrived).await;
+        }
+        let partial = Partial::open(self.file, to, arrived)?;
+        match self.together(&partial).await {
+            Ok(()) => return Ok(()),
+            Err(Setback::Input(error)) => return Err(error),
+            Err(Setback::Store(error)) => self.warn(&error),
+            Err(Setback::Alone) => {}
+        }
+        // The parts that are here can be those of another reader.
+        if partial.missing()?.is_empty() {
+            self.source.check(self.listing, self.file).await?;
+        }
+        self.source.complete(self.listing, &partial, None).await?;
+        partial.cut()?;
+        partial.verify(self.listing).await
+    }
+
+    fn warn(&self, error: &StoreError) {
+        let url = &self.source.name.url;
+        tracing::warn!(%error, %url, "cannot share a download through the object store; each worker makes its own");
+    }
+
+    async fn together(&self, partial: &Partial<'_>) -> Step<()> {
+        let mut turns = Turns::open(self.store, format!("{}/turns", self.folder)).await?;
+        let (mut pause, mut failed) = (LOOK_FIRST, HashSet::new());
+        let (mut is_admitted, mut has_waited) = (false, false);
+        loop {
+            // In this order, all parts of a turn that has ended are seen.
+            turns.look().await?;
+            let stored = self.stored().await?;
+            let is_working = turns.claim.stage == Stage::Working;
+            // The download of the same reader is the check. Any other is refused before it waits.
+            let is_foreign = if is_working { turns.claim.reader != self.reader } else { !stored.is_empty() };
+            if is_foreign && !is_admitted {
+                self.admit().await?;
+                is_admitted = true;
+                continue;
+            }
+            if is_working {
+                partial.show(turns.claim.has);
+            }
+            let had = partial.missing()?;
+            let copies = stream::iter(had.iter().copied().filter(|n| stored.contains(n)).collect::<Vec<_>>());
+            let copies = copies.map(|n| self.copy(partial, n)).buffer_unordered(PARTS_AT_ONCE);
+            copies.try_collect::<()>().await?;
+            let missing = partial.missing()?;
+            if missing.is_empty() {
+                self.admit().await?;
+                partial.cut()?;
+                if partial.verify(self.listing).await.is_err() {
+                    self.discard().await;
+                    return Err(Setback::Alone);
+                }
+                // This keeps the copy from being deleted.
+                let _ = self.store.put_soon(&self.allowed_key(), Bytes::new()).await;
+                return Ok(());
+            }
+            // After the time of these copies, the claim is too old to judge its worker.
+            if missing.len() < had.len() {
+                continue;
+            }
+            if has_waited && turns.claim.stage == Stage::Failed {
+                failed.insert(turns.number);
+            }
+            let is_unshared = has_waited && turns.claim.stage == Stage::Unshared;
+            if is_unshared || failed.len() >= FAILURES_MAX || !(is_working || self.has_room(missing.len())) {
+                return Err(Setback::Alone);
+            }
+            if turns.take(&self.reader).await? && self.lead(&turns, partial, &stored).await? {
+                return Ok(());
+            }
+            has_waited = true;
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(LOOK_EVERY);
+        }
+    }
+
+    /// Downloads for all. `false` if another worker has taken over.
+    async fn lead(&self, turns: &Turns<'_>, partial: &Partial<'_>, stored: &HashSet<u64>) -> Result<bool> {
+        let (completed, to_publish) = mpsc::unbounded();
+        let missing: HashSet<u64> = partial.missing()?.into_iter().collect();
+        for n in partial.parts().filter(|n| !missing.contains(n) && !stored.contains(n)) {
+            let _ = completed.unbounded_send(n);
+        }
+        let is_unshared = AtomicBool::new(false);
+        let publish = async {
+            let all = to_publish.map(|n| self.publish(partial, n)).buffer_unordered(PARTS_AT_ONCE);
+            if let Err(setback) = all.try_collect::<()>().await {
+                if let Setback::Store(error) = setback {
+                    self.warn(&error);
+                }
+                is_unshared.store(true, Relaxed);
+                self.discard().await;
+            }
+        };
+        let work = async {
+            let download = self.source.complete(self.listing, partial, Some(completed));
+            future::join(download, publish).await.0?;
+            // The server has sent bytes to this reader.
+            let _ = self.store.put_soon(&self.allowed_key(), Bytes::new()).await;
+            Ok::<(), OutsideError>(())
+        };
+        let hold = turns.hold(|claim| {
+            claim.received = self.source.received.load(Relaxed);
+            claim.has = partial.shown();
+            if is_unshared.load(Relaxed) {
+                claim.stage = Stage::Unshared;
+            }
+        });
+        let downloaded = tokio::select! {
+            downloaded = work => downloaded,
+            () = hold => return Ok(false),
+        };
+        turns.end(if is_unshared.load(Relaxed) { Stage::Unshared } else { stage_after(&downloaded) }).await;
+        downloaded?;
+        partial.cut()?;
+        if let Err(error) = partial.verify(self.listing).await {
+            self.discard().await;
+            if stored.is_empty() {
+                return Err(error);
+            }
+            // The wrong part can be one of an earlier download.
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    /// Returns when the server has accepted the reader for this file.
+    async fn admit(&self) -> Step<()> {
+        let folder = format!("{}/readers/{}/turns", self.folder, self.reader);
+        let mut turns = Turns::open(self.store, folder).await?;
+        let mut download = Turns::open(self.store, format!("{}/turns", self.folder)).await?;
+        let (mut pause, mut has_waited) = (LOOK_FIRST, false);
+        loop {
+            turns.look().await?;
+            download.look().await?;
+            if self.store.exists_at(&self.allowed_key()).await? {
+                return Ok(());
+            }
+            // A download of this reader is about to end. One that is lost is not awaited.
+            let is_ending = download.claim.stage == Stage::Working && download.claim.reader == self.reader;
+            if has_waited && turns.number > 0 && turns.claim.stage == Stage::Failed {
+                self.source.check(self.listing, self.file).await?;
+                return Ok(self.store.put_soon(&self.allowed_key(), Bytes::new()).await?);
+            }
+            if (!is_ending || pause == LOOK_EVERY) && turns.take(&self.reader).await? {
+                let checked = self.source.check(self.listing, self.file).await;
+                let noted = match &checked {
+                    Ok(()) => self.store.put_soon(&self.allowed_key(), Bytes::new()).await,
+                    Err(_) => Ok(()),
+                };
+                turns.end(if checked.is_ok() { Stage::Ended } else { Stage::Failed }).await;
+                checked?;
+                return Ok(noted?);
+            }
+            has_waited = true;
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(LOOK_EVERY);
+        }
+    }
+
+    fn allowed_key(&self) -> String {
+        format!("{}/readers/{}/allowed", self.folder, self.reader)
+    }
+
+    fn part_key(&self, part: u64) -> String {
+        format!("{}/parts/{part}", self.folder)
+    }
+
+    async fn stored(&self) -> Step<HashSet<u64>> {
+        let all = self.store.list(&format!("{}/parts", self.folder)).await?;
+        Ok(all.iter().filter_map(|(key, _)| key.rsplit('/').next()?.parse().ok()).collect())
+    }
+
+    /// Deletes the parts. Whoever needs them next downloads them again.
+    async fn discard(&self) {
+        let _ = self.store.remove_below(&format!("{}/parts", self.folder)).await;
+    }
+
+    async fn publish(&self, partial: &Partial<'_>, part: u64) -> Step<()> {
+        if !self.has_room(PARTS_AT_ONCE.min(partial.parts().end as usize)) {
+            return Err(Setback::Alone);
+        }
+        let _turn = self.memory.acquire().await;
+        let (key, mut bytes) = (self.part_key(part), partial.read(part).await?);
+        let name = key.clone();
+        let sealed = blocking(move || {
+            let hash = hash_of(&name, &bytes);
+            bytes.extend_from_slice(hash.as_bytes());
+            Ok(Bytes::from(bytes))
+        });
+        let sealed = sealed.await?;
+        let size = sealed.len() as u64;
+        self.store.put_soon(&key, sealed).await?;
+        // A worker whose server is faster than the store is not slow.
+        self.source.received.fetch_add(size, Relaxed);
+        Ok(())
+    }
+
+    /// A part that is gone or damaged stays missing.
+    async fn copy(&self, partial: &Partial<'_>, part: u64) -> Step<()> {
+        let _turn = self.memory.acquire().await;
+        let (key, range) = (self.part_key(part), partial.range(part));
+        let mut bytes = match self.store.get_at(&key).await {
+            Err(StoreError::Missing { .. }) => return Ok(()),
+            read => read?,
+        };
+        let (name, length) = (key.clone(), (range.end - range.start) as usize);
+        let intact = blocking(move || {
+            let hash = bytes.split_off(length.min(bytes.len()));
+            Ok((hash_of(&name, &bytes).as_bytes()[..] == hash[..]).then_some(bytes))
+        });
+        let Some(bytes) = intact.await? else { return Ok(self.store.delete([key]).await?) };
+        partial.write(bytes, range.start).await?;
+        partial.mark_ends_in(range)?;
+        partial.count(length as u64);
+        Ok(())
+    }
+
+    /// Whether the store can take so many parts, also if it shares its disk with this worker's cache.
+    fn has_room(&self, parts: usize) -> bool {
+        let (Backend::Local(_), Some(dir)) =
+            (&self.store.0.backend, self.store.url().strip_prefix("file://"))
+        else {
+            return true;
+        };
+        rustix::fs::statvfs(dir).is_ok_and(|disk| {
+            let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+            let free = bytes(disk.f_bavail).saturating_sub(RESERVE.min(bytes(disk.f_blocks) / 20));
+            free / 2 >= self.file.size.min(parts as u64 * crate::limits::PART_BYTES)
+        })
+    }
+}
+
+fn stage_after(download: &Result<()>) -> Stage {
+    match download {
+        Err(error) if error.fault == Fault::Passing => Stage::Failed,
+        _ => Stage::Ended,
+    }
+}
+
+fn hash_of(key: &str, bytes: &[u8]) -> blake3::Hash {
+    blake3::Hasher::new().update(key.as_bytes()).update(bytes).finalize()
+}
+
+/// Deletes the copies that no worker has used for a week before `now`. Returns the number of their objects.
+///
+/// # Errors
+/// An error of the store.
+pub async fn remove_unused_copies(store: &Store, now: SystemTime) -> std::result::Result<usize, StoreError> {
+    let mut removed = 0;
+    for name in store.folders(FOLDER).await? {
+        let folder = format!("{FOLDER}/{name}");
+        if store.list_dated(&folder).await?.iter().all(|found| found.modified + KEEP < now) {
+            removed += store.remove_below(&folder).await?;
+        }
+    }
+    Ok(removed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn copy_of_a_download_is_deleted_after_a_week_without_use() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(&format!("file://{}", dir.path().display())).unwrap();
+        for key in ["downloads/a/parts/0", "logs/1/a"] {
+            store.put_soon(key, Bytes::new()).await.unwrap();
+        }
+        assert_eq!(remove_unused_copies(&store, SystemTime::now()).await.unwrap(), 0);
+        assert_eq!(remove_unused_copies(&store, SystemTime::now() + KEEP * 2).await.unwrap(), 1);
+    }
+}
