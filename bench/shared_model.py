@@ -5,6 +5,8 @@ Fails if the hub sends the gang more than 1.5 times the model, gets more than 3 
 needs more than 2.5 times as long as the single worker. Needs the size of the model on disk once for each worker.
 """
 
+from __future__ import annotations
+
 import argparse
 import hashlib
 import json

@@ -390,6 +390,7 @@ impl JobFile {
                 .iter()
                 .any(|(_, task)| task.metrics.as_ref().is_some_and(|it| it.pattern.is_some()))
             || constraints.any(|text| text == muster_model::compat::order::KNOWS_VERSION_4)
+            || self.tasks.0.iter().any(|(_, task)| crate::fields::catalog::has_new_hub_form(task))
             || self
                 .packages()
                 .any(|(_, it)| it.selection().is_some() || Kind::of(&it.file) == Some(Kind::Poetry))

@@ -201,6 +201,8 @@ pub fn check(file: &JobFile, workdir: Option<BlobId>) -> Result<Checked, SpecErr
         spec.commons.iter_mut().for_each(|common| common.constraints.push(knows.to_owned()));
     }
     spec.set_artifacts(&artifacts);
+    // Only now do the tasks have their inputs.
+    spec.commons.iter_mut().for_each(muster_model::compat::order::require_version_4);
     crate::fields::placing::resolve(file, &mut spec)?;
     crate::fields::service::complete(file, &mut spec).map_err(|error| SpecErrors(vec![*error]))?;
     new_params::note_axes(file, &mut spec);

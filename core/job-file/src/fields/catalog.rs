@@ -28,6 +28,11 @@ pub(crate) fn has_outside_input(task: &TaskFile) -> bool {
         .any(|it| !is_template(it) && matches!(ArtifactName::parse(it), Ok(ArtifactName::Outside(_))))
 }
 
+/// Whether a task has an input with a URL that 0.3.0 refuses or misreads.
+pub(crate) fn has_new_hub_form(task: &TaskFile) -> bool {
+    task.inputs.values().any(|it| muster_model::artifacts::outside::is_new_hub_form(it))
+}
+
 /// The external inputs and the publications of the tasks that have any, as written. `tasks` are those of
 /// `file`.
 pub(crate) fn resolve(

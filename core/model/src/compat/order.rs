@@ -51,7 +51,7 @@ pub fn needs_version_4(task: &TaskCommon) -> bool {
         || task.process.start_timeout_ms.is_some()
         || !task.process.secret_sources.is_empty()
         || task.process.pattern.is_some()
-        || task.artifacts.iter().flat_map(|all| &all.inputs).any(|input| is_new_hub_form(&input.source))
+        || task.artifacts.iter().flat_map(|all| &all.inputs).any(|input| is_new_hub_form(&input.written))
         || task.process.packages.as_deref().and_then(Kind::of) == Some(Kind::Poetry)
         || task.checkpoint.as_deref().is_some_and(|spec| spec.dir.is_some())
 }
@@ -60,6 +60,13 @@ pub fn needs_version_4(task: &TaskCommon) -> bool {
 #[must_use]
 pub fn knows_version_4(program: &str) -> bool {
     program.is_empty() || understood_by(program).rules().has_additions_of_0_4()
+}
+
+/// Adds [`KNOWS_VERSION_4`] if the task needs it and lacks it.
+pub fn require_version_4(task: &mut TaskCommon) {
+    if needs_version_4(task) && !task.constraints.iter().any(|text| text == KNOWS_VERSION_4) {
+        task.constraints.push(KNOWS_VERSION_4.to_owned());
+    }
 }
 
 /// Adds one of these constraints if the task needs it.
