@@ -234,6 +234,9 @@ pub struct History {
     /// As [`crate::State::task_paths`]. Empty for a first attempt that has succeeded.
     #[serde(skip)]
     pub paths: Vec<String>,
+    /// The names of its workers by rank, which outlast the workers. Empty before cluster version 4.
+    #[serde(skip)]
+    pub worker_names: Vec<String>,
 }
 
 /// A signal of a user for the processes of an attempt.

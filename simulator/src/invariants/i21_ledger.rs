@@ -6,7 +6,7 @@ use crate::options::MEMBERS;
 use crate::world::World;
 use muster_model::command::{Command, ReportKind};
 use muster_model::cost::accounting::amount::PER_WORKER_MS;
-use muster_model::cost::accounting::{Amount, Class, price};
+use muster_model::cost::accounting::{Amount, Class, Meter, price};
 use muster_model::ids::WorkerId;
 use muster_model::time::{Stamp, Tick, Wall};
 use muster_model::workers::worker::{WorkerSpec, WorkerState};
@@ -93,6 +93,10 @@ pub(crate) fn on_applied(world: &mut World, m: usize, command: &Command) {
     let seats = world.oracle.live.values().flat_map(|(_, seats)| seats);
     let seats = seats.filter(|seat| books.there.contains_key(&seat.worker));
     books.taken_now = seats.flat_map(|seat| &seat.devices).map(|share| u64::from(share.milli)).sum();
+    // The idle GPUs of spares are taken too. I32 checks which gang pays for them.
+    let meters = books.there.keys().filter_map(|id| state.ledger().meter(*id)).filter(|meter| meter.gpus);
+    let spared: u64 = meters.map(Meter::spare_units).sum();
+    books.taken_now += spared;
 }
 
 /// Compares the ledger of a member with this record.

@@ -1,10 +1,10 @@
 //! I32: a worker that a gang uses again keeps its rank. A gang has at most the spares that its client
-//! asked for, and none of them runs one of its ranks.
+//! asked for, and none of them runs one of its ranks. It pays for these workers, and for no others.
 
 use super::i9_gangs::gang;
 use crate::world::World;
 use muster_model::command::Command;
-use muster_model::ids::{IndexRef, Token};
+use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::placement::Seat;
 
 /// Called before the oracle records the grant.
@@ -36,6 +36,17 @@ fn check_spares(world: &mut World, m: usize, token: Token) {
     let Some(wanted) = gang(world, attempt.at).map(|gang| gang.spares as usize) else { return };
     if spares.len() > wanted || spares.iter().any(|spare| attempt.seat_on(*spare).is_some()) {
         let what = format!("I32: token {token} on {:?} has the spares {spares:?} of {wanted}", attempt.seats);
+        return world.violate(what);
+    }
+    let is_wrong = |id: &WorkerId| {
+        let Some(meter) = state.ledger().meter(*id) else { return false };
+        let payer = meter.spare.map(|kept| kept.token);
+        if spares.contains(id) { payer.is_none() } else { payer == Some(token) }
+    };
+    let wrong = state.workers().map(|worker| worker.id).find(is_wrong);
+    if let Some(id) = wrong.filter(|_| state.rules().spares_are_charged()) {
+        let what =
+            format!("I32: token {token} has the spares {spares:?}, but the meter of worker {id} differs");
         world.violate(what);
     }
 }

@@ -6,7 +6,7 @@ use super::i11_preemptions::has_stored;
 use crate::invariants::records::Quotas;
 use crate::world::World;
 use muster_model::command::Command;
-use muster_model::ids::{JobId, Token};
+use muster_model::ids::{IndexRef, JobId, Token};
 use muster_model::jobs::attempt::{Attempt, StopReason};
 use muster_model::queues::queue::{Counted, DEPTH_MAX, QueueChange, QueueSpec};
 use muster_model::reply::Reply;
@@ -28,13 +28,14 @@ pub(crate) fn on_applied(world: &mut World, m: usize, command: &Command, reply: 
             }
             check(world);
         }
-        (Command::Preempt { at, tokens }, Reply::Changed { .. }) => on_preempted(world, m, at.job, tokens),
+        (Command::Preempt { at, tokens }, Reply::Changed { .. }) => on_preempted(world, m, *at, tokens),
         _ => {}
     }
 }
 
 /// These attempts were asked to stop for this job.
-fn on_preempted(world: &mut World, m: usize, job: JobId, tokens: &[Token]) {
+fn on_preempted(world: &mut World, m: usize, at: IndexRef, tokens: &[Token]) {
+    let job = at.job;
     if world.oracle.quotas.0.values().any(|spec| !spec.quota.is_empty()) {
         return;
     }
@@ -45,7 +46,10 @@ fn on_preempted(world: &mut World, m: usize, job: JobId, tokens: &[Token]) {
         asked && attempt.stop == Some(StopReason::Preemption(job))
     };
     let stopped = tokens.iter().filter_map(|token| state.attempt(*token)).filter(is_new);
-    let mut wrong = stopped.filter(|attempt| priority(attempt.at.job) >= priority(job));
+    // A gang takes its spares back also from equal priorities, and from other namespaces.
+    let has_borrowed = |attempt: &Attempt| state.seating(at).is_some_and(|it| it.has_lent_to(attempt));
+    let mut wrong =
+        stopped.filter(|attempt| priority(attempt.at.job) >= priority(job) && !has_borrowed(attempt));
     let wrong = wrong.next().map(|attempt| attempt.token);
     if let Some(token) = wrong {
         world.violate(format!("I6: token {token} stops for job {job}, whose priority is not higher"));

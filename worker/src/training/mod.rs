@@ -3,6 +3,7 @@
 pub(crate) mod copies;
 pub(crate) mod rank_failure;
 mod sign;
+pub(crate) mod step_clock;
 mod steps;
 mod suspended;
 pub mod vitals;

@@ -1,6 +1,7 @@
 //! Follows `step` in the metrics file of a task. The values of metrics, and their limits, belong to `usage`.
 
 use super::sign::Interval;
+use super::step_clock::{StepBatch, StepClock};
 use crate::usage::records::{self, Record};
 use muster_format::Stored;
 use std::fs::File;
@@ -26,6 +27,7 @@ pub struct Steps {
     /// When `last` was written, boot time in ms.
     written: u64,
     times_us: Vec<u64>,
+    pub clock: StepClock,
 }
 
 impl Steps {
@@ -42,6 +44,11 @@ impl Steps {
             }
         }
         let at = is_new.then(|| interval.written(&found))?;
+        // Other metrics of the last known step may come first.
+        let oldest = steps.iter().map(|step| *step as u64).find(|step| *step > 0 && Some(*step) != earlier);
+        if let Some(newest) = self.step() {
+            self.clock.add(StepBatch { oldest: oldest.unwrap_or(newest), newest, at });
+        }
         let took_us = at.saturating_sub(std::mem::replace(&mut self.written, at)).saturating_mul(1_000);
         let made = self.step().zip(earlier).map_or(0, |(step, earlier)| step.saturating_sub(earlier));
         self.times_us.extend(took_us.checked_div(made).filter(|_| !went_back));

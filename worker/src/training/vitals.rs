@@ -9,9 +9,11 @@ use crate::logs_upload::AttemptLogs;
 use crate::shim::client::logs::tail;
 use crate::shim::logs::head_bytes;
 use crate::stacks::prober::Prober;
-use crate::usage::{METRICS_FILE, Processes};
+use crate::usage::{METRICS_FILE, Processes, tensorboard};
 use muster_checkpoints::Saver;
 use muster_format::{Reader, Stored, Writer};
+use muster_host::clock::{boot_ms, wall_ms};
+use muster_model::training::pace::Pace;
 use muster_model::training::vitals::Vitals;
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
@@ -21,9 +23,12 @@ use std::sync::Arc;
 
 /// The file in the directory of an attempt from which the next agent continues.
 pub(crate) const LEARNED_FILE: &str = "vitals";
-const LEARNED_BYTES_MAX: u64 = 4 << 10;
+const LEARNED_BYTES_MAX: u64 = 16 << 10;
 /// It is written at this interval, and with each sample of an attempt that is younger, ms.
 const KEEP_EVERY_MS: u64 = 15_000;
+/// The same holds for so many samples with a new step.
+const FIRST_STEPS: u64 = 60;
+const COMMITS_MAX: usize = 16;
 const PROCESSES_MAX: usize = 1_024;
 /// A checkpoint directory that grows by this much between two samples gets a save, and not only a log.
 const SAVING_BYTES: u64 = 1 << 20;
@@ -58,9 +63,37 @@ struct Learned {
     /// The length of both streams, including what the cap has removed.
     output_bytes: u64,
     committed: Option<u64>,
+    /// When the program started.
+    started: u64,
+    resumed: u64,
+    /// The times of the newest commits.
+    commits: Vec<u64>,
+}
+
+/// The pace of an attempt whose program has ended after `ran_ms`, and whose event files are read. It comes from
+/// the files, so it needs no agent that has seen the start.
+pub(crate) fn last_pace(root: &Path, ran_ms: u64) -> Option<Pace> {
+    let mut learned = Learned::read(root).filter(|learned| learned.started > 0)?;
+    let now = boot_ms();
+    if let Some(file) = open(&root.join(METRICS_FILE), File::options().read(true)) {
+        learned.reader.read(&file, Interval { from: learned.sampled.min(now), now });
+    }
+    let pace = learned.pace(root, now)?;
+    Some(Pace { ran_ms, last_ms: pace.last_ms.min(ran_ms), is_final: true, ..pace })
 }
 
 impl Learned {
+    /// Event files are flushed late, so the times in them count, which are those of the wall clock.
+    fn pace(&self, root: &Path, now: u64) -> Option<Pace> {
+        let logged = tensorboard::step_clock(root).and_then(|clock| {
+            let wall = wall_ms();
+            let on_wall = |at: u64| wall.saturating_sub(now.saturating_sub(at));
+            let commits: Vec<u64> = self.commits.iter().copied().map(on_wall).collect();
+            clock.pace(on_wall(self.started), wall, self.resumed, &commits)
+        });
+        logged.or_else(|| self.reader.clock.pace(self.started, now, self.resumed, &self.commits))
+    }
+
     fn read(root: &Path) -> Option<Self> {
         let (file, mut bytes) = (open(&root.join(LEARNED_FILE), File::options().read(true))?, Vec::new());
         file.take(LEARNED_BYTES_MAX).read_to_end(&mut bytes).ok()?;
@@ -127,6 +160,8 @@ impl Monitor {
             learned.output.excuse(now);
         }
         learned.sampled = now;
+        learned.started = self.subject.started;
+        learned.resumed = whose.resumed.unwrap_or(0);
         let scores = self.subject.watch.as_ref().and_then(|watch| watch.scores());
         let vitals = Vitals {
             token: whose.token,
@@ -135,6 +170,7 @@ impl Monitor {
             ran_ms: now.saturating_sub(self.subject.started),
             step: learned.reader.step(),
             step_us: learned.reader.step_us(),
+            pace: learned.reader.step().and_then(|_| learned.pace(&whose.root, now)),
             steps: learned.steps.rhythm(now),
             checkpoints: learned.checkpoints.rhythm(now),
             output: learned.output.rhythm(now),
@@ -144,7 +180,11 @@ impl Monitor {
         };
         // The directory of a silent attempt stays empty, so that it can be reused.
         let has_signs = vitals.steps.or(vitals.checkpoints).or(vitals.output).is_some();
-        if has_signs && (vitals.ran_ms < KEEP_EVERY_MS || self.kept_at + KEEP_EVERY_MS <= now) {
+        // The pace at the end of the attempt needs the first steps, and the start even if its events come late.
+        let has_first_steps = has_stepped && vitals.steps.is_some_and(|steps| steps.count <= FIRST_STEPS);
+        let is_due = vitals.ran_ms < KEEP_EVERY_MS || self.kept_at + KEEP_EVERY_MS <= now || has_first_steps;
+        let awaits_events = self.kept_at == 0 && whose.root.join(tensorboard::FILE).exists();
+        if (has_signs && is_due) || awaits_events {
             learned.write(&whose.root);
             self.kept_at = now;
         }
@@ -183,6 +223,8 @@ impl Monitor {
         let grows =
             bytes.zip(before).is_some_and(|(bytes, before)| bytes.saturating_sub(before) >= SAVING_BYTES);
         let committed = saver.saved_at().filter(|at| Some(*at) > self.learned.committed);
+        self.learned.commits.extend(committed);
+        self.learned.commits.drain(..self.learned.commits.len().saturating_sub(COMMITS_MAX));
         self.learned.committed = self.learned.committed.max(committed);
         if let Some(at) = (grows || saver.is_storing()).then_some(interval.now).or(committed) {
             self.learned.checkpoints.appeared(at, interval);

@@ -90,6 +90,12 @@ impl NanWatch {
         *self.steps.lock()
     }
 
+    /// The times of the steps of a task that has ended after `ran_ms`. It follows [`NanWatch::finish`].
+    #[must_use]
+    pub fn last_pace(&self, ran_ms: u64) -> Option<muster_model::training::pace::Pace> {
+        crate::training::vitals::last_pace(&self.root, ran_ms)
+    }
+
     /// The mark of a save, from all lines that the task has written until now.
     #[must_use]
     pub fn mark(&self, step: u64) -> Mark {

@@ -283,6 +283,7 @@ fn stalled(setup: &Setup, attempt: &Attempt, cut: u64) -> Option<(u64, Command)>
         probe: None,
         curve: Default::default(),
         start: None,
+        pace: None,
     };
     let all: Vec<Vitals> = (0..setup.ranks).map(of_rank).collect();
     let heard: Vec<Heard<'_>> = all.iter().map(|vitals| Heard { vitals, age_ms: 0 }).collect();

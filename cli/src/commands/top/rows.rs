@@ -209,7 +209,8 @@ fn gpu_rows(worker: &WorkerDoc) -> Vec<Row> {
         let sample = gpu.sample.clone().unwrap_or_default();
         let holders: Vec<_> =
             worker.leases.iter().filter(|lease| lease.devices.contains(&gpu.uuid)).collect();
-        let held_by = gpu.held_by.clone().unwrap_or_default() + if is_idle(gpu) { " (idle)" } else { "" };
+        let idle = if is_idle(gpu) { " (idle)" } else { "" };
+        let held_by = gpu.held_by.clone().unwrap_or_default() + if gpu.spare { " (spare)" } else { idle };
         let cells = vec![
             Cell::text(&worker.name),
             Cell::number(number),

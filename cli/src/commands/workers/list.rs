@@ -61,6 +61,11 @@ fn known(Listed { stale, mut workers }: Listed) -> Vec<WorkerDoc> {
 fn text(workers: &[WorkerDoc], now_ms: i64) -> String {
     let free = if Screen::stdout().width.is_some() { free_line(workers) } else { String::new() };
     let mut text = format!("{}{free}{}", table(workers), pauses(workers));
+    for worker in workers {
+        if let Some(attempt) = &worker.spare_of {
+            let _ = writeln!(text, "{} is kept as a spare of {attempt}", worker.name);
+        }
+    }
     text.extend(super::hardware::summary(workers).into_iter().map(|line| line + "\n"));
     if let Some(line) = workers.iter().find_map(defective) {
         let _ = writeln!(text, "\n{line}\nhint: `muster workers --suspect` lists all such workers");

@@ -3,7 +3,7 @@
 
 use crate::jobs::usage::UsageQuery;
 use crate::service::Service;
-use crate::views::{attempt_name, attempt_state, rank_docs};
+use crate::views::{attempt_name, attempt_state, ended_ranks, rank_docs};
 use muster_documents::{RankDoc, RankProgressDoc, RanksDoc};
 use muster_format::Format;
 use muster_model::command::Target;
@@ -71,7 +71,7 @@ impl Shown {
     }
 
     fn ended(state: &State, ended: &History) -> Self {
-        let mut ranks = rank_docs(state, &ended.seats, |_| RankState::Ended);
+        let mut ranks = ended_ranks(state, ended);
         if let Some(left) = left_early(&ended.remnants).and_then(|rank| ranks.get_mut(rank as usize)) {
             "exit(0)".clone_into(&mut left.state);
         }

@@ -102,7 +102,7 @@ pub(super) fn omit_extra(doc: &mut TaskDoc, limit: usize) {
     doc.attempts_omitted += omitted.len() as u64;
 }
 
-/// The text for a worker that no longer exists. Histories have only its number, which alone would
+/// The text for a worker that no longer exists. Older histories have only its number, which alone would
 /// look like a name.
 pub(super) fn removed(worker: WorkerId) -> String {
     format!("worker {worker} (removed)")
@@ -126,6 +126,15 @@ pub(crate) fn ranks(state: &State, seats: &[Seat], is: impl Fn(u32) -> RankState
         }
     };
     (0..).zip(seats).map(doc).collect()
+}
+
+/// The ranks of an ended attempt, with the names that their workers had.
+pub(crate) fn ended_ranks(state: &State, ended: &History) -> Vec<RankDoc> {
+    let mut all = ranks(state, &ended.seats, |_| RankState::Ended);
+    for (rank, name) in all.iter_mut().zip(&ended.worker_names).filter(|(_, name)| !name.is_empty()) {
+        rank.worker.clone_from(name);
+    }
+    all
 }
 
 /// Adds the ranks to the document of an attempt. Only a gang lists all its ranks; other attempts
@@ -153,7 +162,7 @@ fn blamed(ranks: &[RankDoc], failed: Option<u32>) -> Option<&str> {
 }
 
 pub(super) fn ended_doc(state: &State, spec: &JobSpec, notes: &[JobNote], ended: &History) -> AttemptDoc {
-    let ranks = ranks(state, &ended.seats, |_| RankState::Ended);
+    let ranks = ended_ranks(state, ended);
     let is_gang = spec.task(ended.at.task).is_some_and(|task| spec.common(task).gang.is_some());
     let rank = ended.failed_rank.filter(|_| ranks.len() > 1);
     let facts = EndFacts::of(spec, ended.at.task, blamed(&ranks, rank), notes, ended.ended.tick);
@@ -253,6 +262,7 @@ mod tests {
             saved_at: None,
             paths: Vec::new(),
             timesheet: None,
+            worker_names: Vec::new(),
             verdicts: Default::default(),
         }
     }
@@ -262,6 +272,9 @@ mod tests {
         let seats = [Seat::whole(WorkerId(7), &[])];
         let ranks = ranks(&State::default(), &seats, |_| RankState::Ended);
         assert_eq!(ranks[0].worker, "worker 7 (removed)");
+        let named =
+            History { seats: seats.to_vec(), worker_names: vec!["i2".to_owned()], ..ended(0, Cause::Lost) };
+        assert_eq!(ended_ranks(&State::default(), &named)[0].worker, "i2");
     }
 
     #[test]

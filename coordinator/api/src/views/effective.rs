@@ -15,13 +15,16 @@ use muster_state::{History, Job, State};
 /// Maximum number of attempts in the timeline, and of listed interruptions.
 const SHOWN_MAX: usize = 100;
 const WAITING: &str = "waiting";
-const KINDS: [&str; 6] = ["effective", WAITING, "start", "stall", "lost_work", "saving"];
+const KINDS: [&str; 8] =
+    ["effective", WAITING, "start", "stall", "unreachable", "lost_work", "saving", "finish"];
 
 /// An attempt, live or ended.
 struct Row<'a> {
     number: u32,
     stint: Stint<'a>,
     seats: &'a [Seat],
+    /// The names of its workers, once it has ended.
+    names: &'a [String],
     /// When and why its progress ended, unless it has succeeded or was cancelled.
     cut: Option<(Stamp, Cause)>,
     culprit: Option<u32>,
@@ -36,18 +39,31 @@ impl<'a> Row<'a> {
         let stall = stint.verdicts.stall.as_ref();
         let cut = stall.map(|stall| (stall.since, Cause::Stalled));
         let culprit = stall.and_then(|stall| stall.culprit()).map(|suspect| suspect.rank);
-        Self { number, stint, seats, cut, culprit, is_retried: false, wait_ms: 0, split: Split::default() }
+        Self {
+            number,
+            stint,
+            seats,
+            names: &[],
+            cut,
+            culprit,
+            is_retried: false,
+            wait_ms: 0,
+            split: Split::default(),
+        }
     }
 
     fn live(state: &State, attempt: &'a Attempt, now: Tick) -> Option<Self> {
-        // A single task may work on without its coordinator.
-        let lacks_rank = attempt.seats.len() > 1
-            && (state.is_unreachable(attempt) || attempt.failed.as_ref().is_some_and(Cause::is_lost));
+        // A single task may work on without its coordinator, but that only counts when its worker returns.
+        let is_lost = attempt.failed.as_ref().is_some_and(Cause::is_lost);
+        let lacks_rank = is_lost || state.is_unreachable(attempt);
+        let silent = attempt.verdicts.silent_since.filter(|_| lacks_rank);
         let stint = Stint {
             placed: attempt.placed.tick,
             started: attempt.started.map(|started| started.tick),
             until: now,
             is_whole: !lacks_rank,
+            silent_since: silent.map(|since| since.tick),
+            is_live: true,
             verdicts: &attempt.verdicts,
             sheet: sheet(
                 state,
@@ -57,12 +73,19 @@ impl<'a> Row<'a> {
                 attempt.progress.step(),
             )?,
         };
-        Some(Self::new(attempt.number, &attempt.seats, stint))
+        let row = Self::new(attempt.number, &attempt.seats, stint);
+        let Some(since) = silent else { return Some(row) };
+        let gone = (0..).zip(&attempt.seats).find(|(_, seat)| state.is_unreachable_on(attempt, seat.worker));
+        let culprit = gone.map(|(rank, _)| rank).or_else(|| attempt.failed_rank());
+        Some(Self { cut: Some((since, Cause::Lost)), culprit, ..row })
     }
 
     fn ended(state: &State, ended: &'a History) -> Option<Self> {
         let (stored, step) = (ended.timesheet.as_deref().copied(), ended.committed.or(ended.resumed));
+        let silent = ended.verdicts.silent_since.filter(|_| ended.cause != Cause::Exit(0));
         let stint = Stint {
+            silent_since: silent.map(|since| since.tick),
+            is_live: false,
             placed: ended.placed.tick,
             started: ended.started.map(|started| started.tick),
             until: ended.ended.tick,
@@ -74,12 +97,19 @@ impl<'a> Row<'a> {
         let cut = match (&ended.cause, &row.cut) {
             (Cause::Exit(0), _) => None,
             (Cause::Cancelled, stall) => stall.clone(),
-            (cause, stall) => Some((stall.as_ref().map_or(ended.ended, |stall| stall.0), cause.clone())),
+            (cause, stall) => {
+                let times = stall.as_ref().map(|stall| stall.0).into_iter().chain(silent);
+                Some((times.min_by_key(|at| at.tick).unwrap_or(ended.ended), cause.clone()))
+            }
         };
         let is_of_checkpoint =
             ended.verdicts.is_failed_load || matches!(ended.cause, Cause::BadCheckpoint { .. });
-        let culprit = ended.failed_rank.or(row.culprit).filter(|_| !is_of_checkpoint);
-        Some(Self { cut, culprit, is_retried: ended.retried, ..row })
+        // A preemption has no culprit. A requeue is the user's answer to a stall.
+        let culprit = match ended.cause {
+            Cause::Evicted(reason) => row.culprit.filter(|_| reason == StopReason::Hold),
+            _ => ended.failed_rank.or(row.culprit).filter(|_| !is_of_checkpoint),
+        };
+        Some(Self { cut, culprit, names: &ended.worker_names, is_retried: ended.retried, ..row })
     }
 
     fn usd(&self, ms: u64) -> Option<f64> {
@@ -87,13 +117,15 @@ impl<'a> Row<'a> {
     }
 
     fn parts(&self) -> impl Iterator<Item = TimePartDoc> {
-        let Split { start, effective, saving, lost, stall } = self.split;
+        let Split { start, effective, saving, lost, stall, unreachable, finish, .. } = self.split;
         let held = [
             ("start", start),
             ("effective", effective),
             ("saving", saving),
             ("lost_work", lost),
             ("stall", stall),
+            ("unreachable", unreachable),
+            ("finish", finish),
         ];
         let held = held.map(|(kind, ms)| part(kind, ms, self.usd(ms)));
         held.into_iter().chain([part(WAITING, self.wait_ms, None)]).flatten()
@@ -108,15 +140,22 @@ impl<'a> Row<'a> {
         }
     }
 
+    fn worker_name(&self, state: &State, rank: usize) -> Option<String> {
+        let id = self.seats.get(rank)?.worker;
+        let kept = self.names.get(rank).filter(|name| !name.is_empty());
+        let name = kept.or_else(|| state.worker(id).map(|worker| &worker.spec.name));
+        Some(name.cloned().unwrap_or_else(|| removed(id)))
+    }
+
     fn interruption(&self, state: &State, next: Option<&Self>) -> Option<InterruptionDoc> {
         let (at, cause) = self.cut.as_ref()?;
         let rank = self.culprit.filter(|_| self.seats.len() > 1);
-        let only = self.seats.first().filter(|_| self.seats.len() == 1 && self.is_fault());
-        let only = only.filter(|_| !self.stint.verdicts.is_failed_load);
-        let worker = rank.and_then(|rank| self.seats.get(rank as usize)).or(only).map(|seat| {
-            state.worker(seat.worker).map_or_else(|| removed(seat.worker), |worker| worker.spec.name.clone())
-        });
-        let own_ms = self.split.lost + self.split.stall;
+        let is_alone = self.seats.len() == 1
+            && self.is_fault()
+            && !self.stint.verdicts.is_failed_load
+            && !matches!(cause, Cause::Evicted(_));
+        let worker = rank.or(is_alone.then_some(0)).and_then(|rank| self.worker_name(state, rank as usize));
+        let own_ms = self.split.lost + self.split.stall + self.split.unreachable;
         let (start_ms, start_usd) =
             next.map_or((0, Some(0.0)), |it| (it.split.start, it.usd(it.split.start)));
         Some(InterruptionDoc {
@@ -222,7 +261,12 @@ fn document(state: &State, rows: &[Row<'_>], queued_ms: u64) -> EffectiveTimeDoc
     let sum = |of: fn(&Row<'_>) -> u64| rows.iter().map(of).fold(0, u64::saturating_add);
     let total_ms = queued_ms + sum(|row| row.stint.until.since(row.stint.placed) + row.wait_ms);
     let effective_ms = sum(|row| row.split.effective);
-    let save_ms = sum(|row| row.stint.sheet.saving_ms).checked_div(sum(|row| row.stint.sheet.saves));
+    let commit_ms = sum(|row| row.stint.sheet.saving_ms).checked_div(sum(|row| row.stint.sheet.saves));
+    let pauses =
+        rows.iter().filter_map(|row| Some((row.stint.sheet.saves, row.stint.verdicts.pace.as_ref()?.pause?)));
+    let pause_ms = pauses.max_by_key(|(saves, _)| *saves).map(|(_, pause)| pause.each_ms);
+    let save_ms = pause_ms.or(commit_ms);
+    let lacks_steps = rows.iter().all(|row| row.split.lacks_steps);
     let worked_ms = effective_ms + sum(|row| row.split.lost + row.split.saving);
     let between_ms = worked_ms.checked_div(sum(|row| u64::from(row.is_fault())));
     let mut interruptions: Vec<InterruptionDoc> =
@@ -237,6 +281,9 @@ fn document(state: &State, rows: &[Row<'_>], queued_ms: u64) -> EffectiveTimeDoc
         timeline: parts_from(rows.len().saturating_sub(SHOWN_MAX)),
         interruptions: interruptions.split_off(omitted),
         interruptions_omitted: omitted as u64,
+        without_steps: lacks_steps,
+        attempts_without_steps: sum(|row| u64::from(row.split.lacks_steps && row.split.effective > 0)),
+        save_is_pause: pause_ms.is_some(),
         save_seconds: save_ms.map(seconds),
         between_faults_seconds: between_ms.map(seconds),
         best_interval_seconds: save_ms

@@ -30,7 +30,7 @@ mod timeline;
 mod transfer;
 mod workers;
 
-pub(crate) use attempts::ranks as rank_docs;
+pub(crate) use attempts::{ended_ranks, ranks as rank_docs};
 pub(crate) use convert::{attempt_name, attempt_state, time};
 pub use fit::fit_jobs;
 pub(crate) use index::matrix;

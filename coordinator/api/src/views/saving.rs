@@ -240,6 +240,7 @@ mod tests {
             saved_at: None,
             paths: Vec::new(),
             timesheet: None,
+            worker_names: Vec::new(),
             verdicts: Default::default(),
         }
     }

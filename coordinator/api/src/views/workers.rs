@@ -5,6 +5,7 @@ use crate::access::visible::name_of;
 use crate::queues::reservations::wall_of;
 use crate::service::Service;
 use crate::workers::devices::{breaker_doc, health};
+use crate::workers::spares;
 use muster_documents::{GpuDoc, LeaseDoc, LinkDoc, NoticeDoc, WorkerDoc, WorkersDoc};
 use muster_model::cost::accounting::price::label_warning;
 use muster_model::ids::WorkerId;
@@ -64,6 +65,9 @@ fn worker_doc(state: &State, now: Tick, worker: &Worker, detail: Detail) -> Work
             lease_seconds: attempt.lease_ms.div_ceil(1_000),
         });
     }
+    let mut kept = spares::kept_gpus(state, worker.id);
+    kept.retain(|number, _| !holders.contains_key(number));
+    holders.extend(kept.iter().map(|(number, holder)| (*number, holder.attempt.clone())));
     let gpu = |(number, device): (usize, &Device)| GpuDoc {
         uuid: device.uuid.clone(),
         model: device.model.clone(),
@@ -81,6 +85,7 @@ fn worker_doc(state: &State, now: Tick, worker: &Worker, detail: Detail) -> Work
         reason: state.quarantine_reason(device),
         held_by: u16::try_from(number).ok().and_then(|number| holders.get(&number).cloned()),
         sample: None,
+        spare: u16::try_from(number).is_ok_and(|number| kept.contains_key(&number)),
     };
     let deadline = worker
         .drain
@@ -138,6 +143,7 @@ fn worker_doc(state: &State, now: Tick, worker: &Worker, detail: Detail) -> Work
         suspect: muster_documents::SuspectDoc::of(&worker.faults, now),
         off_since: is_off.then(|| time(worker.changed)),
         revoked: false,
+        spare_of: spares::keeper(state, worker.id),
     }
 }
 

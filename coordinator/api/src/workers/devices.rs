@@ -35,8 +35,12 @@ pub(crate) fn holders(state: &State, worker: WorkerId) -> BTreeMap<u16, Vec<Hold
                 job: at.job.0,
                 milli: u32::from(share.milli),
                 memory: share.memory,
+                spare: false,
             });
         }
+    }
+    for (number, holder) in super::spares::kept_gpus(state, worker) {
+        all.entry(number).or_default().push(holder);
     }
     all
 }

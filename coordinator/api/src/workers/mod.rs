@@ -10,6 +10,7 @@ pub(crate) mod lease_ends;
 mod missing_gpus;
 mod shim_ends;
 pub mod signals;
+pub(crate) mod spares;
 pub mod telemetry;
 pub mod tunnels;
 pub mod worker;

@@ -88,6 +88,7 @@ fn vitals() -> Vitals {
         }),
         curve: Default::default(),
         start: None,
+        pace: None,
     }
 }
 

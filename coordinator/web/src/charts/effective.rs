@@ -17,7 +17,8 @@ fn colour(part: &TimePartDoc) -> &'static str {
         "start" => "busy",
         "saving" => "violet",
         "lost_work" => "bad",
-        "stall" => "warn",
+        "stall" | "unreachable" => "warn",
+        "finish" => "teal",
         _ => "calm",
     }
 }
@@ -64,6 +65,7 @@ pub fn card(task: &TaskDoc) -> Markup {
     let content = html! {
         div.thick { (timeline(&doc.timeline, &summary)) }
         (legend(&sums))
+        @if let Some(caveat) = doc.caveat() { p.muted { "Note: " (caveat) "." } }
         @if let Some(interval) = doc.interval(span) { p { "Best interval between checkpoints: " (interval) } }
         @if !doc.interruptions.is_empty() {
             (table("Interruptions", &["Interrupted", ">Attempt", "Cause", "Culprit", ">Time", ">Cost"], rows))

@@ -15,6 +15,8 @@ pub enum GpuState {
     Idle,
     /// Allocated, without a measurement, as a simulated GPU is.
     Unmeasured,
+    /// Idle on the spare of a gang.
+    Spare,
     Free,
     /// Healthy and not allocated, but its worker takes no tasks.
     Closed,
@@ -22,8 +24,8 @@ pub enum GpuState {
 }
 
 impl GpuState {
-    const ALL: [Self; 6] =
-        [Self::InUse, Self::Unmeasured, Self::Idle, Self::Free, Self::Closed, Self::Broken];
+    const ALL: [Self; 7] =
+        [Self::InUse, Self::Unmeasured, Self::Idle, Self::Spare, Self::Free, Self::Closed, Self::Broken];
 
     pub fn of(worker: &WorkerDoc, gpu: &GpuDoc) -> Self {
         if gpu.health != "healthy" || worker.state == WorkerStateWord::Lost {
@@ -35,6 +37,7 @@ impl GpuState {
             && !worker.disk_full
             && !worker.shim_hangs;
         match (&gpu.held_by, gpu.sample.as_ref().and_then(|sample| sample.utilization_permille)) {
+            (Some(_), _) if gpu.spare => Self::Spare,
             (Some(_), Some(load)) if load < IDLE_BELOW => Self::Idle,
             (Some(_), Some(_)) => Self::InUse,
             (Some(_), None) => Self::Unmeasured,
@@ -48,6 +51,7 @@ impl GpuState {
             Self::InUse => "busy",
             Self::Idle => "warn",
             Self::Unmeasured => "teal",
+            Self::Spare => "violet",
             Self::Free => "free",
             Self::Closed => "calm",
             Self::Broken => "bad",
@@ -59,6 +63,7 @@ impl GpuState {
             Self::InUse => "in use",
             Self::Idle => "allocated but idle",
             Self::Unmeasured => "allocated, not measured",
+            Self::Spare => "kept as a spare",
             Self::Free => "free",
             Self::Closed => "on a worker that takes no tasks",
             Self::Broken => "broken or lost",
@@ -84,7 +89,8 @@ impl Tally {
     }
 
     pub fn allocated(&self) -> u64 {
-        self.count(GpuState::InUse) + self.count(GpuState::Idle) + self.count(GpuState::Unmeasured)
+        let held = [GpuState::InUse, GpuState::Idle, GpuState::Unmeasured, GpuState::Spare];
+        held.into_iter().map(|state| self.count(state)).sum()
     }
 
     /// A bar of all GPUs, and their numbers.

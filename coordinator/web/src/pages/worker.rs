@@ -37,6 +37,7 @@ fn gpus(worker: &WorkerDoc) -> Markup {
                 td.num { (shown(values[2], "°C")) } td.num { (shown(watts, "W")) }
                 td.wide {
                     @if let Some(holder) = &gpu.held_by { (attempt_link(holder)) }
+                    @if gpu.spare { " (kept as a spare)" }
                     @if let Some(reason) = &gpu.reason { span.sub { (reason) } }
                 }
             }

@@ -20,12 +20,21 @@ pub struct EffectiveTimeDoc {
     pub interruptions: Vec<InterruptionDoc>,
     /// Number of earlier interruptions.
     pub interruptions_omitted: u64,
-    /// The mean duration of a commit. `null` before the first one.
+    /// The pause of the program for a save, or else the mean duration of a commit. `null` before the first one.
     pub save_seconds: Option<f64>,
     /// The mean run time between faults. `null` before the first one.
     pub between_faults_seconds: Option<f64>,
     /// The interval between checkpoints that loses the least time, if both are known.
     pub best_interval_seconds: Option<f64>,
+    /// Whether steps show `save_seconds`. Otherwise it is the time of a commit.
+    #[serde(default)]
+    pub save_is_pause: bool,
+    /// No attempt has shown steps, so the starts of the program count as its work.
+    #[serde(default)]
+    pub without_steps: bool,
+    /// Number of attempts with effective time whose steps are unknown.
+    #[serde(default)]
+    pub attempts_without_steps: u64,
 }
 
 // All numbers are finite.
@@ -34,7 +43,7 @@ impl Eq for EffectiveTimeDoc {}
 /// Time of one kind.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct TimePartDoc {
-    /// `waiting`, `start`, `effective`, `saving`, `lost_work` or `stall`.
+    /// `waiting`, `start`, `effective`, `saving`, `lost_work`, `stall`, `unreachable` or `finish`.
     pub kind: String,
     pub seconds: f64,
     /// `null` if a worker has no price, and for `waiting`, which holds no worker.
@@ -52,9 +61,10 @@ pub struct InterruptionDoc {
     pub cause: String,
     /// The culprit in a gang. `null` if the evidence does not decide.
     pub rank: Option<u32>,
-    /// The worker of the culprit, or the only worker.
+    /// The worker of the culprit, or the only worker. `null` for a preemption.
     pub worker: Option<String>,
-    /// The stalls and the lost work of the attempt, and the wait and the start of the next one.
+    /// The stalls, the unreachable time and the lost work of the attempt, and the wait and the start of the
+    /// next one until its first new step.
     pub seconds: f64,
     /// The cost of that time. `null` if a worker has no price.
     pub usd: Option<f64>,
@@ -76,11 +86,27 @@ impl EffectiveTimeDoc {
         )
     }
 
+    /// What the figures lack, if they do not rest on steps.
+    #[must_use]
+    pub fn caveat(&self) -> Option<String> {
+        if self.without_steps {
+            return Some(
+                "no steps are known, so this includes the program's starts; report `step` in \
+                 $MUSTER_METRICS_FILE, or set `metrics`"
+                    .to_owned(),
+            );
+        }
+        let count = self.attempts_without_steps;
+        (count > 0)
+            .then(|| format!("no steps are known of {count} of the attempts, so their start is an estimate"))
+    }
+
     /// The best interval with its reasons.
     #[must_use]
     pub fn interval(&self, span: fn(f64) -> String) -> Option<String> {
+        let basis = if self.save_is_pause { "" } else { "; no steps show the program's pause for a save" };
         Some(format!(
-            "{} (a save takes {}, a fault comes every {})",
+            "{} (a save takes {}, a fault comes every {}){basis}",
             span(self.best_interval_seconds?),
             span(self.save_seconds?),
             span(self.between_faults_seconds?)
@@ -105,6 +131,7 @@ impl InterruptionDoc {
             // The codes `lost(…)` are faults of the machine or its shim.
             (None, Some(worker)) if self.cause.starts_with("lost") => format!("worker {worker}"),
             (None, Some(worker)) => format!("the task on {worker}"),
+            (_, None) if self.cause.starts_with("evicted") => "none".to_owned(),
             (_, None) => "none known".to_owned(),
         }
     }

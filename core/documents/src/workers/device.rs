@@ -72,6 +72,9 @@ pub struct HolderDoc {
     pub milli: u32,
     /// Device memory in bytes.
     pub memory: u64,
+    /// The attempt does not run here, but keeps the idle device on a spare.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub spare: bool,
 }
 
 /// An event of a device.

@@ -146,6 +146,9 @@ pub struct WorkerDoc {
     /// Its last test.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub burn_in: Option<BurnInDoc>,
+    /// The attempt that keeps the worker as a spare, such as `42.train#1`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spare_of: Option<String>,
 }
 
 /// The test of a worker.
@@ -214,6 +217,9 @@ pub struct GpuDoc {
     /// Last measurement. `null` until there is one.
     #[serde(default)]
     pub sample: Option<GpuSampleDoc>,
+    /// The attempt in `held_by` does not run here, but keeps the idle device on a spare.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub spare: bool,
 }
 
 /// The connection from one GPU of a worker to another.

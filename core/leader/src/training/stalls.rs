@@ -58,6 +58,8 @@ struct Watched {
     /// The slow rank, and when it last changed.
     slow: (Option<u32>, u64),
     proposed: Option<u64>,
+    /// When its pace was last proposed.
+    paced: Option<u64>,
 }
 
 impl Stalls {
@@ -105,6 +107,8 @@ impl Stalls {
         self.next = now + JUDGE_EVERY_MS;
         let changed = std::mem::take(&mut self.changed);
         let of_starts = self.starts.due(view, now, tick);
+        let paced = |token: &Token| self.watched.get_mut(token)?.due_pace(view, *token, now);
+        let mut commands: Vec<Command> = changed.iter().filter_map(paced).collect();
         let judge = |token: Token| {
             let (attempt, watched) = (&view.live.get(&token)?.attempt, self.watched.get_mut(&token)?);
             if attempt.state != AttemptState::Running || watched.has_proposed(now, PROPOSE_AGAIN_MS) {
@@ -114,7 +118,8 @@ impl Stalls {
             watched.proposed = Some(now);
             Some(Command::JudgeAttempt { token, finding })
         };
-        changed.into_iter().filter_map(judge).chain(of_starts).collect()
+        commands.extend(changed.into_iter().filter_map(judge).chain(of_starts));
+        commands
     }
 }
 
@@ -161,6 +166,30 @@ fn suspects_of(ranks: &[Option<&Vitals>]) -> Vec<Suspect> {
 }
 
 impl Watched {
+    /// The pace of a training, if the log has none or an old one. Other tasks report theirs only at their end.
+    fn due_pace(&mut self, view: &View, token: Token, now: u64) -> Option<Command> {
+        let attempt = &view.live.get(&token)?.attempt;
+        let all = self.ranks.iter().flatten().filter_map(|(_, vitals)| vitals.pace);
+        let pace = all.max_by_key(|pace| pace.last_ms)?;
+        let spec = &view.job(attempt.at.job)?.spec;
+        let common = spec.common(spec.task(attempt.at.task)?);
+        let is_training = common.checkpoint.is_some()
+            || common.process.stall.is_some()
+            || common.gang.is_some()
+            || attempt.progress.step().is_some()
+            || attempt.verdicts.stall.is_some();
+        let known = attempt.verdicts.pace.as_deref();
+        let is_due = is_training
+            && view.version.rules().steps_are_timed()
+            && attempt.state == AttemptState::Running
+            && self.paced.is_none_or(|at| now >= at + PROPOSE_AGAIN_MS.max(pace.ran_ms / 20))
+            && pace.replaces(known);
+        if is_due {
+            self.paced = Some(now);
+        }
+        is_due.then_some(Command::JudgeAttempt { token, finding: Finding::Paced(pace) })
+    }
+
     fn has_proposed(&self, now: u64, within_ms: u64) -> bool {
         self.proposed.is_some_and(|at| now < at + within_ms)
     }

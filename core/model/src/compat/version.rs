@@ -125,6 +125,12 @@ rules! {
         repeated_work_is_lost,
         /// A start waits for a server with a passing fault, and fails at once after a refusal.
         servers_are_awaited,
+        /// The log has the times of an attempt's steps, and since when its worker is silent.
+        steps_are_timed,
+        /// A gang pays for its idle spares, and lends them to any task that can be preempted.
+        spares_are_charged,
+        /// An ended attempt has the names of its workers.
+        attempts_keep_names,
     }
 }
 

@@ -281,6 +281,8 @@ pub enum Remnant {
     LastMetrics(crate::artifacts::late::LastMetrics),
     /// Only from a rank that has resumed.
     Resume(Box<crate::training::bearing::ResumeNews>),
+    /// Only from a rank that has reported steps.
+    Pace(Box<crate::training::pace::Pace>),
 }
 
 impl Remnant {

@@ -64,6 +64,14 @@ impl Claim {
         self.outranks(tree, holder.queue, holder.priority) && !self.is_kept_from(tree, holder)
     }
 
+    /// Whether a gang may take its spare back from this attempt, also across namespaces. One with a higher
+    /// priority or within its quota has not borrowed the spare, but taken it.
+    #[must_use]
+    pub fn may_recall(&self, tree: &QueueTree, holder: Holder<'_>) -> bool {
+        let is_higher = holder.priority > self.priority && tree.shares_priorities(self.queue, holder.queue);
+        !is_higher && !self.is_kept_from(tree, holder)
+    }
+
     /// Whether the log accepts such a preemption. Older entries include some between queues that only have
     /// the quota of a queue above both. The scheduler plans none, because each would preempt the other.
     #[must_use]

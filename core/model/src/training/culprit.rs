@@ -94,6 +94,7 @@ mod tests {
             probe: Some(Probe { place, ..Probe::default() }),
             curve: Default::default(),
             start: None,
+            pace: None,
         }
     }
 

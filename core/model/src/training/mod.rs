@@ -7,6 +7,7 @@ pub mod culprit;
 pub mod evidence;
 pub mod first_failure;
 pub mod guard;
+pub mod pace;
 pub mod protection;
 pub mod quiet;
 pub mod seating;

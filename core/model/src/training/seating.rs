@@ -4,6 +4,7 @@
 use super::stall::StallAction;
 use crate::artifacts::blob::BlobId;
 use crate::ids::{JobId, WorkerId};
+use crate::jobs::attempt::Attempt;
 use crate::jobs::container::Container;
 use crate::jobs::job_spec::TaskCommon;
 use crate::jobs::retry::Backoff;
@@ -41,9 +42,26 @@ pub struct Seating {
     pub unexplained: u32,
     /// The workers of such repeated failures. The gang leaves the last ones first.
     pub tried: Vec<WorkerId>,
+    /// When each spare became one. Empty before cluster version 4.
+    pub spares_since: Vec<(WorkerId, Tick)>,
 }
 
 impl Seating {
+    /// Since when the worker is a spare.
+    #[must_use]
+    pub fn spare_since(&self, worker: WorkerId) -> Option<Tick> {
+        let found = self.spares_since.iter().find(|(id, _)| *id == worker && self.spares.contains(id));
+        found.map(|(_, since)| *since)
+    }
+
+    /// Whether the attempt was placed on a worker that was a spare already. Those that were there before have
+    /// borrowed nothing.
+    #[must_use]
+    pub fn has_lent_to(&self, attempt: &Attempt) -> bool {
+        let mut kept = attempt.seats.iter().filter_map(|seat| self.spare_since(seat.worker));
+        kept.any(|since| since <= attempt.placed.tick)
+    }
+
     /// An attempt has failed. `culprit` is `None` if the evidence does not decide.
     pub fn on_failure(&mut self, culprit: Option<WorkerId>) {
         self.failures = self.failures.saturating_add(1);

@@ -54,6 +54,8 @@ pub enum Finding {
     Straggler(Option<Suspect>),
     /// The verdict about an attempt that has not started. `None` if it gets on again.
     SlowStart(Option<SlowStart>),
+    /// The times of its steps.
+    Paced(super::pace::Pace),
 }
 
 /// A time without progress.
@@ -87,6 +89,10 @@ pub struct Verdicts {
     pub is_failed_load: bool,
     /// Set while its start does not get on. That is no stall of its program, and blames no worker.
     pub slow_start: Option<Box<SlowStart>>,
+    /// The times of its steps, if it reports any.
+    pub pace: Option<Box<super::pace::Pace>>,
+    /// The last heartbeat of a worker that has not returned.
+    pub silent_since: Option<Stamp>,
 }
 
 impl Verdicts {

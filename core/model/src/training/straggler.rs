@@ -99,6 +99,7 @@ mod tests {
             probe: None,
             curve: Default::default(),
             start: None,
+            pace: None,
         };
         let all: Vec<Vitals> = ranks.iter().map(vitals).collect();
         straggler(&all.iter().map(Some).collect::<Vec<_>>()).map(|suspect| suspect.rank)

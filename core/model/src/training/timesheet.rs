@@ -3,9 +3,13 @@
 //! Positions in a training are given as `Checkpoint::worked_ms`. The work of an attempt counts up to the
 //! lowest position from which a later attempt continued, so a rollback also takes saved work back.
 
+use super::pace::{Pace, SavedSteps};
 use super::stall::Verdicts;
 use crate::time::Tick;
 use muster_format::Stored;
+
+/// The longest time from a save to the beginning of its upload, ms.
+const NOTICED_MS: u64 = 20_000;
 
 /// What the log knows of an attempt's saves and price. Attempts before cluster version 3 have none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Stored)]
@@ -22,6 +26,8 @@ pub struct Timesheet {
     pub next_ms: u64,
     /// The price of its seats in millionths of a USD per hour. `None` if a worker has none.
     pub price: Option<u64>,
+    /// `None` unless its saves have steps.
+    pub steps: Option<SavedSteps>,
 }
 
 /// An attempt, live or ended.
@@ -35,6 +41,9 @@ pub struct Stint<'a> {
     pub is_whole: bool,
     pub verdicts: &'a Verdicts,
     pub sheet: Timesheet,
+    /// Since when one of its workers is unreachable, if that lasts or has ended the attempt.
+    pub silent_since: Option<Tick>,
+    pub is_live: bool,
 }
 
 /// The time of an attempt in ms. The parts add up to the time from its placement to its end.
@@ -45,39 +54,128 @@ pub struct Split {
     pub saving: u64,
     pub lost: u64,
     pub stall: u64,
+    pub unreachable: u64,
+    /// From the last step of a success to its end.
+    pub finish: u64,
+    /// No step shows when its work began.
+    pub lacks_steps: bool,
+}
+
+/// What the other attempts of an index tell about one.
+#[derive(Debug, Clone, Copy)]
+struct Context<'a> {
+    waits_for_saves: bool,
+    /// The position up to which its saved work counts.
+    kept_ms: u64,
+    /// The steps of the attempt that continued it.
+    next: Option<&'a Pace>,
+    /// The time for a step, as saves show it.
+    step_us: Option<u64>,
+    /// The longest time that the program has needed for its start.
+    begun_ms: Option<u64>,
+    has_metrics: bool,
+}
+
+fn share(whole: u64, part: u64, of: u64) -> u64 {
+    u64::try_from(u128::from(whole) * u128::from(part) / u128::from(of.max(1))).unwrap_or(whole)
 }
 
 impl Stint<'_> {
-    /// `kept_ms` is the position up to which its saved work counts.
-    fn split(&self, kept_ms: u64, waits_for_saves: bool) -> Split {
-        let (sheet, all) = (&self.sheet, self.until.since(self.placed));
-        let ran = self.started.map_or(0, |started| self.until.since(started)).min(all);
-        let last = self.verdicts.stall.as_ref().map_or(0, |stall| self.until.since(stall.since.tick));
+    /// How long the program had worked on when one of its saves was committed.
+    fn upload_ms(&self, context: &Context<'_>) -> u64 {
+        if context.waits_for_saves { 0 } else { self.sheet.saving_ms / self.sheet.saves.max(1) }
+    }
+
+    /// Its run time until the first new step, if its metrics or its saves show it.
+    fn begun_ms(&self, context: &Context<'_>) -> Option<u64> {
+        self.verdicts.pace.as_ref().map(|pace| pace.begun_ms).or_else(|| {
+            let steps = self.sheet.steps?;
+            Some(
+                steps.begun_ms(steps.step_us().or(context.step_us)?)?.saturating_sub(self.upload_ms(context)),
+            )
+        })
+    }
+
+    /// Its run time until the last step that is kept. A commit comes later than the save of that step.
+    fn kept_until_ms(&self, context: &Context<'_>) -> u64 {
+        let sheet = &self.sheet;
+        let committed = context.kept_ms.saturating_sub(sheet.from_ms).min(sheet.saved_ms);
+        let uploaded = committed.saturating_sub(self.upload_ms(context));
+        let pace = self.verdicts.pace.as_deref();
+        match pace.zip(context.next).and_then(|(own, next)| own.reached_ms(next)) {
+            Some(reached) => reached.clamp(uploaded.saturating_sub(NOTICED_MS), committed),
+            None if self.begun_ms(context).is_some() => uploaded,
+            None => committed,
+        }
+    }
+
+    fn split(&self, context: &Context<'_>) -> Split {
+        let (sheet, pace) = (&self.sheet, self.verdicts.pace.as_deref());
+        // 1. The time in which it cannot have made steps.
+        let heard = self.silent_since.map_or(self.until, |since| since.max(self.placed).min(self.until));
+        let all = heard.since(self.placed);
+        let ran = self.started.map_or(0, |started| heard.since(started)).min(all);
+        let last = self.verdicts.stall.as_ref().map_or(0, |stall| heard.since(stall.since.tick));
         let stall = last.saturating_add(self.verdicts.stalled_ms).min(ran);
-        let saving = if waits_for_saves { sheet.saving_ms.min(ran - stall) } else { 0 };
-        let work = ran - stall - saving;
-        // Saves and stalls count as evenly spread over the saved time.
-        let saved = sheet.saved_ms.saturating_sub(sheet.stalled_ms).saturating_sub(saving);
-        let kept = kept_ms.saturating_sub(sheet.from_ms).min(sheet.saved_ms);
-        let kept = u128::from(saved) * u128::from(kept) / u128::from(sheet.saved_ms.max(1));
-        let effective = if self.is_whole { work } else { u64::try_from(kept).unwrap_or(work).min(work) };
-        Split { start: all - ran, effective, saving, lost: work - effective, stall }
+        let measured = self.begun_ms(context);
+        let is_starting = self.is_live && context.has_metrics && sheet.saves == 0;
+        let assumed = if is_starting { ran } else { context.begun_ms.unwrap_or(0) };
+        let begun = measured.unwrap_or(assumed).min(ran - stall);
+        let after_steps = pace.filter(|pace| pace.is_final && self.is_whole && !self.is_live);
+        let finish = after_steps.map_or(0, |pace| ran.saturating_sub(pace.last_ms)).min(ran - stall - begun);
+        let steps = ran - stall - begun - finish;
+        // 2. Saves and stalls count as evenly spread over the saved time.
+        let until = self.kept_until_ms(context);
+        let span = sheet.saved_ms.saturating_sub(begun);
+        let saved = span.saturating_sub(sheet.stalled_ms);
+        let kept = share(saved, until.saturating_sub(begun), span);
+        let (saving, kept) = if let Some(pause) = pace.and_then(|pace| pace.pause) {
+            let paused = |ms: u64| share(ms, pause.permille.min(1_000), 1_000);
+            (paused(if self.is_whole { steps } else { kept.min(steps) }), kept - paused(kept))
+        } else {
+            let saving = if context.waits_for_saves { sheet.saving_ms.min(steps) } else { 0 };
+            (saving, share(kept, saved.saturating_sub(saving), saved))
+        };
+        let work = steps - saving;
+        let effective = if self.is_whole { work } else { kept.min(work) };
+        Split {
+            start: all - ran + begun,
+            effective,
+            saving,
+            lost: work - effective,
+            stall,
+            unreachable: self.until.since(heard),
+            finish,
+            lacks_steps: measured.is_none(),
+        }
     }
 }
 
 /// Divides the time of consecutive attempts of an index. A program whose saves are only watched does not
-/// wait for them.
+/// wait for their upload.
 #[must_use]
 pub fn splits(stints: &[Stint<'_>], waits_for_saves: bool) -> Vec<Split> {
-    let mut kept_ms = stints.last().map_or(0, |last| last.sheet.next_ms);
+    let mut context = Context {
+        waits_for_saves,
+        kept_ms: stints.last().map_or(0, |last| last.sheet.next_ms),
+        next: None,
+        step_us: stints.iter().filter_map(|it| it.sheet.steps?.step_us()).min(),
+        begun_ms: None,
+        has_metrics: stints.iter().any(|it| it.verdicts.pace.is_some()),
+    };
+    let begun_ms = stints.iter().filter_map(|it| it.begun_ms(&context)).max();
+    context.begun_ms = begun_ms;
     let mut all = Vec::with_capacity(stints.len());
     for stint in stints.iter().rev() {
-        all.push(stint.split(kept_ms, waits_for_saves));
+        all.push(stint.split(&context));
         // An attempt that fails with an older checkpoint does not discard the newer ones.
         if stint.is_whole {
-            kept_ms = stint.sheet.from_ms;
+            context.kept_ms = stint.sheet.from_ms;
         } else if stint.sheet.saves > 0 {
-            kept_ms = kept_ms.min(stint.sheet.from_ms);
+            context.kept_ms = context.kept_ms.min(stint.sheet.from_ms);
+        }
+        if stint.is_whole || stint.sheet.saves > 0 {
+            context.next = stint.verdicts.pace.as_deref();
         }
     }
     all.reverse();
@@ -88,6 +186,7 @@ pub fn splits(stints: &[Stint<'_>], waits_for_saves: bool) -> Vec<Split> {
 mod tests {
     use super::*;
     use crate::time::Stamp;
+    use crate::training::pace::SavedStep;
     use crate::training::stall::Stall;
 
     /// Starts for 10 ms and runs for 1,000. Its commits after 300 and 600 ms take 20 ms each.
@@ -102,6 +201,8 @@ mod tests {
             is_whole: false,
             verdicts,
             sheet,
+            silent_since: None,
+            is_live: false,
         }
     }
 
@@ -109,9 +210,56 @@ mod tests {
     fn timesheet_separates_a_stall_from_lost_work() {
         let stall = Stall { since: Stamp { tick: Tick(710), ..Stamp::default() }, suspects: Vec::new() };
         let verdicts = Verdicts { stall: Some(stall), ..Verdicts::default() };
-        let split = Split { start: 10, effective: 560, saving: 40, lost: 100, stall: 300 };
+        let split = Split {
+            start: 10,
+            effective: 560,
+            saving: 40,
+            lost: 100,
+            stall: 300,
+            lacks_steps: true,
+            ..Split::default()
+        };
         assert_eq!(splits(&[failed(&verdicts, 0)], true), [split]);
         assert_eq!(splits(&[failed(&verdicts, 0)], false), [Split { effective: 600, saving: 0, ..split }]);
+    }
+
+    #[test]
+    fn timesheet_counts_only_the_time_of_kept_steps() {
+        let paced = |from_step: u64| {
+            let pace = Pace {
+                begun_ms: 200,
+                from_step,
+                last_step: from_step + 70,
+                last_ms: 900,
+                step_us: 10_000,
+                is_final: true,
+                ..Pace::default()
+            };
+            Verdicts { pace: Some(Box::new(pace)), ..Verdicts::default() }
+        };
+        let (first, second) = (paced(0), paced(30));
+        let found = splits(&[failed(&first, 0), Stint { is_whole: true, ..failed(&second, 600) }], false);
+        assert_eq!(found[0], Split { start: 210, effective: 300, lost: 500, ..Split::default() });
+        assert_eq!(found[1], Split { start: 210, effective: 700, finish: 100, ..Split::default() });
+    }
+
+    #[test]
+    fn timesheet_finds_the_start_from_the_steps_of_saves() {
+        let none = Verdicts::default();
+        let mut stint = failed(&none, 0);
+        let (first, last) = (SavedStep { step: 10, ms: 400 }, SavedStep { step: 20, ms: 600 });
+        stint.sheet.steps = Some(SavedSteps { from: 0, first, last });
+        assert_eq!(
+            splits(&[stint], false),
+            [Split { start: 190, effective: 400, lost: 420, ..Split::default() }]
+        );
+    }
+
+    #[test]
+    fn timesheet_counts_no_work_while_a_worker_is_unreachable() {
+        let none = Verdicts::default();
+        let split = splits(&[Stint { silent_since: Some(Tick(710)), ..failed(&none, 0) }], false)[0];
+        assert_eq!((split.effective, split.lost, split.unreachable), (600, 100, 300));
     }
 
     #[test]

@@ -41,4 +41,6 @@ pub struct Vitals {
     pub curve: Option<Box<crate::search::curve::Curve>>,
     /// Only while the rank is being prepared. Of the other fields, only `token` is set then.
     pub start: Option<Box<super::slow_start::StartVitals>>,
+    /// `None` until new steps have appeared twice.
+    pub pace: Option<super::pace::Pace>,
 }

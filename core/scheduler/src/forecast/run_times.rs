@@ -160,6 +160,7 @@ mod tests {
             saved_at: None,
             paths: Vec::new(),
             timesheet: None,
+            worker_names: Vec::new(),
             verdicts: Default::default(),
         }
     }

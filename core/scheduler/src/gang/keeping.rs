@@ -212,7 +212,9 @@ fn may_use(view: &View, tree: &mut QueueTree, kept: &KeptSeats, (at, claim): (In
         return is_preemptible
             && claim.may_take(tree, Holder { queue, priority, asked: &asked, in_use: &asked });
     }
+    let borrows = view.seatings.of.get(&kept.at).is_some_and(|seating| !seating.spares_since.is_empty());
     // A spare never keeps another queue from its quota, nor its own job from running.
     claim.outranks(tree, queue, if is_preemptible { priority } else { u8::MAX })
-        || (kept.purpose == Purpose::Spares && (at.job == kept.at.job || view.may_lend(tree, kept.at, at)))
+        || (kept.purpose == Purpose::Spares
+            && (at.job == kept.at.job || view.may_lend(tree, kept.at, at, borrows)))
 }

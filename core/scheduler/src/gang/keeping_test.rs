@@ -92,16 +92,26 @@ fn gang_keeps_its_workers_during_the_backoff_and_reuses_the_only_culprit() {
 }
 
 #[test]
-fn spare_is_lent_to_a_lower_priority_and_taken_back() {
+fn spare_is_lent_and_taken_back() {
+    for priority in [10, 50] {
+        let mut test = cluster(3, 1);
+        let borrower = test.submit(&whole_worker().priority(priority));
+        assert_eq!(cycle(&mut test), [(borrower, vec![3])]);
+        assert_eq!(notes(&test), "1 of 1 spares: w3 (lent)");
+        fail(&mut test, 1);
+        test.tick += 2_000;
+        assert!(cycle(&mut test).is_empty());
+        assert!(test.state.attempt_of(at(borrower, 0, 0)).expect("live").stop.is_some());
+        fail(&mut test, borrower);
+        assert_eq!(cycle(&mut test)[0], (1, vec![3, 2]));
+    }
+}
+
+#[test]
+fn idle_spare_is_charged_to_its_gang() {
     let mut test = cluster(3, 1);
-    let equal = test.submit(&whole_worker());
-    let lower = test.submit(&whole_worker().priority(10));
-    assert_eq!(cycle(&mut test), [(lower, vec![3])]);
-    assert_eq!(notes(&test), "1 of 1 spares: w3 (lent)");
+    let payer = |test: &TestState| Some(test.state.ledger().meter(WorkerId(3))?.spare?.job);
+    assert_eq!(payer(&test), Some(JobId(1)));
     fail(&mut test, 1);
-    test.tick += 2_000;
-    assert!(cycle(&mut test).is_empty());
-    assert!(test.state.attempt_of(at(lower, 0, 0)).expect("live").stop.is_some());
-    fail(&mut test, lower);
-    assert_eq!(cycle(&mut test), [(1, vec![3, 2]), (equal, vec![1])]);
+    assert_eq!(payer(&test), None);
 }

@@ -128,8 +128,9 @@ impl View {
             && self.task_of(at).is_some_and(|(_, common)| self.admits_move(at.job, common, &it.worker.spec))
     }
 
-    /// Whether the gang can take a spare back from the other index at any time, and quickly.
-    pub(crate) fn may_lend(&self, tree: &mut QueueTree, gang: IndexRef, to: IndexRef) -> bool {
+    /// Whether the gang can take a spare back from the other index at any time, and quickly. `borrows`: the
+    /// index comes to a worker that is a spare already, so the gang need not outrank it.
+    pub(crate) fn may_lend(&self, tree: &mut QueueTree, gang: IndexRef, to: IndexRef, borrows: bool) -> bool {
         let Some(((owner, own), (job, common))) = self.task_of(gang).zip(self.task_of(to)) else {
             return false;
         };
@@ -143,7 +144,8 @@ impl View {
         let (own_queue, queue) = (tree.number(&owner.spec.queue), tree.number(&job.spec.queue));
         let claim = Claim::new(tree, own_queue, owner.spec.priority, InUse::asked(&own.resources, 1));
         let asked = InUse::asked(&common.resources, 1);
-        claim.may_take(tree, Holder { queue, priority: job.spec.priority, asked: &asked, in_use: &asked })
+        let holder = Holder { queue, priority: job.spec.priority, asked: &asked, in_use: &asked };
+        claim.may_take(tree, holder) || (borrows && claim.may_recall(tree, holder))
     }
 
     /// The devices for a rank on a spare, and the attempts that have to stop for it, the newest first.
@@ -162,7 +164,9 @@ impl View {
                 return Some((devices, lent));
             }
             let attempt = &self.live.get(&others.pop()?)?.attempt;
-            if !attempt.is_storing() && self.may_lend(tree, at, attempt.at) {
+            let since = self.seatings.of.get(&at).and_then(|seating| seating.spare_since(worker));
+            let borrows = since.is_some_and(|since| since <= attempt.placed.tick);
+            if !attempt.is_storing() && self.may_lend(tree, at, attempt.at, borrows) {
                 self.take_out(attempt.token, worker, &mut used);
                 lent.push(attempt.token);
             }

@@ -95,6 +95,7 @@ impl State {
         apply.follow_jobs();
         if apply.events.iter().any(|event| matches!(event, Event::WorkerChanged { .. })) {
             apply.keep_last_worker_open();
+            apply.end_silences();
         }
         apply.follow_queues(entry.command, &reply);
         apply.announce_events();

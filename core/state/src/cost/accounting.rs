@@ -47,6 +47,7 @@ impl State {
             spent: 0,
             unpriced: if is_complete && known.is_none() { PER_WORKER_MS / u128::from(units) } else { 0 },
             cpus: is_complete.then_some(CpuMeter { milli: worker.spec.cpu_milli, since: self.meta.tick }),
+            spare: None,
         })
     }
 
@@ -96,6 +97,7 @@ impl State {
                 classes[class as usize] += units;
             }
         }
+        classes[Class::HeldEmpty as usize] += meter.spare_units();
         for (class, units) in meter.rest() {
             classes[class as usize] += units;
         }
@@ -122,8 +124,13 @@ impl State {
                 }
             }
         }
-        for meter in self.ledger.meters.values() {
+        for (id, meter) in &self.ledger.meters {
             let ms = now.tick.since(meter.at);
+            let spared = meter.amount(meter.spare_units(), now.tick);
+            if let Some(kept) = meter.spare.filter(|_| !spared.is_none()) {
+                let owner = self.owner_of(kept.job, *id);
+                split(ms, spared, now.wall, |month, part| visit(&owner, month, Class::HeldEmpty, part));
+            }
             for (class, units) in meter.rest() {
                 let amount = meter.amount(units, now.tick);
                 if !amount.is_none() {
@@ -174,7 +181,10 @@ impl State {
                 let (at, spent) = meter.map_or((new.at, new.spent), |meter| (meter.at, meter.spent));
                 let kept = meter.and_then(|meter| meter.cpus);
                 let cpus = new.cpus.map(|new| CpuMeter { milli: new.milli, ..kept.unwrap_or(new) });
-                Meter { at, spent, cpus, ..new }
+                // Only a live attempt keeps a spare.
+                let spare =
+                    meter.and_then(|meter| meter.spare).filter(|it| self.live.contains_key(&it.token));
+                Meter { at, spent, cpus, spare, ..new }
             });
             if meter != expected.as_ref() {
                 return Err(format!("meter of worker {id}: kept {meter:?}, is {expected:?}"));

@@ -6,6 +6,8 @@ use muster_model::ids::Token;
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::placement::{Seat, WHOLE};
 use muster_model::time::Tick;
+use muster_model::training::bearing::SLOT_MAX;
+use muster_model::training::pace::{SavedStep, SavedSteps};
 use muster_model::training::timesheet::Timesheet;
 
 impl State {
@@ -63,6 +65,7 @@ impl State {
         let newest = self.live.get(&token).and_then(|attempt| self.checkpoints(attempt.at).last());
         let newest = newest.filter(|_| self.rules().is_tagged());
         let Some((worked_ms, took_ms)) = newest.map(|it| (it.worked_ms, it.took_ms)) else { return };
+        let saved = self.live.get(&token).and_then(|attempt| self.saved_step(attempt));
         let Some(attempt) = self.live.get_mut(&token) else { return };
         let sheet = attempt.progress.timesheet.get_or_insert_default();
         sheet.saved_ms = attempt.started.map_or(0, |started| now.since(started.tick));
@@ -71,5 +74,24 @@ impl State {
         sheet.stalled_ms = attempt.verdicts.stalled_ms.saturating_add(lasting);
         sheet.saves += 1;
         sheet.saving_ms = sheet.saving_ms.saturating_add(took_ms);
+        if let Some((from, step)) = saved {
+            let own = SavedStep { step, ms: sheet.saved_ms.saturating_sub(sheet.stalled_ms) };
+            let steps = sheet.steps.get_or_insert(SavedSteps { from, first: own, last: own });
+            if step > steps.last.step {
+                steps.last = own;
+            }
+        }
+    }
+
+    /// The step from which the attempt started, and that of its newest save. `None` unless the names of its saves
+    /// count steps.
+    fn saved_step(&self, attempt: &Attempt) -> Option<(u64, u64)> {
+        let kept = self.checkpoints(attempt.at);
+        let newest = kept.last().filter(|_| self.rules().steps_are_timed())?;
+        let bearing = newest.protection.mark.bearing;
+        let name = bearing.first.and(bearing.newest)?;
+        let counts = name.is_step || (name.number == newest.step && name.number > SLOT_MAX);
+        let resumed = attempt.progress.resumed.filter(|_| !attempt.verdicts.has_started_over());
+        counts.then_some((resumed.unwrap_or(0), name.number))
     }
 }

@@ -109,6 +109,7 @@ pub fn history() -> History {
         saved_at: None,
         paths: Vec::new(),
         timesheet: None,
+        worker_names: Vec::new(),
         verdicts: Default::default(),
     }
 }
@@ -158,6 +159,7 @@ fn golden_stalls() {
     };
     let starting = Verdicts { slow_start: Some(Box::new(slow)), ..Verdicts::default() };
     golden.value("slow_start", &Attempt { verdicts: starting, ..attempt() });
+    golden.value("named_history", &History { worker_names: vec!["w".to_owned()], ..history() });
     let stalled = Finding::Stalled { since: stamp(4).tick, suspects: vec![suspect.clone()], stops: true };
     for (name, finding) in [("stalled", stalled), ("straggler", Finding::Straggler(Some(suspect)))] {
         golden.value(name, &Command::JudgeAttempt { token: Token(5), finding });

@@ -1,13 +1,18 @@
 //! Golden samples of checkpoints: reports of ranks, committed checkpoints, and answers.
 
 use super::basic::stamp;
+use crate::History;
 use muster_golden::every_variant;
+use muster_model::command::Command;
 use muster_model::ids::Token;
 use muster_model::ids::WorkerId;
 use muster_model::jobs::checkpoint::{Checkpoint, Part, Progress, Saved, Sha256, Verdict};
+use muster_model::jobs::flaw::Remnant;
 use muster_model::training::copies::{
     Answer, Copies, Duty, Fallback, Holder, News, PartId, Peer, PeerPort, Question,
 };
+use muster_model::training::pace::{Pace, SavePause, SavedStep, SavedSteps};
+use muster_model::training::stall::{Finding, Verdicts};
 use muster_model::training::timesheet::Timesheet;
 
 pub fn part(first: u8) -> Part {
@@ -96,7 +101,30 @@ fn checkpoint_encoding_is_stable() {
         saving_ms: 5,
         next_ms: 6,
         price: Some(7),
+        steps: None,
     };
+    let steps = Some(SavedSteps {
+        from: 8,
+        first: SavedStep { step: 9, ms: 10 },
+        last: SavedStep { step: 11, ms: 12 },
+    });
+    let timesheet = Some(Box::new(Timesheet { steps, ..sheet }));
+    golden.value("progress_with_steps", &Progress { timesheet, ..progress() });
+    let pace = Pace {
+        ran_ms: 1,
+        begun_ms: 2,
+        from_step: 3,
+        last_step: 4,
+        last_ms: 5,
+        step_us: 6,
+        is_cyclic: true,
+        pause: Some(SavePause { each_ms: 7, permille: 8 }),
+        is_final: true,
+    };
+    golden.value("paced", &Command::JudgeAttempt { token: Token(5), finding: Finding::Paced(pace) });
+    let timed = Verdicts { pace: Some(Box::new(pace)), silent_since: Some(stamp(9)), ..Verdicts::default() };
+    let remnants = vec![Remnant::Pace(Box::new(pace))];
+    golden.value("timed_history", &History { verdicts: timed, remnants, ..super::attempt::history() });
     golden.value("progress_with_timesheet", &Progress { timesheet: Some(Box::new(sheet)), ..progress() });
     golden.variants("verdict", &verdicts());
     golden.value("copies_answer", &answer());

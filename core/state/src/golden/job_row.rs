@@ -167,8 +167,12 @@ fn golden_seating() {
         spares: one(6),
         unexplained: 7,
         tried: one(8),
+        spares_since: Vec::new(),
     };
     let mut golden = super::open("seating");
+    let spares_since = vec![(muster_model::ids::WorkerId(6), Tick(9))];
+    let lending = Some(Box::new(Seating { spares_since, ..seating.clone() }));
+    golden.value("lending", &Memory { seating: lending, ..Memory::default() });
     golden.value("memory", &Memory { seating: Some(Box::new(seating)), ..Memory::default() });
     golden.finish();
 }

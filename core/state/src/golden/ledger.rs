@@ -59,6 +59,7 @@ pub fn meter() -> Meter {
         spent: 348,
         unpriced: 0,
         cpus: None,
+        spare: None,
     }
 }
 
@@ -98,6 +99,13 @@ fn ledger_encoding_is_stable() {
     golden.value("job_books_with_cpus", &JobBooks { cpus, ..job_books() });
     golden.value("unpriced_totals", &Totals { unpriced: 385, checked: 386, ..totals() });
     let cpus = Some(CpuMeter { milli: 387, since: Tick(388) });
+    let spare = Some(muster_model::cost::accounting::SpareUse {
+        token: muster_model::ids::Token(1),
+        job: muster_model::ids::JobId(2),
+        gpu_milli: 3,
+        cpu_milli: 4,
+    });
+    golden.value("spare_meter", &Meter { spare, ..meter() });
     golden.value("unpriced_meter", &Meter { unpriced: 389, cpus, ..meter() });
     let amount = Amount { time: 391, money: 392, unpriced: 393 };
     let saved = vec![SavedWork { account: 394, amount }];

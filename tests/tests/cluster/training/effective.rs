@@ -29,6 +29,7 @@ fn effective_time_adds_up_and_has_the_cost_of_an_interruption() {
         let sum: f64 = parts.iter().map(|part| part["seconds"].as_f64().unwrap()).sum();
         assert!((sum - doc["total_seconds"].as_f64().unwrap()).abs() < 1e-3, "{doc}");
         assert!(parts.iter().any(|part| part["kind"] == "lost_work"), "{doc}");
+        assert_eq!(doc["without_steps"], true, "{doc}");
         let cut = &doc["interruptions"][0];
         assert_eq!(cut["cause"], "exit(3)");
         assert_eq!(cut["usd"].as_f64().map(|usd| usd > 0.4), is_priced.then_some(true), "{doc}");

@@ -203,6 +203,10 @@ pub(super) async fn store(
         }
         let trial = nan_watch.clone().filter(|_| wanted.is_some());
         remnants.extend(super::guarding::remnants(nan_watch.clone(), &logs, rules).await);
+        if let Some(watch) = nan_watch.clone().filter(|_| rules.steps_are_timed()) {
+            let pace = tokio::task::spawn_blocking(move || watch.last_pace(ran_ms)).await;
+            remnants.extend(pace.ok().flatten().map(|pace| Remnant::Pace(Box::new(pace))));
+        }
         remnants.extend(super::resuming::remnant(resumer, nan_watch).await);
         if let Some(watch) = trial {
             let scores = tokio::task::spawn_blocking(move || watch.scores()).await;

@@ -9,6 +9,7 @@ mod scalars;
 use super::METRICS_FILE;
 use super::copying::{self, open};
 use super::metrics::{folders::FOLDER_KEY, records::value_of};
+use crate::training::step_clock::{StepBatch, StepClock};
 use muster_host::environ::Environ;
 use muster_isolation::with_rights_of;
 use muster_model::sort::Order;
@@ -43,6 +44,9 @@ struct Progress {
     error: Option<String>,
     #[serde(default)]
     health: health::Health,
+    /// The steps with the times in their events.
+    #[serde(default)]
+    clock: StepClock,
 }
 
 /// Records the directory of an attempt that is being prepared. `dir` may have variables of `env`.
@@ -96,6 +100,11 @@ pub fn good_ms(root: &Path) -> Option<i64> {
         Ok(())
     });
     good_ms
+}
+
+/// When the steps were logged, in ms since 1970. `None` without `metrics.tensorboard`.
+pub(crate) fn step_clock(root: &Path) -> Option<StepClock> {
+    copying::progress::<Progress>(&root.join(FILE)).map(|progress| progress.clock)
 }
 
 /// What is left out, and why.
@@ -161,6 +170,9 @@ impl Progress {
                     let line =
                         format!("{{\"step\":{step},\"{FOLDER_KEY}\":{folder},{tag}:{}}}\n", value_of(value));
                     out.write_all(line.as_bytes())?;
+                    if let (Ok(step), Ok(at @ 1..)) = (u64::try_from(step), u64::try_from(logged_ms)) {
+                        self.clock.add(StepBatch { oldest: step, newest: step, at });
+                    }
                 }
                 Ok(())
             };

@@ -23,6 +23,9 @@ pub(super) fn text(task: &TaskDoc, zone: Zone) -> Option<String> {
     if !rest.is_empty() {
         let _ = writeln!(out, "  the rest: {}", rest.join(", "));
     }
+    if let Some(caveat) = doc.caveat() {
+        let _ = writeln!(out, "  {caveat}");
+    }
     if let Some(interval) = doc.interval(span) {
         let _ = writeln!(out, "  best interval between checkpoints: {interval}");
     }

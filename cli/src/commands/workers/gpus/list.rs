@@ -85,7 +85,8 @@ pub fn model(device: &DeviceDoc) -> String {
 /// `42.train#1`, `42.train#1 50%, 43.eval#1 25%`.
 pub fn holders(device: &DeviceDoc) -> String {
     let part = |milli: u32| if milli >= 1_000 { String::new() } else { format!(" {}%", (milli + 5) / 10) };
-    let holders = device.holders.iter().map(|h| format!("{}{}", h.attempt, part(h.milli)));
+    let kept = |is_spare: bool| if is_spare { " (kept as a spare)" } else { "" };
+    let holders = device.holders.iter().map(|h| format!("{}{}{}", h.attempt, part(h.milli), kept(h.spare)));
     holders.collect::<Vec<_>>().join(", ")
 }
 

@@ -81,6 +81,7 @@ impl Service {
         }
         cluster::write_state(&mut all, &seen);
         cluster::write_gpu_use(&mut all, &gpus);
+        self.forward.read_now(|state, _| crate::workers::spares::write(&mut all, state));
         cluster::write_waits(&mut all, &seen.queues, &waits);
         self.forward.read_now(|state, now| notify::write(&mut all, state, now));
         self.forward.read_now(|state, now| services::write(&mut all, state, now));

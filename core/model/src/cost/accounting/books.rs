@@ -314,7 +314,13 @@ impl Ledger {
         self.accounts.insert(number, account);
     }
 
-    /// Books the unused time of a worker up to now.
+    /// The meter of a worker that is not lost.
+    #[must_use]
+    pub fn meter(&self, id: WorkerId) -> Option<&Meter> {
+        self.meters.get(&id)
+    }
+
+    /// Books the unused time of a worker up to now. The time that a gang keeps must be booked before.
     pub fn settle(&mut self, id: WorkerId, now: Stamp) {
         let Some(meter) = self.meters.get(&id) else { return };
         let ms = now.tick.since(meter.at);
@@ -430,6 +436,7 @@ mod tests {
             spent: 0,
             unpriced: 0,
             cpus: None,
+            spare: None,
         };
         ledger.meters.insert(WorkerId(1), meter);
         let now = Stamp { wall: Wall(0), tick: Tick(10) };

@@ -16,7 +16,7 @@ pub enum Class {
     Useful = 0,
     /// Not held by any attempt.
     Idle = 1,
-    /// Held by a running attempt, but idle.
+    /// Held by a running attempt or kept as its spare, but idle.
     HeldEmpty = 2,
     /// Held by a rank of a gang that waits for other ranks to start or end.
     WaitingForPeers = 3,

@@ -17,6 +17,7 @@ use super::class::Class;
 use super::month::split;
 use super::saved::SavedWork;
 use crate::cost::month::Month;
+use crate::ids::{JobId, Token};
 use crate::jobs::attempt::{Attempt, RankState};
 use crate::jobs::placement::{Seat, WHOLE};
 use crate::time::{Stamp, Tick};
@@ -50,6 +51,18 @@ pub struct Meter {
     /// `None` before cluster version 3, which counts tasks without GPUs.
     #[serde(skip)]
     pub cpus: Option<CpuMeter>,
+    /// The gang that keeps the worker as a spare. `None` before cluster version 4.
+    #[serde(skip)]
+    pub spare: Option<SpareUse>,
+}
+
+/// What a gang keeps on a spare: the resources of one rank.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Stored)]
+pub struct SpareUse {
+    pub token: Token,
+    pub job: JobId,
+    pub gpu_milli: u64,
+    pub cpu_milli: u64,
 }
 
 /// The CPUs of a worker, for its tasks without GPUs.
@@ -85,11 +98,19 @@ impl Meter {
         self.spent + u128::from(now.since(self.at)) * self.rate
     }
 
-    /// The idle and the unhealthy units.
+    /// The idle units that a gang keeps. What it has lent is paid by the borrower.
+    #[must_use]
+    pub fn spare_units(&self) -> u64 {
+        let kept = self.spare.filter(|_| !self.is_undivided());
+        let wanted = kept.map_or(0, |kept| if self.gpus { kept.gpu_milli } else { kept.cpu_milli });
+        wanted.min(self.units.saturating_sub(self.held).saturating_sub(self.sick))
+    }
+
+    /// The idle and the unhealthy units that no gang keeps.
     #[must_use]
     pub fn rest(&self) -> [(Class, u64); 2] {
         let idle = self.units.saturating_sub(self.held).saturating_sub(self.sick);
-        [(Class::Idle, idle), (Class::Unhealthy, self.sick)]
+        [(Class::Idle, idle - self.spare_units()), (Class::Unhealthy, self.sick)]
     }
 
     /// The amount for this number of units from `at` until `now`.
@@ -289,6 +310,7 @@ mod tests {
             spent: 50,
             unpriced: 0,
             cpus: None,
+            spare: None,
         }
     }
 

@@ -20,5 +20,5 @@ pub use account::{Account, AccountKey};
 pub use amount::{Amount, Amounts};
 pub use books::{JobBooks, Ledger, Owner, Totals};
 pub use class::Class;
-pub use meter::{CpuMeter, EmptyPart, Meter, Spell, Tab};
+pub use meter::{CpuMeter, EmptyPart, Meter, SpareUse, Spell, Tab};
 pub use saved::SavedWork;

@@ -166,6 +166,7 @@ impl Apply<'_> {
     /// Books the time of an attempt that ends with this cause. The attempt is still live.
     pub(crate) fn count_end_of(&mut self, token: Token, cause: &Cause) {
         self.count_cpus(token, None);
+        self.release_spares(token);
         let class = if *cause == Cause::Exit(0) { Class::Useful } else { Class::Lost };
         if class == Class::Useful {
             self.count_repeated(token);
@@ -205,13 +206,26 @@ impl Apply<'_> {
         attempt.seats.iter().for_each(|seat| self.read_meter(seat.worker));
     }
 
-    /// Books the worker's unused time, and counts its unused units again.
-    fn read_meter(&mut self, id: WorkerId) {
+    /// Books the worker's unused time. A gang pays for the part that it keeps as a spare.
+    pub(super) fn settle_meter(&mut self, id: WorkerId) {
         let Self { state, stamp, .. } = self;
-        if state.ledger.meters.get(&id).is_none_or(Meter::is_undivided) {
-            return;
+        if let Some(meter) = state.ledger.meters.get(&id)
+            && let Some(kept) = meter.spare
+        {
+            let came_to = (stamp.tick.since(meter.at), meter.amount(meter.spare_units(), stamp.tick));
+            let owner = owner(&state.jobs, &state.workers, kept.job, id);
+            state.ledger.book(&owner, Class::HeldEmpty, came_to, *stamp);
         }
         state.ledger.settle(id, *stamp);
+    }
+
+    /// Books the worker's unused time, and counts its unused units again.
+    fn read_meter(&mut self, id: WorkerId) {
+        if self.state.ledger.meters.get(&id).is_none_or(Meter::is_undivided) {
+            return;
+        }
+        self.settle_meter(id);
+        let Self { state, .. } = self;
         let Some(worker) = state.workers.get(&id) else { return };
         let own_cpu_milli = state.own_cpu_milli(worker);
         let nothing = Used::default();
@@ -256,7 +270,12 @@ impl Apply<'_> {
         }
         state.ledger.totals.edit().change(old.as_ref(), new.as_ref(), stamp.tick);
         if let Some(meter) = new {
-            state.ledger.meters.insert(id, meter);
+            let spare = old.as_ref().and_then(|old| old.spare);
+            state.ledger.meters.insert(id, Meter { spare, ..meter });
+        }
+        if old.is_none() {
+            // A spare may return before its gang has given it up.
+            self.count_all_spares(Some(id));
         }
         // 3. Begin new spells for the attempts on the worker.
         for token in self.state.tokens_of(id) {
@@ -269,8 +288,7 @@ impl Apply<'_> {
     /// Books what depends on a meter that is about to be replaced.
     fn read_meter_as_it_was(&mut self, id: WorkerId) {
         self.state.tokens_of(id).into_iter().for_each(|token| self.count_cpus(token, Some(id)));
-        let Self { state, stamp, .. } = self;
-        state.ledger.settle(id, *stamp);
+        self.settle_meter(id);
     }
 
     /// Ends the spell of an attempt on this worker. Nothing is counted there until the attempt is
@@ -295,6 +313,7 @@ impl Apply<'_> {
                 _ => self.count_worker_as_it_is(id),
             }
         }
+        self.count_all_spares(None);
     }
 
     /// Sets a new price for a worker that is otherwise unchanged.

@@ -234,7 +234,11 @@ impl Apply<'_> {
         let is_only = attempt.number == 1 && cause.kind() == CauseKind::Success;
         let has_paths = !is_only && self.state.rules().has_additions_of_0_4();
         let paths = if has_paths { self.state.task_paths(&attempt) } else { Vec::new() };
+        let named = attempt.seats.iter().filter(|_| self.state.rules().attempts_keep_names());
+        let worker_names = named.map(|seat| self.state.worker(seat.worker).map(|it| it.spec.name.clone()));
+        let worker_names: Vec<String> = worker_names.map(Option::unwrap_or_default).collect();
         self.changes.history.push(History {
+            worker_names,
             paths,
             at: attempt.at,
             number: attempt.number,

@@ -58,6 +58,8 @@ impl Apply<'_> {
         for remnant in remnants {
             if let Remnant::Kept(files) = remnant {
                 self.note_kept(report, files.hours);
+            } else if let Remnant::Pace(pace) = remnant {
+                self.note_pace(report.token, **pace);
             }
         }
         artifacts
@@ -288,6 +290,7 @@ fn of_ranks(remnants: &[Remnant]) -> Vec<Flaw> {
             | Remnant::Failure(_)
             | Remnant::LastMetrics(_)
             | Remnant::Resume(_)
+            | Remnant::Pace(_)
             | Remnant::Kept(_)
             | Remnant::Written(_) => continue,
         };

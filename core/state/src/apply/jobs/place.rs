@@ -142,6 +142,7 @@ impl Apply<'_> {
         self.judge_start(token);
         self.note_partial_outputs(token);
         self.count_attempt(token);
+        self.count_spares(token);
         self.events.push(Event::AttemptPlaced { at, number, token, worker });
         token
     }

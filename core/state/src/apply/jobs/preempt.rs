@@ -24,9 +24,10 @@ impl Apply<'_> {
             let asked = InUse::asked(resources, 1);
             let holder = Holder { queue, priority: job.spec.priority, asked: &asked, in_use: &in_use };
             let is_running = attempt.stop.is_none() && !attempt.is_storing() && attempt.at.job != at.job;
+            let has_borrowed = self.state.seating(at).is_some_and(|seating| seating.has_lent_to(attempt));
             let may_stop = is_running
                 && self.state.queues.specs().is_preemptible(&job.spec.queue)
-                && claim.is_accepted(&tree, holder);
+                && (claim.is_accepted(&tree, holder) || (has_borrowed && claim.may_recall(&tree, holder)));
             if !may_stop {
                 continue;
             }

@@ -77,8 +77,16 @@ impl Apply<'_> {
         if wanted < workers.len().max(1) || workers.iter().any(|worker| attempt.seat_on(*worker).is_some()) {
             return unchanged;
         }
+        let lends = self.state.rules().spares_are_charged();
         let Some(job) = self.state.jobs.get_mut(at.job) else { return unchanged };
-        job.remember(at.task, at.index).seating.get_or_insert_default().spares = workers.to_vec();
+        let seating = job.remember(at.task, at.index).seating.get_or_insert_default();
+        if lends {
+            let since = |id: &WorkerId| (*id, seating.spare_since(*id).unwrap_or(self.stamp.tick));
+            let all: Vec<(WorkerId, Tick)> = workers.iter().map(since).collect();
+            seating.spares_since = all;
+        }
+        seating.spares = workers.to_vec();
+        self.count_spares(token);
         self.show_again(Key::Live(token));
         Reply::Changed { indices: 1 }
     }

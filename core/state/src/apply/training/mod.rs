@@ -2,6 +2,7 @@
 
 mod copies;
 mod evictions;
+mod pace;
 mod partial_outputs;
 mod setback;
 pub(crate) mod stall;

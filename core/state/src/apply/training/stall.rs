@@ -26,6 +26,7 @@ impl Apply<'_> {
         }
         match finding {
             Finding::Stalled { since, suspects, stops } => self.on_stalled(token, *since, suspects, *stops),
+            Finding::Paced(pace) => self.note_pace(token, *pace),
             Finding::Resumed => self.on_resumed(token),
             Finding::SlowStart(slow) => self.on_slow_start(token, slow.as_ref().filter(|_| is_of_start)),
             Finding::Straggler(suspect) => self.on_straggler(token, suspect.as_ref()),
@@ -144,7 +145,7 @@ fn end_stall(attempt: &mut Attempt, has_setting: bool, now: Tick) -> Option<u64>
 }
 
 /// The time of an earlier tick.
-fn stamp_of(tick: Tick, now: Stamp) -> Stamp {
+pub(super) fn stamp_of(tick: Tick, now: Stamp) -> Stamp {
     Stamp { wall: Wall(now.wall.0.saturating_sub_unsigned(now.tick.since(tick))), tick: tick.min(now.tick) }
 }
 

@@ -27,6 +27,9 @@ impl Apply<'_> {
         worker.state = WorkerState::Lost;
         worker.changed = self.stamp;
         self.count_worker_as_it_is(id);
+        if !was_lost {
+            self.note_silence(id);
+        }
         self.events.push(Event::WorkerChanged { worker: id });
         // The leader's lease for the worker is as long as the shortest lease of an attempt.
         for token in self.state.tokens_of(id) {
