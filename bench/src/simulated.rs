@@ -246,6 +246,7 @@ impl Session {
                 | Instruction::SignalPart { .. }
                 | Instruction::TimeLimit { .. }
                 | Instruction::SaveStacks { .. }
+                | Instruction::ExtendDrain { .. }
                 | Instruction::Drill(_) => {}
             }
         }

@@ -117,6 +117,8 @@ pub(crate) struct Balancer {
     has_shadow: AtomicBool,
     has_rollout: AtomicBool,
     pub captured: Mutex<CapturedDoc>,
+    /// Number of captured requests that are neither stored nor lost yet.
+    pub held_samples: AtomicU64,
     /// Number of answers by the first digit of their status, from 1.
     pub answers: [AtomicU64; 5],
     pub retries: AtomicU64,
@@ -153,6 +155,7 @@ impl Balancer {
             has_shadow: AtomicBool::new(false),
             has_rollout: AtomicBool::new(false),
             captured: Mutex::default(),
+            held_samples: AtomicU64::new(0),
             answers: Default::default(),
             retries: AtomicU64::new(0),
             errors: AtomicU64::new(0),

@@ -49,7 +49,8 @@ pub struct Config {
     pub url: Option<String>,
     pub tls: Option<Tls>,
     pub claims: Claims,
-    /// Keeps the last table for a start without members, and the use that is not reported yet.
+    /// Keeps the last table for a start without members, the use that is not reported yet, and the counts
+    /// of captured requests.
     pub data_dir: Option<PathBuf>,
     /// Keys are refused when the members have not confirmed the table for this long.
     pub key_max_age: Option<Duration>,

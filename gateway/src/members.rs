@@ -128,6 +128,8 @@ impl Members {
         let (table, now) = (self.gateway.table(), Instant::now());
         let usage = self.gateway.routing.batch(is_last);
         let sequence = usage.as_ref().map(|usage| usage.sequence);
+        let lost_captures = table.samples.losses.lock().batch();
+        let losses = lost_captures.len();
         let report = GatewayReportDoc {
             gateway: self.id.clone(),
             url: if self.gateway.is_stopping() { String::new() } else { self.gateway.url.clone() },
@@ -139,8 +141,10 @@ impl Members {
                 .collect(),
             services: table.services().map(|service| service.balancer.load(now)).collect(),
             usage,
+            lost_captures,
         };
         within(REPORT_TIMEOUT, self.cluster.report(report)).await?;
+        table.samples.losses.lock().reported(losses);
         *self.gateway.reported.lock() = Instant::now();
         self.gateway.contact.lock().on_leader(Instant::now());
         if let Some(sequence) = sequence {
@@ -172,6 +176,19 @@ impl Members {
             is_failing = result.is_err();
             tokio::time::sleep(CALL_PAUSE).await;
             let _ = tokio::time::timeout(REPORT_EVERY - CALL_PAUSE, held.notified()).await;
+        }
+    }
+
+    /// Sends the losses of captured requests that are left.
+    pub async fn report_last_losses(&self) {
+        let samples = self.gateway.table().samples.clone();
+        while !samples.losses.lock().is_empty() {
+            if let Err(error) = self.report(true).await {
+                tracing::warn!(
+                    "cannot report lost captures; only `data_dir` keeps them for a restart: {error}"
+                );
+                return;
+            }
         }
     }
 

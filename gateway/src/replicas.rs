@@ -92,6 +92,9 @@ pub(crate) struct Replicas {
     slots: Vec<Slot>,
     concurrency: u32,
     drain: Duration,
+    /// The tokens of the replicas that get `finish` instead of `drain`.
+    surplus: Vec<u64>,
+    finish: Duration,
     weight: u32,
     /// Each request adds `weight`, and a call of the canary costs 100.
     credit: u32,
@@ -105,6 +108,8 @@ impl Replicas {
         self.concurrency = doc.traffic.concurrency;
         // The worker waits at least 1 s too.
         self.drain = Duration::from_millis(doc.drain_ms.clamp(1_000, u64::from(u32::MAX)));
+        self.surplus.clone_from(&doc.surplus);
+        self.finish = Duration::from_millis(doc.traffic.timeout_ms.min(u64::from(u32::MAX))).max(self.drain);
         self.weight = doc.canary.as_ref().map_or(0, |canary| canary.weight.min(100));
         let mut listed: Vec<(&EndpointDoc, Group)> =
             doc.endpoints.iter().map(|endpoint| (endpoint, Group::Stable)).collect();
@@ -135,6 +140,7 @@ impl Replicas {
                 (Some(at), _) => listed.swap_remove(at).1,
                 (None, _) if unhealthy.contains(&known.token) => Group::Unhealthy,
                 (None, Group::Left(cut)) => Group::Left(cut),
+                (None, _) if self.surplus.contains(&known.token) => Group::Left(now + self.finish),
                 (None, _) => Group::Left(now + self.drain),
             };
             slot.endpoint.set_left(at.is_none());

@@ -1,6 +1,6 @@
 //! Start and stop.
 
-use crate::capture::keep_publishing;
+use crate::capture::{CountsFile, keep_publishing};
 use crate::config::{Cluster, Config};
 use crate::endpoint::THREAD;
 use crate::gateway::Gateway;
@@ -55,6 +55,8 @@ struct Running {
     saving: Vec<AbortOnDropHandle<()>>,
     /// Ends the saving of the use and of captured requests.
     reported: CancellationToken,
+    /// Saves the counts of captured requests until its token is cancelled, which comes last.
+    counting: Option<(AbortOnDropHandle<()>, CancellationToken)>,
     threads: tokio_util::sync::DropGuard,
     stop_delay: Duration,
     stop_timeout: Duration,
@@ -87,6 +89,12 @@ impl Running {
         if let Some(table) = &saved {
             gateway.install(table);
         }
+        // `usage` has the lock of the directory.
+        let counting = config.data_dir.as_deref().filter(|_| usage.is_some()).map(|dir| {
+            let file = CountsFile::open(dir, &gateway);
+            let stop = CancellationToken::new();
+            (start_loop("capture_file", stop.clone(), move |stop| file.clone().keep_saving(stop)), stop)
+        });
         let (current, changes) = watch::channel(saved.map(Arc::new));
         let mut saving = Vec::new();
         if let Some(dir) = config.data_dir {
@@ -108,9 +116,10 @@ impl Running {
                 file.clone().keep_saving(run.clone(), stop)
             }));
         }
+        let is_counted = counting.is_some();
         let samples = gateway.table().samples.clone();
         saving.push(start_loop("capture", reported.clone(), move |stop| {
-            keep_publishing(samples.clone(), cluster.clone(), stop)
+            keep_publishing(samples.clone(), cluster.clone(), is_counted, stop)
         }));
         let head_timeout = config.head_timeout;
         let idle_timeout = config.idle_timeout;
@@ -128,7 +137,18 @@ impl Running {
         let listeners =
             [main, start_loop("service_ports", server, move |server| server.keep_ports(address.ip()))];
         let (stop_delay, stop_timeout) = (config.stop_delay, config.stop_timeout);
-        Ok(Self { gateway, members, listeners, tasks, saving, reported, threads, stop_delay, stop_timeout })
+        Ok(Self {
+            gateway,
+            members,
+            listeners,
+            tasks,
+            saving,
+            reported,
+            counting,
+            threads,
+            stop_delay,
+            stop_timeout,
+        })
     }
 
     async fn stop(self) {
@@ -155,6 +175,11 @@ impl Running {
         self.reported.cancel();
         for saving in self.saving {
             let _ = tokio::time::timeout(Duration::from_secs(5), saving).await;
+        }
+        self.members.report_last_losses().await;
+        if let Some((counting, stop)) = self.counting {
+            stop.cancel();
+            let _ = tokio::time::timeout(Duration::from_secs(5), counting).await;
         }
     }
 }

@@ -80,6 +80,7 @@ fn told(rig: &mut Rig) -> Vec<(u64, String)> {
             | Instruction::SignalPart { .. }
             | Instruction::TimeLimit { .. }
             | Instruction::SaveStacks { .. }
+            | Instruction::ExtendDrain { .. }
             | Instruction::Drill(_) => return None,
         };
         Some((session, text))

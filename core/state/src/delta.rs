@@ -121,6 +121,8 @@ pub struct LiveDelta {
     /// What it learns of a search.
     pub variables: Vec<(String, String)>,
     pub tracking: Tracking,
+    /// How long it may finish its requests as a surplus replica.
+    pub finish_ms: Option<u64>,
 }
 
 /// A service of which something has changed, with its revisions and replicas.
@@ -373,6 +375,7 @@ impl State {
             missing,
             kept: self.checkpoints(attempt.at).to_vec(),
             tracking: self.notify.tracking(attempt.at),
+            finish_ms: attempt.stop.and_then(|_| self.finish_ms(attempt.at.job)),
         }
     }
 

@@ -56,14 +56,14 @@ impl Batch {
         let failure = within(SEND_TIMEOUT, cluster.capture(captured)).await.err().map(|it| it.to_string());
         balancer.captured.lock().failure.clone_from(&failure);
         let Some(why) = failure else {
-            balancer.captured.lock().stored += self.count;
+            sampler.settle(self.count, None);
             return None;
         };
         self.due = Instant::now() + RETRY_PAUSE;
         if !is_last && self.due < first + Duration::from_millis(settings.every_ms).min(RETRY_MAX) {
             return Some(self);
         }
-        balancer.captured.lock().lost += self.count;
+        sampler.settle(self.count, Some(why.as_str()));
         tracing::warn!("{} captured requests of service `{service}.{namespace}` are lost: {why}", self.count);
         None
     }
@@ -98,13 +98,24 @@ fn with_samples(mut batches: Vec<Batch>, samples: Vec<(Arc<Sampler>, Sample)>) -
     batches
 }
 
-/// Publishes the samples, and all that are left after `stop`.
-pub(crate) async fn keep_publishing(inbox: Arc<Inbox>, cluster: Arc<dyn Cluster>, stop: CancellationToken) {
+/// Publishes the samples, and all that are left after `stop`. `is_counted`: a file has their number.
+pub(crate) async fn keep_publishing(
+    inbox: Arc<Inbox>,
+    cluster: Arc<dyn Cluster>,
+    is_counted: bool,
+    stop: CancellationToken,
+) {
     let (mut batches, mut is_last) = (Vec::<Batch>::new(), false);
+    let mut must_warn = !is_counted;
     while !is_last {
         is_last = tokio::time::timeout(LOOK_EVERY, stop.cancelled()).await.is_ok();
-        let samples = std::mem::take(&mut *inbox.lock());
+        let samples = std::mem::take(&mut *inbox.ended.lock());
         if !samples.is_empty() {
+            if std::mem::take(&mut must_warn) {
+                tracing::warn!(
+                    "without a `data_dir`, nothing counts the captured requests that a crash loses"
+                );
+            }
             let added = tokio::task::spawn_blocking(move || with_samples(batches, samples));
             batches = match added.await {
                 Ok(batches) => batches,

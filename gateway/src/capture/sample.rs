@@ -1,6 +1,7 @@
 //! Chooses requests, and copies their two bodies while these pass. No request waits for it or fails by it.
 
 use super::line::is_credential;
+use super::losses::Losses;
 use crate::balancer::Balancer;
 use crate::body::{Body, BodyError, Polled, Request, Response};
 use crate::headers;
@@ -29,8 +30,15 @@ const SAMPLE_BYTES: usize = 1 << 10;
 
 static ALL_BYTES: AtomicUsize = AtomicUsize::new(0);
 
-/// The samples of ended requests.
-pub(crate) type Inbox = Mutex<Vec<(Arc<Sampler>, Sample)>>;
+/// Why a sample is lost for lack of memory.
+const FULL: &str = "a gateway has no memory for more; lower `capture.share`";
+
+#[derive(Default)]
+pub(crate) struct Inbox {
+    /// The samples of ended requests.
+    pub ended: Mutex<Vec<(Arc<Sampler>, Sample)>>,
+    pub losses: Mutex<Losses>,
+}
 
 /// A part of the memory for capturing.
 #[derive(Default)]
@@ -136,6 +144,7 @@ impl Sampler {
             ..Sample::default()
         };
         if !sample.sides[0].room.grow(SAMPLE_BYTES + sample.path.len() + sample.credentials.len()) {
+            self.hold();
             self.note_full();
             return None;
         }
@@ -146,13 +155,29 @@ impl Sampler {
         Some(open)
     }
 
-    /// A sample is lost for lack of memory.
+    /// A sample is only in memory.
+    fn hold(&self) {
+        self.balancer.held_samples.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// A held sample is lost for lack of memory.
     pub fn note_full(&self) {
+        self.settle(1, Some(FULL));
+        self.balancer.captured.lock().failure.get_or_insert_with(|| FULL.to_owned());
+    }
+
+    /// Held samples are stored, or lost for this reason.
+    pub fn settle(&self, count: u64, loss: Option<&str>) {
+        let Some(inbox) = self.inbox.upgrade() else { return };
+        let mut losses = inbox.losses.lock();
         let mut counts = self.balancer.captured.lock();
-        counts.lost += 1;
-        counts
-            .failure
-            .get_or_insert_with(|| "a gateway has no memory for more; lower `capture.share`".into());
+        self.balancer.held_samples.fetch_sub(count, Ordering::Relaxed);
+        if let Some(why) = loss {
+            counts.lost += count;
+            losses.add(&self.namespace, &self.service, count, why);
+        } else {
+            counts.stored += count;
+        }
     }
 }
 
@@ -191,7 +216,8 @@ impl Drop for Open {
     fn drop(&mut self) {
         let sample = Sample { took: self.started.elapsed(), ..std::mem::take(self.sample.get_mut()) };
         if let Some(inbox) = self.sampler.inbox.upgrade().filter(|_| sample.status != 0) {
-            inbox.lock().push((self.sampler.clone(), sample));
+            self.sampler.hold();
+            inbox.ended.lock().push((self.sampler.clone(), sample));
         }
     }
 }

@@ -189,6 +189,7 @@ impl Agent {
                 self.stop(now, token, (signal, grace_ms), (within_ms, false), out);
             }
             Instruction::Checkpoint { token, step, verdict } => self.answered(token, step, verdict, out),
+            Instruction::ExtendDrain { token, drain_ms } => self.replicas.extend_drain(token, drain_ms),
             Instruction::NoticeHeard => self.evictions.heard(now),
             Instruction::Notice(notice) => out.extend(self.evictions.told(now, &notice)),
             Instruction::Kill { token } => self.kill(token, out),

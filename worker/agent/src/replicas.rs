@@ -36,6 +36,13 @@ impl Replicas {
         self.0.insert(token, Replica { drain_ms, has_clients: was_ready, ..Replica::default() });
     }
 
+    /// Allows a longer drain. One that has begun keeps its end.
+    pub fn extend_drain(&mut self, token: Token, drain_ms: u64) {
+        if let Some(replica) = self.0.get_mut(&token) {
+            replica.drain_ms = replica.drain_ms.max(drain_ms);
+        }
+    }
+
     pub fn forget(&mut self, token: Token) {
         self.0.remove(&token);
     }

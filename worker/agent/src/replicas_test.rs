@@ -104,6 +104,17 @@ fn replica_drain_ends_in_time_for_a_later_deadline() {
 }
 
 #[test]
+fn replica_that_is_surplus_drains_for_longer() {
+    let mut agent = serving();
+    agent.step(0, Input::SessionClosed);
+    agent.step(0, Input::Instruction(Instruction::ExtendDrain { token: TOKEN, drain_ms: 300_000 }));
+    agent.step(0, stop(None));
+    assert_eq!(agent.next_wake(), Some(300_000));
+    agent.step(1_000, stop(Some(11_000)));
+    assert_eq!(agent.next_wake(), Some(7_000));
+}
+
+#[test]
 fn replica_that_never_was_ready_has_no_drain() {
     assert_eq!(step(&mut running(0), 100, stop(None)), "stop 30000, Draining");
 }

@@ -251,6 +251,8 @@ impl Service {
             // Such a job was valid in 0.3.0, whose members would drop this field.
             let stalls = spec.commons.iter_mut().filter_map(|common| common.process.stall.as_mut());
             stalls.for_each(|stall| stall.has_stated_start = false);
+            let deploys = spec.commons.iter_mut().filter_map(|common| common.deploy.as_mut());
+            deploys.for_each(|deploy| deploy.service.has_stated_drain = false);
         }
         // `--keep` shows only in this constraint.
         let knows = muster_model::compat::order::KNOWS_VERSION_4;

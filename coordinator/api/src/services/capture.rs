@@ -6,14 +6,19 @@ use crate::jobs::workdir::UploadError;
 use crate::service::Service;
 use bytes::Bytes;
 use futures::StreamExt;
+use muster_documents::services::gateway::CaptureLossDoc;
 use muster_model::access::grants::Role;
 use muster_model::access::owner::{Act, ObjectKind, decide};
 use muster_model::artifacts::catalog::{CatalogChange, CollectionId};
 use muster_model::command::{Command, Request};
-use muster_model::services::service::ServiceId;
+use muster_model::services::capture_loss::CaptureLoss;
+use muster_model::services::service::{ServiceChange, ServiceId};
 use muster_node::error::ApiError;
 use muster_proto::api::CaptureRequest;
 use muster_state::State;
+
+/// Maximum length of the cause of a loss, in characters.
+const WHY_MAX: usize = 400;
 
 /// The user of the newest revision that captures to this collection, if that user may still change it.
 fn publisher(state: &State, id: &ServiceId, collection: &str) -> Result<String, ApiError> {
@@ -35,6 +40,19 @@ fn publisher(state: &State, id: &ServiceId, collection: &str) -> Result<String, 
 }
 
 impl Service {
+    /// Puts the losses on the record of their services. A deleted service has none.
+    pub(super) async fn record_lost_captures(&self, losses: Vec<CaptureLossDoc>) -> Result<(), ApiError> {
+        for CaptureLossDoc { id: loss, namespace, name, count, why } in losses {
+            let id = ServiceId { namespace, name };
+            if self.forward.read(|state| state.rules().requests_are_kept() && state.service(&id).is_some()) {
+                let why = why.chars().take(WHY_MAX).collect();
+                let change = Box::new(ServiceChange::LoseCaptures(CaptureLoss { id: loss, count, why }));
+                self.forward.one(Command::ChangeService { request: None, id, change }).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Makes a version of the lines. A repeated call makes no second one.
     ///
     /// # Errors

@@ -59,11 +59,12 @@ impl Service {
         }
         let count = report.usage.take().map(|usage| routes::count(&report.gateway, usage));
         let count = count.transpose().map_err(ApiError::BadRequest)?;
+        let losses = std::mem::take(&mut report.lost_captures);
         timeout(WITHIN, self.ask_for_serving(Some(report))).await.ok().flatten().ok_or_else(silent)?;
         if let Some(command) = count {
             self.forward.one(command).await?;
         }
-        Ok(())
+        self.record_lost_captures(losses).await
     }
 
     /// What the gateways have reported. `None` if the leader does not answer.

@@ -19,7 +19,7 @@ use muster_model::services::service::{
     Health, Phase, Protocol, Replica, Revision, Rollout, Service as Head, ServiceId, ServiceSpec, Strategy,
     Verdict,
 };
-use muster_model::time::Tick;
+use muster_model::time::{Stamp, Tick};
 use muster_node::error::ApiError;
 use muster_scheduler::{KeptReservation, explain_to};
 use muster_security::access::call;
@@ -142,6 +142,7 @@ pub(crate) fn service_doc(
         doc.warnings
             .push(format!("captured requests of {} are not stored, and {lost} are lost: {why}", id.name));
     }
+    add_lost_captures(&mut doc, head);
     doc.warnings.extend(missing_figure(head, doc.rollout.as_ref()));
     // Only the rollout of a task is a deployment.
     if head.rollout.as_ref().is_some_and(|rollout| rollout.waiting.is_some()) {
@@ -157,6 +158,19 @@ pub(crate) fn service_doc(
             .push("no gateway runs, so services have no address; start one: muster gateway".to_owned());
     }
     doc
+}
+
+/// Adds the losses on record, which the gateways that run may not know.
+fn add_lost_captures(doc: &mut ServiceDoc, head: &Head) {
+    let Some(lost) = &head.lost_captures else { return };
+    let capture = doc.capture.get_or_insert_default();
+    capture.lost = capture.lost.max(lost.count);
+    let [first, last] = [lost.first, lost.last].map(|wall| time(Stamp { wall, ..Stamp::default() }));
+    let when = if first == last { format!("at {last}") } else { format!("from {first} to {last}") };
+    doc.warnings.push(format!(
+        "the captures of {} have gaps: {} requests were recorded as lost {when}; the last cause: {}",
+        doc.name, lost.count, lost.why
+    ));
 }
 
 /// The warning for a canary whose time is over, and that waits for a figure.

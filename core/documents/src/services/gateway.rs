@@ -68,6 +68,9 @@ pub struct GatewayServiceDoc {
     pub preflight: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capture: Option<Capture>,
+    /// The tokens of replicas that have left, and may finish their requests within the `timeout` of `traffic`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub surplus: Vec<u64>,
 }
 
 /// The replicas of a canary.
@@ -109,6 +112,20 @@ pub struct GatewayReportDoc {
     /// The `hosts` of services that it does not allow, with the reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub ignored_hosts: BTreeMap<String, String>,
+    /// They are sent again unchanged until a report with them has succeeded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_captures: Vec<CaptureLossDoc>,
+}
+
+/// Captured requests that a gateway has lost.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct CaptureLossDoc {
+    /// Random, so that a repetition counts once.
+    pub id: u64,
+    pub namespace: String,
+    pub name: String,
+    pub count: u64,
+    pub why: String,
 }
 
 /// The load of a service at one gateway.

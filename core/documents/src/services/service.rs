@@ -114,7 +114,7 @@ pub struct ServiceCallsDoc {
     pub figures: ServiceFiguresDoc,
 }
 
-/// The captured requests of a service since the start of the gateways that run.
+/// The captured requests of a service: those that its running gateways have stored, and all that were lost.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct CapturedDoc {
     pub stored: u64,

@@ -11,6 +11,7 @@ use muster_expr::template::Renderer;
 use muster_model::artifacts::artifact_name::check_collection;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::jobs::warning::SpecWarning;
+use muster_model::services::replica_stop::DRAIN_DEFAULT_MS;
 use muster_model::services::service::{
     Canary, Capture, GATEWAY_PORTS, HealthCheck, Listening, MIN_REQUESTS, Protocol, REPLICAS_MAX,
     RolloutPlan, Scaling, ScheduledMinimum, ServiceSpec, Strategy, Traffic,
@@ -128,7 +129,7 @@ impl Check<'_> {
             failures: self.number("service.health.failures", health.failures.unwrap_or(3), 1, 1_000),
             path: health.path,
         };
-        let drain_ms = self.time("service.drain", file.drain, 30 * SECOND, 0);
+        let drain_ms = self.time("service.drain", file.drain, DRAIN_DEFAULT_MS, 0);
         Listening { port: file.port, protocol, health, drain_ms }
     }
 
@@ -381,6 +382,7 @@ pub(crate) fn resolve(task: &TaskFile, has_gpus: bool, faults: &mut Faults) -> O
         capture: check.capture(file),
         stalled_ms: check.time("service.health.stalled", file.stalled(), 0, SECOND),
         preflight: file.preflight.unwrap_or(false),
+        has_stated_drain: file.drain.map(Millis::get) == Some(DRAIN_DEFAULT_MS),
         rollout: check.rollout(&task.deploy.as_deref().cloned().unwrap_or_default(), &listening),
         listening,
     };

@@ -29,7 +29,8 @@ pub struct ServiceFile {
     /// How a worker finds out that a replica can take requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<HealthFile>,
-    /// Longest wait for open connections before a replica is stopped. Default: 30s.
+    /// Longest wait for open connections before a replica is stopped. Default: 30s, and `timeout` for a
+    /// surplus replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain: Option<Millis>,
     /// How the number of replicas follows the load.

@@ -55,6 +55,7 @@ impl Case {
                 wanted_because,
                 range: None,
                 watch: None,
+                lost_captures: None,
             },
             revisions: BTreeMap::from([(1, revision(true)), (2, revision(false))]),
             replicas: Vec::new(),

@@ -75,6 +75,7 @@ fn entry(state: &State, id: &ServiceId, service: &Service) -> Option<GatewayServ
         paths: paths.into_iter().cloned().collect(),
         drain_ms: spec.listening.drain_ms,
         unhealthy: state.unhealthy_replicas(id).iter().map(|attempt| attempt.token.0).collect(),
+        surplus: state.surplus_replicas(id),
         preflight,
         capture: spec.capture.clone(),
         unavailable: if endpoints.is_empty() && rollout.is_none() {

@@ -131,6 +131,10 @@ rules! {
         spares_are_charged,
         /// An ended attempt has the names of its workers.
         attempts_keep_names,
+        /// The log records which MLflow runs were refused or late, and the names of their experiments.
+        mlflow_faults_are_kept,
+        /// A surplus replica finishes its requests, and the log records lost captures.
+        requests_are_kept,
     }
 }
 

@@ -6,6 +6,8 @@
 
 use crate::jobs::attempt::{STOP_SLACK_MS, TERM_TO_KILL_MS};
 
+/// The drain of a service that states none, ms.
+pub const DRAIN_DEFAULT_MS: u64 = 30_000;
 /// Shortest drain, ms. In this time the gateways learn that the replica gets no more requests.
 pub const DRAIN_MIN_MS: u64 = 1_000;
 /// How long a replica serves on after a preemption notice without a deadline, ms.

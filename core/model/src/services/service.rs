@@ -1,6 +1,8 @@
 //! Services: revisions, their replicas and rollouts. Each replica is a job with one task. The decisions
 //! are in `serving/`, and what gateways get and report is in `api_types/gateway.rs`.
 
+use super::capture_loss::{CaptureLoss, LostCaptures};
+use super::replica_stop::DRAIN_DEFAULT_MS;
 use crate::ids::{JobId, TaskNo};
 use crate::time::{Stamp, Tick};
 use muster_format::Stored;
@@ -177,6 +179,18 @@ pub struct ServiceSpec {
     pub preflight: bool,
     #[serde(skip)]
     pub capture: Option<Capture>,
+    /// Whether `drain` is stated although it has the default value.
+    #[serde(skip)]
+    pub has_stated_drain: bool,
+}
+
+impl ServiceSpec {
+    /// How long a surplus replica may finish its requests, if that is longer than its drain.
+    #[must_use]
+    pub fn finish_ms(&self) -> Option<u64> {
+        let is_default = self.listening.drain_ms == DRAIN_DEFAULT_MS && !self.has_stated_drain;
+        Some(self.traffic.timeout_ms).filter(|ms| is_default && *ms > DRAIN_DEFAULT_MS)
+    }
 }
 
 /// Which requests gateways store with their answers.
@@ -243,6 +257,9 @@ pub struct Replica {
     pub first_ready: Option<Stamp>,
     /// When `health` last changed.
     pub since: Tick,
+    /// It is stopped only because the service needs fewer, so it may take [`ServiceSpec::finish_ms`].
+    #[serde(skip)]
+    pub is_surplus: bool,
 }
 
 /// The state of a revision.
@@ -338,6 +355,8 @@ pub struct Service {
     /// There is none during a rollout.
     #[serde(skip)]
     pub watch: Option<Watch>,
+    #[serde(skip)]
+    pub lost_captures: Option<Box<LostCaptures>>,
 }
 
 /// The time after a promotion in which the stable revision is still judged.
@@ -409,4 +428,7 @@ pub enum ServiceChange {
     RollBack { revision: Option<u32>, reason: String },
     /// Stops all replicas and removes the service.
     Delete,
+    /// A gateway has lost captured requests.
+    #[serde(skip)]
+    LoseCaptures(CaptureLoss),
 }

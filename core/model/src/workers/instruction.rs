@@ -70,6 +70,9 @@ pub enum Instruction {
     /// The updated time limit of the attempt. The leader repeats it after each heartbeat.
     #[serde(skip)]
     TimeLimit { token: Token, timeout_ms: Option<u64> },
+    /// The replica is surplus, so the stop that follows may drain it for this long. Older workers do not get it.
+    #[serde(skip)]
+    ExtendDrain { token: Token, drain_ms: u64 },
 }
 
 /// Everything that an attempt needs, with rendered templates.

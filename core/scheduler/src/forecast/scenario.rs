@@ -144,6 +144,7 @@ impl Scenario<'_> {
             let attempt = self.start(placement);
             let live = LiveDelta {
                 tracking: Default::default(),
+                finish_ms: None,
                 attempt,
                 inputs: Vec::new(),
                 kept: Vec::new(),

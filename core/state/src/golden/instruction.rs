@@ -88,6 +88,7 @@ fn instructions() -> Vec<(String, Instruction)> {
         Instruction::SignalPart { token: Token(1_191), signal: 10, number: 1_192, reach: Reach::Script },
         Instruction::TimeLimit { token: Token(1_193), timeout_ms: Some(1_194) },
         Instruction::SaveStacks { token: Token(1_190) },
+        Instruction::ExtendDrain { token: Token(1_195), drain_ms: 1_196 },
     ];
     let verdicts = checkpoint::verdicts().into_iter();
     samples.extend(verdicts.map(|(_, verdict)| Instruction::Checkpoint {

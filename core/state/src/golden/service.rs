@@ -4,6 +4,7 @@ use super::basic::stamp;
 use muster_golden::every_variant;
 use muster_model::command::{Command, Request};
 use muster_model::ids::{JobId, TaskNo};
+use muster_model::services::capture_loss::{CaptureLoss, LostCaptures};
 use muster_model::services::service::{
     Canary, Capture, Health, HealthCheck, Listening, Phase, Protocol, Replica, ReplicaOf, Revision, Rollout,
     RolloutPlan, Scaling, ScheduledMinimum, Service, ServiceChange, ServiceId, ServiceSpec, Step, Strategy,
@@ -62,6 +63,7 @@ fn spec() -> ServiceSpec {
         preflight: false,
         capture: None,
         stalled_ms: 0,
+        has_stated_drain: false,
     }
 }
 
@@ -73,6 +75,7 @@ pub fn replica_row() -> ServiceRow {
         health,
         first_ready,
         since: Tick(3_134),
+        is_surplus: false,
     })
 }
 
@@ -94,6 +97,7 @@ fn rows() -> [ServiceRow; 3] {
         wanted_because: text("load"),
         range: Some((3_149, 3_150)),
         watch: None,
+        lost_captures: None,
     };
     let revision = Revision {
         spec: spec(),
@@ -135,6 +139,7 @@ fn service_encoding_is_stable() {
         ServiceChange::RollOut { revision: Some(3_166) },
         ServiceChange::RollBack { revision: Some(3_167), reason: text("slow") },
         ServiceChange::Delete,
+        ServiceChange::LoseCaptures(CaptureLoss { id: 3_193, count: 3_194, why: text("down") }),
     ];
     golden.variants("change", &every_variant(all));
     let all = [
@@ -174,6 +179,9 @@ fn service_encoding_is_stable() {
     golden.variants("fault", &every_variant(all));
     golden.value("replica_of", &ReplicaOf { service: id(), revision: 3_175, listening: spec().listening });
     golden.value("capture", &Capture { per_million: 3_191, collection: text("traffic"), every_ms: 3_192 });
+    let (first, last) = (stamp(3_195).wall, stamp(3_196).wall);
+    let lost = LostCaptures { count: 3_197, first, last, why: text("down"), recent: vec![3_198] };
+    golden.bytes("lost_captures", &muster_format::Writer::append(Vec::new(), &lost));
     // Tasks store it as JSON, so the names of its fields must stay too.
     golden.bytes("variable", &serde_json::to_vec(&spec()).expect("JSON"));
     golden.finish();

@@ -143,6 +143,21 @@ impl State {
             .filter(|it| !it.is_cut() && !it.is_storing() && !self.is_unreachable(it))
             .collect()
     }
+
+    /// How long the replica with this job may finish its requests, if it is surplus.
+    #[must_use]
+    pub fn finish_ms(&self, job: JobId) -> Option<u64> {
+        let of = self.job(job)?.spec.replica.as_deref()?;
+        self.services.replicas.get(&(of.service.clone(), job)).filter(|replica| replica.is_surplus)?;
+        self.revision(&of.service, of.revision)?.spec.finish_ms()
+    }
+
+    /// The tokens of the surplus replicas that finish their requests.
+    #[must_use]
+    pub fn surplus_replicas(&self, id: &ServiceId) -> Vec<u64> {
+        let surplus = self.replicas(id).filter(|(_, replica)| replica.is_surplus);
+        surplus.filter_map(|(job, _)| Some(self.replica_attempt(job)?.token.0)).collect()
+    }
 }
 
 impl Services {

@@ -20,6 +20,12 @@ pub fn write(all: &mut Exposition, state: &State, now: Tick) {
     each(Kind::Gauge, "muster_service_revision", "The stable revision, or 0 if there is none.", |doc| {
         doc.revision.unwrap_or(0)
     });
+    each(
+        Kind::Gauge,
+        "muster_service_captures_lost",
+        "Captured requests that are on record as lost.",
+        |doc| doc.capture.as_ref().map_or(0, |capture| u32::try_from(capture.lost).unwrap_or(u32::MAX)),
+    );
     each(Kind::Gauge, "muster_service_rolling_out", "1 during a rollout, else 0.", |doc| {
         u32::from(doc.rollout.is_some())
     });

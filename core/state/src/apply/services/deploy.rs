@@ -152,6 +152,7 @@ impl Apply<'_> {
             wanted_because: "the minimum".to_owned(),
             range: None,
             watch: None,
+            lost_captures: None,
         });
         let revision = Revision {
             spec,

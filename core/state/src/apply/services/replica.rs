@@ -64,8 +64,23 @@ impl Apply<'_> {
             // The limit of the user counts it for the next one.
             self.state.unfinished.learn(&self.state.jobs[&job]);
             let (created, since) = (self.stamp, self.stamp.tick);
-            let replica = Replica { revision, created, health: None, first_ready: None, since };
+            let replica =
+                Replica { revision, created, health: None, first_ready: None, since, is_surplus: false };
             self.state.services.replicas.insert((id.clone(), job), replica);
+        }
+    }
+
+    /// Lets a replica that the leader stops without a fault finish its requests. A rollout may need its room,
+    /// and a revision that was rolled back has to end soon.
+    pub(crate) fn mark_surplus(&mut self, id: &ServiceId, job: JobId) {
+        let Some((key, number)) = self.replica_key(job) else { return };
+        let is_surplus = self.state.rules().requests_are_kept()
+            && key.0 == *id
+            && !self.state.jobs[&job].cancelled
+            && self.state.service(id).is_some_and(|it| it.rollout.is_none() && it.stable == Some(number))
+            && self.state.revision(id, number).is_some_and(|it| it.spec.finish_ms().is_some());
+        if is_surplus && let Some(replica) = self.state.services.replicas.get_mut(&key) {
+            replica.is_surplus = matches!(replica.health, Some(Health::Ready { .. }));
         }
     }
 

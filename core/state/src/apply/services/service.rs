@@ -6,6 +6,7 @@ use muster_model::ids::{JobId, TaskNo, WorkerId};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::job::IndexState;
 use muster_model::reply::{Rejection, Reply};
+use muster_model::services::capture_loss::CaptureLoss;
 use muster_model::services::service::{
     Health, Phase, REPLICAS_MAX, Replica, Revision, Rollout, Service, ServiceChange, ServiceId, Step,
     Verdict, Watch,
@@ -82,6 +83,13 @@ impl Apply<'_> {
                 self.set_verdict(id, stable, Verdict::RolledBack { reason: short(reason) });
             }
             ServiceChange::Delete => self.delete_service(id),
+            ServiceChange::LoseCaptures(loss) => {
+                let now = self.stamp.wall;
+                if let Some(service) = self.touch(id) {
+                    let loss = CaptureLoss { why: short(&loss.why), ..*loss };
+                    service.lost_captures.get_or_insert_default().add(loss, now);
+                }
+            }
         }
         Ok(())
     }
@@ -109,7 +117,12 @@ impl Apply<'_> {
                 }
             }
             Step::Start { revision, count } => self.start_replicas(id, *revision, *count),
-            Step::Stop { replica, failure } => self.stop_replica(id, *replica, failure.as_deref()),
+            Step::Stop { replica, failure } => {
+                if failure.is_none() {
+                    self.mark_surplus(id, *replica);
+                }
+                self.stop_replica(id, *replica, failure.as_deref());
+            }
             Step::Enter(phase) => self.enter(id, *phase),
             Step::Promote => self.promote(id),
             Step::RollBack { reason } => self.reject_revision(id, reason),
