@@ -73,13 +73,16 @@ pub struct RunData {
 pub struct Run {
     pub experiment: String,
     pub id: String,
+    /// `None` if the experiment was known by its ID.
+    pub experiment_name: Option<String>,
+    is_running: bool,
     /// Its parameters, and the last value of each metric.
     logged: Value,
     /// Runs with the same key, from requests that arrived late.
     duplicates: Vec<String>,
 }
 
-/// A client. After [`DriverError::Refused`], another try of the call cannot succeed.
+/// A client. After [`DriverError::Refused`] and [`DriverError::Denied`], another try of the call cannot succeed.
 #[derive(Debug)]
 pub struct Mlflow {
     http: Http,
@@ -110,7 +113,16 @@ impl Mlflow {
         {
             return Ok(run);
         }
-        let experiment = self.experiment(&data.experiments).await?;
+        let (experiment, name) = self.experiment(&data.experiments).await?;
+        let run = self.open_in(experiment, data).await?;
+        Ok(Run { experiment_name: Some(name), ..run })
+    }
+
+    /// Finds the run in the experiment with this ID, or creates it.
+    ///
+    /// # Errors
+    /// [`DriverError`].
+    pub async fn open_in(&self, experiment: String, data: &RunData) -> Result<Run, DriverError> {
         if let Some(run) = self.find(&experiment, &data.key, "").await? {
             return Ok(run);
         }
@@ -121,7 +133,25 @@ impl Mlflow {
             "start_time": data.began_ms, "tags": tags,
         });
         let id = id_in(&self.post("runs/create", new).await?["run"]["info"]["run_id"])?;
-        Ok(Run { experiment, id, logged: Value::Null, duplicates: Vec::new() })
+        Ok(Run {
+            experiment,
+            id,
+            experiment_name: None,
+            is_running: true,
+            logged: Value::Null,
+            duplicates: Vec::new(),
+        })
+    }
+
+    /// Marks the run with this key as killed, unless its program has ended it.
+    ///
+    /// # Errors
+    /// [`DriverError`].
+    pub async fn abandon(&self, experiment: &str, key: &str, end_ms: i64) -> Result<(), DriverError> {
+        match self.find(experiment, key, "").await? {
+            Some(run) if run.is_running => self.set_status(&run.id, "KILLED", Some(end_ms)).await,
+            _ => Ok(()),
+        }
     }
 
     /// Adds what the program has not logged itself, and deletes duplicates. A parameter cannot change, so an
@@ -187,11 +217,18 @@ impl Mlflow {
         let id = id_in(&run["info"]["run_id"])?;
         let ids = all.iter().filter_map(|run| id_in(&run["info"]["run_id"]).ok());
         let duplicates = ids.filter(|other| *other != id).collect();
-        Ok(Some(Run { experiment: experiment.to_owned(), id, logged: run["data"].clone(), duplicates }))
+        Ok(Some(Run {
+            experiment: experiment.to_owned(),
+            id,
+            experiment_name: None,
+            is_running: run["info"]["status"] == "RUNNING",
+            logged: run["data"].clone(),
+            duplicates,
+        }))
     }
 
-    /// The ID of the first of these experiments that is not deleted. It is created if necessary.
-    async fn experiment(&self, names: &[String]) -> Result<String, DriverError> {
+    /// The ID and the name of the first of these experiments that is not deleted. It is created if necessary.
+    async fn experiment(&self, names: &[String]) -> Result<(String, String), DriverError> {
         for name in names {
             let mut url = self.url("experiments/get-by-name")?;
             url.query_pairs_mut().append_pair("experiment_name", name);
@@ -203,12 +240,12 @@ impl Mlflow {
                         Err(DriverError::Refused { .. }) => Err(error),
                         other => other,
                     },
-                    created => return id_in(&created?["experiment_id"]),
+                    created => return Ok((id_in(&created?["experiment_id"])?, name.clone())),
                 };
             }
             let found = found?;
             if found["experiment"]["lifecycle_stage"] != "deleted" {
-                return id_in(&found["experiment"]["experiment_id"]);
+                return Ok((id_in(&found["experiment"]["experiment_id"])?, name.clone()));
             }
         }
         Err(DriverError::Refused {
@@ -251,6 +288,9 @@ impl Mlflow {
             Some("INVALID_PARAMETER_VALUE" | "RESOURCE_DOES_NOT_EXIST" | "RESOURCE_ALREADY_EXISTS") => {
                 Err(DriverError::Refused { what, reason })
             }
+            Some("PERMISSION_DENIED") => Err(DriverError::Denied { what, reason }),
+            // MLflow's own login denies with plain text.
+            _ if answer.status == 403 => Err(DriverError::Denied { what, reason }),
             _ => Err(DriverError::Unavailable { what, reason }),
         }
     }

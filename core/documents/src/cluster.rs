@@ -48,6 +48,19 @@ pub struct ClusterDoc {
     /// The jobs with an attempt or a start that is reported as stalled.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stalled_jobs: Vec<u64>,
+    /// Absent without `mlflow.url`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mlflow: Option<MlflowServerDoc>,
+}
+
+/// The MLflow server, as the leader sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct MlflowServerDoc {
+    pub url: String,
+    /// It does not answer, rejects the login of the cluster, or is paused after a restore.
+    pub down: bool,
+    /// Number of runs of which it lacks a change.
+    pub waiting_runs: u64,
 }
 
 impl ClusterDoc {

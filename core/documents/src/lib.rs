@@ -43,7 +43,7 @@ pub use automation::notify::{
     SubscriptionsDoc, WebhookSecretDoc,
 };
 pub use automation::slo::{SloDoc, SlosDoc};
-pub use cluster::{ClusterDoc, MemberDoc, NoMajority};
+pub use cluster::{ClusterDoc, MemberDoc, MlflowServerDoc, NoMajority};
 pub use cost::{BudgetDoc, BudgetsDoc, ClassesDoc, CostDoc, CostRowDoc};
 pub use event::{EventDoc, EventsDoc};
 pub use jobs::batch::BatchDoc;

@@ -220,6 +220,9 @@ pub struct TaskFile {
     /// Where the program writes metrics besides `$MUSTER_METRICS_FILE`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metrics: Option<Box<MetricsFile>>,
+    /// Which runs the task gets on the cluster's MLflow server. Default: `index`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mlflow: Option<crate::fields::policy::MlflowFile>,
     /// Number of workers that the task needs at once. Default: 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workers: Option<u32>,
@@ -389,6 +392,7 @@ impl JobFile {
                 .0
                 .iter()
                 .any(|(_, task)| task.metrics.as_ref().is_some_and(|it| it.pattern.is_some()))
+            || self.tasks.0.iter().any(|(_, task)| task.mlflow.is_some())
             || constraints.any(|text| text == muster_model::compat::order::KNOWS_VERSION_4)
             || self.tasks.0.iter().any(|(_, task)| crate::fields::catalog::has_new_hub_form(task))
             || self

@@ -9,12 +9,14 @@ use crate::training::large_gangs::{Shared, is_large};
 use muster_format::Format;
 use muster_model::automation::mlflow::{AWAITED_MS, Tracking};
 use muster_model::command::{Report, ReportKind};
+use muster_model::compat::order::knows_version_4;
 use muster_model::ids::{Token, WorkerId};
 use muster_model::jobs::attempt::{
     Attempt, AttemptState, PEER_GRACE_MS, QUICK_GRACE_MS, RankState, StopReason, TERM_TO_KILL_MS,
 };
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::services::service::Health;
+use muster_model::time::Tick;
 use muster_model::training::protection::Mark;
 use muster_model::workers::instruction::Instruction;
 use muster_model::workers::lease::RENEW_MS;
@@ -75,6 +77,16 @@ impl Leader {
         workers.into_iter().for_each(|worker| self.instruct_on(token, worker));
     }
 
+    /// Starts the attempts that have waited in vain for their MLflow run.
+    pub(crate) fn start_without_runs(&mut self, now: Tick) {
+        while let Some((_, token)) = self.awaiting_runs.first().copied().filter(|(until, _)| *until <= now) {
+            self.awaiting_runs.pop_first();
+            if self.view.live.get(&token).is_some_and(|live| live.tracking == Tracking::Awaited) {
+                self.instruct(token);
+            }
+        }
+    }
+
     fn instruct_on(&mut self, token: Token, worker: WorkerId) {
         if self.view.live.get(&token).is_some_and(|live| is_large(&live.attempt)) {
             self.rounds.workers.entry(token).or_default().insert(worker);
@@ -94,7 +106,11 @@ impl Leader {
         let awaits_run = self.view.live.get(&token).is_some_and(|live| live.tracking == Tracking::Awaited)
             && self.tick(self.clock).since(attempt.placed.tick) < AWAITED_MS;
         let instruction = match state_of(attempt, rank) {
-            AttemptState::Starting if awaits_run || is_former(&self.view, token, worker) => return,
+            AttemptState::Starting if is_former(&self.view, token, worker) => return,
+            AttemptState::Starting if awaits_run => {
+                self.awaiting_runs.insert((attempt.placed.tick.plus(AWAITED_MS), token));
+                return;
+            }
             AttemptState::Starting => match self.start_instruction(token, rank, acked, shared) {
                 Ok(order) => {
                     if is_large(attempt) {
@@ -153,6 +169,11 @@ impl Leader {
             && self.format_of(session) == Format::Tagged
         {
             self.sessions.send(session, Instruction::SaveStacks { token });
+        }
+        if let Some(drain_ms) = self.view.live.get(&token).and_then(|live| live.finish_ms)
+            && self.view.workers.get(&worker).is_some_and(|it| knows_version_4(&it.worker.spec.version))
+        {
+            self.sessions.send(session, Instruction::ExtendDrain { token, drain_ms });
         }
         self.sessions.send(session, instruction);
     }

@@ -4,7 +4,7 @@ use crate::checkpoints::resume;
 use crate::step::Leader;
 use crate::training::large_gangs::Shared;
 use muster_model::artifacts::reuse::WITHOUT_TIMES;
-use muster_model::automation::mlflow::{Tracking, VARIABLES};
+use muster_model::automation::mlflow::{EXPERIMENT_NAME, Tracking};
 use muster_model::ids::Token;
 use muster_model::jobs::attempt::Attempt;
 use muster_model::jobs::job_spec::{CheckpointSpec, OutputSpec, Run, TaskCommon};
@@ -48,8 +48,8 @@ impl Leader {
             Run::Exec(words) => (None, words.iter().map(str::to_owned).collect()),
         };
         let mut env = rendered.env;
-        if let Tracking::On(values) = &live.tracking {
-            env.extend(VARIABLES.map(str::to_owned).into_iter().zip(values.iter().cloned()));
+        if let Tracking::On(run) = &live.tracking {
+            run.add_to(&mut env, common.process.secrets.contains_key(EXPERIMENT_NAME));
         }
         env.extend(live.variables.iter().cloned());
         if !live.missing.is_empty() {

@@ -46,6 +46,8 @@ pub struct Leader {
     pub(crate) silences: Silences,
     pub(crate) reports: Reports,
     pub(crate) rounds: Rounds,
+    /// The attempts whose start waits for their MLflow run, with the end of that wait.
+    pub(crate) awaiting_runs: std::collections::BTreeSet<(Tick, muster_model::ids::Token)>,
     pub(crate) conditions: Conditions,
     pub(crate) lookups: Lookups,
     pub(crate) timeouts: Timeouts,
@@ -242,6 +244,7 @@ impl Leader {
         if let Some(Output::Signals(signals)) = outputs.last() {
             self.must_plan |= self.view.set_unserved(signals.decision.unserved());
         }
+        self.start_without_runs(tick);
         self.serve_large_gangs(now);
         self.propose_all(tick, commands, &mut outputs);
         self.sessions.flush(&mut self.view, &mut outputs);

@@ -135,6 +135,7 @@ fn judge(cluster: &ClusterDoc, workers: &[WorkerDoc]) -> (State, Vec<String>) {
     reasons.extend(certificates.expiring);
     reasons.extend(unmet_isolation(workers));
     reasons.extend(stalls(&cluster.stalled_jobs));
+    reasons.extend(mlflow_outage(cluster));
     reasons.extend(crate::commands::workers::hardware::summary(workers));
     reasons.extend(cluster.different_settings.iter().map(|line| format!("warning: {line}")));
     if !cluster.different_settings.is_empty() {
@@ -149,6 +150,18 @@ fn stalls(jobs: &[u64]) -> Option<String> {
     let first = jobs.first()?;
     let more = if jobs.len() > 1 { format!(", as are {} more", jobs.len() - 1) } else { String::new() };
     Some(format!("warning: job {first} is stalled{more}; `muster explain {first}` shows why"))
+}
+
+/// Tasks start without the server, so its outage is only a warning.
+fn mlflow_outage(cluster: &ClusterDoc) -> Vec<String> {
+    let Some(server) = cluster.mlflow.as_ref().filter(|server| server.down) else { return Vec::new() };
+    vec![
+        format!(
+            "warning: the MLflow server {} is down or rejects the cluster's login; runs that wait for it: {}",
+            server.url, server.waiting_runs
+        ),
+        "hint: the log of the leader has the error; after a restore, run `muster notify retry`".to_owned(),
+    ]
 }
 
 /// What an operator does about silent members, an unusable store and lost workers.

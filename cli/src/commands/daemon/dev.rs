@@ -29,7 +29,7 @@ use muster_isolation::Level;
 use muster_model::values::size::Size;
 use muster_model::workers::lease::{KILL_BEFORE_MS, LEASE_DEFAULT_MS, worker_lease_ms};
 use muster_model::workers::notice::NoticeSource;
-use muster_node::notify::NotifyConfig;
+use muster_node::notify::{MlflowConfig, NotifyConfig};
 use muster_notices::NoticeConfig;
 use muster_proto::api::{DrainRequest, GetServiceRequest, ListRequest, ListServicesRequest};
 use muster_storage::{DirLock, Holder, StorageError};
@@ -136,6 +136,7 @@ impl Args {
             bootstrap: true,
             staging: true,
             notify: NotifyConfig { allow_loopback: true, ..NotifyConfig::default() },
+            mlflow: mlflow()?,
             cors_origins: self.cors_origins.clone(),
             store: own_store(&dir),
             ..CoordinatorConfig::default()
@@ -294,6 +295,19 @@ impl Args {
         }
         running.stop().await;
         failed.map_or(Ok(DONE), Err)
+    }
+}
+
+/// The section `[mlflow]`, from the variables that a member reads too.
+fn mlflow() -> Result<MlflowConfig, Failure> {
+    let read = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let config = MlflowConfig {
+        url: read("MUSTER_MLFLOW_URL"),
+        token_file: read("MUSTER_MLFLOW_TOKEN_FILE").map(Into::into),
+    };
+    match config.fault() {
+        Some(why) => Err(Failure::new("BAD_CONFIG", why).hint("correct or unset MUSTER_MLFLOW_URL")),
+        None => Ok(config),
     }
 }
 

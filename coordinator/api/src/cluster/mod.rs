@@ -74,6 +74,7 @@ impl Service {
             let jobs: std::collections::BTreeSet<u64> = stalled.map(|attempt| attempt.at.job.0).collect();
             jobs.into_iter().collect()
         });
+        doc.mlflow = self.forward.read(crate::automation::mlflow::notes::server);
         doc.last_backup = backup.map(|wall| rfc3339(wall.0));
         doc
     }

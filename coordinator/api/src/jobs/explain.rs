@@ -5,6 +5,7 @@ use super::estimates::Patience;
 use super::failed_resume;
 use super::unmet::why_skipped;
 use crate::access::visible::sees_queue;
+use crate::automation::mlflow::notes::awaits_run;
 use crate::cluster::unreachable;
 use crate::service::{Service, word_for};
 use crate::views::{TaskPage, attempt_name, attempt_state, busy_worker, image, stored, time};
@@ -327,7 +328,9 @@ fn task(
     }
     let reachable = live().filter(|attempt| !state.is_unreachable(attempt));
     let outage = known.outage.as_deref();
-    notes.extend(reachable.filter_map(|attempt| transfer(state, job, attempt, outage)).take(TRANSFERS_MAX));
+    notes.extend(
+        reachable.filter_map(|attempt| transfer(state, now, job, attempt, outage)).take(TRANSFERS_MAX),
+    );
     let shown = job.spec.task(no).and_then(|task| known.notes.get(&*task.name));
     let is_new = |note: &&String| !notes.iter().any(|own| is_same_note(own, note));
     let more: Vec<String> = shown.into_iter().flatten().filter(is_new).cloned().collect();
@@ -376,8 +379,14 @@ fn without_majority(mut task: TaskExplainDoc) -> TaskExplainDoc {
 
 /// What an attempt waits for while its program does not run: its worker fetches or stores files.
 /// `outage`: why that takes long, if it is known.
-fn transfer(state: &State, job: &Job, attempt: &Attempt, outage: Option<&str>) -> Option<String> {
+fn transfer(state: &State, now: Tick, job: &Job, attempt: &Attempt, outage: Option<&str>) -> Option<String> {
     let common = job.spec.common(job.spec.task(attempt.at.task)?);
+    if awaits_run(state, attempt, now) {
+        let id = attempt_name(&job.spec, job.id, attempt.at.task, attempt.at.index, attempt.number);
+        return Some(format!(
+            "{id}: waits for the MLflow server to open its run; it starts without one after at most 5 s"
+        ));
+    }
     let packages = common.process.packages.as_ref();
     let mut hint = "if this takes long, look at `muster cluster check` and the log of that worker".to_owned();
     let is_slow = packages.is_some() || common.pinned_inputs().iter().any(|it| it.outside().is_some());

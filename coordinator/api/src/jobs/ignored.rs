@@ -51,6 +51,9 @@ fn of_task(state: &State, spec: &JobSpec, task: &TaskSpec) -> Vec<Ignored> {
         );
         found.push(Ignored { field: "gpu_speeds", why, is_partly: false });
     }
+    if let Some(why) = crate::automation::mlflow::notes::renamed(state, spec, common) {
+        found.push(Ignored { field: "env", why, is_partly: true });
+    }
     if let Some(wish_ms) = common.lease_ms {
         let fleet = state.fleet();
         let pools: BTreeSet<&String> = able().map(|worker| &worker.pool).chain(fleet.pools.keys()).collect();

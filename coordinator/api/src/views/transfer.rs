@@ -30,6 +30,9 @@ fn standing(state: &State, job: &Job, no: TaskNo) -> Option<String> {
         }
         others += 1;
     }
+    if crate::automation::mlflow::notes::awaits_run(state, first, state.tick()) {
+        return Some("waits for the MLflow server, for at most 5 s".to_owned());
+    }
     let is_array = job.spec.task(no).is_some_and(|task| task.array().is_some());
     Some(match (first.state, is_array) {
         (AttemptState::Storing, false) => {

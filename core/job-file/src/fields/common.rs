@@ -164,6 +164,7 @@ impl<'a> Commons<'a> {
             approval,
             artifacts: None,
             late: None,
+            mlflow: task.mlflow.and_then(policy::MlflowFile::mode),
             deploy,
         };
         for (i, text) in common.constraints.iter().enumerate() {
@@ -424,6 +425,7 @@ mod tests {
             json!("1h"),
             json!("always"),
             json!("avoid"),
+            json!("attempt"),
             json!(2),
             json!(true),
             json!({}),

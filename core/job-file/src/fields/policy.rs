@@ -1,5 +1,6 @@
 //! Trigger rules, retries and checkpoints in a job file, and their combination with the defaults.
 
+use muster_model::automation::mlflow::RunMode;
 use muster_model::jobs::process::ExitZero;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,28 @@ impl From<RuleFile> for TriggerRule {
             RuleFile::NoneFailed => Self::NoneFailed,
             RuleFile::NoneFailedMinOneSuccess => Self::NoneFailedMinOneSuccess,
             RuleFile::Always => Self::Always,
+        }
+    }
+}
+
+/// Which MLflow runs a task gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum MlflowFile {
+    /// One run for each index, which all its attempts continue.
+    Index,
+    /// A child of that run for each attempt.
+    Attempt,
+    /// No run and no variables.
+    None,
+}
+
+impl MlflowFile {
+    pub(crate) fn mode(self) -> Option<RunMode> {
+        match self {
+            Self::Index => None,
+            Self::Attempt => Some(RunMode::Attempt),
+            Self::None => Some(RunMode::Off),
         }
     }
 }

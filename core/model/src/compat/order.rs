@@ -52,6 +52,7 @@ pub fn needs_version_4(task: &TaskCommon) -> bool {
         || !task.process.secret_sources.is_empty()
         || task.process.pattern.is_some()
         || task.artifacts.iter().flat_map(|all| &all.inputs).any(|input| is_new_hub_form(&input.written))
+        || task.mlflow.is_some()
         || task.process.packages.as_deref().and_then(Kind::of) == Some(Kind::Poetry)
         || task.checkpoint.as_deref().is_some_and(|spec| spec.dir.is_some())
 }

@@ -258,6 +258,9 @@ pub struct TaskCommon {
     /// Set if the task names metrics, or has inputs that may not exist.
     #[serde(skip)]
     pub late: Option<Box<crate::artifacts::late::Late>>,
+    /// `None` for one MLflow run for each index.
+    #[serde(skip)]
+    pub mlflow: Option<crate::automation::mlflow::RunMode>,
 }
 
 impl TaskCommon {

@@ -4,7 +4,9 @@ use crate::test_state::{TestState, at, whole};
 use crate::{Entry, Phase};
 use muster_job_file::{Format, NotifyFile, load};
 use muster_model::access::grants::{AccessChange, Grant, Login, Role};
-use muster_model::automation::mlflow::{MlflowServer, RunIds, RunPhase, RunSent, Tracking};
+use muster_model::automation::mlflow::{
+    MlflowServer, OpenRun, RunIds, RunPhase, RunRefusal, RunSent, Tracking,
+};
 use muster_model::automation::notify::{
     FailedTry, Message, NotifyChange, RETRY_FOR_MS, Subscriber, Subscription,
 };
@@ -297,10 +299,14 @@ fn set_mlflow(test: &mut TestState, is_down: bool) {
     change(test, NotifyChange::SetMlflow(MlflowServer { url: "http://m".to_owned(), is_down }));
 }
 
+fn run_ids() -> RunIds {
+    RunIds { experiment: "1".to_owned(), run: "r".to_owned(), ..RunIds::default() }
+}
+
 /// Confirms a revision of the first index, and returns its phase.
 fn run_sent(test: &mut TestState, revision: u64) -> Option<RunPhase> {
-    let ids = Some(RunIds { experiment: "1".to_owned(), run: "r".to_owned() });
-    change(test, NotifyChange::RunsSent(vec![RunSent { at: at(1, 0, 0), revision, ids }]));
+    let ids = Some(run_ids());
+    change(test, NotifyChange::RunsSent(vec![RunSent { at: at(1, 0, 0), revision, ids, refusal: None }]));
     test.state.notify.mlflow_run(at(1, 0, 0)).map(|(phase, _)| phase)
 }
 
@@ -313,9 +319,26 @@ fn mlflow_run_continues_after_an_eviction() {
     test.run(at(1, 0, 0), Outcome::Evicted);
     test.place(at(1, 0, 0), &[]).expect("placed");
     assert_eq!([2, 3].map(|n| run_sent(&mut test, n)), [RunPhase::Awaited, RunPhase::Open].map(Some));
-    let values = Box::new(["http://m", "r"].map(str::to_owned));
+    let values = Box::new(OpenRun { url: "http://m".to_owned(), ids: run_ids() });
     assert_eq!(test.state.notify.tracking(at(1, 0, 0)), Tracking::On(values));
     assert_eq!(test.state.notify.mlflow.len(), 1);
+}
+
+#[test]
+fn mlflow_denial_is_final_for_its_run() {
+    let mut test = cluster();
+    set_mlflow(&mut test, false);
+    submit(&mut test, "tasks: {a: {run: x}}");
+    test.run(at(1, 0, 0), Outcome::Evicted);
+    let refusal = Some(RunRefusal { why: "403".to_owned(), is_denial: true });
+    change(
+        &mut test,
+        NotifyChange::RunsSent(vec![RunSent { at: at(1, 0, 0), revision: 1, ids: None, refusal }]),
+    );
+    test.run(at(1, 0, 0), Outcome::Evicted);
+    test.place(at(1, 0, 0), &[]).expect("placed");
+    assert_eq!(test.state.notify.tracking(at(1, 0, 0)), Tracking::Off);
+    assert_eq!(test.state.notify.mlflow_waiting(), 0);
 }
 
 #[test]

@@ -4,7 +4,9 @@ use super::basic::stamp;
 use muster_golden::every_variant;
 use muster_model::access::grants::{Author, Grant, Role};
 use muster_model::automation::approval::Gate;
-use muster_model::automation::mlflow::{FIRST, MlflowRun, MlflowServer, RunIds, RunPhase, RunSent};
+use muster_model::automation::mlflow::{
+    ChildRun, FIRST, MlflowRun, MlflowServer, RunIds, RunMode, RunPhase, RunRefusal, RunSent,
+};
 use muster_model::automation::notify::{
     Delivery, FailedTry, JobEvent, JobEventKind, Message, NotifyChange, NotifyHead, NotifyKey, NotifyRow,
     Receiver, Subscribed, Subscriber, Subscription,
@@ -158,7 +160,7 @@ fn changes() -> Vec<(String, NotifyChange)> {
         NotifyChange::SetLineage(LineageSinks { http: true, file: false }),
         NotifyChange::SetLevel { of: SloId::Queue(text("night")), objectives: objectives() },
         NotifyChange::SetMlflow(server()),
-        NotifyChange::RunsSent(vec![RunSent { at: FIRST, revision: 3, ids: Some(run_ids()) }]),
+        NotifyChange::RunsSent(vec![RunSent { at: FIRST, revision: 3, ids: Some(run_ids()), refusal: None }]),
     ])
 }
 
@@ -167,7 +169,7 @@ fn server() -> MlflowServer {
 }
 
 fn run_ids() -> RunIds {
-    RunIds { experiment: text("7"), run: text("ab12") }
+    RunIds { experiment: text("7"), run: text("ab12"), ..RunIds::default() }
 }
 
 fn keys() -> Vec<(String, NotifyKey)> {
@@ -229,6 +231,7 @@ fn rows() -> Vec<(String, NotifyRow)> {
             micro_usd_per_hour: 1_542,
             micro_usd: 1_543,
             gpu_ms: 1_544,
+            ..MlflowRun::default()
         }),
     ])
 }
@@ -241,5 +244,16 @@ fn notify_encoding_is_stable() {
     golden.variants("key", &keys());
     golden.variants("row", &rows());
     golden.variants("message", &messages());
+    for (name, mode) in [("mlflow_attempt", RunMode::Attempt), ("mlflow_none", RunMode::Off)] {
+        golden.bytes(name, &muster_format::Writer::append(Vec::new(), &mode));
+    }
+    let child = Some(ChildRun { token: 1_545, run: text("cd34") });
+    let refused = MlflowRun {
+        ids: Some(RunIds { experiment_name: Some(text("vision/a")), child, ..run_ids() }),
+        refusal: Some(RunRefusal { why: text("403"), is_denial: true }),
+        was_late: true,
+        ..MlflowRun::default()
+    };
+    golden.value("mlflow_refused", &NotifyRow::Mlflow(refused));
     golden.finish();
 }

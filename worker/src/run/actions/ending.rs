@@ -60,6 +60,7 @@ impl ActionRunner {
         let ended = contract::outcome(local, &dirs, ended);
         if local.remark.is_none() && !exit.stopped && matches!(ended, Outcome::Exit(code) if code != 0) {
             local.remark = isolated::remark(&dirs, self.preparer.log_cap)
+                .or_else(|| super::mlflow_hints::remark(&dirs, self.preparer.log_cap))
                 .or_else(|| crate::packages::failure::remark(&dirs, self.preparer.log_cap));
         }
         if local.remark.is_none() && ended == Outcome::Exit(0) && self.format == Format::Positional {

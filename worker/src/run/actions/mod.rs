@@ -14,6 +14,7 @@ mod isolated;
 mod journaling;
 mod leases;
 mod measuring;
+mod mlflow_hints;
 mod other_ranks;
 mod reading;
 mod reporting;

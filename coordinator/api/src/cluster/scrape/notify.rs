@@ -24,6 +24,11 @@ pub fn write(all: &mut Exposition, state: &State, now: Tick) {
     )
     .count(&[("result", "delivered")], notify.head().delivered)
     .count(&[("result", "failed")], notify.head().failed);
+    let is_down = notify.mlflow_server().is_down;
+    all.family(Kind::Gauge, "muster_mlflow_down", "1 while the MLflow server is unavailable, else 0.")
+        .count(&[], u64::from(is_down));
+    all.family(Kind::Gauge, "muster_mlflow_runs_waiting", "Runs of which the MLflow server lacks a change.")
+        .count(&[], notify.mlflow_waiting() as u64);
     write_missed_runs(all, state);
     let docs: Vec<SloDoc> = objectives(state, now, |_| true).take(OBJECTIVES_MAX).collect();
     let mut each = |kind: Kind, name: &'static str, help: &str, value: &dyn Fn(&SloDoc) -> Option<f64>| {

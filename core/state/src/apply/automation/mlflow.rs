@@ -2,7 +2,9 @@
 
 use crate::apply::Apply;
 use crate::{Job, State};
-use muster_model::automation::mlflow::{FIRST, MlflowRun, MlflowServer, RunPhase, RunSent, VARIABLES};
+use muster_model::automation::mlflow::{
+    FIRST, MlflowRun, MlflowServer, RunMode, RunPhase, RunSent, VARIABLES,
+};
 use muster_model::event::Event;
 use muster_model::ids::{IndexRef, TaskNo};
 use muster_model::jobs::attempt::Attempt;
@@ -57,7 +59,13 @@ impl Apply<'_> {
             let Some((oldest, _)) = notify.mlflow_runs(RunPhase::Closed, FIRST).next() else { return };
             notify.mlflow.remove(&(RunPhase::Closed, oldest));
         }
-        let phase = if notify.mlflow_server.is_down { RunPhase::Due } else { RunPhase::Awaited };
+        let phase = if old.is_denied() {
+            RunPhase::Open
+        } else if notify.mlflow_server.is_down {
+            RunPhase::Due
+        } else {
+            RunPhase::Awaited
+        };
         let run = MlflowRun { revision: old.revision + 1, changed, end: None, micro_usd_per_hour, ..old };
         notify.mlflow.insert((phase, at), run);
     }
@@ -72,7 +80,8 @@ impl Apply<'_> {
             _ => Some(TaskOutcome::Cancelled),
         };
         let run = MlflowRun { revision: old.revision + 1, changed: self.stamp.wall, end, ..old };
-        self.state.notify.mlflow.insert((RunPhase::Due, at), run);
+        let phase = if run.is_denied() { settled(&run) } else { RunPhase::Due };
+        self.state.notify.mlflow.insert((phase, at), run);
     }
 
     pub(super) fn set_mlflow(&mut self, server: &MlflowServer) {
@@ -84,6 +93,7 @@ impl Apply<'_> {
             // A corrected URL gets the runs that are not complete.
             if let Some((_, run)) = self.take_run(at).filter(|_| !server.url.is_empty()) {
                 let phase = if phase == RunPhase::Closed { phase } else { RunPhase::Due };
+                let run = if phase == RunPhase::Due { MlflowRun { refusal: None, ..run } } else { run };
                 self.state.notify.mlflow.insert((phase, at), run);
             }
         }
@@ -91,13 +101,21 @@ impl Apply<'_> {
     }
 
     pub(super) fn on_run_sent(&mut self, sent: &RunSent) {
-        let Some((phase, run)) = self.take_run(sent.at) else { return };
+        let Some((phase, mut run)) = self.take_run(sent.at) else { return };
+        if self.state.rules().mlflow_faults_are_kept() {
+            let started = self.state.attempt_of(sent.at).filter(|attempt| attempt.started.is_some());
+            run.was_late |= phase == RunPhase::Awaited && sent.ids.is_some() && started.is_some();
+            run.refusal.clone_from(&sent.refusal);
+        }
+        if run.is_denied() {
+            self.state.notify.mlflow.insert((settled(&run), sent.at), run);
+            return;
+        }
         let phase = match run.end {
             _ if run.revision != sent.revision => phase,
-            None => RunPhase::Open,
             // The leader only completes a run whose IDs are in the log.
             Some(_) if sent.ids.is_some() && sent.ids != run.ids => RunPhase::Due,
-            Some(_) => RunPhase::Closed,
+            _ => settled(&run),
         };
         self.state.notify.mlflow.insert((phase, sent.at), MlflowRun { ids: sent.ids.clone(), ..run });
     }
@@ -114,10 +132,16 @@ impl Apply<'_> {
     }
 }
 
+/// The phase of a run of which the server needs nothing now.
+fn settled(run: &MlflowRun) -> RunPhase {
+    if run.end.is_some() { RunPhase::Closed } else { RunPhase::Open }
+}
+
 fn is_tracked(job: &Job, no: TaskNo) -> bool {
     let (spec, common) = (&job.spec, job.common(no));
     let mut names = spec.env.keys().chain(common.env.keys()).chain(common.process.secrets.keys());
     spec.replica.is_none()
+        && common.mlflow != Some(RunMode::Off)
         && job.sampling(no).is_none_or(|(_, sampler)| sampler != no)
         && !names.any(|name| VARIABLES.contains(&name.as_str()))
 }

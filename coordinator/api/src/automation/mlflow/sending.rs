@@ -1,34 +1,23 @@
-//! The loops in which the leader sends the runs of indices to the MLflow server. They remember nothing that
-//! matters: a run stays due in the state until the server has it.
+//! Brings the run of one index up to date on the server. Out of scope: when that happens.
 
-use super::definitions::firings::next_look;
 use crate::jobs::usage::UsageQuery;
 use crate::service::Service;
 use crate::views::IndexPage;
 use muster_documents::TaskMetricDoc;
 use muster_drivers::DriverError;
-use muster_drivers::mlflow::{Mlflow, MlflowConfig, RunData};
+use muster_drivers::mlflow::{Mlflow, RunData};
 use muster_expr::template::Renderer;
-use muster_model::access::grants::DEFAULT_NAMESPACE;
-use muster_model::automation::mlflow::{FIRST, MlflowRun, MlflowServer, RunIds, RunPhase, RunSent};
-use muster_model::automation::notify::NotifyChange;
-use muster_model::command::Command;
+use muster_model::automation::mlflow::{
+    ChildRun, EXPERIMENT_NAME, MlflowRun, RunIds, RunMode, experiment_in,
+};
 use muster_model::ids::IndexRef;
 use muster_model::jobs::job::TaskOutcome;
 use muster_node::error::ApiError;
-use muster_state::State;
 use muster_storage::util::clock::wall_ms;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-/// Number of runs of each phase that are sent at the same time.
-const AT_ONCE: usize = 8;
-const PHASES: [RunPhase; 2] = [RunPhase::Awaited, RunPhase::Due];
-/// Pause between probes, and after a round with nothing but errors.
-const PAUSE: Duration = Duration::from_secs(1);
-/// A server that takes longer for a probe is down.
-const PROBE_WITHIN: Duration = Duration::from_secs(10);
-/// Attempts wait meanwhile, so a run is tried again later if the object store takes longer.
+/// A run is tried again later if the object store takes longer.
 const STORE_WITHIN: Duration = Duration::from_secs(5);
 /// Time after the end of an index in which its worker stores the metrics, and the same if they are known to
 /// be incomplete, ms.
@@ -37,7 +26,7 @@ const INCOMPLETE_MS: i64 = 60_000;
 
 /// Why a run was not sent.
 #[derive(Debug, thiserror::Error)]
-enum Unsent {
+pub(super) enum Unsent {
     #[error(transparent)]
     Server(#[from] DriverError),
     #[error(transparent)]
@@ -46,104 +35,7 @@ enum Unsent {
     Early,
 }
 
-/// Runs until the member stops.
-pub async fn run(service: Service, config: MlflowConfig) {
-    let client = config.url.as_ref().and_then(|_| {
-        Mlflow::new(config.clone())
-            .inspect_err(|error| tracing::error!(%error, "cannot use `mlflow.url`"))
-            .ok()
-    });
-    if let Some(client) = &client {
-        tokio::join!(watch(&service, config.base(), Some(client)), send_runs(&service, client));
-    } else {
-        watch(&service, "", None).await;
-    }
-}
-
-fn command(change: NotifyChange) -> Command {
-    Command::ChangeNotify { request: None, change: Box::new(change) }
-}
-
-/// Keeps the server in the log. It is only probed while that matters.
-async fn watch(service: &Service, url: &str, client: Option<&Mlflow>) {
-    while next_look(service).await {
-        if !service.forward.read(|state| state.version().rules().is_tagged()) {
-            continue;
-        }
-        let (known, is_paused, has_work) = service.forward.read(|state| {
-            let notify = state.notifications();
-            let has_work = PHASES.iter().any(|phase| notify.mlflow_runs(*phase, FIRST).next().is_some());
-            (notify.mlflow_server().clone(), notify.head().is_paused, has_work)
-        });
-        let probed = client.filter(|_| known.url == url && (has_work || known.is_down));
-        let fault = match probed {
-            None => None,
-            Some(_) if is_paused => Some("a restore has paused it until `muster notify retry`".to_owned()),
-            Some(client) => match timeout(PROBE_WITHIN, client.probe()).await {
-                Ok(answer) => answer.err().map(|error| error.to_string()),
-                Err(_) => Some(format!("no answer within {PROBE_WITHIN:?}")),
-            },
-        };
-        let server = MlflowServer { url: url.to_owned(), is_down: fault.is_some() };
-        if let Some(term) = service.forward.led_term().filter(|_| server != known) {
-            if let Some(error) = fault {
-                tracing::warn!(%error, "MLflow unavailable; tasks start without it, and their runs are sent later");
-            }
-            // After an error, it still differs at the next look.
-            let _ = service.forward.one_in(term, command(NotifyChange::SetMlflow(server))).await;
-        }
-        if probed.is_some() {
-            sleep(PAUSE).await;
-        }
-    }
-}
-
-/// The next runs of each phase. They take turns, so runs that fail do not block others.
-fn next_runs(state: &State, cursors: &mut [IndexRef; 2]) -> Vec<(IndexRef, MlflowRun)> {
-    let (notify, mut next) = (state.notifications(), Vec::new());
-    if !notify.mlflow_server().is_down && !notify.head().is_paused {
-        for (phase, from) in PHASES.into_iter().zip(cursors) {
-            let mut runs = notify.mlflow_runs(phase, *from);
-            next.extend(runs.by_ref().take(AT_ONCE).map(|(at, run)| (at, run.clone())));
-            *from = runs.next().map_or(FIRST, |(at, _)| at);
-        }
-    }
-    next
-}
-
-async fn send_runs(service: &Service, client: &Mlflow) {
-    let mut cursors = [FIRST; 2];
-    while next_look(service).await {
-        while let Some(term) = service.forward.led_term() {
-            let runs = service.forward.read(|state| next_runs(state, &mut cursors));
-            let calls: Vec<_> = runs.iter().map(|(at, run)| send(service, client, *at, run)).collect();
-            let results = futures::future::join_all(calls).await;
-            let (mut sent, mut failure) = (Vec::new(), None);
-            for ((at, run), result) in runs.into_iter().zip(results) {
-                match result {
-                    Ok(ids) => sent.push(RunSent { at, revision: run.revision, ids }),
-                    Err(Unsent::Server(error @ DriverError::Refused { .. })) => {
-                        tracing::warn!(%error, job = at.job.0, "an index has no MLflow run");
-                        sent.push(RunSent { at, revision: run.revision, ids: None });
-                    }
-                    Err(Unsent::Early) => {}
-                    Err(error) => failure = Some(error),
-                }
-            }
-            if sent.is_empty()
-                || service.forward.one_in(term, command(NotifyChange::RunsSent(sent))).await.is_err()
-            {
-                if let Some(error) = failure {
-                    tracing::warn!(%error, "cannot send a run to MLflow; it is tried again");
-                    sleep(PAUSE).await;
-                }
-                break;
-            }
-        }
-    }
-}
-
-async fn send(
+pub(super) async fn send(
     service: &Service,
     client: &Mlflow,
     at: IndexRef,
@@ -164,6 +56,9 @@ async fn send(
     let mut data = match describe(service, at, run).await {
         Err(ApiError::Forgotten(_) | ApiError::NoJob(_)) => {
             if let Some(ids) = &run.ids {
+                if let Some(child) = &ids.child {
+                    client.set_status(&child.run, status, end_ms).await?;
+                }
                 client.set_status(&ids.run, status, end_ms).await?;
             }
             return Ok(None);
@@ -182,16 +77,64 @@ async fn send(
         data.curves.extend(ranks.iter().flat_map(|one| &one.measured.metrics).map(curve));
     }
     let found = client.open(&data, run.ids.as_ref().map(|ids| (&*ids.experiment, &*ids.run))).await?;
-    let ids = Some(RunIds { experiment: found.experiment.clone(), run: found.id.clone() });
+    let known = run.ids.as_ref().filter(|ids| ids.run == found.id);
+    let keeps_names = service.forward.read(|state| state.rules().mlflow_faults_are_kept());
+    let name = found.experiment_name.clone().or_else(|| known?.experiment_name.clone());
+    let mut ids = RunIds {
+        experiment: found.experiment.clone(),
+        run: found.id.clone(),
+        experiment_name: name.filter(|_| keeps_names),
+        child: known.and_then(|ids| ids.child.clone()),
+    };
+    if end_ms.is_none() {
+        ids.child = next_child(service, client, at, &data, &ids).await?;
+    }
+    let child = ids.child.clone();
+    let ids = Some(ids);
     if let Some(ms) = end_ms {
         // The log decides first which run counts, so two leaders never delete each other's.
         if ids != run.ids {
             return Ok(ids);
         }
         client.complete(&found, &data, ms).await?;
+        if let Some(child) = child {
+            match client.set_status(&child.run, status, end_ms).await {
+                // A user has deleted it.
+                Ok(()) | Err(DriverError::Refused { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
     }
     client.set_status(&found.id, status, end_ms).await?;
     Ok(ids)
+}
+
+/// The run of the live attempt of an index with `mlflow: attempt`. Ends that of an earlier attempt.
+async fn next_child(
+    service: &Service,
+    client: &Mlflow,
+    at: IndexRef,
+    parent: &RunData,
+    ids: &RunIds,
+) -> Result<Option<ChildRun>, DriverError> {
+    let live = service.forward.read(|state| {
+        let has_children = state.job(at.job)?.common(at.task).mlflow == Some(RunMode::Attempt);
+        state.attempt_of(at).filter(|_| has_children).map(|it| (it.token.0, it.number, it.placed.wall.0))
+    });
+    let key = |token: u64| format!("{}-attempt-{token}", parent.key);
+    if let Some(last) = &ids.child {
+        if live.is_some_and(|(token, ..)| token == last.token) {
+            return Ok(Some(last.clone()));
+        }
+        client.abandon(&ids.experiment, &key(last.token), wall_ms()).await?;
+    }
+    let Some((token, number, began_ms)) = live else { return Ok(None) };
+    let mut data =
+        RunData { key: key(token), name: format!("{}#{number}", parent.name), began_ms, ..parent.clone() };
+    data.tags.insert("mlflow.parentRunId".to_owned(), ids.run.clone());
+    data.tags.insert("muster.attempt".to_owned(), number.to_string());
+    let run = client.open_in(ids.experiment.clone(), &data).await?.id;
+    Ok(Some(ChildRun { token, run }))
 }
 
 /// All about a run but the metrics of its program.
@@ -205,11 +148,11 @@ async fn describe(service: &Service, at: IndexRef, run: &MlflowRun) -> Result<Ru
     let task = spec.task(at.task).ok_or(ApiError::NoJob(at.job.0))?;
     let index = task.array().and_then(|array| array.index(at.index));
     let named = Renderer::new().render(&spec, at.job, at.task, at.index).ok();
-    let experiment = match named.and_then(|mut rendered| rendered.env.remove("MLFLOW_EXPERIMENT_NAME")) {
-        Some(name) if !name.is_empty() => name,
-        _ if namespace == DEFAULT_NAMESPACE => spec.name.clone(),
-        _ => format!("{namespace}/{}", spec.name),
-    };
+    let named = named.and_then(|mut rendered| rendered.env.remove(EXPERIMENT_NAME));
+    let wanted = named.filter(|name| !name.is_empty()).unwrap_or_else(|| spec.name.clone());
+    let experiment = service
+        .forward
+        .read(|state| experiment_in(&namespace, &wanted, state.access().namespaces().values()));
     let mut data = RunData {
         // A cluster that was restored from a backup uses job IDs again.
         key: format!(
