@@ -395,6 +395,13 @@ impl JobFile {
             || self.tasks.0.iter().any(|(_, task)| task.mlflow.is_some())
             || constraints.any(|text| text == muster_model::compat::order::KNOWS_VERSION_4)
             || self.tasks.0.iter().any(|(_, task)| crate::fields::catalog::has_new_hub_form(task))
+            || self.defaults.iter().filter_map(|it| it.stall.as_ref()).any(|stall| stall.early.is_some())
+            || self
+                .tasks
+                .0
+                .iter()
+                .filter_map(|(_, it)| it.stall.as_deref())
+                .any(|stall| stall.early.is_some())
             || self
                 .packages()
                 .any(|(_, it)| it.selection().is_some() || Kind::of(&it.file) == Some(Kind::Poetry))

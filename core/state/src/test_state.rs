@@ -280,9 +280,20 @@ impl TestJob {
             on: Vec::new(),
             has_stated_attempts: false,
             has_stated_start: false,
+            is_early: false,
         };
         self.last().process.stall = Some(Box::new(stall));
         self
+    }
+    /// The last task has `stall: {early: true}`.
+    pub fn early_stall(self) -> Self {
+        let mut job = self.stall(StallAction::Restart);
+        if let Some(stall) = &mut job.last().process.stall {
+            stall.after_ms = StallSpec::NO_LIMIT_MS;
+            stall.start_ms = StallSpec::NO_LIMIT_MS;
+            stall.is_early = true;
+        }
+        job
     }
 }
 

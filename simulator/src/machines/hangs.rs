@@ -25,6 +25,7 @@ pub(crate) fn with_stalls(options: &Options, number: u64, mut job: JobSpec) -> J
                 on: vec![Sign::Step],
                 has_stated_attempts: true,
                 has_stated_start: false,
+                is_early: false,
             }));
         }
     }

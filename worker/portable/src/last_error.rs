@@ -1,5 +1,8 @@
 //! Finds the error in the end of a program's stderr: Python's exceptions, uncaught ones of C++, and what
-//! torchrun says about its children. The worker reports its kind, and clients print its line.
+//! launchers say about their children. The worker reports its kind, and clients print its line.
+
+use crate::peer_messages::{is_about_peer, is_library_exception, is_library_frame, is_library_log};
+use std::collections::BTreeMap;
 
 /// Exceptions of launchers and signal handlers, which only follow the real one.
 const WRAPPERS: [&str; 5] = [
@@ -9,51 +12,11 @@ const WRAPPERS: [&str; 5] = [
     "ProcessExitedException",
     "KeyboardInterrupt",
 ];
-/// Words of sockets, gloo, NCCL and c10d for a peer that is gone or late, in lower case.
-const PEER_WORDS: [&str; 25] = [
-    "connection",
-    "peer",
-    "broken pipe",
-    "brokenpipe",
-    "no route to host",
-    "socket closed",
-    "socket timeout",
-    "socket.timeout",
-    "timeouterror: timed out",
-    "incompleteread",
-    "gloo/transport",
-    "connectfullmesh",
-    "monitoredbarrier",
-    "distnetworkerror",
-    "diststoreerror",
-    "rendezvous",
-    "tcpstore",
-    "failed to recv",
-    "remote process",
-    "ncclremoteerror",
-    "ncclsystemerror",
-    "unhandled system error",
-    "collective operation timeout",
-    "collective timeout",
-    "communicator was aborted",
-];
-/// Faults of the rank itself, of its machine or of its downloads, whose messages can contain those words.
-const OWN_WORDS: [&str; 9] = [
-    "keyerror",
-    "attributeerror",
-    "filenotfounderror",
-    "connectionpool",
-    "urlopen",
-    "botocore",
-    "cuda error",
-    "out of memory",
-    "address already in use",
-];
-/// The processes of one rank fail within this time of each other, ms.
-const TOGETHER_MS: u64 = 2_000;
+/// The lines of one message, and what a program prints as it ends, come within this time, ms.
+const TOGETHER_MS: u64 = 1_000;
 
 /// A line with an error.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ErrorLine {
     pub text: String,
     /// When it was written, ms.
@@ -61,19 +24,26 @@ pub struct ErrorLine {
     /// Whether it reports a lost or late peer.
     pub is_about_peer: bool,
     /// The number in a prefix such as `[rank2]:`.
-    process: Option<u32>,
+    pub global: Option<u32>,
+    /// The number of the process on its worker.
+    pub local: Option<u32>,
+    pub pid: Option<u32>,
+    pub has_traceback: bool,
+    /// Its traceback begins in the main program.
+    pub is_outermost: bool,
+    /// Its process has printed something else than errors and warnings later.
+    pub is_followed: bool,
 }
 
 impl ErrorLine {
-    fn new(text: &str, at: u64, process: Option<u32>) -> Self {
-        let lower = text.to_ascii_lowercase();
-        let has = |words: &[&str]| words.iter().any(|word| lower.contains(word));
-        Self {
-            text: text.trim().to_owned(),
-            at,
-            is_about_peer: has(&PEER_WORDS) && !has(&OWN_WORDS),
-            process,
-        }
+    fn new(text: &str, at: u64, prefix: Prefix) -> Self {
+        let Prefix { global, local } = prefix;
+        let is_about_peer = is_about_peer(text);
+        Self { text: text.trim().to_owned(), at, is_about_peer, global, local, ..Self::default() }
+    }
+
+    fn prefix(&self) -> Prefix {
+        Prefix { global: self.global, local: self.local }
     }
 }
 
@@ -81,10 +51,12 @@ impl ErrorLine {
 #[derive(Debug, Default)]
 pub struct LastError {
     pub exception: Option<ErrorLine>,
-    /// The exit code of torchrun's failed child, negative for a signal.
+    /// The exit code of a launcher's failed child, negative for a signal.
     pub child: Option<(i32, ErrorLine)>,
     /// The last line, unless it is a warning. Programs without exceptions have their error there.
     pub last_line: Option<ErrorLine>,
+    /// The last exception about a peer, or else the last error that a communication library has logged.
+    pub lost_peer: Option<ErrorLine>,
 }
 
 impl LastError {
@@ -94,35 +66,43 @@ impl LastError {
         let mut found = Self::default();
         // The last exception of each process, the newest last.
         let mut errors: Vec<ErrorLine> = Vec::new();
-        let mut traceback = Traceback::default();
+        // The tracebacks of several processes can be mixed.
+        let mut tracebacks = BTreeMap::<Prefix, Traceback>::new();
         let mut last = None;
         for (at, line) in lines {
             // A progress bar overwrites its line.
-            let (process, line) = without_prefix(line.trim_end().rsplit('\r').next().unwrap_or_default());
+            let (prefix, line) = without_prefix(line.trim_end().rsplit('\r').next().unwrap_or_default());
             if line.is_empty() || line.starts_with("[muster]") || line.starts_with("muster:") {
                 continue;
             }
-            last = Some((line, at, process));
-            if let Some(code) = child_code(line) {
-                let text = &line[line.find("failed (").unwrap_or(0)..];
-                found.child = Some((code, ErrorLine::new(&format!("its process {text}"), at, None)));
+            last = Some((line, at, prefix));
+            let traceback = tracebacks.entry(prefix).or_default();
+            if let Some(child) = failed_child(line, at) {
+                found.child = Some(child);
+            } else if is_library_log(line) {
+                found.lost_peer = Some(ErrorLine::new(line, at, prefix));
             } else if let Some(ended) = traceback.read(line) {
-                let mut error = ErrorLine::new(line, at, process);
-                error.is_about_peer |= ended.is_receiving;
-                let earlier = errors.iter().position(|it| it.process == process).map(|n| errors.remove(n));
+                let mut error = ErrorLine::new(line, at, prefix);
+                error.is_about_peer |=
+                    ended.is_receiving || (ended.is_in_library && is_library_exception(line));
+                let earlier = errors.iter().position(|it| it.prefix() == prefix).map(|n| errors.remove(n));
                 // The first exception of a chain says whether a peer is the reason.
                 let root = earlier.filter(|it| ended.is_chained && it.is_about_peer != error.is_about_peer);
-                errors.push(root.unwrap_or(error));
+                let (has_traceback, is_outermost) = (ended.is_open, ended.is_outermost == Some(true));
+                errors.push(ErrorLine { has_traceback, is_outermost, ..root.unwrap_or(error) });
+            } else if !traceback.is_open && !line.starts_with(' ') && !is_warning(line) {
+                for error in errors.iter_mut().filter(|it| it.prefix() == prefix) {
+                    error.is_followed |= at.saturating_sub(error.at) > TOGETHER_MS;
+                }
             }
         }
-        let newest = errors.last().map_or(0, |it| it.at);
-        // The other processes of the rank, and their launcher, lose their peer too.
-        let own = errors.iter().find(|it| {
-            it.process.is_some() && !it.is_about_peer && newest.saturating_sub(it.at) <= TOGETHER_MS
-        });
+        // The other processes of the rank, and their launcher, lose their peer when this one has ended.
+        let own =
+            errors.iter().find(|it| it.prefix() != Prefix::default() && !it.is_about_peer && !it.is_followed);
         found.exception = own.or(errors.last()).cloned();
+        found.lost_peer = errors.iter().rfind(|it| it.is_about_peer).cloned().or(found.lost_peer.take());
         found.last_line =
-            last.filter(|it| !is_warning(it.0)).map(|(line, at, process)| ErrorLine::new(line, at, process));
+            last.filter(|it| !is_warning(it.0)).map(|(line, at, prefix)| ErrorLine::new(line, at, prefix));
         found
     }
 }
@@ -136,6 +116,10 @@ struct Traceback {
     is_ignored: bool,
     /// The innermost frame reads from a socket.
     is_receiving: bool,
+    /// The innermost frame calls a communication library.
+    is_in_library: bool,
+    /// Whether the first frame is that of the main program.
+    is_outermost: Option<bool>,
 }
 
 impl Traceback {
@@ -144,6 +128,11 @@ impl Traceback {
         if line.trim_start().starts_with("what():") {
             return Some(Self::default());
         }
+        if line.starts_with("  File ") && self.is_open {
+            self.is_in_library = is_library_frame(line);
+            self.is_outermost
+                .get_or_insert(line.ends_with(" <module>") || line.ends_with(" _run_module_as_main"));
+        }
         if line.starts_with(' ') {
             self.is_receiving = !line.starts_with("  File ")
                 && self.is_open
@@ -151,6 +140,10 @@ impl Traceback {
             return None;
         }
         self.is_open |= line.ends_with("Traceback (most recent call last):");
+        // The other threads of its process continue.
+        if line.starts_with("Exception in thread") {
+            self.is_outermost = Some(false);
+        }
         self.is_ignored |= line.starts_with("Exception ignored");
         self.is_chained |=
             line.starts_with("During handling of") || line.starts_with("The above exception was");
@@ -165,19 +158,41 @@ impl Traceback {
     }
 }
 
+/// The process that has written a line, if its start says so.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Prefix {
+    global: Option<u32>,
+    local: Option<u32>,
+}
+
 /// Splits `[rank2]: text`. With `--tee`, torchrun puts `[default0]:` before it.
-fn without_prefix(line: &str) -> (Option<u32>, &str) {
+fn without_prefix(line: &str) -> (Prefix, &str) {
     fn split<'a>(line: &'a str, start: &str) -> Option<(Option<u32>, &'a str)> {
         let (number, rest) = line.strip_prefix(start)?.split_once("]:")?;
         Some((Some(number.parse().ok()?), rest))
     }
     let (local, line) = split(line, "[default").unwrap_or((None, line));
-    split(line, "[rank").map_or((local, line), |(rank, rest)| (rank, rest.strip_prefix(' ').unwrap_or(rest)))
+    let (global, line) = split(line, "[rank")
+        .map_or((None, line), |(rank, rest)| (rank, rest.strip_prefix(' ').unwrap_or(rest)));
+    (Prefix { global, local }, line)
 }
 
-/// The code in torchrun's `failed (exitcode: -9) local_rank: 0 (pid: 7) of binary: python`.
-fn child_code(line: &str) -> Option<i32> {
-    line.split_once("failed (exitcode: ")?.1.split_once(") local_rank")?.0.parse().ok()
+/// Reads torchrun's `failed (exitcode: -9) local_rank: 0 (pid: 7) of binary: python`, and Lightning's
+/// `[rank: 1] Child process with PID 7 terminated with code -9.`, whose rank is the local one.
+fn failed_child(line: &str, at: u64) -> Option<(i32, ErrorLine)> {
+    let after = |start: &str| {
+        let rest = line.split_once(start)?.1;
+        rest.split(|c: char| c != '-' && !c.is_ascii_digit()).next()?.parse::<i32>().ok()
+    };
+    let number = |start: &str| u32::try_from(after(start)?).ok();
+    let (code, local, pid, text) = if line.contains(") local_rank") {
+        let text = &line[line.find("failed (")?..];
+        (after("failed (exitcode: ")?, number("local_rank: "), number("(pid: "), text.to_owned())
+    } else {
+        let code = after("terminated with code ").filter(|_| line.contains("] Child process "))?;
+        (code, number("[rank: "), number("with PID "), format!("ended with code {code}"))
+    };
+    Some((code, ErrorLine { text: format!("its process {text}"), at, local, pid, ..ErrorLine::default() }))
 }
 
 /// Whether the line is a warning, or a frame of the C++ stack that c10 prints after one.
@@ -188,6 +203,26 @@ fn is_warning(line: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn last_error_of_a_process_outranks_later_lost_connections() {
+        let own = (0, "[rank3]: ValueError: x");
+        let lost = (9_000, "[rank2]: RuntimeError: Connection closed by peer");
+        let named = |lines: &[(u64, &str)]| LastError::of(lines.iter().copied()).exception.unwrap().global;
+        assert_eq!(named(&[own, (4_000, "[rank3]:[W101 ProcessGroupNCCL.cpp:1] Warning"), lost]), Some(3));
+        assert_eq!(named(&[own, (4_000, "[rank3]: step 7"), lost]), Some(2));
+    }
+
+    #[test]
+    fn last_error_has_the_child_of_a_launcher() {
+        for line in [
+            "E1231 07:12:37.730000 5 api.py:1002] failed (exitcode: -9) local_rank: 1 (pid: 7) of binary: python",
+            "[rank: 1] Child process with PID 7 terminated with code -9. Forcefully terminating all other processes",
+        ] {
+            let (code, child) = LastError::of([(0, line)].into_iter()).child.unwrap();
+            assert_eq!((code, child.local, child.pid), (-9, Some(1), Some(7)), "{line}");
+        }
+    }
 
     #[test]
     fn last_error_is_the_real_exception() {

@@ -8,6 +8,7 @@
 pub mod environment;
 pub mod indexes;
 pub mod last_error;
+mod peer_messages;
 pub mod project;
 pub mod schema;
 pub mod score;

@@ -2,7 +2,6 @@
 
 use super::plain;
 use muster_host::processes::{field, status};
-use std::collections::BTreeSet;
 
 /// Maximum number of processes of a rank that are examined, and of threads of each.
 pub const PROCESSES_MAX: usize = 32;
@@ -12,6 +11,9 @@ const THREADS_MAX: usize = 512;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Backend {
     Other,
+    /// A store or the sockets of gloo, without a process group: the process is in a rendezvous.
+    Transport,
+    Xla,
     Gloo,
     Nccl,
 }
@@ -24,6 +26,8 @@ pub enum Doing {
     Selects,
     Locks,
     Receives,
+    /// It reads or writes a pipe, or waits for a file system in user space.
+    Reads,
     Disk,
     Suspended,
     Other,
@@ -36,6 +40,7 @@ impl Doing {
             Self::Sleeps => "sleeping",
             Self::Locks => "waiting for a thread or a lock",
             Self::Receives => "waiting for a socket",
+            Self::Reads => "waiting for a pipe or a file",
             Self::Disk => "waiting for a disk or a device",
             Self::Suspended => "suspended (stopped)",
             Self::Selects | Self::Other => "waiting",
@@ -69,6 +74,16 @@ impl Look {
             _ if is_in(&["do_select"]) => Doing::Selects,
             _ if is_in(&["futex"]) => Doing::Locks,
             _ if is_in(&["wait_woken", "sk_wait_data"]) => Doing::Receives,
+            _ if is_in(&[
+                "pipe_read",
+                "pipe_write",
+                "pipe_wait",
+                "wait_for_partner",
+                "request_wait_answer",
+            ]) =>
+            {
+                Doing::Reads
+            }
             _ => Doing::Other,
         };
         let waits = value("voluntary_ctxt_switches:").parse().unwrap_or(0);
@@ -88,26 +103,23 @@ pub fn is_python(pid: u32) -> bool {
     program.file_name().is_some_and(|name| name.to_string_lossy().starts_with("python"))
 }
 
-fn backend(pid: u32) -> Backend {
+/// The CPU time of all its threads, in ticks of 10 ms. 0 if it has ended.
+pub fn cpu_ticks(pid: u32) -> u64 {
+    let stat = std::fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
+    let stat = String::from_utf8_lossy(&stat);
+    // They are the fields 14 and 15, and the one after the name is field 3.
+    let fields = stat.rsplit_once(')').unwrap_or_default().1.split_ascii_whitespace();
+    fields.skip(14 - 3).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum()
+}
+
+pub fn backend(pid: u32) -> Backend {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let of = |thread: std::fs::DirEntry| match std::fs::read_to_string(thread.path().join("comm")) {
         Ok(name) if name.starts_with("pt_nccl") => Backend::Nccl,
-        Ok(name) if name.starts_with("pt_gloo") || name.starts_with("gloo_") => Backend::Gloo,
+        Ok(name) if name.starts_with("pt_gloo") => Backend::Gloo,
+        Ok(name) if name.starts_with("tf_XLA") => Backend::Xla,
+        Ok(name) if name.starts_with("gloo_") || name.starts_with("pt_tcpstore") => Backend::Transport,
         _ => Backend::Other,
     };
     threads.take(THREADS_MAX).map(of).max().unwrap_or(Backend::Other)
-}
-
-/// The processes that do the work: those with collectives, or else Python and those without children.
-/// Launchers and data loaders always wait, whatever the training does.
-pub fn working(pids: &[u32]) -> Vec<(u32, Backend)> {
-    let mut all: Vec<(u32, Backend)> = pids.iter().map(|pid| (*pid, backend(*pid))).collect();
-    if all.iter().any(|(_, backend)| *backend != Backend::Other) {
-        all.retain(|(_, backend)| *backend != Backend::Other);
-    } else {
-        let parents: BTreeSet<u32> = pids.iter().filter_map(|pid| Some(Look::at(*pid)?.parent)).collect();
-        all.retain(|(pid, _)| !parents.contains(pid) || is_python(*pid));
-    }
-    all.truncate(PROCESSES_MAX);
-    all
 }

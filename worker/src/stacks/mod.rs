@@ -4,8 +4,10 @@
 pub mod dump;
 mod look;
 mod pickle;
+mod place;
 pub(crate) mod prober;
 pub(crate) mod recorder;
+pub(crate) mod roster;
 pub mod spy;
 
 /// The first `most` bytes of a text from a task, without control characters.

@@ -4,16 +4,19 @@
 use super::dump::Held;
 use crate::shim::client::{HostEnv, TaskEnv};
 use muster_model::training::collectives::Trace;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-/// The current name of a setting, and the earlier one, about which `PyTorch` prints a warning.
+/// The name of a setting since `PyTorch` 2.8, and the earlier one.
 const SIZE: [&str; 2] = ["TORCH_FR_BUFFER_SIZE", "TORCH_NCCL_TRACE_BUFFER_SIZE"];
 const FILE: [&str; 2] = ["TORCH_FR_DUMP_TEMP_FILE", "TORCH_NCCL_DEBUG_INFO_TEMP_FILE"];
 const PIPE: &str = "TORCH_NCCL_DEBUG_INFO_PIPE_FILE";
+/// Without it, older versions read their pipe only every 8 to 10 minutes.
+const POLLS: &str = "TORCH_NCCL_DUMP_ON_TIMEOUT";
 /// The start of the names of dumps and pipes in the directory of an attempt.
 pub(crate) const FILE_PREFIX: &str = "flight-recorder-";
 /// `PyTorch` reads its pipe once a second.
@@ -41,14 +44,17 @@ pub fn with_recorder(mut task: TaskEnv, host: &HostEnv, is_confined: bool) -> Ta
 /// pipes.
 fn switch_on(task: &mut Vec<(String, String)>, host: &[(String, String)], prefix: Option<&Path>) {
     let mut add = |names: &[&str], value: String| {
-        if !task.iter().chain(host).any(|(name, _)| names.contains(&name.as_str())) {
-            task.push((names[0].to_owned(), value));
-        }
+        let stated = |name: &str| task.iter().chain(host).find(|it| it.0 == name).map(|it| it.1.clone());
+        let missing: Vec<&str> = names.iter().copied().filter(|name| stated(name).is_none()).collect();
+        // A stated value holds for all versions.
+        let value = names.iter().find_map(|name| stated(name)).unwrap_or(value);
+        task.extend(missing.into_iter().map(|name| (name.to_owned(), value.clone())));
     };
     add(&SIZE, "2000".to_owned());
     if let Some(prefix) = prefix {
         add(&FILE, prefix.display().to_string());
         add(&[PIPE], prefix.display().to_string());
+        add(&[POLLS], "1".to_owned());
     }
 }
 
@@ -100,19 +106,21 @@ impl Asked {
     }
 }
 
-/// A new dump of each process that writes one in time. Blocks.
-pub(super) fn traces(pids: &[u32]) -> Vec<Trace> {
-    let mut asked: Vec<Asked> = pids.iter().copied().filter_map(Asked::new).collect();
-    let (mut traces, began) = (Vec::new(), Instant::now());
+/// A new dump of each process, or `None` if it writes none in time. Blocks.
+pub(super) fn dumps(pids: &[u32]) -> BTreeMap<u32, Option<Trace>> {
+    let mut asked: Vec<(u32, Asked)> =
+        pids.iter().filter_map(|pid| Some((*pid, Asked::new(*pid)?))).collect();
+    let mut dumps: BTreeMap<u32, Option<Trace>> = pids.iter().map(|pid| (*pid, None)).collect();
+    let began = Instant::now();
     while !asked.is_empty() && began.elapsed() < WITHIN {
         std::thread::sleep(POLL);
-        asked.retain(|asked| {
+        asked.retain(|(pid, asked)| {
             let Some(trace) = asked.answer() else { return true };
-            traces.push(trace);
+            dumps.insert(*pid, Some(trace));
             false
         });
     }
-    traces
+    dumps
 }
 
 #[cfg(test)]
@@ -125,14 +133,18 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut env = vec![(SIZE[1].to_owned(), "7".to_owned())];
         switch_on(&mut env, &[], Some(dir.path().join("fr-").as_path()));
-        assert_eq!(env.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), [SIZE[1], FILE[0], PIPE]);
+        assert_eq!(
+            env.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(),
+            [SIZE[1], SIZE[0], FILE[0], FILE[1], PIPE, POLLS]
+        );
+        assert_eq!(env[1].1, "7");
         let script = r"mkfifo fr-5.pipe; exec 3<>fr-5.pipe; echo; timeout 9 head -c1 <&3
             printf '\200\004}\214\007entries]s.' > fr-5; read end";
         let mut command = Command::new("sh");
         command.args(["-c", script]).envs(env).current_dir(dir.path());
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-        let found = traces(&[child.id()]);
+        let found: Vec<Trace> = dumps(&[child.id()]).into_values().flatten().collect();
         child.wait().unwrap();
         assert_eq!(found, [Trace { process: 5, ..Trace::default() }]);
     }

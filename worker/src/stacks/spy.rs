@@ -2,6 +2,7 @@
 
 use super::look::{self, Look, PROCESSES_MAX};
 use super::plain;
+use super::roster::Roster;
 use crate::usage::Processes;
 use futures::future::join_all;
 use muster_documents::{FrameDoc, ProcessStackDoc, RankStacksDoc};
@@ -17,7 +18,7 @@ use tokio::sync::Semaphore;
 /// A stack takes about 50 ms.
 const WITHIN: Duration = Duration::from_secs(2);
 const OUTPUT_MAX: u64 = 4 << 20;
-const FRAMES_MAX: usize = 64;
+pub(super) const FRAMES_MAX: usize = 64;
 const NAME_MAX: usize = 160;
 static RUNNING: Semaphore = Semaphore::const_new(4);
 
@@ -127,10 +128,10 @@ pub(super) async fn frames(pid: u32) -> Result<Vec<FrameDoc>, SpyError> {
 fn shown(first: u32) -> Vec<Look> {
     let mut pids: Vec<u32> = Processes::read().members(first).into_iter().flatten().collect();
     pids.sort_unstable();
-    let working = look::working(&pids);
+    let working = Roster::of(&pids).members;
     let is_shown = |look: &Look| {
         matches!(look.doing, look::Doing::Suspended | look::Doing::Disk)
-            || working.iter().any(|(pid, _)| *pid == look.pid)
+            || working.iter().any(|member| member.pid == look.pid)
     };
     let looks: Vec<Look> =
         pids.into_iter().filter_map(Look::at).filter(is_shown).take(PROCESSES_MAX).collect();

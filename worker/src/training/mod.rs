@@ -1,6 +1,7 @@
 //! What a worker finds out about the progress of its attempts. The leader judges it.
 
 pub(crate) mod copies;
+pub(crate) mod first_end;
 pub(crate) mod rank_failure;
 mod sign;
 pub(crate) mod step_clock;

@@ -1,15 +1,18 @@
 //! Turns the end of a rank and of its logs into a fact without text. The state compares the facts of all
 //! ranks. All times here are those of this machine's wall clock, in ms.
 
+use super::first_end::FirstEnd;
 use crate::logs::LogFile;
 use crate::logs_upload::AttemptLogs;
 use crate::shim::client::logs::{read, tail};
 use crate::shim::client::{Exit, ExitStatus};
 use crate::usage::METRICS_FILE;
-use libc::{SIGABRT, SIGPIPE, SIGSEGV};
+use libc::{SIGABRT, SIGKILL, SIGPIPE, SIGSEGV};
 use muster_host::clock::wall_ms;
+use muster_model::compat::version::Rules;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::flaw::Remnant;
+use muster_model::training::evidence::{LastTraceback, ProcessName};
 use muster_model::training::first_failure::{FailureKind, RankFailure};
 use muster_portable::last_error::{ErrorLine, LastError};
 use std::path::Path;
@@ -23,6 +26,12 @@ const RECENT_MS: u64 = 60_000;
 const LOG_MS: u64 = 100;
 /// From this number of later writes to stdout on, a program has continued its work after an error.
 const WRITES_OF_WORK: usize = 3;
+/// For this long after the exception of a process, its neighbours may report their step.
+const NEIGHBOURS_MS: u64 = 2_000;
+/// The worker notices the end of a process within this time, and its neighbours may be faster.
+const NOTICED_MS: u64 = 400;
+/// A launcher reacts to the error of its child within this time.
+const LAUNCHER_MS: u64 = 20_000;
 
 /// What the worker knows about the end of a rank.
 struct Ending {
@@ -33,6 +42,15 @@ struct Ending {
     until: u64,
     /// When it last wrote metrics, or printed as a program at work does.
     worked: u64,
+    first: Option<FirstEnd>,
+}
+
+/// How and when a rank failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Failed {
+    kind: FailureKind,
+    at: u64,
+    process: Option<ProcessName>,
 }
 
 /// The failure of a rank with the directory `root`. `asked`: when it was asked to stop.
@@ -42,32 +60,74 @@ pub(crate) fn of_rank(
     asked: Option<SystemTime>,
     logs: &AttemptLogs,
     root: &Path,
+    rules: Rules,
 ) -> Option<Remnant> {
     let until = asked.filter(|_| exit.stopped).map_or(exit.ended_wall_ms, unix_ms);
-    let (kind, at) = match outcome {
-        Outcome::Oom => (FailureKind::Killed, until),
+    let failed = match outcome {
+        Outcome::Oom => Failed { kind: FailureKind::Killed, at: until, process: None },
         Outcome::Exit(1..) | Outcome::Signal(_) | Outcome::Evicted => {
             // What a rank writes after the order to stop is an effect of that order.
-            let counts = |at: &u64| !exit.stopped || *at <= until;
-            let mut writes: Vec<u64> =
-                last_lines(logs.file(false)).iter().map(|it| it.0).filter(counts).collect();
-            writes.dedup_by(|later, earlier| later.saturating_sub(*earlier) < LOG_MS);
-            let printed = writes.iter().rev().nth(WRITES_OF_WORK - 1).copied();
-            let metrics = std::fs::symlink_metadata(root.join(METRICS_FILE)).and_then(|it| it.modified());
-            let measured = metrics.ok().map(|at| unix_ms(at).saturating_sub(LOG_MS));
+            let last = if exit.stopped { until } else { u64::MAX };
             let signal = match exit.status {
                 ExitStatus::Signal(signal) => Some(signal),
                 // A shell reports the signal of its command in this way.
                 ExitStatus::Code(code) => (129..160).contains(&code).then(|| code - 128),
             };
-            let worked = printed.max(measured).unwrap_or(0);
-            let lines = last_lines(logs.file(true));
-            let said = LastError::of(lines.iter().filter(|it| counts(&it.0)).map(|it| (it.0, it.1.as_str())));
-            classified(said, &Ending { signal, was_stopped: exit.stopped, until, worked })?
+            let first = FirstEnd::read(root).filter(|it| it.at <= last);
+            let end =
+                Ending { signal, was_stopped: exit.stopped, until, worked: worked(logs, root, last), first };
+            classified(said(logs, last), &end)?
         }
         _ => return None,
     };
-    Some(Remnant::Failure(RankFailure::new(rank, kind, wall_ms().saturating_sub(at))))
+    let process = failed.process.filter(|_| rules.culprits_are_processes());
+    let age_ms = wall_ms().saturating_sub(failed.at);
+    Some(Remnant::Failure(RankFailure { process, ..RankFailure::new(rank, failed.kind, age_ms) }))
+}
+
+/// What stderr says up to the time `last`.
+fn said(logs: &AttemptLogs, last: u64) -> LastError {
+    let lines = last_lines(logs.file(true));
+    LastError::of(lines.iter().filter(|it| it.0 <= last).map(|it| (it.0, it.1.as_str())))
+}
+
+/// When the rank last wrote metrics, or printed as a program at work does up to the time `last`.
+fn worked(logs: &AttemptLogs, root: &Path, last: u64) -> u64 {
+    let mut writes: Vec<u64> =
+        last_lines(logs.file(false)).iter().map(|it| it.0).filter(|at| *at <= last).collect();
+    writes.dedup_by(|later, earlier| later.saturating_sub(*earlier) < LOG_MS);
+    let printed = writes.iter().rev().nth(WRITES_OF_WORK - 1).copied();
+    let metrics = std::fs::symlink_metadata(root.join(METRICS_FILE)).and_then(|it| it.modified());
+    let measured = metrics.ok().map(|at| unix_ms(at).saturating_sub(LOG_MS));
+    printed.max(measured).unwrap_or(0)
+}
+
+/// Whether no work has followed the line. The neighbours of its process may still finish their step.
+fn is_after_work(line: &ErrorLine, worked: u64) -> bool {
+    worked <= line.at + if line.global.is_some() { NEIGHBOURS_MS } else { 0 }
+}
+
+/// The process that has written the line, or that a launcher names in it.
+fn process_of(line: Option<&ErrorLine>) -> Option<ProcessName> {
+    let name = line.map(|it| ProcessName { global: it.global, local: it.local, pid: it.pid });
+    name.filter(|name| *name != ProcessName::default())
+}
+
+/// The own exception with which the output of a rank that still runs ends.
+#[derive(Debug)]
+pub(super) struct FinalTraceback(ErrorLine);
+
+impl FinalTraceback {
+    pub fn find(logs: &AttemptLogs, root: &Path) -> Option<Self> {
+        let line = said(logs, u64::MAX).exception?;
+        let is_own = line.has_traceback && !line.is_about_peer && !line.is_followed;
+        (is_own && is_after_work(&line, worked(logs, root, u64::MAX))).then_some(Self(line))
+    }
+
+    pub fn report(&self) -> LastTraceback {
+        let age_ms = wall_ms().saturating_sub(self.0.at);
+        LastTraceback { age_ms, process: process_of(Some(&self.0)), is_outermost: self.0.is_outermost }
+    }
 }
 
 /// Adds the time for which the report has waited, so that a slow upload does not change the order.
@@ -80,13 +140,14 @@ pub(crate) fn aged(mut remnants: Vec<Remnant>, by: Duration) -> Vec<Remnant> {
     remnants
 }
 
-/// How and when the rank failed. `None` if it was only stopped.
-fn classified(said: LastError, end: &Ending) -> Option<(FailureKind, u64)> {
+/// `None` if the rank was only stopped.
+fn classified(said: LastError, end: &Ending) -> Option<Failed> {
     let is_recent = |line: &ErrorLine| end.until.saturating_sub(line.at) <= RECENT_MS;
-    let is_final = |line: &ErrorLine| is_recent(line) && end.worked <= line.at;
+    let is_final = |line: &ErrorLine| is_recent(line) && is_after_work(line, end.worked);
     // The child of a launcher can have ended by itself although the launcher was stopped.
-    let (signal, has_ended, until) = match said.child.filter(|(_, line)| is_final(line)) {
-        Some((code, line)) => ((code < 0).then(|| code.saturating_neg()), true, line.at),
+    let child = said.child.filter(|(_, line)| is_final(line));
+    let (signal, has_ended, until) = match &child {
+        Some((code, line)) => ((*code < 0).then(|| code.saturating_neg()), true, line.at),
         None => (end.signal.filter(|_| !end.was_stopped), !end.was_stopped, end.until),
     };
     // A rank may still save and print after it has lost a peer.
@@ -95,18 +156,38 @@ fn classified(said: LastError, end: &Ending) -> Option<(FailureKind, u64)> {
         let lower = line.text.to_ascii_lowercase();
         (has_ended && line.is_about_peer) || lower.starts_with("error") || lower.starts_with("fatal")
     };
-    let error = said.exception.filter(counts).or(said.last_line.filter(is_final).filter(is_error));
-    // Libraries abort or crash while an exception ends their program.
-    let error = error.filter(|_| matches!(signal, None | Some(SIGABRT | SIGSEGV)));
-    Some(match (error, signal) {
-        (Some(error), _) if error.is_about_peer => (FailureKind::LostPeer, error.at),
+    let error = said.exception.filter(counts).or(said.lost_peer.filter(counts));
+    let error = error.or(said.last_line.filter(is_final).filter(is_error));
+    if let Some(first) = end.first
+        && (first.is_killed || end.signal == Some(SIGKILL))
+        && end.until.saturating_sub(first.at) <= RECENT_MS
+        && error.as_ref().is_none_or(|line| first.at <= line.at + NOTICED_MS && line.is_about_peer)
+    {
+        return Some(Failed { kind: FailureKind::Killed, at: first.at, process: Some(first.process) });
+    }
+    // Libraries abort or crash while an exception ends their program, and launchers kill themselves after one.
+    let error = error.filter(|line| match signal {
+        None | Some(SIGABRT | SIGSEGV) => true,
+        Some(SIGKILL) => {
+            child.is_none() && is_final(line) && (1..=LAUNCHER_MS).contains(&until.saturating_sub(line.at))
+        }
+        Some(_) => false,
+    });
+    let process = process_of(error.as_ref().filter(|it| !it.is_about_peer));
+    let launched = process_of(child.as_ref().map(|(_, line)| line));
+    let (kind, at) = match (error, signal) {
+        (Some(error), _) if error.is_about_peer => {
+            return Some(Failed { kind: FailureKind::LostPeer, at: error.at, process: None });
+        }
         (Some(error), _) if has_ended => (FailureKind::Error, error.at),
         (Some(error), _) => (FailureKind::ErrorThenStopped, error.at),
         (None, Some(SIGPIPE)) => (FailureKind::LostPeer, until),
         (None, Some(signal)) if signal != SIGABRT => (FailureKind::Killed, until),
         (None, _) if has_ended => (FailureKind::Exited, until),
         (None, _) => return None,
-    })
+    };
+    // A launcher names the child that exits first, which may be a neighbour of the one with the exception.
+    Some(Failed { kind, at, process: process.or(launched) })
 }
 
 fn unix_ms(time: SystemTime) -> u64 {
@@ -143,8 +224,9 @@ mod tests {
 
     #[test]
     fn rank_failure_follows_from_stderr_and_the_end() {
-        let ended = |signal| Ending { signal, was_stopped: false, until: 2_000, worked: 0 };
+        let ended = |signal| Ending { signal, was_stopped: false, until: 2_000, worked: 0, first: None };
         let stopped = || Ending { was_stopped: true, ..ended(Some(libc::SIGTERM)) };
+        let first = |at, is_killed| Some(FirstEnd { at, is_killed, ..FirstEnd::default() });
         for (text, end, expected) in [
             ("ValueError: x", ended(None), Some(Error)),
             ("ValueError: x", stopped(), Some(ErrorThenStopped)),
@@ -157,14 +239,40 @@ mod tests {
                 ended(None),
                 Some(LostPeer),
             ),
-            ("ConnectionError: handled", ended(Some(libc::SIGKILL)), Some(Killed)),
+            ("ConnectionError: handled", Ending { worked: 1_500, ..ended(Some(SIGKILL)) }, Some(Killed)),
+            ("ConnectionError: its launcher kills itself", ended(Some(SIGKILL)), Some(LostPeer)),
+            (
+                "ConnectionError: after a kill",
+                Ending { first: first(900, true), ..ended(None) },
+                Some(Killed),
+            ),
+            (
+                "ConnectionError: before a kill",
+                Ending { first: first(1_900, true), ..ended(None) },
+                Some(LostPeer),
+            ),
+            (
+                "ConnectionError: of an orphan",
+                Ending { first: first(900, false), ..ended(Some(SIGKILL)) },
+                Some(Killed),
+            ),
+            (
+                "[rank: 1] Child process with PID 7 terminated with code -9.",
+                ended(Some(SIGKILL)),
+                Some(Killed),
+            ),
+            (
+                "[F429 14:03 ProcessGroupNCCL.cpp:1554] Terminating\nAborted",
+                ended(Some(SIGABRT)),
+                Some(LostPeer),
+            ),
             ("recv: Connection reset by peer", ended(None), Some(LostPeer)),
             ("", ended(Some(SIGPIPE)), Some(LostPeer)),
             ("", ended(None), Some(Exited)),
             ("", stopped(), None),
         ] {
             let said = LastError::of(text.lines().map(|line| (1_000, line)));
-            assert_eq!(classified(said, &end).map(|it| it.0), expected, "{text}");
+            assert_eq!(classified(said, &end).map(|it| it.kind), expected, "{text}");
         }
     }
 }

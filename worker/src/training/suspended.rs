@@ -18,6 +18,11 @@ impl Suspended {
         self.0 = stopped.map(|key| (key, self.0.get(&key).copied().unwrap_or(now))).collect();
         self.0.values().map(|since| now.saturating_sub(*since)).max().filter(|ms| *ms > 0)
     }
+
+    /// The process that has been suspended longest.
+    pub fn longest(&self) -> Option<u32> {
+        self.0.iter().min_by_key(|(_, since)| **since).map(|((pid, _), _)| *pid)
+    }
 }
 
 /// How often the main thread has blocked, from the text of `/proc/PID/status`.

@@ -1,6 +1,8 @@
 //! Measures the [`Vitals`] of one attempt from outside, with its files and `/proc`. So sandboxes and
 //! containers need nothing of their own. Everything here blocks.
 
+use super::first_end::EndWatch;
+use super::rank_failure::FinalTraceback;
 use super::sign::{Interval, Sign};
 use super::steps::Steps;
 use super::suspended::Suspended;
@@ -13,6 +15,7 @@ use crate::usage::{METRICS_FILE, Processes, tensorboard};
 use muster_checkpoints::Saver;
 use muster_format::{Reader, Stored, Writer};
 use muster_host::clock::{boot_ms, wall_ms};
+use muster_model::training::evidence::Probe;
 use muster_model::training::pace::Pace;
 use muster_model::training::vitals::Vitals;
 use std::fs::{File, OpenOptions};
@@ -29,6 +32,8 @@ const KEEP_EVERY_MS: u64 = 15_000;
 /// The same holds for so many samples with a new step.
 const FIRST_STEPS: u64 = 60;
 const COMMITS_MAX: usize = 16;
+/// After this time without steps and output, the end of stderr is read once, ms.
+const QUIET_MS: u64 = 2_000;
 const PROCESSES_MAX: usize = 1_024;
 /// A checkpoint directory that grows by this much between two samples gets a save, and not only a log.
 const SAVING_BYTES: u64 = 1 << 20;
@@ -121,8 +126,13 @@ pub struct Monitor {
     suspended: Suspended,
     waits: Waits,
     checkpoint_bytes: Option<u64>,
-    /// Only for the rank of a gang, which has a hostfile.
-    prober: Option<Prober>,
+    /// The rank of a gang has a hostfile.
+    is_of_gang: bool,
+    prober: Prober,
+    ends: EndWatch,
+    /// The traceback at the end of the output, and the length of the output in which it was searched.
+    traceback: Option<FinalTraceback>,
+    searched_bytes: u64,
 }
 
 impl Monitor {
@@ -130,7 +140,11 @@ impl Monitor {
         Self {
             learned: Learned::read(&subject.saver.whose.root).unwrap_or_default(),
             kept_at: 0,
-            prober: subject.saver.whose.root.join("hostfile").exists().then(Prober::default),
+            is_of_gang: subject.saver.whose.root.join("hostfile").exists(),
+            prober: Prober::default(),
+            ends: EndWatch::default(),
+            traceback: None,
+            searched_bytes: 0,
             pids: vec![subject.pid],
             suspended: Suspended::default(),
             waits: Waits::default(),
@@ -154,6 +168,8 @@ impl Monitor {
         let has_stepped = self.sample_steps(interval);
         self.sample_output(interval);
         self.sample_checkpoints(interval, has_stepped);
+        let suspended_ms = self.suspended.sample(&self.pids, now);
+        let probe = self.probe(has_stepped, suspended_ms.is_some(), now);
         let (whose, learned) = (&self.subject.saver.whose, &mut self.learned);
         if !has_stepped && is_full(&whose.root) {
             learned.steps.excuse(now);
@@ -174,9 +190,9 @@ impl Monitor {
             steps: learned.steps.rhythm(now),
             checkpoints: learned.checkpoints.rhythm(now),
             output: learned.output.rhythm(now),
-            suspended_ms: self.suspended.sample(&self.pids, now),
+            suspended_ms,
             waits_permille: self.waits.report(),
-            probe: self.prober.as_mut().and_then(|prober| prober.sample(&self.pids, has_stepped, now)),
+            probe,
         };
         // The directory of a silent attempt stays empty, so that it can be reused.
         let has_signs = vitals.steps.or(vitals.checkpoints).or(vitals.output).is_some();
@@ -189,6 +205,32 @@ impl Monitor {
             self.kept_at = now;
         }
         vitals
+    }
+
+    /// A task on one worker needs a probe only to judge a suspended process or a traceback.
+    fn probe(&mut self, has_stepped: bool, is_suspended: bool, now: u64) -> Option<Probe> {
+        let age_ms = |sign: &Sign| sign.rhythm(now).map_or(u64::MAX, |it| it.age_ms);
+        let is_quiet = age_ms(&self.learned.output).min(age_ms(&self.learned.steps)) >= QUIET_MS;
+        let root = &self.subject.saver.whose.root;
+        if has_stepped {
+            self.traceback = None;
+        } else if is_quiet && self.searched_bytes != self.learned.output_bytes {
+            self.searched_bytes = self.learned.output_bytes;
+            self.traceback = FinalTraceback::find(&self.subject.logs, root);
+        }
+        if !(self.is_of_gang || is_suspended || self.traceback.is_some()) {
+            return None;
+        }
+        let probe = self.prober.sample(&self.pids, has_stepped, now);
+        if self.is_of_gang {
+            self.ends.follow(self.prober.members(), root);
+        }
+        let is_searched = self.searched_bytes == self.learned.output_bytes;
+        Some(Probe {
+            traceback: self.traceback.as_ref().filter(|_| is_searched).map(FinalTraceback::report),
+            suspended: self.suspended.longest().map(|pid| self.prober.name_of(pid)),
+            ..probe?
+        })
     }
 
     fn sample_steps(&mut self, interval: Interval) -> bool {
@@ -233,7 +275,7 @@ impl Monitor {
 }
 
 /// Opens a regular file. The task may have replaced it with a link or a pipe.
-fn open(path: &Path, options: &mut OpenOptions) -> Option<File> {
+pub(super) fn open(path: &Path, options: &mut OpenOptions) -> Option<File> {
     let file = options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_NOCTTY).open(path).ok()?;
     file.metadata().ok()?.is_file().then_some(file)
 }

@@ -115,6 +115,7 @@ impl Setup {
             on: Vec::new(),
             has_stated_attempts: true,
             has_stated_start: false,
+            is_early: false,
         })
     }
 

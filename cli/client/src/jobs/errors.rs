@@ -25,14 +25,23 @@ const LINE_CHARS: usize = 500;
 /// A summary does not wait longer for logs, because their worker or the store may be away.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 
+/// In place of the kind of a failure, for the culprit of a stall.
+const STALLED: &str = "stalled";
+
 fn is_of_program(kind: CauseKind) -> bool {
     matches!(kind, CauseKind::Exit | CauseKind::Signal)
+}
+
+/// A rank of a stalled attempt may have printed an exception and then waited.
+fn may_have_errors(kind: CauseKind) -> bool {
+    is_of_program(kind) || kind == CauseKind::Stalled
 }
 
 /// For `show`: the errors of the last failed attempts of gangs, and of tasks that have not succeeded.
 pub async fn of_tasks(client: &mut Client, job: u64, tasks: &[TaskDoc]) -> String {
     let last = tasks.iter().filter_map(|task| {
-        let attempt = task.attempts.iter().rfind(|it| it.state == "failed" && is_of_program(it.kind().0))?;
+        let attempt =
+            task.attempts.iter().rfind(|it| it.state == "failed" && may_have_errors(it.kind().0))?;
         (task.state != TaskStateWord::Succeeded || attempt.ranks.len() > 1).then_some((task, attempt))
     });
     let last: Vec<(&TaskDoc, &AttemptDoc)> = last.take(ATTEMPTS_MAX).collect();
@@ -51,7 +60,7 @@ pub async fn of_tasks(client: &mut Client, job: u64, tasks: &[TaskDoc]) -> Strin
 pub async fn of_ends(client: &mut Client, ends: &[EndDoc]) -> String {
     let (deadline, mut lines) = (Instant::now() + PATIENCE, Vec::new());
     for end in ends.iter().take(ATTEMPTS_MAX) {
-        if end.cause_kind.is_some_and(is_of_program) {
+        if end.cause_kind.is_some_and(may_have_errors) {
             lines.extend(of_end(client, end, deadline).await.unwrap_or_default());
         }
     }
@@ -98,6 +107,13 @@ pub(super) async fn of_attempt(
     if ranks.is_empty() && is_of_program(attempt.kind().0) {
         ranks.push((attempt.failed_rank.filter(|_| attempt.ranks.len() > 1), ""));
     }
+    if attempt.kind().0 == CauseKind::Stalled {
+        let culprit = attempt.failed_rank.filter(|_| attempt.ranks.len() > 1);
+        if culprit.is_some() || attempt.ranks.len() < 2 {
+            ranks.retain(|(rank, _)| *rank != culprit);
+            ranks.insert(0, (culprit, STALLED));
+        }
+    }
     let mut errors = Vec::new();
     let mut unread = ranks.len();
     for (rank, kind) in ranks.into_iter().take(RANKS_MAX) {
@@ -141,7 +157,16 @@ async fn log(client: &mut Client, request: LogsRequest) -> Result<String, Failur
 /// The line that fits the kind of failure which the worker has found. An exception before a kill or a
 /// silent exit was handled.
 fn error_in(stderr: &str, kind: &str) -> Option<String> {
-    let LastError { exception, child, last_line } = LastError::of(stderr.lines().map(|line| (0, line)));
+    if kind == STALLED {
+        // The lines have no times. With these, an exception that three other lines follow was handled.
+        let exception = LastError::of((0..).step_by(400).zip(stderr.lines())).exception?;
+        return (exception.has_traceback && !exception.is_followed).then(|| shown(&exception.text));
+    }
+    let LastError { exception, child, last_line, lost_peer } =
+        LastError::of(stderr.lines().map(|line| (0, line)));
+    if kind == FailureKind::LostPeer.word() && lost_peer.is_some() {
+        return lost_peer.map(|line| shown(&line.text));
+    }
     // Python exits with 1 after an exception, and may write its buffered metrics in between.
     let has_raised = child.as_ref().is_some_and(|(code, _)| *code == 1);
     let child = child.map(|(_, line)| line);

@@ -11,8 +11,8 @@ use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::attempt::{Attempt, AttemptState, Cause, RankState};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::placement::Seat;
-use muster_model::training::evidence::{Evidence, Suspect};
-use muster_model::training::first_failure::left_early;
+use muster_model::training::evidence::{Evidence, ProcessName, Suspect};
+use muster_model::training::first_failure::{failed_process, left_early};
 use muster_model::training::stall::Verdicts;
 use muster_model::training::vitals::Rhythm;
 use muster_model::values::rfc3339::rfc3339;
@@ -41,6 +41,7 @@ pub(super) struct Shown {
     /// `None` while it is live. Until its end, another rank can turn out to have failed first.
     pub cause: Option<Cause>,
     pub failed_rank: Option<u32>,
+    pub failed_process: Option<ProcessName>,
 }
 
 impl Shown {
@@ -67,6 +68,7 @@ impl Shown {
             verdicts: Verdicts::clone(&attempt.verdicts),
             cause: None,
             failed_rank: None,
+            failed_process: None,
         }
     }
 
@@ -85,6 +87,7 @@ impl Shown {
             verdicts: Verdicts::clone(&ended.verdicts),
             cause: Some(ended.cause.clone()),
             failed_rank: ended.failed_rank,
+            failed_process: ended.failed_rank.and_then(|rank| failed_process(&ended.remnants, rank)),
         }
     }
 
@@ -93,9 +96,9 @@ impl Shown {
         let of_stall = self.verdicts.stall.as_ref().map(|stall| stall.suspects.clone()).unwrap_or_default();
         let is_lost = self.cause.as_ref().is_some_and(|cause| cause.kind() == CauseKind::Lost);
         match self.failed_rank.filter(|_| self.has_fault()) {
-            Some(rank) if is_lost => vec![Suspect { rank, evidence: Evidence::WorkerLost }],
+            Some(rank) if is_lost => vec![Suspect::new(rank, Evidence::WorkerLost)],
             Some(rank) if of_stall.iter().all(|suspect| suspect.rank != rank) => {
-                vec![Suspect { rank, evidence: Evidence::FailedFirst }]
+                vec![Suspect { rank, evidence: Evidence::FailedFirst, process: self.failed_process }]
             }
             _ if self.has_fault() => of_stall,
             _ => self.verdicts.straggler.iter().cloned().collect(),
@@ -219,7 +222,7 @@ fn row(rank: &RankDoc, heard: Option<&Heard>, suspects: &[Suspect]) -> RankProgr
         rank: rank.rank,
         worker: rank.worker.clone(),
         state: rank.state.clone(),
-        suspect: suspects.iter().find(|it| it.rank == rank.rank).map(|it| it.evidence.to_string()),
+        suspect: suspects.iter().find(|it| it.rank == rank.rank).map(Suspect::text),
         ..RankProgressDoc::default()
     };
     let Some(Heard { at, vitals }) = heard else { return doc };

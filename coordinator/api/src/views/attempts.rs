@@ -180,7 +180,7 @@ pub(super) fn ended_doc(state: &State, spec: &JobSpec, notes: &[JobNote], ended:
         index: user_index(spec, ended.at.task, ended.at.index),
         state: ended.cause.end_state().to_owned(),
         cause: Some(ended.cause.to_string()),
-        cause_text: super::first_failure::text(ended, facts).or(Some(cause_text)),
+        cause_text: Some(super::first_failure::cause_text(ended, facts, cause_text)),
         rank_failures: super::first_failure::docs(ended),
         cause_kind: Some(ended.cause.kind()),
         cause_subject: ended.cause.subject(),

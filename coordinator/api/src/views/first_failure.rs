@@ -1,9 +1,10 @@
 //! The failures of the ranks of a gang in its document. Their messages are only in the logs.
 
 use muster_documents::{EndFacts, RankFailureDoc};
-use muster_model::jobs::attempt::Attempt;
+use muster_model::jobs::attempt::{Attempt, Cause};
 use muster_model::jobs::flaw::Remnant;
-use muster_model::training::first_failure::{FailureKind, RankFailure, left_early};
+use muster_model::training::evidence::ProcessName;
+use muster_model::training::first_failure::{FailureKind, RankFailure, failed_process, left_early};
 use muster_state::History;
 
 /// The culprit, and then the other ranks in the order of their failures.
@@ -14,8 +15,16 @@ pub(super) fn docs(ended: &History) -> Vec<RankFailureDoc> {
     all.iter().map(|it| RankFailureDoc { rank: it.rank, kind: it.kind.word().to_owned() }).collect()
 }
 
+/// The cause as a sentence, with the process that failed. `usual`: the sentence if the culprit gave the cause.
+pub(super) fn cause_text(ended: &History, facts: EndFacts<'_>, usual: String) -> String {
+    let has_crashed = matches!(ended.cause, Cause::Exit(_) | Cause::Signal(_));
+    let process =
+        ended.failed_rank.filter(|_| has_crashed).and_then(|rank| failed_process(&ended.remnants, rank));
+    text(ended, facts, process).unwrap_or_else(|| ProcessName::after(process, &usual))
+}
+
 /// The cause as a sentence, if it comes from another rank than the culprit.
-pub(super) fn text(ended: &History, facts: EndFacts<'_>) -> Option<String> {
+fn text(ended: &History, facts: EndFacts<'_>, process: Option<ProcessName>) -> Option<String> {
     let first = ended.remnants.iter().filter_map(Remnant::failure).find(|it| it.gave_cause)?;
     let end = EndFacts { rank: None, ..facts }.text(&ended.cause);
     if let Some(rank) = left_early(&ended.remnants).filter(|_| ended.failed_rank.is_none()) {
@@ -24,7 +33,8 @@ pub(super) fn text(ended: &History, facts: EndFacts<'_>) -> Option<String> {
     match ended.failed_rank.zip(facts.worker) {
         Some((rank, _)) if rank == first.rank => None,
         Some((rank, worker)) => {
-            Some(format!("rank {rank} on {worker} failed first, and another rank then {end}"))
+            let first = ProcessName::after(process, &format!("rank {rank} on {worker} failed first"));
+            Some(format!("{first}, and another rank then {end}"))
         }
         None => Some(format!("a rank {end}; the evidence does not decide which rank failed first")),
     }

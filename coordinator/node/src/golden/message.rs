@@ -85,6 +85,7 @@ fn vitals() -> Vitals {
                 peers: vec![344],
                 first_transfer: Some(345),
             }],
+            ..Probe::default()
         }),
         curve: Default::default(),
         start: None,

@@ -31,6 +31,10 @@ pub struct StallFile {
     /// first step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on: Option<Texts>,
+    /// Whether clear evidence, such as a suspended process or a last traceback, is a stall before `after`.
+    /// As the only field, it sets no limit for a pause. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub early: Option<bool>,
 }
 
 /// What follows from a stall.
@@ -62,7 +66,12 @@ pub(crate) fn resolve(task: &TaskFile, defaults: &DefaultsFile, faults: &mut Fau
             );
         }
     }
-    let after_ms = after.map_or(AFTER_MS, Millis::get);
+    let is_early = own.early.or(usual.early) == Some(true);
+    // `muster init` sets it for programs whose pauses it does not know.
+    let is_alone =
+        [own, usual].iter().all(|it| **it == StallFile { early: it.early, ..StallFile::default() });
+    let after_ms =
+        after.map_or(if is_early && is_alone { StallSpec::NO_LIMIT_MS } else { AFTER_MS }, Millis::get);
     let mut retries = task.retry.as_deref().into_iter().chain(&defaults.retry);
     Some(StallSpec {
         after_ms,
@@ -75,6 +84,7 @@ pub(crate) fn resolve(task: &TaskFile, defaults: &DefaultsFile, faults: &mut Fau
         on: own.on.as_ref().or(usual.on.as_ref()).map_or_else(Vec::new, |names| signs(&names.0, faults)),
         has_stated_attempts: retries.any(|retry| retry.attempts.is_some()),
         has_stated_start: start.is_some(),
+        is_early,
     })
 }
 
@@ -120,8 +130,19 @@ mod tests {
             on: vec![Sign::Step],
             has_stated_attempts: false,
             has_stated_start: false,
+            is_early: false,
         };
         assert_eq!(stall("action: fail, on: step").expect("a job").as_deref(), Some(&expected));
+    }
+
+    #[test]
+    fn stall_with_nothing_but_early_has_no_limit() {
+        let merged = stall("early: true").expect("a job").expect("a setting");
+        assert!(merged.is_early && merged.after_ms == 5_000);
+        let text = b"tasks: {a: {run: x, stall: {early: true}}}";
+        let (file, checked) = load(text, Format::Yaml, "job.yaml", &[] as &[&str]).expect("a job");
+        let alone = checked.spec.commons[0].process.stall.clone().expect("a setting");
+        assert!(alone.is_early && !alone.has_limit() && file.needs_version_4());
     }
 
     #[test]

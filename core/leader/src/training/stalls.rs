@@ -12,7 +12,7 @@ use muster_model::training::evidence::{Evidence, Suspect};
 use muster_model::training::quiet::{Heard, Quiet, held_ms};
 use muster_model::training::stall::{Finding, StallAction, StallSpec};
 use muster_model::training::vitals::{VITALS_MS, Vitals};
-use muster_model::training::{culprit, straggler::straggler};
+use muster_model::training::{culprit, early, straggler::straggler};
 use muster_scheduler::View;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,7 +82,9 @@ impl Stalls {
             }
             let watched = self.watched.entry(attempt.token).or_default();
             watched.ranks.resize(attempt.seats.len(), None);
-            if vitals.probe.as_ref().is_some_and(|probe| probe.place.waits_for_ranks()) {
+            if attempt.seats.len() > 1
+                && vitals.probe.as_ref().is_some_and(|probe| probe.place.waits_for_ranks())
+            {
                 watched.waiting.entry(rank as usize).or_insert(now);
             } else {
                 watched.waiting.remove(&(rank as usize));
@@ -114,7 +116,13 @@ impl Stalls {
             if attempt.state != AttemptState::Running || watched.has_proposed(now, PROPOSE_AGAIN_MS) {
                 return None;
             }
-            let finding = watched.judge(attempt, process_of(view, attempt)?.stall.as_deref(), now, tick)?;
+            let mut finding =
+                watched.judge(attempt, process_of(view, attempt)?.stall.as_deref(), now, tick)?;
+            if let Finding::Stalled { suspects, .. } = &mut finding
+                && !view.version.rules().culprits_are_processes()
+            {
+                *suspects = std::mem::take(suspects).into_iter().map(Suspect::for_older_members).collect();
+            }
             watched.proposed = Some(now);
             Some(Command::JudgeAttempt { token, finding })
         };
@@ -155,16 +163,6 @@ fn fresh<'a>(
     Some(ranks)
 }
 
-fn suspects_of(ranks: &[Option<&Vitals>]) -> Vec<Suspect> {
-    match ranks {
-        [Some(only)] if only.suspended_ms.is_some() => {
-            vec![Suspect { rank: 0, evidence: Evidence::Suspended }]
-        }
-        [_] => Vec::new(),
-        _ => culprit::suspects(ranks),
-    }
-}
-
 impl Watched {
     /// The pace of a training, if the log has none or an old one. Other tasks report theirs only at their end.
     fn due_pace(&mut self, view: &View, token: Token, now: u64) -> Option<Command> {
@@ -197,7 +195,7 @@ impl Watched {
     fn judge(
         &mut self,
         attempt: &Attempt,
-        spec: Option<&StallSpec>,
+        setting: Option<&StallSpec>,
         now: u64,
         tick: Tick,
     ) -> Option<Finding> {
@@ -205,7 +203,10 @@ impl Watched {
         let heard = fresh(&self.ranks, attempt, now)?;
         let ranks: Vec<Option<&Vitals>> = heard.iter().map(|rank| rank.map(|it| it.vitals)).collect();
         let running: Vec<Heard<'_>> = heard.into_iter().flatten().collect();
+        let spec = setting.filter(|it| it.has_limit());
         let mut quiet = Quiet::of(&running, spec);
+        let is_clear = setting.is_some_and(|it| it.is_early)
+            && early::is_clear(&running.iter().map(|rank| rank.vitals).collect::<Vec<_>>(), quiet.ms);
         let held = running.iter().filter_map(|rank| held_ms(rank.vitals)).max();
         let known = attempt.verdicts.stall.as_ref();
         if spec.is_none() {
@@ -223,7 +224,7 @@ impl Watched {
         if finished != self.finished.0 {
             self.finished = (finished, now);
         }
-        if !quiet.is_stall() && held.is_none() {
+        if !quiet.is_stall() && held.is_none() && !is_clear {
             self.overdue_since = None;
             if known.is_some() {
                 return Some(Finding::Resumed);
@@ -236,19 +237,22 @@ impl Watched {
             quiet.ms = quiet.ms.min(now.saturating_sub(self.finished.1));
         }
         let recovery_ms = spec.map_or(RECOVERY_MS, |spec| RECOVERY_MS.min(spec.after_ms / 2));
-        let is_overdue = quiet.is_stall() && now >= self.heard_since + recovery_ms;
+        let is_overdue = (quiet.is_stall() || is_clear) && now >= self.heard_since + recovery_ms;
         let quiet_ms = if is_overdue { quiet.ms } else { held? };
         // 2. Wait for the evidence.
-        let suspects = suspects_of(&ranks);
+        let suspects = culprit::suspects(&ranks);
         let may_wait = now < *self.overdue_since.get_or_insert(now) + PROBES_MS;
-        let lacks_probe = ranks.len() > 1 && running.iter().any(|rank| rank.vitals.probe.is_none());
+        let lacks_probe = ranks.len() > 1
+            && running.iter().any(|rank| rank.vitals.probe.as_ref().is_none_or(|probe| probe.is_incomplete));
         // A rank that is behind may only wait for another one, which its stack shows.
         let is_certain = suspects.iter().any(|it| it.evidence == Evidence::Suspended);
         if !is_certain && lacks_probe && may_wait {
             return None;
         }
         // 3. Compare with the log.
-        let stops = is_overdue && spec.is_some_and(|spec| spec.action != StallAction::Report);
+        let stops = is_overdue
+            && (is_clear || spec.is_some())
+            && setting.is_some_and(|it| it.action != StallAction::Report);
         let is_news = known.is_none_or(|known| {
             known.suspects.iter().map(|it| it.rank).ne(suspects.iter().map(|it| it.rank))
                 && (known.suspects.is_empty() || !self.has_proposed(now, REVISE_MS))

@@ -84,6 +84,26 @@ fn stall_without_a_setting_is_reported_once_and_ends_with_progress() {
 }
 
 #[test]
+fn early_stall_without_a_limit_stops_a_suspended_rank_and_no_pause() {
+    for (suspended_ms, expected) in [(None, None), (Some(900_000), Some(StopReason::Stalled))] {
+        let mut test = submitted(&gang().early_stall());
+        let token = start(&mut test);
+        let attempt = judged_by(&mut test, token, &[1, 2], 30_000, |worker, now| Vitals {
+            ran_ms: 1_000_000,
+            steps: Some(Rhythm {
+                count: 50,
+                age_ms: if now < 12_000 { 0 } else { 900_000 },
+                longest_ms: 1_000,
+            }),
+            suspended_ms: suspended_ms.filter(|_| worker == 2),
+            ..Vitals::default()
+        });
+        assert!(attempt.verdicts.stall.is_some());
+        assert_eq!(attempt.stop, expected);
+    }
+}
+
+#[test]
 fn stall_needs_the_vitals_of_all_ranks() {
     let mut test = submitted(&gang().stall(StallAction::Fail));
     let token = start(&mut test);

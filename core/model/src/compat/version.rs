@@ -135,6 +135,8 @@ rules! {
         mlflow_faults_are_kept,
         /// A surplus replica finishes its requests, and the log records lost captures.
         requests_are_kept,
+        /// A culprit has its process, and a launch error that other ranks may share has no culprit.
+        culprits_are_processes,
     }
 }
 

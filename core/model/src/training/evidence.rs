@@ -33,6 +33,8 @@ pub enum Place {
     Asleep,
     /// It has no such library, and waits for a lock or a queue.
     Locked,
+    /// It does what its library never does while it waits for a rank. Only a [`ProcessProbe`] has it.
+    Apart,
 }
 
 impl Place {
@@ -40,16 +42,86 @@ impl Place {
     pub fn waits_for_ranks(self) -> bool {
         matches!(self, Self::Collective | Self::Blocked | Self::Socket)
     }
+
+    /// Whether it is known to do something else than to wait. A lock may be a collective of an unknown library.
+    #[must_use]
+    pub fn is_outside(self) -> bool {
+        matches!(self, Self::Outside | Self::Asleep | Self::Apart)
+    }
+}
+
+/// One of the processes on a worker, as far as it is known.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Stored)]
+pub struct ProcessName {
+    /// Its number in the whole training.
+    pub global: Option<u32>,
+    /// Its number on its worker.
+    pub local: Option<u32>,
+    pub pid: Option<u32>,
+}
+
+impl ProcessName {
+    /// The sentence with the process in parentheses after it.
+    #[must_use]
+    pub fn after(process: Option<Self>, sentence: &str) -> String {
+        let Self { global, local, pid } = process.unwrap_or_default();
+        let known = [("global rank", global), ("local rank", local), ("pid", pid)];
+        let parts: Vec<String> =
+            known.into_iter().filter_map(|(what, number)| Some(format!("{what} {}", number?))).collect();
+        if parts.is_empty() { sentence.to_owned() } else { format!("{sentence} ({})", parts.join(", ")) }
+    }
+}
+
+/// Where one process of a training is. Launchers and data loaders have none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Stored)]
+pub struct ProcessProbe {
+    pub name: ProcessName,
+    pub place: Place,
+    /// The innermost Python frame. Empty if unknown.
+    pub frame: String,
+    /// For how long its main thread has not woken.
+    pub still_ms: u64,
+    pub is_suspended: bool,
+    /// Its stack shows that its main program has ended.
+    pub is_exiting: bool,
+    /// It uses NCCL, and has not answered the request for a dump.
+    pub lacks_dump: bool,
+}
+
+/// An exception of a process itself, after which it has printed nothing. Its text stays in the log.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Stored)]
+pub struct LastTraceback {
+    pub age_ms: u64,
+    pub process: Option<ProcessName>,
+    /// It begins in the main program, so no function has handled it.
+    pub is_outermost: bool,
 }
 
 /// A summary of the stacks and flight recorder dumps of a rank that makes no progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Stored)]
 pub struct Probe {
+    /// With `frame`, the summary of `processes`. Workers and leaders of 0.3.0 know only these two.
     pub place: Place,
     /// The innermost Python frame. Empty if unknown.
     pub frame: String,
     /// One for each process that has written a dump.
     pub traces: Vec<Trace>,
+    pub processes: Vec<ProcessProbe>,
+    pub traceback: Option<LastTraceback>,
+    /// The process that has been suspended longest. It may be a data loader.
+    pub suspended: Option<ProcessName>,
+    /// For how long all its processes together have used almost no CPU.
+    pub idle_ms: u64,
+    /// The first stacks of this standstill are still to come.
+    pub is_incomplete: bool,
+}
+
+impl Probe {
+    /// Whether the main program of one of its processes has ended.
+    #[must_use]
+    pub fn is_exiting(&self) -> bool {
+        self.processes.iter().any(|process| process.is_exiting)
+    }
 }
 
 /// Why a rank is the culprit.
@@ -76,6 +148,8 @@ pub enum Evidence {
         process: u32,
         fault: Fault,
     },
+    /// Its last output is a traceback, and it has not ended.
+    Raised,
 }
 
 /// The rest of a sentence that starts with the rank.
@@ -90,6 +164,7 @@ impl fmt::Display for Evidence {
                 write!(f, "is a straggler: it is slow and needs {percent} % of the time of the others")
             }
             Self::FailedFirst => f.write_str("failed first"),
+            Self::Raised => f.write_str("has raised an exception, and has not exited"),
             Self::WorkerLost => f.write_str("lost its worker"),
             Self::Outside { frame } if frame.is_empty() => {
                 f.write_str("is outside the collective in which the others wait")
@@ -106,4 +181,28 @@ impl fmt::Display for Evidence {
 pub struct Suspect {
     pub rank: u32,
     pub evidence: Evidence,
+    /// Which of the processes on its worker it is.
+    pub process: Option<ProcessName>,
+}
+
+impl Suspect {
+    #[must_use]
+    pub fn new(rank: u32, evidence: Evidence) -> Self {
+        Self { rank, evidence, process: None }
+    }
+
+    /// The rest of a sentence that starts with the rank.
+    #[must_use]
+    pub fn text(&self) -> String {
+        ProcessName::after(self.process, &self.evidence.to_string())
+    }
+
+    /// Without what members of 0.3.0 cannot read.
+    #[must_use]
+    pub fn for_older_members(self) -> Self {
+        Self::new(
+            self.rank,
+            if self.evidence == Evidence::Raised { Evidence::FailedFirst } else { self.evidence },
+        )
+    }
 }

@@ -1,6 +1,7 @@
 //! Which rank of a gang failed first. The rank that exits first has often only lost its connection to
 //! it. Workers report facts without text, because a job has more readers than its logs.
 
+use super::evidence::ProcessName;
 use crate::jobs::flaw::Remnant;
 use crate::time::Tick;
 use muster_format::Stored;
@@ -56,12 +57,14 @@ pub struct RankFailure {
     pub reported: Tick,
     /// Whether the rank ended first, so that the attempt has its cause. The state sets it.
     pub gave_cause: bool,
+    /// Which of the processes on its worker failed.
+    pub process: Option<ProcessName>,
 }
 
 impl RankFailure {
     #[must_use]
     pub fn new(rank: u32, kind: FailureKind, age_ms: u64) -> Self {
-        Self { rank, kind, age_ms, reported: Tick(0), gave_cause: false }
+        Self { rank, kind, age_ms, reported: Tick(0), gave_cause: false, process: None }
     }
 
     /// When the rank failed.
@@ -115,6 +118,12 @@ pub fn failed_alone(remnants: &[Remnant], rank: u32) -> bool {
         LostPeer | Left => return false,
     };
     !all().any(|it| it.rank != rank && alike.contains(&it.kind) && it.at().0.abs_diff(own.at().0) <= DOUBT_MS)
+}
+
+/// The process of `rank` that failed.
+#[must_use]
+pub fn failed_process(remnants: &[Remnant], rank: u32) -> Option<ProcessName> {
+    remnants.iter().filter_map(Remnant::failure).find(|it| it.rank == rank)?.process
 }
 
 /// The only rank that exited with 0, if the gang failed with nothing but lost connections. It is no

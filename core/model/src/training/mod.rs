@@ -4,6 +4,7 @@ pub mod bearing;
 pub mod collectives;
 pub mod copies;
 pub mod culprit;
+pub mod early;
 pub mod evidence;
 pub mod first_failure;
 pub mod guard;

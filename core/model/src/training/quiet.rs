@@ -177,6 +177,7 @@ mod tests {
             on: Vec::new(),
             has_stated_attempts: false,
             has_stated_start: false,
+            is_early: false,
         };
         for (case, ranks, expected) in [
             ("starts", vec![rank(59, NEVER, [1, 58, 0])], false),

@@ -22,6 +22,19 @@ pub struct StallSpec {
     pub has_stated_attempts: bool,
     /// Whether the task states `start`, which output then does not shorten.
     pub has_stated_start: bool,
+    /// Whether clear evidence is a stall before `after_ms`.
+    pub is_early: bool,
+}
+
+impl StallSpec {
+    /// The times of a task that states nothing but `early`.
+    pub const NO_LIMIT_MS: u64 = u64::MAX;
+
+    /// Whether a pause alone can be a stall.
+    #[must_use]
+    pub fn has_limit(&self) -> bool {
+        self.after_ms != Self::NO_LIMIT_MS
+    }
 }
 
 /// What follows from a stall.

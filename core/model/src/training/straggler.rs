@@ -26,7 +26,7 @@ pub fn straggler(ranks: &[Option<&Vitals>]) -> Option<Suspect> {
     }
     let slowest = by_steps(&ranks).or_else(|| by_waits(&ranks))?;
     let percent = u32::try_from(slowest.percent).unwrap_or(u32::MAX);
-    Some(Suspect { rank: slowest.rank, evidence: Evidence::Slow { percent } })
+    Some(Suspect::new(slowest.rank, Evidence::Slow { percent }))
 }
 
 /// Whether all ranks that report steps still do. Without steps, output counts.

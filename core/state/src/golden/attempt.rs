@@ -142,10 +142,10 @@ fn golden_task_paths() {
 #[test]
 fn golden_stalls() {
     use muster_model::command::Command;
-    use muster_model::training::evidence::{Evidence, Suspect};
+    use muster_model::training::evidence::{Evidence, ProcessName, Suspect};
     use muster_model::training::stall::{Finding, Sign, Stall, StallAction, StallSpec, Verdicts};
     let mut golden = super::open("stall");
-    let suspect = Suspect { rank: 1, evidence: Evidence::Suspended };
+    let suspect = Suspect::new(1, Evidence::Suspended);
     let stall = Some(Stall { since: stamp(2), suspects: vec![suspect.clone()] });
     let verdicts = Verdicts { stall, stalled_ms: 3, straggler: Some(suspect.clone()), ..Verdicts::default() };
     golden.value("attempt", &Attempt { verdicts: verdicts.clone(), ..attempt() });
@@ -172,10 +172,17 @@ fn golden_stalls() {
         on,
         has_stated_attempts: true,
         has_stated_start: false,
+        is_early: false,
     };
     let mut common = muster_model::jobs::job_spec::TaskCommon::default();
-    common.process.stall = Some(Box::new(spec));
+    common.process.stall = Some(Box::new(spec.clone()));
     golden.value("setting", &common);
+    common.process.stall = Some(Box::new(StallSpec { is_early: true, ..spec }));
+    golden.value("early", &common);
+    let process = Some(ProcessName { global: Some(8), local: Some(9), pid: Some(10) });
+    let suspects = vec![Suspect { rank: 1, evidence: Evidence::Raised, process }];
+    let finding = Finding::Stalled { since: stamp(4).tick, suspects, stops: true };
+    golden.value("raised", &Command::JudgeAttempt { token: Token(5), finding });
     golden.finish();
 }
 

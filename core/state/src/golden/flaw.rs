@@ -142,7 +142,14 @@ fn golden_flaws() {
         FailureKind::Left,
     ]);
     let failure = |kind| {
-        Remnant::Failure(RankFailure { rank: 1, kind, age_ms: 2, reported: Tick(3), gave_cause: true })
+        Remnant::Failure(RankFailure {
+            rank: 1,
+            kind,
+            age_ms: 2,
+            reported: Tick(3),
+            gave_cause: true,
+            process: None,
+        })
     };
     let remnants = kinds.into_iter().map(|(_, kind)| failure(kind)).collect();
     golden.value(

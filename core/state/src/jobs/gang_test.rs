@@ -140,6 +140,26 @@ fn gang_records_the_rank_that_failed_first() {
 }
 
 #[test]
+fn launch_error_of_several_ranks_has_no_culprit() {
+    let refused =
+        || Outcome::Launch(muster_model::jobs::cause_kind::Unstarted::of_message("no such program"));
+    for (other, expected) in [(refused(), None), (Outcome::Signal(15), Some(0))] {
+        let (mut test, index) = gang_of(2, 2);
+        test.apply(Command::SetVersion { version: CURRENT });
+        let token = test.gang(index, &[1, 2]).expect("placed");
+        if expected.is_some() {
+            runs(&mut test, 2, token, 1, index);
+        }
+        test.end_rank(1, token, 0, index, refused());
+        let kind =
+            ReportKind::Ended { outcome: other, artifacts: Vec::new(), ran_ms: 5, remnants: Vec::new() };
+        let history =
+            test.report(2, Report { token: Token(token), rank: 1, at: index, kind }).changes.history;
+        assert_eq!(history[0].failed_rank, expected);
+    }
+}
+
+#[test]
 fn gang_with_lost_worker_ends_after_its_other_ranks() {
     let (mut test, index) = gang_of(2, 2);
     let token = test.gang(index, &[1, 2]).expect("placed");
@@ -223,7 +243,7 @@ fn device_shares_are_granted_up_to_a_whole_device() {
 
 #[test]
 fn requeued_gang_leaves_the_worker_of_its_verdict() {
-    let suspect = Suspect { rank: 1, evidence: Evidence::Suspended };
+    let suspect = Suspect::new(1, Evidence::Suspended);
     let stalled = Finding::Stalled { since: Tick(0), suspects: vec![suspect.clone()], stops: false };
     for (finding, saves_stacks, left) in [
         (stalled, true, Some(WorkerId(2))),

@@ -91,6 +91,6 @@ impl State {
     fn suspect_text(&self, suspect: &Suspect, seats: &[Seat]) -> String {
         let worker = seats.get(suspect.rank as usize).and_then(|seat| self.worker(seat.worker));
         let place = worker.map_or_else(String::new, |worker| format!(" on {}", worker.spec.name));
-        format!("rank {}{place} {}", suspect.rank, suspect.evidence).replace(char::is_control, " ")
+        format!("rank {}{place} {}", suspect.rank, suspect.text()).replace(char::is_control, " ")
     }
 }

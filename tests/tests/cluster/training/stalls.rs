@@ -5,6 +5,34 @@ use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(60);
 
+/// Rank 1 raises and then waits in an exit handler, while rank 0 waits for data.
+const RAISES: &str = r#"#!/usr/bin/env python3
+import atexit, os, socket, threading
+if os.environ["RANK"] == "1":
+    atexit.register(threading.Event().wait)
+    raise ValueError("batch %d is empty" % 5)
+server = socket.create_server(("127.0.0.1", 0))
+socket.create_connection(server.getsockname()).recv(1)
+"#;
+
+#[test]
+fn early_stall_ends_a_hang_after_a_traceback() {
+    let cluster = Cluster::start(1, 2, &["--cpus", "2", "--notice-sources", ""]);
+    let run = serde_json::Value::from(RAISES);
+    let file =
+        format!("tasks: {{t: {{workers: 2, stall: {{after: 1h, early: true, action: fail}}, run: {run}}}}}");
+    let job = cluster.submit(&cluster.file("job.yaml", &file));
+    let doc = cluster.finished(job, SOON);
+    let first = &doc["tasks"][0]["attempts"][0];
+    assert_eq!(
+        (first["cause"].as_str(), first["failed_rank"].as_u64()),
+        (Some("stalled"), Some(1)),
+        "{doc:#}"
+    );
+    let shown = cluster.cli.run(&["show", &job.to_string()]).ok();
+    assert!(shown.contains("rank 1: ValueError: batch 5 is empty"), "{shown}");
+}
+
 #[test]
 fn stalled_gang_restarts_and_a_reported_stall_continues() {
     let cluster = Cluster::start(1, 2, &["--cpus", "4", "--notice-sources", ""]);

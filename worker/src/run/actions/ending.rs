@@ -99,6 +99,7 @@ impl ActionRunner {
                 asked,
                 &local.logs,
                 &root,
+                self.rules,
             ));
         }
         let held = local.kept.devices.clone();

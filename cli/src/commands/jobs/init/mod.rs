@@ -135,6 +135,8 @@ tasks:
       cpus: 1
       # memory: 16GiB
       # gpus: 1
+    # Restarts a program that is suspended, or hangs after a traceback. `after: 30m` would limit any pause.
+    stall: {{early: true}}
     # timeout: 12h
     # retry: {{attempts: 3}}
     # The folder in which the program saves. After an interruption, it finds its last save there.

@@ -46,13 +46,20 @@ impl Apply<'_> {
     ) {
         let is_tagged = self.state.rules().is_tagged();
         let records_rank = self.state.rules().failed_ranks_are_recorded();
+        let shares_launches = self.state.rules().culprits_are_processes();
         let job = self.state.live.get(&token).and_then(|attempt| self.state.jobs.get(&attempt.at.job));
         let is_batch = job.is_some_and(|job| job.spec.is_batch());
         let Some(attempt) = self.state.live.get_mut(&token) else { return };
         let Some(state) = attempt.ranks.get_mut(rank as usize) else {
             return self.end(token, cause, artifacts, ran_ms);
         };
-        let was_running = std::mem::replace(state, RankState::Ended) == RankState::Running;
+        let before = std::mem::replace(state, RankState::Ended);
+        let was_running = before == RankState::Running;
+        if shares_launches && may_share_launch_error(attempt.failed.as_ref(), &cause, before) {
+            for state in attempt.ranks.iter_mut().filter(|state| **state == RankState::Failed) {
+                *state = RankState::Ended;
+            }
+        }
         if cause == Cause::Exit(0) {
             // Two are enough to know that it was not the only one.
             if is_tagged && !is_batch && attempt.remnants.iter().filter(|it| has_left(it)).count() < 2 {
@@ -122,6 +129,14 @@ impl Apply<'_> {
             self.blame_worker(worker, at, Proof::Missing);
         }
     }
+}
+
+/// Whether the launch error of the first rank says nothing about its worker: another rank has it too, or
+/// was stopped before it could miss the same program.
+fn may_share_launch_error(first: Option<&Cause>, other: &Cause, before: RankState) -> bool {
+    let Some(Cause::Launch(first)) = first else { return false };
+    matches!(other, Cause::Launch(why) if why.kind == first.kind)
+        || (first.program.is_some() && before == RankState::Starting)
 }
 
 fn has_left(remnant: &Remnant) -> bool {

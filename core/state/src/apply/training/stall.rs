@@ -37,6 +37,7 @@ impl Apply<'_> {
 
     fn on_stalled(&mut self, token: Token, since: Tick, suspects: &[Suspect], stops: bool) {
         let is_certain = has_suspended(suspects)
+            || (stops && self.state.rules().culprits_are_processes())
             || self.state.live.get(&token).is_some_and(|it| self.has_stall_setting(it));
         let now = self.stamp;
         let Some(attempt) = self.state.live.get_mut(&token) else { return };
@@ -93,7 +94,9 @@ impl Apply<'_> {
     }
 
     fn has_stall_setting(&self, attempt: &Attempt) -> bool {
-        self.state.job(attempt.at.job).is_some_and(|job| job.common(attempt.at.task).process.stall.is_some())
+        let job = self.state.job(attempt.at.job);
+        job.and_then(|job| job.common(attempt.at.task).process.stall.as_deref())
+            .is_some_and(|it| it.has_limit())
     }
 
     fn on_straggler(&mut self, token: Token, suspect: Option<&Suspect>) {

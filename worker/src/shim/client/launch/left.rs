@@ -71,6 +71,7 @@ const OWN: &[&str] = &[
     crate::usage::tensorboard::FILE,
     crate::usage::printed::FILE,
     crate::training::vitals::LEARNED_FILE,
+    crate::training::first_end::FIRST_END_FILE,
     PLACED,
     RESTORED,
     LEFT,

@@ -1,0 +1,82 @@
+//! The evidence that ends an attempt with `stall.early`. A healthy run must never show it, however long it
+//! evaluates or compiles. Out of scope: which rank is the culprit.
+
+use super::culprit::final_traceback;
+use super::evidence::{Place, Probe, ProcessProbe};
+use super::quiet::held_ms;
+use super::vitals::Vitals;
+
+/// The evidence, and the time without progress, last at least this long, ms.
+const CLEAR_MS: u64 = 10_000;
+
+/// Whether these ranks cannot continue. `quiet_ms`: the time in which none of them has made progress.
+#[must_use]
+pub fn is_clear(ranks: &[&Vitals], quiet_ms: u64) -> bool {
+    let stands_still = ranks.iter().all(|rank| rank.probe.as_ref().is_some_and(is_deadlocked));
+    let has_crashed = |rank: &Vitals| {
+        let (Some(probe), Some(traceback)) = (&rank.probe, final_traceback(rank, ranks)) else {
+            return false;
+        };
+        // A program that has handled its exception computes, sleeps, or waits for a rank that does.
+        let has_ended = (probe.is_exiting() && probe.idle_ms >= CLEAR_MS) || stands_still;
+        traceback.age_ms >= CLEAR_MS && traceback.is_outermost && has_ended
+    };
+    quiet_ms >= CLEAR_MS && ranks.iter().any(|rank| is_held(rank) || has_crashed(rank))
+}
+
+/// A suspended helper does not hold up a rank that computes.
+fn is_held(rank: &Vitals) -> bool {
+    let computes = |probe: &Probe| {
+        probe.idle_ms == 0 && !probe.processes.is_empty() && !probe.processes.iter().any(|it| it.is_suspended)
+    };
+    held_ms(rank).is_some() && !rank.probe.as_ref().is_some_and(computes)
+}
+
+fn is_deadlocked(probe: &Probe) -> bool {
+    let waits = |it: &ProcessProbe| {
+        (it.place.waits_for_ranks() || it.place == Place::Locked) && it.still_ms >= CLEAR_MS
+    };
+    probe.idle_ms >= CLEAR_MS && !probe.processes.is_empty() && probe.processes.iter().all(waits)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::training::evidence::LastTraceback;
+
+    fn rank(place: Place, idle_ms: u64, is_outermost: Option<bool>, is_exiting: bool) -> Vitals {
+        let traceback =
+            is_outermost.map(|is_outermost| LastTraceback { age_ms: 20_000, process: None, is_outermost });
+        let processes = vec![ProcessProbe { place, still_ms: 20_000, is_exiting, ..ProcessProbe::default() }];
+        let probe = Some(Probe { processes, traceback, idle_ms, ..Probe::default() });
+        Vitals { ran_ms: 60_000, probe, ..Vitals::default() }
+    }
+
+    #[test]
+    fn early_end_needs_a_traceback_after_which_nothing_works() {
+        use Place::{Asleep, Blocked, Locked, Outside, Socket};
+        let waits = || rank(Socket, 20_000, None, false);
+        let computes = || rank(Outside, 0, None, false);
+        for (case, own, other, expected) in [
+            ("waits in an exit handler", rank(Locked, 20_000, Some(true), false), waits(), true),
+            ("its stack shows the exit", rank(Asleep, 20_000, Some(true), true), computes(), true),
+            ("saves in an exit handler", rank(Outside, 0, Some(true), true), waits(), false),
+            ("handled in a function", rank(Locked, 20_000, Some(false), false), waits(), false),
+            ("handled, and sleeps", rank(Asleep, 20_000, Some(true), false), waits(), false),
+            ("handled, and its threads compile", rank(Locked, 0, Some(true), false), waits(), false),
+            ("handled, and another evaluates", rank(Blocked, 20_000, Some(true), false), computes(), false),
+            ("evaluates alone", computes(), waits(), false),
+        ] {
+            assert_eq!(is_clear(&[&own, &other], 20_000), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn early_end_spares_a_suspended_helper_of_a_gang_that_works() {
+        let held =
+            |idle_ms| Vitals { suspended_ms: Some(20_000), ..rank(Place::Outside, idle_ms, None, false) };
+        assert!(is_clear(&[&held(5_000)], 20_000));
+        assert!(!is_clear(&[&held(5_000)], 1_000));
+        assert!(!is_clear(&[&held(0)], 20_000));
+    }
+}
