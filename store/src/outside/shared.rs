@@ -289,7 +289,7 @@ impl SharedFile<'_> {
         Ok(all.iter().filter_map(|(key, _)| key.rsplit('/').next()?.parse().ok()).collect())
     }
 
-    /// Deletes the parts. Whoever needs them next downloads them again.
+    /// Deletes the parts. The next worker that needs them downloads them again.
     async fn discard(&self) {
         let _ = self.store.remove_below(&format!("{}/parts", self.folder)).await;
     }
