@@ -23,6 +23,7 @@
 #   scripts/python-env.sh gcs       an emulator of Google Cloud Storage, for `make test-real`
 #   scripts/python-env.sh tune      examples/tune with Optuna and MLflow, for `make test-tune`
 #   scripts/python-env.sh loop      examples/loop with Feast and Evidently, for `make test-loop`
+#   scripts/python-env.sh jax       JAX, for `make test-faults`
 #   scripts/python-env.sh torch     examples/torch-ddp, examples/hf-trainer and `make test-real` (6 GB, only on
 #                                   request)
 set -euo pipefail
@@ -130,6 +131,11 @@ loop)
     requirements=(examples/loop/requirements.txt)
     what="Feast, Evidently and scikit-learn into $venv (about 1 GB, once)"
     ;;
+jax)
+    venv="$MUSTER_CACHE/venv-jax"
+    requirements=(tests/real/requirements-jax.txt)
+    what="JAX into $venv (about 600 MB, once)"
+    ;;
 torch)
     venv="$MUSTER_CACHE/venv-torch"
     requirements=(examples/torch-ddp/requirements.txt examples/hf-trainer/requirements.txt tests/real/requirements-large.txt)
@@ -137,7 +143,7 @@ torch)
     ;;
 *)
     echo "error: unknown environment \"$1\"" >&2
-    echo "hint: scripts/python-env.sh [digits|moto|api|ansible|clients|generator|airflow|prefect|slurm|workflows|serving|embedding|k8s|lint|lineage|pytest|gcs|messages|tune|loop|torch]" >&2
+    echo "hint: scripts/python-env.sh [digits|moto|api|ansible|clients|generator|airflow|prefect|slurm|workflows|serving|embedding|k8s|lint|lineage|pytest|gcs|messages|tune|loop|jax|torch]" >&2
     exit 2
     ;;
 esac

@@ -39,6 +39,10 @@ if [[ " $* " == *" sources "* ]]; then
     MUSTER_TEST_GCS=$(find "$(scripts/python-env.sh gcs)/../lib" -type f -name 'fake-gcs-server-linux-*')
     export MUSTER_TEST_GCS
 fi
+if [[ " $* " == *" faults "* ]]; then
+    MUSTER_TEST_JAX=$(scripts/python-env.sh jax)
+    export MUSTER_TEST_JAX
+fi
 export PYTHONDONTWRITEBYTECODE=1
 
 failed=0

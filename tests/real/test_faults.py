@@ -1,143 +1,201 @@
-"""Unchanged torchrun on four of five workers, RUNS times with six faults in a row: `make test-faults`."""
+"""Seven faults in the Trainer, Lightning, FSDP2 and JAX, with the culprit that Muster names: `make test-faults`.
+
+Two more trainings check the effective time, and that long healthy pauses stop nothing. These variables select:
+
+    FRAMEWORKS=trainer,jax  FAULTS=loader,save,effective,healthy  SEED=7  MISSES=folder
+
+The imports of a training need all processors of a small machine, and a hang needs none. So one training starts at a
+time, and the next one follows as soon as it has its fault.
+"""
 
 from __future__ import annotations
 
+import concurrent.futures
 import contextlib
-import datetime
+import enum
+import itertools
 import os
-import re
-import signal
+import pathlib
+import random
 import statistics
-import subprocess
 import sys
+import threading
 import time
 import unittest
-from collections.abc import Callable
-from typing import ClassVar
+from collections.abc import Iterable, Iterator
 
-from cluster import BINARY, Json, T, read, until
+from cluster import REPOSITORY, Json, until
+from framework_run import FRAMEWORKS, FaultOrder, FrameworkRun, framework_run
 from real_program import RealProgram
 
-FAULTS = ("killed", "stopped", "looping", "raising", "lost", "slow")
-RUNS = int(os.environ.get("RUNS", "20"))
-RUN = (
-    "torchrun --nnodes $WORLD_SIZE --node-rank $RANK --nproc-per-node 1 --master-addr 127.0.0.1 "
-    '--master-port $MASTER_PORT train.py "$MUSTER_CHECKPOINT_DIR" "${MUSTER_RESUME_FROM:-}"'
-)
+# The hang at the start comes first, because it takes longest to be noticed.
+FAULTS = ("start", "exception", "kill", "sigstop", "loader", "save", "loop")
+SEED = os.environ.get("SEED") or str(int(time.time()))
+MISSES = pathlib.Path(os.environ.get("MISSES") or REPOSITORY / "target" / "faults").resolve() / SEED
+STALL = {"after": "12s", "start": "150s", "action": "restart"}
+PATIENCE = {"seconds": 600.0, "pause": 1.0}
+STARTING = threading.Lock()
 
 
-def seconds(text: str) -> float:
-    return datetime.datetime.fromisoformat(text).timestamp()
+class Verdict(enum.Enum):
+    RIGHT = "right"
+    NONE = "none"
+    WRONG = "wrong"
+    BROKEN = "broken"  # the training has not come to its fault, or has not ended
+
+
+def selected(variable: str, known: Iterable[str]) -> list[str]:
+    names = list(known)
+    wanted = os.environ.get(variable, "").replace(",", " ").split() or names
+    if unknown := set(wanted) - set(names):
+        raise ValueError(f"{variable} has {', '.join(sorted(unknown))}; it takes {', '.join(names)}")
+    return [name for name in names if name in wanted]
+
+
+def say(text: str) -> None:
+    sys.stderr.write(f"{text}\n")
+
+
+def random_order(name: str, fault: str) -> FaultOrder:
+    """A pair gets the same order from a seed, whichever other pairs are selected."""
+    framework, dice = FRAMEWORKS[name], random.Random(f"{SEED} {name} {fault}")
+    node, local = dice.randrange(framework.nodes), dice.randrange(framework.processes)
+    order = FaultOrder(fault, node, local, dice.randint(12, 30))
+    return order._replace(node=0, local=0) if fault == "save" and framework.only_first_saves else order
+
+
+@contextlib.contextmanager
+def in_turn(name: str, label: str) -> Iterator[tuple[FrameworkRun, contextlib.ExitStack]]:
+    """A run, and its turn to start, which it closes when the next one may. A failure keeps its evidence."""
+    with contextlib.ExitStack() as turn:
+        turn.enter_context(STARTING)
+        with framework_run(name) as run:
+            try:
+                yield run, turn
+            except AssertionError:
+                run.keep(MISSES / label)
+                raise
+
+
+def ended(run: FrameworkRun) -> Json:
+    def question() -> Json | None:
+        job = run.cluster.json("show", run.job)
+        return job if job["state"] in ("succeeded", "failed", "cancelled") else None
+
+    return until(f"the end of job {run.job}", question, **PATIENCE)
+
+
+def wait_until_idle(run: FrameworkRun) -> None:
+    ticks = [run.ticks()]
+
+    def is_idle() -> bool:
+        ticks.append(run.ticks())
+        return len(ticks) > 3 and ticks[-1] - ticks[-3] < 20
+
+    until("the end of the imports", is_idle, **PATIENCE)
+
+
+def judge(attempt: Json, order: FaultOrder, fired: Json) -> Verdict:
+    """The worker alone is not enough. A stuck loader may be named in place of the process that waits for it."""
+    rank, pid = attempt.get("failed_rank"), (attempt.get("failed_process") or {}).get("pid")
+    if rank not in (None, order.node) or pid not in (None, fired["pid"], fired["blocked"]):
+        return Verdict.WRONG
+    return Verdict.NONE if rank is None or pid is None else Verdict.RIGHT
+
+
+def try_pair(name: str, fault: str) -> Verdict:
+    order, label = random_order(name, fault), f"{name}-{fault}"
+    try:
+        with in_turn(name, label) as (run, turn):
+            run.submit({"stall": STALL, "retry": {"attempts": 1}}, {}, order)
+            fired = run.cluster.before_end(run.job, "the fault", run.fired, **PATIENCE)
+            if fault == "start":
+                wait_until_idle(run)
+            turn.close()
+            attempt = ended(run)["tasks"][0]["attempts"][0]
+            verdict = judge(attempt, order, fired)
+            say(f"{label}: {verdict.value} after {time.time() - fired['time']:.0f} s; {order}, pid {fired['pid']}")
+            if verdict is not Verdict.RIGHT:
+                run.keep(MISSES / label)
+            return verdict
+    except AssertionError as error:
+        say(f"{label}: {str(error)[:2000]}")
+        return Verdict.BROKEN
+
+
+def kept_seconds(stamps: list[tuple[int, float]]) -> float:
+    """The duration of all steps. Of a step that was repeated, only the last time counts."""
+    durations: dict[int, float] = {}
+    for (before, began), (step, end) in itertools.pairwise(stamps):
+        if step == before + 1:
+            durations[step] = end - began
+        else:
+            durations.pop(step, None)
+    # The first step of an attempt has no stamp at its beginning.
+    unknown = len({step for step, _ in stamps}) - len(durations)
+    return sum(durations.values()) + unknown * statistics.median(durations.values())
+
+
+def check_effective_time() -> None:
+    with in_turn("trainer", "effective") as (run, turn):
+        task = {"metrics": {"tensorboard": "runs"}, "retry": {"attempts": 2, "backoff": {"initial": "100ms"}}}
+        settings = {"steps": 240, "save_every": 40, "step_seconds": 0.5, "tensorboard": True}
+        began = time.time()
+        run.submit(task, settings, random_order("trainer", "kill")._replace(step=110))
+        run.cluster.before_end(run.job, "a step", run.stamps, **PATIENCE)
+        turn.close()
+        job = ended(run)
+        own = 100 * kept_seconds(run.stamps()) / (time.time() - began)
+        shown = job["tasks"][0]["effective_time"]["percent"]
+        say(f"effective time: {shown:.1f} % in show, {own:.1f} % by the program's time stamps")
+        assert (job["state"], len(job["tasks"][0]["attempts"])) == ("succeeded", 2), job
+        assert abs(shown - own) <= 5, f"show has {shown:.1f} %, and the program {own:.1f} %"
+
+
+def check_healthy_pauses() -> None:
+    with in_turn("fsdp2", "healthy") as (run, turn):
+        task = {"stall": {"early": True, "after": "10m", "action": "restart"}, "retry": {"attempts": 1}}
+        run.submit(task, {"steps": 20, "compile_seconds": 30, "evaluation_seconds": 45})
+        run.cluster.before_end(run.job, "a step", run.stamps, **PATIENCE)
+        turn.close()
+        job = ended(run)
+        say(f"a training with a long compilation and a long evaluation: {job['state']}")
+        assert (job["state"], len(job["tasks"][0]["attempts"])) == ("succeeded", 1), job
+
+
+CHECKS = {"effective": check_effective_time, "healthy": check_healthy_pauses}
 
 
 class Faults(RealProgram):
     programs = ("torchrun", "py-spy")
-    project = "faults"
-    options = ("--workers", "0")
-    expected: ClassVar[list[str]] = []
+    modules = ("transformers", "accelerate", "lightning", "tensorboard")
 
     def setUp(self) -> None:
-        super().setUp()
-        self.trigger = self.cluster.top / "trigger"
-        self.workers: dict[str, subprocess.Popen[bytes]] = {}
-        for _ in range(5):
-            self.add_worker()
-        if not self.expected:
-            self.expected.extend(self.weights(self.submit("finish", False)))
-        self.assertEqual(len(self.expected), 4)
+        self.frameworks = selected("FRAMEWORKS", FRAMEWORKS)
+        self.faults = selected("FAULTS", [*FAULTS, *CHECKS])
+        if "jax" in self.frameworks and "MUSTER_TEST_JAX" not in os.environ:
+            self.skipTest("MUSTER_TEST_JAX names no directory with a Python that has JAX; scripts/test-real.sh sets it")
 
-    def add_worker(self) -> None:
-        cluster, name = self.cluster, f"w{len(self.workers):03}"
-        token = f"{cluster.top}/{name}.token"
-        cluster.muster("token", "create", "--role", "worker", "--token-file", token)
-        address = re.findall(r"address:\s+(\S+)", cluster.log.read_text())[0]
-        command = [BINARY, "worker", "--name", name, "--data-dir", f"{cluster.top}/{name}", "--join", address]
-        command += ["--join-token-file", token, "--notice-sources", "", "--isolation", "none", "--cpus", "3"]
-        self.workers[name] = worker = subprocess.Popen(command, env=cluster.env, stderr=subprocess.DEVNULL)
-        self.addCleanup(worker.wait)
-        self.addCleanup(worker.kill)
-        until(f"worker {name}", lambda: re.search(f" {name} +ready", cluster.muster("workers").stdout))
-
-    def lose_worker(self, name: str) -> None:
-        """Kills its agent, its shim and its tasks, and adds another worker."""
-        own = os.fsencode(self.cluster.top / name)
-        pids = [int(pid) for pid in os.listdir("/proc") if pid.isdigit()]
-        pids = [pid for pid in pids if own in read(pid, "cmdline") + read(pid, "environ")]
-        for ending in (signal.SIGSTOP, signal.SIGKILL):
-            for pid in pids:
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, ending)
-        self.add_worker()
-
-    def submit(self, order: str, has_steps: bool) -> str:
-        self.trigger.write_text(order)
-        env = {"OMP_NUM_THREADS": "1", "GLOO_SOCKET_IFNAME": "lo", "TRIGGER": str(self.trigger)}
-        task: Json = {
-            "run": RUN,
-            "workers": 4,
-            "lease": "10s",
-            "env": env | {"HAS_STEPS": "1" * has_steps},
-            "checkpoint": {"watch": "step-*.pt", "settle": "1s", "single": True},
-        }
-        if not order:
-            task["stall"] = {"after": "10s", "start": "5m", "action": "restart"}
-            task["retry"] = {"attempts": 2, "reset_on_progress": True}
-        return self.cluster.submit({"train": task}, self.workdir)
-
-    def weights(self, job: str) -> list[str]:
-        self.when(job, "the end", lambda: self.cluster.json("show", job)["state"] == "succeeded")
-        return re.findall(r"weights (\w+)", self.cluster.logs(job, "--stdout"))
-
-    def when(self, job: str, what: str, question: Callable[[], T | None]) -> T:
-        """Asks rarely, because the ranks need the processors."""
-        return self.cluster.before_end(job, what, question, seconds=600, pause=1)
-
-    def disturb(self, job: str, fault: str, rank: int) -> tuple[list[int], float]:
-        """Returns the ranks that Muster names, and the seconds until all ranks run again or are reported."""
-        cluster, number = self.cluster, len(self.cluster.attempts(job))
-
-        def suspects() -> list[int]:
-            return [one["rank"] for one in cluster.json("ranks", job)["ranks"] if one["suspect"]]
-
-        self.when(job, "a checkpoint", lambda: cluster.attempts(job)[-1].get("checkpoint_step"))
-        self.assertEqual(suspects(), [])
-        self.trigger.write_text(f"{fault} {rank}")
-        since = time.time()
-        if fault == "slow":
-            return self.when(job, "a straggler", suspects), time.time() - since
-        if fault == "lost":
-            self.lose_worker(cluster.json("ranks", job)["ranks"][rank]["worker"])
-        self.when(job, "the restart", lambda: any(one.get("started") for one in cluster.attempts(job)[number:]))
-        self.trigger.write_text("")
-        ended, new = cluster.attempts(job)[number - 1 :]
-        self.assertEqual(new["resumed_step"], ended["checkpoint_step"])
-        # An exit counts from the fault, and so includes the time that torchrun needs to end.
-        known = ended["ended"] if fault == "lost" else ended.get("asked_to_stop")
-        named = [] if ended.get("failed_rank") is None else [ended["failed_rank"]]
-        return named, seconds(new["started"]) - (seconds(known) if known else since)
-
-    def test_faults_have_the_right_culprit_and_change_no_weights(self) -> None:
-        times: dict[str, list[float]] = {fault: [] for fault in FAULTS}
-        for run in range(RUNS):
-            job = self.submit("", run % 3 == 1)
-            self.cluster.running(job)
-            for number, fault in enumerate(FAULTS):
-                rank = (run + number) % 4
-                named, took = self.disturb(job, fault, rank)
-                print(f"run {run}: rank {rank} {fault}, {named} named, {took:.2f} s", file=sys.stderr)
-                if named:
-                    self.assertEqual(named, [rank], self.cluster.muster("show", job).stdout)
-                    times[fault].append(took)
-            self.trigger.write_text("finish")
-            self.assertEqual(self.weights(job), self.expected)
-        for fault, right in times.items():
-            self.assertGreaterEqual(len(right), 0.95 * RUNS, fault)
-            print(f"{fault}: {len(right)} of {RUNS} named, median {statistics.median(right):.2f} s", file=sys.stderr)
-
-    def test_long_pauses_are_not_reported(self) -> None:
-        for job in [self.submit("pauses", run % 2 == 0) for run in range(RUNS)]:
-            self.assertEqual(self.weights(job), self.expected)
-        self.assertNotRegex(self.cluster.muster("events", "--limit", "1000").stdout, "stall|straggl")
+    def test_culprits_effective_time_and_healthy_pauses(self) -> None:
+        say(f"\nSEED={SEED}; the evidence of each miss goes to {MISSES}")
+        faults = [fault for fault in self.faults if fault in FAULTS]
+        with concurrent.futures.ThreadPoolExecutor(8) as pool:
+            try:
+                checks = {name: pool.submit(check) for name, check in CHECKS.items() if name in self.faults}
+                pairs = [(name, fault) for fault in faults for name in self.frameworks]
+                verdicts = dict(zip(pairs, pool.map(lambda pair: try_pair(*pair), pairs), strict=True))
+            except BaseException:
+                pool.shutdown(cancel_futures=True)
+                raise
+        rows = [["", *faults], *([name, *(verdicts[name, it].value for it in faults)] for name in self.frameworks)]
+        say("\n".join("".join(cell.ljust(11) for cell in row).rstrip() for row in rows))
+        counts = {verdict: list(verdicts.values()).count(verdict) for verdict in Verdict}
+        say(", ".join(f"{count} {verdict.value}" for verdict, count in counts.items()))
+        for name, check in checks.items():
+            with self.subTest(name):
+                check.result()
+        self.assertEqual((counts[Verdict.WRONG], counts[Verdict.BROKEN]), (0, 0), "wrong, and broken")
+        self.assertGreaterEqual(counts[Verdict.RIGHT], 0.9 * len(pairs))
 
 
 if __name__ == "__main__":
