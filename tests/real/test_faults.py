@@ -4,6 +4,8 @@ Two more trainings check the effective time, and that long healthy pauses stop n
 
     FRAMEWORKS=trainer,jax  FAULTS=loader,save,effective,healthy  SEED=7  MISSES=folder
 
+START=5m gives a slow or busy machine more time for the imports.
+
 The imports of a training need all processors of a small machine, and a hang needs none. So one training starts at a
 time, and the next one follows as soon as it has its fault.
 """
@@ -17,6 +19,7 @@ import itertools
 import os
 import pathlib
 import random
+import re
 import statistics
 import sys
 import threading
@@ -32,7 +35,7 @@ from real_program import RealProgram
 FAULTS = ("start", "exception", "kill", "sigstop", "loader", "save", "loop")
 SEED = os.environ.get("SEED") or str(int(time.time()))
 MISSES = pathlib.Path(os.environ.get("MISSES") or REPOSITORY / "target" / "faults").resolve() / SEED
-STALL = {"after": "12s", "start": "150s", "action": "restart"}
+STALL = {"after": "12s", "start": os.environ.get("START") or "150s", "action": "restart"}
 PATIENCE = {"seconds": 600.0, "pause": 1.0}
 STARTING = threading.Lock()
 
@@ -95,12 +98,21 @@ def wait_until_idle(run: FrameworkRun) -> None:
     until("the end of the imports", is_idle, **PATIENCE)
 
 
-def judge(attempt: Json, order: FaultOrder, fired: Json) -> Verdict:
-    """The worker alone is not enough. A stuck loader may be named in place of the process that waits for it."""
-    rank, pid = attempt.get("failed_rank"), (attempt.get("failed_process") or {}).get("pid")
-    if rank not in (None, order.node) or pid not in (None, fired["pid"], fired["blocked"]):
+def judge(run: FrameworkRun, attempt: Json, order: FaultOrder, fired: Json) -> Verdict:
+    """Each name that Muster gives must be right. On a worker with several processes, it must name the process too."""
+    suspects = [it for it in run.cluster.json("ranks", run.job)["ranks"] if it["suspect"]]
+    texts = " ".join([attempt.get("cause_text") or "", *(it["suspect"] for it in suspects)])
+    processes = re.findall(r"\b(global rank|local rank|pid) (\d+)", texts)
+    right = {
+        "global rank": {order.node * run.framework.processes + order.local},
+        "local rank": {order.local},
+        "pid": {fired["pid"], fired["blocked"]},  # a stuck loader may stand for the process that waits for it
+    }
+    ranks = {attempt.get("failed_rank"), *(it["rank"] for it in suspects)}
+    if ranks - {None, order.node} or any(int(number) not in right[kind] for kind, number in processes):
         return Verdict.WRONG
-    return Verdict.NONE if rank is None or pid is None else Verdict.RIGHT
+    is_named = attempt.get("failed_rank") is not None and (processes or run.framework.processes == 1)
+    return Verdict.RIGHT if is_named else Verdict.NONE
 
 
 def try_pair(name: str, fault: str) -> Verdict:
@@ -113,7 +125,7 @@ def try_pair(name: str, fault: str) -> Verdict:
                 wait_until_idle(run)
             turn.close()
             attempt = ended(run)["tasks"][0]["attempts"][0]
-            verdict = judge(attempt, order, fired)
+            verdict = judge(run, attempt, order, fired)
             say(f"{label}: {verdict.value} after {time.time() - fired['time']:.0f} s; {order}, pid {fired['pid']}")
             if verdict is not Verdict.RIGHT:
                 run.keep(MISSES / label)
