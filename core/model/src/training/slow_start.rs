@@ -63,6 +63,7 @@ mod tests {
             on: Vec::new(),
             has_stated_attempts: false,
             has_stated_start,
+            is_early: false,
         };
         for (case, quiet_ms, is_ready, spec, is_overdue) in [
             ("advances", 29_000, false, None, None),
