@@ -91,6 +91,7 @@ impl Refusal {
         };
         let why = Unstarted {
             errno: (self == Self::NoSpace).then_some(libc::ENOSPC),
+            is_final: matches!(self, Self::Unknown | Self::Login),
             ..kind.because(self.message(image, text))
         };
         let passes = matches!(self, Self::Unreachable | Self::RateLimit);

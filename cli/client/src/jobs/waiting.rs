@@ -5,10 +5,12 @@ use crate::failure::Failure;
 use crate::global::Global;
 use crate::jobs::job_page::fetch;
 use crate::output::plural::plural;
+use crate::output::visible::visible;
 use crate::output::zone::localized;
 use crate::services::stuck;
 use crate::{Client, output};
 use muster_documents::{BlockerDoc, ExplainDoc, JobDoc, JobStateWord};
+use muster_model::jobs::cause_kind::AWAITS_SERVER;
 use muster_model::jobs::image_version::PREPARING;
 use muster_proto::api::{GetRequest, JobPageRequest};
 use std::convert::Infallible;
@@ -38,7 +40,9 @@ async fn report(global: &Global, job: u64) -> Infallible {
             note_once(global, job).await
         }
     };
-    let _ = tokio::join!(start, Box::pin(preparation(global, job)), Box::pin(stuck::tell(global, job)));
+    let server = Box::pin(awaited_server(global, job));
+    let _ =
+        tokio::join!(start, server, Box::pin(preparation(global, job)), Box::pin(stuck::tell(global, job)));
     std::future::pending().await
 }
 
@@ -62,6 +66,25 @@ async fn preparation(global: &Global, job: u64) -> Result<(), Failure> {
         }
         let is_watched = line.is_some() && std::io::stderr().is_terminal();
         pause = if is_watched { LOOK_EVERY } else { NOTE_AFTER.min(pause * 5 / 4) };
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// Says once that a task waits for a server. Any start of the job can meet an outage, also a late one.
+async fn awaited_server(global: &Global, job: u64) -> Result<(), Failure> {
+    let mut pause = LOOK_EVERY;
+    tokio::time::sleep(pause).await;
+    let mut client = Client::new(global)?;
+    loop {
+        // A change of the leader does not end the looks.
+        if let Ok(doc) = explain_job(&mut client, job).await {
+            let mut blockers = doc.blockers.iter().chain(doc.tasks.iter().flat_map(|task| &task.blockers));
+            if let Some(blocker) = blockers.find(|it| it.reason.starts_with(AWAITS_SERVER)) {
+                output::talk(&format!("job {job}: {}", visible(&blocker.reason)));
+                return Ok(());
+            }
+        }
+        pause = NOTE_AFTER.min(pause * 9 / 8);
         tokio::time::sleep(pause).await;
     }
 }

@@ -9,6 +9,8 @@ use std::error::Error;
 use std::fmt;
 use std::time::Duration;
 
+/// How the reason of a task begins that waits for a server.
+pub const AWAITS_SERVER: &str = "the task waits for ";
 /// The longest wait that a server can ask for.
 const WAIT_MAX: Duration = Duration::from_secs(24 * 3_600);
 const SERVER_CHARS_MAX: usize = 260;

@@ -3,14 +3,14 @@
 use super::Blocker;
 use muster_model::ids::TaskNo;
 use muster_model::jobs::attempt::Cause;
-use muster_model::jobs::cause_kind::Unstarted;
+use muster_model::jobs::cause_kind::{AWAITS_SERVER, Unstarted};
 use muster_model::jobs::job::IndexState;
 use muster_model::time::Tick;
 use muster_state::{Job, State};
 
 fn text(server: &str, why: &Unstarted) -> String {
     let own = format!("{server} is unavailable: ");
-    format!("the task waits for {server} ({})", why.detail.strip_prefix(&own).unwrap_or(&why.detail))
+    format!("{AWAITS_SERVER}{server} ({})", why.detail.strip_prefix(&own).unwrap_or(&why.detail))
 }
 
 /// What an index waits for after this end.

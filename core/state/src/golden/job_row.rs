@@ -50,6 +50,7 @@ fn memory(cause: Cause) -> Memory {
         seating: None,
         rollbacks: 0,
         evicted: 0,
+        awaited_ms: 0,
         saved: Vec::new(),
         last_metrics: Default::default(),
     }
@@ -184,5 +185,6 @@ fn golden_server_outage() {
     let why = Unstarted { is_final: true, ..CauseKind::Outage.because("503").during_outage("hub:80", wait) };
     let mut golden = super::open("server_outage");
     golden.value("memory", &Memory { cause: Some(Cause::Launch(why)), ..Memory::default() });
+    golden.value("awaited", &Memory { awaited_ms: 35_000, ..Memory::default() });
     golden.finish();
 }

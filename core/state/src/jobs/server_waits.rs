@@ -4,11 +4,19 @@
 use crate::jobs::job::Job;
 use crate::store::State;
 use muster_model::ids::{IndexRef, TaskNo};
-use muster_model::jobs::attempt::Cause;
-use muster_model::jobs::cause_kind::Unstarted;
+use muster_model::jobs::attempt::{Attempt, Cause};
+use muster_model::jobs::cause_kind::{CauseKind, Unstarted};
+use muster_model::jobs::container::Pull;
 use muster_model::jobs::job::IndexState;
 use muster_model::time::Tick;
 use std::collections::BTreeMap;
+
+/// An index fails once its pauses in one outage add up to this. The time in which it waits for resources or is
+/// on hold does not count, because nobody looks at the server then.
+pub(crate) const AWAITED_HOURS: u64 = 6;
+const AWAITED_MAX_MS: u64 = AWAITED_HOURS * 3_600_000;
+/// So long after an index has given up, the others of its array meet the same outage, ms.
+const SAME_OUTAGE_MS: u64 = 5 * 60_000;
 
 /// An index whose last start has met an outage, and that waits or tries again.
 #[derive(Debug, Clone, Copy)]
@@ -34,7 +42,47 @@ fn probes_of(job: &Job, no: TaskNo) -> impl Iterator<Item = ServerProbe<'_>> {
     })
 }
 
+impl Job {
+    /// Counts the pause after a start that has met an outage. `false` if the index gives up. The indices that
+    /// were held back have waited too, so they do not begin to count one after the other.
+    pub(crate) fn awaits_server(&mut self, attempt: &Attempt, is_first: bool, pause_ms: u64) -> bool {
+        let (at, placed) = (attempt.at, attempt.placed.tick);
+        let indices = &self.task(at.task).indices;
+        let has_other_given_up = indices.memories().any(|(index, memory)| {
+            memory.awaited_ms >= AWAITED_MAX_MS
+                && placed.since(memory.not_before) < SAME_OUTAGE_MS
+                && indices.state(index) == Some(IndexState::Failed)
+                && memory.cause.as_ref().is_some_and(|cause| cause.kind() == CauseKind::Outage)
+        });
+        let memory = self.remember(at.task, at.index);
+        let awaited_ms = if is_first { 0 } else { memory.awaited_ms };
+        if has_other_given_up || awaited_ms >= AWAITED_MAX_MS {
+            memory.awaited_ms = AWAITED_MAX_MS;
+            memory.not_before = placed;
+            return false;
+        }
+        memory.awaited_ms = awaited_ms.saturating_add(pause_ms);
+        true
+    }
+}
+
 impl State {
+    /// The refusal of an image is not final if another worker may have that image without its registry.
+    pub(crate) fn weigh_refusal(&self, at: IndexRef, cause: Cause) -> Cause {
+        let may_be_elsewhere = || {
+            let container = self.job(at.job).and_then(|job| job.common(at.task).process.container.as_deref());
+            let may_be_local = container.is_some_and(|it| it.pull != Pull::Always);
+            let runs = self.live_of_task(at.job, at.task).any(|it| it.started.is_some());
+            (may_be_local || runs) && self.workers().nth(1).is_some()
+        };
+        match cause {
+            Cause::Launch(why) if why.is_final && why.kind == CauseKind::Image && may_be_elsewhere() => {
+                Cause::Launch(Unstarted { is_final: false, ..why })
+            }
+            other => other,
+        }
+    }
+
     /// Whether the last ended attempt of the index has met an outage.
     pub(crate) fn has_met_outage(&self, at: IndexRef) -> bool {
         let memory = self.job(at.job).and_then(|job| job.task(at.task).indices.memory(at.index));
@@ -141,6 +189,25 @@ mod tests {
         test.start(1, token, index);
         assert_eq!(test.state.full_delta().tasks[0].ranges, [(1, 999)]);
         assert!(test.state.awaited_servers().is_empty());
+    }
+
+    #[test]
+    fn server_outage_that_lasts_fails_the_array_after_the_asked_wait() {
+        let mut test = cluster();
+        let job = test.submit(&TestJob::new().task(&[]).array(3, None));
+        for _ in 0..2 {
+            test.run(at(job, 0, 0), reported(5 * 3_600));
+            assert_eq!(test.index_state(at(job, 0, 0)), IndexState::Pending);
+            test.tick += 5 * 3_600_000;
+        }
+        for index in [at(job, 0, 0), at(job, 0, 1)] {
+            test.run(index, reported(0));
+            assert_eq!(test.index_state(index), IndexState::Failed);
+        }
+        // This is another outage.
+        test.tick += 3_600_000;
+        test.run(at(job, 0, 2), reported(0));
+        assert_eq!(test.index_state(at(job, 0, 2)), IndexState::Pending);
     }
 
     #[test]

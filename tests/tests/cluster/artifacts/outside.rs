@@ -121,3 +121,45 @@ fn gated_model_is_sent_once_and_the_store_gives_it_only_to_tasks_with_access() {
     rig.wait_for(&["show", job.trim(), "--output", "json"], "gated or private");
     assert_eq!(rig.downloads(), "a ");
 }
+
+#[test]
+fn start_timeout_ends_a_download_that_hangs() {
+    let rig = Rig::start(&["w1"]);
+    rig.write("files/a", "text\n");
+    rig.write("pause", "");
+    let text = "tasks: {a: {run: 'true', start_timeout: 1s, inputs: {d: 's3://data/set/'}}}";
+    let job = rig.cluster.submit(&rig.cluster.file("job.yaml", text));
+    let doc = rig.cluster.finished(job, SOON);
+    assert_eq!(doc["state"], "failed", "{doc:#}");
+    assert_eq!(doc["tasks"][0]["attempts"][0]["cause_kind"], "start_timeout", "{doc:#}");
+}
+
+#[test]
+fn input_gets_a_secret_under_another_name() {
+    let rig = Rig::start(&["w1"]);
+    rig.write("files/a", "text\n");
+    let value = rig.cluster.file("value", "good");
+    let _ = rig.cluster.cli.run(&["secret", "set", "MINE", "--from-file", &value]).ok();
+    let text = "tasks: {a: {run: 'grep text $MUSTER_INPUT_D/a', secrets: {HF_TOKEN: {from: MINE}}, \
+                inputs: {d: 'hf://org/model'}}}";
+    let job = rig.cluster.submit(&rig.cluster.file("job.yaml", text));
+    let doc = rig.cluster.finished(job, SOON);
+    assert_eq!(doc["state"], "succeeded", "{doc:#}");
+}
+
+#[test]
+fn own_input_has_only_the_element_of_its_index() {
+    let rig = Rig::start(&["w1"]);
+    let text = r#"
+tasks:
+  a: {run: 'echo x > o', array: '0-1', outputs: {o: {path: o}}}
+  d: {run: 'mkdir o && echo x > o/0 && echo y > o/1', outputs: {o: {path: o}}}
+  b:
+    run: 'test "$(ls $MUSTER_INPUT_A/) $(ls $MUSTER_INPUT_D/)" = "$MUSTER_INDEX $MUSTER_INDEX"'
+    array: '0-1'
+    inputs: {a: {from: a.o, own: true}, d: {from: d.o, own: true}}
+"#;
+    let job = rig.cluster.submit(&rig.cluster.file("job.yaml", text));
+    let doc = rig.cluster.finished(job, SOON);
+    assert_eq!(doc["state"], "succeeded", "{doc:#}");
+}

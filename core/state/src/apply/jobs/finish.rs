@@ -3,6 +3,7 @@
 use crate::apply::Apply;
 use crate::apply::training::stall;
 use crate::jobs::job::{Job, Phase};
+use crate::jobs::server_waits::AWAITED_HOURS;
 use crate::rows::History;
 use muster_model::artifacts::artifact::Artifact;
 use muster_model::compat::version::Rules;
@@ -76,6 +77,7 @@ impl Apply<'_> {
         let has_saved = attempt.progress.committed.is_some();
         let cause = if cause == Cause::Exit(EXIT_SAVED) && has_saved { Cause::Saved } else { cause };
         let (cause, out_of_time) = self.count_run_time(&attempt, cause, ran_ms);
+        let cause = self.state.weigh_refusal(at, cause);
         let is_clean = self.discard_spoiled(&attempt);
         let doubt = self.doubt(&attempt, &cause);
         let remembered = doubt.as_ref().map_or(&cause, |doubt| &doubt.cause);
@@ -343,8 +345,8 @@ fn next_of(
         cause if cause.is_lost() && !got_on => memory.lost + u8::from(!by_cluster),
         _ => 0,
     };
-    // Launches that lacked a server or the shim are counted apart from others, and never fail the
-    // index.
+    // Launches that lacked a server or the shim are counted apart from others, and their number never
+    // fails the index.
     let apart =
         |kind: Retry| matches!(kind, Retry::AfterStore | Retry::AfterServer | Retry::Endless).then_some(kind);
     let is_same_kind = memory.cause.as_ref().and_then(|last| apart(rules.retry(last.kind()))) == apart(kind);
@@ -383,7 +385,17 @@ fn next_of(
             let own = SERVER_BACKOFF_MS << launch.saturating_sub(1).min(LAUNCH_DOUBLINGS);
             let asked = why.outage.as_ref().map_or(0, |outage| outage.wait_ms);
             let wait_ms = own.min(SERVER_BACKOFF_MAX_MS).max(asked);
-            return Next { state: IndexState::Pending, wait_ms, reason: None };
+            if job.awaits_server(attempt, launch == 1, wait_ms) {
+                return Next { state: IndexState::Pending, wait_ms, reason: None };
+            }
+            let reason = format!(
+                "{}the task has waited {AWAITED_HOURS} hours for a server: {}; check the address, then run \
+                 `muster rerun {} --failed`",
+                of_index(job, attempt),
+                why.detail,
+                job.id
+            );
+            return Next { state: IndexState::Failed, wait_ms: 0, reason: Some(reason) };
         }
         Cause::Launch(_) if kind == Retry::AfterStore => {
             let doublings = launch.saturating_sub(1).min(STORE_DOUBLINGS);

@@ -54,6 +54,9 @@ pub struct Memory {
     /// What the checkpoints of its ended attempts have made useful, since it last started over.
     #[serde(skip)]
     pub saved: Vec<muster_model::cost::accounting::SavedWork>,
+    /// Sum of its pauses in the last outage of a server, ms.
+    #[serde(skip)]
+    pub awaited_ms: u64,
 }
 
 /// States of up to 4,096 consecutive indices.
