@@ -5,6 +5,8 @@
 #   scripts/test-ui.sh          each page, markup as text, keyboard, accessibility, updates, roles
 #   scripts/test-ui.sh --short  only each page; part of `make test-system`
 #   scripts/test-ui.sh --long   also the death of the leader and large clusters; writes the screenshots
+#   scripts/test-ui.sh --results  only the first screens of jobs; screenshots go to MUSTER_SCREENSHOTS,
+#                               or to target/screenshots
 #
 # MUSTER_BIN selects another binary, and MUSTER_FAKE_NVML another build of the emulated GPU driver.
 set -euo pipefail
@@ -31,8 +33,9 @@ MUSTER_CHROMIUM=$(command -v chromium)
 use_program
 export MUSTER_UI_MODULES MUSTER_CHROMIUM
 
-files=(services pages) only=()
-[ "${1:-}" != --short ] || only=(--test-name-pattern "^each page")
+files=(services pages results) only=()
+[ "${1:-}" != --results ] || files=(results)
+[ "${1:-}" != --short ] || files=(services pages) only=(--test-name-pattern "^each page")
 if [ "${1:-}" = --long ]; then
     files+=(failover large screenshots)
     if [ -z "${MUSTER_FAKE_NVML:-}" ]; then

@@ -3,7 +3,7 @@
 use crate::visit::{Visit, link};
 use crate::words::{self, AttemptId, segment};
 use maud::{Markup, html};
-use muster_documents::{ExplainDoc, ShownJobState, WorkerStateWord};
+use muster_documents::{ExplainDoc, JobSummary, ShownJobState, WorkerStateWord};
 use muster_model::values::rfc3339::rfc3339;
 use std::collections::BTreeMap;
 
@@ -17,6 +17,7 @@ pub fn tone(state: &str) -> &'static str {
         "running" | "starting" | "stopping" | "storing" | "joining" | "submitted" => "busy",
         "failed" | "lost" | "unreachable" | "quarantined" | "unknown" | "refused" | "breached" => "bad",
         "pending" | "ready" | "held" | "evicted" | "draining" | "drained" => "warn",
+        "pruned" => "sage",
         _ => "calm",
     }
 }
@@ -48,6 +49,11 @@ pub fn time(text: &str) -> Markup {
 
 pub fn job_link(id: u64, name: &str) -> Markup {
     html! { a href={ "jobs/" (id) } { span.id { (id) } " " (name) } }
+}
+
+/// The command of a job without a name of its own, for a list.
+pub fn job_command(job: &JobSummary) -> Markup {
+    html! { @if let Some(command) = &job.command { code.chip { (command) } " " } }
 }
 
 pub fn worker_link(name: &str) -> Markup {

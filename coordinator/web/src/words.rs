@@ -1,7 +1,8 @@
 //! Numbers, times and names as text for people.
 
-use muster_documents::CountsDoc;
+use muster_documents::{CostRowDoc, CountsDoc};
 use muster_model::values::rfc3339::parse_rfc3339;
+use std::collections::BTreeMap;
 
 /// A number with separators, as in `100,000`.
 pub fn number(value: u64) -> String {
@@ -71,6 +72,18 @@ pub fn usd(value: f64) -> String {
     } else {
         format!("${}.{:02}", number(cents / 100), cents % 100)
     }
+}
+
+/// An amount of this row, or `-` if none of its time has a price.
+pub fn cost(row: &CostRowDoc, amount: f64) -> String {
+    let is_unpriced = row.usd.total <= 0.0 && row.unpriced_seconds + row.cpu_share_unpriced_seconds > 0.0;
+    if is_unpriced { "-".to_owned() } else { usd(amount) }
+}
+
+/// The first values of a run for a legend, as in `depth=4 rate=0.1`.
+pub fn values(all: &BTreeMap<String, String>) -> String {
+    let pairs = all.iter().take(6).map(|(name, value)| format!("{name}={}", shortened(value, 30)));
+    pairs.collect::<Vec<_>>().join(" ")
 }
 
 /// Seconds as hours, with fewer decimals for larger values.

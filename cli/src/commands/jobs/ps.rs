@@ -276,12 +276,18 @@ impl Since {
 }
 
 fn table(jobs: &JobsDoc, now_ms: i64) -> String {
-    let mut table = Table::new(&[
+    let mut headings = vec![
         ">ID", "NAME", "*STATE", "=QUEUE", "=USER", ">DONE", ">RUNNING", ">FAILED", ">AGE", ">TOOK",
         "~REASON",
-    ]);
+    ];
+    // It comes late, so that the columns before it keep their numbers.
+    let command_at = jobs.jobs.iter().any(|job| job.command.is_some()).then_some(headings.len() - 1);
+    if let Some(at) = command_at {
+        headings.insert(at, "~COMMAND");
+    }
+    let mut table = Table::new(&headings);
     for job in &jobs.jobs {
-        table.row([
+        let mut cells = vec![
             job.id.to_string(),
             job.name.clone(),
             job.shown_state().to_string(),
@@ -293,7 +299,11 @@ fn table(jobs: &JobsDoc, now_ms: i64) -> String {
             time::ago(&job.submitted, now_ms),
             time::took(job.started.as_deref(), job.ended.as_deref(), now_ms),
             job.reason.as_deref().map(zone::localized).unwrap_or_default(),
-        ]);
+        ];
+        if let Some(at) = command_at {
+            cells.insert(at, job.command.clone().unwrap_or_default());
+        }
+        table.row(cells);
     }
     table.render()
 }

@@ -158,11 +158,13 @@ fn of_job(job: &JobSummary, cells: Vec<Cell>) -> Row {
 fn job_row(job: &JobSummary, now_ms: i64) -> Row {
     let cells = vec![
         Cell::number(job.id),
-        Cell::text(&job.name),
+        Cell::text(
+            &job.command.as_ref().map_or_else(|| job.name.clone(), |it| format!("{}: {it}", job.name)),
+        ),
         Cell::text(job.shown_state().as_str()),
         Cell::text(&job.user),
         Cell::text(&job.queue),
-        Cell::shown(Some(job.tasks.succeeded), |_| summary::fraction(&job.tasks)),
+        Cell::shown(Some(job.tasks.done()), |_| summary::fraction(&job.tasks)),
         Cell::number(job.tasks.live()),
         Cell::number(job.tasks.failed),
         Cell::time(job.started.as_deref(), job.ended.as_deref(), now_ms),

@@ -161,6 +161,10 @@ fn blamed(ranks: &[RankDoc], failed: Option<u32>) -> Option<&str> {
     }
 }
 
+pub(super) fn was_pruned(state: &State, ended: &History) -> bool {
+    state.job(ended.at.job).is_some_and(|job| job.has_pruned(ended.at, ended.number, &ended.cause))
+}
+
 pub(super) fn ended_doc(state: &State, spec: &JobSpec, notes: &[JobNote], ended: &History) -> AttemptDoc {
     let ranks = ended_ranks(state, ended);
     let is_gang = spec.task(ended.at.task).is_some_and(|task| spec.common(task).gang.is_some());
@@ -171,9 +175,7 @@ pub(super) fn ended_doc(state: &State, spec: &JobSpec, notes: &[JobNote], ended:
     let stall = ended.verdicts.stall.as_ref().filter(|_| ended.cause == Cause::Stalled);
     let stopped = ended.asked.unwrap_or(ended.ended).tick;
     let cause_text = stall.map_or(cause_text, |stall| state.stall_text(stall, &ended.seats, stopped));
-    let trial = state.job(ended.at.job).and_then(|job| job.trial(ended.at.task, ended.at.index));
-    let is_pruned =
-        ended.cause == Cause::Cancelled && trial.is_some_and(|it| it.pruned_attempt == ended.number);
+    let is_pruned = was_pruned(state, ended);
     let cause_text = if is_pruned { PRUNED.to_owned() } else { cause_text };
     let doc = AttemptDoc {
         number: ended.number,
@@ -198,6 +200,7 @@ pub(super) fn ended_doc(state: &State, spec: &JobSpec, notes: &[JobNote], ended:
         lost_gpu_ms: lost_gpu_ms(ended).filter(|_| spec.replica.is_none()),
         flaws: super::flaws::of_attempt(spec, ended),
         kept: super::flaws::kept(ended),
+        pruned: is_pruned,
         ..AttemptDoc::default()
     };
     with_ranks(doc, ranks, is_gang)

@@ -89,7 +89,7 @@ impl<'a> Row<'a> {
             placed: ended.placed.tick,
             started: ended.started.map(|started| started.tick),
             until: ended.ended.tick,
-            is_whole: ended.cause == Cause::Exit(0),
+            is_whole: ended.cause == Cause::Exit(0) || super::attempts::was_pruned(state, ended),
             verdicts: &ended.verdicts,
             sheet: sheet(state, ended.at, &ended.seats, stored, step)?,
         };

@@ -305,6 +305,7 @@ fn task_doc<'a>(
             .or_else(|| why_skipped(job, no)),
         run: command(&spec.tasks[no.0 as usize].run),
         image: image(job, no).map(str::to_owned),
+        packages: job.common(no).process.packages.as_deref().map(str::to_owned),
         requests: requests_text(job.common(no)),
         failed: failed_indices(job, no),
         selected: wanted.filter(|at| at.task == no).and_then(|at| selected(job, at)),

@@ -62,7 +62,15 @@ fn archived_counts(job: &ArchivedJob) -> CountsDoc {
     let [total, failed, skipped, cancelled] =
         [job.total, job.failed, job.skipped, job.cancelled].map(u64::from);
     let succeeded = total.saturating_sub(failed + skipped + cancelled);
-    CountsDoc { total, succeeded, failed, skipped, cancelled, ..CountsDoc::default() }
+    CountsDoc {
+        total,
+        succeeded,
+        failed,
+        skipped,
+        cancelled,
+        pruned: job.pruned.map(u64::from),
+        ..CountsDoc::default()
+    }
 }
 
 pub(super) fn summary(state: &State, job: &Job) -> JobSummary {
@@ -83,6 +91,7 @@ pub(super) fn summary(state: &State, job: &Job) -> JobSummary {
         tasks,
         reason: None,
         slurm: muster_documents::BatchDoc::of(&job.spec).map(Box::new),
+        command: job.spec.listed_command(),
     }
 }
 
@@ -104,6 +113,7 @@ fn archived_summary(id: JobId, job: &ArchivedJob) -> JobSummary {
         labels: job.labels.clone(),
         tasks,
         slurm: None,
+        command: job.command.clone(),
         reason: failure.map(|cause| EndFacts::default().text(cause)),
     }
 }
@@ -264,10 +274,13 @@ mod tests {
             failed: 1,
             skipped: 2,
             cancelled: 0,
+            pruned: Some(2),
+            command: Some("sh fit.sh".to_owned()),
         };
         let doc = archived_summary(JobId(7), &job);
         assert_eq!((doc.id, doc.state.as_str(), doc.tasks.succeeded), (7, "failed", 6));
         assert_eq!(doc.reason.as_deref(), Some("exited with code 3"));
+        assert_eq!((doc.tasks.pruned, doc.command.as_deref()), (Some(2), Some("sh fit.sh")));
         let known = Known::Archived(JobId(7), &job);
         let with = |states: &str, label: &str| JobFilter {
             states: vec![states.parse().unwrap()],

@@ -427,6 +427,8 @@ mod tests {
                 failed: 0,
                 skipped: 0,
                 cancelled: 0,
+                pruned: None,
+                command: None,
             };
             (Key::Archived(JobId(id)), Row::Archived(Box::new(job)))
         };

@@ -35,11 +35,13 @@ pub fn bar(label: &str, parts: &[(&str, f64)], whole: f64) -> Markup {
     html! { svg.bar role="img" aria-label=(label) { (rectangles(parts, whole)) } }
 }
 
-pub fn parts_of(counts: &CountsDoc) -> [(&'static str, f64); 4] {
+pub fn parts_of(counts: &CountsDoc) -> [(&'static str, f64); 5] {
+    let pruned = counts.pruned.unwrap_or(0);
     let parts = [
         ("good", counts.succeeded),
+        ("sage", pruned),
         ("bad", counts.failed),
-        ("calm", counts.skipped + counts.cancelled),
+        ("calm", counts.skipped.saturating_sub(pruned) + counts.cancelled),
         ("busy", counts.live()),
     ];
     parts.map(|(class, count)| (class, count as f64))
@@ -51,7 +53,8 @@ pub fn progress(counts: &CountsDoc) -> Markup {
         div.progress title=(words::counts(counts)) {
             (bar(&words::counts(counts), &parts_of(counts), counts.total as f64))
             span {
-                (words::number(counts.succeeded)) "/" (words::number(counts.total))
+                (words::number(counts.done())) "/" (words::number(counts.total))
+                @if let Some(pruned) = counts.pruned { ", " (words::number(pruned)) " pruned" }
                 @if counts.live() > 0 { ", " (words::number(counts.live())) " running" }
             }
         }

@@ -1,8 +1,11 @@
 //! Small line charts. The lines stretch with their box, and the labels are text beside them, so that both
 //! stay sharp and readable at every width.
 
+use crate::words::figure;
 use maud::{Markup, html};
 
+/// The style sheet has a colour for this many lines.
+pub const COLOURS: usize = 8;
 /// Maximum number of points of a line.
 const POINTS_MAX: usize = 200;
 /// The size of the picture in its own units.
@@ -15,7 +18,8 @@ pub struct Chart<'a> {
     /// The most important value, beside the name.
     pub summary: String,
     pub lines: Vec<Vec<(f64, f64)>>,
-    /// The top of the scale if it is fixed, as 100 % is. The scale then begins at 0.
+    /// The top of the scale if it is fixed, as 100 % is. The scale then begins at 0, and the lines are over
+    /// time. Otherwise they are over steps.
     pub top: Option<f64>,
     pub value: fn(f64) -> String,
     /// The label of a position on the horizontal axis.
@@ -38,7 +42,33 @@ fn path(line: &[(f64, f64)], across: (f64, f64), up: (f64, f64)) -> String {
     format!("M{}", kept.map(point).collect::<Vec<_>>().join("L"))
 }
 
-impl Chart<'_> {
+/// The ends and the middle of a range.
+fn halves((low, high): (f64, f64)) -> Vec<f64> {
+    if low < high { vec![low, f64::midpoint(low, high), high] } else { vec![low] }
+}
+
+/// At most six round values at equal distances that enclose a range.
+fn round_ticks((low, high): (f64, f64)) -> Vec<f64> {
+    let least = (high - low) / 4.0;
+    let power = 10_f64.powf(least.log10().floor());
+    let step =
+        [1.0, 2.0, 5.0].into_iter().map(|it| it * power).find(|it| *it >= least).unwrap_or(10.0 * power);
+    let first = (low / step).floor();
+    let mut ticks: Vec<f64> = (0..6).map(|number| (first + f64::from(number)) * step).collect();
+    match ticks.iter().position(|tick| *tick >= high - step / 1e6) {
+        Some(last) if last > 0 && ticks.iter().all(|tick| tick.is_finite()) => ticks.truncate(last + 1),
+        // All values are equal, or they are at the limits of the numbers.
+        _ => ticks = halves((low, high)),
+    }
+    ticks
+}
+
+impl<'a> Chart<'a> {
+    /// The chart of a metric.
+    pub fn over_steps(name: &'a str, summary: String, lines: Vec<Vec<(f64, f64)>>) -> Self {
+        Self { name, summary, lines, top: None, value: figure, position: |step| html! { (figure(step)) } }
+    }
+
     /// Nothing without a point.
     pub fn draw(&self) -> Markup {
         let points = || self.lines.iter().flatten();
@@ -46,20 +76,33 @@ impl Chart<'_> {
             return html! {};
         }
         let (across, own) = (range(points().map(|point| point.0)), range(points().map(|point| point.1)));
-        let up = self.top.map_or(own, |top| (0.0, top.max(own.1).max(1.0)));
+        let (columns, rows) = match self.top {
+            Some(top) => (halves(across), halves((0.0, top.max(own.1).max(1.0)))),
+            None => (round_ticks(across), round_ticks(own)),
+        };
+        let (across, up) = (range(columns.iter().copied()), range(rows.iter().copied()));
         let label = format!("{} from {} to {}", self.name, (self.value)(own.0), (self.value)(own.1));
         html! {
             figure.curve {
                 figcaption.spread { strong { (self.name) } span.muted { (self.summary) } }
-                div.scale { span { ((self.value)(up.1)) } span { ((self.value)(up.0)) } }
+                div.scale { @for tick in rows.iter().rev() { span { ((self.value)(*tick)) } } }
                 svg role="img" aria-label=(label) viewBox={ "0 0 " (WIDTH) " " (HEIGHT) }
                     preserveAspectRatio="none" {
                     // An empty line keeps its place, which can select a colour.
                     @for line in &self.lines {
                         path d=[(!line.is_empty()).then(|| path(line, across, up))] {}
                     }
+                    @for tick in &rows {
+                        @let y = format!("{:.1}", (1.0 - part(*tick, up)) * HEIGHT);
+                        line x1="0" x2=(WIDTH) y1=(y) y2=(y) {}
+                    }
+                    @for tick in &columns {
+                        @let x = format!("{:.0}", part(*tick, across) * WIDTH);
+                        line x1=(x) x2=(x) y1="0" y2=(HEIGHT) {}
+                    }
                 }
-                div.axis { span { ((self.position)(across.0)) } span { ((self.position)(across.1)) } }
+                @if self.top.is_none() { span.unit { "step" } }
+                div.axis { @for tick in &columns { span { ((self.position)(*tick)) } } }
             }
         }
     }
@@ -68,6 +111,16 @@ impl Chart<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dashboard_curve_has_round_ticks_for_any_range() {
+        let labels =
+            |low, high| round_ticks((low, high)).into_iter().map(figure).collect::<Vec<_>>().join(" ");
+        assert_eq!(labels(1.0, 12.0), "0 5 10 15");
+        assert_eq!(labels(-0.25, 0.31), "-0.4 -0.2 0 0.2 0.4");
+        assert_eq!(labels(3.0, 3.0), "3");
+        assert_eq!(round_ticks((f64::MIN, f64::MAX)).len(), 3);
+    }
 
     #[test]
     fn dashboard_curve_of_no_use_is_at_the_bottom() {

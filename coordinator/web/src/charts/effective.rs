@@ -57,7 +57,7 @@ pub fn card(task: &TaskDoc) -> Markup {
                 td { (words::shortened(&it.cause, 100)) }
                 td { (it.culprit()) }
                 td.num { (span(it.seconds)) }
-                td.num { (it.usd.map_or_else(|| "unpriced".to_owned(), words::usd)) }
+                td.num { (it.usd.map_or_else(|| "-".to_owned(), words::usd)) }
             }
         }
     };

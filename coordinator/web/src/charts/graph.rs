@@ -110,6 +110,9 @@ fn add(sum: &mut CountsDoc, more: &CountsDoc) {
     sum.failed += more.failed;
     sum.skipped += more.skipped;
     sum.cancelled += more.cancelled;
+    if let Some(pruned) = more.pruned {
+        *sum.pruned.get_or_insert(0) += pruned;
+    }
 }
 
 fn node_of(job: u64, name: String, tasks: &[&TaskDoc]) -> Node {

@@ -22,6 +22,10 @@ struct Phase {
     end: i64,
 }
 
+fn outcome(attempt: &AttemptDoc) -> &str {
+    if attempt.pruned { "pruned" } else { &attempt.state }
+}
+
 /// The phases of an attempt that has waited since `ready`.
 fn phases(attempt: &AttemptDoc, ready: i64, now: i64) -> Vec<Phase> {
     let at = |time: &Option<String>| time.as_deref().and_then(ms);
@@ -34,7 +38,7 @@ fn phases(attempt: &AttemptDoc, ready: i64, now: i64) -> Vec<Phase> {
         Phase { name: "starting", class: "teal", begin: placed, end: started },
         Phase { name: "saving or stopping", class: "violet", begin: asked, end },
         // The last one is drawn above the others.
-        Phase { name: "running", class: tone(&attempt.state), begin: started, end: asked },
+        Phase { name: "running", class: tone(outcome(attempt)), begin: started, end: asked },
     ];
     let has_outcome = attempt.started.is_some() || attempt.ended.is_some();
     all.into_iter()
@@ -59,7 +63,7 @@ fn row(attempts: &[AttemptDoc], mut ready: i64, (begin, end): (i64, i64), now: i
     }
     let drawn = &drawn[drawn.len().saturating_sub(ATTEMPTS_MAX)..];
     let told: Vec<String> =
-        drawn.iter().map(|(attempt, _)| format!("attempt {} {}", attempt.number, attempt.state)).collect();
+        drawn.iter().map(|(attempt, _)| format!("attempt {} {}", attempt.number, outcome(attempt))).collect();
     html! {
         svg role="img" aria-label=(told.join(", ")) {
             @for (attempt, phases) in drawn {
@@ -91,12 +95,14 @@ pub fn draw(job: &JobDoc, now: i64) -> Option<Markup> {
     let is_cut = rows.len() > ROWS_MAX || job.tasks_omitted > 0;
     // Failures and retries say most, then what runs, then the first rows of each task.
     rows.order_by_key(|(position, _, attempts)| {
-        let is_usual = attempts.iter().all(|attempt| attempt.ended.is_none() || attempt.state == "succeeded");
+        let is_usual = attempts
+            .iter()
+            .all(|attempt| attempt.ended.is_none() || attempt.pruned || attempt.state == "succeeded");
         (*position > 0, is_usual, attempts.iter().all(|attempt| attempt.ended.is_some()), *position)
     });
     rows.truncate(ROWS_MAX);
     rows.order_by_key(|&(_, _, attempts)| (attempts[0].placed.as_deref(), attempts[0].index));
-    let colours = [
+    let mut colours = vec![
         ("wait", "waiting"),
         ("teal", "starting"),
         ("busy", "running"),
@@ -104,8 +110,12 @@ pub fn draw(job: &JobDoc, now: i64) -> Option<Markup> {
         ("good", "succeeded"),
         ("bad", "failed or lost"),
         ("warn", "evicted"),
-        ("calm", "cancelled"),
     ];
+    for state in ["pruned", "cancelled"] {
+        if rows.iter().any(|row| row.2.iter().any(|attempt| outcome(attempt) == state)) {
+            colours.push((tone(state), state));
+        }
+    }
     (!rows.is_empty()).then(|| html! {
         div.timeline {
             @for (_, task, attempts) in &rows {

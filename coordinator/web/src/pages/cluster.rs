@@ -4,7 +4,9 @@ use super::attention::Findings;
 use super::gpu_state::{GpuState, Tally};
 use super::{Page, service_levels};
 use crate::charts::bars;
-use crate::parts::{card, card_with, empty, expected_start, job_link, job_state, state, tile, time};
+use crate::parts::{
+    card, card_with, empty, expected_start, job_command, job_link, job_state, state, tile, time,
+};
 use crate::visit::Visit;
 use crate::words::{self, count, number};
 use maud::{Markup, html};
@@ -55,7 +57,9 @@ fn list(
             ul.rows { @for job in &doc.jobs {
                 li id={ "job-" (job.id) } {
                     div.spread {
-                        span { (job_link(job.id, &job.name)) " " (job_state(&job.shown_state())) }
+                        span {
+                            (job_link(job.id, &job.name)) " " (job_command(job)) (job_state(&job.shown_state()))
+                        }
                         span.muted { (job.user) }
                     }
                     (detail(job))
@@ -159,7 +163,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
                 @let (money, seconds) = (&cost.total.usd, &cost.total.gpu_seconds);
                 @let has_unused = money.idle + money.unhealthy + seconds.idle + seconds.unhealthy > 0.0;
                 @let of = if has_unused { "jobs and unused capacity" } else { "jobs" };
-                (tile("Cost this month", &words::usd(money.total),
+                (tile("Cost this month", &words::cost(&cost.total, money.total),
                     &format!("{of} so far; {} GPU-hours", words::hours(seconds.total)), Some("cost")))
             }
         }

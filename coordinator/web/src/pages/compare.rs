@@ -1,7 +1,7 @@
 //! Jobs and trials side by side: a table, and the curves of the first rows on one chart for each metric.
 
 use super::{Pace, Page};
-use crate::charts::curves::Chart;
+use crate::charts::curves::{COLOURS, Chart};
 use crate::parts::{attempt_link, card, card_with, empty, state, table, tabs};
 use crate::visit::Visit;
 use crate::words::{self, figure};
@@ -12,8 +12,6 @@ use muster_http::rest::Problem;
 use serde_json::json;
 
 const CHARTS_MAX: usize = 12;
-/// The style sheet has a colour for this many lines.
-const LINES_MAX: usize = 8;
 
 fn chart(runs: &[ComparedRunDoc], name: &str) -> Markup {
     let line = |run: &ComparedRunDoc| {
@@ -23,34 +21,35 @@ fn chart(runs: &[ComparedRunDoc], name: &str) -> Markup {
             .map(|it| (it.step, it.value))
             .collect::<Vec<_>>()
     };
-    let (lines, position) = (runs.iter().map(line).collect(), |step: f64| html! { "step " (figure(step)) });
-    Chart { name, summary: String::new(), lines, top: None, value: figure, position }.draw()
+    Chart::over_steps(name, String::new(), runs.iter().map(line).collect()).draw()
 }
 
 fn results(doc: &ComparisonDoc, csv: &str) -> Markup {
     let metrics: Vec<String> = doc.metrics.iter().map(|name| format!(">{name}")).collect();
-    let mut headings = vec!["Run", "Name", "State"];
-    headings.extend(doc.values.iter().chain(&metrics).map(String::as_str).chain([">GPU-hours", ">Cost"]));
+    // The metrics come first, so that a phone shows them.
+    let mut headings = vec!["Run"];
+    headings.extend(metrics.iter().chain(&doc.values).map(String::as_str));
+    headings.extend(["Name", "State", ">GPU-hours", ">Cost"]);
     let rows = html! { @for run in &doc.runs { tr {
         td { (attempt_link(&run.id)) @if let Some(rank) = run.rank { " rank " (rank) } }
-        td { (run.name) }
-        td { (state(&run.state)) }
+        @for name in &doc.metrics { td.num { (run.cell(name, figure)) } }
         @for name in &doc.values {
             td { @if let Some(value) = run.values.get(name) { (words::shortened(value, 200)) } }
         }
-        @for name in &doc.metrics { td.num { (run.cell(name, figure)) } }
+        td { (run.name) }
+        td { (state(&run.state)) }
         td.num { (words::hours(run.gpu_seconds)) }
-        td.num { @if let Some(usd) = run.usd { (words::usd(usd)) } }
+        td.num { @if let Some(usd) = run.usd { (words::usd(usd)) } @else { "-" } }
     } } };
-    let drawn = &doc.runs[..doc.runs.len().min(LINES_MAX)];
+    let drawn = &doc.runs[..doc.runs.len().min(COLOURS)];
     let curves = html! { div.compared {
-        ul.legend { @for run in drawn { li { (run.title()) } } }
+        ul.legend { @for run in drawn { li { (run.title()) " " (words::values(&run.values)) } } }
         div.curves { @for name in doc.metrics.iter().take(CHARTS_MAX) { (chart(drawn, name)) } }
     } };
     html! {
-        @if !doc.metrics.is_empty() { (card("Curves of the first runs", curves)) }
         (card_with("Runs", html! { a href=(csv) download="compare.csv" { "CSV" } }, table("Runs", &headings, rows)))
         @for note in &doc.notes { p.muted { (note) } }
+        @if !doc.metrics.is_empty() { (card("Curves of the first runs", curves)) }
     }
 }
 

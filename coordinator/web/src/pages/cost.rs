@@ -4,7 +4,7 @@ use super::Page;
 use crate::charts::bars;
 use crate::parts::{card, card_with, empty, job_link, table, tabs, tile};
 use crate::visit::Visit;
-use crate::words::{hours, usd};
+use crate::words::{self, hours, usd};
 use maud::{Markup, html};
 use muster_documents::{BudgetDoc, ClassesDoc, CostDoc, CostRowDoc};
 use muster_http::rest::Problem;
@@ -61,8 +61,10 @@ fn rows(doc: &CostDoc) -> Markup {
                     @else if row.key.is_empty() { span.muted { "no owner" } } @else { (row.key) }
                 }
                 td.num {
-                    strong { (usd(row.usd.total)) }
-                    @if row.unpriced_seconds + row.cpu_share_unpriced_seconds > 0.0 { span.muted { " + unpriced" } }
+                    strong { (words::cost(row, row.usd.total)) }
+                    @if row.usd.total > 0.0 && row.unpriced_seconds + row.cpu_share_unpriced_seconds > 0.0 {
+                        span.muted { " + unpriced" }
+                    }
                 }
                 td.num { (hours(row.gpu_seconds.total)) }
                 td.wide { (bars::classes_bar(&row.gpu_seconds, most)) }
@@ -109,7 +111,7 @@ fn over_time(visit: &Visit, past: &[(String, CostRowDoc)]) -> Markup {
         @for (month, total) in past {
             tr {
                 td { a href=(visit.with(&[("month", month.as_str())])) { (month) } }
-                td.num { (usd(total.usd.total)) } td.num { (hours(total.gpu_seconds.total)) }
+                td.num { (words::cost(total, total.usd.total)) } td.num { (hours(total.gpu_seconds.total)) }
                 td.wide { (bars::classes_bar(&total.gpu_seconds, most)) }
             }
         }
@@ -151,9 +153,10 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let body = html! {
         div.title { h1 { "Cost" } p.muted { "Month " (month) ", in UTC. Running tasks count until now." } }
         div.tiles id="tiles" {
-            (tile("Total", &usd(money.total), &format!("{} GPU-hours", hours(seconds.total)), None))
+            (tile("Total", &words::cost(&total, money.total),
+                &format!("{} GPU-hours", hours(seconds.total)), None))
             @for ((name, time), (_, cost)) in parts(seconds).into_iter().zip(in_cents(parts(money))) {
-                (tile(name, &usd(cost), &format!("{} GPU-hours", hours(time)), None))
+                (tile(name, &words::cost(&total, cost), &format!("{} GPU-hours", hours(time)), None))
             }
         }
         @if seconds.total > 0.0 {

@@ -1,5 +1,7 @@
-//! One job: why it failed or waits, its graph, its timeline, its tasks and its cost.
+//! One job: its result, why it failed or waits, its graph, its timeline, its tasks and its cost.
 
+use super::build_log::BuildLog;
+use super::job_result::JobResult;
 use super::{Pace, Page, job_cards, job_id};
 use crate::actions::Action;
 use crate::charts::{bars, effective, graph, timeline};
@@ -19,6 +21,8 @@ const GET: &str = "GET /v1/jobs/{id}";
 const LISTED: u32 = 50;
 /// Maximum number of tasks that are read for the graph. An array is one task.
 const GRAPH_MAX: u64 = 10_000;
+/// A page with more trials is updated slowly, because their results come from the object store.
+const LIVE_TRIALS_MAX: u64 = 200;
 const STATES: [(&str, &str); 5] = [
     ("", "All"),
     ("failed", "Failed"),
@@ -43,30 +47,31 @@ pub fn buttons(visit: &Visit, id: &str, counts: &CountsDoc, is_held: bool) -> Ma
 }
 
 fn tiles(job: &JobDoc, cost: Option<&CostRowDoc>, now: i64) -> Markup {
-    let done = format!("{}/{}", number(job.counts.succeeded), number(job.counts.total));
+    let done = format!("{}/{}", number(job.counts.done()), number(job.counts.total));
+    let name = if job.counts.pruned.is_some() { "Tasks done" } else { "Tasks succeeded" };
     let waited = words::took(Some(&job.submitted), job.started.as_deref().or(job.ended.as_deref()), now);
     let ran = words::took(job.started.as_deref(), job.ended.as_deref(), now);
     html! {
         div.tiles id="tiles" {
-            (tile("Tasks succeeded", &done, &words::counts(&job.counts), None))
+            (tile(name, &done, &words::counts(&job.counts), None))
             (tile("Waited", &waited,
                 if job.started.is_some() { "until the first start" } else { "since the submission" }, None))
             (tile("Run time", if ran.is_empty() { "–" } else { ran.as_str() },
                 if job.ended.is_some() { "from the first start to the end" } else { "so far" }, None))
             @if let Some(cost) = cost {
-                (tile("Cost", &words::usd(cost.usd.total),
+                (tile("Cost", &words::cost(cost, cost.usd.total),
                     &format!("{} GPU-hours", words::hours(cost.gpu_seconds.total)), None))
             }
         }
     }
 }
 
-fn tasks(visit: &Visit, job: &JobDoc, chosen: &str, next: Option<u32>) -> Markup {
+fn tasks(visit: &Visit, job: &JobDoc, chosen: &str, next: Option<u32>, is_explained: bool) -> Markup {
     let rows = html! {
         @for task in &job.tasks {
             @let failure = task.attempts.iter().rev().find(|attempt| attempt.state == "failed");
             @let cause = failure.filter(|_| task.counts.failed > 0).and_then(|last| last.cause_text.as_ref());
-            @let remark = cause.or(task.blocker.as_ref()).or(task.reason.as_ref());
+            @let remark = cause.or(task.blocker.as_ref()).or(task.reason.as_ref()).filter(|_| !is_explained);
             tr id={ "task-" (task.name) } {
                 td { a href=(task_address(job.id, &task.name, None)) { (task.name) } }
                 td { (state(task.state.as_str())) }
@@ -136,7 +141,11 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     } else {
         None
     };
-    let last_lines = job_cards::last_lines(&visit, explained.as_ref()).await;
+    let last_lines = job_cards::last_lines(&visit, &job, explained.as_ref()).await;
+    let build = BuildLog::of_job(&visit, &job).await;
+    // A task that has not got beyond its build has no output.
+    let result = JobResult::read(&visit, &job, is_whole && build.is_none()).await?;
+    let is_explained = total == 1 && explained.as_ref().is_some_and(|doc| !doc.ends.is_empty());
     let cost = visit.read("GET /v1/cost", async { Ok(service.cost_of_jobs(&[number]).pop()) }).await?;
     let first = OutputPage { task: None, after: None, limit: LISTED as usize };
     let outputs = visit.read("GET /v1/jobs/{id}/outputs", service.list_outputs(number, &first)).await.ok();
@@ -162,14 +171,17 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
             @if may_change { (buttons(&visit, &id, &job.counts, job.state == JobStateWord::Held)) }
         }
         (job_cards::approvals(&visit, &approvals))
+        @if let Some(doc) = &explained { (job_cards::failures(doc, &job, last_lines.as_ref())) }
+        @if let Some(build) = &build { (build.card()) }
         @if !job.flaws.is_empty() {
             section.callout.warn id="flaws" { h2 { "Warnings" } @for flaw in &job.flaws { p { (flaw.text) } } }
         }
         @if let Some(doc) = &explained {
-            (job_cards::failures(doc, last_lines.as_ref()))
             @if approvals.is_empty() || job.counts.ready > 0 { (job_cards::waits(doc, &job, now)) }
         }
+        (result.lead(&visit, &job))
         (tiles(&job, cost.as_ref(), now))
+        (result.curves())
         @for task in &job.tasks { (effective::card(task)) }
         @if let Some(picture) = &picture {
             @if nodes.len() > 1 { (card("Graph", picture.clone())) }
@@ -177,22 +189,29 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
             (card("Graph", empty("This job has too many different tasks for a picture.")))
         }
         @if let Some(chart) = timeline::draw(&job, now) { (card("Timeline", chart)) }
-        (tasks(&visit, &job, chosen, next))
+        (tasks(&visit, &job, chosen, next, is_explained))
         div.columns id="more" {
             @if let Some(cost) = cost.as_ref().filter(|cost| cost.gpu_seconds.total > 0.0) {
-                (job_cards::gpu_time(cost))
+                (job_cards::gpu_time(cost, job.counts.pruned))
             }
             @if !job.params.is_empty() { (card("Parameters", job_cards::parameters(&job.params))) }
             @if let Some((doc, has_more)) = &outputs { (job_cards::outputs(job.id, doc, *has_more)) }
         }
         (job_cards::events(&job))
     };
-    let (title, pace) =
-        (format!("{} {}", job.id, job.name), if job.ended.is_some() { Pace::Slow } else { Pace::Changes });
+    let title = format!("{} {}", job.id, job.name);
+    let is_large = job.tasks.iter().any(|task| task.search.is_some() && task.counts.total > LIVE_TRIALS_MAX);
+    let pace = if job.ended.is_some() || is_large {
+        Pace::Slow
+    } else if job.counts.live() > 0 && (result.has_output() || build.is_some()) {
+        Pace::Always
+    } else {
+        Pace::Changes
+    };
     let data = move || {
         json!({
             "job": job, "explanation": explained, "cost": cost, "approvals": approvals,
-            "outputs": outputs.map(|found| found.0.outputs)
+            "outputs": outputs.map(|found| found.0.outputs), "result": result, "build": build
         })
     };
     Ok(Page::new(title, body, data).at(pace))

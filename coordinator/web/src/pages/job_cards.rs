@@ -3,15 +3,19 @@
 use super::log::{self, Log};
 use crate::actions::Action;
 use crate::charts::bars;
-use crate::parts::{artifact_address, attempt_link, badge, card, card_with, expected_start, time};
+use crate::parts::{
+    artifact_address, attempt_link, badge, card, card_with, expected_start, time, worker_link,
+};
 use crate::visit::Visit;
 use crate::words::{self, AttemptId, count};
 use maud::{Markup, html};
 use muster_api::jobs::logs::LogQuery;
 use muster_documents::{
-    ApprovalDoc, CostRowDoc, ExplainDoc, JobDoc, OutputsDoc, TaskDoc, TaskStateWord, TimelineDoc,
+    ApprovalDoc, AttemptDoc, CostRowDoc, EndDoc, ExplainDoc, JobDoc, OutputsDoc, TaskDoc, TaskStateWord,
+    TimelineDoc,
 };
 use muster_model::ids::JobId;
+use muster_model::jobs::cause_kind::CauseKind;
 use std::collections::BTreeMap;
 
 /// Number of failures, waiting tasks and reasons that are described.
@@ -22,14 +26,24 @@ const LAST_LINES: u64 = 6;
 const EVENTS_OPEN: usize = 8;
 const EVENTS_MAX: usize = 100;
 
-/// The end of the stderr of the first failure. `None` if it cannot be read.
-pub async fn last_lines(visit: &Visit, explained: Option<&ExplainDoc>) -> Option<Log> {
-    let id = AttemptId::parse(&explained?.ends.first()?.attempt)?;
+fn attempt_of<'a>(job: &'a JobDoc, end: &EndDoc) -> Option<&'a AttemptDoc> {
+    let id = AttemptId::parse(&end.attempt)?;
+    let (index, number) = (id.index.parse::<u32>().ok(), id.number.parse::<u32>().ok()?);
+    let task = job.tasks.iter().find(|task| task.name == id.task)?;
+    task.attempts.iter().find(|attempt| attempt.index == index && attempt.number == number)
+}
+
+/// The end of the stderr of the first failure, in a gang that of its culprit. `None` if it cannot be read.
+pub async fn last_lines(visit: &Visit, job: &JobDoc, explained: Option<&ExplainDoc>) -> Option<Log> {
+    let end = explained?.ends.first()?;
+    let id = AttemptId::parse(&end.attempt)?;
+    let gang = attempt_of(job, end).filter(|attempt| attempt.ranks.len() > 1);
     let query = LogQuery {
         job: JobId(id.job),
         task: Some(id.task.to_owned()),
         index: id.index.parse().ok(),
         attempt: id.number.parse().ok(),
+        rank: gang.and_then(|attempt| attempt.failed_rank),
         stderr: true,
         tail: Some(LAST_LINES),
         ..LogQuery::default()
@@ -37,10 +51,39 @@ pub async fn last_lines(visit: &Visit, explained: Option<&ExplainDoc>) -> Option
     log::read(visit, query, "").await.ok().filter(|log| !log.lines.is_empty())
 }
 
-/// What failed, and why.
-pub fn failures(doc: &ExplainDoc, last_lines: Option<&Log>) -> Markup {
+/// The culprit of a gang, and the next step.
+fn advice(job: &JobDoc, end: &EndDoc) -> Markup {
+    let gang = attempt_of(job, end).filter(|attempt| attempt.ranks.len() > 1);
+    let hint = end.hint.as_ref().map(|hint| hint.replace(" JOB", &format!(" {}", job.id)).replace('`', ""));
     html! {
-        @if !doc.ends.is_empty() {
+        dl {
+            @if let Some(attempt) = gang {
+                dt { "Culprit" }
+                dd {
+                    @if let Some((rank, worker)) = attempt.failed_rank.zip(attempt.failed_on()) {
+                        "rank " (rank) " on " (worker_link(worker))
+                    } @else { "none known" }
+                }
+            }
+            @if let Some(hint) = &hint {
+                dt { "Next step" }
+                dd {
+                    @if end.cause_kind == Some(CauseKind::Requirements) {
+                        "Correct the packages, and submit the job again. "
+                    }
+                    code { (hint) }
+                }
+            }
+        }
+    }
+}
+
+/// What failed, why, and what to do.
+pub fn failures(doc: &ExplainDoc, job: &JobDoc, last_lines: Option<&Log>) -> Markup {
+    let unstarted: Vec<_> =
+        doc.ends_without_attempt.iter().filter(|end| end.cause_kind != Some(CauseKind::Cancelled)).collect();
+    html! {
+        @if !doc.ends.is_empty() || !unstarted.is_empty() {
             section.callout.bad id="failures" {
                 h2 { "What failed" }
                 @for (position, end) in doc.ends.iter().take(DESCRIBED).enumerate() {
@@ -54,10 +97,12 @@ pub fn failures(doc: &ExplainDoc, last_lines: Option<&Log>) -> Markup {
                             " A rerun continues from step " (step) "."
                         }
                     }
+                    (advice(job, end))
                     @if let Some(log) = last_lines.filter(|_| position == 0) {
                         pre { @for line in &log.lines { (line.text) "\n" } }
                     }
                 }
+                @for end in unstarted.iter().take(DESCRIBED) { p { (end.task) ": " strong { (end.reason) } } }
                 @if doc.ends.len() > DESCRIBED { p { "The table of tasks has more failures." } }
             }
         }
@@ -119,11 +164,17 @@ pub fn waits(doc: &ExplainDoc, job: &JobDoc, now: i64) -> Markup {
     }
 }
 
-pub fn gpu_time(cost: &CostRowDoc) -> Markup {
+pub fn gpu_time(cost: &CostRowDoc, pruned: Option<u64>) -> Markup {
     let seconds = &cost.gpu_seconds;
     card(
         "GPU time",
-        html! { div.thick { (bars::classes_bar(seconds, seconds.total)) } (bars::classes_legend(seconds)) },
+        html! {
+            div.thick { (bars::classes_bar(seconds, seconds.total)) } (bars::classes_legend(seconds))
+            // Before cluster version 4, the ledger has booked them as lost.
+            @if let Some(pruned) = pruned.filter(|_| seconds.lost <= 0.0) {
+                p.muted { "The useful time includes " (count(pruned, "pruned trial")) "." }
+            }
+        },
     )
 }
 

@@ -2,7 +2,7 @@
 
 use super::Page;
 use crate::charts::bars;
-use crate::parts::{empty, job_link, job_state, tabs, time};
+use crate::parts::{empty, job_command, job_link, job_state, tabs, time};
 use crate::visit::Visit;
 use crate::words::{self, count};
 use maud::{Markup, html};
@@ -89,7 +89,7 @@ fn row(visit: &Visit, job: &JobSummary, cost: Option<&CostRowDoc>, changeable: b
                 } }
             }
             td.wide {
-                (job_link(job.id, &job.name)) " "
+                (job_link(job.id, &job.name)) " " (job_command(job))
                 @for (key, value) in job.labels.iter().take(4) {
                     @let label = format!("{key}={value}");
                     a.chip href=(only("label", &label)) { (words::shortened(&label, 40)) } " "
@@ -103,7 +103,7 @@ fn row(visit: &Visit, job: &JobSummary, cost: Option<&CostRowDoc>, changeable: b
             td.minor { (time(&job.submitted)) }
             td.num.minor { (words::took(job.started.as_deref(), job.ended.as_deref(), now)) }
             td.num.minor { @if let Some(cost) = cost { (words::hours(cost.gpu_seconds.total)) } }
-            td.num { @if let Some(cost) = cost { (words::usd(cost.usd.total)) } }
+            td.num { @if let Some(cost) = cost { (words::cost(cost, cost.usd.total)) } }
         }
     }
 }

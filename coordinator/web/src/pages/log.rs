@@ -56,6 +56,15 @@ fn visible(bytes: &[u8]) -> String {
 }
 
 impl Log {
+    /// The last lines of a text.
+    pub fn of_text(text: &str) -> Self {
+        let mut log = Self::default();
+        for line in text.lines() {
+            log.add_line((None, false), line.as_bytes(), "");
+        }
+        log
+    }
+
     /// `wanted` is in lower case.
     fn add_line(&mut self, (rank, stderr): (Option<u32>, bool), bytes: &[u8], wanted: &str) {
         let text = visible(bytes);

@@ -2,6 +2,7 @@
 
 mod artifacts;
 mod attention;
+mod build_log;
 mod cluster;
 mod compare;
 mod cost;
@@ -9,6 +10,7 @@ mod gpu_state;
 mod gpus;
 mod job;
 mod job_cards;
+mod job_result;
 mod jobs;
 mod log;
 mod queues;

@@ -3,7 +3,7 @@
 use super::{Pace, Page};
 use crate::parts::{badge, card, empty, pairs, table, tile, time, tone, worker_link};
 use crate::visit::{Visit, link};
-use crate::words::{count, duration, figure, hours, number, segment, usd};
+use crate::words::{self, count, duration, figure, hours, number, segment};
 use maud::{Markup, html};
 use muster_api::services::ServiceName;
 use muster_documents::CostRowDoc;
@@ -95,7 +95,7 @@ fn cost_tile(cost: &CostRowDoc) -> Markup {
     let (gpu, cpu) = (hours(cost.gpu_seconds.total), hours(cost.cpu_seconds));
     let unpriced = if cost.unpriced_seconds > 0.0 { "; prices are missing" } else { "" };
     let remark = format!("{gpu} GPU-hours, {cpu} CPU-hours{unpriced}");
-    tile("Cost this month", &usd(cost.usd.total), &remark, Some("cost?by=label:service"))
+    tile("Cost this month", &words::cost(cost, cost.usd.total), &remark, Some("cost?by=label:service"))
 }
 
 fn comparison(canary: &ServiceCanaryDoc) -> Markup {

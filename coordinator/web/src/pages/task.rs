@@ -1,8 +1,9 @@
 //! One task or index: its attempts side by side, their output, its checkpoints and its environment. For an
 //! array without an index, the list of its indices.
 
+use super::build_log::BuildLog;
 use super::log::{self, LINES_MAX, Log};
-use super::{Pace, Page, job, job_cards, job_id, usage};
+use super::{Pace, Page, job, job_cards, job_id, job_result, usage};
 use crate::charts::{bars, effective};
 use crate::parts::{
     axes, card, card_with, empty, job_link, matrix_cells, pairs, state, table, tabs, task_address, time,
@@ -154,6 +155,7 @@ fn environment(job: &JobDoc, task: &TaskDoc, attempt: Option<&AttemptDoc>) -> Ma
             pre { (words::shortened(run, 4_000)) }
             dl {
                 @if let Some(requests) = &task.requests { dt { "Requests" } dd { (requests) } }
+                @if let Some(packages) = &task.packages { dt { "Packages" } dd { code { (packages) } } }
                 @if let Some(image) = &task.image {
                     dt { "Image" }
                     dd {
@@ -284,8 +286,9 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         None
     };
     let (mut log, mut saved, mut used) = (None, Vec::new(), None);
+    let mut build = None;
     if one.is_none() {
-        used = Some(usage::of_array(&visit, id.clone()).await?);
+        used = Some(usage::of_array(&visit, id.clone(), task.search.as_ref()).await?);
     }
     if let Some(attempt) = attempt {
         let query = LogQuery {
@@ -299,6 +302,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
             ..LogQuery::default()
         };
         used = usage::of_attempt(&visit, format!("{id}#{}", attempt.number)).await;
+        build = BuildLog::of_attempt(&visit, number, task, attempt).await;
         log = Some(log::read(&visit, query, fields.text("q")).await?);
         saved = visit
             .read("GET /v1/checkpoints", service.list_checkpoints(&id))
@@ -317,7 +321,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
                         " / " a href=(task_address(number, name, None)) { (name) }
                     }
                 }
-                h1 { (label) " " (state(word)) }
+                h1 { (label) " " (state(if one.is_some_and(|one| one.pruned) { "pruned" } else { word })) }
             }
             @if may_change { (job::buttons(&visit, &id, &counts, word == "held")) }
         }
@@ -330,13 +334,18 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
         @if let Some(doc) = used.as_ref().filter(|_| attempt.is_some()) { (usage::diverged(doc)) }
         @if let Some(doc) = &explained { (job_cards::waits(doc, &job, now)) }
         @if task.reused > 0 { p.callout.good id="reused" { (job_cards::reused(task)) } }
+        @if let Some(search) = task.search.as_ref().filter(|_| one.is_none()) {
+            (job_result::winner(number, task, search, used.as_ref()))
+        }
         (effective::card(task))
         @if one.is_none() {
-            @if let Some(doc) = &used { (usage::results(&visit, number, doc)) }
+            @if let Some(doc) = &used { (usage::results(&visit, number, doc, task.search.as_ref())) }
             (indices(&visit, number, task, (&listed, has_more), chosen, now))
         }
         @if let (Some(attempt), Some(log)) = (attempt, &log) {
-            (output(&visit, number, attempt, stream, log))
+            @if let Some(build) = &build { (build.card()) } @else {
+                (output(&visit, number, attempt, stream, log))
+            }
             @if let Some(doc) = &used { (usage::curves(doc)) }
             (card("Attempts", attempts(&visit, all, attempt.number, now)))
         }
@@ -352,7 +361,7 @@ pub async fn page(visit: Visit) -> Result<Page, Problem> {
     let data = move || {
         json!({
             "job": job, "indices": listed.indices, "explanation": explained, "output": log, "usage": used,
-            "checkpoints": saved
+            "checkpoints": saved, "build": build
         })
     };
     Ok(Page::new(id, body, data).at(pace))

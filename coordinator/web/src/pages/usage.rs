@@ -7,10 +7,11 @@ use crate::words::{self, figure};
 use maud::{Markup, html};
 use muster_api::jobs::usage::UsageQuery;
 use muster_documents::{
-    AttemptUsageDoc, GpuPointDoc, MeanPeakDoc, TaskMetricDoc, UsageDoc, UsagePointDoc, UsageSummaryDoc,
-    WorkerSamplesDoc,
+    AttemptUsageDoc, GpuPointDoc, MeanPeakDoc, SearchDoc, TaskMetricDoc, UsageDoc, UsagePointDoc,
+    UsageSummaryDoc, WorkerSamplesDoc,
 };
 use muster_http::rest::Problem;
+use muster_model::sort::Order;
 use muster_model::values::rfc3339::rfc3339;
 use std::collections::BTreeSet;
 
@@ -69,19 +70,14 @@ fn memory_peak(ranks: &[AttemptUsageDoc]) -> Markup {
     }
 }
 
-fn last(metric: &TaskMetricDoc) -> Markup {
+pub fn last(metric: &TaskMetricDoc) -> Markup {
     html! { @if let Some(value) = metric.last { (figure(value)) } @else { (badge("bad", NOT_FINITE)) } }
 }
 
 fn reported(metric: &TaskMetricDoc) -> Markup {
-    let chart = Chart {
-        name: &metric.name,
-        summary: format!("last {}", metric.last.map_or_else(|| NOT_FINITE.to_owned(), figure)),
-        lines: vec![metric.points.iter().map(|point| (point.step, point.value)).collect()],
-        top: None,
-        value: figure,
-        position: |step| html! { "step " (figure(step)) },
-    };
+    let summary = format!("last {}", metric.last.map_or_else(|| NOT_FINITE.to_owned(), figure));
+    let line = metric.points.iter().map(|point| (point.step, point.value)).collect();
+    let chart = Chart::over_steps(&metric.name, summary, vec![line]);
     html! {
         @if metric.last.is_some() { (chart.draw()) } @else {
             div.diverged {
@@ -160,23 +156,53 @@ pub fn curves(doc: &UsageDoc) -> Markup {
     }
 }
 
-/// The figures of the indices of an array, in the order that the address asks for.
-///
-/// # Errors
-/// They cannot be sorted by this metric. Without an order, a fault only leaves the table out.
-pub async fn of_array(visit: &Visit, id: String) -> Result<UsageDoc, Problem> {
-    let lowest = visit.fields.choice("order", &["", "lowest"])? == "lowest";
-    let sort = visit.fields.text("sort").to_owned();
-    let query = UsageQuery { id, sort, lowest, limit: ROWS_MAX, ..UsageQuery::default() };
-    match visit.read(GET, visit.service.usage(&query)).await {
-        Err(_) if query.sort.is_empty() => Ok(UsageDoc::default()),
-        found => found,
+/// The order of the results of an array.
+struct ResultOrder<'a> {
+    /// Empty for the order of the indices.
+    metric: &'a str,
+    is_lowest: bool,
+}
+
+impl<'a> ResultOrder<'a> {
+    /// The order that the address asks for, or else that of the search.
+    fn of(visit: &'a Visit, search: Option<&'a SearchDoc>) -> Self {
+        let metric = visit.fields.text("sort");
+        match search.filter(|_| metric.is_empty()) {
+            Some(search) => Self { metric: &search.metric, is_lowest: search.goal == "min" },
+            None => Self { metric, is_lowest: visit.fields.text("order") == "lowest" },
+        }
     }
 }
 
-fn heading(visit: &Visit, metric: &str) -> Markup {
-    let (is_chosen, is_lowest) =
-        (visit.fields.text("sort") == metric, visit.fields.text("order") == "lowest");
+/// The figures of the indices of an array. Those of a search have curves.
+///
+/// # Errors
+/// They cannot be sorted as the address asks. Otherwise, a fault only leaves the table out.
+pub async fn of_array(visit: &Visit, id: String, search: Option<&SearchDoc>) -> Result<UsageDoc, Problem> {
+    visit.fields.choice("order", &["", "lowest"])?;
+    let order = ResultOrder::of(visit, search);
+    let mut query = UsageQuery {
+        id,
+        sort: order.metric.to_owned(),
+        lowest: order.is_lowest,
+        curves: search.is_some(),
+        limit: ROWS_MAX,
+        ..UsageQuery::default()
+    };
+    let found = visit.read(GET, visit.service.usage(&query)).await;
+    if found.is_ok() || !visit.fields.text("sort").is_empty() {
+        return found;
+    }
+    if query.sort.is_empty() {
+        return Ok(UsageDoc::default());
+    }
+    // No trial has reported the metric of the search yet.
+    query.sort.clear();
+    Ok(visit.read(GET, visit.service.usage(&query)).await.unwrap_or_default())
+}
+
+fn heading(visit: &Visit, metric: &str, chosen: &ResultOrder<'_>) -> Markup {
+    let (is_chosen, is_lowest) = (chosen.metric == metric, chosen.is_lowest);
     let (order, arrow) = if is_lowest { ("ascending", " ↑") } else { ("descending", " ↓") };
     // The first click puts the best value first, as `muster show --best` does.
     let is_next_lowest = if is_chosen { !is_lowest } else { TaskMetricDoc::is_lower_better(metric) };
@@ -189,16 +215,19 @@ fn heading(visit: &Visit, metric: &str) -> Markup {
 }
 
 /// The last value of each metric for each index. A heading sorts all indices by its metric.
-pub fn results(visit: &Visit, job: u64, doc: &UsageDoc) -> Markup {
-    let metrics = &doc.metrics[..doc.metrics.len().min(METRICS_MAX)];
+pub fn results(visit: &Visit, job: u64, doc: &UsageDoc, search: Option<&SearchDoc>) -> Markup {
+    let order = ResultOrder::of(visit, search);
+    let mut metrics: Vec<&str> = doc.metrics.iter().map(String::as_str).collect();
+    metrics.order_by_key(|name| search.is_none_or(|search| search.metric != *name));
+    metrics.truncate(METRICS_MAX);
     let names = axes(doc.attempts.first().map(|one| &one.matrix));
     let content = html! {
         div.scroll role="group" aria-label="Results" tabindex="0" { table {
             thead { tr {
                 th scope="col" { "Index" }
+                @for metric in &metrics { (heading(visit, metric, &order)) }
                 th scope="col" { "State" }
                 @for name in &names { th scope="col" { (name) } }
-                @for metric in metrics { (heading(visit, metric)) }
                 th.num scope="col" { "Mean GPU use" }
                 th.num scope="col" { "Peak host memory" }
             } }
@@ -206,11 +235,11 @@ pub fn results(visit: &Visit, job: u64, doc: &UsageDoc) -> Markup {
                 @let summary = &one.measured.summary;
                 tr {
                     td { a href=(task_address(job, &one.task, one.index)) { (one.attempt) } }
-                    td { (state(&one.state)) @if one.measured.incomplete { " " (badge("bad", "incomplete")) } }
-                    (matrix_cells(&names, &one.matrix))
-                    @for name in metrics {
+                    @for name in &metrics {
                         td.num { @if let Some(metric) = one.measured.metric(name) { (last(metric)) } }
                     }
+                    td { (state(&one.state)) @if one.measured.incomplete { " " (badge("bad", "incomplete")) } }
+                    (matrix_cells(&names, &one.matrix))
                     td.num { @if let Some(gpu) = &summary.gpu_permille { ((GPU_USE.2)(gpu.mean as f64)) } }
                     td.num { @if let Some(memory) = &summary.memory { (words::bytes(memory.peak)) } }
                 }

@@ -30,6 +30,12 @@ impl CountsDoc {
         self.succeeded + self.failed + self.skipped + self.cancelled
     }
 
+    /// Number of indices that have ended as planned: those that succeeded, and pruned trials.
+    #[must_use]
+    pub fn done(&self) -> u64 {
+        self.succeeded + self.pruned.unwrap_or(0)
+    }
+
     /// Number of indices with a live attempt.
     #[must_use]
     pub fn live(&self) -> u64 {

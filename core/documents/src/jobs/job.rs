@@ -55,6 +55,9 @@ pub struct JobSummary {
     /// The settings of a script for Slurm. Absent for other jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slurm: Option<Box<BatchDoc>>,
+    /// The start of its first command. Absent if the job has a name of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
 }
 
 impl JobSummary {
@@ -211,6 +214,9 @@ pub struct TaskDoc {
     pub effective_time: Option<Box<EffectiveTimeDoc>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub search: Option<crate::SearchDoc>,
+    /// The file from which its environment is built.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub packages: Option<String>,
 }
 
 /// One index of an array with its own command.
@@ -313,6 +319,9 @@ pub struct AttemptDoc {
     /// The page of the MLflow run of its index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mlflow_url: Option<String>,
+    /// Whether a search has stopped it early. Its state is then `cancelled`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pruned: bool,
 }
 
 impl AttemptDoc {
@@ -347,7 +356,13 @@ impl AttemptDoc {
     /// The state for display.
     #[must_use]
     pub fn shown_state(&self) -> &str {
-        if self.unreachable { "unreachable" } else { &self.state }
+        if self.unreachable {
+            "unreachable"
+        } else if self.pruned {
+            "pruned"
+        } else {
+            &self.state
+        }
     }
 
     /// Name of the worker on which the attempt failed. `None` for a gang without a known failed rank.

@@ -123,6 +123,8 @@ rules! {
         resumes_are_judged,
         /// The ledger rebooks saved work as lost when a later attempt has started over.
         repeated_work_is_lost,
+        /// The work of a pruned trial is useful, and an archived job keeps its pruned trials and its command.
+        pruned_work_is_useful,
         /// A start waits for a server with a passing fault, and fails at once after a refusal.
         servers_are_awaited,
         /// The log has the times of an attempt's steps, and since when its worker is silent.

@@ -453,6 +453,19 @@ impl TaskSpec {
 }
 
 impl JobSpec {
+    /// The start of its first command in one line, if the job has no name of its own. Lists show it.
+    #[must_use]
+    pub fn listed_command(&self) -> Option<String> {
+        const CHARS_MAX: usize = 60;
+        if self.name != "job" {
+            return None;
+        }
+        let command = self.tasks.iter().map(|task| task.run.typed()).find(|text| !text.trim().is_empty())?;
+        let line = command.split_whitespace().take(CHARS_MAX).collect::<Vec<_>>().join(" ");
+        let is_cut = line.chars().nth(CHARS_MAX).is_some();
+        Some(line.chars().take(CHARS_MAX).chain(is_cut.then_some('…')).collect())
+    }
+
     #[must_use]
     pub fn is_batch(&self) -> bool {
         self.batch.is_some()

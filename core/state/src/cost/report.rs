@@ -167,7 +167,14 @@ impl State {
                 }
                 names.insert(job.id.to_string(), job.spec.name.clone());
             }
-            note = Some("without jobs that were removed from memory, and without unused capacity".to_owned());
+            let mut text =
+                "without jobs that were removed from memory, and without unused capacity".to_owned();
+            let seen = self.jobs().filter(|job| sees(&job.spec.queue));
+            let pruned_ms = seen.fold(0, |sum: u64, job| sum + job.pruned_gpu_ms());
+            if pruned_ms > 0 {
+                text = format!("{text}; pruned trials ran for {:.2} GPU-hours", pruned_ms as f64 / 3.6e6);
+            }
+            note = Some(text);
         } else {
             for it in self.ledger().accounts().filter(|it| query.wants(it.key.month) && sees(&it.key.queue)) {
                 let sum = Sum { classes: it.amounts, cpus: it.cpus.unwrap_or_default(), boot_ms: it.boot_ms };

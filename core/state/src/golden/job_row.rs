@@ -110,6 +110,8 @@ pub fn archived_job() -> ArchivedJob {
         failed: 775,
         skipped: 776,
         cancelled: 777,
+        pruned: None,
+        command: None,
     }
 }
 

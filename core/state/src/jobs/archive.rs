@@ -77,7 +77,9 @@ impl State {
     }
 
     fn archive(&mut self, id: JobId, changes: &mut Changes) {
-        let Some((job, row)) = self.jobs.get(&id).and_then(|job| Some((job, ArchivedJob::of(job)?))) else {
+        let Some((job, row)) =
+            self.jobs.get(&id).and_then(|job| Some((job, ArchivedJob::of(job, self.rules())?)))
+        else {
             return;
         };
         let mut keys: Vec<Key> = job.keys().collect();

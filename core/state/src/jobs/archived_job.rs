@@ -3,6 +3,7 @@
 use crate::jobs::job::Job;
 use crate::rows::Row;
 use muster_format::Stored;
+use muster_model::compat::version::Rules;
 use muster_model::ids::JobId;
 use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::job::JobState;
@@ -34,11 +35,17 @@ pub struct ArchivedJob {
     pub failed: u32,
     pub skipped: u32,
     pub cancelled: u32,
+    /// The part of `skipped` that a search has stopped early.
+    #[serde(skip)]
+    pub pruned: Option<u32>,
+    /// The start of the command of a job without a name of its own.
+    #[serde(skip)]
+    pub command: Option<String>,
 }
 
 impl ArchivedJob {
     /// `None` if the job has not ended.
-    pub(crate) fn of(job: &Job) -> Option<Self> {
+    pub(crate) fn of(job: &Job, rules: Rules) -> Option<Self> {
         let counts = job.counts();
         let number = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
         Some(Self {
@@ -57,6 +64,8 @@ impl ArchivedJob {
             failed: number(counts.failed),
             skipped: number(counts.skipped),
             cancelled: number(counts.cancelled),
+            pruned: (counts.pruned > 0 && rules.pruned_work_is_useful()).then(|| number(counts.pruned)),
+            command: job.spec.listed_command().filter(|_| rules.pruned_work_is_useful()),
         })
     }
 

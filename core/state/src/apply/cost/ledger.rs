@@ -167,7 +167,14 @@ impl Apply<'_> {
     pub(crate) fn count_end_of(&mut self, token: Token, cause: &Cause) {
         self.count_cpus(token, None);
         self.release_spares(token);
-        let class = if *cause == Cause::Exit(0) { Class::Useful } else { Class::Lost };
+        // A pruned trial has given the search its answer.
+        let is_pruned = self.state.rules().pruned_work_is_useful()
+            && self.state.live.get(&token).is_some_and(|attempt| {
+                self.state
+                    .job(attempt.at.job)
+                    .is_some_and(|job| job.has_pruned(attempt.at, attempt.number, cause))
+            });
+        let class = if *cause == Cause::Exit(0) || is_pruned { Class::Useful } else { Class::Lost };
         if class == Class::Useful {
             self.count_repeated(token);
         }

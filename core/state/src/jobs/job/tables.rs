@@ -4,6 +4,7 @@ use super::Job;
 use super::indices::Indices;
 use muster_model::artifacts::cache::CacheKey;
 use muster_model::ids::{IndexRef, TaskNo};
+use muster_model::jobs::attempt::Cause;
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::job_spec::InputSpec;
 use muster_model::row_key::Key;
@@ -24,6 +25,19 @@ impl Job {
     #[must_use]
     pub fn is_pruned(&self, at: IndexRef) -> bool {
         self.task(at.task).indices.state(at.index) == Some(IndexState::Pruned)
+    }
+
+    /// Whether the search has stopped this attempt. A user may have continued the trial since.
+    #[must_use]
+    pub fn has_pruned(&self, at: IndexRef, attempt: u32, cause: &Cause) -> bool {
+        *cause == Cause::Cancelled
+            && self.trial(at.task, at.index).is_some_and(|it| it.pruned_attempt == attempt)
+    }
+
+    /// The run time of all pruned trials, times their GPUs.
+    #[must_use]
+    pub fn pruned_gpu_ms(&self) -> u64 {
+        self.trials.values().filter(|trial| trial.is_pruned).map(|trial| trial.gpu_ms).sum()
     }
 
     /// The trials that have a row, each with its index and its state.
