@@ -41,7 +41,9 @@ with mlflow.start_run():
     mlflow.log_param("value", os.environ[sys.argv[1]])
     with mlflow.start_run(nested=True, run_name="nested"):
         pass
-sys.exit(85 if os.environ["MUSTER_ATTEMPT"] == "1" else 0)
+if os.environ["MUSTER_ATTEMPT"] == "1":
+    os.system("cd $MUSTER_CHECKPOINT_DIR && echo w >w && muster checkpoint commit $PWD/w --step 1")
+    sys.exit(85)
 """
 
 
