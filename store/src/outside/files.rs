@@ -1,5 +1,6 @@
 //! The list of the files of an input: their selection, its limits, and its place in the cluster's store.
 
+use super::partial::digits_of;
 use super::{OutsideError, Result};
 use bytes::Bytes;
 use globset::{Glob, GlobSet, GlobSetBuilder};
@@ -46,7 +47,10 @@ impl Listing {
     #[must_use]
     pub fn git_hash<'a>(&self, file: &'a RemoteFile) -> Option<&'a str> {
         let is_own = self.revision.as_ref().is_some_and(|commit| *commit != file.version);
-        (is_own && file.sha256.is_none() && file.version.len() == 40).then_some(file.version.as_str())
+        // A stand-in for a hub may derive its IDs from the paths. Such an ID says nothing about the content.
+        let of_path = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, file.path.as_bytes());
+        let is_of_content = is_own && file.version != digits_of(of_path.as_ref());
+        (is_of_content && file.sha256.is_none() && file.version.len() == 40).then_some(file.version.as_str())
     }
 
     #[must_use]

@@ -169,7 +169,7 @@ impl<'a> Partial<'a> {
 }
 
 /// For a hash of at most 32 bytes.
-fn digits_of(hash: &[u8]) -> String {
+pub(super) fn digits_of(hash: &[u8]) -> String {
     let mut padded = [0; 32];
     padded[..hash.len()].copy_from_slice(hash);
     Sha256(padded).to_string()[..2 * hash.len()].to_owned()
