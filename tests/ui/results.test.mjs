@@ -64,7 +64,7 @@ const firstScreen = () => page.evaluate(() => {
   while (texts.nextNode()) {
     range.selectNode(texts.currentNode);
     const box = range.getClientRects()[0];
-    const top = box && document.elementFromPoint(box.right - 1, box.top + box.height / 2);
+    const top = box?.right <= innerWidth ? document.elementFromPoint(box.x + box.width / 2, box.y + box.height / 2) : null;
     if (top?.contains(texts.currentNode)) seen.push(texts.currentNode.data);
   }
   return seen.join(" ").replace(/\s+/g, " ");
