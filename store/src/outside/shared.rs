@@ -7,7 +7,7 @@
 
 use super::partial::{Partial, blocking};
 use super::turn::{Stage, Turns};
-use super::{Fault, Listing, OutsideError, RemoteFile, Result, Server, Source};
+use super::{Listing, OutsideError, RemoteFile, Result, Server, Source};
 use crate::open::Backend;
 use crate::{Store, StoreError};
 use bytes::Bytes;
@@ -25,8 +25,6 @@ const FOLDER: &str = "downloads";
 const KEEP: Duration = Duration::from_secs(7 * 24 * 3_600);
 const LOOK_FIRST: Duration = Duration::from_millis(20);
 const LOOK_EVERY: Duration = Duration::from_millis(400);
-/// After so many others have failed, a worker asks the server itself, so that not all wait in a row.
-const FAILURES_MAX: usize = 2;
 /// Parts that one input has in memory.
 pub(super) const PARTS_AT_ONCE: usize = 4;
 /// What a copy leaves free in a directory, for checkpoints and results. On a small disk, a twentieth of it.
@@ -139,11 +137,14 @@ impl SharedFile<'_> {
 
     async fn together(&self, partial: &Partial<'_>) -> Step<()> {
         let mut turns = Turns::open(self.store, format!("{}/turns", self.folder)).await?;
-        let (mut pause, mut failed) = (LOOK_FIRST, HashSet::new());
+        let mut pause = LOOK_FIRST;
         let (mut is_admitted, mut has_waited) = (false, false);
         loop {
             // In this order, all parts of a turn that has ended are seen.
             turns.look().await?;
+            if let Some(outage) = turns.outage(&self.reader) {
+                return Err(outage.into());
+            }
             let stored = self.stored().await?;
             let is_working = turns.claim.stage == Stage::Working;
             // The download of the same reader is the check. Any other is refused before it waits.
@@ -176,11 +177,8 @@ impl SharedFile<'_> {
             if missing.len() < had.len() {
                 continue;
             }
-            if has_waited && turns.claim.stage == Stage::Failed {
-                failed.insert(turns.number);
-            }
             let is_unshared = has_waited && turns.claim.stage == Stage::Unshared;
-            if is_unshared || failed.len() >= FAILURES_MAX || !(is_working || self.has_room(missing.len())) {
+            if is_unshared || turns.has_failed_again() || !(is_working || self.has_room(missing.len())) {
                 return Err(Setback::Alone);
             }
             if turns.take(&self.reader).await? && self.lead(&turns, partial, &stored).await? {
@@ -228,7 +226,11 @@ impl SharedFile<'_> {
             downloaded = work => downloaded,
             () = hold => return Ok(false),
         };
-        turns.end(if is_unshared.load(Relaxed) { Stage::Unshared } else { stage_after(&downloaded) }).await;
+        match &downloaded {
+            Err(error) => turns.fail(error).await,
+            Ok(()) if is_unshared.load(Relaxed) => turns.end(Stage::Unshared).await,
+            Ok(()) => turns.end(Stage::Ended).await,
+        }
         downloaded?;
         partial.cut()?;
         if let Err(error) = partial.verify(self.listing).await {
@@ -247,7 +249,7 @@ impl SharedFile<'_> {
         let folder = format!("{}/readers/{}/turns", self.folder, self.reader);
         let mut turns = Turns::open(self.store, folder).await?;
         let mut download = Turns::open(self.store, format!("{}/turns", self.folder)).await?;
-        let (mut pause, mut has_waited) = (LOOK_FIRST, false);
+        let mut pause = LOOK_FIRST;
         loop {
             turns.look().await?;
             download.look().await?;
@@ -256,7 +258,10 @@ impl SharedFile<'_> {
             }
             // A download of this reader is about to end. One that is lost is not awaited.
             let is_ending = download.claim.stage == Stage::Working && download.claim.reader == self.reader;
-            if has_waited && turns.number > 0 && turns.claim.stage == Stage::Failed {
+            if let Some(outage) = turns.outage(&self.reader) {
+                return Err(outage.into());
+            }
+            if turns.has_failed_again() {
                 self.source.check(self.listing, self.file).await?;
                 return Ok(self.store.put_soon(&self.allowed_key(), Bytes::new()).await?);
             }
@@ -266,11 +271,13 @@ impl SharedFile<'_> {
                     Ok(()) => self.store.put_soon(&self.allowed_key(), Bytes::new()).await,
                     Err(_) => Ok(()),
                 };
-                turns.end(if checked.is_ok() { Stage::Ended } else { Stage::Failed }).await;
+                match &checked {
+                    Ok(()) => turns.end(Stage::Ended).await,
+                    Err(error) => turns.fail(error).await,
+                }
                 checked?;
                 return Ok(noted?);
             }
-            has_waited = true;
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LOOK_EVERY);
         }
@@ -346,13 +353,6 @@ impl SharedFile<'_> {
             let free = bytes(disk.f_bavail).saturating_sub(RESERVE.min(bytes(disk.f_blocks) / 20));
             free / 2 >= self.file.size.min(parts as u64 * crate::limits::PART_BYTES)
         })
-    }
-}
-
-fn stage_after(download: &Result<()>) -> Stage {
-    match download {
-        Err(error) if error.fault == Fault::Passing => Stage::Failed,
-        _ => Stage::Ended,
     }
 }
 

@@ -2,6 +2,7 @@
 //! No clocks are compared: a worker takes over when it has seen too little change for too long. Two workers at
 //! once cost only traffic.
 
+use super::{Fault, OutsideError};
 use crate::{Store, StoreError};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -21,7 +22,7 @@ pub(super) enum Stage {
     Working,
     #[default]
     Ended,
-    /// The server was away.
+    /// The server was away or has refused, or the worker has a fault.
     Failed,
     /// The store has not taken the result.
     Unshared,
@@ -41,6 +42,15 @@ pub(super) struct Claim {
     pub received: u64,
     /// Bytes of this file.
     pub has: u64,
+    outage: Option<Outage>,
+}
+
+/// The passing fault of the server that has ended a turn.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Outage {
+    reason: String,
+    server: Option<String>,
+    wait: Option<Duration>,
 }
 
 /// One worker's view of the claims in a folder.
@@ -50,6 +60,8 @@ pub(super) struct Turns<'a> {
     /// The number of the newest claim. 0 before the first.
     pub number: u64,
     pub claim: Claim,
+    /// The first turn of another worker for which this one has waited.
+    awaited: Option<u64>,
     changed: Instant,
     /// When the claim last had another [`SLOW_BYTES`], and its count then.
     advanced: Instant,
@@ -66,6 +78,7 @@ impl<'a> Turns<'a> {
             folder,
             number,
             claim: Claim::default(),
+            awaited: None,
             changed: now,
             advanced: now,
             advanced_to: 0,
@@ -103,6 +116,7 @@ impl<'a> Turns<'a> {
         let is_alive = self.claim.stage == Stage::Working && self.changed.elapsed() < LOST_AFTER;
         let patience = SLOW_WITHIN * (1_u32 << self.claim.slow_before.min(DOUBLINGS_MAX));
         if is_alive && self.advanced.elapsed() < patience {
+            self.awaited = self.awaited.or(Some(self.number));
             return Ok(false);
         }
         let claim = Claim {
@@ -117,8 +131,40 @@ impl<'a> Turns<'a> {
         if is_taken {
             self.number += 1;
             self.claim = claim;
+        } else {
+            self.awaited = self.awaited.or(Some(self.number + 1));
         }
         Ok(is_taken)
+    }
+
+    /// Whether a later turn than the first awaited one has failed. The turns between may not have been seen.
+    pub(super) fn has_failed_again(&self) -> bool {
+        self.claim.stage == Stage::Failed && self.awaited.is_some_and(|first| self.number > first)
+    }
+
+    /// The outage that holds for this worker without a request of its own: the server has named a time, or has
+    /// failed for a second worker. That of another reader can be the limit of its account.
+    pub(super) fn outage(&self, reader: &str) -> Option<OutsideError> {
+        let Outage { reason, server, wait } = self.claim.outage.clone()?;
+        let is_new = self.awaited.is_some_and(|first| self.number >= first);
+        let holds = is_new && self.claim.reader == reader && (wait.is_some() || self.has_failed_again());
+        holds.then(|| OutsideError {
+            fault: Fault::Passing,
+            server,
+            wait,
+            ..OutsideError::new(reason, "try again later")
+        })
+    }
+
+    /// Ends the own turn without a result.
+    pub(super) async fn fail(&self, error: &OutsideError) {
+        let outage = (error.fault == Fault::Passing).then(|| Outage {
+            reason: error.reason.clone(),
+            server: error.server.clone(),
+            wait: error.wait,
+        });
+        let claim = Claim { stage: Stage::Failed, outage, ..self.claim.clone() };
+        let _ = self.store.put_soon(&self.key(self.number), encode(&claim)).await;
     }
 
     /// Renews the own claim with what `update` sets. Ends when another worker has taken over.
@@ -149,6 +195,24 @@ fn encode(claim: &Claim) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn outage_of_two_turns_holds_for_the_workers_that_have_waited() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(&format!("file://{}", dir.path().display())).unwrap();
+        let mut leader = Turns::open(&store, "t".into()).await.unwrap();
+        let mut waiter = Turns::open(&store, "t".into()).await.unwrap();
+        for holds in [false, true] {
+            leader.look().await.unwrap();
+            assert!(leader.take("a").await.unwrap() && !waiter.take("a").await.unwrap());
+            leader.fail(&OutsideError::unreachable("reset")).await;
+            waiter.look().await.unwrap();
+            assert_eq!(waiter.outage("a").is_some(), holds);
+            assert!(waiter.outage("b").is_none());
+        }
+        leader.look().await.unwrap();
+        assert!(leader.outage("a").is_none());
+    }
 
     #[tokio::test]
     async fn turn_passes_on_when_its_worker_is_lost_slow_or_done() {
