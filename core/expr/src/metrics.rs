@@ -34,9 +34,6 @@ impl Named {
     }
 
     fn why_missing(&self, known: &Known) -> Option<String> {
-        if let Some(why) = self.why_unusable(known) {
-            return Some(why);
-        }
         let (of, name) = (self.of.as_ref()?, self.metric()?);
         let (kind, all, absent) = if self.is_input {
             ("input", &known.inputs, "is absent")

@@ -252,6 +252,10 @@ impl Renderer {
             return self.text(place, text, context);
         }
         let Some(known) = late.and_then(|late| late.known.as_ref()) else { return Ok(text.to_owned()) };
+        // `default` stands in for a metric that is absent, not for one whose value is in doubt.
+        if let Some(reason) = metrics::why_unusable(&named, known) {
+            return Err(TemplateError::Evaluate { place: place.to_owned(), reason });
+        }
         self.text(place, text, &metrics::added_to(context, known)).map_err(|error| {
             metrics::why_missing(&named, known).map_or(error, |why| TemplateError::Evaluate {
                 place: place.to_owned(),

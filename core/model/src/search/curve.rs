@@ -55,6 +55,12 @@ impl Curve {
         self.is_counted = true;
     }
 
+    /// Whether this curve of one attempt is the result of [`Curve::withdraw`].
+    #[must_use]
+    pub fn is_withdrawn(&self) -> bool {
+        self.is_counted && self.points.is_empty()
+    }
+
     /// A step that is repeated replaces all from there on.
     fn push(&mut self, step: f64, loss: f64) {
         self.points.retain(|point| point.0.get() < step);

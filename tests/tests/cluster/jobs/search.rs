@@ -150,6 +150,7 @@ fn unreadable_metric_fails_only_the_decisions_that_need_it() {
     let search = json!({"metric": "loss", "goal": "min", "params": [{"x": 1}]});
     for tasks in [
         json!({"fit": {"run": report}, "use": after("tasks.fit.metrics.loss > 1")}),
+        json!({"fit": {"run": report}, "use": {"needs": "fit", "run": "echo {{ tasks.fit.metrics.loss | default(0) }}"}}),
         json!({"fit": {"run": report, "search": search}}),
         json!({"fit": {"run": report, "guard": {"metric": "loss", "action": "fail"}}}),
     ] {

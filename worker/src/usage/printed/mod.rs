@@ -177,4 +177,26 @@ mod tests {
         assert_eq!(points, [(1.0, 4.0), (2.0, 3.0), (3.0, 2.5), (4.0, 1.0)]);
         assert_eq!(note(root), None);
     }
+
+    #[test]
+    fn pattern_continues_under_the_next_agent_and_starts_anew_in_the_next_attempt() {
+        let pattern = r"epoch (?P<step>\d+)|loss (?P<loss>[\d.]+)";
+        // A new agent has only the files of the attempt.
+        let points = |root: &Path, log: &str| -> Vec<(f64, f64)> {
+            std::fs::write(root.join(STREAMS[0]), log).unwrap();
+            copy(root, false);
+            let mut file = MetricsFile::new(root.join(METRICS_FILE));
+            file.read(false);
+            file.docs().0[0].points.iter().map(|it| (it.step, it.value)).collect()
+        };
+        let first = tempfile::tempdir().unwrap();
+        prepare(first.path(), pattern, 64 << 20).unwrap();
+        assert_eq!(points(first.path(), "epoch 1 loss 4\nepoch 2\nloss 3"), [(1.0, 4.0)]);
+        assert_eq!(points(first.path(), "epoch 1 loss 4\nepoch 2\nloss 3.5\n"), [(1.0, 4.0), (2.0, 3.5)]);
+
+        let resumed = tempfile::tempdir().unwrap();
+        std::fs::write(resumed.path().join(STREAMS[0]), "loss 9\n").unwrap();
+        prepare(resumed.path(), pattern, 64 << 20).unwrap();
+        assert_eq!(points(resumed.path(), "loss 9\nepoch 3 loss 2\n"), [(3.0, 2.0)]);
+    }
 }

@@ -16,8 +16,11 @@ use std::time::Duration;
 const ATTEMPTS_MAX: usize = 8;
 /// The GPUs wait meanwhile.
 const WITHIN: Duration = Duration::from_secs(5);
+/// The reader shows this line as a warning. It has no number and no key, so it makes no metric stale.
+const FORGOTTEN: &str =
+    "[muster] the store did not tell the folders of earlier attempts; name tags as FOLDER/TAG\n";
 
-/// Without an answer of the store, the attempt starts all the same and knows only its own folders.
+/// Without an answer of the store, the attempt starts all the same, knows only its own folders, and warns.
 pub async fn inherit(root: &Path, order: &StartOrder, store: &Store) {
     let copied = async {
         for number in (1..order.number).rev().take(ATTEMPTS_MAX) {
@@ -32,6 +35,9 @@ pub async fn inherit(root: &Path, order: &StartOrder, store: &Store) {
     };
     if let Err(error) = tokio::time::timeout(WITHIN, copied).await.unwrap_or_else(|late| Err(late.into())) {
         tracing::warn!(%error, "cannot read which folders had the tags of an earlier attempt");
+        if let Err(error) = append_lines(root, FORGOTTEN) {
+            tracing::warn!(%error, "cannot write to the metrics file of a task");
+        }
     }
 }
 
@@ -42,6 +48,27 @@ fn append(root: &Path, earlier: &MeasuredDoc) -> io::Result<()> {
             Map::from_iter([(tag.clone(), Value::from_iter(folders.iter().map(|it| (it.clone(), 0))))]);
         lines += &format!("{}\n", json!({ EARLIER_KEY: tags }));
     }
+    append_lines(root, &lines)
+}
+
+fn append_lines(root: &Path, lines: &str) -> io::Result<()> {
     let out = copying::open_metrics(&root.join(METRICS_FILE), true)?;
     out.map_or(Ok(()), |mut out| out.write_all(lines.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::usage::metrics::MetricsFile;
+
+    #[test]
+    fn tensorboard_warns_of_forgotten_folders_and_keeps_its_values() {
+        let top = tempfile::tempdir().unwrap();
+        append_lines(top.path(), "{\"folders\": 1}\n").unwrap();
+        append_lines(top.path(), FORGOTTEN).unwrap();
+        let mut file = MetricsFile::new(top.path().join(METRICS_FILE));
+        file.read(true);
+        assert!(file.unread().unwrap().ends_with(FORGOTTEN.trim_end()));
+        assert!(file.unusable().is_empty());
+    }
 }

@@ -61,6 +61,13 @@ impl Apply<'_> {
         let milli: u64 = attempt.seats.iter().flat_map(|it| &it.devices).map(|it| u64::from(it.milli)).sum();
         let has_resumed = attempt.progress.resumed.is_some();
         let job = self.job_mut(at.job);
+        let is_ambiguous = scores.as_ref().is_some_and(|it| it.curve.is_withdrawn());
+        let doubt = doubt.map(|why| if is_ambiguous { with_pruned(job, at.task, why) } else { why });
+        // The second folder can appear while a trial stops. A line that the stop has cut casts no doubt.
+        let is_pruned = job.trial(at.task, at.index).is_some_and(|it| it.is_pruned);
+        if let Some(why) = doubt.clone().filter(|_| is_ambiguous && is_pruned && !is_success) {
+            job.record_flaw(at.task, Some(at.index), Flaw::Unscored { metric: metric.clone(), why });
+        }
         let trial = job.trial_mut(at.task, at.index);
         trial.ran_ms += ran_ms;
         trial.gpu_ms += ran_ms * milli / 1_000;
@@ -113,6 +120,12 @@ impl Apply<'_> {
             }
         }
     }
+}
+
+/// Adds to the reason of an ambiguous tag which trials were pruned while it seemed to have one folder.
+fn with_pruned(job: &Job, no: TaskNo, why: String) -> String {
+    let pruned = listed(job.trials(no).filter(|it| it.2.is_pruned).map(|it| it.0.to_string()));
+    if pruned.is_empty() { why } else { format!("{why}; trials pruned by it, perhaps wrongly: {pruned}") }
 }
 
 /// The result of a task that has this one as an array. Some values make a program fail, so failed trials only
