@@ -9,6 +9,7 @@ workdir: .
 params:
   gateway: http://127.0.0.1:8080      # as the workers reach it
 defaults:
+  packages: requirements.txt
   resources: {cpus: 0.25, memory: 512MiB}
 tasks:
   train:
