@@ -75,7 +75,7 @@ pub use jobs::usage::{
 };
 pub use queues::queue::{BorrowedDoc, QueueChangeDoc, QueueDoc, QueueLimitDoc, QueuesDoc};
 pub use queues::reservation::{ReservationDoc, ReservationsDoc};
-pub use training::ranks::{RankProgressDoc, RanksDoc};
+pub use training::ranks::{RankProcessDoc, RankProgressDoc, RanksDoc};
 pub use training::stacks::{FrameDoc, ProcessStackDoc, RankStacksDoc, StackGroupDoc, StacksDoc};
 pub use workers::device::{BreakerDoc, DeviceDoc, DeviceNoteDoc, DevicesDoc, HolderDoc};
 pub use workers::pool::{PoolDoc, PoolsDoc};

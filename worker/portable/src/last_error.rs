@@ -57,6 +57,9 @@ pub struct LastError {
     pub last_line: Option<ErrorLine>,
     /// The last exception about a peer, or else the last error that a communication library has logged.
     pub lost_peer: Option<ErrorLine>,
+    /// An exception of a main program after which came only lost connections, all without a prefix. A single
+    /// process has handled it. Of several, it is the one that failed first.
+    pub hidden: Option<ErrorLine>,
 }
 
 impl LastError {
@@ -86,6 +89,12 @@ impl LastError {
                 error.is_about_peer |=
                     ended.is_receiving || (ended.is_in_library && is_library_exception(line));
                 let earlier = errors.iter().position(|it| it.prefix() == prefix).map(|n| errors.remove(n));
+                if !error.is_about_peer {
+                    found.hidden = None;
+                } else if let Some(own) = earlier.as_ref().filter(|it| !it.is_about_peer) {
+                    let is_last = own.is_outermost && !own.is_followed && !ended.is_chained;
+                    found.hidden = is_last.then(|| own.clone());
+                }
                 // The first exception of a chain says whether a peer is the reason.
                 let root = earlier.filter(|it| ended.is_chained && it.is_about_peer != error.is_about_peer);
                 let (has_traceback, is_outermost) = (ended.is_open, ended.is_outermost == Some(true));
@@ -100,6 +109,8 @@ impl LastError {
         let own =
             errors.iter().find(|it| it.prefix() != Prefix::default() && !it.is_about_peer && !it.is_followed);
         found.exception = own.or(errors.last()).cloned();
+        let is_hidden = found.exception.as_ref().is_some_and(|it| it.is_about_peer);
+        found.hidden = found.hidden.take().filter(|it| is_hidden && it.prefix() == Prefix::default());
         found.lost_peer = errors.iter().rfind(|it| it.is_about_peer).cloned().or(found.lost_peer.take());
         found.last_line =
             last.filter(|it| !is_warning(it.0)).map(|(line, at, prefix)| ErrorLine::new(line, at, prefix));
@@ -211,6 +222,17 @@ mod tests {
         let named = |lines: &[(u64, &str)]| LastError::of(lines.iter().copied()).exception.unwrap().global;
         assert_eq!(named(&[own, (4_000, "[rank3]:[W101 ProcessGroupNCCL.cpp:1] Warning"), lost]), Some(3));
         assert_eq!(named(&[own, (4_000, "[rank3]: step 7"), lost]), Some(2));
+    }
+
+    #[test]
+    fn last_error_keeps_the_exception_before_lost_connections_without_a_prefix() {
+        for (function, expected) in [("<module>", Some("ValueError: x")), ("load", None)] {
+            let trace = format!("Traceback (most recent call last):\n  File \"a.py\", line 1, in {function}");
+            let text =
+                format!("{trace}\nValueError: x\n{trace}\nConnectionError: a\n{trace}\nConnectionError: b");
+            let hidden = LastError::of(text.lines().map(|line| (0, line))).hidden;
+            assert_eq!(hidden.as_ref().map(|it| it.text.as_str()), expected);
+        }
     }
 
     #[test]

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The file in the directory of an attempt.
+/// The file in the directory of an attempt with several processes. It is empty until one of them has ended.
 pub(crate) const FIRST_END_FILE: &str = "first-end";
 const EVERY: Duration = Duration::from_millis(100);
 const BYTES_MAX: u64 = 256;
@@ -33,18 +33,27 @@ impl FirstEnd {
         let file = super::vitals::open(&root.join(FIRST_END_FILE), File::options().read(true))?;
         let mut bytes = Vec::new();
         file.take(BYTES_MAX).read_to_end(&mut bytes).ok()?;
-        Reader::whole(&bytes).ok()
+        if bytes.is_empty() { None } else { Reader::whole(&bytes).ok() }
+    }
+
+    /// Whether the rank with this directory has had several processes.
+    pub fn is_watched(root: &Path) -> bool {
+        root.join(FIRST_END_FILE).exists()
     }
 
     /// After an error, the logs alone decide.
     fn write(&self, root: &Path) {
-        let path = root.join(FIRST_END_FILE);
-        if let Some(mut file) =
-            super::vitals::open(&path, File::options().write(true).create_new(true).mode(0o600))
+        if let Some(mut file) = created(root)
+            && file.metadata().is_ok_and(|it| it.len() == 0)
         {
             let _ = file.write_all(&Writer::append(Vec::new(), self));
         }
     }
+}
+
+fn created(root: &Path) -> Option<File> {
+    let path = root.join(FIRST_END_FILE);
+    super::vitals::open(&path, File::options().write(true).create(true).truncate(false).mode(0o600))
 }
 
 #[derive(Debug)]
@@ -65,6 +74,7 @@ impl EndWatch {
         if members.len() < 2 || members.iter().all(is_known) {
             return;
         }
+        drop(created(root));
         let watched = Arc::new(Watched { members: members.to_vec(), root: root.to_owned() });
         let weak = Arc::downgrade(&watched);
         // Without the thread, the logs alone decide.

@@ -76,7 +76,11 @@ pub(crate) fn of_rank(
             let first = FirstEnd::read(root).filter(|it| it.at <= last);
             let end =
                 Ending { signal, was_stopped: exit.stopped, until, worked: worked(logs, root, last), first };
-            classified(said(logs, last), &end)?
+            let mut errors = said(logs, last);
+            if FirstEnd::is_watched(root) {
+                errors.exception = errors.hidden.take().or(errors.exception.take());
+            }
+            classified(errors, &end)?
         }
         _ => return None,
     };
@@ -169,7 +173,9 @@ fn classified(said: LastError, end: &Ending) -> Option<Failed> {
     let error = error.filter(|line| match signal {
         None | Some(SIGABRT | SIGSEGV) => true,
         Some(SIGKILL) => {
-            child.is_none() && is_final(line) && (1..=LAUNCHER_MS).contains(&until.saturating_sub(line.at))
+            // The last lines can be read after the end, and a victim must not count as killed then.
+            let lead_ms = until.saturating_sub(line.at);
+            child.is_none() && is_final(line) && lead_ms <= LAUNCHER_MS && (lead_ms > 0 || line.is_about_peer)
         }
         Some(_) => false,
     });

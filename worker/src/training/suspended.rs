@@ -19,6 +19,12 @@ impl Suspended {
         self.0.values().map(|since| now.saturating_sub(*since)).max().filter(|ms| *ms > 0)
     }
 
+    /// Whether a debugger holds one of them. A signal leaves the state `T`.
+    pub fn is_debugged(&self) -> bool {
+        let pids = self.0.keys().filter_map(|(pid, _)| i32::try_from(*pid).ok());
+        pids.map(status).any(|text| field(&text, "State:").is_some_and(|state| state.starts_with('t')))
+    }
+
     /// The process that has been suspended longest.
     pub fn longest(&self) -> Option<u32> {
         self.0.iter().min_by_key(|(_, since)| **since).map(|((pid, _), _)| *pid)

@@ -229,6 +229,7 @@ impl Monitor {
         Some(Probe {
             traceback: self.traceback.as_ref().filter(|_| is_searched).map(FinalTraceback::report),
             suspended: self.suspended.longest().map(|pid| self.prober.name_of(pid)),
+            is_debugged: self.suspended.is_debugged(),
             ..probe?
         })
     }

@@ -162,11 +162,12 @@ fn error_in(stderr: &str, kind: &str) -> Option<String> {
         let exception = LastError::of((0..).step_by(400).zip(stderr.lines())).exception?;
         return (exception.has_traceback && !exception.is_followed).then(|| shown(&exception.text));
     }
-    let LastError { exception, child, last_line, lost_peer } =
+    let LastError { exception, child, last_line, lost_peer, hidden } =
         LastError::of(stderr.lines().map(|line| (0, line)));
     if kind == FailureKind::LostPeer.word() && lost_peer.is_some() {
         return lost_peer.map(|line| shown(&line.text));
     }
+    let exception = hidden.filter(|_| kind == FailureKind::Error.word()).or(exception);
     // Python exits with 1 after an exception, and may write its buffered metrics in between.
     let has_raised = child.as_ref().is_some_and(|(code, _)| *code == 1);
     let child = child.map(|(_, line)| line);

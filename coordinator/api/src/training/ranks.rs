@@ -4,7 +4,7 @@
 use crate::jobs::usage::UsageQuery;
 use crate::service::Service;
 use crate::views::{attempt_name, attempt_state, ended_ranks, rank_docs};
-use muster_documents::{RankDoc, RankProgressDoc, RanksDoc};
+use muster_documents::{RankDoc, RankProcessDoc, RankProgressDoc, RanksDoc};
 use muster_format::Format;
 use muster_model::command::Target;
 use muster_model::ids::{IndexRef, Token, WorkerId};
@@ -218,11 +218,13 @@ fn first_live(state: &State, target: &Target, number: Option<u32>) -> Option<(Sh
 }
 
 fn row(rank: &RankDoc, heard: Option<&Heard>, suspects: &[Suspect]) -> RankProgressDoc {
+    let suspect = suspects.iter().find(|it| it.rank == rank.rank);
     let mut doc = RankProgressDoc {
         rank: rank.rank,
         worker: rank.worker.clone(),
         state: rank.state.clone(),
-        suspect: suspects.iter().find(|it| it.rank == rank.rank).map(Suspect::text),
+        suspect: suspect.map(Suspect::text),
+        suspect_process: suspect.and_then(|it| it.process).map(RankProcessDoc::from),
         ..RankProgressDoc::default()
     };
     let Some(Heard { at, vitals }) = heard else { return doc };

@@ -197,6 +197,7 @@ pub(super) fn ended_doc(state: &State, spec: &JobSpec, notes: &[JobNote], ended:
         checkpoint_step: ended.committed,
         asked_to_stop: ended.asked.map(time),
         failed_rank: ended.failed_rank,
+        failed_process: super::first_failure::process_doc(ended),
         lost_gpu_ms: lost_gpu_ms(ended).filter(|_| spec.replica.is_none()),
         flaws: super::flaws::of_attempt(spec, ended),
         kept: super::flaws::kept(ended),

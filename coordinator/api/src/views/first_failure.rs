@@ -1,6 +1,6 @@
 //! The failures of the ranks of a gang in its document. Their messages are only in the logs.
 
-use muster_documents::{EndFacts, RankFailureDoc};
+use muster_documents::{EndFacts, RankFailureDoc, RankProcessDoc};
 use muster_model::jobs::attempt::{Attempt, Cause};
 use muster_model::jobs::flaw::Remnant;
 use muster_model::training::evidence::ProcessName;
@@ -13,6 +13,16 @@ pub(super) fn docs(ended: &History) -> Vec<RankFailureDoc> {
     all.retain(|it| it.kind != FailureKind::Left);
     all.sort_by_key(|it| (Some(it.rank) != ended.failed_rank, it.at()));
     all.iter().map(|it| RankFailureDoc { rank: it.rank, kind: it.kind.word().to_owned() }).collect()
+}
+
+/// The process of the culprit: that of the stall which has ended the attempt, or the one that failed.
+pub(super) fn process_doc(ended: &History) -> Option<RankProcessDoc> {
+    let rank = ended.failed_rank?;
+    let process = match ended.verdicts.stall.as_ref().filter(|_| ended.cause == Cause::Stalled) {
+        Some(stall) => stall.suspects.iter().find(|it| it.rank == rank)?.process,
+        None => failed_process(&ended.remnants, rank),
+    };
+    process.map(RankProcessDoc::from)
 }
 
 /// The cause as a sentence, with the process that failed. `usual`: the sentence if the culprit gave the cause.

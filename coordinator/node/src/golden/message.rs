@@ -14,7 +14,7 @@ use muster_model::command::{Command, Report, ReportKind};
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_model::reply::Reply;
 use muster_model::training::collectives::{Group, Trace};
-use muster_model::training::evidence::{Place, Probe};
+use muster_model::training::evidence::{LastTraceback, Place, Probe, ProcessName, ProcessProbe};
 use muster_model::training::vitals::{Rhythm, Vitals};
 use muster_model::workers::device_event::{DeviceEvent, DeviceEventKind};
 use muster_model::workers::instruction::Instruction;
@@ -93,6 +93,28 @@ fn vitals() -> Vitals {
     }
 }
 
+fn probe_of_processes() -> Probe {
+    let name = ProcessName { global: Some(350), local: Some(351), pid: Some(352) };
+    let process = ProcessProbe {
+        name,
+        place: Place::Apart,
+        frame: "load (a.py:2)".to_owned(),
+        still_ms: 353,
+        is_suspended: true,
+        is_exiting: true,
+        lacks_dump: true,
+    };
+    Probe {
+        processes: vec![process],
+        traceback: Some(LastTraceback { age_ms: 354, process: Some(name), is_outermost: true }),
+        suspended: Some(name),
+        idle_ms: 355,
+        is_incomplete: true,
+        is_debugged: true,
+        ..Probe::default()
+    }
+}
+
 /// Messages of a worker's session that a member forwards.
 fn ups() -> Vec<(&'static str, Up)> {
     let (computing, empty) = (vec!["GPU-1".to_owned()], vec!["GPU-2".to_owned()]);
@@ -135,6 +157,8 @@ fn golden_encoding_of_packed_fields() {
     let entered = Telemetry { entered: vec![Token(349)], ..measured() };
     golden.bytes("Telemetry.entered@3", &pack(Format::Tagged, &entered));
     golden.bytes("up.Vitals@3", &pack(Format::Tagged, &Up::Vitals(WorkerId(330), vec![vitals()])));
+    let probed = Vitals { probe: Some(probe_of_processes()), ..vitals() };
+    golden.bytes("up.Vitals.processes@3", &pack(Format::Tagged, &Up::Vitals(WorkerId(330), vec![probed])));
     golden.finish();
 }
 

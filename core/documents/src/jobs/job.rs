@@ -3,7 +3,7 @@
 use super::effective::EffectiveTimeDoc;
 use super::flaw::{FlawDoc, KeptFilesDoc};
 use super::states::{JobStateWord, ShownJobState, TaskStateWord};
-use crate::{BatchDoc, CountsDoc};
+use crate::{BatchDoc, CountsDoc, RankProcessDoc};
 use muster_model::jobs::cause_kind::CauseKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -278,6 +278,9 @@ pub struct AttemptDoc {
     /// not known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_rank: Option<u32>,
+    /// Which of the processes of `failed_rank` it was, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_process: Option<RankProcessDoc>,
     /// The ranks that failed before they were stopped: `failed_rank`, then the earliest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rank_failures: Vec<RankFailureDoc>,

@@ -1,5 +1,6 @@
 //! The ranks of an attempt, with their progress and the evidence against them.
 
+use muster_model::training::evidence::ProcessName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -46,4 +47,24 @@ pub struct RankProgressDoc {
     pub last_checkpoint: Option<String>,
     /// The evidence that it is the culprit or a straggler.
     pub suspect: Option<String>,
+    /// Which of the processes on its worker the evidence is against, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspect_process: Option<RankProcessDoc>,
+}
+
+/// One of the processes of a rank. What is not known is `null`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct RankProcessDoc {
+    /// Its number in the whole training.
+    pub global_rank: Option<u32>,
+    /// Its number on its worker.
+    pub local_rank: Option<u32>,
+    /// Its process ID.
+    pub pid: Option<u32>,
+}
+
+impl From<ProcessName> for RankProcessDoc {
+    fn from(name: ProcessName) -> Self {
+        Self { global_rank: name.global, local_rank: name.local, pid: name.pid }
+    }
 }

@@ -12,13 +12,17 @@ const CLEAR_MS: u64 = 10_000;
 /// Whether these ranks cannot continue. `quiet_ms`: the time in which none of them has made progress.
 #[must_use]
 pub fn is_clear(ranks: &[&Vitals], quiet_ms: u64) -> bool {
+    if ranks.iter().any(|rank| rank.probe.as_ref().is_some_and(|probe| probe.is_debugged)) {
+        return false;
+    }
     let stands_still = ranks.iter().all(|rank| rank.probe.as_ref().is_some_and(is_deadlocked));
     let has_crashed = |rank: &Vitals| {
         let (Some(probe), Some(traceback)) = (&rank.probe, final_traceback(rank, ranks)) else {
             return false;
         };
         // A program that has handled its exception computes, sleeps, or waits for a rank that does.
-        let has_ended = (probe.is_exiting() && probe.idle_ms >= CLEAR_MS) || stands_still;
+        let continues = probe.processes.iter().all(|it| !it.frame.is_empty() && !it.is_exiting);
+        let has_ended = (probe.is_exiting() && probe.idle_ms >= CLEAR_MS) || (stands_still && !continues);
         traceback.age_ms >= CLEAR_MS && traceback.is_outermost && has_ended
     };
     quiet_ms >= CLEAR_MS && ranks.iter().any(|rank| is_held(rank) || has_crashed(rank))
@@ -69,6 +73,16 @@ mod tests {
         ] {
             assert_eq!(is_clear(&[&own, &other], 20_000), expected, "{case}");
         }
+    }
+
+    #[test]
+    fn early_end_spares_a_debugger_and_a_main_program_that_continues() {
+        let mut held = Vitals { suspended_ms: Some(20_000), ..rank(Place::Unknown, 20_000, None, false) };
+        held.probe.as_mut().unwrap().is_debugged = true;
+        assert!(!is_clear(&[&held], 20_000));
+        let mut waits = rank(Place::Locked, 20_000, Some(true), false);
+        waits.probe.as_mut().unwrap().processes[0].frame = "evaluate (a.py:1)".to_owned();
+        assert!(!is_clear(&[&waits], 20_000));
     }
 
     #[test]

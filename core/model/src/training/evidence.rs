@@ -114,6 +114,8 @@ pub struct Probe {
     pub idle_ms: u64,
     /// The first stacks of this standstill are still to come.
     pub is_incomplete: bool,
+    /// A debugger holds one of its processes.
+    pub is_debugged: bool,
 }
 
 impl Probe {

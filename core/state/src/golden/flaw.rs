@@ -15,6 +15,7 @@ use muster_model::search::table::{Items, Search, Wanted};
 use muster_model::search::trial::{Scores, Trial};
 use muster_model::time::Tick;
 use muster_model::training::bearing::{Bearing, MetricSteps, ResumeNews, SaveNumber};
+use muster_model::training::evidence::ProcessName;
 use muster_model::training::first_failure::{FailureKind, RankFailure};
 use muster_model::training::guard::{Course, Divergence};
 use muster_model::training::protection::{Mark, Metrics, Protection};
@@ -154,6 +155,13 @@ fn golden_flaws() {
     let remnants = kinds.into_iter().map(|(_, kind)| failure(kind)).collect();
     golden.value(
         "rank_failed",
+        &ReportKind::Ended { outcome: Outcome::Exit(1), artifacts: Vec::new(), ran_ms: 5, remnants },
+    );
+    let name = ProcessName { global: Some(6), local: Some(7), pid: Some(8) };
+    let named = RankFailure { process: Some(name), ..RankFailure::new(1, FailureKind::Error, 2) };
+    let remnants = vec![Remnant::Failure(named)];
+    golden.value(
+        "process_failed",
         &ReportKind::Ended { outcome: Outcome::Exit(1), artifacts: Vec::new(), ran_ms: 5, remnants },
     );
     let [not_finite, turned, precedes] = ["a", "b", "c"].map(Metrics::of);

@@ -135,7 +135,8 @@ tasks:
       cpus: 1
       # memory: 16GiB
       # gpus: 1
-    # Restarts a program that is suspended, or hangs after a traceback. `after: 30m` would limit any pause.
+    # Restarts a program that is suspended, or hangs after a traceback.
+    # Other pauses have no limit, until you add one such as `after: 30m`.
     stall: {{early: true}}
     # timeout: 12h
     # retry: {{attempts: 3}}
