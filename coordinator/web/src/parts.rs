@@ -56,6 +56,15 @@ pub fn job_command(job: &JobSummary) -> Markup {
     html! { @if let Some(command) = &job.command { code.chip { (command) } " " } }
 }
 
+/// A worker of an attempt. A removed one has no page.
+pub fn attempt_worker(attempt: &muster_documents::AttemptDoc, name: &str) -> Markup {
+    if attempt.worker_removed {
+        html! { (name) }
+    } else {
+        worker_link(name)
+    }
+}
+
 pub fn worker_link(name: &str) -> Markup {
     html! {
         @if name.ends_with("(removed)") { (name) } @else { a href={ "workers/" (segment(name)) } { (name) } }

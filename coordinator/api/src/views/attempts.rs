@@ -202,6 +202,7 @@ pub(super) fn ended_doc(state: &State, spec: &JobSpec, notes: &[JobNote], ended:
         flaws: super::flaws::of_attempt(spec, ended),
         kept: super::flaws::kept(ended),
         pruned: is_pruned,
+        worker_removed: ended.seats.iter().any(|seat| state.worker(seat.worker).is_none()),
         ..AttemptDoc::default()
     };
     with_ranks(doc, ranks, is_gang)

@@ -304,7 +304,12 @@ fn ended_row(state: &State, stored: IndexState, last: Option<&History>) -> Slurm
     let Some(last) = last else { return row };
     let started_ms = Some(last.started.unwrap_or(last.placed).wall.0);
     let (ended_ms, restarts) = (Some(last.ended.wall.0), last.number.saturating_sub(1));
-    on_workers(state, &last.seats, SlurmRowDoc { started_ms, ended_ms, restarts, ..row })
+    let mut row = on_workers(state, &last.seats, SlurmRowDoc { started_ms, ended_ms, restarts, ..row });
+    let kept: Vec<String> = last.worker_names.iter().filter(|name| !name.is_empty()).cloned().collect();
+    if !kept.is_empty() {
+        row.nodes = kept;
+    }
+    row
 }
 
 fn failed_row(cause: Option<&Cause>) -> SlurmRowDoc {

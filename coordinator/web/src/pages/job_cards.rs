@@ -4,7 +4,7 @@ use super::log::{self, Log};
 use crate::actions::Action;
 use crate::charts::bars;
 use crate::parts::{
-    artifact_address, attempt_link, badge, card, card_with, expected_start, time, worker_link,
+    artifact_address, attempt_link, attempt_worker, badge, card, card_with, expected_start, time,
 };
 use crate::visit::Visit;
 use crate::words::{self, AttemptId, count};
@@ -61,7 +61,7 @@ fn advice(job: &JobDoc, end: &EndDoc) -> Markup {
                 dt { "Culprit" }
                 dd {
                     @if let Some((rank, worker)) = attempt.failed_rank.zip(attempt.failed_on()) {
-                        "rank " (rank) " on " (worker_link(worker))
+                        "rank " (rank) " on " (attempt_worker(attempt, worker))
                     } @else { "none known" }
                 }
             }

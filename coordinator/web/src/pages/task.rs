@@ -6,8 +6,8 @@ use super::log::{self, LINES_MAX, Log};
 use super::{Pace, Page, job, job_cards, job_id, job_result, usage};
 use crate::charts::{bars, effective};
 use crate::parts::{
-    axes, card, card_with, empty, job_link, matrix_cells, pairs, state, table, tabs, task_address, time,
-    tone, worker_link,
+    attempt_worker, axes, card, card_with, empty, job_link, matrix_cells, pairs, state, table, tabs,
+    task_address, time, tone,
 };
 use crate::visit::{Visit, link};
 use crate::words::{self, count, ms};
@@ -36,7 +36,7 @@ const STATES: [(&str, &str); 5] = [
 /// How an attempt ended, or where it runs.
 fn sentence(attempt: &AttemptDoc) -> Markup {
     html! {
-        "Attempt " (attempt.number) " on " (worker_link(attempt.failed_on().unwrap_or(&attempt.worker)))
+        "Attempt " (attempt.number) " on " (attempt_worker(attempt, attempt.failed_on().unwrap_or(&attempt.worker)))
         @if let Some(cause) = &attempt.cause_text { ": " strong { (cause) } } @else {
             " is " strong { (attempt.shown_state()) }
         }
@@ -58,7 +58,7 @@ fn attempts(visit: &Visit, all: &[AttemptDoc], shown: u32, now: i64) -> Markup {
                 dl {
                     dt { "Worker" }
                     dd {
-                        (worker_link(&attempt.worker)) @if attempt.ranks.len() > 1 {
+                        (attempt_worker(attempt, &attempt.worker)) @if attempt.ranks.len() > 1 {
                             " and " (count(attempt.ranks.len() as u64 - 1, "other rank"))
                         }
                     }
@@ -211,7 +211,7 @@ fn indices(
                 td { (state(if one.pruned { "pruned" } else { one.state.as_str() })) }
                 (matrix_cells(&names, &one.matrix))
                 td.num { (one.attempts.len()) }
-                td { @if let Some(last) = last { (worker_link(&last.worker)) } }
+                td { @if let Some(last) = last { (attempt_worker(last, &last.worker)) } }
                 td.num {
                     @if let Some(last) = last {
                         (words::took(last.started.as_deref(), last.ended.as_deref(), now))

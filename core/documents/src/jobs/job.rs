@@ -269,6 +269,9 @@ pub struct AttemptDoc {
     pub cause_text: Option<String>,
     /// Name of the worker. For a gang, the worker of rank 0.
     pub worker: String,
+    /// One of its workers has been removed since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub worker_removed: bool,
     /// UUIDs of the attempt's devices on all its workers.
     pub devices: Vec<String>,
     /// Ranks of a gang in order. Empty without a gang.

@@ -132,7 +132,10 @@ fn running(moment: &Moment, target: &Target) -> Vec<RunningDoc> {
     };
     let doc = |span: &Span| {
         let started = span.started.filter(|started| *started <= moment.time);
-        let workers: Vec<String> = span.seats.iter().map(name).collect();
+        let kept = |rank: usize| span.worker_names.get(rank).filter(|it| !it.is_empty()).cloned();
+        let seats = span.seats.iter().enumerate();
+        let workers: Vec<String> =
+            seats.map(|(rank, seat)| kept(rank).unwrap_or_else(|| name(seat))).collect();
         RunningDoc {
             attempt: attempt_name(&moment.job.spec, span),
             state: if started.is_some() { "running" } else { "starting" }.to_owned(),

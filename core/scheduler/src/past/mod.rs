@@ -32,6 +32,8 @@ pub struct Span {
     pub at: IndexRef,
     pub number: u32,
     pub seats: Vec<Seat>,
+    /// As [`History::worker_names`]. Empty for a live attempt.
+    pub worker_names: Vec<String>,
     pub placed: Wall,
     pub started: Option<Wall>,
     /// Whether it committed a checkpoint.
@@ -56,6 +58,7 @@ impl Span {
             at: attempt.at,
             number: attempt.number,
             seats: attempt.seats.clone(),
+            worker_names: Vec::new(),
             placed: attempt.placed.wall,
             started: attempt.started.map(|started| started.wall),
             has_saved: attempt.progress.committed.is_some(),
@@ -69,6 +72,7 @@ impl Span {
             at: ended.at,
             number: ended.number,
             seats: ended.seats,
+            worker_names: ended.worker_names,
             placed: ended.placed.wall,
             started: ended.started.map(|started| started.wall),
             has_saved: ended.committed.is_some(),
