@@ -10,6 +10,7 @@ use crate::packages::task_indexes::{self, TaskIndexes};
 use crate::packages::{FailedBuild, client, failure, settings, traces};
 use crate::shim::client::launch::begin_preparing;
 use crate::shim::client::logs;
+use futures::future::BoxFuture;
 use muster_agent::StartOrder;
 use muster_blobs::{CacheEntry, STORE_PATIENCE, patiently};
 use muster_model::artifacts::blob::BlobId;
@@ -131,7 +132,8 @@ impl Preparer {
             format!("is building the packages of {file}{step}")
         };
         let step = StartStep::new(order.token.0, format!("building the packages of {file}"));
-        let shown = Box::pin(self.showing(order, doing, Box::pin(self.environment(&recipe, &dirs.root))));
+        let shown: BoxFuture<'_, _> =
+            Box::pin(self.showing(order, doing, Box::pin(self.environment(&recipe, &dirs.root))));
         let built = self.starts.during(step.about(pin_name(&recipe)), || recipe.gauge(), shown).await?;
         // A task that finds its environment in the cache differs from the project in the same way.
         let notes = recipe.content.project.warnings.iter().chain(&built.notes);

@@ -40,6 +40,7 @@ use crate::replica::Ports;
 use crate::session::Outbox;
 use crate::shim::client::{Launch, ShimClient};
 use checkpoint::CanSave;
+use futures::future::BoxFuture;
 use muster_agent::{Action, Input, StartOrder};
 use muster_blobs::Store;
 use muster_devices::Devices;
@@ -364,8 +365,9 @@ impl ActionRunner {
                 let work = async {
                     checked.await?;
                     let at = order.at;
-                    // A large image must not delay the files of others.
-                    let with_servers = Box::pin(async {
+                    // A large image must not delay the files of others. The boxes hide the types of these futures,
+                    // which are nested too deeply for the compiler.
+                    let with_servers: BoxFuture<'_, _> = Box::pin(async {
                         let image = preparer.image(&order).await?;
                         preparer.add_packages(&mut order, image.as_ref(), rules, &cancel).await?;
                         preparer.fetch_outside(&order).await.map(|()| image)
@@ -374,7 +376,7 @@ impl ActionRunner {
                     preparer.await_place(&order).await;
                     let permit = permits.acquire().await;
                     let step = StartStep::new(token, "placing its files");
-                    let files = Box::pin(preparer.prepare(&order, image, &cancel));
+                    let files: BoxFuture<'_, _> = Box::pin(preparer.prepare(&order, image, &cancel));
                     let launch = preparer.starts.during(step, || Gauge::Worker, files).await?;
                     drop(permit);
                     let step = StartStep::new(token, "waiting for the other ranks");
