@@ -7,6 +7,8 @@ use std::cell::LazyCell;
 const CPU_MS_BYTES: u64 = 1 << 10;
 /// The work that counts as progress: 70 KB/s of a download, or a thirtieth of a core in a build.
 const ENOUGH: u64 = 2 << 20;
+/// Less than this is no progress, however small the input is.
+const TRICKLE: u64 = 16 << 10;
 /// Longest pauses, ms: of a download, of a program, and of a step whose own work is not known.
 const DOWNLOAD_MS: u64 = 30_000;
 const PROGRAM_MS: u64 = 60_000;
@@ -80,7 +82,7 @@ impl Gauge {
             Self::Untimed | Self::Ready | Self::Unknown => None,
             // A hundredth of a small input is progress too.
             Self::Download { arrived, total } => {
-                Some(Reading { done: arrived, enough: (total / 100).clamp(1, ENOUGH) })
+                Some(Reading { done: arrived, enough: (total / 100).clamp(TRICKLE, ENOUGH) })
             }
             Self::Program { pid, printed } => {
                 let used = processes.of(pid)?;

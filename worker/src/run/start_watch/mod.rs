@@ -202,6 +202,7 @@ mod tests {
     #[test]
     fn slow_start_that_trickles_stays_stalled() {
         assert_eq!(stalled_seconds(1 << 20, 1), [1_170, 900]);
+        assert_eq!(stalled_seconds(1_500, 1), [1_170, 900]);
         assert_eq!(stalled_seconds(70 << 30, 40_000), [1_170, 900]);
     }
 
