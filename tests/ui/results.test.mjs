@@ -76,8 +76,9 @@ async function check(name, address, answers) {
   for (const screen of SCREENS) {
     await page.setViewportSize(screen);
     await visit(page, cluster.url(address));
-    await page.screenshot({ path: path.join(FOLDER, `${name}-${screen.width}.png`) });
-    await page.screenshot({ path: path.join(FOLDER, `${name}-${screen.width}-whole.png`), fullPage: true });
+    // To hide the caret, a screenshot would add a style to each field.
+    await page.screenshot({ path: path.join(FOLDER, `${name}-${screen.width}.png`), caret: "initial" });
+    await page.screenshot({ path: path.join(FOLDER, `${name}-${screen.width}-whole.png`), caret: "initial", fullPage: true });
     const width = await page.evaluate(() => document.documentElement.scrollWidth);
     screens.push({ screen, width, seen: await firstScreen() });
   }
@@ -91,7 +92,7 @@ async function check(name, address, answers) {
 }
 
 test("a search begins with its winner, and calls pruned trials pruned", async () => {
-  const text = await check("search", `/jobs/${jobs.search}`, [/Winner.*tune\[1\].*loss 0\.0277.*rate = 0\.\d/, /tune\[0\] rate=0\.\d/, /step 0 5 10 15/]);
+  const text = await check("search", `/jobs/${jobs.search}`, [/Winner.*tune\[1\].*loss 0\.02768.*rate = 0\.\d/, /tune\[0\] rate=0\.\d/, /step 0 5 10 15/]);
   assert.doesNotMatch(text, /lost work|skipped|cancelled|\$0\.00|2\/3/);
   const rows = await page.locator("#results tbody tr td:first-child").allInnerTexts();
   assert.deepEqual(rows, [1, 0, 2].map((index) => `${jobs.search}.tune[${index}]#1`));
@@ -121,5 +122,5 @@ test("the list has the command of a job without a name, and no cost without a pr
 });
 
 test("a comparison has its metrics on the screen", async () => {
-  await check("compare", `/compare?id=${jobs.search}`, [/0\.0277/]);
+  await check("compare", `/compare?id=${jobs.search}`, [/0\.02768/]);
 });
