@@ -194,7 +194,12 @@ async fn best_line(client: &mut Client, first: &AttemptUsageDoc, metric: &str, l
             let _ = write!(line, " {}", visible(&format!("{key}={value}")));
         }
     }
-    line + if first.state == "failed" { " (failed)\n\n" } else { "\n\n" }
+    line + &state_mark(&first.state) + "\n\n"
+}
+
+/// Marks a value that is not the result of a whole run.
+fn state_mark(state: &str) -> String {
+    if matches!(state, "failed" | "pruned") { format!(" ({state})") } else { String::new() }
 }
 
 /// `first`: the metric for the first column.
@@ -358,6 +363,11 @@ mod tests {
         assert_eq!(cost_line(&cost), "");
         (cost.gpu_seconds.total, cost.gpu_seconds.useful, cost.usd.total) = (7_200.0, 5_400.0, 8.5);
         assert_eq!(cost_line(&cost), "\ncost: 8.50 USD, 2.00 GPU-hours, of which 1.50 useful");
+    }
+
+    #[test]
+    fn best_trial_is_marked_if_it_was_pruned() {
+        assert_eq!(["pruned", "failed", "succeeded"].map(state_mark), [" (pruned)", " (failed)", ""]);
     }
 
     #[test]

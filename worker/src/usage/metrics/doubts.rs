@@ -22,7 +22,7 @@ pub struct BadLine<'a> {
 }
 
 impl BadLine<'_> {
-    fn shown(&self) -> String {
+    pub fn shown(&self) -> String {
         let text = String::from_utf8_lossy(&self.bytes[..self.bytes.len().min(8 * SHOWN_MAX)]);
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let plain: String =

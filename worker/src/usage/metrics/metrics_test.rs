@@ -114,3 +114,24 @@ fn tensorboard_tag_is_withdrawn_by_a_second_folder() {
     );
     assert_eq!(resumed.unusable(), file.unusable());
 }
+
+#[test]
+fn metric_is_stale_after_null_unless_it_is_sparse() {
+    for (values, is_stale) in [
+        ("1 null", true),
+        ("1 None None", true),
+        ("null 3 2 1 null", true),
+        ("1 null 2", false),
+        ("null 1 null", false),
+        ("1 null 2 null null", false),
+    ] {
+        let (_top, mut file) = new();
+        for value in values.split(' ') {
+            append(&mut file, &format!("{{\"loss\": {value}}}\n"));
+        }
+        assert_eq!((file.unusable().contains_key("loss"), file.unread()), (is_stale, None), "{values}");
+    }
+    let (_top, mut file) = new();
+    append(&mut file, "{\"loss\": 1}\n{\"loss\": -1.7976931348623157e+308}\n");
+    assert_eq!(last(&file)[0].2, None);
+}

@@ -8,6 +8,7 @@ mod doubts;
 pub mod folders;
 #[cfg(test)]
 mod metrics_test;
+mod nulls;
 pub mod records;
 
 use super::onsets::Onsets;
@@ -89,6 +90,7 @@ pub struct MetricsFile {
     /// Changes with each new line. 0 before the first one.
     revision: u64,
     doubts: Doubts,
+    nulls: nulls::NullCounts,
     pub folders: Folders,
     skipped_bytes: u64,
     has_other_names: bool,
@@ -138,6 +140,7 @@ impl MetricsFile {
                 trail: std::mem::take(&mut self.trail),
                 known: std::mem::take(&mut self.known),
                 doubts: std::mem::take(&mut self.doubts),
+                nulls: std::mem::take(&mut self.nulls).restarted(),
                 folders: std::mem::take(&mut self.folders),
                 ..Self::new(std::mem::take(&mut self.path))
             };
@@ -217,7 +220,7 @@ impl MetricsFile {
                 self.trail.add(if is_first { key } else { &name }, step);
             }
             if !is_step {
-                self.add_value(&name, value, step, &mut garbled);
+                self.add_value(&name, value, step, line, &mut garbled);
             }
         }
         if !garbled.is_empty() {
@@ -253,21 +256,37 @@ impl MetricsFile {
 
     /// Adds a number, or the numbers in an object under names such as `eval.loss`. `garbled` gets the metrics that
     /// have something else in place of their number.
-    fn add_value(&mut self, name: &str, value: &Value, step: Option<f64>, garbled: &mut Vec<String>) {
+    fn add_value(
+        &mut self,
+        name: &str,
+        value: &Value,
+        step: Option<f64>,
+        line: &BadLine<'_>,
+        garbled: &mut Vec<String>,
+    ) {
         if name.len() > NAME_MAX {
             self.has_other_names = true;
             return;
         }
         if let Value::Object(inner) = value {
             for (key, value) in inner {
-                self.add_value(&format!("{name}.{key}"), value, step, garbled);
+                self.add_value(&format!("{name}.{key}"), value, step, line, garbled);
+            }
+            return;
+        }
+        if value.is_null() {
+            // It is no unreadable line: a later number can still show that the metric is sparse.
+            if self.nulls.add_null(name) {
+                let why = format!("it has had numbers, and then null, which can be NaN, in {}", line.shown());
+                self.doubts.add_stale(vec![name.to_owned()], &why);
             }
             return;
         }
         let Some(number) = records::number(value) else {
-            garbled.extend((!value.is_null() && self.known.contains(name)).then(|| name.to_owned()));
+            garbled.extend((!value.is_boolean() && self.known.contains(name)).then(|| name.to_owned()));
             return;
         };
+        self.nulls.add_number(name);
         let value = number.is_finite().then_some(number);
         // A search or a guard may name the folder of a tag that is still plain.
         let full = self.folders.full_name(name).filter(|full| self.known.contains(full));

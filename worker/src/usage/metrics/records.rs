@@ -62,7 +62,9 @@ pub fn end_of_line(bytes: &[u8]) -> Option<usize> {
 
 /// A number, also one in quotes. It may not be finite.
 pub fn number(value: &Value) -> Option<f64> {
-    value.as_f64().or_else(|| value.as_str()?.trim().parse().ok())
+    let number: f64 = value.as_f64().or_else(|| value.as_str()?.trim().parse().ok())?;
+    // jq writes an infinite number as the largest finite one.
+    Some(if number.abs() >= f64::MAX { number * f64::INFINITY } else { number })
 }
 
 pub fn step(object: &Map<String, Value>) -> Option<f64> {
@@ -141,7 +143,9 @@ impl Parser<'_> {
                     return if self.take(b')')? { Ok(inner) } else { Err(Stop::Wrong) };
                 }
                 match word.as_str() {
-                    "null" | "None" | "true" | "True" | "false" | "False" => Ok(Value::Null),
+                    "null" | "None" => Ok(Value::Null),
+                    "true" | "True" => Ok(Value::Bool(true)),
+                    "false" | "False" => Ok(Value::Bool(false)),
                     number => number.parse().map(value_of).map_err(|_| Stop::Wrong),
                 }
             }

@@ -17,6 +17,16 @@ static UNUSUAL: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"(?i-u)-?\b(?:nan|inf|infinity)\b|\de[-+]?\d|\B-\d").expect("a valid pattern")
 });
 
+/// Digits with points and commas; those whose commas clearly part thousands; those whose comma may be a point.
+static DIGITS: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"(?-u)^[-+]?\d+(?:[.,]\d+)*").expect("a valid pattern"));
+static THOUSANDS: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"(?-u)^[-+]?[1-9]\d{0,2}(?:(?:,\d{3})+\.\d+|(?:,\d{3}){2,})$").expect("a valid pattern")
+});
+static DECIMAL_COMMA: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"(?-u)^[-+]?(?:\d+|[1-9]\d{0,2}(?:\.\d{3})+),\d+$").expect("a valid pattern")
+});
+
 /// The text of each group that has matched. The first match of a group counts, if it starts before `until`.
 pub fn values<'p>(pattern: &'p Regex, line: &[u8], until: usize) -> BTreeMap<&'p str, String> {
     let line = ESCAPES.replace_all(line, b"".as_slice());
@@ -38,7 +48,21 @@ pub fn values<'p>(pattern: &'p Regex, line: &[u8], until: usize) -> BTreeMap<&'p
             }
         }
     }
-    found.into_iter().map(|(name, range)| (name, text(&line[range]))).collect()
+    let starts: Vec<usize> = found.values().map(|range| range.start).collect();
+    let whole = |name: &str, range: Range<usize>| {
+        if name == "step" { range } else { with_commas(&line, range, &starts) }
+    };
+    found.into_iter().map(|(name, range)| (name, text(&line[whole(name, range)]))).collect()
+}
+
+/// Extends a value that ends at a comma inside of its number. `starts` has the beginnings of all groups.
+fn with_commas(line: &[u8], range: Range<usize>, starts: &[usize]) -> Range<usize> {
+    let Some(digits) = DIGITS.find(&line[range.start..]) else { return range };
+    let end = range.start + digits.end();
+    let is_column = matches!(line[..range.start].last(), None | Some(b','))
+        || starts.iter().any(|start| (range.end..end).contains(start));
+    let is_one = THOUSANDS.is_match(digits.as_bytes()) || DECIMAL_COMMA.is_match(digits.as_bytes());
+    if end > range.end && is_one && !is_column { range.start..end } else { range }
 }
 
 fn groups<'p>(pattern: &'p Regex, line: &[u8], until: usize) -> BTreeMap<&'p str, Range<usize>> {
@@ -62,9 +86,16 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(&bytes[..bytes.len().min(VALUE_MAX)]).into_owned() + more
 }
 
-/// The punctuation of a sentence may follow the number.
+/// The punctuation of a sentence may follow the number, and `tensor(…)` may enclose it.
 pub fn number(text: &str) -> Option<f64> {
-    text.trim().trim_end_matches(['.', ',', ';', '%']).parse().ok()
+    let text = match text.trim().split_once('(') {
+        Some((kind, inner)) if kind == "tensor" || kind.starts_with("np.float") => {
+            inner.split([',', ')']).next()?
+        }
+        _ => text,
+    };
+    let text = text.trim().trim_end_matches(['.', ',', ';', '%']);
+    if THOUSANDS.is_match(text.as_bytes()) { text.replace(',', "").parse().ok() } else { text.parse().ok() }
 }
 
 #[cfg(test)]

@@ -2,14 +2,17 @@
 //! that file get them. Everything here blocks.
 
 mod line;
+mod loose;
 
 use super::metrics::records::value_of;
 use super::{METRICS_FILE, copying};
 use crate::shim::client::logs;
+use loose::Patterns;
 use muster_model::jobs::process::PATTERN_COMPILED_MAX;
-use regex::bytes::{Regex, RegexBuilder};
+use regex::bytes::RegexBuilder;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -29,6 +32,9 @@ struct Progress {
     /// The last step. A program may print it in a line of its own.
     step: Option<f64>,
     has_matched: bool,
+    /// The groups that have had a number.
+    #[serde(default)]
+    valued: BTreeSet<String>,
     error: Option<String>,
 }
 
@@ -74,7 +80,7 @@ impl Progress {
             return Ok(());
         }
         let pattern = RegexBuilder::new(&self.pattern).size_limit(PATTERN_COMPILED_MAX).build();
-        let pattern = pattern.map_err(io::Error::other)?;
+        let pattern = Patterns::new(pattern.map_err(io::Error::other)?);
         let Some(mut out) = copying::open_metrics(&root.join(METRICS_FILE), is_last)? else { return Ok(()) };
         for (stream, (path, end)) in paths.iter().zip(ends).enumerate() {
             while self.offsets[stream] < end {
@@ -108,11 +114,11 @@ impl Progress {
     }
 
     /// Adds the lines for the metrics file to `out`. Returns how many bytes need no further search.
-    fn search(&mut self, pattern: &Regex, piece: &logs::Chunk, is_last: bool, out: &mut String) -> usize {
+    fn search(&mut self, pattern: &Patterns, piece: &logs::Chunk, is_last: bool, out: &mut String) -> usize {
         let bytes = piece.bytes.as_slice();
         if piece.skipped > 0 {
             // The reader takes the metrics that an unreadable line names as stale.
-            let names: Vec<&str> = pattern.capture_names().flatten().collect();
+            let names: Vec<&str> = pattern.exact.capture_names().flatten().collect();
             *out +=
                 &format!("`log_cap` has cut {} bytes of output with: {}\n", piece.skipped, names.join(", "));
             return bytes.iter().position(is_end).map_or(bytes.len(), |at| at + 1);
@@ -132,15 +138,16 @@ impl Progress {
         whole
     }
 
-    fn add_line(&mut self, pattern: &Regex, text: &[u8], until: usize, out: &mut String) {
+    fn add_line(&mut self, pattern: &Patterns, text: &[u8], until: usize, out: &mut String) {
         let mut object = Map::new();
-        for (name, value) in line::values(pattern, text, until) {
+        for (name, value) in pattern.values(text, until, &self.valued) {
             self.has_matched = true;
             match line::number(&value) {
                 Some(number) => {
                     if name == "step" {
                         self.step = number.is_finite().then_some(number);
                     }
+                    self.valued.insert(name.to_owned());
                     object.insert(name.to_owned(), value_of(number));
                 }
                 None => *out += &format!("metrics.pattern has found no number in \"{name}\": {value}\n"),

@@ -101,6 +101,8 @@ impl Service {
             }
         }
         notes.extend(guesses(query, &metrics));
+        let diverged = runs.iter().filter_map(|run| diverged_note(&run.doc.id, &run.measured, &metrics));
+        notes.extend(diverged.take(if query.best { super::UNRANKED_MAX } else { 0 }));
         let (all, mut bytes) = (runs.len(), 0);
         runs.truncate(query.limit.unwrap_or(LIMIT) as usize);
         for run in runs.iter_mut().take(if query.curves { CURVES_MAX } else { 0 }) {
@@ -196,6 +198,12 @@ fn guesses(query: &Compared, metrics: &[String]) -> Option<String> {
     (!all.is_empty()).then(|| format!("the best value is a guess for {}", all.join(", ")))
 }
 
+/// The best value of a curve hides that it has ended without a finite one.
+fn diverged_note(run: &str, measured: &MeasuredDoc, metrics: &[String]) -> Option<String> {
+    let name = metrics.iter().find(|name| measured.usable(name).is_some_and(|it| it.last.is_none()))?;
+    Some(format!("the last value of {name:?} in {run} is NaN or infinite"))
+}
+
 fn value(query: &Compared, metric: &TaskMetricDoc) -> Option<f64> {
     match query.best {
         false => metric.last,
@@ -234,6 +242,15 @@ mod tests {
         for (best, lowest, expected) in [(false, None, last), (true, None, min), (true, Some(false), max)] {
             let query = Compared { metric: vec!["loss".into()], best, lowest, ..Compared::default() };
             assert_eq!(value(&query, &loss), expected);
+        }
+    }
+
+    #[test]
+    fn comparison_names_a_run_that_has_ended_in_nan() {
+        for last in [None, Some(0.5)] {
+            let f1 = TaskMetricDoc { name: "f1".into(), last, max: Some(0.9), ..TaskMetricDoc::default() };
+            let measured = MeasuredDoc { metrics: vec![f1], ..MeasuredDoc::default() };
+            assert_eq!(diverged_note("7.a", &measured, &["f1".to_owned()]).is_some(), last.is_none());
         }
     }
 

@@ -31,8 +31,13 @@ pub(super) async fn read(store: Store, ran: &Ran, rank: u32) -> Result<Option<Me
     let own = of(ran.number).await?;
     let mut all = MeasuredDoc::default();
     let mut before = futures::stream::iter(earlier(ran)).map(of).buffered(READS);
+    let mut number = earlier(ran).start;
     while let Some(next) = before.try_next().await? {
         all = continued(all, next.unwrap_or_default());
+        number += 1;
+        if number == ran.fresh {
+            discard(&mut all, number);
+        }
     }
     if own.is_none() && all.metrics.is_empty() && !ran.may_be_unsent {
         return Ok(None);
@@ -50,6 +55,12 @@ pub(super) async fn read(store: Store, ran: &Ran, rank: u32) -> Result<Option<Me
         all.notes.push(format!("its metrics begin with attempt {}", earlier(ran).start));
     }
     Ok(Some(all))
+}
+
+/// The curves stay, but as for `when`, their values are no result of an attempt that has started over.
+fn discard(before: &mut MeasuredDoc, fresh: u32) {
+    let why = format!("its last value is from before attempt {fresh}, which started from scratch");
+    before.unusable.extend(before.metrics.iter().map(|metric| (metric.name.clone(), why.clone())));
 }
 
 fn continued(mut before: MeasuredDoc, mut next: MeasuredDoc) -> MeasuredDoc {
@@ -119,6 +130,16 @@ mod tests {
             ..TaskMetricDoc::default()
         });
         MeasuredDoc { metrics: metric.into_iter().collect(), ..MeasuredDoc::default() }
+    }
+
+    #[test]
+    fn metrics_of_a_discarded_attempt_are_no_result() {
+        for (steps, expected) in [(vec![], None), (vec![5.0], Some(0.8))] {
+            let mut first = attempt(&[10.0], 0.99, false);
+            discard(&mut first, 2);
+            let all = continued(first, attempt(&steps, 0.8, false));
+            assert_eq!(all.usable("").and_then(|metric| metric.last), expected);
+        }
     }
 
     #[test]

@@ -70,6 +70,8 @@ struct Ran {
     ended: Option<i64>,
     /// Whether its metrics continue those of the earlier attempts.
     continues: bool,
+    /// The number of the last attempt up to this one that started without a checkpoint, or 0.
+    fresh: u32,
     /// Whether it ended in an outage of the store, and a comparison would miss its metrics.
     may_be_unsent: bool,
     /// When it got its seats, ms since 1970.
@@ -94,6 +96,7 @@ impl Ran {
             ms: u64::try_from(ms).unwrap_or(0),
             ended: Some(ended.ended.wall.0),
             continues: false,
+            fresh: if ended.resumed.is_none() { ended.number } else { 0 },
             may_be_unsent: false,
         })
     }
@@ -233,6 +236,7 @@ impl Service {
                     cause: None,
                     ended: None,
                     continues: false,
+                    fresh: if attempt.progress.resumed.is_none() { attempt.number } else { 0 },
                     may_be_unsent: false,
                     ms: u64::try_from(now - attempt.started?.wall.0).unwrap_or(0),
                 };
@@ -255,7 +259,15 @@ impl Service {
         });
         let ended = ended.await??;
         all.extend(ended.into_iter().map(|ran| ((ran.at, ran.number), ran)));
-        Ok(all.into_values().collect())
+        let mut all: Vec<Ran> = all.into_values().collect();
+        for attempts in all.chunk_by_mut(|a, b| a.at == b.at) {
+            let mut fresh = 0;
+            for ran in attempts {
+                fresh = ran.fresh.max(fresh);
+                ran.fresh = fresh;
+            }
+        }
+        Ok(all)
     }
 
     /// The stored measurements of those ranks that have some, in the same order.
