@@ -52,6 +52,12 @@ impl OutsideError {
         self.fault == Fault::Passing && self.wait.is_none()
     }
 
+    /// Whether no request was sent, because this process may not reach the address.
+    #[must_use]
+    pub fn is_barred(&self) -> bool {
+        self.fault == Fault::Local && self.reason.ends_with(BARRED)
+    }
+
     /// The server that has failed for this input.
     #[must_use]
     pub fn server_for(&self, name: &OutsideName) -> String {
@@ -147,6 +153,7 @@ mod tests {
         assert_eq!(error.reason, "the request failed: peer closed connection");
         assert_eq!(error.fault, Fault::Passing);
         assert_eq!(OutsideError::unreachable(BARRED).fault, Fault::Local);
+        assert!(OutsideError::unreachable(BARRED).is_barred() && !error.is_barred());
     }
 
     #[test]

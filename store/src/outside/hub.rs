@@ -11,6 +11,10 @@ use serde::de::DeserializeOwned;
 pub(super) const TOKEN: &str = "HF_TOKEN";
 const HINT: &str = "check the name and the revision; for a gated or private repository, get access on the hub, \
                     and give the task the secret HF_TOKEN";
+const HINT_WITH_TOKEN: &str = "HF_TOKEN was sent; check the name and the revision, and for a gated or private \
+                               repository, that the token has access";
+pub(super) const HINT_REFUSED: &str = "HF_TOKEN was sent and refused; check that it is still valid, and for a \
+                                       gated or private repository, that it has access on the hub";
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 const PATH: &AsciiSet = &SEGMENT.remove(b'/');
 const ANSWER_BYTES_MAX: usize = 32 << 20;
@@ -46,8 +50,9 @@ impl Hub {
     pub(super) fn open(url: &str, of_task: &[(String, String)]) -> Result<Self> {
         let token = crate::foreign::value(of_task, TOKEN).filter(|it| !it.is_empty()).map(str::to_owned);
         let endpoint = crate::foreign::own_value("HF_ENDPOINT");
+        let hint = if token.is_some() { HINT_WITH_TOKEN } else { HINT };
         Ok(Self {
-            web: Web::open(Reach::Except(Vec::new()), token, HINT)?,
+            web: Web::open(Reach::Except(Vec::new()), token, hint)?,
             endpoint: endpoint
                 .as_deref()
                 .unwrap_or("https://huggingface.co")

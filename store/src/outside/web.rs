@@ -1,6 +1,7 @@
 //! Reads files of web servers. A user chooses the host, so each address is checked, also after a redirect.
 
 use super::error::BARRED;
+use super::hub::HINT_REFUSED;
 use super::{Body, OutsideError, RemoteFile, Result};
 use crate::limits::{CONNECT_WITHIN, REQUEST_WITHIN};
 use futures::{StreamExt, TryStreamExt};
@@ -108,7 +109,9 @@ impl Web {
         }
         let said = header(&answer, "x-error-message").map(|text| format!(": {text}")).unwrap_or_default();
         let reason = format!("the answer for {} is {status}{said}", url.path());
-        Err(OutsideError::of_answer(&answer, &reason, self.hint))
+        let has_token = self.token.is_some() && answer.url().origin() == url.origin();
+        let is_refused = has_token && matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+        Err(OutsideError::of_answer(&answer, &reason, if is_refused { HINT_REFUSED } else { self.hint }))
     }
 
     /// For an address that has its own signature.

@@ -1,13 +1,20 @@
 //! Errors of `muster run` with the names of its options. The options become a job file, but the user has
 //! never seen that file.
 
-use muster_job_file::{SpecError, SpecErrors};
+use muster_job_file::{SpecCode, SpecError, SpecErrors};
+
+/// It does not repeat what follows `=`, which may be the value of the secret.
+const SECRET_HINT: &str = "write --secret NAME for a file or --secret NAME=env for a variable; `muster secret set \
+                           NAME` sets its value; only a job file can give a secret another name";
 
 /// The errors, with the option that the user typed in place of the field of the job file.
 pub fn of_options(errors: SpecErrors) -> SpecErrors {
     let named = |error: SpecError| {
         let Some(field) = error.field.clone() else { return error };
         let option = option_of(&field);
+        if option == "--secret" && error.code == SpecCode::InvalidValue {
+            return SpecError { field: Some(option), hint: Some(SECRET_HINT.to_owned()), ..error };
+        }
         let hint = error.hint.map(|hint| match hint.strip_prefix(&format!("{field}: ")) {
             // A line of a job file.
             Some(value) => format!("{option} {value}"),
@@ -43,7 +50,6 @@ pub fn option_of(field: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_job_file::SpecCode;
 
     #[test]
     fn run_errors_name_the_option_instead_of_the_field() {
@@ -66,5 +72,8 @@ mod tests {
         let found = of_options(SpecErrors(vec![name]));
         assert_eq!(found.0[0].to_string(), "--name: invalid job name \"A\"");
         assert_eq!(found.0[0].hint.as_deref(), Some("--name a"));
+        let form =
+            SpecError::at(SpecCode::InvalidValue, "tasks.main.secrets", "neither").hint("write {A: env}");
+        assert_eq!(of_options(SpecErrors(vec![form])).0[0].hint.as_deref(), Some(SECRET_HINT));
     }
 }

@@ -57,6 +57,7 @@ impl Service {
                 let version = listing.revision.as_deref().unwrap_or(&manifest[..12]);
                 return Ok((format!("{url}@{version}"), format!("{LISTED}{manifest}")));
             }
+            Ok(Err(error)) if error.is_barred() => "only workers read private addresses".to_owned(),
             Ok(Err(error)) if error.fault != Fault::Final => error.reason,
             Ok(Err(error)) if spec.is_strict() => {
                 return Err(ArtifactFault::invalid(
@@ -70,7 +71,8 @@ impl Service {
             Err(_) => format!("no complete list within {} s", LIST_WITHIN.as_secs()),
         };
         call::warn(format!(
-            "the coordinator cannot pin {url} ({why}); the first worker tries it, and no result is reused"
+            "the coordinator cannot pin {url} ({why}); the first worker tries it, and no result is reused; \
+             a rerun can read other content"
         ));
         Ok(unlisted)
     }

@@ -56,6 +56,13 @@ impl Service {
             objects: published.len() as u64,
             size: published.iter().map(|(_, size)| size).sum(),
         });
+        let mut downloads = StoreKindDoc { kind: "downloads".to_owned(), ..StoreKindDoc::default() };
+        for folder in self.store.folders("downloads").await? {
+            let objects = self.store.list(&format!("downloads/{folder}")).await?;
+            downloads.objects += objects.len() as u64;
+            downloads.size += objects.iter().map(|(_, size)| size).sum::<u64>();
+        }
+        kinds.push(downloads);
         // 3. Add what the state knows about the jobs.
         self.forward.read(|state| {
             for job in state.jobs() {

@@ -25,6 +25,7 @@ class Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         files = {path.name: path.read_bytes() for path in sorted((TOP / "files").iterdir())}
         name = self.path.rsplit("/", 1)[1]
+        is_accepted = self.headers["Authorization"] == "Bearer good" and not (TOP / "revoked").exists()
         if "list-type" in self.path:
             rows = "".join(
                 f'<Contents><Key>set/{key}</Key><Size>{len(data)}</Size><ETag>"{tag(data)}"</ETag>'
@@ -42,7 +43,7 @@ class Handler(BaseHTTPRequestHandler):
             is_last = "cursor" in self.path
             link = {} if is_last else {"Link": '</?cursor=1>; rel="next"'}
             self.answer(200, json.dumps(nodes[1:] if is_last else nodes[:1]).encode(), link)
-        elif "/resolve/" in self.path and self.headers["Authorization"] != "Bearer good":
+        elif "/resolve/" in self.path and not is_accepted:
             self.answer(401, b"", {})
         elif self.command == "GET" and (TOP / "down").exists():
             self.answer(429, b"", {"RateLimit": '"resolvers";r=0;t=3'})

@@ -120,6 +120,10 @@ fn gated_model_is_sent_once_and_the_store_gives_it_only_to_tasks_with_access() {
     let job = rig.run(&format!("--detach {}", on("w3"))).ok();
     rig.wait_for(&["show", job.trim(), "--output", "json"], "gated or private");
     assert_eq!(rig.downloads(), "a ");
+
+    rig.write("revoked", "");
+    let job = rig.run(&format!("--detach --env HF_TOKEN=good {}", on("w1"))).ok();
+    rig.wait_for(&["show", job.trim(), "--output", "json"], "HF_TOKEN was sent and refused");
 }
 
 #[test]

@@ -125,7 +125,9 @@ impl Fetch<'_> {
         let id = BlobId::of(format!("input {namespace:?} {account:?} {}", self.name.url).as_bytes());
         let entry = self.preparer.cache.entry(id).await.map_err(|error| refused("its cache", error))?;
         let reader = BlobId::of(format!("{:?}", self.credentials).as_bytes());
-        let pool = Arc::new(Pool { dir: entry.dir(), listing: self.listing().await?, reader });
+        let (job, is_bucket) = (self.reader(), self.name.origin == Origin::Bucket);
+        let pool =
+            Arc::new(Pool { dir: entry.dir(), listing: self.listing().await?, reader, job, is_bucket });
         self.place(&entry, &pool, root).await.map_err(|error| self.failed(&error))
     }
 

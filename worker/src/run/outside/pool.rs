@@ -12,6 +12,9 @@ use std::time::{Duration, SystemTime};
 
 /// Exists while downloads may not be on the disk, and has the ID of the boot.
 const UNSYNCED: &str = "unsynced";
+/// Begins the name of an empty file which says that the server has accepted a job for a listing.
+const CONSENT: &str = "consent-";
+const CONSENT_KEEP: Duration = Duration::from_secs(7 * 24 * 3_600);
 const READ_ONLY: u32 = 0o444;
 const BLOCK_BYTES: u64 = 4_096;
 
@@ -20,13 +23,16 @@ pub(super) struct Pool {
     pub listing: Listing,
     /// The hash of the task's credentials. A file with this name lists what a server has let them read.
     pub reader: BlobId,
+    /// Stands for the job with these credentials. They can have been revoked since an earlier job.
+    pub job: BlobId,
+    pub is_bucket: bool,
 }
 
 /// Positions in the listing.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Wanted {
     pub missing: Vec<usize>,
-    /// Cached for other credentials.
+    /// Cached for other credentials or another job.
     pub unproven: Vec<usize>,
 }
 
@@ -44,12 +50,23 @@ impl Pool {
         all.chunks_exact(32).filter_map(|id| id.try_into().ok()).collect()
     }
 
+    fn consent(&self) -> PathBuf {
+        let ids = self.listing.files.iter().map(id_of).chain([self.job]);
+        let bytes: Vec<u8> = ids.flat_map(|id| id.0).collect();
+        self.dir.join(format!("{CONSENT}{}", BlobId::of(&bytes)))
+    }
+
     pub(super) fn wanted(&self) -> io::Result<Wanted> {
         if fs::read_to_string(self.dir.join(UNSYNCED)).is_ok_and(|mark| !mark.starts_with(&boot())) {
             fs::read_dir(&self.dir)?.try_for_each(|found| fs::remove_file(found?.path()))?;
         }
         let (proven, mut wanted) = (self.proven(), Wanted::default());
+        let is_new_job = !self.consent().exists();
+        let largest = (0..self.listing.files.len()).max_by_key(|n| self.listing.files[*n].size);
         for (n, file) in self.listing.files.iter().enumerate() {
+            // The store notes the consent for each file that it shares, so that the job can resume on another
+            // worker during an outage. For a bucket it notes none, and one request tests the credentials.
+            let needs_consent = is_new_job && (largest == Some(n) || (!self.is_bucket && file.size > 0));
             let id = id_of(file);
             // A task without isolation has the rights of the worker, and can write through its link.
             // An object of Google can have been unpacked.
@@ -58,7 +75,7 @@ impl Pool {
                 fs::metadata(self.path(id)).map(|it| (size(it.len()), it.modified().ok(), it.mode() & 0o666));
             if found.ok() != Some((file.size, Some(time_of(id)), READ_ONLY)) {
                 wanted.missing.push(n);
-            } else if !proven.contains(&id.0) {
+            } else if needs_consent || !proven.contains(&id.0) {
                 wanted.unproven.push(n);
             }
         }
@@ -117,12 +134,21 @@ impl Pool {
         open.set_permissions(Permissions::from_mode(READ_ONLY))
     }
 
-    /// Records that the credentials can read all files of the listing.
+    /// Records that the job and its credentials can read all files of the listing.
     pub(super) fn prove(&self) -> io::Result<()> {
         let mut all = self.proven();
         all.retain(|id| self.path(BlobId(*id)).exists());
         all.extend(self.listing.files.iter().map(|file| id_of(file).0));
-        fs::write(self.path(self.reader), all.into_iter().flatten().collect::<Vec<u8>>())
+        fs::write(self.path(self.reader), all.into_iter().flatten().collect::<Vec<u8>>())?;
+        for found in fs::read_dir(&self.dir)? {
+            let found = found?;
+            if found.file_name().to_string_lossy().starts_with(CONSENT)
+                && found.metadata()?.modified()?.elapsed().is_ok_and(|age| age > CONSENT_KEEP)
+            {
+                fs::remove_file(found.path())?;
+            }
+        }
+        fs::write(self.consent(), "")
     }
 
     /// Creates the directory `to` with the files of the listing.
@@ -168,8 +194,13 @@ mod tests {
         let (dir, attempt) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let file = RemoteFile { path: "a/b".into(), size: 2, ..RemoteFile::default() };
         let listing = Listing { files: vec![file.clone()], ..Listing::default() };
-        let of =
-            |key: u8| Pool { dir: dir.path().into(), listing: listing.clone(), reader: BlobId([key; 32]) };
+        let of = |key: u8| Pool {
+            dir: dir.path().into(),
+            listing: listing.clone(),
+            reader: BlobId([key; 32]),
+            job: BlobId([key; 32]),
+            is_bucket: false,
+        };
         let pool = of(1);
         let download = || {
             assert_eq!(pool.wanted().unwrap().missing, [0]);
@@ -179,6 +210,10 @@ mod tests {
         };
         download();
         assert_eq!(of(2).wanted().unwrap().unproven, [0]);
+        for is_bucket in [false, true] {
+            let next_job = Pool { job: BlobId([3; 32]), is_bucket, ..of(1) };
+            assert_eq!(next_job.wanted().unwrap().unproven, [0]);
+        }
         pool.link(&attempt.path().join("in")).unwrap();
         File::open(attempt.path().join("in/a/b")).unwrap().set_modified(SystemTime::now()).unwrap();
         download();
