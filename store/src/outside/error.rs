@@ -87,6 +87,12 @@ impl OutsideError {
         // The TLS library appends a link to its manual.
         let reason = reason.split(": https://docs.rs/").next().unwrap_or(reason);
         // The libraries pass these on only as text.
+        if reason.contains("corrupt message of type InvalidContentType") {
+            return Self::new(
+                "the request failed: the port does not speak TLS",
+                "check the port, or use http:// if the server has no TLS",
+            );
+        }
         let is_local = reason == BARRED || reason.starts_with("invalid peer certificate");
         let fault = if is_local { Fault::Local } else { Fault::Passing };
         Self { fault, ..Self::new(format!("the request failed: {reason}"), CHECK_NETWORK) }
@@ -146,6 +152,13 @@ fn asked_wait(retry_after: Option<&str>, limit: Option<&str>, now: SystemTime) -
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn outside_error_of_a_port_without_tls_is_final() {
+        let error = OutsideError::unreachable("received corrupt message of type InvalidContentType");
+        assert_eq!(error.fault, Fault::Final);
+        assert!(error.reason.ends_with("does not speak TLS"));
+    }
 
     #[test]
     fn outside_error_of_a_cut_answer_does_not_call_the_server_unreachable() {

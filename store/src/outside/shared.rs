@@ -192,6 +192,7 @@ impl SharedFile<'_> {
 
     /// Downloads for all. `false` if another worker has taken over.
     async fn lead(&self, turns: &Turns<'_>, partial: &Partial<'_>, stored: &HashSet<u64>) -> Result<bool> {
+        let guard = turns.guard();
         let (completed, to_publish) = mpsc::unbounded();
         let missing: HashSet<u64> = partial.missing()?.into_iter().collect();
         for n in partial.parts().filter(|n| !missing.contains(n) && !stored.contains(n)) {
@@ -231,6 +232,7 @@ impl SharedFile<'_> {
             Ok(()) if is_unshared.load(Relaxed) => turns.end(Stage::Unshared).await,
             Ok(()) => turns.end(Stage::Ended).await,
         }
+        guard.dismiss();
         downloaded?;
         partial.cut()?;
         if let Err(error) = partial.verify(self.listing).await {
@@ -266,6 +268,7 @@ impl SharedFile<'_> {
                 return Ok(self.store.put_soon(&self.allowed_key(), Bytes::new()).await?);
             }
             if (!is_ending || pause == LOOK_EVERY) && turns.take(&self.reader).await? {
+                let guard = turns.guard();
                 let checked = self.source.check(self.listing, self.file).await;
                 let noted = match &checked {
                     Ok(()) => self.store.put_soon(&self.allowed_key(), Bytes::new()).await,
@@ -275,6 +278,7 @@ impl SharedFile<'_> {
                     Ok(()) => turns.end(Stage::Ended).await,
                     Err(error) => turns.fail(error).await,
                 }
+                guard.dismiss();
                 checked?;
                 return Ok(noted?);
             }

@@ -181,10 +181,42 @@ impl<'a> Turns<'a> {
         }
     }
 
+    /// Watches over the own turn until [`TurnGuard::dismiss`].
+    pub(super) fn guard(&self) -> TurnGuard {
+        let ended = encode(&Claim { stage: Stage::Ended, ..self.claim.clone() });
+        TurnGuard { store: self.store.clone(), key: self.key(self.number), ended: Some(ended) }
+    }
+
     /// Ends the own turn. If the store fails, the others see no more beats.
     pub(super) async fn end(&self, stage: Stage) {
         let claim = Claim { stage, ..self.claim.clone() };
         let _ = self.store.put_soon(&self.key(self.number), encode(&claim)).await;
+    }
+}
+
+/// Ends a turn whose attempt is stopped. The next attempt may have too little time to wait for its silence.
+pub(super) struct TurnGuard {
+    store: Store,
+    key: String,
+    ended: Option<Bytes>,
+}
+
+impl TurnGuard {
+    /// The worker has ended the turn itself.
+    pub(super) fn dismiss(mut self) {
+        self.ended = None;
+    }
+}
+
+impl Drop for TurnGuard {
+    fn drop(&mut self) {
+        let Some(ended) = self.ended.take() else { return };
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let store = self.store.clone();
+        let key = std::mem::take(&mut self.key);
+        runtime.spawn(async move {
+            let _ = store.put_soon(&key, ended).await;
+        });
     }
 }
 
@@ -195,6 +227,22 @@ fn encode(claim: &Claim) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn turn_of_a_dropped_download_ends() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(&format!("file://{}", dir.path().display())).unwrap();
+        let mut turns = Turns::open(&store, "t".into()).await.unwrap();
+        assert!(turns.take("a").await.unwrap());
+        drop(turns.guard());
+        let ended = async {
+            while turns.claim.stage == Stage::Working {
+                tokio::task::yield_now().await;
+                turns.look().await.unwrap();
+            }
+        };
+        tokio::time::timeout(LOST_AFTER, ended).await.unwrap();
+    }
 
     #[tokio::test]
     async fn outage_of_two_turns_holds_for_the_workers_that_have_waited() {

@@ -10,7 +10,12 @@ use muster_state::{Job, State};
 
 fn text(server: &str, why: &Unstarted) -> String {
     let own = format!("{server} is unavailable: ");
-    format!("{AWAITS_SERVER}{server} ({})", why.detail.strip_prefix(&own).unwrap_or(&why.detail))
+    let detail = why.detail.strip_prefix(&own).unwrap_or(&why.detail);
+    let asked = match why.outage.as_deref().map_or(0, |outage| outage.wait_ms / 1000) {
+        0 => String::new(),
+        seconds => format!("; the server has asked for a pause of {seconds} s, which `muster requeue` ends"),
+    };
+    format!("{AWAITS_SERVER}{server} ({detail}){asked}")
 }
 
 /// What an index waits for after this end.

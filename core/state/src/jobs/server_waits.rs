@@ -43,6 +43,21 @@ fn probes_of(job: &Job, no: TaskNo) -> impl Iterator<Item = ServerProbe<'_>> {
 }
 
 impl Job {
+    /// Ends the pause of this index, or of all that have one after an outage. Returns their number.
+    pub(crate) fn end_server_pauses(&mut self, no: TaskNo, index: Option<u32>, now: Tick) -> u64 {
+        let paused: Vec<u32> = probes_of(self, no)
+            .filter(|probe| probe.due.is_some_and(|due| due > now) && index.is_none_or(|i| i == probe.index))
+            .map(|probe| probe.index)
+            .collect();
+        for &i in &paused {
+            let memory = self.remember(no, i);
+            // The whole pause was counted when it began.
+            memory.awaited_ms = memory.awaited_ms.saturating_sub(memory.not_before.since(now));
+            memory.not_before = now;
+        }
+        paused.len() as u64
+    }
+
     /// Counts the pause after a start that has met an outage. `false` if the index gives up. The indices that
     /// were held back have waited too, so they do not begin to count one after the other.
     pub(crate) fn awaits_server(&mut self, attempt: &Attempt, is_first: bool, pause_ms: u64) -> bool {
@@ -136,12 +151,13 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use crate::test_state::{TestJob, TestState, at};
+    use crate::test_state::{TestJob, TestState, at, whole};
     use muster_model::command::Command;
     use muster_model::compat::version::{CURRENT, OLDEST};
     use muster_model::jobs::attempt::Outcome;
     use muster_model::jobs::cause_kind::{CauseKind, Unstarted};
     use muster_model::jobs::job::IndexState;
+    use muster_model::jobs::job_change::JobChange;
     use std::time::Duration;
 
     fn outage(wait_s: u64) -> Unstarted {
@@ -208,6 +224,19 @@ mod tests {
         test.tick += 3_600_000;
         test.run(at(job, 0, 2), reported(0));
         assert_eq!(test.index_state(at(job, 0, 2)), IndexState::Pending);
+    }
+
+    #[test]
+    fn requeue_ends_the_pause_that_a_server_has_asked_for() {
+        let mut test = cluster();
+        let job = test.submit(&TestJob::new().task(&[]));
+        test.run(at(job, 0, 0), reported(3_600));
+        assert_eq!(test.place(at(job, 0, 0), &[]), None);
+        let request = test.request();
+        let change = Box::new(JobChange::Requeue);
+        let applied = test.apply(Command::ChangeJob { request, target: whole(job), change });
+        assert_eq!(test.state.delta(&applied.changes).tasks[0].ranges, [(0, 0)]);
+        assert!(test.place(at(job, 0, 0), &[]).is_some());
     }
 
     #[test]

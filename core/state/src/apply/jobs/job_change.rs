@@ -43,7 +43,11 @@ impl Apply<'_> {
                         Some(StopReason::Cancel | StopReason::IdleTooLong | StopReason::Stalled)
                     ) && !attempt.is_storing()
                 };
-                let tokens = self.running_tokens(target, change, can_stop)?;
+                let woken = self.end_server_pauses(target, &tasks);
+                let tokens = match self.running_tokens(target, change, can_stop) {
+                    Err(_) if woken > 0 => Vec::new(),
+                    tokens => tokens?,
+                };
                 for token in &tokens {
                     self.stop_attempt(*token, StopReason::Hold);
                     if let Some(attempt) = self.state.live.get_mut(token)
@@ -52,7 +56,7 @@ impl Apply<'_> {
                         attempt.stop = Some(StopReason::Hold);
                     }
                 }
-                (tokens.len() as u64, format!("{user} requeued {name}"))
+                (tokens.len() as u64 + woken, format!("{user} requeued {name}"))
             }
             JobChange::Signal(signal) | JobChange::SignalPart { signal, .. } => {
                 let runs = |attempt: &Attempt| {
@@ -74,6 +78,23 @@ impl Apply<'_> {
         }
         notes.push(note);
         Ok(Reply::Changed { indices })
+    }
+
+    /// Lets the indices of the target that wait for a server try it now. Returns their number.
+    fn end_server_pauses(&mut self, target: &Target, tasks: &[TaskNo]) -> u64 {
+        if !self.state.rules().servers_are_awaited() {
+            return 0;
+        }
+        let now = self.stamp.tick;
+        let mut woken = 0;
+        for &no in tasks {
+            let count = self.job_mut(target.job).end_server_pauses(no, target.index, now);
+            if count > 0 {
+                self.changes.reread(target.job, no);
+            }
+            woken += count;
+        }
+        woken
     }
 
     /// Whether all workers of an attempt know new time limits and signals for a part of it.
