@@ -63,7 +63,8 @@ fn text(workers: &[WorkerDoc], now_ms: i64) -> String {
     let mut text = format!("{}{free}{}", table(workers), pauses(workers));
     for worker in workers {
         if let Some(attempt) = &worker.spare_of {
-            let _ = writeln!(text, "{} is kept as a spare of {attempt}", worker.name);
+            let usage = if worker.leases.is_empty() { "idle" } else { "lent" };
+            let _ = writeln!(text, "{} is kept as a spare of {attempt}, and is {usage}", worker.name);
         }
     }
     text.extend(super::hardware::summary(workers).into_iter().map(|line| line + "\n"));

@@ -66,6 +66,11 @@ pub(crate) fn name_of(state: &State, job: &Job, name: String) -> String {
     if sees_queue(state, &job.spec.queue) { name } else { HIDDEN.to_owned() }
 }
 
+/// The ID of a job for those documents, or 0 if the caller may not see it.
+pub(crate) fn id_of(state: &State, id: JobId) -> u64 {
+    state.job(id).filter(|job| sees_queue(state, &job.spec.queue)).map_or(0, |job| job.id.0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

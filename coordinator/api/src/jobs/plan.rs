@@ -90,6 +90,17 @@ impl Service {
             let (seen, hidden): (Vec<JobId>, Vec<JobId>) = estimates.forecast.preempted().partition(is_seen);
             let workers: Vec<_> = state.workers().map(|worker| &worker.spec).collect();
             let warnings = request_warnings(state, &job.spec, |queue| sees_queue(state, queue));
+            let on_spare = |(no, task): (u32, &PlannedTaskDoc)| {
+                let is_spare = |id: &WorkerId| state.ledger().meter(*id).is_some_and(|it| it.spare.is_some());
+                let planned = estimates.forecast.planned_workers(TaskNo(no));
+                let spare = planned.iter().filter(|id| task.starts_now && is_spare(id)).find_map(name)?;
+                Some(format!(
+                    "task {} would run on {spare}, a spare of another job; unless it outranks that job, it is \
+                     preempted when the spare is needed",
+                    task.explanation.task
+                ))
+            };
+            let on_spares: Vec<String> = (0..).zip(&tasks).filter_map(on_spare).collect();
             PlanDoc {
                 name: job.spec.name.clone(),
                 queue: job.spec.queue.clone(),
@@ -105,7 +116,7 @@ impl Service {
                 tasks_omitted: (job.tasks().len() - tasks.len()) as u64,
                 tasks,
                 past_estimates,
-                warnings: warnings.into_iter().map(|warning| warning.message).collect(),
+                warnings: warnings.into_iter().map(|warning| warning.message).chain(on_spares).collect(),
             }
         }))
     }

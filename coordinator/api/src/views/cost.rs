@@ -80,18 +80,17 @@ impl Service {
         Ok(doc.rows.into_iter().find(|row| row.key == name).unwrap_or_default())
     }
 
-    /// `muster budget show`. The values are those of the last evaluation in the log, at most a
-    /// minute ago.
+    /// `muster budget show`. Running attempts are counted until now, as in the cost report.
     ///
     /// # Errors
     /// There is no leader.
     pub async fn budgets(&self) -> Result<BudgetsDoc, ApiError> {
         self.forward.catch_up().await?;
         let unpriced = self.forward.read(unpriced);
-        Ok(self.forward.read(|state| BudgetsDoc {
+        let wall = Wall(wall_ms());
+        Ok(self.forward.read_now(|state, tick| BudgetsDoc {
             budgets: state
-                .ledger()
-                .budgets()
+                .budgets_at(Stamp { wall, tick })
                 .iter()
                 .filter(|(scope, _)| match scope {
                     Scope::Namespace(name) => call::sees(name),

@@ -9,7 +9,9 @@ use muster_model::jobs::job::IndexState;
 use muster_model::jobs::placement::Seat;
 use muster_model::time::{Stamp, Tick};
 use muster_model::training::timesheet::{Split, Stint, Timesheet, splits};
+use muster_model::workers::lease::LEADER_LEASE_MS;
 use muster_model::workers::spot::interval_ms;
+use muster_model::workers::worker::{Worker, WorkerState};
 use muster_state::{History, Job, State};
 
 /// Maximum number of attempts in the timeline, and of listed interruptions.
@@ -32,6 +34,8 @@ struct Row<'a> {
     /// Time until the next attempt was placed.
     wait_ms: u64,
     split: Split,
+    /// The price of the seats on workers that were not lost, in millionths of a USD per hour.
+    price_of_rest: u64,
 }
 
 impl<'a> Row<'a> {
@@ -49,6 +53,7 @@ impl<'a> Row<'a> {
             is_retried: false,
             wait_ms: 0,
             split: Split::default(),
+            price_of_rest: 0,
         }
     }
 
@@ -116,18 +121,38 @@ impl<'a> Row<'a> {
         self.stint.sheet.price.map(|micro| micro as f64 / 1e6 * seconds(ms) / 3_600.0)
     }
 
+    /// See the field. A worker that has since returned or was removed is only known as the culprit.
+    fn find_price_of_rest(&self, state: &State, cpu_milli: u64) -> Option<u64> {
+        let (since, price) = (self.stint.silent_since?, self.stint.sheet.price?);
+        let is_lost = |it: &Worker| {
+            it.state == WorkerState::Lost && (since..=self.stint.until).contains(&it.changed.tick)
+        };
+        let mut rest = self.seats.to_vec();
+        rest.retain(|seat| !state.worker(seat.worker).is_some_and(is_lost));
+        if rest.len() == self.seats.len() {
+            let culprit = self.seats.get(self.culprit.unwrap_or(0) as usize)?.worker;
+            rest.retain(|seat| seat.worker != culprit);
+        }
+        let share = price / self.seats.len().max(1) as u64 * rest.len() as u64;
+        Some(state.price_of_seats(&rest, cpu_milli).unwrap_or(share).min(price))
+    }
+
+    fn unreachable_usd(&self) -> Option<f64> {
+        Some(silence_usd(self.split.unreachable, self.stint.sheet.price?, self.price_of_rest))
+    }
+
     fn parts(&self) -> impl Iterator<Item = TimePartDoc> {
         let Split { start, effective, saving, lost, stall, unreachable, finish, .. } = self.split;
         let held = [
-            ("start", start),
-            ("effective", effective),
-            ("saving", saving),
-            ("lost_work", lost),
-            ("stall", stall),
-            ("unreachable", unreachable),
-            ("finish", finish),
+            ("start", start, self.usd(start)),
+            ("effective", effective, self.usd(effective)),
+            ("saving", saving, self.usd(saving)),
+            ("lost_work", lost, self.usd(lost)),
+            ("stall", stall, self.usd(stall)),
+            ("unreachable", unreachable, self.unreachable_usd()),
+            ("finish", finish, self.usd(finish)),
         ];
-        let held = held.map(|(kind, ms)| part(kind, ms, self.usd(ms)));
+        let held = held.map(|(kind, ms, usd)| part(kind, ms, usd));
         held.into_iter().chain([part(WAITING, self.wait_ms, None)]).flatten()
     }
 
@@ -156,6 +181,8 @@ impl<'a> Row<'a> {
             && !matches!(cause, Cause::Evicted(_));
         let worker = rank.or(is_alone.then_some(0)).and_then(|rank| self.worker_name(state, rank as usize));
         let own_ms = self.split.lost + self.split.stall + self.split.unreachable;
+        let heard_usd = self.usd(self.split.lost + self.split.stall);
+        let own_usd = heard_usd.zip(self.unreachable_usd()).map(|(heard, silent)| heard + silent);
         let (start_ms, start_usd) =
             next.map_or((0, Some(0.0)), |it| (it.split.start, it.usd(it.split.start)));
         Some(InterruptionDoc {
@@ -165,7 +192,7 @@ impl<'a> Row<'a> {
             rank,
             worker,
             seconds: seconds(own_ms + self.wait_ms + start_ms),
-            usd: self.usd(own_ms).zip(start_usd).map(|(own, start)| rounded(own + start)),
+            usd: own_usd.zip(start_usd).map(|(own, start)| rounded(own + start)),
         })
     }
 }
@@ -181,6 +208,13 @@ fn sheet(
 ) -> Option<Timesheet> {
     let price = || state.price_of_seats(seats, state.job(at.job)?.common(at.task).resources.cpu_milli);
     own.or_else(|| step.is_none().then(|| Timesheet { price: price(), ..Timesheet::default() }))
+}
+
+/// The cost of `ms` without a worker. The ledger charges that worker only until it is found lost, which takes
+/// one lease. Prices are in millionths of a USD per hour.
+fn silence_usd(ms: u64, price: u64, price_of_rest: u64) -> f64 {
+    let unnoticed = ms.min(LEADER_LEASE_MS);
+    (price as f64 * seconds(unnoticed) + price_of_rest as f64 * seconds(ms - unnoticed)) / 1e6 / 3_600.0
 }
 
 fn seconds(ms: u64) -> f64 {
@@ -239,6 +273,7 @@ pub(super) fn of_task(
     let mut next = (job.task(no).indices.state(at.index) == Some(IndexState::Pending)).then_some(now);
     for (row, split) in rows.iter_mut().zip(splits(&stints, !is_watched)).rev() {
         row.split = split;
+        row.price_of_rest = row.find_price_of_rest(state, job.common(no).resources.cpu_milli).unwrap_or(0);
         row.wait_ms = next.filter(|_| row.is_retried).map_or(0, |next| next.since(row.stint.until));
         next = Some(row.stint.placed);
     }
@@ -295,6 +330,13 @@ fn document(state: &State, rows: &[Row<'_>], queued_ms: u64) -> EffectiveTimeDoc
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lost_worker_costs_only_until_it_is_found_lost() {
+        let usd_per_second = 3_600_000_000;
+        let usd = silence_usd(LEADER_LEASE_MS + 50_000, 2 * usd_per_second, usd_per_second);
+        assert!((usd - (2.0 * seconds(LEADER_LEASE_MS) + 50.0)).abs() < 1e-6, "{usd}");
+    }
 
     #[test]
     fn any_interrupted_gang_is_a_training() {

@@ -1,7 +1,7 @@
 //! Devices: their status and holders, quarantine and return to service.
 
 use super::telemetry::Measured;
-use crate::access::visible::name_of;
+use crate::access::visible::{id_of, name_of};
 use crate::service::{Service, changed};
 use crate::views::{attempt_name, time};
 use muster_documents::{BreakerDoc, DeviceDoc, DeviceNoteDoc, DevicesDoc, GpuSampleDoc, HolderDoc};
@@ -32,7 +32,7 @@ pub(crate) fn holders(state: &State, worker: WorkerId) -> BTreeMap<u16, Vec<Hold
         for share in &seat.devices {
             all.entry(share.device).or_default().push(HolderDoc {
                 attempt: name.clone(),
-                job: at.job.0,
+                job: id_of(state, at.job),
                 milli: u32::from(share.milli),
                 memory: share.memory,
                 spare: false,

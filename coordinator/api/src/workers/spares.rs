@@ -1,6 +1,6 @@
 //! What a gang keeps on a worker that is its spare, for documents and metrics.
 
-use crate::access::visible::name_of;
+use crate::access::visible::{id_of, name_of};
 use crate::views::attempt_name;
 use muster_documents::HolderDoc;
 use muster_metrics::{Exposition, Kind};
@@ -32,7 +32,7 @@ pub(crate) fn kept_gpus(state: &State, id: WorkerId) -> BTreeMap<u16, HolderDoc>
             rest -= milli;
             let holder = HolderDoc {
                 attempt: attempt.clone(),
-                job: kept.job.0,
+                job: id_of(state, kept.job),
                 milli: milli as u32,
                 memory: device.memory / u64::from(WHOLE) * milli,
                 spare: true,

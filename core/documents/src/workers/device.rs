@@ -67,6 +67,7 @@ pub struct DeviceDoc {
 pub struct HolderDoc {
     /// ID of the attempt, such as `42.train[7]#2`.
     pub attempt: String,
+    /// 0 for a job of a namespace that the caller may not see.
     pub job: u64,
     /// Thousandths of the device.
     pub milli: u32,

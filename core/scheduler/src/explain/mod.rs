@@ -206,10 +206,15 @@ fn of_kept(
     now: Tick,
 ) -> Option<Blocker> {
     let surplus = (with_room.len() as u64).checked_sub(needed(common))?;
-    let kept = seating::kept_workers(state, job.id, now);
+    let kept = seating::kept_workers(state, job, now);
     let reason = |worker: &&Worker| Some(format!("{} is {}", worker.spec.name, kept.get(&worker.id)?));
     let all: Vec<String> = with_room.iter().filter_map(reason).collect();
-    (all.len() as u64 > surplus).then(|| Blocker::new(all[..all.len().min(WORKERS_MAX)].join("; "), 0))
+    let is_spare = |worker: &&Worker| {
+        kept.contains_key(&worker.id) && state.ledger().meter(worker.id).is_some_and(|it| it.spare.is_some())
+    };
+    let mut parts = all[..all.len().min(WORKERS_MAX)].to_vec();
+    parts.extend(with_room.iter().any(is_spare).then(seating::terms_of_lending));
+    (all.len() as u64 > surplus).then(|| Blocker::new(parts.join("; "), 0))
 }
 
 /// What the workers lack for a task.

@@ -1,9 +1,11 @@
 //! Explains the spares and culprits of a gang, and the workers that it keeps from other tasks.
 
-use muster_model::ids::{JobId, TaskNo, WorkerId};
+use muster_model::ids::{TaskNo, WorkerId};
+use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
 use muster_model::jobs::job::IndexState;
 use muster_model::queues::InUse;
 use muster_model::time::Tick;
+use muster_model::training::seating::LENT_GRACE_MS;
 use muster_state::{Job, State};
 use std::collections::BTreeMap;
 
@@ -12,7 +14,7 @@ const INDICES_MAX: usize = 5;
 
 /// Notes on the spares of a gang, and on a worker that has caused its failures.
 pub(crate) fn notes(state: &State, job: &Job, no: TaskNo) -> Vec<String> {
-    let (common, mut notes) = (job.common(no), Vec::new());
+    let (common, mut notes) = (job.common(no), Vec::from_iter(of_borrower(state, job, no)));
     if common.gang.is_none() {
         return notes;
     }
@@ -63,12 +65,56 @@ pub(crate) fn notes(state: &State, job: &Job, no: TaskNo) -> Vec<String> {
     notes
 }
 
-/// The workers that the gangs of other jobs keep, each with the reason.
-pub(super) fn kept_workers(state: &State, asker: JobId, now: Tick) -> BTreeMap<WorkerId, String> {
+/// A note for a task that runs on the spare of another job, or was preempted by a gang that has spares.
+fn of_borrower(state: &State, job: &Job, no: TaskNo) -> Option<String> {
+    let borrowed = |attempt: &Attempt| {
+        attempt.seats.iter().find_map(|seat| {
+            let kept = state.ledger().meter(seat.worker)?.spare.filter(|kept| kept.job != job.id)?;
+            let since = state.seating(state.attempt(kept.token)?.at)?.spare_since(seat.worker)?;
+            let name = &state.worker(seat.worker)?.spec.name;
+            (since <= attempt.placed.tick).then(|| {
+                format!(
+                    "it runs on {name}, a spare of another job, and is preempted if that job needs it back"
+                )
+            })
+        })
+    };
+    state.live_of_task(job.id, no).find_map(borrowed).or_else(|| {
+        let mut causes = job.task(no).indices.memories().map(|(_, memory)| &memory.cause);
+        let is_by_gang = causes.any(|cause| match cause {
+            Some(Cause::Evicted(StopReason::Preemption(by))) => {
+                state.job(*by).is_some_and(|by| by.spec.commons.iter().any(|it| it.spares() > 0))
+            }
+            _ => false,
+        });
+        let note =
+            "it was preempted by a gang with spares; such a gang takes a lent spare back when it needs it";
+        is_by_gang.then(|| note.to_owned())
+    })
+}
+
+/// What lets a task start on the spare of another job.
+pub(super) fn terms_of_lending() -> String {
+    format!(
+        "a spare is lent to a task that is no replica, has a `stop.grace` of at most {} s, and is in a queue \
+         that can be preempted without waiting for a checkpoint",
+        LENT_GRACE_MS / 1_000
+    )
+}
+
+/// The workers that the gangs of other jobs keep, each with the reason. It names no job of another namespace.
+pub(super) fn kept_workers(state: &State, asker: &Job, now: Tick) -> BTreeMap<WorkerId, String> {
     let mut kept = BTreeMap::new();
-    let has_gang =
-        |job: &&Job| job.open > 0 && job.id != asker && job.spec.commons.iter().any(|it| it.gang.is_some());
+    let has_gang = |job: &&Job| {
+        job.open > 0 && job.id != asker.id && job.spec.commons.iter().any(|it| it.gang.is_some())
+    };
     for job in state.jobs().filter(has_gang) {
+        let access = state.access();
+        let keeper = if access.namespace_of(&job.spec.queue) == access.namespace_of(&asker.spec.queue) {
+            format!("job {}", job.id)
+        } else {
+            "a job of another namespace".to_owned()
+        };
         for indices in job.tasks().iter().map(|run| &run.indices) {
             for (position, memory) in indices.memories() {
                 let Some(seating) = &memory.seating else { continue };
@@ -80,7 +126,7 @@ pub(super) fn kept_workers(state: &State, asker: JobId, now: Tick) -> BTreeMap<W
                     _ => continue,
                 };
                 let all = ranks.iter().chain(&seating.spares);
-                kept.extend(all.map(|id| (*id, format!("kept {what} of job {}", job.id))));
+                kept.extend(all.map(|id| (*id, format!("kept {what} of {keeper}"))));
             }
         }
     }

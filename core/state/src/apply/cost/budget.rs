@@ -2,6 +2,7 @@
 //! made here in the order of the log, so that two simultaneous submissions never exceed a budget
 //! together.
 
+use crate::State;
 use crate::apply::{Answer, Apply};
 use muster_model::command::{Command, Target};
 use muster_model::cost::accounting::{Amount, Owner};
@@ -12,6 +13,7 @@ use muster_model::ids::{JobId, Token};
 use muster_model::jobs::attempt::StopReason;
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::reply::{Rejection, Reply};
+use muster_model::time::Stamp;
 use std::collections::BTreeMap;
 
 /// Maximum number of queues with a budget, because all budgets are checked once a minute.
@@ -29,6 +31,87 @@ impl Spent {
     fn include(&mut self, other: Self) {
         self.held += other.held;
         self.cpus += other.cpus;
+    }
+}
+
+/// What counts for a budget, in millionths of a USD.
+fn charged(all: &BTreeMap<Scope, Spent>, scope: &Scope, has_cpu_tasks: bool) -> u64 {
+    let Spent { mut held, cpus } = all.get(scope).copied().unwrap_or_default();
+    if has_cpu_tasks {
+        held += cpus;
+    }
+    held.micro_usd()
+}
+
+impl State {
+    /// The budgets with the amounts that a check at `now` would find. Their alerts are those that were sent.
+    #[must_use]
+    pub fn budgets_at(&self, now: Stamp) -> Vec<(Scope, BudgetRow)> {
+        if self.ledger.budgets.is_empty() {
+            return Vec::new();
+        }
+        // The leader's clock may be in the next month already.
+        let own = Month::of(now.wall);
+        let months = self.ledger.monthly_budgets().filter_map(|row| row.month);
+        let month = months.filter(|month| month.before() == own).max().unwrap_or(own);
+        let all = self.spent_by_scope(month, now);
+        let reserved = self.reserved_by_scope(&all);
+        let current = |(scope, row): (&Scope, &BudgetRow)| {
+            let is_old = row.month.is_some_and(|of_row| of_row != month);
+            let mut row = if is_old { BudgetRow::new(row.budget, Some(month)) } else { row.clone() };
+            row.spent = charged(&all, scope, row.budget.has_cpu_tasks);
+            row.reserved = reserved.get(scope).copied().unwrap_or(0);
+            (scope.clone(), row)
+        };
+        self.ledger.budgets().iter().map(current).collect()
+    }
+
+    /// Cost of each job in memory, and of each monthly scope in this month, including running attempts
+    /// until now.
+    fn spent_by_scope(&self, month: Month, now: Stamp) -> BTreeMap<Scope, Spent> {
+        let ledger = &self.ledger;
+        let of = |held: Amount, cpus: Option<Amount>| Spent { held, cpus: cpus.unwrap_or_default() };
+        let mut all: BTreeMap<Scope, Spent> =
+            ledger.jobs.iter().map(|(id, it)| (Scope::Job(*id), of(it.amounts.total(), it.cpus))).collect();
+        let mut queues: BTreeMap<String, Spent> = BTreeMap::new();
+        let mut add = |owner: &Owner<'_>, within: Month, spent: Spent| {
+            if let Some(job) = owner.job {
+                all.entry(Scope::Job(job)).or_default().include(spent);
+            }
+            // The cost of unused machines has no queue.
+            if within == month && !owner.queue.is_empty() {
+                queues.entry(owner.queue.to_owned()).or_default().include(spent);
+            }
+        };
+        for account in ledger.accounts().filter(|account| account.key.month == month) {
+            add(&Owner::of(&account.key), month, of(account.amounts.total(), account.cpus));
+        }
+        self.visit_open(now, &mut |owner, within, _, held| add(owner, within, of(held, None)));
+        self.visit_open_cpus(now, &mut |owner, within, cpus| {
+            add(owner, within, Spent { cpus, ..Spent::default() });
+        });
+        for (queue, spent) in queues {
+            for scope in self.budget_scopes(&queue) {
+                all.entry(scope).or_default().include(spent);
+            }
+        }
+        all
+    }
+
+    /// Forecast cost of admitted jobs that is not spent yet.
+    fn reserved_by_scope(&self, all: &BTreeMap<Scope, Spent>) -> BTreeMap<Scope, u64> {
+        let mut reserved: BTreeMap<Scope, u64> = BTreeMap::new();
+        for job in self.jobs.values().filter(|job| job.ended.is_none()) {
+            let Some(forecast) = self.ledger.jobs.get(&job.id).and_then(|books| books.forecast) else {
+                continue;
+            };
+            let rest = forecast.saturating_sub(charged(all, &Scope::Job(job.id), false));
+            for scope in self.budget_scopes(&job.spec.queue).into_iter().chain([Scope::Job(job.id)]) {
+                let sum = reserved.entry(scope).or_default();
+                *sum = sum.saturating_add(rest);
+            }
+        }
+        reserved
     }
 }
 
@@ -150,34 +233,17 @@ impl Apply<'_> {
             return Ok(Reply::Done);
         }
         // 1. Spent amounts: of jobs in memory, and of queues and namespaces in this month.
-        let all = self.spent(self.this_month());
-        let spent = |scope: &Scope, has_cpu_tasks: bool| {
-            let Spent { mut held, cpus } = all.get(scope).copied().unwrap_or_default();
-            if has_cpu_tasks {
-                held += cpus;
-            }
-            held.micro_usd()
-        };
+        let all = self.state.spent_by_scope(self.this_month(), self.stamp);
         if self.state.rules().complete_books() {
             let totals = self.state.ledger.totals.edit();
             totals.checked = totals.capacity_at(self.stamp.tick).money;
         }
         // 2. Forecast cost of admitted jobs that is not spent yet.
-        let mut reserved: BTreeMap<Scope, u64> = BTreeMap::new();
-        for job in self.state.jobs.values().filter(|job| job.ended.is_none()) {
-            let Some(forecast) = self.state.ledger.jobs.get(&job.id).and_then(|books| books.forecast) else {
-                continue;
-            };
-            let rest = forecast.saturating_sub(spent(&Scope::Job(job.id), false));
-            for scope in self.state.budget_scopes(&job.spec.queue).into_iter().chain([Scope::Job(job.id)]) {
-                let sum = reserved.entry(scope).or_default();
-                *sum = sum.saturating_add(rest);
-            }
-        }
+        let reserved = self.state.reserved_by_scope(&all);
         // 3. Each budget.
         for (scope, mut row) in (*self.state.ledger.budgets).clone() {
             self.roll(&mut row);
-            row.spent = spent(&scope, row.budget.has_cpu_tasks);
+            row.spent = charged(&all, &scope, row.budget.has_cpu_tasks);
             row.reserved = reserved.get(&scope).copied().unwrap_or(0);
             for percent in row.due() {
                 row.alerts.push((percent, self.stamp));
@@ -198,38 +264,6 @@ impl Apply<'_> {
             }
         }
         Ok(Reply::Done)
-    }
-
-    /// Cost of each job in memory, and of each monthly scope in this month, including running attempts
-    /// until now.
-    fn spent(&self, month: Month) -> BTreeMap<Scope, Spent> {
-        let ledger = &self.state.ledger;
-        let of = |held: Amount, cpus: Option<Amount>| Spent { held, cpus: cpus.unwrap_or_default() };
-        let mut all: BTreeMap<Scope, Spent> =
-            ledger.jobs.iter().map(|(id, it)| (Scope::Job(*id), of(it.amounts.total(), it.cpus))).collect();
-        let mut queues: BTreeMap<String, Spent> = BTreeMap::new();
-        let mut add = |owner: &Owner<'_>, within: Month, spent: Spent| {
-            if let Some(job) = owner.job {
-                all.entry(Scope::Job(job)).or_default().include(spent);
-            }
-            // The cost of unused machines has no queue.
-            if within == month && !owner.queue.is_empty() {
-                queues.entry(owner.queue.to_owned()).or_default().include(spent);
-            }
-        };
-        for account in ledger.accounts().filter(|account| account.key.month == month) {
-            add(&Owner::of(&account.key), month, of(account.amounts.total(), account.cpus));
-        }
-        self.state.visit_open(self.stamp, &mut |owner, within, _, held| add(owner, within, of(held, None)));
-        self.state.visit_open_cpus(self.stamp, &mut |owner, within, cpus| {
-            add(owner, within, Spent { cpus, ..Spent::default() });
-        });
-        for (queue, spent) in queues {
-            for scope in self.state.budget_scopes(&queue) {
-                all.entry(scope).or_default().include(spent);
-            }
-        }
-        all
     }
 
     /// Carries out the action of a spent budget.
