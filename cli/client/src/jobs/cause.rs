@@ -77,6 +77,10 @@ pub async fn print_cause_of(
     page.job.tasks.iter_mut().for_each(failed::keep_failed);
     page.job.tasks.iter().filter_map(failed_without_attempt).for_each(|line| output::talk(&line));
     let Some((task, attempt)) = decisive_failure(&page.job, ended.code) else { return };
+    if let Some(reason) = task.reason.as_deref().filter(|_| page.job.is_failed_by_doubt(task, attempt.index))
+    {
+        output::talk(reason);
+    }
     let kind = attempt.kind().0;
     let is_pipe = page.job.strict && kind == CauseKind::Exit && ended.code == BROKEN_PIPE;
     if is_command && kind == CauseKind::Exit {
@@ -139,9 +143,9 @@ pub async fn print_missing_file(client: &mut Client, job: u64, command: &str) {
 /// which need not belong to the first task of the file.
 fn decisive_failure(job: &JobDoc, code: u8) -> Option<(&TaskDoc, &AttemptDoc)> {
     let ends = job.tasks.iter().flat_map(|task| task.attempts.iter().map(move |attempt| (task, attempt)));
-    ends.min_by_key(|(_, attempt)| {
+    ends.min_by_key(|(task, attempt)| {
         let has_code = attempt.cause.as_deref().is_some_and(|cause| code_of_cause(cause) == code);
-        (!has_code, attempt.ended.clone())
+        (!has_code, !job.is_failed_by_doubt(task, attempt.index), attempt.ended.clone())
     })
 }
 

@@ -37,6 +37,12 @@ pub fn warnings(job: &JobDoc, part: Option<(&TaskDoc, Option<u32>)>) -> Vec<Stri
     }
     let mut lines: Vec<String> =
         flaws.iter().map(|flaw| format!("warning: {}", visible(&flaw.text))).collect();
+    // The next step after a NaN needs a checkpoint.
+    let has_saved = |name: &str| {
+        let mut attempts = job.tasks.iter().filter(|task| task.name == name).flat_map(|task| &task.attempts);
+        attempts.any(|attempt| attempt.checkpoint_step.or(attempt.resumed_step).is_some())
+    };
+    flaws.retain(|flaw| flaw.kind != CauseKind::NotFinite || has_saved(&flaw.task));
     for hint in flaws.iter().filter_map(|flaw| flaw.kind.meaning().hint) {
         let line = format!("hint: {hint}");
         if !lines.contains(&line) {

@@ -71,6 +71,13 @@ pub(crate) fn namespace(given: Option<&str>) -> Result<String, ApiError> {
 impl Service {
     /// Finds an artifact that the caller may see.
     async fn locate(&self, named: &Named) -> Result<Located, ApiError> {
+        if let [job, task, "best", output] = named.name.split('.').collect::<Vec<_>>()[..]
+            && let Ok(job) = job.parse()
+        {
+            let search = TargetName { job, task: Some(task.to_owned()), index: None, attempt: None };
+            let index = Some(self.winner_of(search.clone()).await?);
+            return self.locate_output(TargetName { index, ..search }, output).await;
+        }
         match ArtifactName::parse(&named.name)? {
             ArtifactName::Version { collection, selector } => {
                 let id = CollectionId { namespace: namespace(named.namespace.as_deref())?, name: collection };
@@ -101,6 +108,20 @@ impl Service {
         }
     }
 
+    /// The index of the trial that has won a search which has ended.
+    async fn winner_of(&self, name: TargetName) -> Result<u32, ApiError> {
+        let found = self.find_named(name).await?;
+        let no = found.target.task.unwrap_or_default();
+        self.forward.read(|state| {
+            let job = found.job(state)?;
+            job.winner(no).filter(|_| job.task(no).indices.is_over()).ok_or_else(|| {
+                let message = format!("task {}.{} has no winner", job.id, job.spec.tasks[no.0 as usize].name);
+                let hint = format!("only a search that has ended has one; see `muster show {}`", job.id);
+                ApiError::from(ArtifactFault::unknown(message, hint))
+            })
+        })
+    }
+
     async fn locate_output(&self, name: TargetName, output: &str) -> Result<Located, ApiError> {
         let found = self.find_named(name).await?;
         let (no, position) = (found.target.task.unwrap_or_default(), found.target.index.unwrap_or(0));
@@ -109,8 +130,12 @@ impl Service {
             let task = &job.spec.tasks[no.0 as usize];
             let (id, name) = (job.id, &task.name);
             if let Some(array) = task.array().filter(|_| found.target.index.is_none()) {
-                let hint =
-                    format!("name one index, as in {id}.{name}[{}].{output}", array.index(0).unwrap_or(0));
+                let hint = match job.winner(no) {
+                    Some(best) => format!("name one index; the best trial is {id}.{name}[{best}].{output}"),
+                    None => {
+                        format!("name one index, as in {id}.{name}[{}].{output}", array.index(0).unwrap_or(0))
+                    }
+                };
                 return Err(ArtifactFault::invalid(format!("task {id}.{name} is an array"), hint).into());
             }
             let stored = job.task(no).indices.artifacts(position);

@@ -213,7 +213,14 @@ fn add_ends(doc: &mut ExplainDoc, job: &JobDoc, target: &Target) {
     };
     for task in &job.tasks {
         let ends = if task.counts.failed > 0 && task.cause_kind.is_none() {
-            causes(job.id, task)
+            let mut ends = causes(job.id, task);
+            let is_decisive =
+                |end: &EndDoc| end.indices.iter().any(|i| job.is_failed_by_doubt(task, Some(*i)));
+            if let Some((at, reason)) = ends.iter().position(is_decisive).zip(task.reason.as_ref()) {
+                ends[..=at].rotate_right(1);
+                ends[0].text = format!("{}; {reason}", ends[0].text);
+            }
+            ends
         } else {
             Vec::new()
         };

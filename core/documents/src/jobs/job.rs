@@ -133,6 +133,18 @@ pub struct JobDoc {
 }
 
 impl JobDoc {
+    /// Whether `strict` has failed a search that has a winner, because the value of this trial is in doubt.
+    #[must_use]
+    pub fn is_failed_by_doubt(&self, task: &TaskDoc, index: Option<u32>) -> bool {
+        self.strict
+            && task.state.as_str() == "failed"
+            && task.search.as_ref().is_some_and(|search| search.best.is_some())
+            && self
+                .flaws
+                .iter()
+                .any(|it| it.kind == CauseKind::Unscored && it.task == task.name && it.index == index)
+    }
+
     /// The state for display, also if an older member has not sent it.
     #[must_use]
     pub fn shown_state(&self) -> ShownJobState {
@@ -336,6 +348,11 @@ impl AttemptDoc {
     #[must_use]
     pub fn rerun_hint(&self, job: u64) -> Option<String> {
         let limit = match self.kind().0 {
+            CauseKind::NotFinite if self.checkpoint_step.or(self.resumed_step).is_none() => {
+                let hint = "there is no checkpoint to go back to; change what has caused the NaN, such as the \
+                            learning rate, and submit the job again";
+                return Some(hint.to_owned());
+            }
             CauseKind::Oom => "memory",
             CauseKind::Timeout => "time limit",
             _ => return None,

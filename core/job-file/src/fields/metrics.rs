@@ -23,6 +23,7 @@ pub struct MetricsFile {
 
 const PATTERN_MAX: usize = 4_096;
 const PATTERN_HINT: &str = r"name each number, in single quotes: 'iter (?P<step>\d+): loss (?P<loss>[\d.]+)'";
+const DUPLICATE_HINT: &str = r"use each name once, and put `|` around what differs: 'iter (?P<step>\d+): (?:loss (?P<loss>\S+)|accuracy (?P<accuracy>\S+))'";
 
 pub(crate) fn pattern(task: &TaskFile, faults: &mut Faults) -> Option<Box<str>> {
     let metrics = task.metrics.as_deref()?;
@@ -33,7 +34,9 @@ pub(crate) fn pattern(task: &TaskFile, faults: &mut Faults) -> Option<Box<str>> 
     let text = metrics.pattern.as_deref()?;
     let Some(why) = fault_of(text) else { return Some(text.into()) };
     let message = format!("invalid pattern '{:.80}': {why}", text.replace(char::is_control, " "));
-    faults.push_with(SpecCode::InvalidValue, "metrics.pattern", message, PATTERN_HINT);
+    // The library has no type for this error.
+    let hint = if why.contains("duplicate capture group name") { DUPLICATE_HINT } else { PATTERN_HINT };
+    faults.push_with(SpecCode::InvalidValue, "metrics.pattern", message, hint);
     None
 }
 

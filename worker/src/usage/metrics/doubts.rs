@@ -28,7 +28,15 @@ impl BadLine<'_> {
         let plain: String =
             text.chars().map(|c| if c.is_control() { '?' } else { c }).take(SHOWN_MAX).collect();
         let more = if text.chars().count() > SHOWN_MAX { "…" } else { "" };
+        if self.is_of_output() {
+            return format!("line of output: {plain}{more}");
+        }
         format!("line {}: {plain}{more}", self.number)
+    }
+
+    /// Whether it stands for output of the program, so that its number in the file says nothing.
+    fn is_of_output(&self) -> bool {
+        [&b"metrics.pattern "[..], &b"`log_cap` "[..]].iter().any(|start| self.bytes.starts_with(start))
     }
 
     /// The metrics of which it may have a value: its keys, and those of `known` that it names.
@@ -56,7 +64,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 impl Doubts {
     pub fn add_line(&mut self, line: &BadLine<'_>, names: Vec<String>) {
         if self.unread_lines == 0 {
-            self.first = line.shown();
+            self.first = if line.is_of_output() { format!("a {}", line.shown()) } else { line.shown() };
         }
         self.unread_lines += 1;
         if !names.is_empty() {

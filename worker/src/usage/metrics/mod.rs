@@ -173,7 +173,9 @@ impl MetricsFile {
         let (record, length) = records::first(bytes, is_last)?;
         let line = BadLine { number: self.lines + 1, bytes: &bytes[..length] };
         if record == Record::Blank {
-            self.position += u64::from(line.bytes == b"\n" && !self.has_record);
+            // With `metrics.pattern`, the worker has written the first empty line.
+            let is_own = self.offset == 0 && self.path.with_file_name(super::printed::FILE).exists();
+            self.position += u64::from(line.bytes == b"\n" && !self.has_record && !is_own);
             return Some(length);
         }
         self.position += 1;

@@ -186,6 +186,20 @@ mod tests {
     }
 
     #[test]
+    fn pattern_counts_steps_from_one_and_names_a_line_of_output() {
+        let top = tempfile::tempdir().unwrap();
+        let root = top.path();
+        prepare(root, r"loss=(?P<loss>\S+)", 64 << 20).unwrap();
+        std::fs::write(root.join(STREAMS[0]), "loss=0.5\nloss=2,5\n").unwrap();
+        copy(root, true);
+        let mut file = MetricsFile::new(root.join(METRICS_FILE));
+        file.read(true);
+        let points: Vec<_> = file.docs().0[0].points.iter().map(|it| (it.step, it.value)).collect();
+        assert_eq!(points, [(1.0, 0.5)]);
+        assert!(file.unread().is_some_and(|text| text.contains("a line of output")));
+    }
+
+    #[test]
     fn pattern_continues_under_the_next_agent_and_starts_anew_in_the_next_attempt() {
         let pattern = r"epoch (?P<step>\d+)|loss (?P<loss>[\d.]+)";
         // A new agent has only the files of the attempt.

@@ -341,7 +341,9 @@ fn no_metric(query: &UsageQuery, known: &[String]) -> ApiError {
     let next = match nearest(&query.sort, known.iter().map(String::as_str)) {
         Some(similar) => format!("did you mean {similar:?}?"),
         None if known.is_empty() => {
-            "write JSON lines to $MUSTER_METRICS_FILE, or set `metrics: {tensorboard: DIR}`".to_owned()
+            "it has no metrics; they come from output that matches `metrics.pattern`, from \
+             $MUSTER_METRICS_FILE, or from `metrics: {tensorboard: DIR}`"
+                .to_owned()
         }
         None => format!("it has {}", known[..known.len().min(20)].join(", ")),
     };

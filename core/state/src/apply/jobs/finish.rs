@@ -55,6 +55,7 @@ impl Apply<'_> {
         let last_metrics = self.last_metrics(token);
         self.judge_load(token, &cause);
         let cause = self.cause_after_rerun(token, cause);
+        let cause = self.revoke_pruning(token).unwrap_or(cause);
         let (cause, artifacts) =
             self.guard_cause(token, &cause).map_or((cause, artifacts), |cause| (cause, &[][..]));
         let (cause, artifacts) =

@@ -70,6 +70,23 @@ impl Apply<'_> {
         Some(Cause::Contract(BadOutput::Flawed(Box::new(Flaw::NotFinite(found.clone())))))
     }
 
+    /// A NaN also loses against other trials, and that verdict can be faster than the guard's. Withdraws it from
+    /// an attempt that ends, and returns the guard's cause. A user's cancel stays.
+    pub(crate) fn revoke_pruning(&mut self, token: Token) -> Option<Cause> {
+        let attempt = self.state.live.get(&token).filter(|it| !it.is_outdated())?;
+        let found = tripped(attempt).filter(|_| self.state.rules().has_additions_of_0_4())?.clone();
+        let at = attempt.at;
+        let job = self.state.jobs.get(&at.job)?;
+        let trial = job.trial(at.task, at.index)?;
+        if !trial.is_pruned || trial.is_dismissed || job.cancels(at.task) {
+            return None;
+        }
+        let trial = self.job_mut(at.job).trial_mut(at.task, at.index);
+        trial.is_pruned = false;
+        trial.pruned_attempt = 0;
+        Some(Cause::Contract(BadOutput::Flawed(Box::new(Flaw::NotFinite(found)))))
+    }
+
     /// Removes the checkpoints that an ended attempt has spoiled, and those that only waited for its ranks.
     /// Returns `false` if spoiled ones stay, because they are all that is left of a long run.
     pub(crate) fn discard_spoiled(&mut self, attempt: &Attempt) -> bool {

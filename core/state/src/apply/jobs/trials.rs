@@ -138,10 +138,18 @@ pub(super) fn outcome(job: &mut Job, no: TaskNo, usual: TaskOutcome) -> TaskOutc
     let unfinished = run.indices.count(IndexState::Cancelled) + run.indices.count(IndexState::Skipped);
     let dismissed = job.trials(no).filter(|it| it.1 == IndexState::Cancelled && it.2.is_dismissed).count();
     // A trial whose value is unreadable or ambiguous may have been the best one.
-    let is_in_doubt = job.common(no).process.is_strict
-        && job.flaws.iter().any(|one| one.task == no && matches!(one.flaw, Flaw::Unscored { .. }));
-    if has_winner && !is_in_doubt && unfinished as usize == dismissed {
+    let doubt = job.flaws.iter().find(|one| one.task == no && matches!(one.flaw, Flaw::Unscored { .. }));
+    let doubt = doubt.filter(|_| job.common(no).process.is_strict).map(|one| one.flaw.clone());
+    if has_winner && doubt.is_none() && unfinished as usize == dismissed {
         return TaskOutcome::Succeeded;
+    }
+    if let Some(flaw) = doubt.filter(|_| has_winner && matches!(usual, TaskOutcome::Failed)) {
+        // The failures of other trials would not have failed the search.
+        let reason = "`strict` has failed the search, because a trial whose value is unreadable or ambiguous \
+                      may have been the best one";
+        job.task_mut(no).reason = Some(reason.to_owned().into());
+        job.facts_mut().first_failure.get_or_insert(Cause::Contract(BadOutput::Flawed(Box::new(flaw))));
+        return usual;
     }
     if let Some(cause) = super::rerun::first_cause(run) {
         if !has_winner {
