@@ -42,6 +42,23 @@ impl ErrorLine {
         Self { text: text.trim().to_owned(), at, is_about_peer, global, local, ..Self::default() }
     }
 
+    /// `XGBoost` lists its reasons below the exception, as `- [loop.cc:101|07:47:21]: Encountered EOF.`
+    /// They replace the times and places in its first line.
+    fn takes_reason(&mut self, line: &str, at: u64) -> bool {
+        const NAME: &str = "XGBoostError:";
+        let reason = line.strip_prefix("- [").and_then(|rest| rest.split_once("]: "));
+        let (Some((_, reason)), Some(start)) = (reason, self.text.find(NAME)) else { return false };
+        if at.saturating_sub(self.at) > TOGETHER_MS {
+            return false;
+        }
+        if self.text.ends_with("]:") {
+            self.text.truncate(start + NAME.len());
+        }
+        self.text.push(' ');
+        self.text.push_str(reason);
+        true
+    }
+
     fn prefix(&self) -> Prefix {
         Prefix { global: self.global, local: self.local }
     }
@@ -76,6 +93,12 @@ impl LastError {
             // A progress bar overwrites its line.
             let (prefix, line) = without_prefix(line.trim_end().rsplit('\r').next().unwrap_or_default());
             if line.is_empty() || line.starts_with("[muster]") || line.starts_with("muster:") {
+                continue;
+            }
+            if line == "Stack trace:" || line.trim_start().starts_with("[bt] (") {
+                continue;
+            }
+            if errors.iter_mut().any(|it| it.prefix() == prefix && it.takes_reason(line, at)) {
                 continue;
             }
             last = Some((line, at, prefix));
@@ -233,6 +256,22 @@ mod tests {
             let hidden = LastError::of(text.lines().map(|line| (0, line))).hidden;
             assert_eq!(hidden.as_ref().map(|it| it.text.as_str()), expected);
         }
+    }
+
+    #[test]
+    fn last_error_of_xgboost_has_its_reasons_and_is_about_a_peer() {
+        let lines = [
+            "xgboost.core.XGBoostError: [07:47:21] /workspace/src/collective/result.cc:83: [a.h:1|07:47:21]:",
+            "",
+            "- [allreduce.cc:135|07:47:21]: Ring Allreduce failed.",
+            "- [socket.h:79|07:47:21]: Poll error",
+            "Stack trace:",
+            "  [bt] (0) libxgboost.so(+0x11031e) [0x7f4cc3b1031e]",
+        ];
+        let found = LastError::of(lines.into_iter().map(|line| (0, line)));
+        let text = "xgboost.core.XGBoostError: Ring Allreduce failed. Poll error";
+        assert_eq!(found.lost_peer.unwrap().text, text);
+        assert!(!found.last_line.unwrap().text.contains("[bt]"));
     }
 
     #[test]

@@ -50,6 +50,7 @@ const LIBRARY_WORDS: &[&str] = &[
     "distbackenderror",
     "mpi_",
     "horovod",
+    "src/collective/",
     "coordination service",
     "coordination_service",
     "coordinationservice",

@@ -368,7 +368,8 @@ impl Preparer {
             isolation,
         };
         if let Some(pattern) = &what.process.pattern {
-            printed::prepare(&root, pattern, self.log_cap).map_err(|error| refused("its metrics", error))?;
+            printed::prepare(&root, pattern, self.log_cap, order.rank)
+                .map_err(|error| refused("its metrics", error))?;
         }
         if let Some(dir) = &what.process.tensorboard {
             tensorboard::prepare(&root, dir, &launch.env, account.is_some()).map_err(|error| {

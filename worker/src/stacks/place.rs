@@ -47,11 +47,14 @@ pub(super) fn place(backend: Backend, doing: Doing, motion: Motion, frames: &[Fr
         return Place::Apart;
     }
     let rests = motion == Motion::Rests;
+    let is_boosting = is_in(&["xgboost/core.py"]) && frames.first().is_some_and(|it| it.function == "update");
     match (backend, doing) {
         // A wait for a GPU spins, sleeps or locks, at any line.
         (Backend::Nccl, _) | (_, Doing::Suspended) => Place::Unknown,
         (Backend::Other, Doing::Receives) if rests => Place::Socket,
         (Backend::Other, Doing::Sleeps) if rests => Place::Asleep,
+        // `XGBoost` waits for the thread that has its sockets. Its stack does not prove a collective.
+        (Backend::Other, Doing::Locks) if rests && is_boosting => Place::Blocked,
         (Backend::Other, Doing::Locks) if rests || motion == Motion::Wakes => Place::Locked,
         (Backend::Other, Doing::Runs | Doing::Sleeps | Doing::Disk) => Place::Outside,
         (Backend::Other, _) => Place::Unknown,
@@ -105,6 +108,8 @@ mod tests {
             (Transport, Sleeps, Moves, "", Place::Socket),
             (Other, Receives, Rests, "f t.py", Place::Socket),
             (Other, Locks, Rests, "f threading.py", Place::Locked),
+            (Other, Locks, Rests, "update xgboost/core.py", Place::Blocked),
+            (Other, Locks, Rests, "f t.py, update xgboost/core.py", Place::Locked),
             (Other, Sleeps, Rests, "f t.py", Place::Asleep),
             (Other, Sleeps, Moves, "f t.py", Place::Outside),
             (Nccl, Runs, Rests, "f t.py", Place::Unknown),

@@ -32,6 +32,8 @@ struct Progress {
     /// The last step. A program may print it in a line of its own.
     step: Option<f64>,
     has_matched: bool,
+    #[serde(default)]
+    rank: u32,
     /// The groups that have had a number.
     #[serde(default)]
     valued: BTreeSet<String>,
@@ -42,10 +44,10 @@ struct Progress {
 ///
 /// # Errors
 /// Errors of the file system.
-pub fn prepare(root: &Path, pattern: &str, log_cap: u64) -> io::Result<()> {
+pub fn prepare(root: &Path, pattern: &str, log_cap: u64, rank: u32) -> io::Result<()> {
     let [out, err] = STREAMS.map(|name| logs::tail(&root.join(name), log_cap, 0));
     let progress =
-        Progress { pattern: pattern.to_owned(), log_cap, offsets: [out?, err?], ..Progress::default() };
+        Progress { pattern: pattern.to_owned(), log_cap, rank, offsets: [out?, err?], ..Progress::default() };
     // An attempt with an empty metrics file is not measured at its end.
     std::fs::write(root.join(METRICS_FILE), "\n")?;
     std::fs::write(root.join(FILE), serde_json::to_vec(&progress)?)
@@ -63,7 +65,9 @@ pub fn copy(root: &Path, is_last: bool) {
 #[must_use]
 pub fn note(root: &Path) -> Option<String> {
     let progress: Progress = copying::progress(&root.join(FILE))?;
-    let unmatched = (!progress.has_matched).then(|| "no line of the output has matched".to_owned());
+    // In most gangs only rank 0 prints.
+    let is_missed = !progress.has_matched && progress.rank == 0;
+    let unmatched = is_missed.then(|| "no line of the output has matched".to_owned());
     progress.error.or(unmatched).map(|note| format!("metrics.pattern: {note}"))
 }
 
@@ -169,7 +173,7 @@ mod tests {
     fn pattern_reads_each_line_of_both_streams_once() {
         let top = tempfile::tempdir().unwrap();
         let root = top.path();
-        prepare(root, r"epoch (?P<step>\d+)|loss (?P<loss>[\d.]+)", 64 << 20).unwrap();
+        prepare(root, r"epoch (?P<step>\d+)|loss (?P<loss>[\d.]+)", 64 << 20, 0).unwrap();
         assert!(note(root).is_some());
         let long = format!("epoch 1 loss 4\repoch 2\n{} loss 3 \nepoch 3 loss 2", "x".repeat(3 * PIECE));
         std::fs::write(root.join(STREAMS[0]), &long).unwrap();
@@ -211,13 +215,13 @@ mod tests {
             file.docs().0[0].points.iter().map(|it| (it.step, it.value)).collect()
         };
         let first = tempfile::tempdir().unwrap();
-        prepare(first.path(), pattern, 64 << 20).unwrap();
+        prepare(first.path(), pattern, 64 << 20, 0).unwrap();
         assert_eq!(points(first.path(), "epoch 1 loss 4\nepoch 2\nloss 3"), [(1.0, 4.0)]);
         assert_eq!(points(first.path(), "epoch 1 loss 4\nepoch 2\nloss 3.5\n"), [(1.0, 4.0), (2.0, 3.5)]);
 
         let resumed = tempfile::tempdir().unwrap();
         std::fs::write(resumed.path().join(STREAMS[0]), "loss 9\n").unwrap();
-        prepare(resumed.path(), pattern, 64 << 20).unwrap();
+        prepare(resumed.path(), pattern, 64 << 20, 0).unwrap();
         assert_eq!(points(resumed.path(), "loss 9\nepoch 3 loss 2\n"), [(3.0, 2.0)]);
     }
 }

@@ -109,7 +109,8 @@ impl Apply<'_> {
         if !may_be_of_victim(&cause) || left_early(&attempt.remnants).is_none() {
             attempt.remnants.retain(|it| !has_left(it));
         }
-        if may_be_of_victim(&cause) {
+        let is_shared = shares_launches && is_not_executed(&cause) && attempt.failed_rank().is_none();
+        if may_be_of_victim(&cause) && !is_shared {
             name_culprit(attempt);
         }
         self.end(token, cause, &artifacts, ran_ms);
@@ -134,9 +135,17 @@ impl Apply<'_> {
 /// Whether the launch error of the first rank says nothing about its worker: another rank has it too, or
 /// was stopped before it could miss the same program.
 fn may_share_launch_error(first: Option<&Cause>, other: &Cause, before: RankState) -> bool {
+    if first.is_some_and(is_not_executed) {
+        return first == Some(other) || before == RankState::Starting;
+    }
     let Some(Cause::Launch(first)) = first else { return false };
     matches!(other, Cause::Launch(why) if why.kind == first.kind)
         || (first.program.is_some() && before == RankState::Starting)
+}
+
+/// Whether a shell reports that it cannot execute or find its command.
+fn is_not_executed(cause: &Cause) -> bool {
+    matches!(cause, Cause::Exit(126 | 127))
 }
 
 fn has_left(remnant: &Remnant) -> bool {
