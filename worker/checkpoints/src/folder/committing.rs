@@ -22,6 +22,13 @@ fn step_of(numbers: [Option<u64>; 3], newest: Option<u64>) -> u64 {
     own.unwrap_or_else(|| newest.map_or(0, |newest| newest.saturating_add(1)))
 }
 
+/// The step of the metrics, or the `number` in the name if they only lag behind it: printed metrics are read
+/// late. They have then come at least half of the way from the `newest` step.
+fn caught_up(reported: u64, number: Option<u64>, newest: Option<u64>) -> u64 {
+    let come = reported.saturating_sub(newest.unwrap_or(0));
+    number.filter(|number| number.checked_sub(reported).is_some_and(|lag| lag <= come)).unwrap_or(reported)
+}
+
 impl Saver {
     /// Commits saves until the last one of the ended task.
     pub(super) async fn commit_saves(self: &Arc<Self>) {
@@ -39,7 +46,8 @@ impl Saver {
                 let newest = self.newest().await.max(taken);
                 // The metrics and the numbers of an addition are not those of a new save.
                 let is_addition = hold.id.told.is_some() && hold.id.told <= newest;
-                let numbers = [hold.id.told, hold.reported.filter(|_| !is_addition), hold.id.number];
+                let reported = hold.reported.map(|reported| caught_up(reported, hold.id.number, newest));
+                let numbers = [hold.id.told, reported.filter(|_| !is_addition), hold.id.number];
                 let step = step_of(numbers, newest);
                 taken = Some(step);
                 if likely != Some(step) {
@@ -196,6 +204,14 @@ impl Saver {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn folder_step_is_the_number_in_the_name_if_the_metrics_lag_behind_it() {
+        assert_eq!(caught_up(4, Some(5), None), 5);
+        assert_eq!(caught_up(8, Some(10), Some(5)), 10);
+        assert_eq!(caught_up(4, Some(2024), None), 4);
+        assert_eq!(caught_up(400, Some(2), Some(200)), 400);
+    }
 
     #[test]
     fn folder_step_is_the_first_number_of_the_program_that_has_grown() {

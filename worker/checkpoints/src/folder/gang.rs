@@ -9,6 +9,7 @@ use super::hold::Hold;
 use super::identity::SaveId;
 use super::judge::{Moment, PATIENCE};
 use super::scan::ms_of;
+use super::untouched::UntouchedSpan;
 use crate::CommitError;
 use crate::saver::Saver;
 use muster_model::jobs::image_version::job_pin_key;
@@ -34,6 +35,8 @@ const HINT_AFTER: Duration = Duration::from_secs(10);
 /// The names of the objects, besides one for each rank.
 const PROPOSAL: &str = "proposal";
 const DECLINED: &str = "declined";
+/// With a rank: its [`UntouchedSpan`], after its end.
+const UNTOUCHED: &str = "untouched";
 
 /// The newest save of rank 0.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -95,7 +98,7 @@ impl Saver {
     ) -> Result<(), CommitError> {
         let has_failed = self.has_failed.load(Relaxed);
         if !*is_alone && has_failed && !hold.id.has_parts {
-            *is_alone = self.are_others_silent(Duration::ZERO).await;
+            *is_alone = self.are_others_silent().await;
         }
         if !*is_alone {
             let done = tokio::select! {
@@ -105,10 +108,13 @@ impl Saver {
             let is_refused = matches!(done, Err(CommitError::Refused(_)));
             let is_ending = self.stopped.lock().is_some() || self.unwatched.is_cancelled();
             let patience = if is_ending { LINGER_BRIEFLY } else { Duration::ZERO };
-            if !is_refused || hold.id.has_parts || !self.are_others_silent(patience).await {
+            if !is_refused || hold.id.has_parts {
                 return done;
             }
-            *is_alone = true;
+            if !self.have_others_no_part(hold, patience).await {
+                return done;
+            }
+            *is_alone = self.are_others_silent().await;
         }
         self.commit_hold(hold, step, true).await
     }
@@ -137,19 +143,50 @@ impl Saver {
     }
 
     /// Whether all other ranks have said that they make no saves.
-    async fn are_others_silent(&self, patience: Duration) -> bool {
-        let end = Instant::now() + patience;
+    async fn are_others_silent(&self) -> bool {
         let ranks = self.folder.status.lock().ranks;
         for rank in 1..ranks {
-            loop {
-                match self.read_note::<bool>(&rank.to_string()).await {
-                    Some(true) => break,
-                    None if Instant::now() < end => sleep(PAUSES[0]).await,
-                    _ => return false,
-                }
+            if self.read_note::<bool>(&rank.to_string()).await != Some(true) {
+                return false;
             }
         }
         true
+    }
+
+    /// Whether this rank has ended long after the save of rank 0, and has never written to its folder.
+    async fn has_outlasted(&self, rank: u32, hold: &Hold) -> bool {
+        let lag = Duration::from_millis(self.whose.spec.settle_ms).max(LAG_MIN);
+        let span = self.read_note::<UntouchedSpan>(&format!("{UNTOUCHED} {rank}")).await;
+        // A hold of results has no time.
+        hold.ended_ms > 0 && span.is_some_and(|span| span.outlasts(hold.ended_ms, lag))
+    }
+
+    /// Whether each other rank makes no saves or has outlasted this one. That says nothing about a later save.
+    async fn have_others_no_part(&self, hold: &Hold, mut patience: Duration) -> bool {
+        let began = Instant::now();
+        let ranks = self.folder.status.lock().ranks;
+        let mut open: Vec<u32> = (1..ranks).collect();
+        loop {
+            for rank in std::mem::take(&mut open) {
+                // A rank writes its span first.
+                let is_silent = self.read_note::<bool>(&rank.to_string()).await;
+                if self.has_outlasted(rank, hold).await {
+                    // The end of one rank ends the others soon.
+                    patience = LINGER_BRIEFLY;
+                } else if is_silent == Some(false) {
+                    return false;
+                } else if is_silent.is_none() {
+                    open.push(rank);
+                }
+                if began.elapsed() > patience + CALL_MAX {
+                    return false;
+                }
+            }
+            if open.is_empty() || began.elapsed() >= patience {
+                return open.is_empty();
+            }
+            sleep(PAUSES[0]).await;
+        }
     }
 
     /// Tells the other ranks that no proposal follows.
@@ -172,6 +209,11 @@ impl Saver {
                 (status.ended, status.awaited, status.holds.back().cloned(), is_member, status.is_saving)
             };
             if ended.is_some() && !std::mem::replace(&mut was_ended, true) {
+                // Before this rank declines a save, because rank 0 then looks for it.
+                let untouched = self.folder.status.lock().untouched;
+                if let Some(span) = untouched.filter(|_| is_member) {
+                    self.write_note(&format!("{UNTOUCHED} {}", self.whose.rank), &span).await;
+                }
                 active = Instant::now();
                 pause = PAUSES[0];
             }

@@ -57,8 +57,11 @@ pub(super) enum Doubt {
     Temporary(String),
     Lacks(String),
     Mixed,
-    /// No earlier save shows which files belong to it.
-    Unsettled,
+    /// No earlier save shows which files belong to it. It has to be unchanged for `times` × `settle`.
+    Unsettled {
+        times: u32,
+        settle: Duration,
+    },
     /// It has changed since the last look for writers.
     Recent(String),
 }
@@ -82,11 +85,15 @@ impl fmt::Display for Doubt {
             }
             Self::Lacks(role) => write!(f, "it is incomplete, because it has no new file like {role:?}"),
             Self::Mixed => write!(f, "it is incomplete, because some of its files are from the save before"),
-            Self::Unsettled => write!(
-                f,
-                "it may be incomplete, because it is the first of its kind and was not unchanged for \
-                 `checkpoint.settle`"
-            ),
+            Self::Unsettled { times, settle } => {
+                let needed = settle.saturating_mul(*times);
+                let factor = if *times > 1 { format!("{times} × ") } else { String::new() };
+                write!(
+                    f,
+                    "it may be incomplete, because it is the first of its kind and was not unchanged for \
+                     {needed:?} ({factor}`checkpoint.settle`)"
+                )
+            }
             Self::Recent(path) => {
                 write!(f, "it may be incomplete, because the task may not have finished {path:?}")
             }
@@ -123,7 +130,8 @@ impl Tracker {
             (Fit::Unknown, Format::Lacks(name)) => Doubt::Lacks(name.to_owned()),
             (Fit::Unknown, format) => match &self.temporary {
                 Some((path, at_ms)) if *at_ms >= ended_ms => Doubt::Temporary(path.clone()),
-                _ => Some(Doubt::Unsettled).filter(|_| !self.has_settled(moment, format))?,
+                _ if self.has_settled(moment, format) => return None,
+                _ => Doubt::Unsettled { times: self.settle_times(format), settle: self.settle },
             },
         };
         (!has_gone_on).then_some(doubt)
@@ -135,16 +143,26 @@ impl Tracker {
         self.looked.saturating_duration_since(self.round.since)
     }
 
+    /// How long after the round the program has last shown a sign of life. Negative if that was before.
+    fn life_ms(&self) -> i64 {
+        alive_ms(&self.root).max(self.logged_ms) - self.round.ended_ms()
+    }
+
+    /// For how many times `settle` a save of a new kind has to be unchanged.
+    fn settle_times(&self, format: Format) -> u32 {
+        match format {
+            Format::Perhaps => PATIENCE,
+            // A program that hangs between two files looks like one that has saved and computes in silence.
+            Format::Unknown if self.life_ms() < 0 => SILENT,
+            _ => 1,
+        }
+    }
+
     /// Whether a save of a new kind is complete.
     fn has_settled(&self, moment: Moment, format: Format) -> bool {
         let quiet = self.quiet();
-        // A program that hangs between two files looks like one that has saved and computes in silence.
-        let life_ms = alive_ms(&self.root).max(self.logged_ms) - self.round.ended_ms();
-        let needed = match format {
-            Format::Perhaps => self.settle.saturating_mul(PATIENCE),
-            Format::Unknown if life_ms < 0 => self.settle.saturating_mul(SILENT),
-            _ => self.settle,
-        };
+        let life_ms = self.life_ms();
+        let needed = self.settle.saturating_mul(self.settle_times(format));
         match moment {
             Moment::Running { until } => {
                 let is_last_chance = until.is_some_and(|until| until <= Instant::now() + QUIET);

@@ -9,6 +9,7 @@ use super::results::{PACE, Portion, Portions};
 use super::scan::{ms, ms_of};
 use super::signs::Steps;
 use super::tracker::Tracker;
+use super::untouched::UntouchedSpan;
 use crate::saver::Saver;
 use crate::watch::links::is_own;
 use std::collections::BTreeMap;
@@ -204,7 +205,7 @@ impl Looker {
             |at_ms: i64| ms_of(SystemTime::now()) - at_ms < QUIET.max(tracker.settle).as_millis() as i64;
         match doubt {
             Some(Doubt::DiskFull(_)) => false,
-            Some(Doubt::Unsettled) => !is_too_late,
+            Some(Doubt::Unsettled { .. }) => !is_too_late,
             Some(_) => true,
             None => {
                 tracker.temporary.as_ref().is_some_and(|(_, at_ms)| is_recent(*at_ms))
@@ -307,6 +308,7 @@ impl Saver {
         self.hint(why.clone());
         let mut status = self.folder.status.lock();
         status.unsaved = Some(why);
+        status.untouched = None;
         status.is_saving = false;
     }
 
@@ -344,6 +346,8 @@ impl Saver {
         }
         let until = if let Moment::Running { until } = moment { Some(until) } else { None };
         looker.tracker.stopped_ms = self.stopped.lock().map(ms_of);
+        let is_working = until.is_some() && looker.tracker.stopped_ms.is_none();
+        let running_ms = is_working.then(|| ms_of(SystemTime::now()));
         looker.tracker.look(until.is_some())?;
         looker.steps.look(&self.whose.root);
         let wants_hold = {
@@ -364,7 +368,7 @@ impl Saver {
             !is_own && looker.is_saving(unsaved.as_ref().map(|(_, doubt)| doubt), until.flatten());
         let patience = HINT_AFTER.max(tracker.settle.saturating_mul(PATIENCE));
         let age = tracker.round.began.elapsed();
-        let is_endless = matches!(unsaved, Some((_, Doubt::Unsettled))) && age / PATIENCE >= patience;
+        let is_endless = matches!(unsaved, Some((_, Doubt::Unsettled { .. }))) && age / PATIENCE >= patience;
         let is_stuck = is_endless
             || (age >= patience
                 && (tracker.round.repeated_ms.is_some() || tracker.round.since.elapsed() >= HINT_AFTER));
@@ -385,6 +389,7 @@ impl Saver {
             status.history.clone_from(&tracker.history);
         }
         status.has_temporary = tracker.temporary.is_some();
+        status.untouched = UntouchedSpan::after_look(status.untouched, tracker, running_ms);
         status.bytes = bytes;
         status.is_saving = is_saving;
         status.unsaved = why;

@@ -31,6 +31,7 @@ pub(crate) mod scan;
 pub(crate) mod signs;
 mod trace;
 mod tracker;
+mod untouched;
 mod writers;
 
 pub use place::{RECORDS, User, committed_files, stored};
@@ -95,6 +96,8 @@ struct Status {
     is_saving: bool,
     /// The folder has a file of this attempt with a temporary name.
     has_temporary: bool,
+    /// `None` if this rank has written to the folder.
+    untouched: Option<untouched::UntouchedSpan>,
     /// Why the newest save is not committed, as the beginning of a line for the log of the task.
     unsaved: Option<String>,
     failure: Option<String>,
