@@ -90,7 +90,7 @@ impl OutsideError {
         if reason.contains("corrupt message of type InvalidContentType") {
             return Self::new(
                 "the request failed: the port does not speak TLS",
-                "check the port, or use http:// if the server has no TLS",
+                "check the port, and that the server has TLS",
             );
         }
         let is_local = reason == BARRED || reason.starts_with("invalid peer certificate");

@@ -218,7 +218,8 @@ impl CauseKind {
             Self::MetricsUnread => (
                 Nothing,
                 Never,
-                "write objects of up to 64 KiB with numbers, as in {\"step\": 1, \"loss\": 0.5}",
+                "print plain numbers, or write objects of up to 64 KiB to $MUSTER_METRICS_FILE, as in \
+                 {\"step\": 1, \"loss\": 0.5}",
             ),
             Self::GuardUnreported | Self::GuardBlind | Self::Unscored => {
                 (Nothing, Never, "`muster show JOB --usage` lists the reported metrics")

@@ -197,7 +197,7 @@ impl fmt::Display for Flaw {
                 write!(f, "work in the background was killed when the program ended: {programs}")
             }
             Self::Unscored { metric, why } => write!(f, "the trial has no value of {metric:?}: {why}"),
-            Self::Unread { lines } => write!(f, "unreadable lines of $MUSTER_METRICS_FILE: {lines}"),
+            Self::Unread { lines } => write!(f, "some metrics are unreadable: {lines}"),
             Self::BlindGuard { metric, why } => write!(f, "`guard` cannot judge {metric:?}: {why}"),
             Self::NotFinite(found) => write!(f, "{found}"),
             Self::StartedOver(setback) => write!(f, "{setback}"),
