@@ -61,8 +61,10 @@ pub(super) fn place(backend: Backend, doing: Doing, motion: Motion, frames: &[Fr
         // In a rendezvous, clients wait for the store, and its server polls for them.
         (Backend::Transport, Doing::Receives | Doing::Other) if frames.is_empty() => Place::Socket,
         (Backend::Transport, Doing::Sleeps | Doing::Runs) if frames.is_empty() && !rests => Place::Socket,
-        // Gloo and XLA wait for a lock, and do not wake.
         (_, Doing::Locks) if is_in(&["threading.py"]) => Place::Outside,
+        // While JAX waits for a result, it wakes several times a second to look for signals.
+        (Backend::Xla, Doing::Locks) => Place::Blocked,
+        // Gloo waits for a lock, and does not wake.
         (_, Doing::Locks) => match motion {
             Motion::Rests | Motion::Wakes if is_in(&["autograd/graph.py", "parallel/distributed.py"]) => {
                 Place::Collective
@@ -136,6 +138,7 @@ mod tests {
             (Transport, Sleeps, Moves, JOINS, Place::Collective),
             (Other, Locks, Rests, "initialize jax/_src/distributed.py", Place::Collective),
             (Xla, Locks, Rests, "<module> t.py", Place::Blocked),
+            (Xla, Locks, Moves, "<module> t.py", Place::Blocked),
             (Xla, Reads, Rests, "__getitem__ common.py, <module> t.py", Place::Apart),
         ] {
             assert_eq!(place(backend, doing, motion, &stack(frames)), expected, "{frames}");

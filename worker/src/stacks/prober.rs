@@ -59,11 +59,12 @@ impl Seen {
         let is_light = ticks.saturating_sub(before.ticks) <= WAITING_TICKS;
         let stays =
             look.doing == before.look.doing && waits <= WAKES_MAX && (is_light || look.doing == Doing::Runs);
-        // A rendezvous and NCCL can poll. Gloo and XLA never do in a collective, so a stack would add nothing.
-        let polls = is_light && !matches!(member.backend, Backend::Gloo | Backend::Xla);
+        // A rendezvous, NCCL and JAX can poll. Gloo never does in a collective, so a stack would add nothing.
+        let polls = is_light && member.backend != Backend::Gloo;
+        let waits_for_xla = member.backend == Backend::Xla && look.doing == Doing::Locks;
         let still = match waits == 0 || stays {
             // The pauses between the attempts to connect grow, and the standstill stays the same.
-            true if !(polls && look.doing == Doing::Sleeps) => Some(Still::In(look.doing)),
+            true if !(polls && (look.doing == Doing::Sleeps || waits_for_xla)) => Some(Still::In(look.doing)),
             _ => polls.then_some(Still::Polls),
         };
         let seen = if waits == 0 {
