@@ -188,6 +188,7 @@ class AttemptDoc(TypedDict):
     checkpoint_step: int | None
     devices: list[str]
     ended: str | None
+    failed_process: NotRequired[RankProcessDoc | None]
     failed_rank: NotRequired[int | None]
     flaws: NotRequired[list[FlawDoc]]
     index: int | None
@@ -197,6 +198,7 @@ class AttemptDoc(TypedDict):
     mlflow_url: NotRequired[str | None]
     number: int
     placed: NotRequired[str | None]
+    pruned: NotRequired[bool]
     rank_failures: NotRequired[list[RankFailureDoc]]
     ranks: NotRequired[list[RankDoc]]
     resumed_step: int | None
@@ -205,6 +207,7 @@ class AttemptDoc(TypedDict):
     token: int
     unreachable: bool
     worker: str
+    worker_removed: NotRequired[bool]
 
 
 class AttemptUsageDoc(TypedDict):
@@ -487,7 +490,7 @@ class CaptureFile(TypedDict):
 
 
 class CapturedDoc(TypedDict):
-    """The captured requests of a service since the start of the gateways that run."""
+    """The captured requests of a service: those that its running gateways have stored, and all that were lost."""
 
     failure: str | None
     lost: int
@@ -626,10 +629,12 @@ class ClusterDoc(TypedDict):
     last_backup: str | None
     leader: int | None
     members: list[MemberDoc]
+    mlflow: NotRequired[MlflowServerDoc | None]
     needed: int
     old_shims: NotRequired[list[str]]
     outdated: list[str]
     staging: bool
+    stalled_jobs: NotRequired[list[int]]
     term: int
     version: str
     voters: int
@@ -789,6 +794,7 @@ class DefaultsFile(TypedDict):
     secrets: NotRequired[Secrets | None]
     spot: NotRequired[SpotFile | None]
     stall: NotRequired[StallFile | None]
+    start_timeout: NotRequired[Duration | None]
     timeout: NotRequired[Timeout | None]
     topology: NotRequired[TopologyFile | None]
     total_timeout: NotRequired[Duration | None]
@@ -984,6 +990,7 @@ Duration: TypeAlias = "str"
 class EffectiveTimeDoc(TypedDict):
     """The time of a training in which it made progress that was kept, and the rest."""
 
+    attempts_without_steps: int
     best_interval_seconds: float | None
     between_faults_seconds: float | None
     effective_seconds: float
@@ -992,9 +999,11 @@ class EffectiveTimeDoc(TypedDict):
     interruptions_omitted: int
     parts: list[TimePartDoc]
     percent: float
+    save_is_pause: bool
     save_seconds: float | None
     timeline: list[TimePartDoc]
     total_seconds: float
+    without_steps: bool
 
 
 class ElasticFile(TypedDict):
@@ -1121,6 +1130,7 @@ class GpuDoc(TypedDict):
     reason: str | None
     sample: GpuSampleDoc | None
     simulated: bool
+    spare: NotRequired[bool]
     uuid: str
 
 
@@ -1242,6 +1252,7 @@ class HolderDoc(TypedDict):
     job: int
     memory: int
     milli: int
+    spare: NotRequired[bool]
 
 
 class HookDoc(TypedDict):
@@ -1287,6 +1298,7 @@ InputMap: TypeAlias = "dict[str, InputFile]"
 InputTable = TypedDict("InputTable", {
     "from": "str",
     "optional": "NotRequired[bool | None]",
+    "own": "NotRequired[bool | None]",
     "wait": "NotRequired[Duration | None]",
 })
 
@@ -1371,6 +1383,7 @@ JobState: TypeAlias = "Literal['pending', 'running', 'held', 'succeeded', 'faile
 class JobSummary(TypedDict):
     """A row of `muster ps`."""
 
+    command: NotRequired[str | None]
     ended: str | None
     id: int
     labels: dict[str, str]
@@ -1547,6 +1560,7 @@ MatrixFile = TypedDict("MatrixFile", {
     "from": "NotRequired[str | None]",
     "matrix": "NotRequired[dict[str, Axis]]",
     "max_running": "NotRequired[int | None]",
+    "own": "NotRequired[bool]",
 })
 
 
@@ -1560,11 +1574,13 @@ class MeanPeakDoc(TypedDict):
 class MeasuredDoc(TypedDict):
     """Everything that a worker has measured of one rank of an attempt."""
 
+    folders: NotRequired[dict[str, list[str]]]
     incomplete: bool
     metrics: list[TaskMetricDoc]
     notes: list[str]
     points: list[UsagePointDoc]
     summary: UsageSummaryDoc
+    unusable: NotRequired[dict[str, str]]
 
 
 class MemberChange(TypedDict):
@@ -1605,7 +1621,19 @@ class MetricPointDoc(TypedDict):
 class MetricsFile(TypedDict):
     """Further sources of metrics."""
 
-    tensorboard: str
+    pattern: NotRequired[str | None]
+    tensorboard: NotRequired[str | None]
+
+
+MlflowFile: TypeAlias = "Literal['index', 'attempt', 'none']"
+
+
+class MlflowServerDoc(TypedDict):
+    """The MLflow server, as the leader sees it."""
+
+    down: bool
+    url: str
+    waiting_runs: int
 
 
 class NamespaceDoc(TypedDict):
@@ -2027,6 +2055,14 @@ class RankFailureDoc(TypedDict):
     rank: int
 
 
+class RankProcessDoc(TypedDict):
+    """One of the processes of a rank. What is not known is `null`."""
+
+    global_rank: int | None
+    local_rank: int | None
+    pid: int | None
+
+
 class RankProgressDoc(TypedDict):
     """One rank. What is not measured is `null`."""
 
@@ -2039,6 +2075,7 @@ class RankProgressDoc(TypedDict):
     step: int | None
     step_seconds: float | None
     suspect: str | None
+    suspect_process: NotRequired[RankProcessDoc | None]
     waiting_percent: int | None
     worker: str
 
@@ -2385,11 +2422,23 @@ class SecretDoc(TypedDict):
     version: int
 
 
+SecretForm: TypeAlias = "str | SecretTable"
+
+
+SecretMap: TypeAlias = "dict[str, SecretForm]"
+
+
 class SecretRequest(TypedDict):
     """The value of a secret: either `value`, or its bytes in `base64`."""
 
     base64: NotRequired[str | None]
     value: NotRequired[str | None]
+
+
+SecretTable = TypedDict("SecretTable", {
+    "as": "NotRequired[str | None]",
+    "from": "NotRequired[str | None]",
+})
 
 
 class SecretVersion(TypedDict):
@@ -2398,7 +2447,7 @@ class SecretVersion(TypedDict):
     version: int
 
 
-Secrets: TypeAlias = "str | list[str] | TextMap"
+Secrets: TypeAlias = "str | list[str] | SecretMap"
 
 
 class SecretsDoc(TypedDict):
@@ -2747,6 +2796,7 @@ class StallFile(TypedDict):
 
     action: NotRequired[StallActionFile | None]
     after: NotRequired[Duration | None]
+    early: NotRequired[bool | None]
     on: NotRequired[Texts | None]
     start: NotRequired[Duration | None]
 
@@ -2867,6 +2917,7 @@ class TaskDoc(TypedDict):
     name: str
     needs: list[NeedDoc]
     notes: NotRequired[list[str]]
+    packages: NotRequired[str | None]
     reason: str | None
     requests: NotRequired[str | None]
     reused: int
@@ -2928,6 +2979,7 @@ class TaskFile(TypedDict):
     inputs: NotRequired[InputMap | None]
     lease: NotRequired[Duration | None]
     metrics: NotRequired[MetricsFile | None]
+    mlflow: NotRequired[MlflowFile | None]
     needs: NotRequired[Needs | None]
     outputs: NotRequired[OutputMap | None]
     packages: NotRequired[Packages | None]
@@ -2941,6 +2993,7 @@ class TaskFile(TypedDict):
     spares: NotRequired[int | None]
     spot: NotRequired[SpotFile | None]
     stall: NotRequired[StallFile | None]
+    start_timeout: NotRequired[Duration | None]
     timeout: NotRequired[Timeout | None]
     topology: NotRequired[TopologyFile | None]
     total_timeout: NotRequired[Duration | None]
@@ -3114,6 +3167,7 @@ class UsageDoc(TypedDict):
     incomplete: int
     metrics: list[str]
     more: bool
+    unranked: NotRequired[list[str]]
 
 
 class UsagePointDoc(TypedDict):
@@ -3228,6 +3282,7 @@ class WorkerDoc(TypedDict):
     ports: list[NetworkPortDoc]
     revoked: bool
     shim_hangs: bool
+    spare_of: NotRequired[str | None]
     spot: bool
     state: str
     suspect: NotRequired[SuspectDoc | None]
