@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use muster_model::artifacts::blob::BlobId;
 use object_store::path::Path as Key;
-use object_store::{MultipartUpload, ObjectStore, ObjectStoreExt, PutMode};
+use object_store::{GetResult, GetResultPayload, MultipartUpload, ObjectStore, ObjectStoreExt, PutMode};
 use percent_encoding::percent_decode_str;
 use std::fmt;
 use std::fs::File;
@@ -304,7 +304,7 @@ impl Store {
         let read = self.call(Operation::Read, key, CALL_WITHIN, async {
             let got = self.objects(key)?.get(&self.path(key)).await;
             let got = got.map_err(|error| StoreError::of(key, &error))?;
-            got.bytes().await.map_err(|error| StoreError::of(key, &error))
+            whole_of(got).await.map_err(|error| StoreError::of(key, &error))
         });
         self.told(key, read.await).await
     }
@@ -547,4 +547,16 @@ async fn within<T>(
     call: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, StoreError> {
     tokio::time::timeout(time, call).await.unwrap_or_else(|_| Err(StoreError::too_slow(key, time)))
+}
+
+/// The bytes of an object. For a local file, the library first fills a buffer with zeros, which takes 5 s for a GiB
+/// in a program without optimisation.
+async fn whole_of(got: GetResult) -> object_store::Result<Bytes> {
+    let GetResultPayload::File(mut file, _) = got.payload else { return got.bytes().await };
+    let read = tokio::task::spawn_blocking(move || {
+        let mut bytes = Vec::new();
+        std::io::Read::read_to_end(&mut file, &mut bytes).map(|_| Bytes::from(bytes))
+    });
+    read.await?
+        .map_err(|error| object_store::Error::Generic { store: "LocalFileSystem", source: error.into() })
 }

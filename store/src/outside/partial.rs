@@ -85,8 +85,8 @@ impl<'a> Partial<'a> {
         blocking(move || {
             let length = (range.end - range.start) as usize;
             // The caller appends a hash.
-            let mut bytes = Vec::with_capacity(length + blake3::OUT_LEN);
-            bytes.resize(length, 0);
+            let mut bytes = vec![0; length + blake3::OUT_LEN];
+            bytes.truncate(length);
             out.read_exact_at(&mut bytes, range.start).map(|()| bytes)
         })
         .await
