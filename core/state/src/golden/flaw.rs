@@ -87,10 +87,14 @@ fn golden_setbacks() {
     let setback = Some(Box::new(setback(Symptom::Unopened)));
     let verdicts = Verdicts { setback, is_failed_load: true, ..Verdicts::default() };
     golden.value("history", &crate::History { verdicts, ..super::attempt::history() });
-    golden.value("partial", &partial());
-    golden.value("unread", &unread());
-    golden.value("blind_guard", &blind_guard());
-    golden.value("begun_outputs", &Mark { begun_outputs: 5, ..Mark::default() });
+    let remnants = [partial(), unread(), blind_guard()].into_iter().map(Remnant::Flaw).collect();
+    golden.value(
+        "ended_with_doubts",
+        &ReportKind::Ended { outcome: Outcome::Exit(0), artifacts: Vec::new(), ran_ms: 5, remnants },
+    );
+    let protection =
+        Protection { mark: Mark { begun_outputs: 5, ..Mark::default() }, ..Protection::default() };
+    golden.value("begun_outputs", &Checkpoint { protection, ..super::checkpoint::checkpoint() });
     golden.finish();
 }
 

@@ -193,7 +193,7 @@ mod tests {
     fn pattern_counts_steps_from_one_and_names_a_line_of_output() {
         let top = tempfile::tempdir().unwrap();
         let root = top.path();
-        prepare(root, r"loss=(?P<loss>\S+)", 64 << 20).unwrap();
+        prepare(root, r"loss=(?P<loss>\S+)", 64 << 20, 0).unwrap();
         std::fs::write(root.join(STREAMS[0]), "loss=0.5\nloss=2,5\n").unwrap();
         copy(root, true);
         let mut file = MetricsFile::new(root.join(METRICS_FILE));
