@@ -4,7 +4,8 @@
 /// Words of sockets, gloo, NCCL and c10d for a peer that is gone or late, in lower case.
 const PEER_WORDS: &[&str] = &[
     "connection",
-    "peer",
+    // Without the space, it is a part of `TypeError`.
+    " peer",
     "broken pipe",
     "brokenpipe",
     "no route to host",
