@@ -252,6 +252,8 @@ fn output_that_was_begun_at_a_save_is_a_warning_after_a_lost_worker() {
         let mark = Mark { begun_outputs, ..Mark::default() };
         assert!(test.save(1, token, 0, AT, Saved { mark, ..stored(1, 1) }));
         test.lose("a");
+        // The attempt outlasts the lease of its worker, but not a new start of it.
+        test.register("w1", 0, "b", &[]);
         test.tick += MINUTE;
         let token = test.place_on(2, AT, &[]).expect("placed");
         assert_eq!(test.state.job(AT.job).expect("there").distinct_flaws().count(), 0);

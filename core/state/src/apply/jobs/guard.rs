@@ -248,7 +248,7 @@ mod tests {
     fn nan_that_arrives_late_finds_the_last_checkpoint_that_is_known_to_be_good() {
         let mut test = TestState::with_worker(0);
         test.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
-        test.submit(&TestJob::new().task(&[]).dir().keep(2));
+        test.submit(&TestJob::new().task(&[]).keep(2).dir());
         let token = test.place(AT, &[]).expect("placed");
         test.start(1, token, AT);
         for step in 1..=8 {
@@ -266,7 +266,7 @@ mod tests {
     fn end_of_an_attempt_keeps_the_newest_checkpoints_and_the_last_good_one() {
         let mut test = TestState::with_worker(0);
         test.apply(Command::SetVersion { version: muster_model::compat::version::CURRENT });
-        test.submit(&TestJob::new().task(&[]).dir().keep(2));
+        test.submit(&TestJob::new().task(&[]).keep(2).dir());
         let token = test.place(AT, &[]).expect("placed");
         test.start(1, token, AT);
         for step in 1..=5 {
