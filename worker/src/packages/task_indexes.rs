@@ -13,7 +13,7 @@ use toml::{Table, Value};
 
 pub const VARIABLE: &str = "XDG_CONFIG_DIRS";
 /// In the directory of the attempt. `guard.py` has this name too.
-const DIR: &str = "indexes";
+pub const DIR: &str = "indexes";
 /// uv reads only the first of the machine's files, so ours includes this one.
 const OF_MACHINE: &str = "/etc/uv/uv.toml";
 

@@ -87,6 +87,7 @@ const OWN: &[&str] = &[
     muster_isolation::disk::OUTSIDE,
     muster_isolation::disk::IMAGE,
     crate::packages::failure::MARK,
+    crate::packages::task_indexes::DIR,
     crate::replica::READY_FILE,
 ];
 /// Logs and the flight recorder have several files, whose names begin like this.
@@ -538,6 +539,17 @@ mod tests {
             std::fs::write(dirs.root.join(name), name).unwrap();
         }
         assert!(!may_exist(&dirs));
+    }
+
+    #[test]
+    fn left_files_do_not_include_the_indexes_of_the_worker() {
+        let top = tempfile::tempdir().unwrap();
+        let dirs = attempt(top.path(), 7);
+        let settings = dirs.root.join("indexes/pip");
+        std::fs::create_dir_all(&settings).unwrap();
+        std::fs::write(settings.join("pip.conf"), "[global]").unwrap();
+        record(&dirs, "a", &[]).unwrap();
+        assert!(Left::of(&dirs).is_none());
     }
 
     #[test]
