@@ -63,9 +63,12 @@ impl Project {
             || (kind == Kind::Project && (uses_poetry || unread.contains(&"poetry.lock")));
         let own = read(file.rsplit('/').next().unwrap_or(file)).unwrap_or_default();
         if kind == Kind::Project || installs_project(kind, &own) {
+            // The settings of the user can have the address of a source without one.
+            let is_public = |source: &Value| source.get("url").and_then(Value::as_str).is_some_and(is_pypi);
+            let has_pdm_sources = !list(at(&project, "tool.pdm.source")).all(is_public);
             let private = [
                 ("poetry.lock", "[[tool.poetry.source]]", has_sources && !is_poetry),
-                ("pdm.lock", "the sources of PDM", has("tool.pdm.source") || of_pdm.get("pypi").is_some()),
+                ("pdm.lock", "the sources of PDM", has_pdm_sources || of_pdm.get("pypi").is_some()),
                 ("pixi.lock", "the indexes of pixi", names_index(&of_pixi)),
             ];
             if let Some((lock, what, _)) = private.into_iter().find(|(_, _, holds)| *holds) {
@@ -210,8 +213,13 @@ fn is_export(text: &str) -> bool {
 
 fn names_index(of_pixi: &Value) -> bool {
     let mut entries = of_pixi.as_table().into_iter().flatten();
-    entries.any(|(key, value)| {
-        matches!(key.as_str(), "index" | "index-url" | "extra-index-urls") || names_index(value)
+    entries.any(|(key, value)| match key.as_str() {
+        "index" | "index-url" | "extra-index-urls" => {
+            !texts(Some(value)).into_iter().all(is_pypi) || names_index(value)
+        }
+        // A task can have such a name too.
+        "tasks" if value.get("index").and_then(Value::as_str).is_some_and(|it| !it.contains("://")) => false,
+        _ => names_index(value),
     })
 }
 
@@ -286,6 +294,19 @@ mod tests {
             ("tool.pixi.feature.a.pypi-options.index-url = 'b'", "pixi workspace export"),
         ] {
             assert!(of("pyproject.toml", &[("pyproject.toml", text)]).unwrap_err().hint.contains(command));
+        }
+    }
+
+    #[test]
+    fn project_with_only_the_public_index_is_not_refused() {
+        for (text, is_accepted) in [
+            ("tool.pdm.source = [{url = 'https://pypi.org/simple'}]", true),
+            ("tool.pdm.source = [{url = 'https://pypi.org/simple'}, {name = 'own'}]", false),
+            ("tool.pixi.pypi-options.index-url = 'https://pypi.org/simple'", true),
+            ("tool.pixi.pypi-options.extra-index-urls = ['https://pypi.org/simple', 'https://b']", false),
+            ("tool.pixi.tasks.index = 'python index.py'", true),
+        ] {
+            assert_eq!(of("pyproject.toml", &[("pyproject.toml", text)]).is_ok(), is_accepted, "{text}");
         }
     }
 
