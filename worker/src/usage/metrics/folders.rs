@@ -46,6 +46,13 @@ impl Folder {
     }
 }
 
+/// The folder in `name`, if `name` is `FOLDER/TAG` for this tag and for any `version_N` of the folder `path`.
+pub fn folder_in<'n>(name: &'n str, tag: &str, path: &str) -> Option<&'n str> {
+    let stated = name.strip_suffix(tag)?.strip_suffix('/')?;
+    let folder = Folder { path: stated.to_owned(), is_earlier: false };
+    folder.is_continued_by(path).then_some(stated)
+}
+
 impl Folders {
     pub fn add(&mut self, tag: &str, path: &str, is_earlier: bool) -> Claim {
         if self.0.len() >= TAGS_MAX && !self.0.contains_key(tag) {

@@ -116,6 +116,19 @@ fn tensorboard_tag_is_withdrawn_by_a_second_folder() {
 }
 
 #[test]
+fn tensorboard_guard_follows_its_folder_into_the_next_version() {
+    const GUARDED: &str = "version_0/eval/loss";
+    for (folder, is_followed) in [("version_1/eval", true), ("version_1/train", false)] {
+        let (_top, mut file) = new();
+        file.known.insert(GUARDED.to_owned());
+        file.onsets = Some(Onsets::new(Some(GUARDED.to_owned())));
+        append(&mut file, "{\"$earlier\": {\"loss\": {\"version_0/eval\": 0}}}\n");
+        append(&mut file, &format!("{{\"$folder\": \"{folder}\", \"loss\": 1}}\n"));
+        assert_eq!(file.onsets.unwrap().unreported().is_none(), is_followed, "{folder}");
+    }
+}
+
+#[test]
 fn metric_is_stale_after_null_unless_it_is_sparse() {
     for (values, is_stale) in [
         ("1 null", true),

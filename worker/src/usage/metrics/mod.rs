@@ -210,6 +210,8 @@ impl MetricsFile {
         self.recent.clear();
         for (key, value) in object.iter().filter(|(key, _)| *key != FOLDER_KEY) {
             let is_step = key == "step";
+            let stated = folder.and_then(|folder| self.stated_folder(key, folder));
+            let folder = stated.as_deref().or(folder);
             let name = match folder {
                 Some(folder) if !is_step => self.name_of_tag(key, folder),
                 _ => key.clone(),
@@ -228,6 +230,14 @@ impl MetricsFile {
         if !garbled.is_empty() {
             self.doubts.add_line(line, garbled);
         }
+    }
+
+    /// This folder as the search or the guard names it. A resumed Lightning logs to the next `version_N`.
+    fn stated_folder(&self, tag: &str, folder: &str) -> Option<String> {
+        let goal = self.trial.as_ref().map(|(search, _)| search.metric.as_str());
+        let guarded = self.onsets.as_ref().and_then(Onsets::guarded);
+        let mut names = goal.into_iter().chain(guarded);
+        names.find_map(|name| folders::folder_in(name, tag, folder)).map(str::to_owned)
     }
 
     /// The name for a value of this tag. What the plain tag has had moves to its folder when a second one comes.
