@@ -86,14 +86,17 @@ impl JobResult {
     }
 
     fn single(&self, job: u64, task: &TaskDoc) -> Markup {
-        let mut ranks = self.usage.iter().flat_map(|doc| &doc.attempts).map(|rank| &rank.measured.metrics);
-        let metrics = ranks.find(|all| !all.is_empty()).map_or(&[][..], Vec::as_slice);
+        let mut ranks = self.usage.iter().flat_map(|doc| &doc.attempts).map(|rank| &rank.measured);
+        let reporting = ranks.find(|measured| !measured.metrics.is_empty());
         let content = html! {
             pre.command role="group" aria-label="Command" tabindex="0" { (words::shortened(&task.run, 4_000)) }
             @if let Some(packages) = &task.packages { p.muted { "packages: " (packages) } }
-            @if !metrics.is_empty() {
-                ul.figures { @for metric in metrics.iter().take(METRICS_MAX) {
-                    li { (words::shortened(&metric.name, 40)) " " strong { (usage::last(metric)) } }
+            @if let Some(measured) = reporting {
+                ul.figures { @for metric in measured.metrics.iter().take(METRICS_MAX) {
+                    li {
+                        (words::shortened(&metric.name, 40)) " "
+                        strong { (usage::marked_last(measured, metric)) }
+                    }
                 } }
             }
             @if let Some(log) = &self.output {

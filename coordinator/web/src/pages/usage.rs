@@ -7,8 +7,8 @@ use crate::words::{self, figure};
 use maud::{Markup, html};
 use muster_api::jobs::usage::UsageQuery;
 use muster_documents::{
-    AttemptUsageDoc, GpuPointDoc, MeanPeakDoc, SearchDoc, TaskMetricDoc, UsageDoc, UsagePointDoc,
-    UsageSummaryDoc, WorkerSamplesDoc,
+    AttemptUsageDoc, GpuPointDoc, MeanPeakDoc, MeasuredDoc, SearchDoc, TaskMetricDoc, UsageDoc,
+    UsagePointDoc, UsageSummaryDoc, WorkerSamplesDoc,
 };
 use muster_http::rest::Problem;
 use muster_model::sort::Order;
@@ -70,8 +70,14 @@ fn memory_peak(ranks: &[AttemptUsageDoc]) -> Markup {
     }
 }
 
-pub fn last(metric: &TaskMetricDoc) -> Markup {
+fn last(metric: &TaskMetricDoc) -> Markup {
     html! { @if let Some(value) = metric.last { (figure(value)) } @else { (badge("bad", NOT_FINITE)) } }
+}
+
+/// The last value of a metric of `measured`, with a mark if a newer one may be missing.
+pub fn marked_last(measured: &MeasuredDoc, metric: &TaskMetricDoc) -> Markup {
+    let is_stale = measured.unusable.contains_key(&metric.name);
+    html! { (last(metric)) @if is_stale { " " (badge("bad", "stale")) } }
 }
 
 fn reported(metric: &TaskMetricDoc) -> Markup {
@@ -236,7 +242,9 @@ pub fn results(visit: &Visit, job: u64, doc: &UsageDoc, search: Option<&SearchDo
                 tr {
                     td { a href=(task_address(job, &one.task, one.index)) { (one.attempt) } }
                     @for name in &metrics {
-                        td.num { @if let Some(metric) = one.measured.metric(name) { (last(metric)) } }
+                        td.num { @if let Some(metric) = one.measured.metric(name) {
+                            (marked_last(&one.measured, metric))
+                        } }
                     }
                     td { (state(&one.state)) @if one.measured.incomplete { " " (badge("bad", "incomplete")) } }
                     (matrix_cells(&names, &one.matrix))
@@ -281,7 +289,7 @@ pub fn of_worker(doc: &WorkerSamplesDoc) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use muster_documents::{MeasuredDoc, MetricPointDoc};
+    use muster_documents::MetricPointDoc;
 
     fn page(last: Option<f64>, points: Vec<MetricPointDoc>) -> String {
         let metric = TaskMetricDoc { name: "loss".into(), step: 9.0, last, points, ..Default::default() };
@@ -289,6 +297,15 @@ mod tests {
         let attempts = vec![AttemptUsageDoc { measured, ..AttemptUsageDoc::default() }];
         let doc = UsageDoc { attempts, ..UsageDoc::default() };
         html! { (diverged(&doc)) (curves(&doc)) }.into_string()
+    }
+
+    #[test]
+    fn dashboard_marks_a_stale_value() {
+        let metric = TaskMetricDoc { name: "loss".into(), last: Some(0.5), ..TaskMetricDoc::default() };
+        let mut measured = MeasuredDoc::default();
+        assert!(!marked_last(&measured, &metric).into_string().contains("stale"));
+        measured.unusable.insert("loss".to_owned(), "line 2 is unreadable".to_owned());
+        assert!(marked_last(&measured, &metric).into_string().contains("stale"));
     }
 
     #[test]
