@@ -343,7 +343,10 @@ fn pin_name(recipe: &Recipe<'_>) -> String {
         format!("{:?}", (recipe.file, &recipe.content.digest, &what.env, image, std::env::consts::ARCH));
     // Workers of 0.3.0 have the name without these parts.
     let cuda = recipe.cuda.iter().map(|_| "cuda");
-    let parts = recipe.choice.options.iter().map(String::as_str).chain(cuda);
+    // Two secrets that tasks get under the same name can name different indexes.
+    let sources =
+        what.process.secret_sources.iter().flat_map(|(given, source)| [given.as_str(), source.as_str()]);
+    let parts = recipe.choice.options.iter().map(String::as_str).chain(cuda).chain(sources);
     [name.as_str()].into_iter().chain(parts).collect::<Vec<_>>().join(" ")
 }
 
@@ -358,8 +361,8 @@ pub(super) async fn add_written(order: &StartOrder, work: &Path) -> Result<(), O
 fn for_build(order: &StartOrder, content: &Content) -> StartOrder {
     let mut order = StartOrder { devices: Vec::new(), ..order.clone() };
     let what = &mut order.launch;
-    let ProcessSpec { container, secrets, .. } = std::mem::take(&mut what.process);
-    what.process = ProcessSpec { container, secrets, ..ProcessSpec::default() };
+    let ProcessSpec { container, secrets, secret_sources, .. } = std::mem::take(&mut what.process);
+    what.process = ProcessSpec { container, secrets, secret_sources, ..ProcessSpec::default() };
     what.env.retain(|(name, _)| settings::is_for_build(name, content));
     (what.shell, what.gang, what.batch, what.directory, what.resume, what.listening) = Default::default();
     (what.outputs, what.cpu_milli) = Default::default();
@@ -382,4 +385,46 @@ pub(super) fn unwritten(error: io::Error) -> Outcome {
 
 pub(super) fn failed(kind: CauseKind, file: &str, why: &str) -> Outcome {
     kind.because(format!("cannot build the packages of {file}: {why}")).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
+    use muster_model::workers::instruction::LaunchOrder;
+
+    fn name_with_index_from(secret: &str) -> String {
+        let secret_sources = [("PIP_INDEX_URL".to_owned(), secret.to_owned())].into();
+        let process = ProcessSpec { secret_sources, ..ProcessSpec::default() };
+        let order = StartOrder {
+            at: IndexRef::new(JobId(1), TaskNo(0), 0),
+            number: 1,
+            token: Token(1),
+            term: 1,
+            heartbeat: 1,
+            rank: 0,
+            devices: Vec::new(),
+            launch: LaunchOrder { process, ..LaunchOrder::default() },
+        };
+        let cancel = CancellationToken::new();
+        let recipe = Recipe {
+            file: "requirements.txt",
+            kind: Kind::of("requirements.txt").unwrap(),
+            content: Content::default(),
+            choice: Choice::default(),
+            order: for_build(&order, &Content::default()),
+            cuda: None,
+            image: None,
+            cancel: &cancel,
+            progress: Mutex::default(),
+            pid: AtomicU32::new(0),
+            printed: AtomicU64::new(0),
+        };
+        pin_name(&recipe)
+    }
+
+    #[test]
+    fn packages_with_an_index_from_another_secret_are_another_environment() {
+        assert_ne!(name_with_index_from("STAGING_INDEX"), name_with_index_from("RELEASE_INDEX"));
+    }
 }
