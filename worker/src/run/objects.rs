@@ -8,9 +8,10 @@ use muster_blobs::Cache;
 use muster_model::artifacts::artifact_name::ObjectName;
 use muster_model::artifacts::blob::BlobId;
 use muster_model::jobs::attempt::Outcome;
-use muster_model::jobs::cause_kind::CauseKind;
+use muster_model::jobs::cause_kind::{CauseKind, Unstarted};
 use muster_model::jobs::checkpoint::Sha256;
 use muster_store::StoreError;
+use muster_store::outside::Fault;
 use std::path::{Path, PathBuf};
 use tokio_util::sync::CancellationToken;
 
@@ -32,14 +33,7 @@ impl Preparer {
                 fetched = fetch(&self.cache, &object, &of_task, &path) => fetched,
                 () = cancel.cancelled() => return Err(Outcome::Fenced),
             };
-            fetched.map_err(|error| {
-                let (name, url) = (&input.name, object.url());
-                Outcome::Launch(
-                    CauseKind::Launch
-                        .because(format!("cannot download input {name} from {url}: {}", reason(&error)))
-                        .by(&error),
-                )
-            })?;
+            fetched.map_err(|error| Outcome::Launch(unstarted(&input.name, &object, &error)))?;
             placed.push((input.name.clone(), path));
         }
         Ok(placed)
@@ -79,6 +73,17 @@ async fn fetch(
     tokio::fs::copy(cached, to).await.map(drop).map_err(local)
 }
 
+/// Why the attempt does not start without the input `name`.
+fn unstarted(name: &str, object: &ObjectName, error: &StoreError) -> Unstarted {
+    let detail = format!("cannot download input {name} from {}: {}", object.url(), reason(error));
+    let why = CauseKind::Launch.because(detail).by(error);
+    match Fault::of_store(error) {
+        Fault::Passing => why.during_outage(&format!("the bucket {}", object.bucket), None),
+        Fault::Local => why,
+        Fault::Final => Unstarted { is_final: true, ..why },
+    }
+}
+
 /// The error in words that do not blame the cluster's store.
 fn reason(error: &StoreError) -> String {
     match error {
@@ -91,5 +96,27 @@ fn reason(error: &StoreError) -> String {
         | StoreError::NoClient { reason, .. }
         | StoreError::Unreachable { reason, .. } => reason.clone(),
         other => other.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn object_input_waits_only_for_a_passing_fault_of_its_bucket() {
+        let object = ObjectName { bucket: "data".to_owned(), key: "a".to_owned(), sha256: "0".repeat(64) };
+        let failed =
+            |reason: &str| StoreError::Unreachable { key: "a".to_owned(), reason: reason.to_owned() };
+        for (error, server, is_final) in [
+            (failed("503 Service Unavailable"), Some("the bucket data"), false),
+            (failed("Connection refused (os error 111)"), Some("the bucket data"), false),
+            (failed("404 Not Found: NoSuchBucket"), None, false),
+            (StoreError::Missing { key: "a".to_owned() }, None, true),
+        ] {
+            let why = unstarted("rows", &object, &error);
+            let awaited = why.outage.as_deref().map(|outage| outage.server.as_str());
+            assert_eq!((awaited, why.is_final), (server, is_final), "{error}");
+        }
     }
 }

@@ -377,7 +377,12 @@ impl ActionRunner {
                     let permit = permits.acquire().await;
                     let step = StartStep::new(token, "placing its files");
                     let files: BoxFuture<'_, _> = Box::pin(preparer.prepare(&order, image, &cancel));
-                    let launch = preparer.starts.during(step, || Gauge::Worker, files).await?;
+                    let placed = preparer.starts.during(step, || Gauge::Worker, files).await;
+                    // An object with a digest comes from its bucket in this step.
+                    let launch = placed.map_err(|outcome| match outcome {
+                        Outcome::Launch(why) => Outcome::Launch(why.under(rules)),
+                        other => other,
+                    })?;
                     drop(permit);
                     let step = StartStep::new(token, "waiting for the other ranks");
                     let ranks = Box::pin(preparer.await_ranks(&order));
