@@ -15,7 +15,11 @@ pub fn is_clear(ranks: &[&Vitals], quiet_ms: u64) -> bool {
     if ranks.iter().any(|rank| rank.probe.as_ref().is_some_and(|probe| probe.is_debugged)) {
         return false;
     }
-    let stands_still = ranks.iter().all(|rank| rank.probe.as_ref().is_some_and(is_deadlocked));
+    let probes = || ranks.iter().filter_map(|rank| rank.probe.as_ref());
+    // A single process waits for no peer, so its socket or lock may be a slow call that will return.
+    let has_peers = probes().flat_map(|probe| &probe.processes).nth(1).is_some();
+    let stands_still = has_peers && ranks.iter().all(|rank| rank.probe.as_ref().is_some_and(is_deadlocked));
+    let computes = probes().any(|probe| probe.idle_ms == 0 && !probe.processes.is_empty());
     let has_crashed = |rank: &Vitals| {
         let (Some(probe), Some(traceback)) = (&rank.probe, final_traceback(rank, ranks)) else {
             return false;
@@ -25,15 +29,15 @@ pub fn is_clear(ranks: &[&Vitals], quiet_ms: u64) -> bool {
         let has_ended = (probe.is_exiting() && probe.idle_ms >= CLEAR_MS) || (stands_still && !continues);
         traceback.age_ms >= CLEAR_MS && traceback.is_outermost && has_ended
     };
-    quiet_ms >= CLEAR_MS && ranks.iter().any(|rank| is_held(rank) || has_crashed(rank))
+    quiet_ms >= CLEAR_MS && ranks.iter().any(|rank| is_held(rank, computes) || has_crashed(rank))
 }
 
-/// A suspended helper does not hold up a rank that computes.
-fn is_held(rank: &Vitals) -> bool {
-    let computes = |probe: &Probe| {
-        probe.idle_ms == 0 && !probe.processes.is_empty() && !probe.processes.iter().any(|it| it.is_suspended)
+/// A suspended helper does not hold up an attempt in which some rank `computes`.
+fn is_held(rank: &Vitals, computes: bool) -> bool {
+    let is_harmless = |probe: &Probe| {
+        computes && !probe.processes.is_empty() && !probe.processes.iter().any(|it| it.is_suspended)
     };
-    held_ms(rank).is_some() && !rank.probe.as_ref().is_some_and(computes)
+    held_ms(rank).is_some() && !rank.probe.as_ref().is_some_and(is_harmless)
 }
 
 fn is_deadlocked(probe: &Probe) -> bool {
@@ -82,7 +86,14 @@ mod tests {
         assert!(!is_clear(&[&held], 20_000));
         let mut waits = rank(Place::Locked, 20_000, Some(true), false);
         waits.probe.as_mut().unwrap().processes[0].frame = "evaluate (a.py:1)".to_owned();
-        assert!(!is_clear(&[&waits], 20_000));
+        assert!(!is_clear(&[&waits, &rank(Place::Socket, 20_000, None, false)], 20_000));
+    }
+
+    #[test]
+    fn early_end_of_a_single_process_needs_the_stack_of_its_exit() {
+        for is_exiting in [false, true] {
+            assert_eq!(is_clear(&[&rank(Place::Socket, 20_000, Some(true), is_exiting)], 20_000), is_exiting);
+        }
     }
 
     #[test]
@@ -92,5 +103,6 @@ mod tests {
         assert!(is_clear(&[&held(5_000)], 20_000));
         assert!(!is_clear(&[&held(5_000)], 1_000));
         assert!(!is_clear(&[&held(0)], 20_000));
+        assert!(!is_clear(&[&held(5_000), &rank(Place::Outside, 0, None, false)], 20_000));
     }
 }
