@@ -71,7 +71,7 @@ pub use jobs::states::{JobStateWord, ShownJobState, TaskStateWord};
 pub use jobs::usage::{
     AttemptUsageDoc, GpuPointDoc, GpuSamplesDoc, GpuUsageDoc, MachinePointDoc, MeanPeakDoc, MeasuredDoc,
     MetricPointDoc, TaskMetricDoc, UnusedDoc, UnusedTaskDoc, UsageDoc, UsagePointDoc, UsageSummaryDoc,
-    WorkerSamplesDoc,
+    WorkerSamplesDoc, in_first_version,
 };
 pub use queues::queue::{BorrowedDoc, QueueChangeDoc, QueueDoc, QueueLimitDoc, QueuesDoc};
 pub use queues::reservation::{ReservationDoc, ReservationsDoc};

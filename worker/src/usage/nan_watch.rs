@@ -5,6 +5,7 @@ use super::METRICS_FILE;
 use super::metrics::MetricsFile;
 use super::onsets::Onsets;
 use muster_checkpoints::Whose;
+use muster_documents::in_first_version;
 use muster_host::running_stderr;
 use muster_model::artifacts::late::{LAST_METRICS_MAX, LastMetrics, UNUSABLE};
 use muster_model::jobs::flaw::Flaw;
@@ -144,6 +145,14 @@ impl NanWatch {
         for (name, value) in unusable.chain(full) {
             if all.len() < 2 * LAST_METRICS_MAX || all.contains_key(&name) {
                 all.insert(name, value);
+            }
+        }
+        if self.is_resumed && !file.folders.is_empty() {
+            // A job file names the folder of the first attempt, whose value would otherwise stay.
+            for (name, value) in all.clone() {
+                if all.len() < 2 * LAST_METRICS_MAX {
+                    all.entry(in_first_version(&name)).or_insert(value);
+                }
             }
         }
         (self.rank == 0 && !all.is_empty()).then_some(all)

@@ -129,17 +129,39 @@ impl TaskMetricDoc {
     pub const NOT_REPORTED: &str = "has not reported the metric";
 }
 
+/// This `FOLDER/TAG` in the first run of Lightning, which logs to the next `version_N` after each resume.
+#[must_use]
+pub fn in_first_version(name: &str) -> String {
+    let is_version = |part: &str| part.strip_prefix("version_").is_some_and(|n| n.parse::<u64>().is_ok());
+    name.split('/')
+        .map(|part| if is_version(part) { "version_0" } else { part })
+        .collect::<Vec<_>>()
+        .join("/")
+}
+
 impl MeasuredDoc {
+    /// Whether both names are equal, or differ only in the `version_N` of their folders.
+    #[must_use]
+    pub fn is_same_curve(&self, one: &str, other: &str) -> bool {
+        one == other
+            || (!self.folders.is_empty()
+                && one.contains("version_")
+                && in_first_version(one) == in_first_version(other))
+    }
+
     /// The metric with this name. `FOLDER/TAG` also finds a tag that only this folder has.
     #[must_use]
     pub fn metric(&self, name: &str) -> Option<&TaskMetricDoc> {
         let is_full_name = |metric: &&TaskMetricDoc| {
             let folder = name.strip_suffix(metric.name.as_str()).and_then(|rest| rest.strip_suffix('/'));
-            folder.is_some_and(|folder| self.folders.get(&metric.name).is_some_and(|all| *all == [folder]))
+            match (folder, self.folders.get(&metric.name).map(Vec::as_slice)) {
+                (Some(folder), Some([only])) => self.is_same_curve(folder, only),
+                _ => false,
+            }
         };
         self.metrics
             .iter()
-            .find(|metric| metric.name == name)
+            .find(|metric| self.is_same_curve(&metric.name, name))
             .or_else(|| self.metrics.iter().find(is_full_name))
     }
 

@@ -1,6 +1,7 @@
 //! The folders of TensorBoard that have each tag. `FOLDER/TAG` always names a curve. The plain tag does so until a
 //! second folder has it, and then never again, whatever the order. No I/O.
 
+use muster_documents::in_first_version;
 use muster_model::jobs::flaw::listed;
 use std::collections::BTreeMap;
 
@@ -34,11 +35,10 @@ pub enum Claim {
 impl Folder {
     /// Lightning numbers its runs, and other writers name them by the time, so each attempt has a new folder.
     fn is_continued_by(&self, path: &str) -> bool {
-        let is_version = |part: &str| part.strip_prefix("version_").is_some_and(|n| n.parse::<u64>().is_ok());
         let is_time = |part: &str| part.bytes().filter(u8::is_ascii_digit).count() >= TIME_DIGITS;
         let is_same = |(old, new): (&str, &str)| {
             old == new
-                || (is_version(old) && is_version(new))
+                || in_first_version(old) == in_first_version(new)
                 || (self.is_earlier && is_time(old) && is_time(new))
         };
         self.path.split('/').count() == path.split('/').count()
@@ -72,6 +72,10 @@ impl Folders {
             [first, _] if same.is_none() => Claim::Second(first.path.clone()),
             _ => Claim::Shared,
         }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// Whether this folder was the first with the tag.

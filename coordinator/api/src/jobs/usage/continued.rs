@@ -83,7 +83,7 @@ fn continued(mut before: MeasuredDoc, mut next: MeasuredDoc) -> MeasuredDoc {
     let keeps_last = before.metrics.iter().any(|metric| next.metric(&metric.name).is_none());
     next.incomplete |= before.incomplete && keeps_last;
     for metric in std::mem::replace(&mut next.metrics, before.metrics) {
-        match next.metrics.iter().position(|known| known.name == metric.name) {
+        match next.metrics.iter().position(|known| next.is_same_curve(&known.name, &metric.name)) {
             Some(at) => append(&mut next.metrics[at], metric),
             None => next.metrics.push(metric),
         }
@@ -130,6 +130,21 @@ mod tests {
             ..TaskMetricDoc::default()
         });
         MeasuredDoc { metrics: metric.into_iter().collect(), ..MeasuredDoc::default() }
+    }
+
+    #[test]
+    fn metrics_of_a_folder_continue_in_its_next_version() {
+        let version = |number: u32, value: f64| {
+            let mut doc = attempt(&[f64::from(number)], value, false);
+            doc.metrics[0].name = format!("version_{number}/eval/loss");
+            let folders = ["train", "eval"].map(|part| format!("version_{number}/{part}"));
+            doc.folders.insert("loss".to_owned(), folders.into());
+            doc
+        };
+        let all = continued(version(0, 0.9), version(1, 0.2));
+        for name in ["version_0/eval/loss", "version_1/eval/loss"] {
+            assert_eq!(all.usable(name).map(|it| (it.last, it.points.len())), Some((Some(0.2), 2)), "{name}");
+        }
     }
 
     #[test]
