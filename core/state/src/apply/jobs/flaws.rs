@@ -306,7 +306,9 @@ impl Job {
     pub(crate) fn takes_flaw(&self, task: TaskNo, index: Option<u32>, flaw: &Flaw) -> bool {
         let alike = || self.flaws.iter().filter(|known| known.task == task && known.flaw.is_like(flaw));
         let is_new = alike().count() < ALIKE_MAX && alike().all(|known| known.index != index);
-        is_new && self.flaws.len() < RECORDED_MAX
+        // The result of a strict search depends on this one, so other warnings must not crowd it out.
+        let is_decisive = matches!(flaw, Flaw::Unscored { .. }) && alike().next().is_none();
+        is_new && (is_decisive || self.flaws.len() < RECORDED_MAX)
     }
 
     pub(crate) fn record_flaw(&mut self, task: TaskNo, index: Option<u32>, flaw: Flaw) {
