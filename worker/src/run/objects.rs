@@ -11,7 +11,7 @@ use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::{CauseKind, Unstarted};
 use muster_model::jobs::checkpoint::Sha256;
 use muster_store::StoreError;
-use muster_store::outside::Fault;
+use muster_store::outside::{Fault, in_named_region};
 use std::path::{Path, PathBuf};
 use tokio_util::sync::CancellationToken;
 
@@ -50,10 +50,16 @@ async fn fetch(
         let made = std::fs::create_dir_all(dir);
         made.map_err(|source| StoreError::Local { what: "make", path: dir.to_owned(), source })?;
     }
-    let bucket = cache.store().open_foreign(&format!("s3://{}", object.bucket), of_task)?;
+    let mut bucket = cache.store().open_foreign(&format!("s3://{}", object.bucket), of_task)?;
     // This also proves that the task may read the cached file.
-    let found = bucket.look_at(&object.key).await?;
-    let found = found.ok_or_else(|| StoreError::Missing { key: object.key.clone() })?;
+    let mut found = bucket.look_at(&object.key).await;
+    if found.is_err()
+        && let Some(moved) = in_named_region(cache.store(), &bucket, of_task).await
+    {
+        bucket = moved;
+        found = bucket.look_at(&object.key).await;
+    }
+    let found = found?.ok_or_else(|| StoreError::Missing { key: object.key.clone() })?;
     // Both digests are written as 64 hexadecimal digits.
     let digest =
         object.sha256.parse::<BlobId>().map_or_else(|_| Sha256::default(), |digits| Sha256(digits.0));
