@@ -153,7 +153,9 @@ impl Filter {
             }
         }
         if looks < LOOK_MAX {
-            let unmatched = self.patterns.into_iter().filter(|pattern| !pattern.has_matched);
+            // Git creates its parts when it needs them, so such a pattern is no typing mistake.
+            let unmatched =
+                self.patterns.into_iter().filter(|it| !it.has_matched && !it.text.starts_with(".git/"));
             self.warnings.extend(unmatched.map(|pattern| Warning::Unmatched { pattern: pattern.text }));
         }
         self.warnings

@@ -260,8 +260,8 @@ mod tests {
         std::fs::write(dir.path().join(".git/config"), "").unwrap();
         for (tool, ignore) in [
             ("hatchling", "ignore: [.git]"),
-            ("hatch-vcs", r#"ignore: ["!/.git", "!/.git/**", .git/config]"#),
-            ("setuptools_scm", r#"ignore: ["!/.git", "!/.git/**", .git/config]"#),
+            ("hatch-vcs", r#"ignore: ["!/.git", "!/.git/**", .git/config, "#),
+            ("setuptools_scm", ".git/modules, .git/lfs]"),
         ] {
             let project = format!("[project]\n[build-system]\nrequires = ['{tool}']");
             std::fs::write(dir.path().join("pyproject.toml"), project).unwrap();

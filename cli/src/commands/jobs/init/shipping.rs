@@ -42,8 +42,8 @@ impl Shipping {
             // Patterns such as `*.idx` in `.gitignore` would apply to these files too.
             this.ignore.push("!/.git".to_owned());
             this.ignore.push("!/.git/**".to_owned());
-            let private = PRIVATE.iter().map(|name| format!(".git/{name}")).filter(|path| exists(path));
-            this.ignore.extend(private);
+            // Also the parts that git creates later.
+            this.ignore.extend(PRIVATE.map(|name| format!(".git/{name}")));
         } else {
             this.ignore.extend(exists(".git").then(|| ".git".to_owned()));
         }
