@@ -1,4 +1,4 @@
-//! The indexes that the settings of pip and uv name on this machine.
+//! The indexes that the settings of pip, uv and conda name on this machine.
 
 use crate::project::{at, texts};
 use std::collections::BTreeMap;
@@ -81,6 +81,14 @@ fn section(text: &str, wanted: &str) -> BTreeMap<String, String> {
 pub fn of_uv() -> Option<String> {
     let usual = user_dir().into_iter().chain(system_dirs()).map(|dir| dir.join("uv/uv.toml"));
     path_in("UV_CONFIG_FILE").into_iter().chain(usual).find_map(|file| std::fs::read_to_string(file).ok())
+}
+
+/// The text of the user's `.condarc`, or else of the machine's.
+#[must_use]
+pub fn of_conda() -> Option<String> {
+    let own = path_in("HOME").map(|home| home.join(".condarc"));
+    let mut files = path_in("CONDARC").into_iter().chain(own).chain([PathBuf::from("/etc/conda/.condarc")]);
+    files.find_map(|file| std::fs::read_to_string(file).ok())
 }
 
 /// The indexes in settings of uv that can supply any package.

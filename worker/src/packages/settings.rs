@@ -88,7 +88,6 @@ pub fn provide(
         }
     }
     // 2. Read the settings. Later ones replace earlier ones.
-    let home = path_in("HOME");
     let mut all = indexes::of_pip();
     all.extend(std::env::vars_os().filter_map(|(k, v)| k.into_string().ok().zip(v.into_string().ok())));
     let named = CERTIFICATES.iter().filter_map(|name| all.get(*name)).map(String::as_str);
@@ -109,14 +108,13 @@ pub fn provide(
             point(variable, "ca.pem");
         }
     }
-    let first = |files: [PathBuf; 3]| files.iter().find_map(|file| fs::read(file).ok());
     if let Some(text) = indexes::of_uv() {
         let text = if has_any { without_indexes(text, !has_main) } else { text };
         fs::create_dir_all(tools.join("etc/uv"))?;
         fs::write(tools.join("etc/uv/uv.toml"), text)?;
         point("XDG_CONFIG_DIRS", "etc");
     }
-    if let Some(text) = first([path_in("CONDARC"), home.join(".condarc"), "/etc/conda/.condarc".into()]) {
+    if let Some(text) = indexes::of_conda() {
         fs::write(tools.join("condarc"), text)?;
         point("CONDARC", "condarc");
     }

@@ -44,6 +44,16 @@ pub fn check(job: &JobFile, dir: Option<&Path>) -> Result<BTreeSet<String>, Fail
                 ));
             }
         }
+        if kind == Kind::Conda && !projects.contains_key(&packages.file) {
+            let file = read(packages.file.rsplit('/').next().unwrap_or_default()).unwrap_or_default();
+            for channel in indexes::of_conda().iter().flat_map(|settings| unnamed_channels(settings, &file)) {
+                output::talk(&format!(
+                    "warning: packages: this machine uses the conda channel {channel}, so the task can get other \
+                     packages; unless the workers use it too, add it to `channels` in {}",
+                    packages.file
+                ));
+            }
+        }
         // A lock file has the address of each package.
         if !matches!(kind, Kind::Lock | Kind::Poetry) && !projects.contains_key(&packages.file) {
             let own = packages.file.rsplit('/').next().unwrap_or_default();
@@ -77,6 +87,25 @@ fn unnamed_index<'a>(lock: &'a str, known: &str) -> Option<&'a str> {
     let url = urls.into_iter().find(|url| url.starts_with("http") && !is_pypi(url) && !is_named(url))?;
     // The path can contain a token.
     address(url).split(['/', '?', '#']).next()
+}
+
+/// The channels in the settings of conda that an environment file neither names nor excludes, except the usual ones.
+fn unnamed_channels(settings: &str, file: &str) -> Vec<String> {
+    #[derive(serde::Deserialize)]
+    struct ChannelList {
+        channels: Vec<String>,
+    }
+    // Conda and the build explain a syntax error.
+    let channels =
+        |text: &str| serde_saphyr::from_str::<ChannelList>(text).map(|it| it.channels).unwrap_or_default();
+    let named = channels(file);
+    let is_covered = |own: &str| {
+        matches!(own, "conda-forge" | "defaults" | "nodefaults")
+            || named.iter().any(|it| it == "nodefaults" || address(it) == address(own))
+    };
+    // The path can contain a token.
+    let shown = |own: &String| address(own).split('/').find(|part| !part.is_empty()).map(str::to_owned);
+    channels(settings).iter().filter(|own| !is_covered(own)).filter_map(shown).collect()
 }
 
 /// Refuses a script that lists no packages. The build reports a file that cannot be read.
@@ -137,6 +166,14 @@ fn own_indexes() -> Vec<OwnIndex> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn conda_channel_that_only_this_machine_names_is_found() {
+        let settings = "ssl_verify: true\nchannels: [conda-forge, 'https://u:s3@ours/t/t0k/ml', nvidia]";
+        assert_eq!(unnamed_channels(settings, "dependencies: [a]"), ["ours", "nvidia"]);
+        assert_eq!(unnamed_channels(settings, "channels: [nvidia]"), ["ours"]);
+        assert!(unnamed_channels(settings, "channels: [conda-forge, nodefaults]").is_empty());
+    }
 
     #[test]
     fn index_that_only_the_lock_file_names_is_found() {
