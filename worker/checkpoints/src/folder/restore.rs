@@ -28,6 +28,18 @@ fn refused(dir: &str, why: &str) -> Outcome {
     Outcome::Launch(CauseKind::Launch.because(format!("checkpoint.dir {dir:?} {why}")))
 }
 
+/// Refuses the names that a job file cannot have, but a template can give. [`resolved`] leaves `..` in place after
+/// a name that does not exist, and a resume replaces the folder with the rights of the worker.
+fn check_names(dir: &str) -> Result<(), Outcome> {
+    if dir.split('/').any(|name| name == "..") {
+        return Err(refused(dir, "has `..`, which can lead out of the workdir; name the folder without it"));
+    }
+    if dir.split('/').all(|name| matches!(name, "" | ".")) {
+        return Err(refused(dir, "is not a folder of its own; name one such as `out`"));
+    }
+    Ok(())
+}
+
 /// The path without links, as far as it exists. Blocks.
 fn resolved(path: &Path) -> PathBuf {
     let real = |above: &Path| Some(above.canonicalize().ok()?.join(path.strip_prefix(above).ok()?));
@@ -71,6 +83,7 @@ impl Savers {
         let (Some(dir), Some(saver)) = (launch.checkpoint.dir.as_deref(), self.get(order.token)) else {
             return Ok(None);
         };
+        check_names(dir)?;
         let is_shared = dir.starts_with('/') || launch.directory.is_some();
         let path = if is_shared {
             self.shared_place(Path::new(launch.directory.as_deref().unwrap_or("/")).join(dir), dir).await?
@@ -216,6 +229,19 @@ impl Savers {
 mod tests {
     use super::*;
     use std::os::unix::fs::symlink;
+
+    #[test]
+    fn rendered_folder_is_refused_if_it_leads_out_or_is_empty() {
+        for dir in ["out", "./runs/a..b/", "/shared/run"] {
+            assert!(check_names(dir).is_ok(), "{dir}");
+        }
+        for (dir, why) in
+            [("new/../../other", "`..`"), ("/shared/new/../..", "`..`"), ("", "its own"), ("./", "its own")]
+        {
+            let outcome = format!("{:?}", check_names(dir).unwrap_err());
+            assert!(outcome.contains(why), "{dir}: {outcome}");
+        }
+    }
 
     #[test]
     fn folder_place_follows_only_links_that_stay_in_the_workdir() {
