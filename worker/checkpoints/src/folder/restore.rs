@@ -15,6 +15,7 @@ use muster_blobs::STORE_PATIENCE;
 use muster_model::jobs::attempt::Outcome;
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::stored_at;
+use muster_model::training::guard::Guard;
 use muster_model::workers::instruction::{ResumeOrder, StartOrder};
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -36,6 +37,17 @@ fn check_names(dir: &str) -> Result<(), Outcome> {
     }
     if dir.split('/').all(|name| matches!(name, "" | ".")) {
         return Err(refused(dir, "is not a folder of its own; name one such as `out`"));
+    }
+    Ok(())
+}
+
+/// Refuses a guard that would roll a shared folder back. The job file does not show whether a template gives an
+/// absolute path.
+fn check_shared_guard(dir: &str, guard: Option<&Guard>) -> Result<(), Outcome> {
+    if guard.is_some_and(|guard| guard.rollbacks > 0) {
+        let why = "is on a shared file system, where Muster restores nothing, so `guard` cannot roll back; \
+                   write `action: fail`, or save in a folder of a workdir";
+        return Err(refused(dir, why));
     }
     Ok(())
 }
@@ -86,6 +98,7 @@ impl Savers {
         check_names(dir)?;
         let is_shared = dir.starts_with('/') || launch.directory.is_some();
         let path = if is_shared {
+            check_shared_guard(dir, launch.process.guard.as_deref())?;
             self.shared_place(Path::new(launch.directory.as_deref().unwrap_or("/")).join(dir), dir).await?
         } else {
             own_place(start, dir)?
@@ -229,6 +242,14 @@ impl Savers {
 mod tests {
     use super::*;
     use std::os::unix::fs::symlink;
+
+    #[test]
+    fn shared_folder_is_refused_with_a_guard_that_rolls_back() {
+        for (rollbacks, is_accepted) in [(None, true), (Some(0), true), (Some(2), false)] {
+            let guard = rollbacks.map(|rollbacks| Guard { metric: "loss".to_owned(), rollbacks });
+            assert_eq!(check_shared_guard("/shared/run", guard.as_ref()).is_ok(), is_accepted);
+        }
+    }
 
     #[test]
     fn rendered_folder_is_refused_if_it_leads_out_or_is_empty() {
