@@ -18,6 +18,7 @@ mod gpu_cleanup;
 mod index_paths;
 mod inventory;
 mod isolating;
+mod last_version;
 mod objects;
 mod outside;
 mod own_element;
@@ -327,8 +328,9 @@ async fn run_worker(
     let ports =
         Ports::new(if spec.address.is_empty() { &spec.host } else { &spec.address }, &identity.cluster_id);
     let preparer = Arc::new(preparer);
-    let runner =
+    let mut runner =
         ActionRunner::new(preparer.clone(), opened.devices.clone(), client, journal, store, ports, internal);
+    runner.follow(last_version::read(&config.data_dir));
     let members = Members::certified(&config, &identity, bearer.clone());
     let mut worker = Worker {
         agent: Agent::new(Vec::new(), Token(0), 0),

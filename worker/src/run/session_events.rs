@@ -32,8 +32,11 @@ impl Worker {
         tracing::info!(member = session.member, worker = session.registered.worker, "session opened");
         self.outage.end();
         self.register.started = 0;
-        self.runner.rules = ClusterVersion(session.registered.cluster_version).rules();
-        self.runner.format = self.runner.rules.format();
+        let version = ClusterVersion(session.registered.cluster_version);
+        if version.rules() != self.runner.rules {
+            super::last_version::write(&self.config.data_dir, version);
+        }
+        self.runner.follow(version);
         let named = &session.registered.members;
         if !named.is_empty() && *named != self.identity.members {
             self.identity.members.clone_from(named);

@@ -1,6 +1,6 @@
 //! Metrics that become NaN: the kept checkpoint, `guard`, and `muster rerun --from-step`.
 
-use muster_tests::Cluster;
+use muster_tests::{Cluster, until};
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(90);
@@ -54,4 +54,26 @@ fn guard_rolls_back_and_then_fails_despite_exit_code_zero() {
     let misspelled = run("{metric: los, action: fail}");
     assert_eq!(misspelled["state"], "succeeded");
     assert!(misspelled["flaws"].to_string().contains("guard_unreported"), "{misspelled}");
+}
+
+#[test]
+fn guard_is_judged_for_a_task_that_ends_while_its_agent_is_down() {
+    let mut cluster = Cluster::start(1, 1, &["--cpus", "2", "--notice-sources", ""]);
+    let dir = cluster.dir.path().to_owned();
+    let run = format!(
+        r#"cd {}; echo $$ >new; mv new pid; until test -e go; do sleep 0.1; done
+        printf '{{"step": 1, "loss": 1}}\n{{"step": 2, "loss": "oops"}}\n' >>"$MUSTER_METRICS_FILE""#,
+        dir.display()
+    );
+    let task = serde_json::json!({"run": run, "lease": "2m", "guard": {"metric": "loss", "action": "fail"}});
+    let job = cluster.submit(&cluster.file("job.yaml", &format!("strict: true\ntasks: {{t: {task}}}")));
+    let pid =
+        until("the start", SOON, || std::fs::read_to_string(dir.join("pid")).map_err(|it| it.to_string()));
+    cluster.kill_agent("w1");
+    cluster.file("go", "");
+    let process = std::path::Path::new("/proc").join(pid.trim());
+    until("the end", SOON, || (!process.exists()).then_some(()).ok_or_else(String::new));
+    cluster.start_worker("w1");
+    let doc = cluster.finished(job, SOON);
+    assert_eq!(doc["tasks"][0]["attempts"][0]["cause"], "guard_blind", "{doc:#}");
 }

@@ -225,6 +225,12 @@ impl ActionRunner {
         }
     }
 
+    /// Uses the rules and the format of this version from now on.
+    pub fn follow(&mut self, version: muster_model::compat::version::ClusterVersion) {
+        self.rules = version.rules();
+        self.format = self.rules.format();
+    }
+
     /// Removes the directories of attempts that the worker does not hold. After a restart of the
     /// machine, these are all that ran before.
     pub fn sweep(&mut self) {
