@@ -24,22 +24,6 @@ pub(super) struct Bucket {
     login_hint: &'static str,
 }
 
-/// The bucket `failed` in the region that S3 names for it, if that is another one. `own` is the cluster's store.
-/// The client hides the headers of a failed request, so S3 is asked once more.
-pub async fn in_named_region(own: &Store, failed: &Store, of_task: &[(String, String)]) -> Option<Store> {
-    let Ok(Address::Cloud { cloud: Cloud::S3, bucket, options, .. }) = Address::parse(failed.url()) else {
-        return None;
-    };
-    let endpoint = options.endpoint.as_deref().unwrap_or("https://s3.amazonaws.com");
-    let region = region_of(&format!("{}/{bucket}", endpoint.trim_end_matches('/'))).await?;
-    if region == options.region.as_deref().unwrap_or("us-east-1") {
-        return None;
-    }
-    let mut of_task = of_task.to_vec();
-    of_task.push(("AWS_REGION".to_owned(), region));
-    own.open_foreign(&format!("s3://{bucket}"), &of_task).ok()
-}
-
 impl Bucket {
     pub(super) fn open(own: &Store, url: &str, of_task: &[(String, String)]) -> Result<Self> {
         let (scheme, rest) = url.split_once("://").unwrap_or_default();
@@ -73,9 +57,24 @@ impl Bucket {
         })
     }
 
-    /// Whether a request that has failed should be repeated, because the bucket is in another region.
+    /// Whether a request that has failed should be repeated, because the bucket is in another region. The client
+    /// hides the headers of a failed request, so S3 is asked once more.
     async fn has_moved(&self) -> bool {
-        let find = || in_named_region(&self.own, &self.store, &self.of_task);
+        let find = || async {
+            let Ok(Address::Cloud { cloud: Cloud::S3, bucket, options, .. }) =
+                Address::parse(self.store.url())
+            else {
+                return None;
+            };
+            let endpoint = options.endpoint.as_deref().unwrap_or("https://s3.amazonaws.com");
+            let region = region_of(&format!("{}/{bucket}", endpoint.trim_end_matches('/'))).await?;
+            if region == options.region.as_deref().unwrap_or("us-east-1") {
+                return None;
+            }
+            let mut of_task = self.of_task.clone();
+            of_task.push(("AWS_REGION".to_owned(), region));
+            self.own.open_foreign(&format!("s3://{bucket}"), &of_task).ok()
+        };
         self.moved.get_or_init(find).await.is_some()
     }
 

@@ -2,7 +2,6 @@
 
 use super::RemoteFile;
 use super::web::header;
-use crate::StoreError;
 use muster_model::artifacts::outside::{Origin, OutsideName};
 use reqwest::Response;
 use std::time::{Duration, SystemTime};
@@ -20,25 +19,6 @@ pub enum Fault {
     Local,
     /// No connection, a broken answer, 408, 429 or 5xx.
     Passing,
-}
-
-impl Fault {
-    /// The fault behind an error of a user's bucket that is read as a store.
-    #[must_use]
-    pub fn of_store(error: &StoreError) -> Self {
-        match error {
-            StoreError::Missing { .. } | StoreError::Damaged { .. } | StoreError::Denied { .. } => {
-                Self::Final
-            }
-            // A store also reports a missing bucket and an untrusted certificate in this way.
-            StoreError::Unreachable { reason, .. }
-                if OutsideError::of_bucket(reason, "", "").fault == Self::Passing =>
-            {
-                Self::Passing
-            }
-            _ => Self::Local,
-        }
-    }
 }
 
 /// Why an input cannot be read.

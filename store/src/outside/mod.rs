@@ -12,7 +12,6 @@ mod shared;
 mod turn;
 mod web;
 
-pub use bucket::in_named_region;
 pub use error::{Fault, OutsideError};
 pub use files::{Listing, RemoteFile};
 pub use shared::{SharedFile, remove_unused_copies};

@@ -182,3 +182,24 @@ fn input_from_a_bucket_needs_its_digest_and_never_gets_the_key_of_the_worker() {
     let (doc, _) = run(&"0".repeat(64), "");
     assert!(doc["state"] == "failed" && doc.to_string().contains("not the pinned content"), "{doc:#}");
 }
+
+#[test]
+fn object_with_a_digest_is_watched_and_waits_for_its_bucket() {
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}", silent.local_addr().expect("an address"));
+    let mut cluster = Cluster::start(1, 0, &[]);
+    cluster.add_worker_with("w1", &["--cpus", "2", "--notice-sources", ""], &[("AWS_ENDPOINT_URL", &*url)]);
+    cluster.wait_workers(1);
+    let first_attempt = |more: &str| {
+        let task = format!("{{run: 'true', inputs: {{text: 's3://data/a.txt#sha256={HELLO}'}}{more}}}");
+        let job = cluster.submit(&cluster.file("job.yaml", &format!("tasks: {{a: {task}}}"))).to_string();
+        muster_tests::until("the end of an attempt", SOON, || {
+            let first = cluster.cli.json(&["show", &job])?["tasks"][0]["attempts"][0].take();
+            if first["cause"].is_null() { Err(first.to_string()) } else { Ok(first) }
+        })
+    };
+    let slow = first_attempt(", start_timeout: 3s");
+    assert!(slow.to_string().contains("still fetching input text"), "{slow:#}");
+    drop(silent);
+    assert_eq!(first_attempt("")["cause"], "outage");
+}

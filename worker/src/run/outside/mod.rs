@@ -1,9 +1,11 @@
 //! Gives an attempt its inputs from buckets, model hubs and web servers, through the worker's cache.
 
 mod pool;
+mod progress;
+
+pub(super) use progress::InputProgress;
 
 use super::prepare::{Preparer, refused, unplaced, without_directories};
-use super::start_watch::{Gauge, StartStep};
 use crate::shim::client::launch::begin_preparing;
 use futures::{StreamExt, TryStreamExt, stream};
 use muster_agent::StartOrder;
@@ -14,15 +16,15 @@ use muster_model::artifacts::outside::{Origin, OutsideName};
 use muster_model::artifacts::task_artifacts::PinnedInput;
 use muster_model::artifacts::tree::EntryKind;
 use muster_model::jobs::attempt::Outcome;
-use muster_model::jobs::cause_kind::{CauseKind, Unstarted};
-use muster_store::outside::{Fault, Listing, OutsideError, REQUESTS_MAX, Reach, Source, is_credential};
+use muster_model::jobs::cause_kind::CauseKind;
+use muster_store::outside::{Listing, OutsideError, REQUESTS_MAX, Reach, Source, is_credential};
 use pool::{Pool, Wanted};
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// Disk space that a download leaves free. On a small disk, a twentieth of it.
@@ -44,10 +46,9 @@ struct Fetch<'a> {
     preparer: &'a Preparer,
     order: &'a StartOrder,
     input: &'a PinnedInput,
-    name: OutsideName,
+    name: &'a OutsideName,
     credentials: Vec<(String, String)>,
-    arrived: AtomicU64,
-    total: AtomicU64,
+    progress: InputProgress<'a>,
 }
 
 impl Preparer {
@@ -67,35 +68,17 @@ impl Preparer {
         for input in &order.launch.objects {
             let Some(name) = input.outside() else { continue };
             let credentials = of_task.iter().filter(|it| is_credential(&name, &it.0)).cloned().collect();
-            let (arrived, total) = (AtomicU64::new(0), AtomicU64::new(0));
-            let fetch = Fetch { preparer: self, order, input, name, credentials, arrived, total };
-            let step = StartStep::new(order.token.0, format!("fetching input {}", input.name));
-            let gauge = || Gauge::of_download(fetch.arrived.load(Relaxed), fetch.total.load(Relaxed));
-            let shown = Box::pin(self.showing(order, || fetch.progress(), fetch.run(&dirs.root)));
-            self.starts.during(step.about(fetch.name.url.to_string()), gauge, shown).await?;
+            let progress = InputProgress::new(&input.name, &name);
+            let fetch = Fetch { preparer: self, order, input, name: &name, credentials, progress };
+            fetch.progress.shown(self, order, Box::pin(fetch.run(&dirs.root))).await?;
         }
         Ok(())
     }
 }
 
 impl Fetch<'_> {
-    fn progress(&self) -> String {
-        let (name, arrived, total) = (&self.input.name, self.arrived.load(Relaxed), self.total.load(Relaxed));
-        let part = arrived.saturating_mul(100).checked_div(total);
-        let part =
-            part.map(|part| format!(": {} of {} MiB ({part}%)", arrived >> 20, total.div_ceil(1 << 20)));
-        format!("is fetching input {name}{}", part.unwrap_or_default())
-    }
-
     fn failed(&self, error: &OutsideError) -> Outcome {
-        let (name, url) = (&self.input.name, &self.name.url);
-        let because =
-            |why: &str| CauseKind::Input.because(format!("cannot fetch input {name} from {url}: {why}"));
-        Outcome::Launch(match error.fault {
-            Fault::Passing => because(&error.reason).during_outage(&error.server_for(&self.name), error.wait),
-            Fault::Local => because(&error.to_string()),
-            Fault::Final => Unstarted { is_final: true, ..because(&error.to_string()) },
-        })
+        self.progress.failed(CauseKind::Input, error)
     }
 
     /// The worker reaches no host for a task that the task cannot reach.
@@ -107,7 +90,7 @@ impl Fetch<'_> {
                 "put the file into a bucket",
             ));
         }
-        Source::open(self.preparer.cache.store(), &self.name, &self.credentials, Reach::Except(blocked))
+        Source::open(self.preparer.cache.store(), self.name, &self.credentials, Reach::Except(blocked))
     }
 
     /// The server's consent holds for one job with the same credentials, on workers that may reach the same hosts.
@@ -205,12 +188,12 @@ impl Fetch<'_> {
         pool: &Arc<Pool>,
         missing: Vec<usize>,
     ) -> Result<(), OutsideError> {
-        self.total.store(missing.iter().map(|n| pool.listing.files[*n].size).sum(), Relaxed);
+        self.progress.total.store(missing.iter().map(|n| pool.listing.files[*n].size).sum(), Relaxed);
         let sync = blocking(pool, Pool::begin_writing).await?;
         let all = stream::iter(missing).map(move |n| async move {
             let file = &pool.listing.files[n];
             let shared = source.shared(self.preparer.cache.store(), &pool.listing, file, self.reader());
-            Box::pin(shared.fetch(&pool.partial(file), &self.arrived)).await?;
+            Box::pin(shared.fetch(&pool.partial(file), &self.progress.arrived)).await?;
             blocking(pool, move |pool| pool.seal(&pool.listing.files[n])).await.map_err(OutsideError::from)
         });
         all.buffer_unordered(REQUESTS_MAX).try_collect::<()>().await?;
