@@ -157,7 +157,8 @@ impl Bucket {
         })?;
         // Not every server honours the condition.
         if got.meta.size != file.size || file_of("", &got.meta).version != file.version {
-            return Err(OutsideError::changed(file, "changed"));
+            let content_type = got.attributes.get(&Attribute::ContentType).map(|value| &**value);
+            return Err(OutsideError::of_other_content(file, content_type));
         }
         let broken = |error: Error| OutsideError::unreachable(&crate::error::reason(&error));
         Ok((start, got.into_stream().map_err(broken).boxed()))

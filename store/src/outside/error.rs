@@ -102,6 +102,18 @@ impl OutsideError {
         Self::new(format!("{:?} has {how} since it was pinned", file.path), "submit the job again")
     }
 
+    /// For a successful answer of this content type that is not the pinned version.
+    pub(super) fn of_other_content(file: &RemoteFile, content_type: Option<&str>) -> Self {
+        if content_type.is_some_and(|it| it.starts_with("text/html")) {
+            let reason = format!("the server has sent a web page that is not the pinned {:?}", file.path);
+            return Self::local(
+                reason,
+                "check for maintenance, a login or a proxy, and submit the job again",
+            );
+        }
+        Self::changed(file, "changed")
+    }
+
     /// For an answer without success. `hint` is that of a refusal.
     pub(super) fn of_answer(answer: &Response, reason: &str, hint: &'static str) -> Self {
         let status = answer.status().as_u16();
@@ -152,6 +164,13 @@ fn asked_wait(retry_after: Option<&str>, limit: Option<&str>, now: SystemTime) -
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn page_of_a_proxy_is_not_taken_for_a_changed_file() {
+        let fault = |content_type| OutsideError::of_other_content(&RemoteFile::default(), content_type).fault;
+        let found = [Some("text/html; charset=utf-8"), Some("text/csv"), None].map(fault);
+        assert_eq!(found, [Fault::Local, Fault::Final, Fault::Final]);
+    }
 
     #[test]
     fn outside_error_of_a_port_without_tls_is_final() {

@@ -164,7 +164,7 @@ impl Web {
         if size(&answer).is_some_and(|size| size != file.size)
             || (by_header && version(url, &answer).as_ref() != Some(&file.version))
         {
-            return Err(OutsideError::changed(file, "changed"));
+            return Err(OutsideError::of_other_content(file, header(&answer, "content-type")));
         }
         let is_part = answer.status() == StatusCode::PARTIAL_CONTENT;
         if is_part
