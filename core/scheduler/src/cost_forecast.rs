@@ -33,7 +33,7 @@ pub fn forecast(spec: &JobSpec, workers: &[&WorkerSpec], fleet: &Fleet) -> Optio
 /// Forecast cost of one index in attoUSD.
 fn of_one_index(common: &TaskCommon, workers: &[(&WorkerSpec, u64)]) -> Option<u128> {
     let ms = common.deadline.as_ref().map(|deadline| deadline.work_ms).or(common.timeout_ms)?;
-    let seats = common.gang.as_ref().map_or(1, |gang| gang.min.max(1));
+    let seats = common.gang.as_ref().map_or(1, |gang| gang.min.max(1).saturating_add(gang.spares));
     let fits =
         workers.iter().filter(|(spec, _)| could_ever_fit(&common.resources, std::iter::once(*spec)).is_ok());
     let share = |(spec, price): &(&WorkerSpec, u64)| {
@@ -87,6 +87,7 @@ mod tests {
         assert_eq!(of(&three, &workers), Some(5_400_000));
         let gang = TestJob::new().task(&[]).gpus(2).timeout(hour).workers(2, 2);
         assert_eq!(of(&gang, &workers), Some(7_200_000));
+        assert_eq!(of(&gang.spares(1), &workers), Some(10_800_000));
         // A task without devices costs an eighth of the CPU worker, and nothing on a worker with
         // devices.
         let plain = TestJob::new().task(&[]).timeout(hour);

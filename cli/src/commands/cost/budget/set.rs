@@ -110,7 +110,7 @@ impl Args {
             let has_cpus = self.include.iter().any(|what| what == "cpu-tasks");
             let cpus =
                 if has_cpus { "" } else { ", tasks without GPUs on GPU workers (--include cpu-tasks)" };
-            output::talk(&format!("not covered: idle and boot time{cpus}"));
+            output::talk(&format!("not covered: idle and boot time (except of spares){cpus}"));
         }
         Ok(DONE)
     }
