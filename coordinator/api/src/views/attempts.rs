@@ -1,6 +1,7 @@
 //! Documents of attempts, and the choice of those that a long array lists.
 
 use super::convert::{attempt_state, devices, time, user_index};
+use super::untimed::UntimedWork;
 use muster_documents::{AttemptDoc, EndFacts, LISTED_MAX, RankDoc, TaskDoc};
 use muster_model::ids::{IndexRef, WorkerId};
 use muster_model::jobs::attempt::Cause;
@@ -237,7 +238,8 @@ fn lost_gpu_ms(ended: &History) -> Option<u64> {
     let started = ended.started.filter(|_| ended.cause.is_interruption())?;
     let since = if ended.committed.is_some() { ended.saved_at? } else { started };
     let milli: u64 = ended.seats.iter().flat_map(|seat| &seat.devices).map(|it| u64::from(it.milli)).sum();
-    let ms = ended.asked.unwrap_or(ended.ended).tick.since(since.tick);
+    let ms =
+        ended.asked.unwrap_or(ended.ended).tick.since(since.tick) + UntimedWork::of(ended, false).lost_ms;
     Some(ms.saturating_mul(milli) / 1_000).filter(|ms| *ms > 0)
 }
 
@@ -246,7 +248,7 @@ mod tests {
     use super::*;
     use muster_model::ids::{JobId, TaskNo, Token};
     use muster_model::jobs::attempt::{Cause, StopReason};
-    use muster_model::time::Stamp;
+    use muster_model::time::{Stamp, Tick, Wall};
 
     fn ended(index: u32, cause: Cause) -> History {
         History {
@@ -270,6 +272,21 @@ mod tests {
             worker_names: Vec::new(),
             verdicts: Default::default(),
         }
+    }
+
+    #[test]
+    fn work_during_a_failover_is_kept_or_lost_with_the_work_around_it() {
+        let at = |tick: u64, wall: i64| Stamp { tick: Tick(tick * 1_000), wall: Wall(wall * 1_000) };
+        let evicted = History {
+            seats: vec![Seat::whole(WorkerId(1), &[0])],
+            started: Some(at(0, 0)),
+            committed: Some(5),
+            saved_at: Some(at(10, 40)),
+            ended: at(13, 57),
+            ..ended(0, Cause::Evicted(StopReason::Notice))
+        };
+        assert_eq!(UntimedWork::of(&evicted, false), UntimedWork { kept_ms: 30_000, lost_ms: 14_000 });
+        assert_eq!(lost_gpu_ms(&evicted), Some(17_000));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use super::attempts::{Listed, removed};
 use super::convert::time;
+use super::untimed::UntimedWork;
 use muster_documents::{EffectiveTimeDoc, InterruptionDoc, TimePartDoc};
 use muster_model::ids::{IndexRef, TaskNo};
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
@@ -34,6 +35,7 @@ struct Row<'a> {
     /// Time until the next attempt was placed.
     wait_ms: u64,
     split: Split,
+    untimed: UntimedWork,
     /// The price of the seats on workers that were not lost, in millionths of a USD per hour.
     price_of_rest: u64,
 }
@@ -53,6 +55,7 @@ impl<'a> Row<'a> {
             is_retried: false,
             wait_ms: 0,
             split: Split::default(),
+            untimed: UntimedWork::default(),
             price_of_rest: 0,
         }
     }
@@ -109,12 +112,14 @@ impl<'a> Row<'a> {
         };
         let is_of_checkpoint =
             ended.verdicts.is_failed_load || matches!(ended.cause, Cause::BadCheckpoint { .. });
+        let has_no_culprit = is_of_checkpoint || ended.cause.server_outage().is_some();
         // A preemption has no culprit. A requeue is the user's answer to a stall.
         let culprit = match ended.cause {
             Cause::Evicted(reason) => row.culprit.filter(|_| reason == StopReason::Hold),
-            _ => ended.failed_rank.or(row.culprit).filter(|_| !is_of_checkpoint),
+            _ => ended.failed_rank.or(row.culprit).filter(|_| !has_no_culprit),
         };
-        Some(Self { cut, culprit, names: &ended.worker_names, is_retried: ended.retried, ..row })
+        let untimed = UntimedWork::of(ended, stint.is_whole);
+        Some(Self { cut, culprit, untimed, names: &ended.worker_names, is_retried: ended.retried, ..row })
     }
 
     fn usd(&self, ms: u64) -> Option<f64> {
@@ -273,6 +278,8 @@ pub(super) fn of_task(
     let mut next = (job.task(no).indices.state(at.index) == Some(IndexState::Pending)).then_some(now);
     for (row, split) in rows.iter_mut().zip(splits(&stints, !is_watched)).rev() {
         row.split = split;
+        row.split.effective += row.untimed.kept_ms;
+        row.split.lost += row.untimed.lost_ms;
         row.price_of_rest = row.find_price_of_rest(state, job.common(no).resources.cpu_milli).unwrap_or(0);
         row.wait_ms = next.filter(|_| row.is_retried).map_or(0, |next| next.since(row.stint.until));
         next = Some(row.stint.placed);
@@ -294,7 +301,8 @@ fn document(state: &State, rows: &[Row<'_>], queued_ms: u64) -> EffectiveTimeDoc
         })
     });
     let sum = |of: fn(&Row<'_>) -> u64| rows.iter().map(of).fold(0, u64::saturating_add);
-    let total_ms = queued_ms + sum(|row| row.stint.until.since(row.stint.placed) + row.wait_ms);
+    let untimed_ms = sum(|row| row.untimed.kept_ms + row.untimed.lost_ms);
+    let total_ms = queued_ms + untimed_ms + sum(|row| row.stint.until.since(row.stint.placed) + row.wait_ms);
     let effective_ms = sum(|row| row.split.effective);
     let commit_ms = sum(|row| row.stint.sheet.saving_ms).checked_div(sum(|row| row.stint.sheet.saves));
     let pauses =

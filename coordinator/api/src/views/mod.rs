@@ -28,6 +28,7 @@ mod task_page;
 mod task_paths;
 mod timeline;
 mod transfer;
+mod untimed;
 mod workers;
 
 pub(crate) use attempts::{ended_ranks, ranks as rank_docs};
