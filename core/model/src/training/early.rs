@@ -16,9 +16,8 @@ pub fn is_clear(ranks: &[&Vitals], quiet_ms: u64) -> bool {
         return false;
     }
     let probes = || ranks.iter().filter_map(|rank| rank.probe.as_ref());
-    // A single process waits for no peer, so its socket or lock may be a slow call that will return.
-    let has_peers = probes().flat_map(|probe| &probe.processes).nth(1).is_some();
-    let stands_still = has_peers && ranks.iter().all(|rank| rank.probe.as_ref().is_some_and(is_deadlocked));
+    let stands_still = ranks.iter().all(|rank| rank.probe.as_ref().is_some_and(is_deadlocked));
+    let has_peers = ranks.iter().any(|rank| final_traceback(rank, ranks).is_none());
     let computes = probes().any(|probe| probe.idle_ms == 0 && !probe.processes.is_empty());
     let has_crashed = |rank: &Vitals| {
         let (Some(probe), Some(traceback)) = (&rank.probe, final_traceback(rank, ranks)) else {
@@ -26,7 +25,10 @@ pub fn is_clear(ranks: &[&Vitals], quiet_ms: u64) -> bool {
         };
         // A program that has handled its exception computes, sleeps, or waits for a rank that does.
         let continues = probe.processes.iter().all(|it| !it.frame.is_empty() && !it.is_exiting);
-        let has_ended = (probe.is_exiting() && probe.idle_ms >= CLEAR_MS) || (stands_still && !continues);
+        // Unless other ranks wait for this one, its socket may be a slow call that will return.
+        let may_call = !has_peers && probe.processes.iter().any(|it| it.place == Place::Socket);
+        let has_ended =
+            (probe.is_exiting() && probe.idle_ms >= CLEAR_MS) || (stands_still && !continues && !may_call);
         traceback.age_ms >= CLEAR_MS && traceback.is_outermost && has_ended
     };
     quiet_ms >= CLEAR_MS && ranks.iter().any(|rank| is_held(rank, computes) || has_crashed(rank))
@@ -90,9 +92,16 @@ mod tests {
     }
 
     #[test]
-    fn early_end_of_a_single_process_needs_the_stack_of_its_exit() {
-        for is_exiting in [false, true] {
-            assert_eq!(is_clear(&[&rank(Place::Socket, 20_000, Some(true), is_exiting)], 20_000), is_exiting);
+    fn early_end_spares_ranks_that_all_call_a_server_after_their_traceback() {
+        for (place, is_exiting, expected) in
+            [(Place::Socket, false, false), (Place::Socket, true, true), (Place::Locked, false, true)]
+        {
+            let one = rank(place, 20_000, Some(true), is_exiting);
+            assert_eq!(
+                [is_clear(&[&one], 20_000), is_clear(&[&one, &one], 20_000)],
+                [expected; 2],
+                "{place:?}"
+            );
         }
     }
 
