@@ -75,6 +75,7 @@ pub struct Saver {
     pub whose: Whose,
     pub(crate) store: Store,
     tell: Arc<Tell>,
+    pub(crate) copy_metrics: Option<fn(&std::path::Path)>,
     state: tokio::sync::Mutex<Option<State>>,
     /// The checkpoint from which the attempt resumed, until the first commit takes it.
     resumed: Mutex<Option<Base>>,
@@ -155,6 +156,7 @@ impl Saver {
             whose,
             store,
             tell,
+            copy_metrics: None,
             state: tokio::sync::Mutex::default(),
             resumed: Mutex::default(),
             garbage: tokio::sync::Mutex::default(),

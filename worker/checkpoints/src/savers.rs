@@ -28,6 +28,8 @@ pub struct Savers {
     pub member: OnceLock<Member>,
     /// The directories that this worker has in common with other machines.
     pub shared: OnceLock<Vec<PathBuf>>,
+    /// Brings the metrics file in the directory of an attempt up to date with its output. It blocks.
+    pub copy_metrics: Option<fn(&Path)>,
     /// The copies of local checkpoints.
     pub shelf: OnceLock<Arc<Shelf>>,
 }
@@ -50,6 +52,7 @@ impl Savers {
             all: Mutex::default(),
             member: OnceLock::new(),
             shared: OnceLock::new(),
+            copy_metrics: None,
             shelf: OnceLock::new(),
         }
     }
@@ -65,6 +68,7 @@ impl Savers {
         let token = whose.token;
         let mut saver = Saver::new(whose, self.store.clone(), self.tell.clone());
         saver.shelf = self.shelf.get().filter(|_| saver.whose.spec.is_local).cloned();
+        saver.copy_metrics = self.copy_metrics;
         let saver = Arc::new(saver);
         self.all.lock().insert(token, saver.clone());
         saver

@@ -277,7 +277,9 @@ async fn run_worker(
     let (internal, internal_events) = unbounded_channel();
     let told = internal.clone();
     let tell = move |token, saved| drop(told.send(Internal::Saved { token, saved }));
-    let savers = Arc::new(Savers::new(store.clone(), place.clone(), Box::new(tell)));
+    let mut savers = Savers::new(store.clone(), place.clone(), Box::new(tell));
+    savers.copy_metrics = Some(|root| crate::usage::printed::copy(root, false));
+    let savers = Arc::new(savers);
     let _ = savers.shared.set(crate::batch::shared::label(&config).lines().map(Into::into).collect());
     let running = held.running.iter().map(|running| dirs.of(running.token).root);
     let listener = listen(&place, isolator.level(), running).map_err(WorkerError::TaskSocket)?;

@@ -77,3 +77,34 @@ fn guard_is_judged_for_a_task_that_ends_while_its_agent_is_down() {
     let doc = cluster.finished(job, SOON);
     assert_eq!(doc["tasks"][0]["attempts"][0]["cause"], "guard_blind", "{doc:#}");
 }
+
+/// Prints its step just before each save, and waits for the commit.
+const PRINTS: &str = r"
+tasks:
+  t:
+    checkpoint: {dir: out, settle: 200ms}
+    metrics: {pattern: 'step (?P<step>\d+) loss (?P<loss>\S+)'}
+    run: |
+      mkdir out
+      for step in 5 10 15 20; do
+        echo step $step loss 1; echo $step >out/last.bin
+        until test -e DIR/seen-$step; do sleep 0.05; done
+      done
+";
+
+#[test]
+fn save_has_the_step_that_was_printed_just_before_it() {
+    let cluster = Cluster::start(1, 1, &["--cpus", "2", "--notice-sources", ""]);
+    let file = PRINTS.replace("DIR", &cluster.dir.path().display().to_string());
+    let job = cluster.submit(&cluster.file("job.yaml", &file)).to_string();
+    let mut last = None;
+    for step in [5, 10, 15, 20] {
+        last = until("a commit", SOON, || {
+            let doc = cluster.cli.json(&["show", &job])?;
+            let newest = doc["tasks"][0]["attempts"][0]["checkpoint_step"].as_u64();
+            if newest > last { Ok(newest) } else { Err(doc.to_string()) }
+        });
+        assert_eq!(last, Some(step));
+        cluster.file(&format!("seen-{step}"), "");
+    }
+}

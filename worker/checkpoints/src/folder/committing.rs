@@ -22,7 +22,7 @@ fn step_of(numbers: [Option<u64>; 3], newest: Option<u64>) -> u64 {
     own.unwrap_or_else(|| newest.map_or(0, |newest| newest.saturating_add(1)))
 }
 
-/// The step of the metrics, or the `number` in the name if they only lag behind it: printed metrics are read
+/// The step of the metrics, or the `number` in the name if they only lag behind it: event files are written
 /// late. They have then come at least half of the way from the `newest` step.
 fn caught_up(reported: u64, number: Option<u64>, newest: Option<u64>) -> u64 {
     let come = reported.saturating_sub(newest.unwrap_or(0));

@@ -161,6 +161,10 @@ impl Tracker {
         let id = self.counter.identify(&round, &layout, number, before);
         self.history.has_recurring_data |= round.has_data && round.told().is_some();
         self.history.learn(layout, is_sequel);
+        // With an older step, a save that holds a NaN would count as one from before it.
+        if let Some(copy) = self.copy_metrics {
+            copy(&self.root);
+        }
         let reported = super::signs::reported_step(&self.root);
         self.save = Some(Save {
             id,

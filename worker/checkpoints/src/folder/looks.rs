@@ -316,7 +316,8 @@ impl Saver {
         if let Some(looker) = looker {
             return Ok(looker);
         }
-        let tracker = Tracker::new(&self.whose)?;
+        let mut tracker = Tracker::new(&self.whose)?;
+        tracker.copy_metrics = self.copy_metrics;
         let mut status = self.folder.status.lock();
         status.ranks = tracker.place.ranks;
         status.is_shared = tracker.place.is_shared;

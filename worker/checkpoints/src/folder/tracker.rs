@@ -39,6 +39,8 @@ pub(super) struct Tracker {
     pub place: Place,
     /// The directory of the attempt.
     pub root: PathBuf,
+    /// Brings the metrics in `root` up to date.
+    pub copy_metrics: Option<fn(&std::path::Path)>,
     pub rank: u32,
     pub settle: Duration,
     pub naming: Naming,
@@ -93,6 +95,7 @@ impl Tracker {
         Ok(Self {
             place,
             root: whose.root.clone(),
+            copy_metrics: None,
             rank: whose.rank,
             settle: Duration::from_millis(whose.spec.settle_ms),
             naming: Naming::new(whose.spec.watch.as_deref(), dir).map_err(io::Error::other)?,
