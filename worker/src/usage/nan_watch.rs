@@ -147,7 +147,7 @@ impl NanWatch {
                 all.insert(name, value);
             }
         }
-        if self.is_resumed && !file.folders.is_empty() {
+        if !file.folders.is_empty() {
             // A job file names the folder of the first attempt, whose value would otherwise stay.
             for (name, value) in all.clone() {
                 if all.len() < 2 * LAST_METRICS_MAX {

@@ -93,7 +93,7 @@ impl Folders {
     pub fn withdrawn(&self) -> impl Iterator<Item = (String, String)> {
         self.0.iter().filter(|(_, all)| all.len() > 1).map(|(tag, all)| {
             let mut choices: Vec<String> =
-                all.iter().map(|folder| format!("{}/{tag}", folder.path)).collect();
+                all.iter().map(|folder| format!("{}/{tag}", in_first_version(&folder.path))).collect();
             choices.sort();
             (
                 tag.clone(),
