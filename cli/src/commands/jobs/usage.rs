@@ -64,6 +64,8 @@ impl UsageArgs {
         if sort.is_empty() && !self.usage {
             return Err(Failure::usage("the name of the metric is empty").hint("write --best accuracy"));
         }
+        let of_search = if self.best.is_some() { is_minimized(client, id, sort).await? } else { None };
+        let lowest = of_search.unwrap_or(lowest);
         let limit = limit.unwrap_or(0);
         let request = UsageRequest { id: id.to_owned(), curves: false, sort: sort.to_owned(), lowest, limit };
         let (json, doc) = match fetch(client, request).await {
@@ -90,7 +92,7 @@ impl UsageArgs {
             }
             output::data(&text(&doc, sort))?;
         }
-        if self.best.is_some() && TaskMetricDoc::is_direction_guessed(sort) {
+        if self.best.is_some() && of_search.is_none() && TaskMetricDoc::is_direction_guessed(sort) {
             let (name, first) = (visible(sort), if lowest { "lowest" } else { "highest" });
             output::talk(&format!(
                 "warning: the direction of {name} is unknown, and the {first} value is first; choose with \
@@ -111,6 +113,14 @@ impl UsageArgs {
         }
         Ok(DONE)
     }
+}
+
+/// Whether a search of this ID wants the lowest value of the metric. `None` if none has this metric.
+async fn is_minimized(client: &mut Client, id: &str, metric: &str) -> Result<Option<bool>, Failure> {
+    let id = id.split('#').next().unwrap_or_default().to_owned();
+    let page = job_page::fetch(client, &JobPageRequest { id, ..JobPageRequest::default() }).await?;
+    let mut searches = page.job.tasks.iter().filter_map(|task| task.search.as_ref());
+    Ok(searches.find(|search| search.metric == metric).map(|search| search.goal == "min"))
 }
 
 /// Whether the job of this ID is known not to have ended.

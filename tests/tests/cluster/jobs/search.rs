@@ -110,6 +110,18 @@ fn search_outlasts_a_cancelled_trial_and_the_failure_of_its_best() {
 }
 
 #[test]
+fn search_gives_its_goal_to_the_views_of_the_best() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let search = json!({"metric": "l2", "goal": "min", "params": [{"x": 9}, {"x": 1}]});
+    let trial = r#"echo '{"l2": {{ matrix.x }} }' > $MUSTER_METRICS_FILE"#;
+    let id = run(&cluster, json!({"tune": {"search": search, "run": trial}}))["id"].to_string();
+    let shown = cluster.cli.run(&["show", &id, "--best", "l2"]).ok();
+    assert!(shown.starts_with("lowest l2: 1"), "{shown}");
+    let compared = cluster.cli.json(&["compare", &id, "--metric", "l2"]).unwrap();
+    assert_eq!(compared["runs"][0]["id"], format!("{id}.tune[1]"), "{compared}");
+}
+
+#[test]
 fn search_winner_with_other_values_is_a_new_input_for_the_cache() {
     let cluster = Cluster::start(1, 1, &[]);
     let trial = r#"echo '{"v": 1}' | tee $MUSTER_METRICS_FILE > $MUSTER_OUTPUT_DIR/m"#;

@@ -7,6 +7,7 @@ use muster_calls::jobs::Compared;
 use muster_documents::{ComparedMetricDoc, ComparedRunDoc, ComparisonDoc, MeasuredDoc, TaskMetricDoc};
 use muster_model::jobs::job::IndexState;
 use muster_model::jobs::placement::WHOLE;
+use muster_model::search::table::Search;
 use muster_model::sort::Order;
 use muster_node::error::ApiError;
 use muster_state::State;
@@ -32,6 +33,8 @@ struct Run {
     own: Values,
     params: Arc<Values>,
     measured: MeasuredDoc,
+    /// The search of which it is a trial.
+    search: Option<Search>,
 }
 
 impl Run {
@@ -65,6 +68,9 @@ impl Service {
         }
         let incomplete = runs.iter().filter(|run| run.measured.incomplete).count();
         notes.extend((incomplete > 0).then(|| format!("runs with incomplete metrics: {incomplete}")));
+        let mut searches = runs.iter().filter_map(|run| run.search.as_ref());
+        let of_search = searches.find(|it| query.metric.first() == Some(&it.metric)).map(|it| !it.is_max);
+        let query = &Compared { lowest: query.lowest.or(of_search), ..query.clone() };
         // 2. Choose the columns.
         let known = metric_names(runs.iter().map(|run| &run.measured));
         let doubts = |name: &String| -> Vec<String> {
@@ -166,7 +172,11 @@ impl Service {
             let doc = ComparedRunDoc { id, name, state, gpu_seconds, usd, ..ComparedRunDoc::default() };
             let searched = (0..last.ranks).filter(|rank| *rank < RANKS_MAX || rank + 1 == last.ranks);
             ranks.extend(searched.map(|rank| (last.clone(), rank)));
-            runs.insert(at, Run { doc, last, own, params: params.clone(), measured: MeasuredDoc::default() });
+            let search = task.search().cloned();
+            runs.insert(
+                at,
+                Run { doc, last, own, search, params: params.clone(), measured: MeasuredDoc::default() },
+            );
         }
         let mut reporting = BTreeSet::new();
         for ((ran, rank), measured) in self.measured_of(ranks, false).await? {
