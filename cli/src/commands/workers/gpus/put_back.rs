@@ -23,12 +23,12 @@ impl Args {
     pub async fn run(self, global: &Global) -> Done {
         let request = self.device.request("returned by an operator");
         let mut client = Client::new(global)?;
-        let ask = GetRequest { id: self.device.uuid.clone() };
-        // The change reports an unknown GPU or an unreachable cluster.
-        let found = client.document::<DeviceDoc>(async |api| api.get_device(ask.clone()).await).await;
-        let is_gone = found.is_ok_and(|(_, device)| device.index.is_none());
         let reply = client.change(async |api| api.return_device(request.clone()).await).await?;
         self.device.print(reply.indices)?;
+        let ask = GetRequest { id: self.device.uuid.clone() };
+        // The change is done, so a failure of this question only costs the remark.
+        let found = client.document::<DeviceDoc>(async |api| api.get_device(ask.clone()).await).await;
+        let is_gone = found.is_ok_and(|(_, device)| device.index.is_none());
         let state = if is_gone {
             "is not quarantined any more, but no worker has it"
         } else if reply.indices > 0 {
