@@ -82,7 +82,8 @@ def task_in_sandbox(replay, workers):
         print(f"skipped: {replay.case.name}: the device files of a sandbox need root", file=sys.stderr)
     elif not first["uuid"].startswith("AMD") and not first["mig"]:
         minor = replay.document["nvml"].get(f"nvmlDeviceGetMinorNumber(gpu{index})")
-        expected = f"nvidia{minor[0]}" if isinstance(minor, list) else "dxg"
+        only_node = "dxg" if "dev/dxg" in replay.document["files"] else "nvidia0"
+        expected = f"nvidia{minor[0]}" if isinstance(minor, list) else only_node
         assert [word for word in words if re.fullmatch(r"nvidia\d+|dxg", word)] == [expected], words
 
 

@@ -115,13 +115,22 @@ impl Access {
     pub const OPEN: Self = Self { mode: 0o666, uid: 0, gid: 0 };
 }
 
+/// `/dev/nvidiactl`, which only an attempt without a GPU is denied.
+const NVIDIA_CONTROL: Node = Node { major: 195, minor: 255 };
+
+/// Whether CUDA needs this path below `/dev` on a Jetson, whose GPU has a driver of its own.
+fn is_of_jetson(name: &str) -> bool {
+    name == "nvmap" || name.starts_with("nvgpu") || (name.starts_with("nvhost-") && name.ends_with("-gpu"))
+}
+
 /// Whether a device, by its path below `/dev`, keeps the permissions of the machine. Such a file is the right
-/// to manage a fabric or MIG, or to use the IMEX channel of one user.
+/// to manage a fabric or MIG, or to use the IMEX channel of one user. A Jetson guards its debugger so.
 fn is_guarded(name: &str) -> bool {
     match name.strip_prefix("infiniband/") {
         Some(name) => !name.starts_with("uverbs") && name != "rdma_cm",
         None => {
             ["nvidia-caps", "nvidia-nvswitch", "nvidia-nvlink"].iter().any(|start| name.starts_with(start))
+                || is_of_jetson(name)
         }
     }
 }
@@ -136,6 +145,11 @@ pub(crate) fn devices(dev: &Path, denied: &[Node], more: &[String]) -> Vec<Devic
     };
     let mut paths: Vec<PathBuf> = STANDARD.iter().map(|name| dev.join(name)).collect();
     paths.extend(entries(dev).into_iter().filter(|path| is_gpu(path)));
+    if !denied.contains(&NVIDIA_CONTROL) {
+        let is_needed =
+            |path: &PathBuf| path.file_name().is_some_and(|it| is_of_jetson(&it.to_string_lossy()));
+        paths.extend(entries(dev).into_iter().filter(is_needed));
+    }
     paths.extend(more.iter().map(PathBuf::from));
     let mut found: Vec<Device> = Vec::new();
     while let Some(path) = paths.pop() {
@@ -432,6 +446,17 @@ mod tests {
         assert!(all.contains(&"/dev/null".to_owned()) && !all.contains(&"/dev/mem".to_owned()), "{all:?}");
         let null = Node { major: 1, minor: 3 };
         assert!(!names(&[null]).contains(&"/dev/null".to_owned()));
+    }
+
+    #[test]
+    fn sandbox_with_a_gpu_has_the_devices_of_a_jetson() {
+        let dev = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(dev.path().join("nvgpu/igpu0")).unwrap();
+        for name in ["nvmap", "nvgpu/igpu0/ctrl", "nvhost-ctrl-gpu", "nvhost-isp"] {
+            std::os::unix::fs::symlink("/dev/null", dev.path().join(name)).unwrap();
+        }
+        assert_eq!(devices(dev.path(), &[], &[]).len(), 3);
+        assert!(devices(dev.path(), &[NVIDIA_CONTROL], &[]).is_empty());
     }
 
     #[test]
