@@ -57,6 +57,9 @@ impl Args {
             _ => Failure::io("write", path, &error),
         })?;
         warn();
+        output::talk(
+            "the task has `cpus: 1`, so libraries use one thread; raise it to compute as on this machine",
+        );
         output::talk(&format!("wrote {name}; check it, then run `muster submit {name}`"));
         Ok(DONE)
     }
@@ -92,6 +95,14 @@ fn draft(dir: &Path) -> Draft {
     if let Some(list) = packages.filter(|list| project.lacks_itself(list)) {
         warnings
             .push(format!("{list} does not install the project in src; if the task imports it, add `-e .`"));
+    }
+    let unread = |name: &&&str| matches!(Kind::of(name), Some(Kind::Conda | Kind::Requirements));
+    if let (Some(chosen), Some(other)) = (packages, lists.iter().skip(1).find(unread))
+        && !project.text(chosen).contains(other)
+    {
+        warnings.push(format!(
+            "the task gets the packages of {chosen}; if you use {other}, write that in `packages`"
+        ));
     }
     let mut others: Vec<String> =
         lists.iter().copied().filter(|name| Some(*name) != packages).map(str::to_owned).collect();
@@ -132,6 +143,7 @@ tasks:
     # The worker builds this environment once, and puts it first on PATH.
     {packages}{choices}
     resources:
+      # Libraries such as NumPy get this many threads, which can change the last digits of a result.
       cpus: 1
       # memory: 16GiB
       # gpus: 1
@@ -268,6 +280,17 @@ mod tests {
             let text = draft(dir.path()).text;
             assert!(text.contains(ignore), "{tool}: {text}");
         }
+    }
+
+    #[test]
+    fn init_names_the_list_of_packages_that_it_has_not_chosen() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, text) in
+            [("train.py", ""), ("pyproject.toml", "project.dependencies = []"), ("environment.yml", "")]
+        {
+            std::fs::write(dir.path().join(name), text).unwrap();
+        }
+        assert!(draft(dir.path()).warnings.concat().contains("if you use environment.yml"));
     }
 
     #[test]
