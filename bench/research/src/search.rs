@@ -88,7 +88,7 @@ fn replay(rule: Rule, lines: &[Line], seed: u32) -> (f64, bool) {
             let here = || seen.iter().filter_map(|values| values.get(step - 1));
             let better = || here().filter(|value| **value < own).count();
             let stops = match rule {
-                Rule::Muster => curves[i].loses(curves.iter()),
+                Rule::Muster => curves[i].loses(&Search::default(), curves.iter()),
                 Rule::Halving { factor, first } => {
                     (0..12).any(|rung| first * factor.pow(rung) == step)
                         && better() >= (here().count() / factor).max(1)

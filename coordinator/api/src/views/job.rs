@@ -321,6 +321,7 @@ fn task_doc<'a>(
     doc.notes.extend(state.verdict_notes(job, no, wanted.map(|at| at.index), reasons.now()));
     doc.notes.extend(super::flaws::inputs_note(job, no));
     doc.notes.extend(job.absent_notes(no));
+    doc.notes.extend(super::search::overtaken_note(job, no));
     doc.notes.extend(crate::automation::mlflow::notes::of_task(state, job.id, no));
     doc.notes.extend(crate::training::copies::notes(state, job, no));
     doc.notes.extend(super::task_paths::note(state, job, no, listed.iter()));

@@ -32,3 +32,20 @@ pub(super) fn summary(job: &Job, no: TaskNo) -> Option<SearchDoc> {
         saved_gpu_hours,
     })
 }
+
+/// The note on a finished search whose winner has ended worse than a pruned trial was.
+pub(super) fn overtaken_note(job: &Job, no: TaskNo) -> Option<String> {
+    let search = job.search(no).filter(|_| job.task(no).indices.is_over())?;
+    let won = job.trial(no, job.winner(no)?)?.curve.value()?;
+    let pruned = job.trials(no).filter(|it| it.1 == IndexState::Pruned);
+    let values = pruned.filter_map(|(index, _, trial)| Some((index, trial.curve.value()?)));
+    let (index, value) = values.min_by(|a, b| search.loss(a.1).total_cmp(&search.loss(b.1)))?;
+    let name = &job.spec.task(no)?.name;
+    (search.loss(value) < search.loss(won)).then(|| {
+        format!(
+            "the pruned trial {index} had a better {} than the winner at its end: {value} against {won}; \
+             `muster rerun '{}.{name}[{index}]' --failed` continues it",
+            search.metric, job.id
+        )
+    })
+}

@@ -74,7 +74,8 @@ impl Pruning {
     fn judge(&mut self, view: &View, worker: WorkerId, token: Token, mut curve: Curve) -> Option<Command> {
         let attempt = &view.live.get(&token)?.attempt;
         let (at, rank) = (attempt.at, attempt.seat_on(worker)?.0 as usize);
-        let first_step = view.job(at.job)?.spec.task(at.task)?.search()?.stops_from?;
+        let search = view.job(at.job)?.spec.task(at.task)?.search()?;
+        let first_step = search.stops_from?;
         let trials = self.searches.entry(at.job).or_default().entry(at.task).or_default();
         if attempt.stop.is_some() || trials.running.get(&token).is_some_and(|known| known.0 < rank) {
             return None;
@@ -86,7 +87,7 @@ impl Pruning {
         trials.running.remove(&token);
         let rivals = trials.succeeded.iter().map(|it| &it.1).chain(trials.running.values().map(|it| &it.1));
         let may_stop = earlier.is_none_or(|it| !it.is_continued) && curve.step() >= Some(first_step as f64);
-        if may_stop && curve.loses(rivals) {
+        if may_stop && curve.loses(search, rivals) {
             return Some(Command::Prune { token, curve });
         }
         trials.running.insert(token, (rank, curve));

@@ -113,11 +113,14 @@ impl Curve {
 
     /// Whether a rival was further ahead at the same step than this trial has improved in the second half of
     /// its steps. The scale of the metric does not matter, and no curve loses against itself.
-    pub fn loses<'a>(&self, mut rivals: impl Iterator<Item = &'a Self>) -> bool {
+    ///
+    /// The last value wins a search, so a rival that has become worse since its best one counts with its last.
+    pub fn loses<'a>(&self, search: &Search, mut rivals: impl Iterator<Item = &'a Self>) -> bool {
         let Some(step) = self.step().filter(|_| self.points.len() >= REPORTS_MIN) else { return false };
         let (now, half) = (self.at(step), self.at(step / 2.0));
         let hope = if now.is_finite() { now - (half - now) } else { now };
-        rivals.any(|rival| rival.value().is_some() && rival.at(step) < hope)
+        rivals
+            .any(|rival| rival.value().is_some_and(|last| search.loss(last) < hope) && rival.at(step) < hope)
     }
 }
 
@@ -136,7 +139,7 @@ mod tests {
     #[test]
     fn search_compares_trials_at_equal_steps() {
         let far = curve(1..=5_000, 0.0);
-        let loses = |trial: Curve| trial.loses([&far].into_iter());
+        let loses = |trial: Curve| trial.loses(&Search::default(), [&far].into_iter());
         assert_eq!(far.points.len(), POINTS_MAX);
         assert!(!loses(curve(1..=6, 0.0)) && !loses(curve(1..=4, 9.0)));
         assert!(loses(curve(1..=5, 1.0)) && loses(curve(1..=5, f64::NAN)));
@@ -145,8 +148,14 @@ mod tests {
     }
 
     #[test]
+    fn search_ignores_a_rival_that_has_overfitted() {
+        let overfitted = curve(1..=3, 0.0).continued(&curve(4..=9, 5.0));
+        assert!(!curve(1..=9, 1.0).loses(&Search::default(), [&overfitted].into_iter()));
+    }
+
+    #[test]
     fn search_ignores_a_rival_that_has_diverged() {
         let diverged = curve(1..=9, 0.0).continued(&curve(10..=10, f64::NAN));
-        assert!(!curve(1..=9, 1.0).loses([&diverged].into_iter()));
+        assert!(!curve(1..=9, 1.0).loses(&Search::default(), [&diverged].into_iter()));
     }
 }

@@ -110,6 +110,23 @@ fn search_outlasts_a_cancelled_trial_and_the_failure_of_its_best() {
 }
 
 #[test]
+fn search_names_a_pruned_trial_that_was_better_than_the_winner_at_its_end() {
+    let cluster = Cluster::start(1, 1, &[]);
+    let gate = cluster.dir.path().join("gate");
+    let reports = r#"for s in 1 2 3 4 5; do echo '{"v": {{ matrix.x }} }' >> $MUSTER_METRICS_FILE; done"#;
+    let overfits = r#"echo '{"v": 20}' >> $MUSTER_METRICS_FILE"#;
+    let command = format!("{reports}; until test -e {}; do sleep 0.1; done; {overfits}", gate.display());
+    let search = json!({"metric": "v", "goal": "min", "params": [{"x": 1}, {"x": 9}], "stop_early": true});
+    let tune = json!({"search": search, "run": command, "resources": {"cpus": 0.1}});
+    let id = cluster.submit(&cluster.file("job.json", &json!({"tasks": {"tune": tune}}).to_string()));
+    cluster.cli.json(&["wait", &format!("{id}.tune[1]"), "--timeout", "90s"]).unwrap();
+    std::fs::write(&gate, "").unwrap();
+    assert_eq!(cluster.finished(id, SOON)["state"], "succeeded");
+    let shown = cluster.cli.run(&["show", &id.to_string()]).ok();
+    assert!(shown.contains("the pruned trial 1 had a better v"), "{shown}");
+}
+
+#[test]
 fn search_gives_its_goal_to_the_views_of_the_best() {
     let cluster = Cluster::start(1, 1, &[]);
     let search = json!({"metric": "l2", "goal": "min", "params": [{"x": 9}, {"x": 1}]});
