@@ -4,7 +4,7 @@ use crate::test_state::{TestJob, TestState, stored};
 use muster_model::command::{Command, Report, ReportKind};
 use muster_model::compat::version::{CURRENT, ClusterVersion};
 use muster_model::cost::accounting::Class;
-use muster_model::ids::{IndexRef, JobId, TaskNo, Token};
+use muster_model::ids::{Incarnation, IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::{Outcome, StopReason};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::Saved;
@@ -252,8 +252,9 @@ fn output_that_was_begun_at_a_save_is_a_warning_after_a_lost_worker() {
         let mark = Mark { begun_outputs, ..Mark::default() };
         assert!(test.save(1, token, 0, AT, Saved { mark, ..stored(1, 1) }));
         test.lose("a");
-        // The attempt outlasts the lease of its worker, but not a new start of it.
-        test.register("w1", 0, "b", &[]);
+        // The attempt has a longer lease than its worker.
+        let incarnation = Incarnation("a".to_owned());
+        test.apply(Command::EndLeases { worker: WorkerId(1), incarnation, tokens: vec![Token(token)] });
         test.tick += MINUTE;
         let token = test.place_on(2, AT, &[]).expect("placed");
         assert_eq!(test.state.job(AT.job).expect("there").distinct_flaws().count(), 0);
