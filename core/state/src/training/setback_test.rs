@@ -4,7 +4,7 @@ use crate::test_state::{TestJob, TestState, stored};
 use muster_model::command::{Command, Report, ReportKind};
 use muster_model::compat::version::{CURRENT, ClusterVersion};
 use muster_model::cost::accounting::Class;
-use muster_model::ids::{Incarnation, IndexRef, JobId, TaskNo, Token, WorkerId};
+use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
 use muster_model::jobs::attempt::{Outcome, StopReason};
 use muster_model::jobs::cause_kind::CauseKind;
 use muster_model::jobs::checkpoint::Saved;
@@ -13,6 +13,7 @@ use muster_model::jobs::job::IndexState;
 use muster_model::time::Tick;
 use muster_model::training::bearing::{Bearing, MetricSteps, ResumeNews, SaveNumber};
 use muster_model::training::protection::Mark;
+use muster_model::workers::worker::Incarnation;
 
 const AT: IndexRef = IndexRef { job: JobId(1), task: TaskNo(0), index: 0 };
 const MINUTE: u64 = 60_000;
