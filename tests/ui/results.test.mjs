@@ -118,7 +118,7 @@ test("a failed gang begins with the error, the culprit and the next step", async
 
 test("the list has the command of a job without a name, and no cost without a price", async () => {
   assert.doesNotMatch(await check("jobs", "/jobs", [/job sh train\.sh/, /Schedules/]), /\$0\.00/);
-  assert.match(await cluster.muster("ps", "--all"), / job .* sh train\.sh/);
+  assert.match(await cluster.muster("ps"), / job .* sh train\.sh/);
 });
 
 test("a comparison has its metrics on the screen", async () => {
