@@ -201,5 +201,5 @@ fn object_with_a_digest_is_watched_and_waits_for_its_bucket() {
     let slow = first_attempt(", start_timeout: 3s");
     assert!(slow.to_string().contains("still fetching input text"), "{slow:#}");
     drop(silent);
-    assert_eq!(first_attempt("")["cause"], "outage");
+    assert_eq!(first_attempt("")["cause_kind"], "outage");
 }

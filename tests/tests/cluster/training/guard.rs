@@ -75,7 +75,7 @@ fn guard_is_judged_for_a_task_that_ends_while_its_agent_is_down() {
     until("the end", SOON, || (!process.exists()).then_some(()).ok_or_else(String::new));
     cluster.start_worker("w1");
     let doc = cluster.finished(job, SOON);
-    assert_eq!(doc["tasks"][0]["attempts"][0]["cause"], "guard_blind", "{doc:#}");
+    assert_eq!(doc["tasks"][0]["attempts"][0]["cause_kind"], "guard_blind", "{doc:#}");
 }
 
 /// Prints its step just before each save, and waits for the commit.
