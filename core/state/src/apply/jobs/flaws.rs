@@ -304,7 +304,10 @@ fn of_ranks(remnants: &[Remnant]) -> Vec<Flaw> {
 impl Job {
     /// Whether this flaw is new, and the row has room for it.
     pub(crate) fn takes_flaw(&self, task: TaskNo, index: Option<u32>, flaw: &Flaw) -> bool {
-        let alike = || self.flaws.iter().filter(|known| known.task == task && known.flaw.is_like(flaw));
+        // A file that is written again is no longer abandoned, but may be partial. So one cannot stand for the other.
+        let is_partial = |flaw: &Flaw| matches!(flaw, Flaw::Partial { .. });
+        let is_alike = |known: &Flaw| known.is_like(flaw) && is_partial(known) == is_partial(flaw);
+        let alike = || self.flaws.iter().filter(|known| known.task == task && is_alike(&known.flaw));
         let is_new = alike().count() < ALIKE_MAX && alike().all(|known| known.index != index);
         // The result of a strict search depends on this one, so other warnings must not crowd it out.
         let is_decisive = matches!(flaw, Flaw::Unscored { .. }) && alike().next().is_none();
