@@ -251,6 +251,14 @@ pub struct SignalOrder {
     pub reach: muster_model::jobs::batch_change::Reach,
 }
 
+/// The crash of an index of a group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PeerCrash {
+    pub at: IndexRef,
+    /// The tick of the log entry that has ended its attempt.
+    pub ended: Tick,
+}
+
 /// Rows and indices that a command changed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Changes {
@@ -275,6 +283,8 @@ pub struct Changes {
     pub signals: Vec<SignalOrder>,
     /// Groups that the leader's view has to read again.
     pub groups: std::collections::BTreeSet<muster_model::training::group::GroupId>,
+    /// Crashes that their group has found to be caused by another index.
+    pub excused: Vec<PeerCrash>,
 }
 
 impl Changes {
@@ -307,6 +317,7 @@ impl Changes {
         self.returned.append(&mut later.returned);
         self.signals.append(&mut later.signals);
         self.groups.append(&mut later.groups);
+        self.excused.append(&mut later.excused);
     }
 
     /// Sorts the keys and removes duplicates.

@@ -110,6 +110,12 @@ impl World {
                 excused.push(at);
             }
         }
+        for at in oracle.reference.possible_replaced_victims(id.job, group) {
+            let counted = job.task(at.task).indices.memory(at.index).map_or(0, |memory| memory.charged);
+            if let Some(charged) = oracle.charged.get_mut(&at) {
+                *charged = counted.min(*charged);
+            }
+        }
         let repeated = oracle.reference.judge_group(id.job, group, &excused);
         if !repeated.ended.is_empty() {
             oracle.seen.insert("GroupRepeated".to_owned());

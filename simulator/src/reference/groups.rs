@@ -108,6 +108,24 @@ impl Reference {
         if interrupted > 1 { crashed } else { Vec::new() }
     }
 
+    /// The replaced indices whose earlier crashes the fault of a needed index may have caused.
+    pub(crate) fn possible_replaced_victims(&self, id: JobId, group: &TaskGroup) -> Vec<IndexRef> {
+        let job = &self.jobs[&id];
+        let mut replaced = Vec::new();
+        let mut has_fault = false;
+        for no in &group.tasks {
+            for (index, cause) in &job.task(*no).causes {
+                if job.is_needed(*no) {
+                    has_fault |=
+                        ![Cause::Exit(0), Cause::GroupEnded, Cause::Cancelled, BYSTANDER].contains(cause);
+                } else {
+                    replaced.push(IndexRef::new(id, *no, *index));
+                }
+            }
+        }
+        if has_fault { replaced } else { Vec::new() }
+    }
+
     /// Ends or restarts a group without live attempts. The failures of `excused` do not count. Returns the
     /// indices that had succeeded and run again.
     pub(crate) fn judge_group(&mut self, id: JobId, group: &TaskGroup, excused: &[IndexRef]) -> Repeated {

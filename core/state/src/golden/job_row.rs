@@ -52,6 +52,7 @@ fn memory(cause: Cause) -> Memory {
         evicted: 0,
         awaited_ms: 0,
         peer: None,
+        replaced_crashes: Vec::new(),
         saved: Vec::new(),
         last_metrics: Default::default(),
     }
@@ -224,6 +225,8 @@ fn golden_groups() {
         let peer = PeerMemory { endpoints: vec![endpoint.clone()], end, kept_until: Tick(4) };
         golden.value(name, &Memory { peer: Some(Box::new(peer)), ..Memory::default() });
     }
+    let crash = PeerEnd { at: Tick(3), kind: PeerEndKind::Crashed, is_charged: true, failure };
+    golden.value("replaced", &Memory { replaced_crashes: vec![crash], ..Memory::default() });
     let entry = |state| PeerEntry { index: 5, rank: 6, endpoint: endpoint.clone(), attempt: 7, state };
     let peers = [PeerState::Running, PeerState::Restarting, PeerState::Ended].map(entry).to_vec();
     let table = PeerTable { tasks: vec![TaskPeers { name: "fit".to_owned(), peers }] };

@@ -109,6 +109,14 @@ impl Job {
     }
 }
 
+/// When the log would know a newer step of the attempt if it still made any. `None` if it reports no steps.
+fn step_overdue_at(attempt: &Attempt) -> Option<Tick> {
+    let pace = attempt.verdicts.pace.as_deref()?;
+    // See `Pace::replaces`: the next report is due when the attempt has run a quarter longer.
+    let due = attempt.started?.tick.plus(pace.ran_ms).plus(pace.ran_ms / 4);
+    Some(due.plus(2 * (pace.step_us / 1_000)))
+}
+
 impl State {
     pub fn live_of_group<'a>(
         &'a self,
@@ -145,7 +153,8 @@ impl State {
 
     /// Since when a group holds workers although all that do its work wait for a replacement: the indices of
     /// `ends_with` if that is in `replace`, or else of all tasks there. In the second case the others may do
-    /// without them, so the time begins only when their checkpoints are overdue, which can be in the future.
+    /// without them, so the time begins only when their checkpoints or steps are overdue, which can be in the
+    /// future.
     #[must_use]
     pub fn starved_since(&self, job: &Job, group: &TaskGroup) -> Option<Tick> {
         let last = group.ends_with.filter(|no| !job.common(*no).restarts_group());
@@ -160,7 +169,9 @@ impl State {
         leading().find(|(at, _)| waits(*at))?;
         let since = leading().filter_map(|(_, peer)| Some(peer.end?.at)).max()?;
         let others = self.live_of_group(job, group).filter(|_| last.is_none());
-        Some(others.filter_map(|attempt| self.save_overdue_at(attempt)).fold(since, Tick::max))
+        let overdue_at =
+            |attempt: &Attempt| self.save_overdue_at(attempt).or_else(|| step_overdue_at(attempt));
+        Some(others.filter_map(overdue_at).fold(since, Tick::max))
     }
 
     /// When the attempt has not saved for twice its last interval. `None` if it has never saved.

@@ -10,6 +10,7 @@ use muster_model::jobs::placement::Seat;
 use muster_model::queues::queue::{Counted, QueueChange, QueueSetting};
 use muster_model::reply::{Rejection, Reply};
 use muster_model::time::Tick;
+use muster_model::training::pace::Pace;
 use muster_model::workers::breaker::{BreakerKey, Gate};
 use muster_model::workers::worker::Incarnation;
 use std::collections::BTreeSet;
@@ -160,6 +161,39 @@ fn group_gives_back_a_crash_during_the_silence_of_a_needed_worker() {
         test.lose("a");
         assert_eq!((states(&test), charged(&test)), ([Pending; 3], [0, expected, 0]));
     }
+}
+
+#[test]
+fn group_gives_back_a_crash_whose_replacement_was_placed() {
+    for (before_ms, expected) in [(3_000, 0), (30_000, 1)] {
+        let hub = TestJob::new().task(&[]).lease(10_000);
+        let job = hub.task(&[]).lease(10_000).retry(2, 0).array(2, None);
+        let mut test = running(&job.group(&[0, 1], Some(1), &[1]));
+        test.tick += 60_000;
+        end(&mut test, indices()[1], Outcome::Exit(1));
+        test.tick += 1_000;
+        assert_eq!(start(&mut test, &[indices()[1]]), 1);
+        test.tick += before_ms;
+        let incarnation = Incarnation("a".to_owned());
+        let applied = test.apply(Command::LoseWorker { worker: WorkerId(1), incarnation });
+        assert_eq!((states(&test), charged(&test)), ([Pending; 3], [0, expected, 0]));
+        assert_eq!(applied.changes.excused.len(), 1 - expected as usize);
+    }
+}
+
+#[test]
+fn group_is_not_starved_while_its_head_reports_steps() {
+    let [head, first, second] = indices();
+    let job = TestJob::new().task(&[]).task(&[]).retry(2, 0).array(2, None);
+    let mut test = running(&job.group(&[0, 1], Some(0), &[1]));
+    end(&mut test, first, Outcome::Exit(1));
+    end(&mut test, second, Outcome::Exit(1));
+    let token = test.state.attempt_of(head).expect("live").token;
+    let attempt = test.state.live.get_mut(&token).expect("live");
+    attempt.verdicts.pace = Some(Box::new(Pace { ran_ms: 400_000, step_us: 1_000_000, ..Pace::default() }));
+    let started = attempt.started.expect("started").tick;
+    let job = test.state.job(JobId(1)).expect("there");
+    assert_eq!(test.state.starved_since(job, &job.spec.groups[0]), Some(started.plus(502_000)));
 }
 
 #[test]

@@ -5,6 +5,8 @@
 use crate::Job;
 use crate::apply::Apply;
 use crate::apply::jobs::gang::may_be_of_victim;
+use crate::jobs::job::indices::Memory;
+use crate::rows::PeerCrash;
 use muster_model::ids::IndexRef;
 use muster_model::jobs::attempt::{Attempt, Cause, StopReason};
 use muster_model::jobs::flaw::Remnant;
@@ -15,6 +17,9 @@ use muster_model::training::group::{PeerEnd, PeerEndKind, TaskGroup};
 
 /// The end of a replaced index has nothing to do with a stop of its group that comes this much later, ms.
 const RELATED_MS: u64 = 2_000;
+/// Maximum number of replaced crashes that an index keeps. No replacement starts once a needed worker is known to
+/// be silent, so only the newest few can be excused.
+const CRASHES_MAX: usize = 16;
 
 impl Apply<'_> {
     /// Keeps the end of an attempt for the judgement of its group.
@@ -45,15 +50,51 @@ impl Apply<'_> {
     }
 }
 
-/// Takes the crashes back that another index has caused. `ends` are those of the group's last attempts.
-pub(super) fn excuse_victims(job: &mut Job, group: &TaskGroup, ends: &[(IndexRef, PeerEnd)]) {
+/// The index is replaced after this end. The loss of a needed machine may still turn out to be its cause.
+pub(super) fn keep_replaced_crash(memory: &mut Memory, end: PeerEnd) {
+    if end.kind != PeerEndKind::Crashed {
+        return;
+    }
+    if memory.replaced_crashes.len() >= CRASHES_MAX {
+        memory.replaced_crashes.remove(0);
+    }
+    memory.replaced_crashes.push(end);
+}
+
+/// Takes back the crashes of replaced attempts that came after the fault of a needed index, and forgets the
+/// others. Returns the former.
+pub(super) fn excuse_replaced(job: &mut Job, ends: &[(IndexRef, PeerEnd)]) -> Vec<PeerCrash> {
+    let faults = ends
+        .iter()
+        .filter(|(at, end)| end.kind == PeerEndKind::Faulted && job.common(at.task).restarts_group());
+    let gone = faults.map(|(_, end)| end.at).min();
+    let mut excused = Vec::new();
+    for (at, _) in ends {
+        let memory = job.remember(at.task, at.index);
+        for crash in std::mem::take(&mut memory.replaced_crashes) {
+            if gone.is_some_and(|gone| gone <= crash.at.plus(RELATED_MS)) {
+                memory.charged = memory.charged.saturating_sub(crash.is_charged.into());
+                excused.push(PeerCrash { at: *at, ended: crash.at });
+            }
+        }
+    }
+    excused
+}
+
+/// Takes the crashes back that another index has caused, and returns them. `ends` are those of the group's last
+/// attempts.
+pub(super) fn excuse_victims(
+    job: &mut Job,
+    group: &TaskGroup,
+    ends: &[(IndexRef, PeerEnd)],
+) -> Vec<PeerCrash> {
     let is_own = |end: &PeerEnd| !matches!(end.kind, PeerEndKind::Finished | PeerEndKind::Stopped);
     let stops_group = |at: IndexRef| {
         job.common(at.task).restarts_group()
             || job.task(at.task).indices.state(at.index) == Some(IndexState::Failed)
     };
     let first = ends.iter().filter(|(at, end)| is_own(end) && stops_group(*at)).map(|(_, end)| end.at).min();
-    let Some(first) = first else { return };
+    let Some(first) = first else { return Vec::new() };
     let mut related: Vec<&(IndexRef, PeerEnd)> =
         ends.iter().filter(|(_, end)| is_own(end) && first <= end.at.plus(RELATED_MS)).collect();
     related.sort_by_key(|(_, end)| end.at);
@@ -65,11 +106,13 @@ pub(super) fn excuse_victims(job: &mut Job, group: &TaskGroup, ends: &[(IndexRef
         failed_first(&failures).unwrap_or(0) as usize
     });
     related.remove(culprit);
+    let mut excused = Vec::new();
     for (at, end) in related.into_iter().filter(|(_, end)| end.kind == PeerEndKind::Crashed) {
         let state = job.task(at.task).indices.state(at.index);
         if job.cancels(at.task) || !matches!(state, Some(IndexState::Pending | IndexState::Failed)) {
             continue;
         }
+        excused.push(PeerCrash { at: *at, ended: end.at });
         job.set_index(at.task, at.index, IndexState::Pending);
         let memory = job.remember(at.task, at.index);
         memory.charged = memory.charged.saturating_sub(end.is_charged.into());
@@ -85,4 +128,5 @@ pub(super) fn excuse_victims(job: &mut Job, group: &TaskGroup, ends: &[(IndexRef
             job.task_mut(at.task).reason = Some(reason.into());
         }
     }
+    excused
 }

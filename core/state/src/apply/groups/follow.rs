@@ -1,7 +1,7 @@
 //! Brings the groups that a command has touched in line: stops the attempts that cannot continue, and ends or
 //! restarts a group after its last attempt. Commands only mark groups, so none needs rules of its own for them.
 
-use super::blame::excuse_victims;
+use super::blame::{excuse_replaced, excuse_victims};
 use crate::apply::Apply;
 use crate::apply::jobs::rerun::{first_cause, run_again};
 use crate::apply::jobs::task_transitions::waits;
@@ -60,7 +60,8 @@ impl Apply<'_> {
         }
         let ends: Vec<(IndexRef, PeerEnd)> =
             job.peer_memories(group).filter_map(|(at, peer)| Some((at, peer.end?))).collect();
-        excuse_victims(job, group, &ends);
+        let mut excused = excuse_replaced(job, &ends);
+        excused.extend(excuse_victims(job, group, &ends));
         let end = job.group_end(group);
         let kept_until = if let Some(end) = end {
             end_others(job, group, end);
@@ -78,6 +79,7 @@ impl Apply<'_> {
         {
             self.note_failure(id.job, &cause);
         }
+        self.changes.excused.append(&mut excused);
         for no in &group.tasks {
             self.changes.reread(id.job, *no);
             self.close_if_done(id.job, *no);
@@ -105,10 +107,21 @@ impl Apply<'_> {
         for (_, at) in working {
             self.mark_group(at);
         }
-        starved
-            .into_iter()
-            .map(|(token, _)| u64::from(self.stop_attempt(token, StopReason::Preemption(at.job))))
-            .sum()
+        let mut count = 0;
+        for (token, stopped) in starved {
+            let Some(number) = self.state.attempt(token).map(|attempt| attempt.number) else { continue };
+            if self.stop_attempt(token, StopReason::Preemption(at.job)) {
+                // The cause says only "preempted", which no priority or quota explains here.
+                let reason = format!(
+                    "attempt {number} was stopped to end a deadlock with job {}: both groups waited for \
+                     replacements, and this one held the room; this does not count as a retry",
+                    at.job
+                );
+                self.job_mut(stopped.job).task_mut(stopped.task).reason = Some(reason.into());
+                count += 1;
+            }
+        }
+        count
     }
 }
 

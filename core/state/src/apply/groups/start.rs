@@ -1,5 +1,6 @@
 //! The start of a group: all its indices with one log entry or none, and the ports of its peers.
 
+use super::blame::keep_replaced_crash;
 use crate::apply::Apply;
 use muster_model::command::Placement;
 use muster_model::ids::{IndexRef, Token, WorkerId};
@@ -93,7 +94,11 @@ impl Apply<'_> {
         let mut taken: BTreeMap<WorkerId, BTreeSet<u16>> = BTreeMap::new();
         for attempt in attempts {
             let at = attempt.at;
-            let before = self.job_mut(at.job).remember(at.task, at.index).peer.take().filter(|_| !is_whole);
+            let memory = self.job_mut(at.job).remember(at.task, at.index);
+            let before = memory.peer.take().filter(|_| !is_whole);
+            if let Some(end) = before.as_ref().and_then(|peer| peer.end) {
+                keep_replaced_crash(memory, end);
+            }
             let mut endpoints = Vec::with_capacity(attempt.seats.len());
             for (rank, seat) in attempt.seats.iter().enumerate() {
                 let taken = taken.entry(seat.worker).or_insert_with(|| self.ports_on(seat.worker));

@@ -60,6 +60,9 @@ pub struct Memory {
     /// Only in a group.
     #[serde(skip)]
     pub peer: Option<Box<muster_model::training::group::PeerMemory>>,
+    /// Only in a group: the crashes after which it was replaced, until the group has judged them.
+    #[serde(skip)]
+    pub replaced_crashes: Vec<muster_model::training::group::PeerEnd>,
 }
 
 /// States of up to 4,096 consecutive indices.
