@@ -245,7 +245,7 @@ impl Cycle {
             self.release(view, board, opened.class);
             return Then::NextIndex;
         }
-        if may_claim && self.end_deadlock(view, board, tree, at) {
+        if may_claim && !awaits_machine && self.end_deadlock(view, board, tree, at) {
             return Then::NextIndex;
         }
         // An equal request without the port may fit, and no reservation would free the port.

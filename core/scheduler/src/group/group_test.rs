@@ -246,3 +246,34 @@ fn groups_in_a_deadlock_let_the_first_one_continue() {
     assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![2]));
     assert_eq!(rig.cycle(), [1]);
 }
+
+/// Starts the jobs, ends the replicas of the first two, and limits their user to what is left.
+fn starved_rivals(jobs: &[TestJob]) -> GroupRig {
+    let mut rig = GroupRig::new(&[5]);
+    jobs.iter().for_each(|job| rig.submit(job));
+    rig.cycle();
+    rig.end(at(1, 1, 0), Outcome::Exit(1));
+    rig.end(at(2, 1, 0), Outcome::Exit(1));
+    rig.set("default", QueueSetting::UserLimit(Counted::Gpus, Some(1_000 * jobs.len() as u64)));
+    rig.test.tick += 2 * STARVED_MS;
+    rig
+}
+
+#[test]
+fn groups_in_a_deadlock_stop_the_one_that_loses_least_and_say_why() {
+    let with_head = single(1).task(&[]).gpus(1).retry(2, 30_000).group(&[0, 1], Some(0), &[1]);
+    let mut rig = starved_rivals(&[pair(), with_head]);
+    assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![1]));
+    assert_eq!(rig.cycle(), [2]);
+    let stopped = rig.test.state.job(JobId(1)).expect("there").task(at(1, 0, 0).task);
+    assert_eq!(stopped.indices.memory(0).map(|it| it.charged), Some(0));
+    assert!(stopped.reason.as_deref().is_some_and(|it| it.contains("deadlock with job 2")));
+}
+
+#[test]
+fn groups_are_in_no_deadlock_while_other_work_can_free_their_room() {
+    let mut rig = starved_rivals(&[pair(), pair(), single(1)]);
+    assert_eq!((rig.cycle(), rig.obey()), (vec![], vec![]));
+    rig.end(at(3, 0, 0), Outcome::Exit(0));
+    assert_eq!((rig.cycle(), rig.obey()), (vec![1], vec![]));
+}

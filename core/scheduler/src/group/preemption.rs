@@ -1,7 +1,5 @@
-//! Preemption for a group: attempts stop only if the whole group then fits. Also the end of a deadlock
-//! between groups that wait for replacements.
+//! Preemption for a group: attempts stop only if the whole group then fits.
 
-use super::known::GroupPart;
 use super::packing::{Packing, UsedByWorker};
 use super::turn::GroupRequest;
 use crate::plan::Cycle;
@@ -9,14 +7,13 @@ use crate::preempt::{CONSIDERED_MAX, Preemption};
 use crate::victims::Victim;
 use crate::view::View;
 use crate::workers::capacity_index::CapacityIndex;
-use muster_model::ids::{IndexRef, Token};
+use muster_model::ids::Token;
 use muster_model::jobs::placement::{Seat, WHOLE};
 use muster_model::queues::{Claim, QueueTree};
-use muster_model::training::group::STARVED_MS;
 
 /// Attempts that have to stop, and the seats of the group without them.
-struct GroupChoice {
-    victims: Vec<Victim>,
+pub(super) struct GroupChoice {
+    pub victims: Vec<Victim>,
     packing: Packing,
 }
 
@@ -76,47 +73,6 @@ impl Cycle {
         tree.take(request.queue, request.user, &more);
     }
 
-    /// A replacement finds no room. If its group is starved, other starved groups stop for it. Returns whether
-    /// that is enough.
-    pub(crate) fn end_deadlock(
-        &mut self,
-        view: &View,
-        board: &mut CapacityIndex,
-        tree: &mut QueueTree,
-        at: IndexRef,
-    ) -> bool {
-        let Some((own, (_, common))) = view.group_id(at.job, at.task).zip(view.task_of(at)) else {
-            return false;
-        };
-        let mut is_starved = false;
-        let mut possible = Vec::new();
-        for (id, group) in &view.groups {
-            let Some(due) = group.state.starved_since.map(|since| since.plus(STARVED_MS)) else { continue };
-            let is_leaving = group.live.iter().any(|token| self.preemptions.is_stopping(*token));
-            let is_served =
-                self.first_turns.next.iter().any(|it| view.group_id(it.at.job, it.at.task) == Some(*id));
-            if self.now < due {
-                self.plan_again_at(due);
-            } else if *id == own {
-                // One replacement is enough to end the deadlock.
-                is_starved = !is_leaving && !is_served;
-            } else if !is_leaving && !is_served {
-                possible.extend(group.live.iter().filter_map(|token| view.holder(tree, *token, self.now)));
-            }
-        }
-        // In a first turn, the others are stopping already.
-        if !is_starved || (possible.is_empty() && !self.first_turns.is_current) {
-            return false;
-        }
-        possible.sort_by_key(|victim| (victim.cost, victim.token));
-        let part = GroupPart { job: at.job, task: at.task, common, indices: vec![at.index] };
-        let mut request = self.group_request(view, tree, vec![part]);
-        request.asker.is_replacement = true;
-        let choice =
-            self.after_stops(view, tree, |cycle, tree| cycle.fewest_victims(view, tree, &request, possible));
-        choice.map(|choice| self.stop_for(view, board, tree, &request, &choice)).is_some()
-    }
-
     /// The attempts that the claim can preempt together, cheapest first.
     fn possible_victims(
         &mut self,
@@ -145,7 +101,7 @@ impl Cycle {
     }
 
     /// The cheapest of these attempts without which the group fits. `possible` has the cheapest first.
-    fn fewest_victims(
+    pub(super) fn fewest_victims(
         &mut self,
         view: &View,
         tree: &mut QueueTree,
@@ -187,7 +143,7 @@ impl Cycle {
         Some(GroupChoice { victims: if is_found { possible } else { enough }, packing })
     }
 
-    fn stop_for(
+    pub(super) fn stop_for(
         &mut self,
         view: &View,
         board: &mut CapacityIndex,
