@@ -214,8 +214,10 @@ impl<'a> Rebuilt<'a> {
         let count = if index.is_some() { 1 } else { task.count() };
         let mut doc = TaskExplainDoc { task: name.to_string(), ..TaskExplainDoc::default() };
         if progress.was_rerun {
+            let what =
+                if spec.group_of(no).is_some() { "rerun or the restart of its group" } else { "rerun" };
             self.not_known(format!(
-                "task {name} had ended and ran again; the time of the rerun is not recorded"
+                "task {name} had ended and ran again; the time of the {what} is not recorded"
             ));
         }
         if progress.running + progress.ended >= count {
@@ -239,7 +241,7 @@ impl<'a> Rebuilt<'a> {
             (Allowed::Yes, Some(max)) => {
                 ("waiting", Some(format!("the array was at its limit of {max} running")))
             }
-            (Allowed::Yes, None) => ("waiting", None),
+            (Allowed::Yes, None) => ("waiting", self.wait_for_peers(no)),
         };
         doc.state = state.into();
         match reason {
@@ -257,6 +259,34 @@ impl<'a> Rebuilt<'a> {
         doc.notes
             .extend(progress.next.map(|next| format!("its next attempt was placed at {}", rfc3339(next.0))));
         doc
+    }
+
+    /// Why the task's group let no index of it start, whatever the workers had free.
+    fn wait_for_peers(&self, no: TaskNo) -> Option<String> {
+        let job = &self.moment.job;
+        let group = job.spec.group_of(no)?;
+        let name = &group.name;
+        if self.tasks.runs_any(&group.tasks) {
+            let is_needed = job.spec.role_of(no).is_some_and(|role| !role.is_replaced);
+            return is_needed
+                .then(|| format!("it waited until all attempts of the group {name} had stopped"));
+        }
+        let unready = group.tasks.iter().find_map(|peer| {
+            let what = match self.tasks.allowed(*peer) {
+                Allowed::Yes => return None,
+                Allowed::Skipped => "was skipped",
+                Allowed::Waited(_) => "was not ready",
+                Allowed::Unsure(_) => "may not have been ready",
+            };
+            let peer = &job.spec.tasks[peer.0 as usize].name;
+            Some(format!("the group {name} starts as a whole, and its task {peer} {what}"))
+        });
+        let progress = self.tasks.progress(no);
+        let has_result = job.tasks[no.0 as usize].0.is_some();
+        let was_last = has_result && progress.had_begun && progress.next.is_none();
+        unready.or_else(|| {
+            was_last.then(|| format!("the group {name} did not start again, and may have ended by then"))
+        })
     }
 
     /// Adds what each worker had against a task that could run otherwise.
@@ -300,7 +330,19 @@ impl<'a> Rebuilt<'a> {
             doc.blockers.push(BlockerDoc { reason: reason.to_owned(), count, holders });
         }
         let name = &doc.task;
-        if doc.fitting_workers >= needed && !self.conditions.lacks_majority {
+        let group = moment.job.spec.group_of(no);
+        if let Some(group) = group.filter(|group| self.tasks.runs_any(&group.tasks)) {
+            self.not_known(format!(
+                "whether the group {} was stopping, or awaited a silent worker",
+                group.name
+            ));
+        }
+        if let Some(group) = group.filter(|group| !self.tasks.runs_any(&group.tasks)) {
+            let group = &group.name;
+            doc.blockers
+                .push(whole(format!("the group {group} needed room for all its tasks at the same time")));
+            self.not_known(format!("whether the whole group {group} had room; each task is checked alone"));
+        } else if doc.fitting_workers >= needed && !self.conditions.lacks_majority {
             self.not_known(format!(
                 "enough workers had room for task {name}, so the records do not show why it waited"
             ));

@@ -192,3 +192,19 @@ fn explain_at_follows_parents_and_the_limit_of_an_array() {
     let doc = test.explain(1, 45);
     assert_eq!((doc.tasks.len(), doc.tasks[0].task.as_str(), doc.tasks[0].fitting_workers), (1, "t1", 1));
 }
+
+#[test]
+fn explain_at_names_the_group_of_a_task_that_had_room_alone() {
+    let mut test = Recorded::new();
+    let job = TestJob::new().task(&[]).task(&[0]).gpus(2).task(&[]).gpus(2);
+    test.submit(5, &job.group(&[1, 2], None, &[]));
+    test.place(10, at(1, 0, 0), &[]);
+    test.succeed(20, at(1, 0, 0));
+    assert_eq!(
+        reasons(&test.explain(1, 15)),
+        ["it waited for t0", "the group g0 starts as a whole, and its task t1 was not ready"]
+    );
+    let doc = test.explain(1, 25);
+    assert_eq!(reasons(&doc), ["the group g0 needed room for all its tasks at the same time"; 2]);
+    assert!(is_unknown(&doc, "whole group g0") && !is_unknown(&doc, "enough workers had room"));
+}

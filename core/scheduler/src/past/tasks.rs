@@ -91,6 +91,11 @@ impl<'a> Tasks<'a> {
         self.progress.get(&no).cloned().unwrap_or_default()
     }
 
+    /// Whether one of these tasks had an attempt at that time.
+    pub fn runs_any(&self, tasks: &[TaskNo]) -> bool {
+        tasks.iter().any(|no| self.progress(*no).running > 0)
+    }
+
     pub fn allowed(&self, no: TaskNo) -> Allowed {
         if self.progress(no).had_begun {
             return Allowed::Yes;
