@@ -41,6 +41,9 @@ struct Row<'a> {
     untimed: UntimedWork,
     /// The price of the seats on workers that were not lost, in millionths of a USD per hour.
     price_of_rest: u64,
+    /// Only in a group: the part of its stall time after which it made steps again, ms. It has then waited for
+    /// peers, whose interruptions have that time already.
+    paused_ms: u64,
 }
 
 impl<'a> Row<'a> {
@@ -60,6 +63,7 @@ impl<'a> Row<'a> {
             split: Split::default(),
             untimed: UntimedWork::default(),
             price_of_rest: 0,
+            paused_ms: 0,
         }
     }
 
@@ -127,6 +131,18 @@ impl<'a> Row<'a> {
         Some(Self { cut, culprit, untimed, names: &ended.worker_names, is_retried: ended.retried, ..row })
     }
 
+    /// Sets the division of its time. `is_peer`: it is in a group.
+    fn set_split(&mut self, split: Split, peers: &PeerWork, is_peer: bool) {
+        let waited_ms = peers.waited_ms(&self.stint, &split);
+        self.split = split;
+        self.split.effective = split.effective - waited_ms + self.untimed.kept_ms;
+        self.split.stall += waited_ms;
+        self.split.lost += self.untimed.lost_ms;
+        if is_peer {
+            self.paused_ms = waited_ms + self.stint.verdicts.stalled_ms.min(split.stall);
+        }
+    }
+
     fn usd(&self, ms: u64) -> Option<f64> {
         self.stint.sheet.price.map(|micro| micro as f64 / 1e6 * seconds(ms) / 3_600.0)
     }
@@ -192,8 +208,9 @@ impl<'a> Row<'a> {
             && !self.stint.verdicts.is_failed_load
             && !matches!(cause, Cause::Evicted(_));
         let worker = rank.or(is_alone.then_some(0)).and_then(|rank| self.worker_name(state, rank as usize));
-        let own_ms = self.split.lost + self.split.stall + self.split.unreachable;
-        let heard_usd = self.usd(self.split.lost + self.split.stall);
+        let heard_ms = self.split.lost + self.split.stall.saturating_sub(self.paused_ms);
+        let own_ms = heard_ms + self.split.unreachable;
+        let heard_usd = self.usd(heard_ms);
         let own_usd = heard_usd.zip(self.unreachable_usd()).map(|(heard, silent)| heard + silent);
         let (start_ms, start_usd) =
             next.map_or((0, Some(0.0)), |it| (it.split.start, it.usd(it.split.start)));
@@ -320,11 +337,7 @@ impl<'a> IndexAttempts<'a> {
             _ => None,
         };
         for (row, split) in rows.iter_mut().zip(splits(&stints, !is_watched)).rev() {
-            row.split = split;
-            let waited_ms = peers.waited_ms(&row.stint, &split);
-            row.split.effective = split.effective - waited_ms + row.untimed.kept_ms;
-            row.split.stall += waited_ms;
-            row.split.lost += row.untimed.lost_ms;
+            row.set_split(split, peers, job.spec.group_of(no).is_some());
             if row.stint.verdicts.heir.is_some() {
                 // It has not finished after its last step, but hung. A verdict has counted that time already.
                 let tail_ms = std::mem::take(&mut row.split.finish);
@@ -440,6 +453,34 @@ fn document(state: &State, rows: &[Row<'_>], queued_ms: u64) -> EffectiveTimeDoc
 #[cfg(test)]
 mod tests {
     use super::*;
+    use muster_model::training::pace::Pace;
+    use muster_model::training::stall::Verdicts;
+
+    #[test]
+    fn group_interruption_leaves_out_earlier_pauses_for_peers() {
+        // 76 steps of one second in 100 s. A peer was down meanwhile, and 4 s of the pause were a stall.
+        let pace = Pace { last_step: 76, last_ms: 100_000, step_us: 1_000_000, ..Pace::default() };
+        let verdicts = Verdicts { pace: Some(Box::new(pace)), stalled_ms: 4_000, ..Verdicts::default() };
+        let stint = Stint {
+            placed: Tick(0),
+            started: Some(Tick(0)),
+            until: Tick(100_000),
+            is_whole: true,
+            verdicts: &verdicts,
+            sheet: Timesheet::default(),
+            silent_since: None,
+            is_live: false,
+        };
+        let mut peers = PeerWork::default();
+        peers.set_outages(vec![Tick(10_000)..Tick(30_000), Tick(40_000)..Tick(60_000)]);
+        let mut row = Row::new(1, &[], stint);
+        row.cut = Some((Stamp::default(), Cause::Exit(1)));
+        row.wait_ms = 81_000;
+        row.set_split(Split { effective: 96_000, stall: 4_000, ..Split::default() }, &peers, true);
+        let doc = row.interruption(&State::new(), None).expect("interrupted");
+        assert_eq!(row.split.stall, 24_000);
+        assert!((doc.seconds - 81.0).abs() < 1e-6, "{doc:?}");
+    }
 
     #[test]
     fn lost_worker_costs_only_until_it_is_found_lost() {
