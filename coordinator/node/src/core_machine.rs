@@ -189,6 +189,7 @@ impl Machine for CoreMachine {
                 let (reply, events) = (&applied.reply, &applied.events);
                 let counters = self.leader.counters();
                 counters.applied(&self.state, batch.stamp.tick, reply, events);
+                counters.settle_crashes(&self.state, batch.stamp.tick, &applied.changes.excused);
                 counters.happened(&applied.changes.cluster_events);
             }
             self.traces.applied(&self.state, batch.stamp, command, &applied, self.leading);

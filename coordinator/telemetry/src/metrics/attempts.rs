@@ -86,10 +86,14 @@ impl Attempts {
             self.ends[at].fetch_add(1, Ordering::Relaxed);
         }
         if matches!(end.0, "failed" | "lost") {
-            let mut failures = self.failures.lock();
-            for worker in workers {
-                *failures.entry(*worker).or_default() += 1;
-            }
+            self.add_failures(workers);
+        }
+    }
+
+    /// Counts a failed attempt for each entry.
+    pub(super) fn add_failures(&self, workers: &[WorkerId]) {
+        for worker in workers {
+            *self.failures.lock().entry(*worker).or_default() += 1;
         }
     }
 

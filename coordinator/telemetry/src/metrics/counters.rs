@@ -2,6 +2,7 @@
 //! are not counted here.
 
 use super::attempts::Attempts;
+use super::peer_crashes::{PeerCrashes, may_be_excused};
 use super::queue_waits::QueueWaits;
 use muster_metrics::{Histogram, LONG, SHORT};
 use muster_model::cluster_event::{ClusterEvent, ClusterEventKind};
@@ -9,6 +10,7 @@ use muster_model::event::Event;
 use muster_model::reply::Reply;
 use muster_model::time::Tick;
 use muster_state::State;
+use muster_state::rows::PeerCrash;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +28,7 @@ struct Inner {
     submit_to_start: Histogram,
     fenced: AtomicU64,
     attempts: Attempts,
+    peer_crashes: Mutex<PeerCrashes>,
     workers_lost: AtomicU64,
     waits: Mutex<QueueWaits>,
 }
@@ -38,6 +41,7 @@ impl Default for Inner {
             submit_to_start: Histogram::new(LONG),
             fenced: AtomicU64::new(0),
             attempts: Attempts::default(),
+            peer_crashes: Mutex::default(),
             workers_lost: AtomicU64::new(0),
             waits: Mutex::default(),
         }
@@ -70,10 +74,22 @@ impl Counters {
                         self.0.submit_to_start.observe(Duration::from_millis(waited));
                     }
                 }
+                Event::AttemptEnded { at, cause, workers, .. } if may_be_excused(state, *at, cause) => {
+                    self.0.attempts.ended(cause, &[]);
+                    self.0.peer_crashes.lock().add(PeerCrash { at: *at, ended: state.tick() }, workers);
+                }
                 Event::AttemptEnded { cause, workers, .. } => self.0.attempts.ended(cause, workers),
                 _ => {}
             }
         }
+    }
+
+    /// Forgets the crashes that their groups have `excused`, and counts those for their workers that no group can
+    /// excuse any more. Follows each [`Self::applied`], and precedes a scrape.
+    pub fn settle_crashes(&self, state: &State, now: Tick, excused: &[PeerCrash]) {
+        let mut crashes = self.0.peer_crashes.lock();
+        crashes.excuse(excused);
+        self.0.attempts.add_failures(&crashes.take_confirmed(state, now));
     }
 
     /// Counts events of the cluster while this member leads.
@@ -128,10 +144,39 @@ impl Counters {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metrics::peer_crashes::DOUBT_MS;
     use muster_model::cluster_event::Happened;
+    use muster_model::command::Command;
+    use muster_model::compat::version::CURRENT;
     use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
     use muster_model::jobs::attempt::Cause;
     use muster_model::time::Stamp;
+    use muster_state::test_state::{TestJob, TestState, at};
+
+    #[test]
+    fn group_crash_counts_for_its_worker_unless_it_is_excused() {
+        let mut test = TestState::with_worker(0);
+        test.apply(Command::SetVersion { version: CURRENT });
+        test.submit(&TestJob::new().task(&[]).array(2, None).group(&[0], None, &[0]));
+        let state = &test.state;
+        let now = state.tick();
+        let workers = [WorkerId(1), WorkerId(2)];
+        let events = [0_u32, 1].map(|index| Event::AttemptEnded {
+            at: at(1, 0, index),
+            number: 1,
+            token: Token(1),
+            workers: vec![workers[index as usize]],
+            cause: Cause::Exit(1),
+            retried: true,
+        });
+        let counters = Counters::default();
+        counters.applied(state, now, &Reply::Done, &events);
+        counters.settle_crashes(state, now, &[]);
+        counters.settle_crashes(state, now.plus(DOUBT_MS), &[PeerCrash { at: at(1, 0, 0), ended: now }]);
+        let failures = counters.attempts().failures(workers.iter());
+        assert_eq!(failures, BTreeMap::from([(WorkerId(1), 0), (WorkerId(2), 1)]));
+        assert_eq!(counters.attempts().count("failed", "exit"), 2);
+    }
 
     #[test]
     fn counters_have_ended_attempts_fenced_reports_and_lost_workers() {

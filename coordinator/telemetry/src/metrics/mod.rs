@@ -10,6 +10,7 @@
 
 mod attempts;
 pub(crate) mod counters;
+mod peer_crashes;
 mod queue_waits;
 pub mod requests;
 

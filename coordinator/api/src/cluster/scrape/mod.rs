@@ -95,6 +95,7 @@ impl Service {
         workers::write_hardware(&mut all, &seen.names, &measured.workers, &measured.warnings);
         workers::write_worker_disks(&mut all, &seen.names, &measured.workers);
         workers::write_heard(&mut all, &seen.names, &heard);
+        self.forward.read_now(|state, now| self.counters.settle_crashes(state, now, &[]));
         let failures = self.counters.attempts().failures(seen.names.keys());
         workers::write_failures(&mut all, &seen.names, &failures);
         counters::write_counters(&mut all, &self.counters);
