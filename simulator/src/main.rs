@@ -8,6 +8,10 @@ use std::ops::Range;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+/// With the allocator of glibc, a seed spends a fifth of its time there.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const USAGE: &str = "\
 usage: muster-sim --seed N [--hostile | --plant NAME] [--trace]
        muster-sim --seeds A..B [--hostile | --plant NAME | --plants]
