@@ -13,6 +13,7 @@ use muster_model::jobs::saving::{is_committed, known};
 use muster_model::workers::instruction::{Instruction, ResumeOrder};
 use muster_state::LiveDelta;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 impl Leader {
     /// A worker reports that a rank has stored a checkpoint.
@@ -53,7 +54,7 @@ impl Leader {
     /// A rank repeats its report. If the first watched checkpoint of the gang still lacks parts, tells the
     /// workers of those ranks, which can see whether their programs save at all.
     fn tell_awaited(&mut self, token: Token, rank: u32) {
-        let Some(LiveDelta { attempt, .. }) = self.view.live.get(&token) else { return };
+        let Some(LiveDelta { attempt, .. }) = self.view.live.get(&token).map(Arc::as_ref) else { return };
         let offers = &attempt.progress.offers;
         let Some((_, first)) = offers.first().filter(|(lowest, _)| *lowest == rank) else { return };
         let checkpoint = self.checkpoint_of_attempt(token);
@@ -83,7 +84,9 @@ impl Leader {
 
     /// The attempt has committed a checkpoint: tells the workers of all ranks that still run.
     pub(crate) fn on_checkpoint_committed(&mut self, token: Token) {
-        let Some(LiveDelta { attempt, kept, .. }) = self.view.live.get(&token) else { return };
+        let Some(LiveDelta { attempt, kept, .. }) = self.view.live.get(&token).map(Arc::as_ref) else {
+            return;
+        };
         let Some(step) = attempt.progress.committed else { return };
         let seats = (0..).zip(&attempt.seats).filter(|(rank, _)| !attempt.has_ended(*rank));
         let mut abridged = kept.clone();

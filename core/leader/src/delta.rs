@@ -116,7 +116,7 @@ impl Leader {
     fn compare_workers(&mut self, now: u64, delta: &Delta) -> Vec<WorkerId> {
         let mut noticed = Vec::new();
         for (id, new) in &delta.workers {
-            let old = self.view.workers.get(id).map(|w| &w.worker);
+            let old = self.view.workers.get(id).map(|w| &*w.worker);
             self.leases.on_worker_changed(*id, old, new.as_ref(), now);
             self.replacements.on_worker_changed(*id, new.as_ref());
             let (Some(old), Some(new)) = (old, new) else { continue };

@@ -78,7 +78,7 @@ impl View {
         token: Token,
         now: Tick,
     ) -> Option<Victim> {
-        let LiveDelta { attempt, kept, .. } = self.live.get(&token)?;
+        let LiveDelta { attempt, kept, .. } = &**self.live.get(&token)?;
         let job = self.jobs.get(&attempt.at.job)?;
         if attempt.is_storing() || attempt.stop.is_some() || attempt.failed.is_some() {
             return None;

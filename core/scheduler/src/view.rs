@@ -18,7 +18,7 @@ use muster_model::access::grants::DEFAULT_NAMESPACE;
 use muster_model::command::Placement;
 use muster_model::compat::version::ClusterVersion;
 use muster_model::ids::{IndexRef, JobId, TaskNo, Token, WorkerId};
-use muster_model::jobs::attempt::StopReason;
+use muster_model::jobs::attempt::{Attempt, StopReason};
 use muster_model::jobs::job_spec::JobSpec;
 use muster_model::jobs::placement::Share;
 use muster_model::queues::reservation::Reservation;
@@ -61,7 +61,8 @@ impl JobView {
 /// A worker, and the resources that its live attempts use.
 #[derive(Debug, Clone)]
 pub struct WorkerView {
-    pub worker: Worker,
+    /// Shared, as the live attempts are, because each scenario of a forecast copies the view.
+    pub worker: Arc<Worker>,
     pub used: Used,
     /// Whether this leader has acknowledged a heartbeat of the worker.
     pub connected: bool,
@@ -92,7 +93,7 @@ pub struct View {
     due: BTreeMap<IndexRef, Tick>,
     /// Number of live indices of arrays with `max_running`.
     pub(crate) running: BTreeMap<(JobId, TaskNo), u32>,
-    pub live: BTreeMap<Token, LiveDelta>,
+    pub live: BTreeMap<Token, Arc<LiveDelta>>,
     /// Live attempts that are being evicted from workers with a preemption notice or a drain. Their
     /// indices will wait again shortly.
     pub(crate) evicting: BTreeMap<Class, BTreeSet<Token>>,
@@ -245,9 +246,11 @@ impl View {
         let (old, new) = (old.map(InUse::capacity), new.map(InUse::capacity));
         self.capacity.remove(&old.unwrap_or_default());
         self.capacity.add(&new.unwrap_or_default());
-        let tokens: Vec<Token> = if has_new_gpus { self.tokens_of(id).collect() } else { Vec::new() };
-        tokens.iter().for_each(|token| self.count_use(*token, false));
-        match (self.workers.get_mut(&id), worker) {
+        let recounted = self.tokens_of(id).filter(|_| has_new_gpus);
+        let recounted: Vec<Arc<LiveDelta>> =
+            recounted.filter_map(|token| self.live.get(&token).cloned()).collect();
+        recounted.iter().for_each(|live| self.count_use(&live.attempt, false));
+        match (self.workers.get_mut(&id), worker.map(Arc::new)) {
             (Some(view), Some(worker)) => view.worker = worker,
             (None, Some(worker)) => {
                 self.workers.insert(
@@ -267,7 +270,7 @@ impl View {
             }
         }
         self.update_suspect(id);
-        tokens.iter().for_each(|token| self.count_use(*token, true));
+        recounted.iter().for_each(|live| self.count_use(&live.attempt, true));
         self.mask(id);
     }
 
@@ -278,8 +281,7 @@ impl View {
     }
 
     /// Adds what a live attempt uses to its queue, or removes it.
-    fn count_use(&mut self, token: Token, add: bool) {
-        let Some(attempt) = self.live.get(&token).map(|live| &live.attempt) else { return };
+    fn count_use(&mut self, attempt: &Attempt, add: bool) {
         let Some(job) = self.jobs.get(&attempt.at.job) else { return };
         let resources = &job.spec.common(&job.spec.tasks[attempt.at.task.0 as usize]).resources;
         let workers = &self.workers;
@@ -311,19 +313,19 @@ impl View {
                 == (new.state, new.stop, &new.failed, &new.seats)
         {
             // The report of a rank changes nothing on the workers of its gang.
-            self.live.extend(live.map(|live| (token, live)));
+            self.live.extend(live.map(|live| (token, Arc::new(live))));
             return;
         }
-        self.count_use(token, false);
         if let Some(old) = self.live.remove(&token) {
+            self.count_use(&old.attempt, false);
             self.count(&old, false);
         }
         let Some(live) = live else { return };
         self.offer(live.attempt.at, false);
         self.preemptors.retain(|preemptor| preemptor.at != live.attempt.at);
         self.count(&live, true);
-        self.live.insert(token, live);
-        self.count_use(token, true);
+        self.count_use(&live.attempt, true);
+        self.live.insert(token, Arc::new(live));
     }
 
     fn count(&mut self, live: &LiveDelta, add: bool) {
@@ -399,7 +401,9 @@ impl View {
                 worker.used.give_back_seat(attempt, resources, seat);
             }
         }
-        attempt.seats.iter().for_each(|seat| self.mask(seat.worker));
+        if !self.sick.is_empty() {
+            attempt.seats.iter().for_each(|seat| self.mask(seat.worker));
+        }
     }
 
     fn forget_job(&mut self, delta: &JobDelta) {

@@ -23,7 +23,7 @@ pub(super) fn desired_capacity(
 ) -> Option<u32> {
     let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
     let there = |worker: &&Worker| worker.spec.pool == pool && worker.state != WorkerState::Lost;
-    let workers = || view.workers.values().map(|view| &view.worker).filter(there);
+    let workers = || view.workers.values().map(|view| &*view.worker).filter(there);
     // A worker is on an instance that the provider had not reported yet, so the report cannot be used for
     // counting.
     if scale.generation == 0 || workers().any(|worker| is_newer(worker, group)) {

@@ -65,7 +65,7 @@ impl Scaling {
     /// capacity that was last ordered, on the instances that workers report. `orders_fail`: see
     /// [`GroupReport`].
     pub fn on_unseen_group(&mut self, view: &View, tick: Tick, pool: String, orders_fail: bool) {
-        let there = view.workers.values().map(|view| &view.worker).filter(|worker| worker.spec.pool == pool);
+        let there = view.workers.values().map(|view| &*view.worker).filter(|worker| worker.spec.pool == pool);
         let ids =
             there.filter(|w| w.state != WorkerState::Lost).filter_map(|w| w.spec.labels.get(INSTANCE_LABEL));
         let machine = |id: &String| InstanceReport {
@@ -92,7 +92,7 @@ impl Scaling {
         let by_instance: BTreeMap<(&str, &str), &Worker> = view
             .workers
             .values()
-            .map(|view| &view.worker)
+            .map(|view| &*view.worker)
             .filter_map(|w| Some(((w.spec.pool.as_str(), w.spec.labels.get(INSTANCE_LABEL)?.as_str()), w)))
             .collect();
         for (pool, group) in &mut self.groups {

@@ -45,7 +45,7 @@ impl Scaling {
         for (pool, group) in &mut self.groups {
             let workers = found.get(pool).into_iter().flat_map(|workers| workers.keys());
             let workers: Vec<&Worker> =
-                workers.filter_map(|id| view.workers.get(id)).map(|view| &view.worker).collect();
+                workers.filter_map(|id| view.workers.get(id)).map(|view| &*view.worker).collect();
             let listed: Vec<&Listed> = group
                 .instances
                 .iter()
@@ -69,7 +69,7 @@ impl Scaling {
             let Some(group) = self.groups.get(pool) else { continue };
             let is_long = |since: Tick| tick.since(since) >= GROUP_STALE_MS;
             let workers = workers.iter().filter(|(_, since)| is_long(**since));
-            let workers = workers.filter_map(|(id, _)| view.workers.get(id)).map(|view| &view.worker);
+            let workers = workers.filter_map(|(id, _)| view.workers.get(id)).map(|view| &*view.worker);
             let present = workers.filter(|worker| worker.state != WorkerState::Lost).take(WARNED_MAX);
             warnings.extend(present.map(|worker| (pool.clone(), self.warning(pool, group, worker))));
         }

@@ -38,7 +38,11 @@ impl Share {
         if self.memory > 0 {
             return self.memory;
         }
-        u64::try_from(u128::from(total) * u128::from(self.milli) / u128::from(WHOLE)).unwrap_or(total)
+        // In two parts, because the product may not fit 64 bits, and a division of 128 bits is slow.
+        let milli = u64::from(self.milli);
+        let whole = u64::from(WHOLE);
+        let of_thousands = (total / whole).checked_mul(milli);
+        of_thousands.and_then(|bytes| bytes.checked_add(total % whole * milli / whole)).unwrap_or(total)
     }
 
     /// The same share with its memory in bytes, on a device with `total` bytes.

@@ -186,7 +186,7 @@ fn workers_view(state: &State, now: Tick) -> View {
     let mut view = View::default();
     for worker in state.workers().filter(|worker| worker.takes_work()) {
         let known = WorkerView {
-            worker: worker.clone(),
+            worker: worker.clone().into(),
             used: masked(state, &worker.spec, state.used(worker.id)),
             connected: true,
             silent: false,

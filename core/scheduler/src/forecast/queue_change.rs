@@ -40,7 +40,7 @@ impl Snapshot {
                 spec.min_run_ms = Some(0);
                 view.specs.put(queue.to_owned(), Some(Arc::new(spec)));
             }
-            for live in view.live.values_mut() {
+            for live in view.live.values_mut().map(Arc::make_mut) {
                 live.attempt.started = live.attempt.started.or(Some(live.attempt.placed));
             }
         }

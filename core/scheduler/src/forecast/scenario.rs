@@ -21,7 +21,9 @@ use muster_model::time::{Stamp, Tick};
 use muster_model::training::group::GroupId;
 use muster_model::workers::lease::LEASE_MS;
 use muster_state::{Delta, LiveDelta};
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::sync::Arc;
 
 /// The end of an attempt is rounded by at most this part of its remaining time. Ends that are close to
 /// each other then need one cycle.
@@ -67,7 +69,7 @@ struct Scenario<'a> {
     now: Tick,
     last_token: Token,
     /// When attempts end. One that is preempted has a second entry.
-    ends: BTreeSet<(Tick, Token)>,
+    ends: BinaryHeap<Reverse<(Tick, Token)>>,
     progress: Progress<'a>,
     /// Number of indices whose first start is still unknown.
     unstarted: u64,
@@ -111,7 +113,7 @@ pub(super) fn run(snapshot: &Snapshot, seed: u64, work_max: u64, is_late: &dyn F
         view: snapshot.view.clone(),
         now: snapshot.now,
         last_token: snapshot.last_token,
-        ends: BTreeSet::new(),
+        ends: BinaryHeap::new(),
         progress: Progress::new(&snapshot.dags),
         unstarted: snapshot.waiting + returning,
         displaced: BTreeSet::new(),
@@ -188,7 +190,7 @@ impl Scenario<'_> {
     fn next(&self) -> Option<Tick> {
         let view = &self.view;
         let waits = view.lanes.requests() > 0 || view.next_wake().is_some() || self.progress.has_waiting();
-        let end = self.ends.first().map(|(tick, _)| *tick);
+        let end = self.ends.peek().map(|Reverse((tick, _))| *tick);
         let next = [end, view.next_wake(), view.look_at.filter(|at| *at < NEVER)].into_iter().flatten().min();
         next.filter(|_| waits).map(|tick| tick.max(self.now.plus(1)))
     }
@@ -197,10 +199,17 @@ impl Scenario<'_> {
     fn advance(&mut self, now: Tick) {
         self.now = now;
         let mut delta = Delta { tick: now, ..Delta::default() };
-        let later = self.ends.split_off(&(now.plus(1), Token(0)));
-        let due = std::mem::replace(&mut self.ends, later);
-        for token in due.into_iter().map(|(_, token)| token).collect::<BTreeSet<Token>>() {
-            let Some(LiveDelta { attempt, kept, .. }) = self.view.live.get(&token) else { continue };
+        let mut due = BTreeSet::new();
+        while let Some(Reverse((_, token))) =
+            self.ends.peek().copied().filter(|Reverse((end, _))| *end < now.plus(1))
+        {
+            self.ends.pop();
+            due.insert(token);
+        }
+        for token in due {
+            let Some(LiveDelta { attempt, kept, .. }) = self.view.live.get(&token).map(Arc::as_ref) else {
+                continue;
+            };
             let (at, stop, has_failed) = (attempt.at, attempt.stop, attempt.failed.is_some());
             let queue = self.view.jobs.get(&at.job).map(|job| &job.spec.queue);
             // It saves at the end of its slice. Without this time, it would be the first to start again.
@@ -278,7 +287,7 @@ impl Scenario<'_> {
     }
 
     fn stop(&mut self, token: Token, reason: StopReason, delta: &mut Delta) {
-        let Some(mut live) = self.view.live.get(&token).cloned() else { return };
+        let Some(mut live) = self.view.live.get(&token).map(|live| LiveDelta::clone(live)) else { return };
         if live.attempt.stop.is_none() {
             self.displaced.insert(live.attempt.at);
         }
@@ -333,7 +342,7 @@ impl Scenario<'_> {
             return;
         };
         let step = (left_ms / ROUNDING).next_power_of_two();
-        self.ends.insert((Tick(self.now.plus(left_ms).plus(step / 2).0 / step * step), attempt.token));
+        self.ends.push(Reverse((Tick(self.now.plus(left_ms).plus(step / 2).0 / step * step), attempt.token)));
     }
 
     /// Brings the past use of the job's queue up to date before its use changes, as apply does.

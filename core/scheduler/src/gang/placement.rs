@@ -167,7 +167,7 @@ mod tests {
         }
         view.learn(test.state.full_delta());
         let first = view.workers.get_mut(&WorkerId(1)).unwrap();
-        first.worker.faults.add(Incident::of_machine(Source::Gpu, Tick(0)));
+        std::sync::Arc::make_mut(&mut first.worker).faults.add(Incident::of_machine(Source::Gpu, Tick(0)));
         for (max, expected) in [(2, vec![2, 3]), (3, vec![1, 2, 3])] {
             let gang = Gang { min: 2, max, require: None, prefer: Vec::new(), spares: 0 };
             let all = (1..=3).map(|id| Candidate { worker: WorkerId(id), place: Vec::new() }).collect();

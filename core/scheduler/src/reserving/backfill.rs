@@ -13,7 +13,7 @@ use crate::group::known::{GroupPart, GroupStart};
 use crate::plan::Cycle;
 use crate::view::{Class, View};
 use crate::workers::capacity_index::CapacityIndex;
-use crate::workers::feasible::{fit, fits_empty};
+use crate::workers::feasible::{can_take, fits_empty};
 use muster_model::command::Placement;
 use muster_model::ids::{IndexRef, Token, WorkerId};
 use muster_model::jobs::job_spec::TaskCommon;
@@ -106,7 +106,7 @@ impl View {
                 let worker = &self.workers[&id];
                 let mut used = worker.used.clone();
                 self.tokens_of(id).filter(is_own).for_each(|token| self.take_out(token, id, &mut used));
-                fit(of_group.get(&id).unwrap_or(&need.ask.resources), &worker.worker.spec, &used).is_none()
+                !can_take(of_group.get(&id).unwrap_or(&need.ask.resources), &worker.worker.spec, &used)
             })
     }
 
@@ -366,7 +366,7 @@ impl Cycle {
         let Some(worker) = view.workers.get(&id).filter(|worker| View::is_usable(worker)) else {
             return false;
         };
-        fit(&need.ask.resources, &worker.worker.spec, &Used::default()).is_some()
+        can_take(&need.ask.resources, &worker.worker.spec, &Used::default())
             && self.facts.hold(&need.ask, id, &worker.worker.spec)
     }
 
@@ -426,7 +426,9 @@ impl Cycle {
     ) -> Option<Free<'a>> {
         let spec = &view.workers.get(&worker)?.worker.spec;
         holdings.iter().for_each(|holding| used.give_back(holding.resources, holding.devices));
-        fit(resources, spec, &used)?;
+        if !can_take(resources, spec, &used) {
+            return None;
+        }
         // Those that end last may stay, as long as the request fits.
         let mut free = Free {
             worker,
@@ -435,12 +437,12 @@ impl Cycle {
             end: Tick(0),
             is_shared: false,
             used,
-            others: Vec::new(),
+            others: Vec::with_capacity(holdings.len()),
         };
         holdings.sort_by_key(|holding| holding.end);
         for holding in holdings.into_iter().rev() {
             free.used.take(holding.resources, holding.devices);
-            if fit(resources, spec, &free.used).is_some() {
+            if can_take(resources, spec, &free.used) {
                 free.others.push(holding);
                 continue;
             }

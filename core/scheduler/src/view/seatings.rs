@@ -23,7 +23,7 @@ impl View {
         all.connecting_until = all.connecting_until.or(Some(now.plus(CONNECT_MS)));
         let ended =
             live.iter().filter(|(_, live)| live.is_none()).filter_map(|(token, _)| self.live.get(token));
-        for LiveDelta { attempt, .. } in ended {
+        for attempt in ended.map(|live| &live.attempt) {
             all.of.remove(&attempt.at);
             all.with_spares.remove(&attempt.at);
             all.storing.remove(&attempt.token);
@@ -94,7 +94,7 @@ impl View {
     pub fn gang_with_spare(&self, worker: WorkerId) -> Option<&LiveDelta> {
         let (_, token) =
             self.seatings.with_spares.iter().find(|(at, _)| self.spares_of(**at).contains(&worker))?;
-        self.live.get(token)
+        self.live.get(token).map(|live| &**live)
     }
 }
 

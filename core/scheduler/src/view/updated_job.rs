@@ -43,7 +43,7 @@ impl View {
             self.set_queued(id, TaskNo(no), true);
         }
         for live in lives {
-            self.learn_live(live.attempt.token, Some(live));
+            self.learn_live(live.attempt.token, Some(Arc::unwrap_or_clone(live)));
         }
     }
 }

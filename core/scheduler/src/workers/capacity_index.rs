@@ -6,10 +6,10 @@
 //! groups sorted by its own scores (`ranking`).
 
 use super::demand_profile::{Mix, SHARES, Shape};
-use super::ranking::{Ask, Ranking, Scale, offer};
+use super::ranking::{Ask, Ranking, Scale, best_score, offer};
 use super::scarcity::{PRESSURE, Scarcity};
 use super::score::{Lens, SCARCE, Score};
-use super::worker_group::{Kind, Room, Rooms, free_of, kind_key, room_key};
+use super::worker_group::{Kind, Room, Rooms, free_of, is_same_kind, kind_key, room_key};
 use muster_model::ids::WorkerId;
 use muster_model::jobs::placement::Share;
 use muster_model::workers::resources::{Resources, model_matches};
@@ -26,6 +26,8 @@ const RANKINGS_MAX: usize = 256;
 pub struct CapacityIndex {
     kinds: Vec<Kind>,
     kind_numbers: BTreeMap<String, u32>,
+    /// The kind of the last worker that was set. The next one usually has the same.
+    last_kind: u32,
     /// Names of device models. The number of a model is its position plus 1.
     models: Vec<String>,
     rooms: Rooms,
@@ -57,8 +59,10 @@ impl CapacityIndex {
 
     /// Sets the resources in use on a worker. Also adds new and changed workers.
     pub fn set(&mut self, worker: WorkerId, spec: &WorkerSpec, used: &Used) {
-        let kind = self.kind(spec);
-        self.enter(worker, kind, used);
+        if !self.kinds.get(self.last_kind as usize).is_some_and(|last| is_same_kind(&last.spec, spec)) {
+            self.last_kind = self.kind(spec);
+        }
+        self.enter(worker, self.last_kind, used);
     }
 
     /// Sets the resources in use on a worker, if the index contains it.
@@ -71,7 +75,12 @@ impl CapacityIndex {
 
     /// Removes a worker, so that nothing is placed on it.
     pub fn remove(&mut self, worker: WorkerId) {
-        let Some(number) = self.of.remove(&worker) else { return };
+        if let Some(number) = self.of.remove(&worker) {
+            self.leave(number, worker);
+        }
+    }
+
+    fn leave(&mut self, number: u32, worker: WorkerId) {
         self.count(number, false);
         if self.rooms.leave(number, worker) {
             self.note(number);
@@ -94,13 +103,14 @@ impl CapacityIndex {
 
     fn enter(&mut self, worker: WorkerId, kind: u32, used: &Used) {
         let key = room_key(kind, used);
-        let old = self.of.get(&worker).copied();
-        if old.is_some() && old == self.rooms.by_key.get(&key).copied() {
-            return;
+        let existing = self.rooms.by_key.get(&key).copied();
+        match self.of.get(&worker).copied() {
+            Some(old) if Some(old) == existing => return,
+            Some(old) => self.leave(old, worker),
+            None => {}
         }
-        self.remove(worker);
-        let number = match self.rooms.by_key.get(&key) {
-            Some(number) => *number,
+        let number = match existing {
+            Some(number) => number,
             None => {
                 let Kind { spec, model } = &self.kinds[kind as usize];
                 let free = free_of(spec, used);
@@ -245,7 +255,7 @@ impl CapacityIndex {
                 None
             } else {
                 let accepted = ranking.accepted(room.kind, ask, kind, || holds(&kind.spec));
-                offer(ask, accepted, room, &scale).map(|(score, _)| (kind.model, score))
+                best_score(ask, accepted, room, &scale).map(|score| (kind.model, score))
             };
             ranking.set(number, place);
         }

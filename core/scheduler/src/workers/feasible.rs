@@ -9,7 +9,7 @@ use muster_model::workers::used_resources::Used;
 use muster_model::workers::worker::AMD_PREFIX;
 use muster_model::workers::worker::{Device, WorkerSpec};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The missing resource, for display.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,44 +59,53 @@ pub(crate) fn accepted(request: &GpuRequest, devices: &[Device]) -> Vec<Vec<u16>
     }
 }
 
-/// Possible device shares for the request in addition to the current use. Empty if there are not
-/// enough devices. The first model with enough devices is used. Whole devices are chosen in the
-/// order of their numbers, and those with foreign processes only if there are not enough others.
+/// Visits the possible device shares for the request in addition to the current use, the preferred ones first.
+/// There are none without enough devices. The first model with enough devices is used. Whole devices are
+/// chosen in the order of their numbers, and those with foreign processes only if there are not enough others.
 /// For a fraction there is one option for each distinct free amount, fullest device first.
-pub(crate) fn options(
+pub(crate) fn visit_options(
     request: &GpuRequest,
     accepted: &[Vec<u16>],
     devices: &[Device],
     used: &Used,
-) -> Vec<Vec<Share>> {
+    visit: &mut dyn FnMut(&[Share]),
+) {
     let milli = request.amount.milli();
-    let take = |numbers: &Vec<u16>| -> Option<Vec<Vec<Share>>> {
-        let free = numbers.iter().filter_map(|device| {
+    let is_foreign = |share: &Share| used.foreign.contains(&share.device);
+    let take = |numbers: &Vec<u16>| -> Option<()> {
+        let mut free = numbers.iter().filter_map(|device| {
             let memory = devices.get(usize::from(*device))?.memory;
             let share = Share { device: *device, milli, memory: 0 }.of(memory);
             used.has_room(&share, memory).then_some(share)
         });
         match request.amount {
             GpuAmount::Fraction(_) => {
-                let mut distinct: BTreeMap<(bool, Reverse<u16>), Share> = BTreeMap::new();
-                free.for_each(|share| {
-                    let taken = Reverse(used.device(share.device).milli);
-                    distinct.entry((used.foreign.contains(&share.device), taken)).or_insert(share);
-                });
-                (!distinct.is_empty()).then(|| distinct.into_values().map(|share| vec![share]).collect())
+                let ranked =
+                    |share: Share| ((is_foreign(&share), Reverse(used.device(share.device).milli)), share);
+                let mut distinct = Vec::with_capacity(numbers.len());
+                distinct.extend(free.map(ranked));
+                distinct.sort_by_key(|(rank, _)| *rank);
+                distinct.dedup_by_key(|(rank, _)| *rank);
+                distinct.first()?;
+                distinct.iter().for_each(|(_, share)| visit(&[*share]));
+            }
+            // The most frequent request needs no lists.
+            GpuAmount::Whole(1) => {
+                visit(&[free.clone().find(|it| !is_foreign(it)).or_else(|| free.next())?])
             }
             GpuAmount::Whole(count) | GpuAmount::Mig(_, count) => {
-                let free: Vec<Share> = free.collect();
+                let mut free: Vec<Share> = free.collect();
                 let numbers: Vec<u16> = free.iter().map(|s| s.device).collect();
-                let alone: Vec<u16> =
-                    numbers.iter().copied().filter(|number| !used.foreign.contains(number)).collect();
+                let alone: Vec<u16> = free.iter().filter(|it| !is_foreign(it)).map(|it| it.device).collect();
                 let picked = linked(request.link, devices, &alone, count as usize)
                     .or_else(|| linked(request.link, devices, &numbers, count as usize))?;
-                Some(vec![free.into_iter().filter(|s| picked.contains(&s.device)).collect()])
+                free.retain(|share| picked.contains(&share.device));
+                visit(&free);
             }
         }
+        Some(())
     };
-    accepted.iter().find_map(take).unwrap_or_default()
+    accepted.iter().find_map(take);
 }
 
 /// Whether CPUs, memory and disk fit in addition to the current use.
@@ -115,7 +124,11 @@ pub(crate) fn fit(resources: &Resources, worker: &WorkerSpec, used: &Used) -> Op
         None => Some(Vec::new()),
         Some(request) => {
             let devices = &worker.devices;
-            options(request, &accepted(request, devices), devices, used).into_iter().next()
+            let mut first = None;
+            visit_options(request, &accepted(request, devices), devices, used, &mut |shares| {
+                first.get_or_insert_with(|| shares.to_vec());
+            });
+            first
         }
     }
 }

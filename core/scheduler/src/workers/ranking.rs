@@ -1,7 +1,7 @@
 //! Worker groups sorted by their score for one request. The order is updated with the changes since
 //! the last query.
 
-use super::feasible::{accepted, has_room, options};
+use super::feasible::{accepted, has_room, visit_options};
 use super::score::{Lens, Score, score, with_foreign, with_suspicion};
 use super::worker_group::{Kind, Room};
 use muster_model::jobs::job_spec::TaskCommon;
@@ -102,17 +102,38 @@ pub(crate) fn offer(
     room: &Room,
     scale: &Scale<'_>,
 ) -> Option<(Score, Vec<Share>)> {
-    let lists = accepted.as_ref()?;
-    let kind = scale.kinds.get(room.kind as usize)?;
-    if !has_room(&ask.resources, &kind.spec, &room.used) {
-        return None;
-    }
-    let lens = scale.lenses.get(&kind.model)?;
-    let score = |shares: &[Share]| {
+    let mut best: Option<(Score, Vec<Share>)> = None;
+    visit_offers(ask, accepted, room, scale, |score, shares| {
+        if best.as_ref().is_none_or(|(least, its)| (score, shares) < (*least, its)) {
+            best = Some((score, shares.to_vec()));
+        }
+    });
+    best
+}
+
+/// The score of [`offer`]. A ranking needs a dozen of them for each placement, and no shares.
+pub(crate) fn best_score(ask: &Ask, accepted: &Accepted, room: &Room, scale: &Scale<'_>) -> Option<Score> {
+    let mut best: Option<Score> = None;
+    visit_offers(ask, accepted, room, scale, |score, _| best = Some(best.map_or(score, |it| it.min(score))));
+    best
+}
+
+fn visit_offers(
+    ask: &Ask,
+    accepted: &Accepted,
+    room: &Room,
+    scale: &Scale<'_>,
+    mut visit: impl FnMut(Score, &[Share]),
+) {
+    let Some((lists, kind)) = accepted.as_ref().zip(scale.kinds.get(room.kind as usize)) else { return };
+    let fits = has_room(&ask.resources, &kind.spec, &room.used);
+    let Some(lens) = scale.lenses.get(&kind.model).filter(|_| fits) else { return };
+    let mut visit = |shares: &[Share]| {
         let score = score(lens, room.worth, &room.free, &ask.resources, shares, scale.cpu_per_gpu);
-        with_suspicion(with_foreign(score, shares, &room.used), &room.used)
+        visit(with_suspicion(with_foreign(score, shares, &room.used), &room.used), shares);
     };
-    let Some(request) = &ask.resources.gpus else { return Some((score(&[]), Vec::new())) };
-    let options = options(request, lists, &kind.spec.devices, &room.used);
-    options.into_iter().map(|shares| (score(&shares), shares)).min()
+    match &ask.resources.gpus {
+        Some(request) => visit_options(request, lists, &kind.spec.devices, &room.used, &mut visit),
+        None => visit(&[]),
+    }
 }

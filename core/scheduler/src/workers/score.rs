@@ -154,16 +154,27 @@ impl Lens {
     /// The worth of a worker's free resources in thousandths of a GPU × `SHARES`.
     #[must_use]
     pub fn worth(&self, free: &Free) -> i64 {
-        let mut slots = [0_u64; PARTS_MAX];
-        let whole = free.devices.iter().filter(|milli| **milli >= WHOLE).count() as u64;
-        for (slots, (part, of_whole)) in slots.iter_mut().zip(&self.parts) {
-            let begun = free.devices.iter().filter(|milli| **milli < WHOLE && *milli >= part);
-            *slots = whole * of_whole + begun.map(|milli| u64::from(milli / part)).sum::<u64>();
+        // How many of each fraction fit on the devices that are partly in use.
+        let mut on_begun = [0_u32; PARTS_MAX];
+        let mut whole = 0;
+        for milli in free.devices.iter().filter(|milli| **milli > 0) {
+            if *milli >= WHOLE {
+                whole += 1;
+                continue;
+            }
+            for (count, (part, _)) in
+                on_begun.iter_mut().zip(&self.parts).filter(|(_, (part, _))| milli >= part)
+            {
+                *count += u32::from(milli / part);
+            }
         }
+        let slots = |part: usize| Some(whole * self.parts.get(part)?.1 + u64::from(*on_begun.get(part)?));
         let mut worth = 0;
         for shape in &self.typical {
             let by_devices = match shape.devices {
-                0 => slots.get(shape.part).copied().unwrap_or(0) * COPY,
+                0 => slots(shape.part).unwrap_or(0) * COPY,
+                // As the next arm, without its slow division.
+                1 => whole * COPY,
                 // Devices beyond a complete set count as a partial copy.
                 n if whole >= n => whole * COPY / n,
                 _ => 0,

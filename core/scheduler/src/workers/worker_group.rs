@@ -8,6 +8,7 @@ use muster_model::workers::task_paths::PATHS_LABEL;
 use muster_model::workers::used_resources::Used;
 use muster_model::workers::worker::{Device, INSTANCE_LABEL, WorkerSpec};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 
 /// A kind of worker: everything except name and address. Constraints give the same result for all
 /// workers of a kind, unless they name a worker.
@@ -19,20 +20,27 @@ pub(crate) struct Kind {
     pub model: u32,
 }
 
-/// The key of a kind. It contains the attributes of devices that a request can use.
+/// The key of a kind.
 pub(crate) fn kind_key(spec: &WorkerSpec) -> String {
-    let device = |d: &Device| {
-        (
-            (d.full_name().to_owned(), d.memory, d.compute_capability, d.absent),
-            (d.numa, d.links.clone(), d.mig.clone()),
-        )
+    format!("{:?}", kind_attributes(spec))
+}
+
+/// Whether the keys are equal. This is many times as fast as writing one.
+pub(crate) fn is_same_kind(a: &WorkerSpec, b: &WorkerSpec) -> bool {
+    kind_attributes(a) == kind_attributes(b)
+}
+
+/// What distinguishes kinds. It contains the attributes of devices that a request can use.
+fn kind_attributes<'a>(spec: &'a WorkerSpec) -> impl PartialEq + Debug + 'a {
+    let device = |d: &'a Device| {
+        ((d.full_name(), d.memory, d.compute_capability, d.absent), (d.numa, &d.links, &d.mig))
     };
     let devices: Vec<_> = spec.devices.iter().map(device).collect();
     // The instance ID and the paths are left out, because otherwise each worker could be a kind of its own.
     let is_common = |name: &str| name != INSTANCE_LABEL && name != PATHS_LABEL;
     let labels: BTreeMap<_, _> = spec.labels.iter().filter(|(name, _)| is_common(name)).collect();
     let amounts = (spec.cpu_milli, spec.memory, spec.disk, spec.spot, &spec.cuda, &spec.driver);
-    format!("{:?}", (&spec.pool, labels, amounts, devices, &spec.version))
+    (&spec.pool, labels, amounts, devices, &spec.version)
 }
 
 /// The key of a group: kind, used CPUs, memory and disk, used devices, devices with foreign processes,

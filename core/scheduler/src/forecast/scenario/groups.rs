@@ -14,7 +14,8 @@ impl Scenario<'_> {
     /// Applies a delta to the view, and then what follows from it for groups.
     pub(super) fn learn(&mut self, delta: Delta) {
         let changed = delta.live.iter().take_while(|_| !self.groups.is_empty());
-        let attempts = changed.filter_map(|(token, live)| live.as_ref().or(self.view.live.get(token)));
+        let attempts =
+            changed.filter_map(|(token, live)| live.as_ref().or_else(|| Some(&**self.view.live.get(token)?)));
         let groups: BTreeSet<GroupId> =
             attempts.filter_map(|it| self.view.group_id(it.attempt.at.job, it.attempt.at.task)).collect();
         self.view.learn(delta);
